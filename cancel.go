@@ -12,9 +12,12 @@ const ActionCancel = "cancel"
 
 // Cancel ends an open run: its Finally steps run, and its state becomes [StateCanceled].
 //
-// If another process drives the run, Cancel returns nil once the request is durable, and the run ends at its next safe point. If no process drives the run, Cancel ends the run itself.
+// If another process drives the run, Cancel returns nil once the request is durable, and the run
+// ends at its next safe point. If no process drives the run, Cancel ends the run itself.
 //
-// If another run has locked the target, the error is a [Conflict] with a [LockedError]. If the planner cannot restore the run's steps, the run stays [StateOpen]. In both cases the request stays recorded, and ends the run at the next [Resume].
+// If another run has locked the target, the error is a [Conflict] with a [LockedError]. If the
+// planner cannot restore the run's steps, the run stays [StateOpen]. In both cases the request
+// stays recorded, and ends the run at the next [Resume].
 func Cancel(ctx context.Context, id string, planner Planner, because string, opts ...Option) error {
 	const op = "lifecycle.Cancel"
 	c := NewConfig(opts...)
@@ -25,7 +28,9 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	if status.State != StateOpen {
 		return Errorf(Precondition, op, status.Target, "run %s has ended %s", id, status.State)
 	}
-	if err := c.Journal.Signal(ctx, id, Request{Action: ActionCancel, Actor: c.Actor, Reason: because, Time: c.Now().UTC()}); err != nil {
+	if err := c.Journal.Signal(ctx, id, Request{
+		Action: ActionCancel, Actor: c.Actor, Reason: because, Time: c.Now().UTC(),
+	}); err != nil {
 		return Wrap(err, op, status.Target)
 	}
 	err = Resume(ctx, id, planner, opts...)
@@ -43,13 +48,15 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 		case unread == nil && now.State != StateOpen:
 			return Errorf(Precondition, op, now.Target, "run %s has ended %s", id, now.State)
 		}
-		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program that has its steps: %w", err)
+		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
+			"that has its steps: %w", err)
 		return Errorf(KindOf(err), op, status.Target, "%w", &StateError{id, StateOpen, recorded})
 	}
 	return err
 }
 
-// Signals returns the requests that were sent to a run, oldest first. Temporary failures of the journal are retried for 10 seconds.
+// Signals returns the requests that were sent to a run, oldest first. Temporary failures of the
+// journal are retried for 10 seconds.
 func Signals(ctx context.Context, j Journal, run string) (requests []Request, err error) {
 	err = readJournalWithRetry(ctx, func(ctx context.Context) (err error) {
 		requests, err = j.Signals(ctx, run)
@@ -58,7 +65,8 @@ func Signals(ctx context.Context, j Journal, run string) (requests []Request, er
 	return requests, err
 }
 
-// readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps its target locked.
+// readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps
+// its target locked.
 func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
 	return Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
 		err := read(ctx)

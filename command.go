@@ -7,7 +7,9 @@ import (
 	"strings"
 )
 
-// Command is a shell script to run on a node. The script must be a constant, and variable values go into Args. Args never become part of the shell's text: the runner sends them on standard input, one per line, before Stdin, and the script reads them with `IFS= read -r`.
+// Command is a shell script to run on a node. The script must be a constant, and variable values go
+// into Args. Args never become part of the shell's text: the runner sends them on standard input,
+// one per line, before Stdin, and the script reads them with `IFS= read -r`.
 type Command struct {
 	// Name identifies the command in events, in records and to fakes: "ncn.inspect".
 	Name string
@@ -17,13 +19,18 @@ type Command struct {
 	Args []string
 	// Stdin is sent after the arguments. Default: nothing.
 	Stdin io.Reader
-	// Stdout receives the output while the script runs. Default: the output is returned in [Result].
+	// Stdout receives the output while the script runs. Default: the output is returned in
+	// [Result].
 	Stdout io.Writer
-	// ReadOnly declares that the script changes nothing. Package fakes then accepts the command outside a step's Do.
+	// ReadOnly declares that the script changes nothing. Package fakes then accepts the command
+	// outside a step's Do.
 	ReadOnly bool
-	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys form.
+	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys
+	// form.
 	HostKeys []string
-	// AcceptUnknownHost accepts any host key that is not revoked, for this call only. Use it to identify a reinstalled node before storing [Result.HostKey]. The host is not authenticated, so Args, Stdin and HostKeys must be empty.
+	// AcceptUnknownHost accepts any host key that is not revoked, for this call only. Use it to
+	// identify a reinstalled node before storing [Result.HostKey]. The host is not authenticated,
+	// so Args, Stdin and HostKeys must be empty.
 	AcceptUnknownHost bool
 }
 
@@ -51,12 +58,13 @@ type Result struct {
 	// HostKey is the key of the host that ran the command, in authorized_keys form, without its
 	// certificate. Runners that have no host keys leave it empty.
 	HostKey string
-	// HostCertified reports whether a trusted certificate authority has signed HostKey for the node.
+	// HostCertified reports whether a trusted certificate authority has signed HostKey for the
+	// node.
 	HostCertified bool
 }
 
-// ExitError is the cause of an error when a command ran and exited with a status other than 0. The error's Kind is [Internal],
-// unless the caller sets a better one.
+// ExitError is the cause of an error when a command ran and exited with a status other than 0. The
+// error's Kind is [Internal], unless the caller sets a better one.
 type ExitError struct {
 	Command string
 	Status  int
@@ -80,7 +88,9 @@ type Runner interface {
 	Run(ctx context.Context, node Node, cmd Command) (Result, error)
 }
 
-// HostKeyKeeper is an optional interface of a [Runner] that stores host keys. KeepHostKeys durably replaces the accepted host keys of node: afterwards, no other key is accepted. The keys have the authorized_keys form.
+// HostKeyKeeper is an optional interface of a [Runner] that stores host keys. KeepHostKeys durably
+// replaces the accepted host keys of node: afterwards, no other key is accepted. The keys have the
+// authorized_keys form.
 type HostKeyKeeper interface {
 	KeepHostKeys(ctx context.Context, node Node, keys []string) error
 }

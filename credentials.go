@@ -8,7 +8,9 @@ type Credential struct {
 	Password Secret
 }
 
-// Credentials looks up secrets by name, such as "bmc/x3000c0s7b0" or "token". Secrets may rotate during a run, so adapters repeat the lookup after a secret is rejected. An unknown name is a [NotFound] error. Implementations are safe for concurrent use.
+// Credentials looks up secrets by name, such as "bmc/x3000c0s7b0" or "token". Secrets may rotate
+// during a run, so adapters repeat the lookup after a secret is rejected. An unknown name is a
+// [NotFound] error. Implementations are safe for concurrent use.
 type Credentials interface {
 	Credential(ctx context.Context, name string) (Credential, error)
 }
@@ -25,12 +27,16 @@ func (c StaticCredentials) Credential(_ context.Context, name string) (Credentia
 	return found, nil
 }
 
-// Invalidator is an optional interface of a [Credentials] that caches secrets. After a secret is rejected, call Invalidate with its name, so that the next Credential call reads the secret again. Invalidate ignores names that are not cached, does no I/O, and is safe for concurrent use.
+// Invalidator is an optional interface of a [Credentials] that caches secrets. After a secret is
+// rejected, call Invalidate with its name, so that the next Credential call reads the secret again.
+// Invalidate ignores names that are not cached, does no I/O, and is safe for concurrent use.
 type Invalidator interface {
 	Invalidate(name string)
 }
 
-// TokenSource supplies bearer tokens. Token may return a cached token that is still valid. If fresh is true, the server has rejected the last token, and Token must fetch a new one. Implementations are safe for concurrent use.
+// TokenSource supplies bearer tokens. Token may return a cached token that is still valid. If fresh
+// is true, the server has rejected the last token, and Token must fetch a new one. Implementations
+// are safe for concurrent use.
 type TokenSource interface {
 	Token(ctx context.Context, fresh bool) (Secret, error)
 }

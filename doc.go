@@ -20,8 +20,8 @@
 //
 // # Terms
 //
-//   - A run is one execution of a plan. [Run] starts it, [Resume] continues it after an interruption,
-//     [Retry] continues it after a failure, and [Cancel] ends it early.
+//   - A run is one execution of a plan. [Run] starts it, [Resume] continues it after an
+//     interruption, [Retry] continues it after a failure, and [Cancel] ends it early.
 //   - The target of a run is the thing that the run changes, usually a node.
 //   - The driver of a run is the process that has its [Lease]. A target has at most one driver.
 //   - An intent is the record that a step is about to make its change.
@@ -29,7 +29,8 @@
 //
 // # Packages
 //
-// Packages at the first level are named for what they do, packages at the second level for what they talk to.
+// Packages at the first level are named for what they do, packages at the second level for what
+// they talk to.
 //
 //	lifecycle   shared types, and the run of one plan
 //	job/        admits, runs and shows every request; jobs outlive the program
@@ -73,14 +74,16 @@
 //	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server
 //	internal/   plumbing; itest (real software), vmtest (a virtual node) and bench (peers) are modules of their own
 //
-// Dependencies: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power, bss, backup,
-// kube, etcd} <- ncn <- maintenance; lifecycle <- bootsrv;
-// fakes imports the first-level packages, and nothing imports fakes. Only packages at the second level depend on a protocol or a vendor.
+// Dependencies: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power,
+// bss, backup, kube, etcd} <- ncn <- maintenance; lifecycle <- bootsrv; fakes imports the
+// first-level packages, and nothing imports fakes. Only packages at the second level depend on a
+// protocol or a vendor.
 //
 // # Guarantees
 //
 //   - A step's intent is durable before its effect, and its result is recorded afterwards.
-//   - After a lost answer, the run checks whether the effect happened, and never repeats it blindly.
+//   - After a lost answer, the run checks whether the effect happened, and never repeats it
+//     blindly.
 //   - Finally steps undo temporary changes, however the run ends.
 //   - The cluster is the source of truth. The journal stores only intents, results, and facts that
 //     can no longer be read from the cluster.

@@ -26,7 +26,9 @@ type Forecast struct {
 	Detail  string  `json:"detail,omitempty"`
 }
 
-// DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal. DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has [VerdictRefused] in its forecast.
+// DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal.
+// DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has
+// [VerdictRefused] in its forecast.
 func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 	const op = "lifecycle.DryRun"
 	if err := p.validate(op); err != nil {

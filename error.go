@@ -33,7 +33,8 @@ const (
 // Error makes a Kind usable as the target of [errors.Is].
 func (k Kind) Error() string { return string(k) }
 
-// Errorf returns an [Error] of this kind. The format supports %w. Use [Wrap] to add the operation and the host.
+// Errorf returns an [Error] of this kind. The format supports %w. Use [Wrap] to add the operation
+// and the host.
 func (k Kind) Errorf(format string, args ...any) error {
 	return &Error{Kind: k, Err: fmt.Errorf(format, args...)}
 }
@@ -74,7 +75,8 @@ type Error struct {
 	Err  error // the cause; its message says what to do next
 }
 
-// Error formats the error as one line: host, step, cause. The host appears once, even if the cause repeats it. Op is omitted.
+// Error formats the error as one line: host, step, cause. The host appears once, even if the cause
+// repeats it. Op is omitted.
 func (e *Error) Error() string {
 	var b strings.Builder
 	for _, part := range []string{e.Host, e.Step} {
@@ -127,7 +129,8 @@ func Wrap(err error, op, host string) error {
 	return &Error{Op: op, Host: host, Kind: KindOf(err), Err: err}
 }
 
-// KindOf returns the kind of the outermost [Error] or [Kind] in err's tree. KindOf returns [Canceled] or [Timeout] for a context's errors, [Internal] for any other error, and "" for nil.
+// KindOf returns the kind of the outermost [Error] or [Kind] in err's tree. KindOf returns
+// [Canceled] or [Timeout] for a context's errors, [Internal] for any other error, and "" for nil.
 func KindOf(err error) Kind {
 	if err == nil {
 		return ""

@@ -33,7 +33,8 @@ type Event struct {
 	Detail  string    `json:"detail,omitempty"` // the reason for a wait, an error text, or the step's message
 }
 
-// String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of ncn-w001".
+// String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of
+// ncn-w001".
 func (e Event) String() string {
 	texts := []string{e.Target}
 	if e.Step != "" {

@@ -28,7 +28,10 @@ func ExampleRun() {
 			}},
 		},
 		Finally: []lifecycle.Step{
-			{ID: "close", Summary: "close the door", Effect: lifecycle.Idempotent, Done: is("closed"), Do: set("closed")},
+			{
+				ID: "close", Summary: "close the door", Effect: lifecycle.Idempotent, Done: is("closed"),
+				Do: set("closed"),
+			},
 		},
 	}
 	journal := journal.NewMemory()
@@ -52,10 +55,11 @@ func ExampleResume() {
 	planner := func(_ context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 		return &lifecycle.Plan{
 			ID: "run-1", Kind: kind, Target: "hall", Args: args, Facts: facts,
-			Steps: []lifecycle.Step{{ID: "greet", Summary: "greet", Effect: lifecycle.OneShot, Do: func(context.Context) error {
-				fmt.Println("hello", string(facts))
-				return nil
-			}}},
+			Steps: []lifecycle.Step{{ID: "greet", Summary: "greet", Effect: lifecycle.OneShot,
+				Do: func(context.Context) error {
+					fmt.Println("hello", string(facts))
+					return nil
+				}}},
 		}, nil
 	}
 	plan, _ := planner(ctx, "greeting", nil, json.RawMessage(`"world"`))
@@ -97,7 +101,8 @@ func ExampleDryRun() {
 
 // Programs decide by an error's kind; people read the message.
 func ExampleError() {
-	err := lifecycle.Errorf(lifecycle.NotFound, "site.Node", "ncn-w009", "the inventory has no such node; look at its spelling")
+	err := lifecycle.Errorf(lifecycle.NotFound, "site.Node", "ncn-w009",
+		"the inventory has no such node; look at its spelling")
 	fmt.Println(errors.Is(err, lifecycle.NotFound), lifecycle.KindOf(err).HTTPStatus())
 	fmt.Println(err)
 	// Output:

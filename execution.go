@@ -2,7 +2,8 @@ package lifecycle
 
 import "context"
 
-// Execution identifies the run and the step that change a target. Run and Epoch form a fencing token: a target that can store the token keeps it with the change, and rejects an older epoch.
+// Execution identifies the run and the step that change a target. Run and Epoch form a fencing
+// token: a target that can store the token keeps it with the change, and rejects an older epoch.
 type Execution struct {
 	Run     string
 	Target  string
@@ -32,9 +33,11 @@ func InDryRun(ctx context.Context) bool {
 	return on
 }
 
-// CheckLease returns a [Conflict] if this process has lost the run's lease. Steps call CheckLease right before they change a target that cannot store a fencing token, such as a BMC.
+// CheckLease returns a [Conflict] if this process has lost the run's lease. Steps call CheckLease
+// right before they change a target that cannot store a fencing token, such as a BMC.
 //
-// Temporary failures of the journal are retried for 10 seconds. If the step then fails, the run stops and can be resumed. Outside a run, CheckLease returns nil.
+// Temporary failures of the journal are retried for 10 seconds. If the step then fails, the run
+// stops and can be resumed. Outside a run, CheckLease returns nil.
 func CheckLease(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
@@ -43,9 +46,12 @@ func CheckLease(ctx context.Context) error {
 	return d.checkLease(ctx)
 }
 
-// SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for hours before its effect, for example for batch jobs to end, calls SafePoint periodically and returns its error.
+// SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for
+// hours before its effect, for example for batch jobs to end, calls SafePoint periodically and
+// returns its error.
 //
-// A Finally step sees only cancellations that were requested after the run began to end. Outside a run, SafePoint returns nil.
+// A Finally step sees only cancellations that were requested after the run began to end. Outside a
+// run, SafePoint returns nil.
 func SafePoint(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
@@ -54,7 +60,9 @@ func SafePoint(ctx context.Context) error {
 	return d.checkStopOrCancel(ctx)
 }
 
-// LastRecord returns the last intent or result record of another step of the current run. Finally steps use LastRecord to find out how far the run got. The Record is zero if the step has no records, and outside a run.
+// LastRecord returns the last intent or result record of another step of the current run. Finally
+// steps use LastRecord to find out how far the run got. The Record is zero if the step has no
+// records, and outside a run.
 func LastRecord(ctx context.Context, step string) Record {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if ok && d.intents[step] {
@@ -66,7 +74,8 @@ func LastRecord(ctx context.Context, step string) Record {
 	return d.results[step]
 }
 
-// NotifyWaiting tells the run's observers which condition a step is waiting for, and why the condition does not hold yet. Outside a run, NotifyWaiting does nothing.
+// NotifyWaiting tells the run's observers which condition a step is waiting for, and why the
+// condition does not hold yet. Outside a run, NotifyWaiting does nothing.
 func NotifyWaiting(ctx context.Context, waitingFor, why string) {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
@@ -80,7 +89,10 @@ func NotifyWaiting(ctx context.Context, waitingFor, why string) {
 	d.emitEvent(Event{Type: EventWait, Step: e.Step, Detail: detail})
 }
 
-// SetStepMessage attaches a text to the result of the current step, in the journal and in events. Use the message for facts that an operator must know, such as a check that could not be made. The last call wins, and a step that fails has its error text instead. Outside a run, SetStepMessage does nothing.
+// SetStepMessage attaches a text to the result of the current step, in the journal and in events.
+// Use the message for facts that an operator must know, such as a check that could not be made. The
+// last call wins, and a step that fails has its error text instead. Outside a run, SetStepMessage
+// does nothing.
 func SetStepMessage(ctx context.Context, text string) {
 	if d, ok := ctx.Value(driverKey{}).(*driver); ok {
 		d.stepMessage.Store(text)

@@ -23,7 +23,8 @@ func TestExpandHosts(t *testing.T) {
 		require.Equal(t, strings.Fields(want), got, list)
 	}
 	for _, list := range []string{
-		"", "a,", "a,,b", "n[", "n]", "n[]", "n[1", "n[1]]", "n[[1]]", "n[3-1]", "n[1-]", "n[-1]", "n[+1]", "n[a-b]", "n[1,]",
+		"", "a,", "a,,b", "n[", "n]", "n[]", "n[1", "n[1]]", "n[[1]]", "n[3-1]", "n[1-]", "n[-1]", "n[+1]",
+		"n[a-b]", "n[1,]",
 		"n[0-100000]", "n[0-999][0-999]", "n[1-100000],m",
 	} {
 		_, err := lifecycle.ExpandHosts(list)

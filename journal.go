@@ -7,41 +7,64 @@ import (
 	"time"
 )
 
-// JournalVersion is the format of the records that this version writes. A record in a newer format is refused.
+// JournalVersion is the format of the records that this version writes. A record in a newer format
+// is refused.
 const JournalVersion = 1
 
-// Journal stores the records of runs, and locks their targets. The records are the audit log, the state from which a run resumes, and the source of [StatusOf]. The process that has the lease of a run is called its driver.
+// Journal stores the records of runs, and locks their targets. The records are the audit log, the
+// state from which a run resumes, and the source of [StatusOf]. The process that has the lease of a
+// run is called its driver.
 //
 // Implementations are safe for concurrent use, and pass journaltest.Run.
 type Journal interface {
-	// Acquire locks target for run, and makes owner its only driver. The lease has a higher epoch than every earlier lease of the target.
+	// Acquire locks target for run, and makes owner its only driver. The lease has a higher epoch
+	// than every earlier lease of the target.
 	//
-	// If the target has another driver or another unfinished run, the error is a Conflict with a [LockedError] that names that run. A refused attempt never causes the refusal of another attempt. An implementation that cannot determine the driver in time returns Unavailable.
+	// If the target has another driver or another unfinished run, the error is a Conflict with a
+	// [LockedError] that names that run. A refused attempt never causes the refusal of another
+	// attempt. An implementation that cannot determine the driver in time returns Unavailable.
 	Acquire(ctx context.Context, target, run, owner string) (Lease, error)
-	// Append durably stores rec as the next record of the lease's run, and fills in Version, Run, Rev and Epoch. If the lease was superseded, the error is a Conflict and nothing was written. After an error of kind Unknown, the record may exist. After any other error, the record does not exist.
+	// Append durably stores rec as the next record of the lease's run, and fills in Version, Run,
+	// Rev and Epoch. If the lease was superseded, the error is a Conflict and nothing was written.
+	// After an error of kind Unknown, the record may exist. After any other error, the record does
+	// not exist.
 	Append(ctx context.Context, lease Lease, rec Record) error
 	// Release unlocks the target. Releasing a superseded lease is not an error.
 	Release(ctx context.Context, lease Lease) error
-	// Records returns the records of run, oldest first, or NotFound. The error for a corrupt record names its location.
+	// Records returns the records of run, oldest first, or NotFound. The error for a corrupt record
+	// names its location.
 	Records(ctx context.Context, run string) ([]Record, error)
-	// CheckLease returns nil only if Append would accept the lease now. A lease that was released, has expired or was superseded is a Conflict. CheckLease reads no records.
+	// CheckLease returns nil only if Append would accept the lease now. A lease that was released,
+	// has expired or was superseded is a Conflict. CheckLease reads no records.
 	CheckLease(ctx context.Context, lease Lease) error
 
-	// Find returns the runs that match q, newest first: by the time of the first record, and then by ID. With a Target, the runs that locked the target are ordered by epoch instead, because clocks can be wrong. Find sees every Append that has returned, so it must not answer from a cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
+	// Find returns the runs that match q, newest first: by the time of the first record, and then
+	// by ID. With a Target, the runs that locked the target are ordered by epoch instead, because
+	// clocks can be wrong. Find sees every Append that has returned, so it must not answer from a
+	// cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
 	Find(ctx context.Context, q Query) ([]RunSummary, error)
-	// Remove deletes an ended run and its requests, which frees its ID. A run that has a driver, or has changed since Find returned h, is a Conflict. An open run is a Precondition error. See [Prune].
+	// Remove deletes an ended run and its requests, which frees its ID. A run that has a driver, or
+	// has changed since Find returned h, is a Conflict. An open run is a Precondition error. See
+	// [Prune].
 	Remove(ctx context.Context, h RunSummary) error
 
-	// Signal durably stores a request for the driver of run, such as a cancellation, and needs no lease. An unknown run is NotFound. The driver reads requests between steps, and at each [SafePoint].
+	// Signal durably stores a request for the driver of run, such as a cancellation, and needs no
+	// lease. An unknown run is NotFound. The driver reads requests between steps, and at each
+	// [SafePoint].
 	Signal(ctx context.Context, run string, req Request) error
 	// Signals returns the requests that were sent to run, oldest first.
 	Signals(ctx context.Context, run string) ([]Request, error)
 
-	// Wait blocks until run has a new record or request. If run is "", Wait blocks until any run opens or loses its driver. Pass 0 as seen at first, and then the result of the previous call; the value is opaque. Wait may return early, so callers read the journal again after each call.
+	// Wait blocks until run has a new record or request. If run is "", Wait blocks until any run
+	// opens or loses its driver. Pass 0 as seen at first, and then the result of the previous call;
+	// the value is opaque. Wait may return early, so callers read the journal again after each
+	// call.
 	Wait(ctx context.Context, run string, seen int64) (now int64, err error)
 }
 
-// JournalOutageError marks an error of a journal that is temporarily unreachable. Such an error does not count as a failure of the target: the run stays open, and a rollout tries the host again.
+// JournalOutageError marks an error of a journal that is temporarily unreachable. Such an error
+// does not count as a failure of the target: the run stays open, and a rollout tries the host
+// again.
 type JournalOutageError struct{ Err error }
 
 // Error describes the outage.
@@ -88,15 +111,20 @@ type Record struct {
 	Actor   string     `json:"actor,omitempty"`   // the user or program that requested the run
 	Request string     `json:"request,omitempty"` // the caller's request ID
 
-	Plan        *PlanRecord `json:"plan,omitempty"`        // in plan records, and in a retry record that changes a rollout
-	Step        string      `json:"step,omitempty"`        // in intent and result records
-	Outcome     Outcome     `json:"outcome,omitempty"`     // in result records
-	State       State       `json:"state,omitempty"`       // in end records, and in the result of a rollout's failed host
-	Kind        Kind        `json:"kind,omitempty"`        // the kind of the error, if any
-	Message     string      `json:"message,omitempty"`     // an error text, an operator's reason, or the step's message
-	OldRequests int         `json:"oldRequests,omitempty"` // in retry records: the number of earlier requests, which are ignored
-	HostRev     int64       `json:"hostRev,omitempty"`     // in a rollout's intents: the last Rev of the host's run so far
-	HostRun     string      `json:"hostRun,omitempty"`     // in a rollout's intents: the ID of the host's run, unless it is the first
+	// in plan records, and in a retry record that changes a rollout
+	Plan    *PlanRecord `json:"plan,omitempty"`
+	Step    string      `json:"step,omitempty"`    // in intent and result records
+	Outcome Outcome     `json:"outcome,omitempty"` // in result records
+	// in end records, and in the result of a rollout's failed host
+	State   State  `json:"state,omitempty"`
+	Kind    Kind   `json:"kind,omitempty"`    // the kind of the error, if any
+	Message string `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
+	// in retry records: the number of earlier requests, which are ignored
+	OldRequests int `json:"oldRequests,omitempty"`
+	// in a rollout's intents: the last Rev of the host's run so far
+	HostRev int64 `json:"hostRev,omitempty"`
+	// in a rollout's intents: the ID of the host's run, unless it is the first
+	HostRun string `json:"hostRun,omitempty"`
 }
 
 // PlanRecord is the stored form of a [Plan].
@@ -113,7 +141,9 @@ type PlanRecord struct {
 	Lock string `json:"lock,omitempty"`
 }
 
-// LeaseTarget returns the name that the run's driver passes to [Journal.Acquire]. A read-only run has a lock name of its own, so that the run has a single driver and leaves Target unlocked. Its epochs cannot be compared with those of other runs.
+// LeaseTarget returns the name that the run's driver passes to [Journal.Acquire]. A read-only run
+// has a lock name of its own, so that the run has a single driver and leaves Target unlocked. Its
+// epochs cannot be compared with those of other runs.
 func (p *PlanRecord) LeaseTarget() string { return cmp.Or(p.Lock, p.Target) }
 
 // StepRecord is the stored form of a [Step].

@@ -29,7 +29,8 @@ type Node struct {
 
 // Inventory looks up the nodes of a cluster. Implementations are safe for concurrent use.
 type Inventory interface {
-	// Node returns the named node, or a [NotFound] error. All aliases of a node must return the same Node.Name, because locks, backups and records use that name as their key.
+	// Node returns the named node, or a [NotFound] error. All aliases of a node must return the
+	// same Node.Name, because locks, backups and records use that name as their key.
 	Node(ctx context.Context, name string) (Node, error)
 	// Nodes returns all nodes in a fixed order.
 	Nodes(ctx context.Context) ([]Node, error)
@@ -55,18 +56,22 @@ const dnsLabel = `[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?`
 
 var nodeNamePattern = regexp.MustCompile(`^` + dnsLabel + `(\.` + dnsLabel + `)*$`)
 
-// CheckName returns an [Invalid] error unless name is an RFC 1123 subdomain, which Kubernetes requires of node names. Check every name from outside the program before using it.
+// CheckName returns an [Invalid] error unless name is an RFC 1123 subdomain, which Kubernetes
+// requires of node names. Check every name from outside the program before using it.
 func CheckName(name string) error {
 	if len(name) <= 253 && nodeNamePattern.MatchString(name) {
 		return nil
 	}
-	return OpErrorf(Invalid, "lifecycle.CheckName", "%q is not a node name: want an RFC 1123 name such as ncn-w001", name)
+	return OpErrorf(Invalid, "lifecycle.CheckName", "%q is not a node name: want an RFC 1123 name such as ncn-w001",
+		name)
 }
 
 // Outage describes a host that is out of service.
 type Outage struct {
 	Host string `json:"host"`
-	// By names the person or program that deliberately took the host out of service, such as "ops". A rollout does not start the host until it is back in service. If By is empty, the host has failed by itself, and may be started.
+	// By names the person or program that deliberately took the host out of service, such as "ops".
+	// A rollout does not start the host until it is back in service. If By is empty, the host has
+	// failed by itself, and may be started.
 	By     string `json:"by,omitempty"`
 	Reason string `json:"why,omitempty"` // for display: "cordoned"
 }

@@ -13,7 +13,8 @@ import (
 // Option configures [Run], [Resume], [Retry], [Cancel] and [DryRun].
 type Option func(*Config)
 
-// Config holds the values that the options set. Packages that run several plans, such as rollout, take the same options.
+// Config holds the values that the options set. Packages that run several plans, such as rollout,
+// take the same options.
 type Config struct {
 	Journal   Journal // never nil
 	Observers []Observer
@@ -36,7 +37,8 @@ func NewConfig(opts ...Option) Config {
 	return c
 }
 
-// WithJournal records the run in j, so that the run can be resumed and locks its target against other runs. Default: no journal, no records and no lock.
+// WithJournal records the run in j, so that the run can be resumed and locks its target against
+// other runs. Default: no journal, no records and no lock.
 func WithJournal(j Journal) Option {
 	return func(c *Config) {
 		if j != nil {
@@ -60,16 +62,22 @@ func WithActor(actor string) Option { return func(c *Config) { c.Actor = actor }
 // WithRequestID records the caller's request ID. Default: none.
 func WithRequestID(id string) Option { return func(c *Config) { c.Request = id } }
 
-// WithOwner sets the name under which this process appears in a [LockedError]. Default: [DefaultOwner].
+// WithOwner sets the name under which this process appears in a [LockedError]. Default:
+// [DefaultOwner].
 func WithOwner(owner string) Option { return func(c *Config) { c.Owner = owner } }
 
 // WithClock sets the clock for the timestamps of records and events. Default: [time.Now].
 func WithClock(now func() time.Time) Option { return func(c *Config) { c.Now = now } }
 
-// WithStop stops the run at its next safe point, between two steps, once stop is closed. A stopped run stays open and can be resumed. Canceling the context, in contrast, interrupts the current step.
+// WithStop stops the run at its next safe point, between two steps, once stop is closed. A stopped
+// run stays open and can be resumed. Canceling the context, in contrast, interrupts the current
+// step.
 func WithStop(stop <-chan struct{}) Option { return func(c *Config) { c.Stop = stop } }
 
-// StopOnInterrupt returns an option that stops runs at their next safe point on the first SIGINT, SIGTERM or SIGHUP. Another SIGINT or SIGTERM more than a second later cancels ctx, which interrupts the current step. SIGPIPE is ignored, so writes to a closed pipe fail instead of ending the program. Call done to restore the default handling of signals.
+// StopOnInterrupt returns an option that stops runs at their next safe point on the first SIGINT,
+// SIGTERM or SIGHUP. Another SIGINT or SIGTERM more than a second later cancels ctx, which
+// interrupts the current step. SIGPIPE is ignored, so writes to a closed pipe fail instead of
+// ending the program. Call done to restore the default handling of signals.
 func StopOnInterrupt(parent context.Context) (ctx context.Context, stop Option, done func()) {
 	ctx, cancel := context.WithCancel(parent)
 	signals, stopped := make(chan os.Signal, 8), make(chan struct{})
@@ -93,7 +101,8 @@ func StopOnInterrupt(parent context.Context) (ctx context.Context, stop Option, 
 			if first.IsZero() {
 				first = time.Now()
 				close(stopped)
-			} else if s != syscall.SIGHUP && time.Since(first) > time.Second { // programs such as timeout(1) send one signal to the process and one to its group
+			} else if s != syscall.SIGHUP && time.Since(first) > time.Second {
+				// programs such as timeout(1) send one signal to the process and one to its group
 				cancel()
 			}
 		}
@@ -127,7 +136,8 @@ func errNoJournal(run string) error {
 	return OpErrorf(NotFound, "lifecycle.Journal", "run %s: there is no journal", run)
 }
 
-// DefaultOwner names this process, for the Owner of a [Lease] and of [LockedError]: "root@ncn-m002 pid 4711".
+// DefaultOwner names this process, for the Owner of a [Lease] and of [LockedError]: "root@ncn-m002
+// pid 4711".
 func DefaultOwner() string {
 	name := fmt.Sprintf("uid %d", os.Getuid())
 	if u, err := user.Current(); err == nil && u.Username != "" {

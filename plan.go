@@ -18,38 +18,55 @@ const (
 	OneShot    Effect = "one-shot"   // must not be repeated; Done reports whether the effect has happened
 )
 
-// Step is one action of a [Plan]. ID, Effect and Do are required. The run never calls a step's functions concurrently.
+// Step is one action of a [Plan]. ID, Effect and Do are required. The run never calls a step's
+// functions concurrently.
 type Step struct {
 	ID      string // unique in the plan: "power-off"
 	Summary string // for display: "turn ncn-w001 off, and check that it is off"
 	Effect  Effect
 	// Help tells an operator what to check when the step fails. Default: none.
 	Help string
-	// Args are the values that the step was made from, such as the version to install. A run is resumed only with the same Args.
+	// Args are the values that the step was made from, such as the version to install. A run is
+	// resumed only with the same Args.
 	Args json.RawMessage
-	// Done reports whether the step's effect has already happened, and must change nothing. If Done returns false, the run calls Do. So while an effect that a killed process began is still in progress, Done must wait, or return an [Unavailable] error, which is retried. Default: no check is possible.
+	// Done reports whether the step's effect has already happened, and must change nothing. If Done
+	// returns false, the run calls Do. So while an effect that a killed process began is still in
+	// progress, Done must wait, or return an [Unavailable] error, which is retried. Default: no
+	// check is possible.
 	Done func(ctx context.Context) (bool, error)
-	// Precondition returns an error if the step must not run, and must change nothing. In a dry run, Precondition returns [NotYet] for a condition that depends on an earlier step. Default: no precondition.
+	// Precondition returns an error if the step must not run, and must change nothing. In a dry
+	// run, Precondition returns [NotYet] for a condition that depends on an earlier step. Default:
+	// no precondition.
 	Precondition func(ctx context.Context) error
-	// Do makes the change. Unless the Effect is Read, the run records the step's intent before it calls Do.
+	// Do makes the change. Unless the Effect is Read, the run records the step's intent before it
+	// calls Do.
 	Do func(ctx context.Context) error
-	// Timeout limits Done, Precondition and Do together. The check after a failed Do gets the same time again. Default: [DefaultStepTimeout].
+	// Timeout limits Done, Precondition and Do together. The check after a failed Do gets the same
+	// time again. Default: [DefaultStepTimeout].
 	Timeout time.Duration
-	// Temporary marks an effect that a Finally step undoes, such as a drain. [Retry] repeats such a step, unless all other steps are done.
+	// Temporary marks an effect that a Finally step undoes, such as a drain. [Retry] repeats such a
+	// step, unless all other steps are done.
 	Temporary bool
-	// Commits marks the point of no return, such as a reboot. Once this step has begun, requests to cancel are ignored. The run can still be stopped, and its steps can fail.
+	// Commits marks the point of no return, such as a reboot. Once this step has begun, requests to
+	// cancel are ignored. The run can still be stopped, and its steps can fail.
 	Commits bool
-	// Recover is called after the step has failed with a temporary error, and has no time limit. Recover may wait for the cause to pass, and reports whether to attempt the step again, as a resumed run would. If Recover returns an error, the run stops and stays open, unless the error is a cancellation from [SafePoint]. Default: the step fails.
+	// Recover is called after the step has failed with a temporary error, and has no time limit.
+	// Recover may wait for the cause to pass, and reports whether to attempt the step again, as a
+	// resumed run would. If Recover returns an error, the run stops and stays open, unless the
+	// error is a cancellation from [SafePoint]. Default: the step fails.
 	Recover func(ctx context.Context, cause error) (again bool, err error)
 }
 
 // DefaultStepTimeout is the timeout of a step whose Timeout is 0.
 const DefaultStepTimeout = 10 * time.Minute
 
-// NotYet is the error that [Step.Precondition] returns in a dry run if the condition depends on an earlier step.
+// NotYet is the error that [Step.Precondition] returns in a dry run if the condition depends on an
+// earlier step.
 const NotYet = Kind("not yet: checked when its turn comes")
 
-// Plan describes the changes to one target: the request, the facts, and the steps made from both. Planning reads the cluster and writes nothing. Once the run has begun, Facts are never read from the cluster again.
+// Plan describes the changes to one target: the request, the facts, and the steps made from both.
+// Planning reads the cluster and writes nothing. Once the run has begun, Facts are never read from
+// the cluster again.
 type Plan struct {
 	ID      string          // ID of the run; must be unique and pass [CheckRunID]
 	Kind    string          // selects the planner that makes the steps: "ncn.rebuild"
@@ -58,13 +75,17 @@ type Plan struct {
 	Facts   json.RawMessage // the state of the cluster at planning time
 	Steps   []Step
 	Finally []Step // cleanup steps; they run in order however the run ends, unless nothing was changed
-	// Exclusive locks the target even if all steps are Read steps. Set Exclusive if the target must not change during the run, as for a backup. Default: a read-only plan takes no lock.
+	// Exclusive locks the target even if all steps are Read steps. Set Exclusive if the target must
+	// not change during the run, as for a backup. Default: a read-only plan takes no lock.
 	Exclusive bool
-	// Lock is the name to lock instead of Target, so that the run can begin while Target has an unfinished run. The steps themselves must then exclude other drivers of Target. Default: Target.
+	// Lock is the name to lock instead of Target, so that the run can begin while Target has an
+	// unfinished run. The steps themselves must then exclude other drivers of Target. Default:
+	// Target.
 	Lock string
 }
 
-// Planner restores a plan from the kind, arguments and facts in the journal. A Planner must do no I/O; only the steps do.
+// Planner restores a plan from the kind, arguments and facts in the journal. A Planner must do no
+// I/O; only the steps do.
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
 
 // InsertAfter inserts steps after the step with the given ID. An unknown ID is [NotFound].
@@ -86,7 +107,8 @@ func (p *Plan) insertSteps(id string, offset int, steps []Step) error {
 
 var runIDPattern = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)
 
-// CheckRunID returns an [Invalid] error unless id is usable as a file name: 1 to 200 letters, digits, dots, underscores and hyphens, and not only dots.
+// CheckRunID returns an [Invalid] error unless id is usable as a file name: 1 to 200 letters,
+// digits, dots, underscores and hyphens, and not only dots.
 func CheckRunID(id string) error {
 	if runIDPattern.MatchString(id) && strings.Trim(id, ".") != "" {
 		return nil

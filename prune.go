@@ -8,13 +8,15 @@ import (
 	"time"
 )
 
-// Prune removes old runs and their requests, and returns the IDs of the removed runs, oldest first. Prune reads all runs, and removes each run for which all of the following hold:
+// Prune removes old runs and their requests, and returns the IDs of the removed runs, oldest first.
+// Prune reads all runs, and removes each run for which all of the following hold:
 //
 //   - The run ended before the given time.
 //   - No open run began before that end.
 //   - The run is a job, or a later run of the same kind on the same target is done.
 //
-// A corrupt run counts as open. Prune then removes the runs that it can, and also returns the corrupt run's error.
+// A corrupt run counts as open. Prune then removes the runs that it can, and also returns the
+// corrupt run's error.
 func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, err error) {
 	const op = "lifecycle.Prune"
 	heads, err := j.Find(ctx, Query{})

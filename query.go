@@ -5,14 +5,16 @@ import (
 	"time"
 )
 
-// JobKindPrefix is the prefix of the plan kind of a job's own run, such as "job/crus". The steps of that run are the job's hosts, and each host has a run of its own.
+// JobKindPrefix is the prefix of the plan kind of a job's own run, such as "job/crus". The steps of
+// that run are the job's hosts, and each host has a run of its own.
 const JobKindPrefix = "job/"
 
 // IsJob reports whether a plan kind belongs to a job's own run.
 func IsJob(kind string) bool { return strings.HasPrefix(kind, JobKindPrefix) }
 
 // JobOfRun returns the ID of the job to which a run on target would belong. A job's first run on a
-// host has the ID JOB-HOST, and later ones JOB-HOST_2 and so on. A single run may have such an ID too.
+// host has the ID JOB-HOST, and later ones JOB-HOST_2 and so on. A single run may have such an ID
+// too.
 func JobOfRun(run, target string) (job string, ok bool) {
 	if job, ok := strings.CutSuffix(run, "-"+target); ok {
 		return job, true
@@ -28,7 +30,8 @@ func JobOfRun(run, target string) (job string, ok bool) {
 type Query struct {
 	// Target matches the plan's target, also for read-only runs.
 	Target string
-	// Kind matches the plan's kind. A Kind that ends in "/" is a prefix: [JobKindPrefix] selects all jobs.
+	// Kind matches the plan's kind. A Kind that ends in "/" is a prefix: [JobKindPrefix] selects
+	// all jobs.
 	Kind string
 	// Open selects the runs that have not ended.
 	Open bool
@@ -65,6 +68,8 @@ type RunSummary struct {
 	Began    time.Time // time of the first record
 	Ended    time.Time // zero while the run is open
 
-	// Err is the error of [Journal.Records] for a run that is corrupt or has a newer format. Such a run has [StateOpen], because nothing proves its end. The other fields are set as far as the records can be read.
+	// Err is the error of [Journal.Records] for a run that is corrupt or has a newer format. Such a
+	// run has [StateOpen], because nothing proves its end. The other fields are set as far as the
+	// records can be read.
 	Err error `json:"-"`
 }

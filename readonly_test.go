@@ -15,7 +15,12 @@ import (
 func TestReadOnlyPlanTakesNoLock(t *testing.T) {
 	plan := func(id string, effect lifecycle.Effect, during func()) *lifecycle.Plan {
 		return &lifecycle.Plan{ID: id, Kind: string(effect), Target: "ncn-w001", Steps: []lifecycle.Step{
-			{ID: "step", Effect: effect, Do: func(ctx context.Context) error { during(); return lifecycle.CheckLease(ctx) }},
+			{
+				ID: "step", Effect: effect, Do: func(ctx context.Context) error {
+					during()
+					return lifecycle.CheckLease(ctx)
+				},
+			},
 		}}
 	}
 	idle := func() {}
@@ -24,12 +29,15 @@ func TestReadOnlyPlanTakesNoLock(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	close(stop)
-	for name, j := range map[string]lifecycle.Journal{"memory": &journal.Memory{}, "directory": journal.NewDir(t.TempDir())} {
+	for name, j := range map[string]lifecycle.Journal{
+		"memory": &journal.Memory{}, "directory": journal.NewDir(t.TempDir()),
+	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, in := t.Context(), lifecycle.WithJournal(j)
 			require.NoError(t, lifecycle.Run(ctx, plan("r1", lifecycle.Read, func() {
 				require.NoError(t, lifecycle.Run(ctx, plan("w1", lifecycle.Idempotent, idle), in))
-				require.ErrorIs(t, lifecycle.Resume(ctx, "r1", replan, in), lifecycle.Conflict, "one driver for each run")
+				require.ErrorIs(t, lifecycle.Resume(ctx, "r1", replan, in), lifecycle.Conflict,
+					"one driver for each run")
 			}), in))
 
 			err := lifecycle.Run(ctx, plan("r2", lifecycle.Read, idle), in, lifecycle.WithStop(stop))
@@ -40,7 +48,9 @@ func TestReadOnlyPlanTakesNoLock(t *testing.T) {
 
 				exclusive, cleaning := plan("x1", lifecycle.Read, idle), plan("x2", lifecycle.Read, idle)
 				exclusive.Exclusive = true
-				cleaning.Finally = []lifecycle.Step{{ID: "clean", Effect: lifecycle.Idempotent, Do: lifecycle.CheckLease}}
+				cleaning.Finally = []lifecycle.Step{
+					{ID: "clean", Effect: lifecycle.Idempotent, Do: lifecycle.CheckLease},
+				}
 				require.ErrorIs(t, lifecycle.Run(ctx, exclusive, in), lifecycle.Conflict)
 				require.ErrorIs(t, lifecycle.Run(ctx, cleaning, in), lifecycle.Conflict)
 			}), in))

@@ -8,18 +8,27 @@ import (
 	"slices"
 )
 
-// Resume continues an open run where it stopped. The planner restores the steps from the journal. If the steps differ from the recorded ones, Resume does nothing, and returns a [Conflict] that names the first difference.
+// Resume continues an open run where it stopped. The planner restores the steps from the journal.
+// If the steps differ from the recorded ones, Resume does nothing, and returns a [Conflict] that
+// names the first difference.
 //
-// A step that has a result is not repeated, unless it is a failed Finally step. For an interrupted step, Resume first calls Done, and repeats the step only if its effect has not happened. Without a Done function, an [Idempotent] step is repeated, and a [OneShot] step ends the run with [StateUnknown].
+// A step that has a result is not repeated, unless it is a failed Finally step. For an interrupted
+// step, Resume first calls Done, and repeats the step only if its effect has not happened. Without
+// a Done function, an [Idempotent] step is repeated, and a [OneShot] step ends the run with
+// [StateUnknown].
 //
-// Errors: [Precondition] if the run has ended; [Conflict] with a [LockedError] if the run has another driver; otherwise as for [Run].
+// Errors: [Precondition] if the run has ended; [Conflict] with a [LockedError] if the run has
+// another driver; otherwise as for [Run].
 func Resume(ctx context.Context, id string, planner Planner, opts ...Option) error {
 	return resumeOrRetryRun(ctx, "lifecycle.Resume", id, planner, false, opts)
 }
 
-// Retry reopens a run that ended in a state other than [StateDone], and continues at the step that failed. Completed steps are not repeated, unless they are Temporary. The Finally steps run again at the end. If a precondition no longer holds, the step fails, and the caller needs a new plan.
+// Retry reopens a run that ended in a state other than [StateDone], and continues at the step that
+// failed. Completed steps are not repeated, unless they are Temporary. The Finally steps run again
+// at the end. If a precondition no longer holds, the step fails, and the caller needs a new plan.
 //
-// Errors: [Precondition] if the run is open or done, or if a later run has changed the target and this run is not read-only; otherwise as for [Resume].
+// Errors: [Precondition] if the run is open or done, or if a later run has changed the target and
+// this run is not read-only; otherwise as for [Resume].
 func Retry(ctx context.Context, id string, planner Planner, opts ...Option) error {
 	return resumeOrRetryRun(ctx, "lifecycle.Retry", id, planner, true, opts)
 }
@@ -79,12 +88,14 @@ func resumeOrRetryRun(ctx context.Context, op, id string, planner Planner, again
 	d.resumed = true
 	d.replayRecords(records)
 	if err := d.appendRecord(ctx, next); err != nil {
-		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, StateOpen, err}}, d.releaseLease(ctx))
+		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, StateOpen, err}},
+			d.releaseLease(ctx))
 	}
 	return d.drivePlan(ctx, op)
 }
 
-// checkTargetUnchangedSince refuses to retry a run when a later run has changed the target. The retry could undo the later run's changes.
+// checkTargetUnchangedSince refuses to retry a run when a later run has changed the target. The
+// retry could undo the later run's changes.
 func checkTargetUnchangedSince(ctx context.Context, j Journal, target string, last Record) error {
 	heads, err := j.Find(ctx, Query{Target: target})
 	if err != nil {
@@ -146,7 +157,8 @@ func (d *driver) replayRecords(records []Record) {
 	}
 }
 
-// resetTemporarySteps makes the run repeat its Temporary steps, which the Finally steps have undone, if any other step is still to be done.
+// resetTemporarySteps makes the run repeat its Temporary steps, which the Finally steps have
+// undone, if any other step is still to be done.
 func (d *driver) resetTemporarySteps() {
 	left := func(s Step) bool { _, ended := d.results[s.ID]; return !s.Temporary && !ended }
 	if !slices.ContainsFunc(d.plan.Steps, left) {
@@ -159,7 +171,8 @@ func (d *driver) resetTemporarySteps() {
 	}
 }
 
-// checkSameSteps names the first difference between the steps of a run and those that the planner makes now.
+// checkSameSteps names the first difference between the steps of a run and those that the planner
+// makes now.
 func checkSameSteps(was, is *PlanRecord) error {
 	differ := func(where string, a, b []StepRecord) error {
 		for i := range max(len(a), len(b)) {
@@ -171,12 +184,14 @@ func checkSameSteps(was, is *PlanRecord) error {
 				y = b[i]
 			}
 			if x.ID == y.ID && !bytes.Equal(x.Args, y.Args) {
-				return OpErrorf(Conflict, "lifecycle.Resume", "%s %d of the run, %q, has the arguments %s, the planner makes it with %s: resume with the "+
-					"program and options that began the run", where, i+1, x.ID, x.Args, y.Args)
+				return OpErrorf(Conflict, "lifecycle.Resume",
+					"%s %d of the run, %q, has the arguments %s, the planner makes it with %s: resume with the "+
+						"program and options that began the run", where, i+1, x.ID, x.Args, y.Args)
 			}
 			if x.ID != y.ID || x.Effect != y.Effect {
-				return OpErrorf(Conflict, "lifecycle.Resume", "%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
-					"program and options that began the run", where, i+1, x.ID, x.Effect, y.ID, y.Effect)
+				return OpErrorf(Conflict, "lifecycle.Resume",
+					"%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
+						"program and options that began the run", where, i+1, x.ID, x.Effect, y.ID, y.Effect)
 			}
 		}
 		return nil

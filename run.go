@@ -15,7 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// StateError carries the state of a run that did not complete. Errors of [Run], [Resume], [Retry] and [Cancel] have a StateError in their chain, unless the call was refused before it began or continued a run, for example for an invalid plan.
+// StateError carries the state of a run that did not complete. Errors of [Run], [Resume], [Retry]
+// and [Cancel] have a StateError in their chain, unless the call was refused before it began or
+// continued a run, for example for an invalid plan.
 type StateError struct {
 	Run   string
 	State State
@@ -57,7 +59,8 @@ func CauseText(err error) string {
 	}
 }
 
-// StateOf returns the state in err's [StateError]. StateOf returns [StateDone] for nil, and "" for an error without a StateError.
+// StateOf returns the state in err's [StateError]. StateOf returns [StateDone] for nil, and "" for
+// an error without a StateError.
 func StateOf(err error) State {
 	if err == nil {
 		return StateDone
@@ -69,13 +72,19 @@ func StateOf(err error) State {
 	return ""
 }
 
-// Run executes a plan step by step, and skips the steps that are already done. For every other step, Run checks the precondition, records the intent, makes the change and records the result. The Finally steps run however the run ends, unless nothing was changed. A panic in a step fails the step. After a panic in an observer, only the Finally steps still run.
+// Run executes a plan step by step, and skips the steps that are already done. For every other
+// step, Run checks the precondition, records the intent, makes the change and records the result.
+// The Finally steps run however the run ends, unless nothing was changed. A panic in a step fails
+// the step. After a panic in an observer, only the Finally steps still run.
 //
 // A run locks its target until the run ends, unless all its steps only read; see [Plan.Exclusive].
 //
-// Run returns nil if all steps are done, including the Finally steps. Once the run has begun, its error carries a [StateError]. [StateOpen] means that the run was stopped or interrupted, or lost its journal or its lease; continue it with [Resume].
+// Run returns nil if all steps are done, including the Finally steps. Once the run has begun, its
+// error carries a [StateError]. [StateOpen] means that the run was stopped or interrupted, or lost
+// its journal or its lease; continue it with [Resume].
 //
-// Errors without a StateError: [Invalid] for an invalid plan; [Conflict] if the target is locked or the plan's ID exists.
+// Errors without a StateError: [Invalid] for an invalid plan; [Conflict] if the target is locked or
+// the plan's ID exists.
 func Run(ctx context.Context, p *Plan, opts ...Option) error {
 	const op = "lifecycle.Run"
 	if err := p.validate(op); err != nil {
@@ -98,7 +107,8 @@ func Run(ctx context.Context, p *Plan, opts ...Option) error {
 		if KindOf(err) == Unknown { // the plan may have been written: the run is then open
 			state = StateOpen
 		}
-		return errors.Join(&Error{Op: op, Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}}, d.releaseLease(ctx))
+		return errors.Join(&Error{Op: op, Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}},
+			d.releaseLease(ctx))
 	}
 	return d.drivePlan(ctx, op)
 }
@@ -121,7 +131,10 @@ type driver struct {
 }
 
 func newDriver(c Config, p *Plan) *driver {
-	return &driver{Config: c, observers: guard.NewObservers[Event](c.Observers), plan: p, results: map[string]Record{}, intents: map[string]bool{}}
+	return &driver{
+		Config: c, observers: guard.NewObservers[Event](c.Observers), plan: p, results: map[string]Record{},
+		intents: map[string]bool{},
+	}
 }
 
 // stopError marks an error that stops a run and leaves it open.
@@ -165,7 +178,8 @@ func (d *driver) runSteps(ctx context.Context) error {
 			if r.Outcome != OutcomeFailed {
 				continue
 			}
-			return &Error{Op: "lifecycle.Step", Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)} // failed before a crash
+			// failed before a crash
+			return &Error{Op: "lifecycle.Step", Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)}
 		}
 		if err := d.checkStopOrCancel(ctx); err != nil {
 			var stop stopError
@@ -231,7 +245,9 @@ func (d *driver) runStep(ctx context.Context, s Step) error {
 		return stopError{OpErrorf(Canceled, "lifecycle.Step", "interrupted in step %s: %w", s.ID, err)}
 	}
 	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*JournalOutageError))) {
-		return stopError{OpErrorf(Unavailable, "lifecycle.Step", "the journal did not answer in step %s: %w", s.ID, err)}
+		return stopError{
+			OpErrorf(Unavailable, "lifecycle.Step", "the journal did not answer in step %s: %w", s.ID, err),
+		}
 	}
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: outcome, Message: d.stepMessage.Load().(string)}
 	if err != nil {
@@ -256,14 +272,17 @@ func (d *driver) recordResult(ctx context.Context, s Step, rec Record) error {
 	return nil
 }
 
-// maxEffectChecks limits the checks, one per second, for the effect of a command that was sent right before its driver died.
+// maxEffectChecks limits the checks, one per second, for the effect of a command that was sent
+// right before its driver died.
 const maxEffectChecks = 10
 
-// recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is canceled. The target may have completed the change by itself.
+// recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is
+// canceled. The target may have completed the change by itself.
 func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause error) error {
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
-	looked, done := OpErrorf(Unknown, "lifecycle.Step", "no check can tell whether step %s took effect: look at the target", s.ID), false
+	looked, done := OpErrorf(Unknown, "lifecycle.Step",
+		"no check can tell whether step %s took effect: look at the target", s.ID), false
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
 		looked = guard.Call("the step", func() (err error) {
@@ -301,7 +320,8 @@ func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error)
 	for {
 		outcome, err := d.attemptStep(ctx, s)
 		isTemporary := KindOf(err).Temporary() || KindOf(err) == Unknown
-		if s.Recover == nil || !isTemporary || errors.As(err, new(stopError)) || ctx.Err() != nil || d.journalUnreachable.Load() {
+		if s.Recover == nil || !isTemporary || errors.As(err, new(stopError)) || ctx.Err() != nil ||
+			d.journalUnreachable.Load() {
 			return outcome, err
 		}
 		switch again, gaveUp := s.Recover(d.stepContext(ctx, s), err); {
@@ -315,7 +335,8 @@ func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error)
 	}
 }
 
-// attemptStep skips a step that is already done. Otherwise it checks the precondition, records the intent and makes the change.
+// attemptStep skips a step that is already done. Otherwise it checks the precondition, records the
+// intent and makes the change.
 func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
@@ -325,7 +346,8 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 		done, err := d.runCheckWithRetry(ctx, s, s.Done)
 		if err != nil {
 			if begun && s.Effect == OneShot {
-				return "", OpErrorf(Unknown, "lifecycle.Step", "step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
+				return "", OpErrorf(Unknown, "lifecycle.Step",
+					"step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
 			}
 			return "", err
 		}
@@ -333,10 +355,13 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 			return OutcomeFound, nil
 		}
 	case begun && s.Effect == OneShot:
-		return "", OpErrorf(Unknown, "lifecycle.Step", "step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
+		return "", OpErrorf(Unknown, "lifecycle.Step",
+			"step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
 	}
 	if s.Precondition != nil {
-		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) { return true, s.Precondition(ctx) }); err != nil {
+		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
+			return true, s.Precondition(ctx)
+		}); err != nil {
 			return "", err
 		}
 	}
@@ -353,7 +378,8 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	return OutcomeDone, nil
 }
 
-// checkEffectAfterError decides the outcome of a step whose Do failed. If the answer was lost, the target is checked, and the change is never repeated (I9).
+// checkEffectAfterError decides the outcome of a step whose Do failed. If the answer was lost, the
+// target is checked, and the change is never repeated (I9).
 func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error) (Outcome, error) {
 	switch KindOf(err) {
 	case Unknown, Timeout, Unavailable, Canceled:
@@ -365,7 +391,8 @@ func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error
 	}
 	if s.Done == nil {
 		if s.Effect == OneShot {
-			return "", OpErrorf(Unknown, "lifecycle.Step", "no check can tell whether step %s took effect: look at the target: %w", s.ID, err)
+			return "", OpErrorf(Unknown, "lifecycle.Step",
+				"no check can tell whether step %s took effect: look at the target: %w", s.ID, err)
 		}
 		return "", err
 	}
@@ -374,7 +401,8 @@ func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error
 	done, looked := d.runCheckWithRetry(ctx, s, s.Done)
 	switch {
 	case looked != nil && s.Effect == OneShot:
-		return "", OpErrorf(Unknown, "lifecycle.Step", "%w; and the check whether it took effect failed: %w", err, looked)
+		return "", OpErrorf(Unknown, "lifecycle.Step",
+			"%w; and the check whether it took effect failed: %w", err, looked)
 	case looked == nil && done:
 		return OutcomeDone, nil
 	case looked == nil && KindOf(err) == Unknown: // the check has answered: no longer unknown
@@ -386,18 +414,21 @@ func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error
 // checkInterval is the pause before a check that got no answer is retried.
 const checkInterval = 5 * time.Second
 
-// runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check are retried until the step's timeout:
-// a run that ended here would leave the target half changed.
-func (d *driver) runCheckWithRetry(ctx context.Context, s Step, check func(context.Context) (bool, error)) (bool, error) {
+// runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check
+// are retried until the step's timeout: a run that ended here would leave the target half changed.
+func (d *driver) runCheckWithRetry(
+	ctx context.Context, s Step, check func(context.Context) (bool, error),
+) (bool, error) {
 	found, err := check(ctx)
 	if err == nil || !d.changed || !KindOf(err).Temporary() {
 		return found, err
 	}
-	err = Wait(ctx, "an answer to "+s.ID, checkInterval, cmp.Or(s.Timeout, DefaultStepTimeout), func(ctx context.Context) (bool, string, error) {
-		var err error
-		found, err = check(ctx)
-		return err == nil, "", err
-	})
+	err = Wait(ctx, "an answer to "+s.ID, checkInterval, cmp.Or(s.Timeout, DefaultStepTimeout),
+		func(ctx context.Context) (bool, string, error) {
+			var err error
+			found, err = check(ctx)
+			return err == nil, "", err
+		})
 	return found, err
 }
 
@@ -408,7 +439,8 @@ func (d *driver) stepContextWithTimeout(parent context.Context, s Step) (context
 func (d *driver) stepContext(parent context.Context, s Step) context.Context {
 	ctx := context.WithValue(parent, driverKey{}, d)
 	return context.WithValue(ctx, executionKey{}, Execution{
-		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor, Request: d.Request,
+		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor,
+		Request: d.Request,
 		Resumed: d.resumed,
 	})
 }
@@ -452,7 +484,9 @@ func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (State
 	return state, all
 }
 
-// recordEarlyEndCause records that the run is ending early. A resumed run then starts no further step, because a Finally step may have undone its preconditions. A run whose steps are all done needs no such record.
+// recordEarlyEndCause records that the run is ending early. A resumed run then starts no further
+// step, because a Finally step may have undone its preconditions. A run whose steps are all done
+// needs no such record.
 func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
@@ -544,7 +578,8 @@ func (p *Plan) validate(op string) error {
 		case s.Do == nil:
 			return Errorf(Invalid, op, p.Target, "step %s has no Do: set it", s.ID)
 		case s.Effect != Read && s.Effect != Idempotent && s.Effect != OneShot:
-			return Errorf(Invalid, op, p.Target, "step %s has the effect %q: want read, idempotent or one-shot", s.ID, s.Effect)
+			return Errorf(Invalid, op, p.Target, "step %s has the effect %q: want read, idempotent or one-shot",
+				s.ID, s.Effect)
 		}
 		seen[s.ID] = true
 	}
@@ -555,11 +590,15 @@ func (p *Plan) toRecord() *PlanRecord {
 	list := func(steps []Step) []StepRecord {
 		var out []StepRecord
 		for _, s := range steps {
-			out = append(out, StepRecord{ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compactJSON(s.Args)})
+			out = append(out, StepRecord{
+				ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compactJSON(s.Args),
+			})
 		}
 		return out
 	}
-	r := &PlanRecord{Kind: p.Kind, Target: p.Target, Args: p.Args, Facts: p.Facts, Steps: list(p.Steps), Finally: list(p.Finally)}
+	r := &PlanRecord{
+		Kind: p.Kind, Target: p.Target, Args: p.Args, Facts: p.Facts, Steps: list(p.Steps), Finally: list(p.Finally),
+	}
 	writes := slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), func(s Step) bool { return s.Effect != Read })
 	if !writes && !p.Exclusive {
 		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix

@@ -20,7 +20,8 @@ import (
 // faultyJournal is a journal that fails, or holds a request, as the test sets.
 type faultyJournal struct {
 	lifecycle.Journal
-	canceled bool                           // a request to cancel that does not outlive the controller, as that of a host's deadline
+	// a request to cancel that does not outlive the controller, as that of a host's deadline
+	canceled bool
 	acquire  func(target, run string) error // nil means no trouble
 	records  func(run string) error         // nil means no trouble
 }
@@ -72,12 +73,16 @@ func lastRecord(t *testing.T, j lifecycle.Journal, run string) lifecycle.Record 
 	return lifecycle.Record{Type: last.Type, State: last.State, Kind: last.Kind, Message: last.Message}
 }
 
-// Wherever a canceled or failed run is killed after its end has begun, the resumed run only ends, in the same state and for
-// the same reason (I7, I12).
+// Wherever a canceled or failed run is killed after its end has begun, the resumed run only ends,
+// in the same state and for the same reason (I7, I12).
 func TestResumedRunEndsInSameState(t *testing.T) {
 	for name, set := range map[string]func(*scriptedPlan, *faultyJournal){
-		"canceled": func(s *scriptedPlan, j *faultyJournal) { s.on["do b"] = func(context.Context) { j.canceled = true } },
-		"failed":   func(s *scriptedPlan, _ *faultyJournal) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
+		"canceled": func(s *scriptedPlan, j *faultyJournal) {
+			s.on["do b"] = func(context.Context) { j.canceled = true }
+		},
+		"failed": func(s *scriptedPlan, _ *faultyJournal) {
+			s.fail["before c"] = newTestError(lifecycle.Precondition)
+		},
 		"unknown": func(s *scriptedPlan, _ *faultyJournal) {
 			s.fail["do c"] = newTestError(lifecycle.Unavailable)
 			s.on["do c"] = func(context.Context) { s.fail["done c"] = newTestError(lifecycle.Denied) }
@@ -103,9 +108,11 @@ func TestResumedRunEndsInSameState(t *testing.T) {
 				set(s, in)
 				require.Error(t, lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(in)))
 				j.OnAppend(nil)
-				if ending = slices.Contains(s.calls, "done z"); ending && kill > 0 && lastRecord(t, j, "run-1").Type != lifecycle.RecordEnd {
+				if ending = slices.Contains(s.calls, "done z"); ending && kill > 0 &&
+					lastRecord(t, j, "run-1").Type != lifecycle.RecordEnd {
 					s.calls, s.fail = nil, map[string]error{} // what failed would work now
-					require.Error(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)), "killed at %d", kill)
+					require.Error(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s),
+						lifecycle.WithJournal(j)), "killed at %d", kill)
 					require.NotContains(t, s.calls, "do c", "killed at %d", kill)
 					require.True(t, s.done["z"])
 				}
@@ -149,9 +156,10 @@ func TestResumeDoesNotRepeatFinally(t *testing.T) {
 	})
 	require.Error(t, lifecycle.Run(ctx, plan(), lifecycle.WithJournal(first)))
 	j.OnAppend(nil)
-	err := lifecycle.Resume(t.Context(), "run-1", func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-		return plan(), nil
-	}, lifecycle.WithJournal(j))
+	err := lifecycle.Resume(t.Context(), "run-1",
+		func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+			return plan(), nil
+		}, lifecycle.WithJournal(j))
 	require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err), "%v", err)
 	require.Equal(t, 1, did)
 	require.True(t, s.done["z"])
@@ -188,29 +196,34 @@ func TestCheckLeaseRetries(t *testing.T) {
 					require.NotContains(t, s.calls, "do z")
 					time.Sleep(time.Hour)
 					s.on, s.fail = nil, nil
-					require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
+					require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s),
+						lifecycle.WithJournal(j)))
 				}
 			})
 		})
 	}
 }
 
-// A step that reaches its timeout while it reads the journal has failed; its run does not stay open.
+// A step that reaches its timeout while it reads the journal has failed; its run does not stay
+// open.
 func TestTimeoutDuringCheckLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &faultyJournal{Journal: journal.NewMemory()}
-		step := lifecycle.Step{ID: "a", Effect: lifecycle.Idempotent, Timeout: time.Second, Do: func(ctx context.Context) error {
-			j.records = func(string) error { <-ctx.Done(); return ctx.Err() }
-			err := lifecycle.CheckLease(ctx)
-			j.records = nil
-			return err
-		}}
+		step := lifecycle.Step{ID: "a", Effect: lifecycle.Idempotent, Timeout: time.Second,
+			Do: func(ctx context.Context) error {
+				j.records = func(string) error { <-ctx.Done(); return ctx.Err() }
+				err := lifecycle.CheckLease(ctx)
+				j.records = nil
+				return err
+			}}
 		p := &lifecycle.Plan{ID: "r", Kind: "test", Target: "ncn-w001", Steps: []lifecycle.Step{step}}
-		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))))
+		require.Equal(t, lifecycle.StateFailed,
+			lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))))
 	})
 }
 
-// A panic in the caller's code fails the run. The error names the place, the Finally steps run, and the target is released.
+// A panic in the caller's code fails the run. The error names the place, the Finally steps run, and
+// the target is released.
 func TestPanicFailsTheRun(t *testing.T) {
 	boom := func(context.Context) { panic("a bug") }
 	for name, c := range map[string]struct {
@@ -218,11 +231,29 @@ func TestPanicFailsTheRun(t *testing.T) {
 		state lifecycle.State
 		tidy  bool
 	}{
-		"Do":           {func(s *scriptedPlan) lifecycle.Observer { s.on["do c"] = boom; return nil }, lifecycle.StateFailed, true},
-		"Done":         {func(s *scriptedPlan) lifecycle.Observer { s.on["done c"] = boom; return nil }, lifecycle.StateFailed, true},
-		"Before":       {func(s *scriptedPlan) lifecycle.Observer { s.on["before b"] = boom; return nil }, lifecycle.StateRefused, false},
-		"Finally":      {func(s *scriptedPlan) lifecycle.Observer { s.on["do z"] = boom; return nil }, lifecycle.StateNeedsHuman, true},
-		"the observer": {func(*scriptedPlan) lifecycle.Observer { return func(lifecycle.Event) { panic("a bug") } }, lifecycle.StateRefused, false},
+		"Do": {
+			func(s *scriptedPlan) lifecycle.Observer { s.on["do c"] = boom; return nil }, lifecycle.StateFailed, true,
+		},
+		"Done": {
+			func(s *scriptedPlan) lifecycle.Observer { s.on["done c"] = boom; return nil }, lifecycle.StateFailed, true,
+		},
+		"Before": {
+			func(s *scriptedPlan) lifecycle.Observer {
+				s.on["before b"] = boom
+				return nil
+			}, lifecycle.StateRefused, false,
+		},
+		"Finally": {
+			func(s *scriptedPlan) lifecycle.Observer {
+				s.on["do z"] = boom
+				return nil
+			}, lifecycle.StateNeedsHuman, true,
+		},
+		"the observer": {
+			func(*scriptedPlan) lifecycle.Observer {
+				return func(lifecycle.Event) { panic("a bug") }
+			}, lifecycle.StateRefused, false,
+		},
 		"the observer, half-way": {func(*scriptedPlan) lifecycle.Observer {
 			return func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventResult && e.Step == "b" {
@@ -261,16 +292,20 @@ func TestPanicFailsTheRun(t *testing.T) {
 func TestCancelWhileAnotherRunHoldsLock(t *testing.T) {
 	for holder, kind := range map[string]lifecycle.Kind{"run-1": "", "run-2": lifecycle.Conflict} {
 		s, j := newScriptedPlan(), journal.NewMemory()
-		runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
+		runUntilCrash(t, s, j, func(r lifecycle.Record) bool {
+			return r.Type == lifecycle.RecordResult && r.Step == "b"
+		})
 		in := &faultyJournal{Journal: j, acquire: func(string, string) error {
-			return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w", &lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
+			return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w",
+				&lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
 		}}
 		err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(in))
 		require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 	}
 }
 
-// racingEndJournal is a journal with a run that another process ends right before or after a request to cancel it.
+// racingEndJournal is a journal with a run that another process ends right before or after a
+// request to cancel it.
 type racingEndJournal struct {
 	*faultyJournal
 	before, after func()
@@ -286,8 +321,12 @@ func (j racingEndJournal) Signal(ctx context.Context, run string, req lifecycle.
 func TestCancelWhileTheRunEnds(t *testing.T) {
 	for _, canceled := range []bool{true, false} {
 		s, j := newScriptedPlan(), journal.NewMemory()
-		runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
-		end, never := func() { _ = lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)) }, func() {}
+		runUntilCrash(t, s, j, func(r lifecycle.Record) bool {
+			return r.Type == lifecycle.RecordResult && r.Step == "b"
+		})
+		end, never := func() {
+			_ = lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
+		}, func() {}
 		in := racingEndJournal{&faultyJournal{Journal: j}, end, never}
 		if canceled {
 			in.before, in.after = never, end
@@ -303,8 +342,8 @@ func TestCancelWhileTheRunEnds(t *testing.T) {
 	}
 }
 
-// A program that lacks a step of the run cannot end it. The error says that the request stays: the program that has the step ends the
-// run when it resumes it.
+// A program that lacks a step of the run cannot end it. The error says that the request stays: the
+// program that has the step ends the run when it resumes it.
 func TestCancelWithoutTheSteps(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
@@ -333,11 +372,13 @@ func TestRunStopsWhenJournalReplaced(t *testing.T) {
 	require.NoDirExists(t, dir)
 }
 
-// A retried run continues at the step that failed. Steps that are done are not repeated, the Finally steps run again, and older
-// requests to cancel are ignored.
+// A retried run continues at the step that failed. Steps that are done are not repeated, the
+// Finally steps run again, and older requests to cancel are ignored.
 func TestRetry(t *testing.T) {
 	for name, fail := range map[string]func(*scriptedPlan, *journal.Memory){
-		"failed": func(s *scriptedPlan, _ *journal.Memory) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
+		"failed": func(s *scriptedPlan, _ *journal.Memory) {
+			s.fail["before c"] = newTestError(lifecycle.Precondition)
+		},
 		"canceled": func(s *scriptedPlan, j *journal.Memory) {
 			s.on["do b"] = func(ctx context.Context) {
 				require.NoError(t, j.Signal(ctx, "run-1", lifecycle.Request{Action: lifecycle.ActionCancel}))
@@ -354,7 +395,8 @@ func TestRetry(t *testing.T) {
 			status, err := lifecycle.StatusOf(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateDone, status.State)
-			require.ErrorIs(t, lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)), lifecycle.Precondition)
+			require.ErrorIs(t, lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)),
+				lifecycle.Precondition)
 		})
 	}
 }
@@ -364,13 +406,15 @@ func TestResumeComparesArguments(t *testing.T) {
 	version, j := `{"version": "7.2"}`, journal.NewMemory()
 	plan := func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 		return &lifecycle.Plan{ID: "run-1", Kind: "flash", Target: "node", Steps: []lifecycle.Step{{
-			ID: "flash", Effect: lifecycle.Idempotent, Args: json.RawMessage(version), Do: func(context.Context) error { return nil },
+			ID: "flash", Effect: lifecycle.Idempotent, Args: json.RawMessage(version),
+			Do: func(context.Context) error { return nil },
 		}}}, nil
 	}
 	stop := make(chan struct{})
 	close(stop)
 	p, _ := plan(t.Context(), "", nil, nil)
-	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
+	require.Equal(t, lifecycle.StateOpen,
+		lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
 	version = `{"version": "9.9"}`
 	err := lifecycle.Resume(t.Context(), "run-1", plan, lifecycle.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Conflict)
@@ -395,17 +439,22 @@ func TestRetryOfASupersededRun(t *testing.T) {
 }
 
 func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
-	for canceledIn, want := range map[string]lifecycle.State{"drain": lifecycle.StateCanceled, "reboot": lifecycle.StateDone} {
+	for canceledIn, want := range map[string]lifecycle.State{
+		"drain": lifecycle.StateCanceled, "reboot": lifecycle.StateDone,
+	} {
 		j := journal.NewMemory()
 		p := &lifecycle.Plan{ID: "run", Kind: "toy", Target: "n1"}
 		for _, id := range []string{"drain", "reboot", "resume"} {
 			do := func(ctx context.Context) error {
 				if id == canceledIn {
-					require.NoError(t, j.Signal(ctx, p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "me"}))
+					require.NoError(t, j.Signal(ctx, p.ID,
+						lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "me"}))
 				}
 				return lifecycle.SafePoint(ctx)
 			}
-			p.Steps = append(p.Steps, lifecycle.Step{ID: id, Effect: lifecycle.Idempotent, Do: do, Commits: id == "reboot"})
+			p.Steps = append(p.Steps, lifecycle.Step{
+				ID: id, Effect: lifecycle.Idempotent, Do: do, Commits: id == "reboot",
+			})
 		}
 		require.Equal(t, want, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))), canceledIn)
 	}
@@ -415,7 +464,8 @@ func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
 func TestJournalOutageInAStepLeavesTheRunOpen(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	s.fail["before c"] = lifecycle.Internal.Errorf("%w", &lifecycle.JournalOutageError{Err: errors.New("no quorum")})
-	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))))
+	require.Equal(t, lifecycle.StateOpen,
+		lifecycle.StateOf(lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))))
 	clear(s.fail)
 	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
 }

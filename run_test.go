@@ -36,7 +36,10 @@ func (s *scriptedPlan) recordCall(ctx context.Context, what, id string) error {
 func (s *scriptedPlan) newStep(id string, effect lifecycle.Effect) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Summary: "do " + id, Effect: effect,
-		Done:         func(ctx context.Context) (bool, error) { err := s.recordCall(ctx, "done", id); return s.done[id], err },
+		Done: func(ctx context.Context) (bool, error) {
+			err := s.recordCall(ctx, "done", id)
+			return s.done[id], err
+		},
 		Precondition: func(ctx context.Context) error { return s.recordCall(ctx, "before", id) },
 		Do: func(ctx context.Context) error {
 			err := s.recordCall(ctx, "do", id)
@@ -51,7 +54,9 @@ func (s *scriptedPlan) newStep(id string, effect lifecycle.Effect) lifecycle.Ste
 func (s *scriptedPlan) newPlan() *lifecycle.Plan {
 	return &lifecycle.Plan{
 		ID: "run-1", Kind: "test", Target: "node", Args: json.RawMessage(`{"a":1}`), Facts: json.RawMessage(`{"f":2}`),
-		Steps:   []lifecycle.Step{s.newStep("a", lifecycle.Read), s.newStep("b", lifecycle.Idempotent), s.newStep("c", lifecycle.OneShot)},
+		Steps: []lifecycle.Step{
+			s.newStep("a", lifecycle.Read), s.newStep("b", lifecycle.Idempotent), s.newStep("c", lifecycle.OneShot),
+		},
 		Finally: []lifecycle.Step{s.newStep("z", lifecycle.Idempotent)},
 	}
 }
@@ -87,15 +92,18 @@ func TestRunStates(t *testing.T) {
 			calls: slices.Concat(expectedCalls("a"), []string{"done b"}, expectedCalls("c", "z")),
 		},
 		"a precondition at first: refused, and no Finally": {
-			set: func(s *scriptedPlan) { s.fail["before b"] = newTestError(lifecycle.Precondition) }, state: lifecycle.StateRefused, kind: lifecycle.Precondition,
+			set:   func(s *scriptedPlan) { s.fail["before b"] = newTestError(lifecycle.Precondition) },
+			state: lifecycle.StateRefused, kind: lifecycle.Precondition,
 			calls: slices.Concat(expectedCalls("a"), []string{"done b", "before b"}),
 		},
 		"a precondition later: failed, and Finally runs": {
-			set: func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) }, state: lifecycle.StateFailed, kind: lifecycle.Precondition,
+			set:   func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
+			state: lifecycle.StateFailed, kind: lifecycle.Precondition,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done c", "before c"}, expectedCalls("z")),
 		},
 		"a step fails": {
-			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Denied) }, state: lifecycle.StateFailed, kind: lifecycle.Denied,
+			set:   func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Denied) },
+			state: lifecycle.StateFailed, kind: lifecycle.Denied,
 			calls: slices.Concat(expectedCalls("a", "b"), expectedCalls("z")),
 		},
 		"a lost answer is looked for, and found": {
@@ -103,14 +111,17 @@ func TestRunStates(t *testing.T) {
 				s.fail["do c"] = newTestError(lifecycle.Unknown)
 				s.on["do c"] = func(context.Context) { s.done["c"] = true }
 			},
-			state: lifecycle.StateDone, calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
+			state: lifecycle.StateDone,
+			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"a lost answer is looked for, and it did not happen": {
-			set: func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) }, state: lifecycle.StateFailed, kind: lifecycle.Timeout,
+			set:   func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) },
+			state: lifecycle.StateFailed, kind: lifecycle.Timeout,
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"an unknown outcome is known when it was looked at": {
-			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Unknown) }, state: lifecycle.StateFailed, kind: lifecycle.Unavailable,
+			set:   func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Unknown) },
+			state: lifecycle.StateFailed, kind: lifecycle.Unavailable,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done b"}, expectedCalls("z")),
 		},
 		"a lost answer, and looking fails": {
@@ -160,7 +171,8 @@ func TestRunRecords(t *testing.T) {
 		s.calls = append(s.calls, fmt.Sprintf("journal has %s of %s", last.Type, last.Step))
 	}
 	s.on["do b"], s.on["before c"] = seen, seen
-	require.NoError(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j), lifecycle.WithActor("ops"), lifecycle.WithRequestID("r-9")))
+	require.NoError(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j), lifecycle.WithActor("ops"),
+		lifecycle.WithRequestID("r-9")))
 	require.Contains(t, s.calls, "journal has intent of b")
 	require.Contains(t, s.calls, "journal has result of b")
 	records, err := j.Records(t.Context(), "run-1")
@@ -171,7 +183,10 @@ func TestRunRecords(t *testing.T) {
 		require.Equal(t, "r-9", r.Request)
 		got = append(got, fmt.Sprintf("%s %s%s%s", r.Type, r.Step, r.Outcome, r.State))
 	}
-	want := []string{"plan ", "result adone", "intent b", "result bdone", "intent c", "result cdone", "intent z", "result zdone", "end done"}
+	want := []string{
+		"plan ", "result adone", "intent b", "result bdone", "intent c", "result cdone", "intent z",
+		"result zdone", "end done",
+	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("records (-want +got):\n%s", diff)
 	}
@@ -195,7 +210,8 @@ func TestRunRefusesBadPlans(t *testing.T) {
 	}
 }
 
-// runUntilCrash runs the plan until the record that f names is durable, and ends the controller there.
+// runUntilCrash runs the plan until the record that f names is durable, and ends the controller
+// there.
 func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, f func(lifecycle.Record) bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -246,7 +262,9 @@ func TestResume(t *testing.T) {
 			at: intent("c"), state: lifecycle.StateDone, calls: expectedCalls("c", "z"),
 		},
 		"an intent that cannot be looked at": {
-			at: intent("c"), set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, state: lifecycle.StateUnknown,
+			at: intent("c"), set: func(s *scriptedPlan) {
+				s.fail["done c"] = newTestError(lifecycle.Denied)
+			}, state: lifecycle.StateUnknown,
 			calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
 		},
 		"in Finally": {
@@ -288,8 +306,11 @@ func TestResumeRefuses(t *testing.T) {
 		says    string
 	}{
 		"an unknown run": {run: "run-9", planner: newTestPlanner, kind: lifecycle.NotFound},
-		"no planner":     {run: "run-1", planner: func(*scriptedPlan) lifecycle.Planner { return nil }, kind: lifecycle.Invalid},
-		"other steps": {run: "run-1", kind: lifecycle.Conflict, says: `step 2 of the run is "b" (idempotent), the planner makes "x" (idempotent)`,
+		"no planner": {
+			run: "run-1", planner: func(*scriptedPlan) lifecycle.Planner { return nil }, kind: lifecycle.Invalid,
+		},
+		"other steps": {run: "run-1", kind: lifecycle.Conflict,
+			says: `step 2 of the run is "b" (idempotent), the planner makes "x" (idempotent)`,
 			planner: func(s *scriptedPlan) lifecycle.Planner {
 				return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 					p := s.newPlan()
@@ -320,11 +341,14 @@ func TestResumeRefuses(t *testing.T) {
 func TestResumeEndedRun(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	require.NoError(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)))
-	require.ErrorIs(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)), lifecycle.Precondition)
-	require.ErrorIs(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)), lifecycle.Conflict, "the same run again")
+	require.ErrorIs(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)),
+		lifecycle.Precondition)
+	require.ErrorIs(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)), lifecycle.Conflict,
+		"the same run again")
 }
 
-// A canceled context interrupts the run, which stays open. Resume checks whether the interrupted step took effect.
+// A canceled context interrupts the run, which stays open. Resume checks whether the interrupted
+// step took effect.
 func TestInterrupted(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -345,7 +369,8 @@ func TestCancelWhileDriven(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	other := j.Controller("other")
 	s.on["do b"] = func(ctx context.Context) {
-		require.NoError(t, lifecycle.Cancel(ctx, "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(other), lifecycle.WithActor("ops")))
+		require.NoError(t, lifecycle.Cancel(ctx, "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(other),
+			lifecycle.WithActor("ops")))
 	}
 	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j.Controller("driver")))
 	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
@@ -354,8 +379,8 @@ func TestCancelWhileDriven(t *testing.T) {
 	require.Contains(t, s.calls, "do z")
 }
 
-// Canceling a run that was killed inside a step first checks whether the step took effect, so that every intent has a result
-// (I14).
+// Canceling a run that was killed inside a step first checks whether the step took effect, so that
+// every intent has a result (I14).
 func TestCancelAfterCrashInAStep(t *testing.T) {
 	for name, c := range map[string]struct {
 		set   func(*scriptedPlan)
@@ -363,19 +388,31 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 		state lifecycle.State
 		want  lifecycle.Outcome
 	}{
-		"it had happened": {set: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFound},
+		"it had happened": {
+			set: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.StateCanceled,
+			want: lifecycle.OutcomeFound,
+		},
 		"it happens a moment later": {set: func(s *scriptedPlan) {
 			looks := 0
 			s.on["done c"] = func(context.Context) { looks++; s.done["c"] = looks > 3 }
 		}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFound},
-		"it had not happened":    {set: func(*scriptedPlan) {}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed},
-		"an idempotent step":     {set: func(*scriptedPlan) {}, step: "b", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed},
-		"it cannot be looked at": {set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, step: "c", state: lifecycle.StateUnknown, want: lifecycle.OutcomeFailed},
+		"it had not happened": {
+			set: func(*scriptedPlan) {}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed,
+		},
+		"an idempotent step": {
+			set: func(*scriptedPlan) {}, step: "b", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed,
+		},
+		"it cannot be looked at": {
+			set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, step: "c",
+			state: lifecycle.StateUnknown, want: lifecycle.OutcomeFailed,
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			t.Log(name)
 			s, j := newScriptedPlan(), journal.NewMemory()
-			runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent && r.Step == c.step })
+			runUntilCrash(t, s, j, func(r lifecycle.Record) bool {
+				return r.Type == lifecycle.RecordIntent && r.Step == c.step
+			})
 			c.set(s)
 			err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(j))
 			if c.state == lifecycle.StateCanceled {
@@ -410,7 +447,9 @@ func TestDryRun(t *testing.T) {
 	for _, f := range forecast {
 		got = append(got, f.Verdict)
 	}
-	require.Equal(t, []lifecycle.Verdict{lifecycle.VerdictDeferred, lifecycle.VerdictAlreadyDone, lifecycle.VerdictDeferred, lifecycle.VerdictRefused}, got)
+	require.Equal(t, []lifecycle.Verdict{
+		lifecycle.VerdictDeferred, lifecycle.VerdictAlreadyDone, lifecycle.VerdictDeferred, lifecycle.VerdictRefused,
+	}, got)
 	for _, call := range s.calls {
 		require.NotContains(t, call, "do ")
 	}
@@ -426,13 +465,14 @@ func TestWait(t *testing.T) {
 		var waited []string
 		s.on["do b"] = func(ctx context.Context) {
 			n := 0
-			s.fail["do b"] = lifecycle.Wait(ctx, "the node to answer", time.Second, time.Minute, func(context.Context) (bool, string, error) {
-				n++
-				if n > 30 {
-					return false, "", newTestError(lifecycle.Unavailable)
-				}
-				return false, "it is booting", nil
-			})
+			s.fail["do b"] = lifecycle.Wait(ctx, "the node to answer", time.Second, time.Minute,
+				func(context.Context) (bool, string, error) {
+					n++
+					if n > 30 {
+						return false, "", newTestError(lifecycle.Unavailable)
+					}
+					return false, "it is booting", nil
+				})
 		}
 		err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
@@ -441,7 +481,9 @@ func TestWait(t *testing.T) {
 		}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "waited 1m0s for the node to answer; last seen: unavailable here")
-		require.Equal(t, []string{"b: the node to answer: it is booting", "b: the node to answer: unavailable here"}, waited)
+		require.Equal(t, []string{
+			"b: the node to answer: it is booting", "b: the node to answer: unavailable here",
+		}, waited)
 	})
 }
 
@@ -450,9 +492,10 @@ func TestWaitHonorsCallerDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		err := lifecycle.Wait(ctx, "the node to answer", time.Second, time.Minute, func(context.Context) (bool, string, error) {
-			return false, "it is booting", nil
-		})
+		err := lifecycle.Wait(ctx, "the node to answer", time.Second, time.Minute,
+			func(context.Context) (bool, string, error) {
+				return false, "it is booting", nil
+			})
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "waited 2s for the node to answer; last seen: it is booting")
 	})
@@ -466,7 +509,8 @@ func TestCheckLease(t *testing.T) {
 		first.ExpireLeases()
 		s.on["do b"] = nil
 		s.fail["do b"] = nil
-		require.NoError(t, lifecycle.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(s), lifecycle.WithJournal(second)))
+		require.NoError(t, lifecycle.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(s),
+			lifecycle.WithJournal(second)))
 		s.fail["do b"] = lifecycle.CheckLease(ctx)
 	}
 	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(first))
@@ -488,7 +532,8 @@ func TestPlanInsert(t *testing.T) {
 	require.Equal(t, []string{"y", "a", "b", "x", "c"}, ids)
 }
 
-// Once a run has changed its target, a check that gets no answer is retried. Before the first change, the run ends at once.
+// Once a run has changed its target, a check that gets no answer is retried. Before the first
+// change, the run ends at once.
 func TestChecksAreRetriedAfterAChange(t *testing.T) {
 	for name, changed := range map[string]bool{"half-way": true, "at the beginning": false} {
 		t.Run(name, func(t *testing.T) {
@@ -524,11 +569,22 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 
 func TestEventString(t *testing.T) {
 	for want, e := range map[string]lifecycle.Event{
-		"n1: run r1 begins: ncn.reboot":        {Type: lifecycle.EventPlan, Run: "r1", Target: "n1", Summary: "ncn.reboot"},
-		"n1 2/9 drain: evict its pods":         {Type: lifecycle.EventStep, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods"},
-		"n1 2/9 drain: waits: 3 pods are left": {Type: lifecycle.EventWait, Target: "n1", Step: "drain", Index: 2, Total: 9, Detail: "3 pods are left"},
-		"n1: run r1 ended: failed: no DHCP":    {Type: lifecycle.EventEnd, Run: "r1", Target: "n1", State: lifecycle.StateFailed, Detail: "no DHCP"},
-		"n1 2/9 drain: evict its pods: done":   {Type: lifecycle.EventResult, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods", Outcome: lifecycle.OutcomeDone},
+		"n1: run r1 begins: ncn.reboot": {
+			Type: lifecycle.EventPlan, Run: "r1", Target: "n1", Summary: "ncn.reboot",
+		},
+		"n1 2/9 drain: evict its pods": {
+			Type: lifecycle.EventStep, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
+		},
+		"n1 2/9 drain: waits: 3 pods are left": {
+			Type: lifecycle.EventWait, Target: "n1", Step: "drain", Index: 2, Total: 9, Detail: "3 pods are left",
+		},
+		"n1: run r1 ended: failed: no DHCP": {
+			Type: lifecycle.EventEnd, Run: "r1", Target: "n1", State: lifecycle.StateFailed, Detail: "no DHCP",
+		},
+		"n1 2/9 drain: evict its pods: done": {
+			Type: lifecycle.EventResult, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
+			Outcome: lifecycle.OutcomeDone,
+		},
 	} {
 		require.Equal(t, want, e.String())
 	}

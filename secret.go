@@ -13,12 +13,13 @@ import (
 
 const redacted = "[redacted]"
 
-// Secret holds a password, token or key. Printing, logging or marshaling a Secret gives a placeholder. Only [Secret.Reveal] returns the value, so that a review finds every use.
+// Secret holds a password, token or key. Printing, logging or marshaling a Secret gives a
+// placeholder. Only [Secret.Reveal] returns the value, so that a review finds every use.
 //
 // The zero Secret is empty. A Secret may be copied and compared, and is safe for concurrent use.
 type Secret struct {
-	// The handle hides the value also where fmt does not call the methods below: a Secret in an unexported field prints as an
-	// address.
+	// The handle hides the value also where fmt does not call the methods below: a Secret in an
+	// unexported field prints as an address.
 	value unique.Handle[string]
 }
 
@@ -41,8 +42,9 @@ func (s Secret) Reveal() string {
 // IsZero reports whether the secret is empty.
 func (s Secret) IsZero() bool { return s == Secret{} }
 
-// Redact replaces the secret in text by a placeholder, also where JSON, Go's %q or a shell has quoted the secret, once or twice.
-// Call Redact before shortening the text, else part of the secret may be left.
+// Redact replaces the secret in text by a placeholder, also where JSON, Go's %q or a shell has
+// quoted the secret, once or twice. Call Redact before shortening the text, else part of the secret
+// may be left.
 func (s Secret) Redact(text string) string {
 	if s.IsZero() {
 		return text
@@ -71,9 +73,11 @@ func quotedForms(text string) []string {
 	e.SetEscapeHTML(false)
 	_ = e.Encode(text)
 	return []string{
-		inner(strconv.Quote(text)), inner(strconv.QuoteToASCII(text)), inner(string(html)), inner(strings.TrimSpace(plain.String())),
+		inner(strconv.Quote(text)), inner(strconv.QuoteToASCII(text)), inner(string(html)),
+		inner(strings.TrimSpace(plain.String())),
 		strings.ReplaceAll(text, "'", `'\''`), strings.ReplaceAll(text, "'", `'"'"'`),
-		backslashEscapeChars(text, "\\\"$`"), backslashEscapeChars(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"), // in double quotes; without quotes, as bash's printf %q
+		// in double quotes; without quotes, as bash's printf %q
+		backslashEscapeChars(text, "\\\"$`"), backslashEscapeChars(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"),
 	}
 }
 

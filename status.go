@@ -25,7 +25,8 @@ type Status struct {
 // StepStatus is the state of one step of a run.
 type StepStatus struct {
 	StepRecord
-	Begun   bool      `json:"begun,omitempty"` // the step has an intent record but no result, so its effect may or may not have happened
+	// the step has an intent record but no result, so its effect may or may not have happened
+	Begun   bool      `json:"begun,omitempty"`
 	Outcome Outcome   `json:"outcome,omitempty"`
 	Message string    `json:"message,omitempty"`
 	Time    time.Time `json:"time,omitzero"` // time of the step's last record

@@ -42,7 +42,8 @@ func TestKindOf(t *testing.T) {
 // The text names the node once, however many layers name it.
 func TestErrorNamesTheNodeOnce(t *testing.T) {
 	err := lifecycle.Errorf(lifecycle.Timeout, "kube.Drain", "ncn-w001", "one pod is left")
-	err = lifecycle.Wrap(&lifecycle.StateError{Run: "r1", State: lifecycle.StateFailed, Err: err}, "lifecycle.Run", "ncn-w001")
+	err = lifecycle.Wrap(&lifecycle.StateError{Run: "r1", State: lifecycle.StateFailed, Err: err},
+		"lifecycle.Run", "ncn-w001")
 	err = lifecycle.Wrap(err, "ncn.Drain", "ncn-w001")
 	require.EqualError(t, err, "ncn-w001: run r1 failed: one pod is left")
 	err = lifecycle.Wrap(lifecycle.Errorf(lifecycle.Timeout, "a", "ncn-w002", "b"), "c", "ncn-w001")
@@ -87,7 +88,10 @@ func TestCheckName(t *testing.T) {
 	for _, ok := range []string{"ncn-w001", "a", "0", "nid001", "ip-10-0-0-1.ec2.internal"} {
 		require.NoError(t, lifecycle.CheckName(ok))
 	}
-	for _, bad := range []string{"", "-a", "a-", "A", ".", "..", "a..b", ".a", "a.", "a.-b", "a b", "ncn-w001; rm -rf /", "$(x)", "-oProxyCommand=x", "a\n", "é", string(bytes.Repeat([]byte("a"), 64))} {
+	for _, bad := range []string{
+		"", "-a", "a-", "A", ".", "..", "a..b", ".a", "a.", "a.-b", "a b", "ncn-w001; rm -rf /", "$(x)",
+		"-oProxyCommand=x", "a\n", "é", string(bytes.Repeat([]byte("a"), 64)),
+	} {
 		require.ErrorIs(t, lifecycle.CheckName(bad), lifecycle.Invalid, "%q", bad)
 	}
 }

@@ -30,7 +30,8 @@ func storeForgedArchive(t testing.TB, store *memoryStore, data, packed []byte) {
 	})
 }
 
-// Concatenated frames are one stream, as in zstd(1). A second tar in the stream is refused, and so is a manifest that describes only the first frame.
+// Concatenated frames are one stream, as in zstd(1). A second tar in the stream is refused, and so
+// is a manifest that describes only the first frame.
 func TestConcatenatedFrames(t *testing.T) {
 	one, two := buildTar(t, fileEntry("a", "a")), buildTar(t, fileEntry("b", "b"))
 	tests := map[string]struct {
@@ -38,11 +39,19 @@ func TestConcatenatedFrames(t *testing.T) {
 		packed []byte
 		ok     bool
 	}{
-		"one tar in two frames":            {one, append(compressZstd(t, one[:700]), compressZstd(t, one[700:])...), true},
-		"a second tar behind the first":    {one, append(compressZstd(t, one), compressZstd(t, two)...), false},
-		"both in the manifest":             {append(bytes.Clone(one), two...), append(compressZstd(t, one), compressZstd(t, two)...), false},
-		"zeros behind the first":           {one, append(compressZstd(t, one), compressZstd(t, make([]byte, 512))...), false},
-		"a frame that is skipped":          {one, append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), compressZstd(t, one)...), true},
+		"one tar in two frames": {
+			one, append(compressZstd(t, one[:700]), compressZstd(t, one[700:])...), true,
+		},
+		"a second tar behind the first": {one, append(compressZstd(t, one), compressZstd(t, two)...), false},
+		"both in the manifest": {
+			append(bytes.Clone(one), two...), append(compressZstd(t, one), compressZstd(t, two)...), false,
+		},
+		"zeros behind the first": {
+			one, append(compressZstd(t, one), compressZstd(t, make([]byte, 512))...), false,
+		},
+		"a frame that is skipped": {
+			one, append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), compressZstd(t, one)...), true,
+		},
 		"what is no frame behind the last": {one, append(compressZstd(t, one), "evil"...), false},
 		"a frame without its end":          {one, append(compressZstd(t, one), compressZstd(t, nil)[:3]...), false},
 	}
@@ -143,7 +152,8 @@ func (p *callbackReader) Read([]byte) (int, error) {
 // Changes to the directory during Extract cannot make it write outside.
 func TestExtractRace(t *testing.T) {
 	items := []tarEntry{
-		dirEntry("a"), fileEntry("a/first", "x"), fileEntry("a/noise", string(randomBytes(4<<20))), fileEntry("a/b/secret", "secret"),
+		dirEntry("a"), fileEntry("a/first", "x"), fileEntry("a/noise", string(randomBytes(4<<20))),
+		fileEntry("a/b/secret", "secret"),
 		fileEntry("last", "secret"), hardlinkEntry("a/hard", "a/first"), symlinkEntry("soft", "a/first"),
 	}
 	tests := map[string]func(t *testing.T, scratch, outside string){
@@ -206,7 +216,8 @@ func TestExtractRace(t *testing.T) {
 	}
 }
 
-// Extract writes secrets, so it refuses a directory that others can write to, and keeps its own directories private.
+// Extract writes secrets, so it refuses a directory that others can write to, and keeps its own
+// directories private.
 func TestExtractPublicDirectory(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))
@@ -220,7 +231,8 @@ func TestExtractPublicDirectory(t *testing.T) {
 	require.Empty(t, left)
 }
 
-// FuzzArchive passes arbitrary archives to Verify and Restore, with a manifest that matches as far as possible.
+// FuzzArchive passes arbitrary archives to Verify and Restore, with a manifest that matches as far
+// as possible.
 func FuzzArchive(f *testing.F) {
 	for _, data := range maliciousTars(f) {
 		f.Add(compressZstd(f, data))
@@ -236,12 +248,13 @@ func FuzzArchive(f *testing.F) {
 		store := newMemoryStore()
 		storeForgedArchive(t, store, data, packed)
 		_, checked := backup.ValidateTar(t.Context(), bytes.NewReader(data), limits)
-		_, err = backup.Restore(t.Context(), store, prefix, func(ctx context.Context, r io.Reader, m backup.Manifest) error {
-			require.NoError(t, checked, "what Check refuses is not handed on")
-			got, err := backup.ValidateTar(ctx, r, limits)
-			require.Equal(t, fmt.Sprint(m.Entries), fmt.Sprint(got))
-			return err
-		}, limits)
+		_, err = backup.Restore(t.Context(), store, prefix,
+			func(ctx context.Context, r io.Reader, m backup.Manifest) error {
+				require.NoError(t, checked, "what Check refuses is not handed on")
+				got, err := backup.ValidateTar(ctx, r, limits)
+				require.Equal(t, fmt.Sprint(m.Entries), fmt.Sprint(got))
+				return err
+			}, limits)
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 		}

@@ -117,7 +117,8 @@ func compressZstd(t testing.TB, data []byte) []byte {
 	return enc.EncodeAll(data, nil)
 }
 
-// storeForgedBackup stores an archive with a fully matching manifest, as an attacker with write access could.
+// storeForgedBackup stores an archive with a fully matching manifest, as an attacker with write
+// access could.
 func storeForgedBackup(t testing.TB, store *memoryStore, data []byte, entries []backup.Entry) {
 	t.Helper()
 	packed := compressZstd(t, data)
@@ -149,10 +150,13 @@ func TestPrefix(t *testing.T) {
 	require.Equal(t, "ncn-backups/ncn-w001/20260304T040607Z-r-1",
 		backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 8, zone), "r-1"))
 	for _, bad := range []string{
-		"", "ncn-backups", "ncn-backups/ncn-w001", "ncn-backups//20260304T040607Z-r", "ncn-backups/../20260304T040607Z-r",
-		"ncn-backups/NCN/20260304T040607Z-r", "ncn-backups/ncn-w001/20260304T040607Z-", "ncn-backups/ncn-w001/20260304T040607Z",
+		"", "ncn-backups", "ncn-backups/ncn-w001", "ncn-backups//20260304T040607Z-r",
+		"ncn-backups/../20260304T040607Z-r",
+		"ncn-backups/NCN/20260304T040607Z-r", "ncn-backups/ncn-w001/20260304T040607Z-",
+		"ncn-backups/ncn-w001/20260304T040607Z",
 		"ncn-backups/ncn-w001/20261304T040607Z-r", "ncn-backups/ncn-w001/20260304T040607Z-../x",
-		"ncn-backups/ncn-w001/20260304T040607Z-.r", "ncn-backups/ncn-w001/20260304T040607Zxr", "x/ncn-w001/20260304T040607Z-r",
+		"ncn-backups/ncn-w001/20260304T040607Z-.r", "ncn-backups/ncn-w001/20260304T040607Zxr",
+		"x/ncn-w001/20260304T040607Z-r",
 		"ncn-backups/ncn-w001/20260304T040607Z-r/",
 	} {
 		_, err := backup.Verify(t.Context(), newMemoryStore(), bad)
@@ -164,7 +168,8 @@ func TestPrefix(t *testing.T) {
 func TestCreate(t *testing.T) {
 	data := buildTar(t, home...)
 	store := newMemoryStore()
-	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data, "root/.ssh/config"), backup.RequirePaths("root/.ssh"))
+	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data, "root/.ssh/config"),
+		backup.RequirePaths("root/.ssh"))
 	require.NoError(t, err)
 	packed := store.objects[store.archiveKey(prefix)]
 	want := backup.Manifest{
@@ -173,8 +178,14 @@ func TestCreate(t *testing.T) {
 		Absent: []string{"root/.ssh/config"}, Sum: m.Sum,
 		Entries: []backup.Entry{
 			{Path: "root/.ssh", Type: backup.Dir, Mode: 0o755},
-			{Path: "root/.ssh/authorized_keys", Type: backup.File, Mode: 0o600, Size: 17, SHA256: hexSum([]byte("ssh-ed25519 AAAA\n"))},
-			{Path: "root/.ssh/id_ed25519", Type: backup.File, Mode: 0o600, Size: 700, SHA256: hexSum([]byte(home[2].content))},
+			{
+				Path: "root/.ssh/authorized_keys", Type: backup.File, Mode: 0o600, Size: 17,
+				SHA256: hexSum([]byte("ssh-ed25519 AAAA\n")),
+			},
+			{
+				Path: "root/.ssh/id_ed25519", Type: backup.File, Mode: 0o600, Size: 700,
+				SHA256: hexSum([]byte(home[2].content)),
+			},
 			{Path: "root/.ssh/id", Type: backup.Symlink, Mode: 0o777, Link: "id_ed25519"},
 			{Path: "root/.ssh/backup_keys", Type: backup.Hardlink, Mode: 0o600, Link: "root/.ssh/authorized_keys"},
 		},
@@ -210,7 +221,8 @@ func TestCreateIsIdempotent(t *testing.T) {
 	require.Contains(t, store.objects, store.archiveKey(prefix), "what is not understood is not removed")
 }
 
-// A manifest whose archive was lost is kept until it is removed explicitly, because it looks like a new one.
+// A manifest whose archive was lost is kept until it is removed explicitly, because it looks like a
+// new one.
 func TestCreateWithoutArchive(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))
@@ -236,12 +248,13 @@ func TestCreateConcurrently(t *testing.T) {
 		for i := range made {
 			wg.Go(func() {
 				var err error
-				made[i], err = backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
-					under.Done()
-					<-arrived
-					_, err := w.Write(buildTar(t, fileEntry("a", fmt.Sprint("of attempt ", i))))
-					return nil, err
-				})
+				made[i], err = backup.Create(t.Context(), store, prefix, info,
+					func(_ context.Context, w io.Writer) ([]string, error) {
+						under.Done()
+						<-arrived
+						_, err := w.Write(buildTar(t, fileEntry("a", fmt.Sprint("of attempt ", i))))
+						return nil, err
+					})
 				_, bad := backup.Verify(t.Context(), store, prefix)
 				assert.NoError(t, errors.Join(err, bad))
 			})
@@ -269,11 +282,13 @@ func TestCreateRefuses(t *testing.T) {
 	}{
 		"nothing to back up": {
 			write: newWriteFunc(buildTar(t, dirEntry("root/")), "etc/a", "etc/b"), kind: lifecycle.Precondition,
-			text: "nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty; missing: etc/a, etc/b",
+			text: "nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty; " +
+				"missing: etc/a, etc/b",
 		},
 		"a required path is absent": {
-			write: newWriteFunc(data, "root/.ssh/config", "etc/ceph"), opts: []backup.Option{backup.RequirePaths("var/lib/ceph", "etc/ceph")},
-			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
+			write: newWriteFunc(data, "root/.ssh/config", "etc/ceph"),
+			opts:  []backup.Option{backup.RequirePaths("var/lib/ceph", "etc/ceph")},
+			kind:  lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required path is absent, with a slash": {
 			write: newWriteFunc(data, "/etc/ceph/"), opts: []backup.Option{backup.RequirePaths("etc/ceph")},
@@ -284,9 +299,11 @@ func TestCreateRefuses(t *testing.T) {
 			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required directory has only directories, as after a lost mount": {
-			write: newWriteFunc(buildTar(t, fileEntry("var/lib/ceph/keyring", "k"), dirEntry("etc/ceph/"), dirEntry("etc/ceph/lost+found/"))),
-			opts:  []backup.Option{backup.RequirePaths("var/lib/ceph", "etc/ceph")},
-			kind:  lifecycle.Precondition, text: `the required directory "etc/ceph" has no files: find out whether it is mounted`,
+			write: newWriteFunc(buildTar(t, fileEntry("var/lib/ceph/keyring", "k"), dirEntry("etc/ceph/"),
+				dirEntry("etc/ceph/lost+found/"))),
+			opts: []backup.Option{backup.RequirePaths("var/lib/ceph", "etc/ceph")},
+			kind: lifecycle.Precondition,
+			text: `the required directory "etc/ceph" has no files: find out whether it is mounted`,
 		},
 		"no bytes at all": {write: newWriteFunc(nil), kind: lifecycle.Precondition, text: "truncated"},
 		"cut off in a file": {
@@ -303,10 +320,14 @@ func TestCreateRefuses(t *testing.T) {
 			kind:  lifecycle.Precondition, text: "without its end marker",
 		},
 		"something behind the end": {
-			write: newWriteFunc(append(bytes.Clone(data), buildTar(t, fileEntry("b", "b"))...)), kind: lifecycle.Precondition,
-			text: "data after its end marker",
+			write: newWriteFunc(append(bytes.Clone(data), buildTar(t, fileEntry("b", "b"))...)),
+			kind:  lifecycle.Precondition,
+			text:  "data after its end marker",
 		},
-		"no tar": {write: newWriteFunc(bytes.Repeat([]byte("tar: error\n"), 200)), kind: lifecycle.Precondition, text: "cannot be read"},
+		"no tar": {
+			write: newWriteFunc(bytes.Repeat([]byte("tar: error\n"), 200)), kind: lifecycle.Precondition,
+			text: "cannot be read",
+		},
 		"the writer fails at the end": {
 			write: func(_ context.Context, w io.Writer) ([]string, error) {
 				_, _ = w.Write(data)
@@ -375,7 +396,8 @@ func TestCreateCanceled(t *testing.T) {
 func TestCreatePanic(t *testing.T) {
 	store := newMemoryStore()
 	require.PanicsWithValue(t, "boom", func() {
-		_, _ = backup.Create(t.Context(), store, prefix, info, func(context.Context, io.Writer) ([]string, error) { panic("boom") })
+		_, _ = backup.Create(t.Context(), store, prefix, info,
+			func(context.Context, io.Writer) ([]string, error) { panic("boom") })
 	})
 	require.Empty(t, store.objects)
 }
@@ -394,7 +416,8 @@ type nonReadingStore struct{ backup.Store }
 func (nonReadingStore) Put(context.Context, string, io.Reader) error { return nil }
 
 func TestStoreThatDoesNotRead(t *testing.T) {
-	_, err := backup.Create(t.Context(), nonReadingStore{newMemoryStore()}, prefix, info, newWriteFunc(buildTar(t, home...)))
+	_, err := backup.Create(t.Context(), nonReadingStore{newMemoryStore()}, prefix, info,
+		newWriteFunc(buildTar(t, home...)))
 	require.ErrorContains(t, err, "stopped before the end")
 }
 
@@ -438,7 +461,8 @@ func (s lostReplyStore) Put(ctx context.Context, key string, r io.Reader) error 
 
 // I9: after a lost answer, Create reads the store to find the outcome.
 func TestLostReply(t *testing.T) {
-	_, err := backup.Create(t.Context(), lostReplyStore{newMemoryStore()}, prefix, info, newWriteFunc(buildTar(t, home...)))
+	_, err := backup.Create(t.Context(), lostReplyStore{newMemoryStore()}, prefix, info,
+		newWriteFunc(buildTar(t, home...)))
 	require.NoError(t, err)
 }
 
@@ -458,7 +482,8 @@ func (s racingManifestStore) Put(ctx context.Context, key string, r io.Reader) e
 func TestCreateConflict(t *testing.T) {
 	theirs := mustCreate(t, newMemoryStore(), buildTar(t, fileEntry("f", "another time")))
 	for _, there := range [][]byte{[]byte("{}"), marshalManifest(t, theirs)} {
-		_, err := backup.Create(t.Context(), racingManifestStore{newMemoryStore(), there}, prefix, info, newWriteFunc(buildTar(t, home...)))
+		_, err := backup.Create(t.Context(), racingManifestStore{newMemoryStore(), there}, prefix, info,
+			newWriteFunc(buildTar(t, home...)))
 		requireKind(t, lifecycle.Conflict, err)
 	}
 }
@@ -470,10 +495,11 @@ func (unavailableStore) Put(context.Context, string, io.Reader) error { return e
 
 // The context of a blocked writer is canceled when the backup has failed.
 func TestStoreDownWhileWriterWaits(t *testing.T) {
-	_, err := backup.Create(t.Context(), unavailableStore{newMemoryStore()}, prefix, info, func(ctx context.Context, _ io.Writer) ([]string, error) {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	})
+	_, err := backup.Create(t.Context(), unavailableStore{newMemoryStore()}, prefix, info,
+		func(ctx context.Context, _ io.Writer) ([]string, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
@@ -481,7 +507,8 @@ func TestListLatestRemove(t *testing.T) {
 	store := newMemoryStore()
 	add := func(host string, at time.Time, run string) string {
 		p := backup.Prefix(host, at, run)
-		_, err := backup.Create(t.Context(), store, p, backup.Info{Host: host, Run: run}, newWriteFunc(buildTar(t, home...)))
+		_, err := backup.Create(t.Context(), store, p, backup.Info{Host: host, Run: run},
+			newWriteFunc(buildTar(t, home...)))
 		require.NoError(t, err)
 		return p
 	}

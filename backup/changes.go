@@ -17,8 +17,9 @@ type Change struct {
 	Effect Effect
 }
 
-// PredictRestoreChanges returns the changes that restoring m makes, in the order of the archive. had maps paths in the archive to the SHA-256,
-// in hex, of the regular files that were on the node before.
+// PredictRestoreChanges returns the changes that restoring m makes, in the order of the archive.
+// had maps paths in the archive to the SHA-256, in hex, of the regular files that were on the node
+// before.
 func PredictRestoreChanges(m Manifest, had map[string]string) []Change {
 	var all []Change
 	for _, e := range m.Entries {

@@ -27,7 +27,9 @@ const (
 	setIDBits         = 0o6000  // set-user-ID and set-group-ID bits of a Mode
 )
 
-// ValidateTar reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. ValidateTar returns a Precondition error for everything that is harmful or ambiguous when the tar is unpacked:
+// ValidateTar reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its
+// entries. ValidateTar returns a Precondition error for everything that is harmful or ambiguous
+// when the tar is unpacked:
 //
 //   - absolute paths, "..", duplicates, and entries beneath a link or a file
 //   - links that lead out of the archive (but see [AllowLinksTo])
@@ -37,9 +39,11 @@ const (
 //   - a missing end marker, or data after the end marker
 //   - an archive that exceeds the [Limits]
 //
-// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are replaced by the nearer limit.
+// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are
+// replaced by the nearer limit.
 //
-// All functions of this package make the same checks: [Create] before an archive is stored, and [Verify], [Restore] and [Extract] before any file is passed on.
+// All functions of this package make the same checks: [Create] before an archive is stored, and
+// [Verify], [Restore] and [Extract] before any file is passed on.
 func ValidateTar(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
 	if r == nil {
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "backup.ValidateTar", "the reader is nil")
@@ -51,7 +55,9 @@ func ValidateTar(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, err
 	return j.entries, nil
 }
 
-// tarValidator reads and checks a plain tar. It writes a new tar from the decoded entries, so that the unpacking program cannot interpret the tar differently. The new tar is incomplete until writeEndMarker is called.
+// tarValidator reads and checks a plain tar. It writes a new tar from the decoded entries, so that
+// the unpacking program cannot interpret the tar differently. The new tar is incomplete until
+// writeEndMarker is called.
 type tarValidator struct {
 	options
 	wantEntries    []Entry // expected entries, if compareEntries is set
@@ -75,10 +81,13 @@ const impliedDir = -1
 
 func newTarValidator(o options, out io.Writer) *tarValidator {
 	sink := &countingWriter{w: out}
-	return &tarValidator{options: o, sink: sink, out: tar.NewWriter(sink), buf: make([]byte, 64<<10), index: map[string]int{}}
+	return &tarValidator{
+		options: o, sink: sink, out: tar.NewWriter(sink), buf: make([]byte, 64<<10), index: map[string]int{},
+	}
 }
 
-// expectManifest makes the validator refuse everything that differs from the manifest. The manifest of a sealed backup lists entries only after the backup was decrypted.
+// expectManifest makes the validator refuse everything that differs from the manifest. The manifest
+// of a sealed backup lists entries only after the backup was decrypted.
 func (j *tarValidator) expectManifest(m Manifest) *tarValidator {
 	j.wantEntries, j.compareEntries = m.Entries, m.Sealed == nil || len(m.Entries) > 0
 	j.limits.MaxBytes = m.Bytes
@@ -110,7 +119,8 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 		}
 	}
 	if in.n < end+2*blockSize {
-		return preconditionErrorf("the tar is truncated: it ends after %d entries without its end marker", len(j.entries))
+		return preconditionErrorf("the tar is truncated: it ends after %d entries without its end marker",
+			len(j.entries))
 	}
 	if err := j.checkTrailingZeros(in); err != nil {
 		return err
@@ -132,7 +142,8 @@ func (j *tarValidator) pickRootCause(in *limitedReader, err error) error {
 	return preconditionErrorf("the tar cannot be read after %d entries: %w", len(j.entries), err)
 }
 
-// checkTrailingZeros reads the data after the end marker, which must be zeros: tar pads its last record.
+// checkTrailingZeros reads the data after the end marker, which must be zeros: tar pads its last
+// record.
 func (j *tarValidator) checkTrailingZeros(in *limitedReader) error {
 	for {
 		n, err := in.Read(j.buf)
@@ -190,8 +201,8 @@ func (j *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) 
 	return hexDigest(digest), nil
 }
 
-// sanitizeHeader returns the new header of an entry, with the fields of the manifest, the names of the owners, the time and the extended
-// attributes. Everything else is dropped.
+// sanitizeHeader returns the new header of an entry, with the fields of the manifest, the names of
+// the owners, the time and the extended attributes. Everything else is dropped.
 func sanitizeHeader(h *tar.Header, e Entry) *tar.Header {
 	out := &tar.Header{
 		Typeflag: h.Typeflag, Name: e.Path, Linkname: e.Link, Size: e.Size, Mode: int64(e.Mode),
@@ -204,7 +215,8 @@ func sanitizeHeader(h *tar.Header, e Entry) *tar.Header {
 		switch {
 		case key == "mtime":
 			out.Format = tar.FormatPAX // keeps the fraction of the second
-		case strings.HasPrefix(key, "SCHILY.xattr.") || strings.HasPrefix(key, "SCHILY.acl.") || key == "RHT.security.selinux":
+		case strings.HasPrefix(key, "SCHILY.xattr.") || strings.HasPrefix(key, "SCHILY.acl.") ||
+			key == "RHT.security.selinux":
 			if out.PAXRecords == nil {
 				out.PAXRecords = map[string]string{}
 			}
@@ -214,7 +226,8 @@ func sanitizeHeader(h *tar.Header, e Entry) *tar.Header {
 	return out
 }
 
-// clampModTime returns a time that every file system and tar format supports. The zero time, which means none, is kept.
+// clampModTime returns a time that every file system and tar format supports. The zero time, which
+// means none, is kept.
 func clampModTime(t time.Time) time.Time {
 	switch {
 	case t.IsZero():
@@ -236,7 +249,8 @@ func (j *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
 		return Entry{}, err
 	}
 	if len(j.entries) == j.limits.MaxEntries {
-		return Entry{}, preconditionErrorf("there are more than %d entries; backup.WithLimits allows more", j.limits.MaxEntries)
+		return Entry{}, preconditionErrorf("there are more than %d entries; backup.WithLimits allows more",
+			j.limits.MaxEntries)
 	}
 	if err := j.addToIndex(e); err != nil {
 		return Entry{}, err
@@ -320,9 +334,11 @@ func (j *tarValidator) validateAndCleanPath(name string) (string, error) {
 	case name == "" || len(name) > maxPathLen:
 		return "", preconditionErrorf("%.100q is empty or longer than %d bytes", name, maxPathLen)
 	case !isPrintableName(name):
-		return "", preconditionErrorf("the name %.100q is not UTF-8, or holds control characters: rename the file, or leave it out", name)
+		return "", preconditionErrorf(
+			"the name %.100q is not UTF-8, or holds control characters: rename the file, or leave it out", name)
 	case name[0] == '/':
-		return "", preconditionErrorf("%.100q is an absolute path: archive relative to the root directory (tar -C / …)", name)
+		return "", preconditionErrorf("%.100q is an absolute path: archive relative to the root directory (tar -C / …)",
+			name)
 	}
 	depth := 0
 	for part := range strings.SplitSeq(name, "/") {
@@ -333,7 +349,8 @@ func (j *tarValidator) validateAndCleanPath(name string) (string, error) {
 		case len(part) > maxNameLen:
 			return "", preconditionErrorf("%.100q holds a name longer than %d bytes", name, maxNameLen)
 		case depth > j.limits.MaxDepth:
-			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more", name, j.limits.MaxDepth)
+			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more",
+				name, j.limits.MaxDepth)
 		}
 	}
 	return path.Clean(name), nil
@@ -352,7 +369,8 @@ func (j *tarValidator) addToIndex(e Entry) error {
 	if e.Type == Hardlink {
 		at, ok := j.index[e.Link]
 		if !ok || at == impliedDir || j.entries[at].Type != File {
-			return preconditionErrorf("%q is a hard link to %.100q, which is not an earlier file in the archive", e.Path, e.Link)
+			return preconditionErrorf("%q is a hard link to %.100q, which is not an earlier file in the archive",
+				e.Path, e.Link)
 		}
 	}
 	for dir := path.Dir(e.Path); dir != "."; dir = path.Dir(dir) {
@@ -374,8 +392,8 @@ func (j *tarValidator) addToIndex(e Entry) error {
 	return nil
 }
 
-// rejectSetuidSetgid refuses files with set-ID bits, unless AllowSetID permits them. On directories the bits are harmless. For a hard
-// link, both names must be permitted.
+// rejectSetuidSetgid refuses files with set-ID bits, unless AllowSetID permits them. On directories
+// the bits are harmless. For a hard link, both names must be permitted.
 func (j *tarValidator) rejectSetuidSetgid(e Entry) error {
 	mode := e.Mode
 	if e.Type == Hardlink {
@@ -389,7 +407,8 @@ func (j *tarValidator) rejectSetuidSetgid(e Entry) error {
 			return nil
 		}
 	}
-	return preconditionErrorf("%q has mode %s and would run as its owner or group; leave it out, or allow it with backup.AllowSetID",
+	return preconditionErrorf(
+		"%q has mode %s and would run as its owner or group; leave it out, or allow it with backup.AllowSetID",
 		e.Path, mode)
 }
 
@@ -402,7 +421,8 @@ func (j *tarValidator) compareWithManifest(got Entry) error {
 	want := j.wantEntries[n]
 	got.SHA256 = want.SHA256 // known only after the content was read
 	if got != want {
-		return preconditionErrorf("entry %d is %s, but the manifest has %s", n+1, describeEntry(got), describeEntry(want))
+		return preconditionErrorf("entry %d is %s, but the manifest has %s", n+1, describeEntry(got),
+			describeEntry(want))
 	}
 	return nil
 }
@@ -440,8 +460,8 @@ func (j *tarValidator) checkCompletenessAndSymlinks() error {
 	return nil
 }
 
-// resolvesInsideArchive follows a symbolic link as the kernel would if the archive were the root directory, and reports whether it leads to an
-// entry of the archive.
+// resolvesInsideArchive follows a symbolic link as the kernel would if the archive were the root
+// directory, and reports whether it leads to an entry of the archive.
 func (j *tarValidator) resolvesInsideArchive(e Entry) (bool, error) {
 	at, todo := splitSymlinkTarget(e)
 	for hops := 0; len(todo) > 0; {
@@ -478,7 +498,8 @@ func (j *tarValidator) resolvesInsideArchive(e Entry) (bool, error) {
 	return at != "." || !path.IsAbs(e.Link), nil // "/" is the node's whole file system
 }
 
-// splitSymlinkTarget returns the directory where a symbolic link starts, and the names of its target.
+// splitSymlinkTarget returns the directory where a symbolic link starts, and the names of its
+// target.
 func splitSymlinkTarget(e Entry) (from string, names []string) {
 	if path.IsAbs(e.Link) {
 		return ".", strings.Split(e.Link, "/")
@@ -486,8 +507,9 @@ func splitSymlinkTarget(e Entry) (from string, names []string) {
 	return path.Dir(e.Path), strings.Split(e.Link, "/")
 }
 
-// isLinkTargetAllowed reports whether AllowLinksTo permits the link's target. The target is compared as text, because files outside the archive
-// are unknown: a target with ".." after another name is not allowed.
+// isLinkTargetAllowed reports whether AllowLinksTo permits the link's target. The target is
+// compared as text, because files outside the archive are unknown: a target with ".." after another
+// name is not allowed.
 func (j *tarValidator) isLinkTargetAllowed(e Entry) bool {
 	target := e.Link
 	if !path.IsAbs(target) {

@@ -26,7 +26,9 @@ func maliciousTars(t testing.TB) map[string][]byte {
 	setPAX := func(key, value string) []byte { return buildTarWithPAXRecord(t, key, value, fileEntry("f", "content")) }
 	capability := fileEntry("f", "x")
 	capability.PAXRecords = map[string]string{"SCHILY.xattr.security.capability": "\x01\x00\x00\x02"}
-	global := tarEntry{Header: tar.Header{Typeflag: tar.TypeXGlobalHeader, Name: "g", PAXRecords: map[string]string{"comment": "x"}}}
+	global := tarEntry{
+		Header: tar.Header{Typeflag: tar.TypeXGlobalHeader, Name: "g", PAXRecords: map[string]string{"comment": "x"}},
+	}
 	return map[string][]byte{
 		"absolute path":              buildTar(t, fileEntry("/etc/passwd", "x")),
 		"dot dot":                    buildTar(t, fileEntry("../etc/passwd", "x")),
@@ -47,54 +49,56 @@ func maliciousTars(t testing.TB) map[string][]byte {
 		"symlink into nothing":       buildTar(t, symlinkEntry("l", "nothing")),
 		"symlink beneath a file":     buildTar(t, fileEntry("f", "x"), symlinkEntry("l", "f/x")),
 		"symlink with nothing":       buildTar(t, fileEntry("a/f", "x"), symlinkEntry("a/l", "nothing/../f")),
-		"out by two symlinks":        buildTar(t, dirEntry("a/b"), symlinkEntry("a/b/up", "../.."), symlinkEntry("a/b/l", "up/../etc")),
-		"symlink loop":               buildTar(t, symlinkEntry("a", "b/x"), symlinkEntry("b", "a/x")),
-		"hard link out":              buildTar(t, hardlinkEntry("h", "../etc/shadow")),
-		"absolute hard link":         buildTar(t, hardlinkEntry("h", "/etc/shadow")),
-		"hard link outside the set":  buildTar(t, hardlinkEntry("h", "etc/shadow")),
-		"hard link to itself":        buildTar(t, hardlinkEntry("h", "h")),
-		"hard link to a symlink":     buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), hardlinkEntry("h", "l")),
-		"hard link to a directory":   buildTar(t, dirEntry("d"), hardlinkEntry("h", "d")),
-		"hard link to what follows":  buildTar(t, hardlinkEntry("h", "f"), fileEntry("f", "x")),
-		"character device":           buildTar(t, specialEntry(tar.TypeChar, "null")),
-		"block device":               buildTar(t, specialEntry(tar.TypeBlock, "sda")),
-		"FIFO":                       buildTar(t, specialEntry(tar.TypeFifo, "fifo")),
-		"contiguous file":            withTypeFlag(buildTar(t, fileEntry("f", "")), '7'),
-		"unknown type":               withTypeFlag(buildTar(t, fileEntry("f", "")), 'Z'),
-		"GNU multi-volume":           withTypeFlag(buildTar(t, fileEntry("f", "")), 'M'),
-		"old GNU sparse":             withTypeFlag(buildTar(t, tarEntry{Header: tar.Header{Typeflag: tar.TypeReg, Name: "f", Format: tar.FormatGNU}}), 'S'),
-		"pax sparse":                 setPAX("GNU.sparse.size", "99999999999999"),
-		"pax sparse name":            setPAX("GNU.sparse.name", "/etc/passwd"),
-		"file capabilities":          buildTar(t, capability),
-		"global header":              buildTar(t, global, fileEntry("f", "x")),
-		"duplicate file":             buildTar(t, fileEntry("f", "x"), fileEntry("f", "y")),
-		"duplicate by spelling":      buildTar(t, fileEntry("d/f", "x"), fileEntry("./d//f", "y")),
-		"duplicate directory":        buildTar(t, dirEntry("d"), dirEntry("d/")),
-		"file in place of dir":       buildTar(t, fileEntry("d/f", "x"), fileEntry("d", "x")),
-		"file named as a directory":  withHeaderByte(buildTar(t, fileEntry("g_", "")), 1, '/'),
-		"root as symlink":            buildTar(t, symlinkEntry(".", "x")),
-		"name with a newline":        buildTar(t, fileEntry("a\nb", "x")),
-		"name with an escape":        buildTar(t, fileEntry("a\x1b[2Jb", "x")),
-		"name with a C1 control":     buildTar(t, fileEntry("a\u009bb", "x")),
-		"link with a newline":        buildTar(t, fileEntry("a", "x"), symlinkEntry("l", "a\n")),
-		"name with a NUL":            setPAX("path", "x\x00y"),
-		"long part of a name":        buildTar(t, fileEntry("d/"+strings.Repeat("x", 256), "x")),
-		"deep":                       buildTar(t, fileEntry(strings.Repeat("d/", 256)+"f", "x")),
-		"set-user-ID":                buildTar(t, withMode(fileEntry("f", "x"), 0o4755)),
-		"set-group-ID":               buildTar(t, withMode(fileEntry("f", "x"), 0o2755)),
-		"symlink with set-ID":        buildTar(t, fileEntry("f", "x"), withMode(symlinkEntry("l", "f"), 0o4777)),
-		"pax size below zero":        setPAX("size", "-1"),
-		"pax size too large":         setPAX("size", "9223372036854775807"),
-		"pax size beyond the end":    setPAX("size", "70000"),
-		"base-256 size":              withHugeSize(buildTar(t, fileEntry("f", "x"))),
-		"trailing entry":             append(buildTar(t, fileEntry("f", "x")), buildTar(t, fileEntry("g", "x"))...),
-		"trailing garbage":           append(buildTar(t, fileEntry("f", "x")), 0, 0, 1),
-		"cut off":                    buildTar(t, fileEntry("f", "x"))[:1024],
+		"out by two symlinks": buildTar(t, dirEntry("a/b"), symlinkEntry("a/b/up", "../.."),
+			symlinkEntry("a/b/l", "up/../etc")),
+		"symlink loop":              buildTar(t, symlinkEntry("a", "b/x"), symlinkEntry("b", "a/x")),
+		"hard link out":             buildTar(t, hardlinkEntry("h", "../etc/shadow")),
+		"absolute hard link":        buildTar(t, hardlinkEntry("h", "/etc/shadow")),
+		"hard link outside the set": buildTar(t, hardlinkEntry("h", "etc/shadow")),
+		"hard link to itself":       buildTar(t, hardlinkEntry("h", "h")),
+		"hard link to a symlink":    buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), hardlinkEntry("h", "l")),
+		"hard link to a directory":  buildTar(t, dirEntry("d"), hardlinkEntry("h", "d")),
+		"hard link to what follows": buildTar(t, hardlinkEntry("h", "f"), fileEntry("f", "x")),
+		"character device":          buildTar(t, specialEntry(tar.TypeChar, "null")),
+		"block device":              buildTar(t, specialEntry(tar.TypeBlock, "sda")),
+		"FIFO":                      buildTar(t, specialEntry(tar.TypeFifo, "fifo")),
+		"contiguous file":           withTypeFlag(buildTar(t, fileEntry("f", "")), '7'),
+		"unknown type":              withTypeFlag(buildTar(t, fileEntry("f", "")), 'Z'),
+		"GNU multi-volume":          withTypeFlag(buildTar(t, fileEntry("f", "")), 'M'),
+		"old GNU sparse": withTypeFlag(
+			buildTar(t, tarEntry{Header: tar.Header{Typeflag: tar.TypeReg, Name: "f", Format: tar.FormatGNU}}), 'S'),
+		"pax sparse":                setPAX("GNU.sparse.size", "99999999999999"),
+		"pax sparse name":           setPAX("GNU.sparse.name", "/etc/passwd"),
+		"file capabilities":         buildTar(t, capability),
+		"global header":             buildTar(t, global, fileEntry("f", "x")),
+		"duplicate file":            buildTar(t, fileEntry("f", "x"), fileEntry("f", "y")),
+		"duplicate by spelling":     buildTar(t, fileEntry("d/f", "x"), fileEntry("./d//f", "y")),
+		"duplicate directory":       buildTar(t, dirEntry("d"), dirEntry("d/")),
+		"file in place of dir":      buildTar(t, fileEntry("d/f", "x"), fileEntry("d", "x")),
+		"file named as a directory": withHeaderByte(buildTar(t, fileEntry("g_", "")), 1, '/'),
+		"root as symlink":           buildTar(t, symlinkEntry(".", "x")),
+		"name with a newline":       buildTar(t, fileEntry("a\nb", "x")),
+		"name with an escape":       buildTar(t, fileEntry("a\x1b[2Jb", "x")),
+		"name with a C1 control":    buildTar(t, fileEntry("a\u009bb", "x")),
+		"link with a newline":       buildTar(t, fileEntry("a", "x"), symlinkEntry("l", "a\n")),
+		"name with a NUL":           setPAX("path", "x\x00y"),
+		"long part of a name":       buildTar(t, fileEntry("d/"+strings.Repeat("x", 256), "x")),
+		"deep":                      buildTar(t, fileEntry(strings.Repeat("d/", 256)+"f", "x")),
+		"set-user-ID":               buildTar(t, withMode(fileEntry("f", "x"), 0o4755)),
+		"set-group-ID":              buildTar(t, withMode(fileEntry("f", "x"), 0o2755)),
+		"symlink with set-ID":       buildTar(t, fileEntry("f", "x"), withMode(symlinkEntry("l", "f"), 0o4777)),
+		"pax size below zero":       setPAX("size", "-1"),
+		"pax size too large":        setPAX("size", "9223372036854775807"),
+		"pax size beyond the end":   setPAX("size", "70000"),
+		"base-256 size":             withHugeSize(buildTar(t, fileEntry("f", "x"))),
+		"trailing entry":            append(buildTar(t, fileEntry("f", "x")), buildTar(t, fileEntry("g", "x"))...),
+		"trailing garbage":          append(buildTar(t, fileEntry("f", "x")), 0, 0, 1),
+		"cut off":                   buildTar(t, fileEntry("f", "x"))[:1024],
 	}
 }
 
-// buildTarWithPAXRecord returns a tar in which a file has a pax record that archive/tar may refuse to write (POSIX.1-2001 pax, "pax
-// Extended Header").
+// buildTarWithPAXRecord returns a tar in which a file has a pax record that archive/tar may refuse
+// to write (POSIX.1-2001 pax, "pax Extended Header").
 func buildTarWithPAXRecord(t testing.TB, key, value string, items ...tarEntry) []byte {
 	record := fmt.Sprintf(" %s=%s\n", key, value)
 	n := len(record) + 2
@@ -153,10 +157,11 @@ func TestCheckRefuses(t *testing.T) {
 			require.Empty(t, store.objects)
 
 			storeForgedBackup(t, store, data, matchingManifestEntries(data))
-			_, err = backup.Restore(t.Context(), store, prefix, func(context.Context, io.Reader, backup.Manifest) error {
-				t.Error("a hostile archive was handed on")
-				return nil
-			})
+			_, err = backup.Restore(t.Context(), store, prefix,
+				func(context.Context, io.Reader, backup.Manifest) error {
+					t.Error("a hostile archive was handed on")
+					return nil
+				})
 			requireKind(t, lifecycle.Precondition, err)
 			scratch := t.TempDir()
 			_, err = backup.Extract(t.Context(), store, prefix, scratch)
@@ -165,9 +170,12 @@ func TestCheckRefuses(t *testing.T) {
 	}
 }
 
-// matchingManifestEntries returns the entries that a manifest for a hostile tar would list, so that comparing alone finds nothing wrong.
+// matchingManifestEntries returns the entries that a manifest for a hostile tar would list, so that
+// comparing alone finds nothing wrong.
 func matchingManifestEntries(data []byte) []backup.Entry {
-	types := map[byte]backup.Type{tar.TypeDir: backup.Dir, tar.TypeSymlink: backup.Symlink, tar.TypeLink: backup.Hardlink}
+	types := map[byte]backup.Type{
+		tar.TypeDir: backup.Dir, tar.TypeSymlink: backup.Symlink, tar.TypeLink: backup.Hardlink,
+	}
 	var out []backup.Entry
 	r := tar.NewReader(bytes.NewReader(data))
 	for {
@@ -176,7 +184,8 @@ func matchingManifestEntries(data []byte) []backup.Entry {
 			return out
 		}
 		e := backup.Entry{
-			Path: strings.TrimSuffix(h.Name, "/"), Type: types[h.Typeflag], Mode: backup.Mode(h.Mode), UID: h.Uid, GID: h.Gid,
+			Path: strings.TrimSuffix(h.Name, "/"), Type: types[h.Typeflag], Mode: backup.Mode(h.Mode),
+			UID: h.Uid, GID: h.Gid,
 			Size: h.Size, Link: h.Linkname,
 		}
 		if h.Typeflag == tar.TypeReg {
@@ -195,22 +204,58 @@ func TestCheckAccepts(t *testing.T) {
 		opts  []backup.Option
 		want  []string
 	}{
-		"parents not listed":          {items: []tarEntry{fileEntry("a/b/f", "x")}, want: []string{"a/b/f"}},
-		"directory after its file":    {items: []tarEntry{fileEntry("a/f", "x"), dirEntry("a")}, want: []string{"a/f", "a"}},
-		"the root itself":             {items: []tarEntry{dirEntry("./"), fileEntry("./f", "x")}, want: []string{".", "f"}},
-		"owner and set-ID":            {items: []tarEntry{owner}, opts: []backup.Option{backup.AllowSetID("/o")}, want: []string{"o"}},
-		"directory with set-group-ID": {items: []tarEntry{withMode(dirEntry("d"), 0o2775), fileEntry("d/f", "x")}, want: []string{"d", "d/f"}},
-		"backslashes and blanks":      {items: []tarEntry{fileEntry(`a\b c`, "x"), symlinkEntry("l", `a\b c`)}, want: []string{`a\b c`, "l"}},
-		"symlink to a directory":      {items: []tarEntry{fileEntry("v1/f", "x"), symlinkEntry("now", "v1")}, want: []string{"v1/f", "now"}},
-		"symlink through a symlink":   {items: []tarEntry{fileEntry("v1/f", "x"), symlinkEntry("now", "v1"), symlinkEntry("b/f", "../now/f")}, want: []string{"v1/f", "now", "b/f"}},
-		"symlink to what follows":     {items: []tarEntry{symlinkEntry("l", "./f"), fileEntry("f", "x")}, want: []string{"l", "f"}},
-		"symlink to the root":         {items: []tarEntry{fileEntry("a/f", "x"), symlinkEntry("a/l", "..")}, want: []string{"a/f", "a/l"}},
-		"absolute, to what is there":  {items: []tarEntry{symlinkEntry("a/l", "/a/f"), fileEntry("a/f", "x")}, want: []string{"a/l", "a/f"}},
-		"through an absolute one":     {items: []tarEntry{dirEntry("v1/d"), symlinkEntry("now", "/v1"), symlinkEntry("a/l", "../now/d")}, want: []string{"v1/d", "now", "a/l"}},
-		"symlink beyond, allowed":     {items: []tarEntry{symlinkEntry("ceph/block", "/dev/ceph-1/osd")}, opts: []backup.Option{backup.AllowLinksTo("/dev/")}, want: []string{"ceph/block"}},
-		"relative beyond, allowed":    {items: []tarEntry{symlinkEntry("ceph/block", "../dev/x")}, opts: []backup.Option{backup.AllowLinksTo("/dev")}, want: []string{"ceph/block"}},
-		"everything beyond, allowed":  {items: []tarEntry{symlinkEntry("l", "/etc/x")}, opts: []backup.Option{backup.AllowLinksTo("/")}, want: []string{"l"}},
-		"long names":                  {items: []tarEntry{fileEntry(strings.Repeat("n/", 200)+"f", "x")}, want: []string{strings.Repeat("n/", 200) + "f"}},
+		"parents not listed": {items: []tarEntry{fileEntry("a/b/f", "x")}, want: []string{"a/b/f"}},
+		"directory after its file": {
+			items: []tarEntry{fileEntry("a/f", "x"), dirEntry("a")}, want: []string{"a/f", "a"},
+		},
+		"the root itself": {
+			items: []tarEntry{dirEntry("./"), fileEntry("./f", "x")}, want: []string{".", "f"},
+		},
+		"owner and set-ID": {
+			items: []tarEntry{owner}, opts: []backup.Option{backup.AllowSetID("/o")}, want: []string{"o"},
+		},
+		"directory with set-group-ID": {
+			items: []tarEntry{withMode(dirEntry("d"), 0o2775), fileEntry("d/f", "x")}, want: []string{"d", "d/f"},
+		},
+		"backslashes and blanks": {
+			items: []tarEntry{fileEntry(`a\b c`, "x"), symlinkEntry("l", `a\b c`)}, want: []string{`a\b c`, "l"},
+		},
+		"symlink to a directory": {
+			items: []tarEntry{fileEntry("v1/f", "x"), symlinkEntry("now", "v1")}, want: []string{"v1/f", "now"},
+		},
+		"symlink through a symlink": {
+			items: []tarEntry{fileEntry("v1/f", "x"), symlinkEntry("now", "v1"), symlinkEntry("b/f", "../now/f")},
+			want:  []string{"v1/f", "now", "b/f"},
+		},
+		"symlink to what follows": {
+			items: []tarEntry{symlinkEntry("l", "./f"), fileEntry("f", "x")}, want: []string{"l", "f"},
+		},
+		"symlink to the root": {
+			items: []tarEntry{fileEntry("a/f", "x"), symlinkEntry("a/l", "..")}, want: []string{"a/f", "a/l"},
+		},
+		"absolute, to what is there": {
+			items: []tarEntry{symlinkEntry("a/l", "/a/f"), fileEntry("a/f", "x")}, want: []string{"a/l", "a/f"},
+		},
+		"through an absolute one": {
+			items: []tarEntry{dirEntry("v1/d"), symlinkEntry("now", "/v1"), symlinkEntry("a/l", "../now/d")},
+			want:  []string{"v1/d", "now", "a/l"},
+		},
+		"symlink beyond, allowed": {
+			items: []tarEntry{symlinkEntry("ceph/block", "/dev/ceph-1/osd")},
+			opts:  []backup.Option{backup.AllowLinksTo("/dev/")}, want: []string{"ceph/block"},
+		},
+		"relative beyond, allowed": {
+			items: []tarEntry{symlinkEntry("ceph/block", "../dev/x")},
+			opts:  []backup.Option{backup.AllowLinksTo("/dev")}, want: []string{"ceph/block"},
+		},
+		"everything beyond, allowed": {
+			items: []tarEntry{symlinkEntry("l", "/etc/x")}, opts: []backup.Option{backup.AllowLinksTo("/")},
+			want: []string{"l"},
+		},
+		"long names": {
+			items: []tarEntry{fileEntry(strings.Repeat("n/", 200)+"f", "x")},
+			want:  []string{strings.Repeat("n/", 200) + "f"},
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -243,7 +288,8 @@ func TestAllowLinksToRejectsEscapes(t *testing.T) {
 
 func TestCheckLimits(t *testing.T) {
 	data := buildTar(t, fileEntry("a", "x"), fileEntry("b", "x"))
-	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), backup.WithLimits(backup.Limits{MaxEntries: 2, MaxBytes: int64(len(data))}))
+	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data),
+		backup.WithLimits(backup.Limits{MaxEntries: 2, MaxBytes: int64(len(data))}))
 	require.NoError(t, err)
 	for _, l := range []backup.Limits{{MaxEntries: 1}, {MaxBytes: int64(len(data)) - 1}} {
 		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(data), backup.WithLimits(l))
@@ -251,7 +297,8 @@ func TestCheckLimits(t *testing.T) {
 	}
 	deep := buildTar(t, fileEntry("a/b/c", "x"))
 	for depth, ok := range map[int]bool{2: false, 3: true} {
-		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(deep), backup.WithLimits(backup.Limits{MaxDepth: depth}))
+		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(deep),
+			backup.WithLimits(backup.Limits{MaxDepth: depth}))
 		require.Equal(t, ok, err == nil, "%v", err)
 	}
 	_, err = backup.ValidateTar(t.Context(), nil)
@@ -261,7 +308,8 @@ func TestCheckLimits(t *testing.T) {
 // A set-ID file is accepted only at the allowed paths, and not under another name.
 func TestAllowSetID(t *testing.T) {
 	suid := func(name string) tarEntry { return withMode(fileEntry(name, "x"), 0o4755) }
-	bare := withMode(hardlinkEntry("home/su", "bin/su"), 0o755) // the header of a hard link need not have the mode of its file
+	// the header of a hard link need not have the mode of its file
+	bare := withMode(hardlinkEntry("home/su", "bin/su"), 0o755)
 	tests := map[string]struct {
 		items []tarEntry
 		paths []string
@@ -273,15 +321,22 @@ func TestAllowSetID(t *testing.T) {
 		"the directory, as on the node": {[]tarEntry{suid("./bin/su")}, []string{"/bin/"}, true},
 		"all":                           {[]tarEntry{suid("bin/su")}, []string{"/"}, true},
 		"another directory":             {[]tarEntry{suid("binary/su")}, []string{"bin"}, false},
-		"set-group-ID":                  {[]tarEntry{withMode(fileEntry("bin/wall", "x"), 0o2755)}, []string{"bin"}, true},
-		"a hard link beneath":           {[]tarEntry{suid("bin/su"), withMode(hardlinkEntry("bin/su2", "bin/su"), 0o4755)}, []string{"bin"}, true},
-		"a hard link elsewhere":         {[]tarEntry{suid("bin/su"), bare}, []string{"bin"}, false},
-		"a hard link with a mode":       {[]tarEntry{fileEntry("f", "x"), withMode(hardlinkEntry("g", "f"), 0o4755)}, []string{"bin"}, false},
-		"climbing":                      {[]tarEntry{suid("etc/su")}, []string{"bin/../../etc"}, false},
+		"set-group-ID": {
+			[]tarEntry{withMode(fileEntry("bin/wall", "x"), 0o2755)}, []string{"bin"}, true,
+		},
+		"a hard link beneath": {
+			[]tarEntry{suid("bin/su"), withMode(hardlinkEntry("bin/su2", "bin/su"), 0o4755)}, []string{"bin"}, true,
+		},
+		"a hard link elsewhere": {[]tarEntry{suid("bin/su"), bare}, []string{"bin"}, false},
+		"a hard link with a mode": {
+			[]tarEntry{fileEntry("f", "x"), withMode(hardlinkEntry("g", "f"), 0o4755)}, []string{"bin"}, false,
+		},
+		"climbing": {[]tarEntry{suid("etc/su")}, []string{"bin/../../etc"}, false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, tt.items...)), backup.AllowSetID(tt.paths...))
+			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, tt.items...)),
+				backup.AllowSetID(tt.paths...))
 			if tt.ok {
 				require.NoError(t, err)
 				return
@@ -322,7 +377,8 @@ func TestCheckRefusesConcatenatedTars(t *testing.T) {
 	}
 }
 
-// A pax record with a larger size than the header hides data that another program would read as an entry. The rewritten tar has only one size.
+// A pax record with a larger size than the header hides data that another program would read as an
+// entry. The rewritten tar has only one size.
 func TestPAXSizeHidesNothing(t *testing.T) {
 	hidden := buildTar(t, fileEntry("etc/cron.d/x", "* * * * * root x\n"))
 	carrier := buildTar(t, fileEntry("f", string(hidden)))
@@ -352,11 +408,12 @@ func TestTimesAreSane(t *testing.T) {
 	} {
 		store := newMemoryStore()
 		mustCreate(t, store, buildTarWithPAXRecord(t, "mtime", value, fileEntry("f", "x")))
-		_, err := backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-			headers, _, err := readTar(r)
-			require.Equal(t, want, headers[0].ModTime.Unix(), value)
-			return err
-		})
+		_, err := backup.Restore(t.Context(), store, prefix,
+			func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+				headers, _, err := readTar(r)
+				require.Equal(t, want, headers[0].ModTime.Unix(), value)
+				return err
+			})
 		require.NoError(t, err)
 	}
 }
@@ -393,14 +450,16 @@ func FuzzCheck(f *testing.F) {
 			requireKind(t, lifecycle.Precondition, err)
 			return
 		}
-		// An accepted archive can be stored, verified and restored, and unpacks to the same entries.
+		// An accepted archive can be stored, verified and restored, and unpacks to the same
+		// entries.
 		store := newMemoryStore()
 		mustCreate(t, store, data, limits, backup.AllowEmpty())
-		_, err = backup.Restore(t.Context(), store, prefix, func(ctx context.Context, r io.Reader, _ backup.Manifest) error {
-			got, err := backup.ValidateTar(ctx, r)
-			require.Empty(t, cmp.Diff(want, got))
-			return err
-		}, limits)
+		_, err = backup.Restore(t.Context(), store, prefix,
+			func(ctx context.Context, r io.Reader, _ backup.Manifest) error {
+				got, err := backup.ValidateTar(ctx, r)
+				require.Empty(t, cmp.Diff(want, got))
+				return err
+			}, limits)
 		require.NoError(t, err)
 	})
 }

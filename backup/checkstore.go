@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// CheckStoreRoundTrip tests a store before a node's files depend on it: CheckStoreRoundTrip puts a small object under
-// "lifecycle-check/", reads the object back, and deletes it.
+// CheckStoreRoundTrip tests a store before a node's files depend on it: CheckStoreRoundTrip puts a
+// small object under "lifecycle-check/", reads the object back, and deletes it.
 //
 // Errors: those of the store, such as Precondition for a public bucket; Unavailable if the store
 // returns other bytes than it was given.

@@ -26,19 +26,29 @@ type Info struct {
 	XName   string // optional
 	Run     string
 	Created time.Time // default: the time in the prefix
-	// Meta is the caller's own JSON, stored in the manifest. It must contain no secrets. Default: none.
+	// Meta is the caller's own JSON, stored in the manifest. It must contain no secrets. Default:
+	// none.
 	Meta json.RawMessage
 }
 
-// Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax, ustar or GNU) with names relative to the root directory. It returns the requested paths that do not exist on the node, which the manifest then lists. The context of write is canceled when the archive cannot be stored, or when [ValidateTar] would refuse it.
+// Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax,
+// ustar or GNU) with names relative to the root directory. It returns the requested paths that do
+// not exist on the node, which the manifest then lists. The context of write is canceled when the
+// archive cannot be stored, or when [ValidateTar] would refuse it.
 //
-// The archive is checked, hashed and compressed while it is stored, in limited memory and without a temporary file. The manifest is stored after the archive. If a complete backup of the same host and run exists, Create returns it without calling write, so a resumed run may call Create again. When several attempts run at the same time, the first to finish makes the backup, and the others return that backup. [ApplyRetentionPolicy] removes the archives of killed attempts.
+// The archive is checked, hashed and compressed while it is stored, in limited memory and without a
+// temporary file. The manifest is stored after the archive. If a complete backup of the same host
+// and run exists, Create returns it without calling write, so a resumed run may call Create again.
+// When several attempts run at the same time, the first to finish makes the backup, and the others
+// return that backup. [ApplyRetentionPolicy] removes the archives of killed attempts.
 //
-// If store is a [Sealer], the archive is encrypted. The manifest then lists no entries, because names and hashes would reveal information about the files.
+// If store is a [Sealer], the archive is encrypted. The manifest then lists no entries, because
+// names and hashes would reveal information about the files.
 //
 // After an error there is no backup. Errors:
 //
-//   - Precondition: there are no files (but see [AllowEmpty]), a path of [RequirePaths] is missing or has no files, or the archive is refused.
+//   - Precondition: there are no files (but see [AllowEmpty]), a path of [RequirePaths] is missing
+//     or has no files, or the archive is refused.
 //   - Conflict: prefix holds another backup, or an unencrypted backup although store encrypts.
 //   - Invalid: bad arguments.
 //   - The errors of write and of the store.
@@ -57,7 +67,8 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 		return Manifest{}, err
 	}
 	if write == nil || at.host != info.Host || at.run != info.Run || !utf8.ValidString(info.XName) {
-		return Manifest{}, lifecycle.Invalid.Errorf("write is nil, or Info does not have the host and run of the prefix %s: correct the call", prefix)
+		return Manifest{}, lifecycle.Invalid.Errorf(
+			"write is nil, or Info does not have the host and run of the prefix %s: correct the call", prefix)
 	}
 	if len(info.Meta) > 0 && !json.Valid(info.Meta) {
 		return Manifest{}, lifecycle.Invalid.Errorf("Info.Meta is not JSON")
@@ -71,7 +82,8 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 		return Manifest{}, err
 	}
 	m.Archive, m.Meta = name, info.Meta
-	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersionFor(m.Sealed), info.Host, info.XName, info.Run, info.Created.UTC()
+	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersionFor(m.Sealed), info.Host, info.XName, info.Run,
+		info.Created.UTC()
 	if info.Created.IsZero() {
 		m.Created = at.time
 	}
@@ -79,24 +91,30 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 }
 
 // findExistingBackup returns the complete backup that another attempt of the run has made.
-func findExistingBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, o options) (Manifest, bool, error) {
+func findExistingBackup(
+	ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, o options,
+) (Manifest, bool, error) {
 	m, err := loadManifest(ctx, store, prefix, at, o)
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return Manifest{}, false, nil
 	case lifecycle.KindOf(err) == lifecycle.Precondition:
-		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains something else: %w; or check it, and remove it with backup.Remove", prefix, err)
+		return Manifest{}, false, lifecycle.Conflict.Errorf(
+			"%s already contains something else: %w; or check it, and remove it with backup.Remove", prefix, err)
 	case err != nil:
 		return Manifest{}, false, err
 	case m.XName != info.XName:
-		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains a backup of machine %q, not of %q: find out which machine %s is", prefix, m.XName, info.XName, info.Host)
+		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains a backup of machine %q, not of %q: "+
+			"find out which machine %s is", prefix, m.XName, info.XName, info.Host)
 	}
 	if _, seals := store.(Sealer); seals && m.Sealed == nil {
-		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains this backup, unencrypted: remove it with backup.Remove", prefix)
+		return Manifest{}, false, lifecycle.Conflict.Errorf(
+			"%s already contains this backup, unencrypted: remove it with backup.Remove", prefix)
 	}
 	whole, err := objectExists(ctx, store, prefix+"/"+m.archiveName())
 	if err == nil && !whole {
-		err = lifecycle.Conflict.Errorf("%s already contains a backup whose archive is missing: remove it with backup.Remove", prefix)
+		err = lifecycle.Conflict.Errorf(
+			"%s already contains a backup whose archive is missing: remove it with backup.Remove", prefix)
 	}
 	return m, whole, err
 }
@@ -125,7 +143,9 @@ func (f *firstError) recordError(err error) error {
 	return err
 }
 
-// compressAndStoreArchive checks, compresses and stores the archive. Pipes connect three stages: write, which runs in this goroutine, the validator with the compressor, and the store. Each stage records its error before it closes its pipes, which ends the other stages.
+// compressAndStoreArchive checks, compresses and stores the archive. Pipes connect three stages:
+// write, which runs in this goroutine, the validator with the compressor, and the store. Each stage
+// records its error before it closes its pipes, which ends the other stages.
 func compressAndStoreArchive(ctx context.Context, store Store, key string,
 	write func(context.Context, io.Writer) ([]string, error), o options,
 ) (Manifest, error) {
@@ -137,7 +157,8 @@ func compressAndStoreArchive(ctx context.Context, store Store, key string,
 	defer plainW.CloseWithError(errReaderStopped) // in case write panics
 
 	j, packed := newTarValidator(o, io.Discard), &countingWriter{w: packedW}
-	stored := &hashingContextReader{ctx: ctx, r: packedR, hash: sha256.New()} // hashed as the store reads, in parallel with compression
+	// hashed as the store reads, in parallel with compression
+	stored := &hashingContextReader{ctx: ctx, r: packedR, hash: sha256.New()}
 	var sealed *Sealing
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -187,34 +208,42 @@ func compressAndStoreArchive(ctx context.Context, store Store, key string,
 func (o options) checkRequiredPaths(absent []string) error {
 	for _, p := range o.required {
 		if slices.ContainsFunc(absent, func(a string) bool { return toArchivePath(a) == p }) {
-			return preconditionErrorf("nothing was stored, because the required path %q does not exist on the node: find out why, or do not require it", p)
+			return preconditionErrorf("nothing was stored, because the required path %q does not exist on the node: "+
+				"find out why, or do not require it", p)
 		}
 	}
 	return nil
 }
 
-// findEmptyRequiredDir returns a required directory without files, such as the mount point of a volume that is not mounted.
+// findEmptyRequiredDir returns a required directory without files, such as the mount point of a
+// volume that is not mounted.
 func (j *tarValidator) findEmptyRequiredDir() (dir string, ok bool) {
 	for _, p := range j.required {
 		if at, ok := j.index[p]; !ok || at == impliedDir || j.entries[at].Type != Dir {
 			continue
 		}
-		if !slices.ContainsFunc(j.entries, func(e Entry) bool { return e.Type != Dir && (p == "." || strings.HasPrefix(e.Path, p+"/")) }) {
+		if !slices.ContainsFunc(j.entries, func(e Entry) bool {
+			return e.Type != Dir && (p == "." || strings.HasPrefix(e.Path, p+"/"))
+		}) {
 			return p, true
 		}
 	}
 	return "", false
 }
 
-// compressionWindow is the size of the compression window in bytes, which determines the memory that a backup needs.
+// compressionWindow is the size of the compression window in bytes, which determines the memory
+// that a backup needs.
 const compressionWindow = 2 << 20
 
-var errNoFiles = errors.New("nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
+var errNoFiles = errors.New(
+	"nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
 
-// validateAndCompress checks a plain tar while compressing it into out, which writes to packed. When pack refuses the tar, it returns before the
-// archive is complete, so that a refused archive is never stored.
+// validateAndCompress checks a plain tar while compressing it into out, which writes to packed.
+// When pack refuses the tar, it returns before the archive is complete, so that a refused archive
+// is never stored.
 func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWriter, out io.WriteCloser) error {
-	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressionWindow), zstd.WithEncoderLevel(zstd.SpeedFastest))
+	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressionWindow),
+		zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return err
 	}
@@ -230,7 +259,8 @@ func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWrite
 		return preconditionErrorf("%w", errNoFiles)
 	}
 	if dir, ok := j.findEmptyRequiredDir(); ok {
-		return preconditionErrorf("nothing was stored, because the required directory %q has no files: find out whether it is mounted, or do not require it", dir)
+		return preconditionErrorf("nothing was stored, because the required directory %q has no files: find out "+
+			"whether it is mounted, or do not require it", dir)
 	}
 	if err := errors.Join(enc.Close(), out.Close()); err != nil {
 		return err
@@ -241,9 +271,11 @@ func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWrite
 	return nil
 }
 
-// writeManifest writes the manifest. If the write fails, record reads the manifest, because the answer may have been lost, or another
-// attempt may have been faster.
-func writeManifest(ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, m Manifest, o options) (Manifest, error) {
+// writeManifest writes the manifest. If the write fails, record reads the manifest, because the
+// answer may have been lost, or another attempt may have been faster.
+func writeManifest(
+	ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, m Manifest, o options,
+) (Manifest, error) {
 	data, err := encodeManifest(&m)
 	if err != nil {
 		return Manifest{}, err

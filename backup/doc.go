@@ -1,9 +1,11 @@
-// Package backup saves the files of a node before its disks are erased, and restores them afterwards. [Verify] proves that a
-// backup can be read back: the caller must call it before anything is erased.
+// Package backup saves the files of a node before its disks are erased, and restores them
+// afterwards. [Verify] proves that a backup can be read back: the caller must call it before
+// anything is erased.
 //
-// A backup consists of two objects in a [Store]: the archive, archive-<id>.tar.zst, and manifest.json. The manifest is written
-// last, and lists the content of the archive. Without a manifest, a backup is incomplete and ignored. Erase nothing before
-// [Verify] has succeeded (invariant I4). Files are restored only after the whole archive was checked.
+// A backup consists of two objects in a [Store]: the archive, archive-<id>.tar.zst, and
+// manifest.json. The manifest is written last, and lists the content of the archive. Without a
+// manifest, a backup is incomplete and ignored. Erase nothing before [Verify] has succeeded
+// (invariant I4). Files are restored only after the whole archive was checked.
 //
 //	store := dirstore.New(dirstore.Config{Dir: "/backups"})
 //	prefix := backup.Prefix("ncn-w001", time.Now(), runID)
@@ -22,13 +24,16 @@
 //		return untarOnNode(ctx, tar)
 //	})
 //
-// [Extract] unpacks a backup into a directory for inspection, and [PredictRestoreChanges] lists what a restore changed. [List] and [Latest]
-// find backups. [Remove] removes one backup, and [ApplyRetentionPolicy] all that a policy does not keep, but never the last good one.
+// [Extract] unpacks a backup into a directory for inspection, and [PredictRestoreChanges] lists
+// what a restore changed. [List] and [Latest] find backups. [Remove] removes one backup, and
+// [ApplyRetentionPolicy] all that a policy does not keep, but never the last good one.
 //
-// [ValidateTar] checks the content of an archive when it is made and whenever it is read. Limits apply to its size, entries, depth and
-// compression ([WithLimits]). Devices, links that lead out of the archive ([AllowLinksTo]) and set-ID files ([AllowSetID]) are
-// refused. Archives of any size need only some tens of MiB of memory.
+// [ValidateTar] checks the content of an archive when it is made and whenever it is read. Limits
+// apply to its size, entries, depth and compression ([WithLimits]). Devices, links that lead out of
+// the archive ([AllowLinksTo]) and set-ID files ([AllowSetID]) are refused. Archives of any size
+// need only some tens of MiB of memory.
 //
-// Archives contain secrets: keep the store private, or encrypt them with package agecrypt. Package dirstore stores backups in a
-// local directory, package s3store in S3. Package backuptest tests implementations of Store.
+// Archives contain secrets: keep the store private, or encrypt them with package agecrypt. Package
+// dirstore stores backups in a local directory, package s3store in S3. Package backuptest tests
+// implementations of Store.
 package backup

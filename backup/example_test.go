@@ -172,7 +172,8 @@ func ExampleApplyRetentionPolicy() {
 
 	_, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{})
 	fmt.Println(err)
-	all, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2}, backup.DryRun())
+	all, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2},
+		backup.DryRun())
 	for _, b := range all {
 		fmt.Println(b.Time.Format(time.DateOnly), b.Condition, b.Removed, b.Reason)
 	}

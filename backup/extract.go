@@ -13,13 +13,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Extract unpacks the backup under prefix into dir, for inspection, and returns the entries that it wrote. dir must be empty or
-// not exist. Extract never writes outside dir, even if others change dir at the same time. Owners, set-ID bits and permissions of
-// group and others are not restored, so that secrets stay private. Symbolic links that are absolute or leave the archive
+// Extract unpacks the backup under prefix into dir, for inspection, and returns the entries that it
+// wrote. dir must be empty or not exist. Extract never writes outside dir, even if others change
+// dir at the same time. Owners, set-ID bits and permissions of group and others are not restored,
+// so that secrets stay private. Symbolic links that are absolute or leave the archive
 // ([AllowLinksTo]) are left out.
 //
-// Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and Unavailable when dir cannot be
-// written. After an error, dir may contain some of the files.
+// Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and
+// Unavailable when dir cannot be written. After an error, dir may contain some of the files.
 func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Option) ([]Entry, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err == nil && dir == "" {
@@ -32,7 +33,9 @@ func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Optio
 	return written, lifecycle.Wrap(err, "backup.Extract", at.host)
 }
 
-func extractBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, dir string, o options) ([]Entry, error) {
+func extractBackup(
+	ctx context.Context, store Store, prefix string, at parsedPrefix, dir string, o options,
+) ([]Entry, error) {
 	x := &extractor{}
 	_, err := restoreBackup(ctx, store, prefix, at, func(_ context.Context, r io.Reader, m Manifest) error {
 		root, err := openExtractDir(dir)
@@ -83,7 +86,8 @@ func newUnwritableError(err error) error {
 	return lifecycle.Unavailable.Errorf("the directory cannot be written: %w", err)
 }
 
-// extractor unpacks one archive. Symbolic links are created last, so that no file can be written through them.
+// extractor unpacks one archive. Symbolic links are created last, so that no file can be written
+// through them.
 type extractor struct {
 	root    *os.Root
 	written []Entry

@@ -16,14 +16,16 @@ type Summary struct {
 	ArchiveBytes int64     // size in the store, including archives of unfinished attempts
 }
 
-// List returns the complete backups of host, newest first, without reading them: use [Verify] to check a backup. Other objects
-// are ignored. Errors: Invalid for bad arguments, and the store's own.
+// List returns the complete backups of host, newest first, without reading them: use [Verify] to
+// check a backup. Other objects are ignored. Errors: Invalid for bad arguments, and the store's
+// own.
 func List(ctx context.Context, store Store, host string) ([]Summary, error) {
 	all, err := listBackups(ctx, store, host)
 	return all, lifecycle.Wrap(err, "backup.List", host)
 }
 
-// Latest returns the newest complete backup of host, or a NotFound error. Other errors are those of [List].
+// Latest returns the newest complete backup of host, or a NotFound error. Other errors are those of
+// [List].
 func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 	all, err := listBackups(ctx, store, host)
 	if err == nil && len(all) == 0 {

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// ManifestVersion is the format of manifests of unencrypted backups. Manifests of sealed backups have format 2, so that older
-// programs refuse them. Newer formats are refused.
+// ManifestVersion is the format of manifests of unencrypted backups. Manifests of sealed backups
+// have format 2, so that older programs refuse them. Newer formats are refused.
 const ManifestVersion = 1
 
 const sealedVersion = 2
@@ -34,19 +34,20 @@ const maxManifestBytes = 512 << 20
 
 // Manifest lists the content of a backup.
 type Manifest struct {
-	Version       int       `json:"version"`
-	Host          string    `json:"host"`
-	XName         string    `json:"xname,omitempty"`
-	Run           string    `json:"run"`
-	Created       time.Time `json:"created"`
-	Archive       string    `json:"archive,omitempty"` // name beneath the prefix; default: archive.tar.zst
-	Bytes         int64     `json:"bytes"`             // size of the plain tar
-	SHA256        string    `json:"sha256,omitempty"`  // of the plain tar, in hex; set only for a sealed archive
-	ArchiveBytes  int64     `json:"archiveBytes"`
-	ArchiveSHA256 string    `json:"archiveSHA256"`     // of the stored archive, after compression and encryption, in hex
-	Sealed        *Sealing  `json:"sealed,omitempty"`  // nil: the archive is not encrypted
-	Absent        []string  `json:"absent,omitempty"`  // requested paths that did not exist
-	Entries       []Entry   `json:"entries,omitempty"` // for a sealed backup, set only after decryption
+	Version      int       `json:"version"`
+	Host         string    `json:"host"`
+	XName        string    `json:"xname,omitempty"`
+	Run          string    `json:"run"`
+	Created      time.Time `json:"created"`
+	Archive      string    `json:"archive,omitempty"` // name beneath the prefix; default: archive.tar.zst
+	Bytes        int64     `json:"bytes"`             // size of the plain tar
+	SHA256       string    `json:"sha256,omitempty"`  // of the plain tar, in hex; set only for a sealed archive
+	ArchiveBytes int64     `json:"archiveBytes"`
+	// of the stored archive, after compression and encryption, in hex
+	ArchiveSHA256 string   `json:"archiveSHA256"`
+	Sealed        *Sealing `json:"sealed,omitempty"`  // nil: the archive is not encrypted
+	Absent        []string `json:"absent,omitempty"`  // requested paths that did not exist
+	Entries       []Entry  `json:"entries,omitempty"` // for a sealed backup, set only after decryption
 	// Meta is [Info.Meta]. It is not encrypted.
 	Meta json.RawMessage `json:"meta,omitempty"`
 
@@ -64,7 +65,8 @@ const (
 	Hardlink Type = "link" // a hard link
 )
 
-// Mode is the permission, set-ID and sticky bits of an entry, as chmod(1) takes them. A Mode is written in octal.
+// Mode is the permission, set-ID and sticky bits of an entry, as chmod(1) takes them. A Mode is
+// written in octal.
 type Mode uint32
 
 // String returns the mode in octal: "0644".
@@ -92,11 +94,13 @@ type Entry struct {
 	Link   string `json:"link,omitempty"`   // target of a link
 }
 
-// LoadManifest returns the manifest of the backup under prefix, after checking that it is undamaged and belongs to that host and run. The
-// manifest of a sealed backup lists no entries. LoadManifest does not read the archive: use [Verify] to check a backup.
+// LoadManifest returns the manifest of the backup under prefix, after checking that it is undamaged
+// and belongs to that host and run. The manifest of a sealed backup lists no entries. LoadManifest
+// does not read the archive: use [Verify] to check a backup.
 //
-// Errors: NotFound when there is no complete backup, Precondition for a manifest that is damaged, of another host or written by a
-// newer version, Invalid for a malformed prefix, and the store's own.
+// Errors: NotFound when there is no complete backup, Precondition for a manifest that is damaged,
+// of another host or written by a newer version, Invalid for a malformed prefix, and the store's
+// own.
 func LoadManifest(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
@@ -122,19 +126,23 @@ func loadManifest(ctx context.Context, store Store, prefix string, at parsedPref
 	}
 	m, err := decodeManifest(data, o.limits.MaxEntries)
 	if err != nil {
-		return Manifest{}, preconditionErrorf("the manifest %s cannot be used: %w; use another backup", prefix+manifestName, err)
+		return Manifest{}, preconditionErrorf("the manifest %s cannot be used: %w; use another backup",
+			prefix+manifestName, err)
 	}
 	if !archiveNamePattern.MatchString(m.archiveName()) {
-		return Manifest{}, preconditionErrorf("the manifest %s names an invalid archive %.100q; use another backup", prefix+manifestName, m.Archive)
+		return Manifest{}, preconditionErrorf("the manifest %s names an invalid archive %.100q; use another backup",
+			prefix+manifestName, m.Archive)
 	}
 	if m.Host != at.host || m.Run != at.run {
-		return Manifest{}, preconditionErrorf("the manifest %s is of host %q and run %q, not of %q and %q: objects were moved; use another backup",
+		return Manifest{}, preconditionErrorf(
+			"the manifest %s is of host %q and run %q, not of %q and %q: objects were moved; use another backup",
 			prefix+manifestName, m.Host, m.Run, at.host, at.run)
 	}
 	return m, nil
 }
 
-// encodeManifest fills in the sum, and returns the manifest in the only form that decodeManifest accepts.
+// encodeManifest fills in the sum, and returns the manifest in the only form that decodeManifest
+// accepts.
 func encodeManifest(m *Manifest) ([]byte, error) {
 	m.Sum = ""
 	data, err := json.Marshal(m)
@@ -147,8 +155,8 @@ func encodeManifest(m *Manifest) ([]byte, error) {
 	return append(data, '\n'), err
 }
 
-// decodeManifest accepts only the exact output of encode, so that every changed byte is noticed, and stops after limit entries to limit
-// memory.
+// decodeManifest accepts only the exact output of encode, so that every changed byte is noticed,
+// and stops after limit entries to limit memory.
 func decodeManifest(data []byte, limit int) (Manifest, error) {
 	type plain Manifest
 	var outer struct {
@@ -163,7 +171,8 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	}
 	m := Manifest(outer.plain)
 	if m.Version != manifestVersionFor(m.Sealed) {
-		return Manifest{}, fmt.Errorf("it has format version %d, but this program reads only version %d, and %d for sealed backups",
+		return Manifest{}, fmt.Errorf(
+			"it has format version %d, but this program reads only version %d, and %d for sealed backups",
 			m.Version, ManifestVersion, sealedVersion)
 	}
 	if m.Sealed != nil && len(outer.Entries) > 0 {
@@ -184,7 +193,9 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	return m, nil
 }
 
-// corruptionError proves that an object was changed after it was written. Only then does [ApplyRetentionPolicy] treat a backup as damaged. After other errors the backup may be good: a newer program wrote it, it is encrypted for other keys, or the options refuse it.
+// corruptionError proves that an object was changed after it was written. Only then does
+// [ApplyRetentionPolicy] treat a backup as damaged. After other errors the backup may be good: a
+// newer program wrote it, it is encrypted for other keys, or the options refuse it.
 type corruptionError struct{ error }
 
 func (d corruptionError) Unwrap() error { return d.error }

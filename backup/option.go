@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Option changes how an archive is made and checked. Use the same options for all calls for one backup, so that a backup that
-// Create accepted is also accepted by Restore.
+// Option changes how an archive is made and checked. Use the same options for all calls for one
+// backup, so that a backup that Create accepted is also accepted by Restore.
 type Option func(*options)
 
 type options struct {
@@ -43,14 +43,16 @@ func AllowEmpty() Option {
 	return func(o *options) { o.allowEmpty = true }
 }
 
-// AllowMissing lets [Create] store whatever exists. It implies [AllowEmpty], and overrides every [RequirePaths].
+// AllowMissing lets [Create] store whatever exists. It implies [AllowEmpty], and overrides every
+// [RequirePaths].
 func AllowMissing() Option {
 	return func(o *options) { o.allowEmpty, o.allowMissing = true, true }
 }
 
-// RequirePaths makes [Create] fail when write reports one of these paths as absent, or it is a directory without files. A leading slash
-// is ignored. Other absent paths are listed in the manifest, and are no error. Paths that write does not back up are ignored, so
-// that one list can serve several kinds of nodes.
+// RequirePaths makes [Create] fail when write reports one of these paths as absent, or it is a
+// directory without files. A leading slash is ignored. Other absent paths are listed in the
+// manifest, and are no error. Paths that write does not back up are ignored, so that one list can
+// serve several kinds of nodes.
 func RequirePaths(paths ...string) Option {
 	return func(o *options) {
 		for _, p := range paths {
@@ -62,8 +64,9 @@ func RequirePaths(paths ...string) Option {
 // toArchivePath returns the name of a node's path in an archive.
 func toArchivePath(p string) string { return path.Join(".", strings.TrimLeft(p, "/")) }
 
-// AllowLinksTo accepts symbolic links that leave the archive, when they lead to one of these absolute directories or into
-// it: the "block" of a Ceph OSD's directory is a link into /dev. [Extract] leaves such links out.
+// AllowLinksTo accepts symbolic links that leave the archive, when they lead to one of these
+// absolute directories or into it: the "block" of a Ceph OSD's directory is a link into /dev.
+// [Extract] leaves such links out.
 func AllowLinksTo(dirs ...string) Option {
 	return func(o *options) {
 		for _, dir := range dirs {
@@ -72,9 +75,9 @@ func AllowLinksTo(dirs ...string) Option {
 	}
 }
 
-// AllowSetID accepts files with a set-user-ID or set-group-ID bit at and beneath these paths. By default, such files are refused
-// when an archive is made or read, because the files that are usually backed up have no such bits. Paths are those of the node;
-// "/" means all paths.
+// AllowSetID accepts files with a set-user-ID or set-group-ID bit at and beneath these paths. By
+// default, such files are refused when an archive is made or read, because the files that are
+// usually backed up have no such bits. Paths are those of the node; "/" means all paths.
 func AllowSetID(paths ...string) Option {
 	return func(o *options) {
 		for _, p := range paths {
@@ -85,7 +88,10 @@ func AllowSetID(paths ...string) Option {
 	}
 }
 
-// AcceptSealed lets [Verify] and [ApplyRetentionPolicy] accept an encrypted archive without a key to decrypt it, if the stored archive has the size and hash in the manifest. That does not prove that the backup can be restored: without its key, the backup is useless. The manifest that Verify returns then lists no entries. A wrong key is still an error.
+// AcceptSealed lets [Verify] and [ApplyRetentionPolicy] accept an encrypted archive without a key
+// to decrypt it, if the stored archive has the size and hash in the manifest. That does not prove
+// that the backup can be restored: without its key, the backup is useless. The manifest that Verify
+// returns then lists no entries. A wrong key is still an error.
 func AcceptSealed() Option {
 	return func(o *options) { o.acceptSealed = true }
 }

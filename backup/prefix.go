@@ -16,15 +16,19 @@ const (
 	defaultArchiveName = "archive.tar.zst" // for manifests that name no archive
 )
 
-// archiveNamePattern matches the names of archives beneath the prefix. Each attempt at a backup uses a new name, so that simultaneous
-// attempts do not disturb each other. The one manifest names the valid archive.
+// archiveNamePattern matches the names of archives beneath the prefix. Each attempt at a backup
+// uses a new name, so that simultaneous attempts do not disturb each other. The one manifest names
+// the valid archive.
 var archiveNamePattern = regexp.MustCompile(`^archive(-[A-Z2-7]{26})?\.tar\.zst$`)
 
 func newArchiveName() string { return "archive-" + rand.Text() + ".tar.zst" }
 
 var runNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`)
 
-// Prefix returns the key prefix of the backup that run makes of host at time t: "ncn-backups/<host>/<UTC time>-<run>". The time is precise to the second. Functions that take the prefix refuse a host that is not a node name, and a run that is not 1 to 128 letters, digits, ".", "_" and "-".
+// Prefix returns the key prefix of the backup that run makes of host at time t:
+// "ncn-backups/<host>/<UTC time>-<run>". The time is precise to the second. Functions that take the
+// prefix refuse a host that is not a node name, and a run that is not 1 to 128 letters, digits,
+// ".", "_" and "-".
 func Prefix(host string, t time.Time, run string) string {
 	return rootPrefix + "/" + host + "/" + t.UTC().Format(timeLayout) + "-" + run
 }
@@ -38,14 +42,16 @@ type parsedPrefix struct {
 
 func parsePrefix(prefix string) (parsedPrefix, error) {
 	parts := strings.Split(prefix, "/")
-	if len(parts) == 3 && parts[0] == rootPrefix && lifecycle.CheckName(parts[1]) == nil && len(parts[2]) > len(timeLayout)+1 {
+	if len(parts) == 3 && parts[0] == rootPrefix && lifecycle.CheckName(parts[1]) == nil &&
+		len(parts[2]) > len(timeLayout)+1 {
 		stamp, run := parts[2][:len(timeLayout)], parts[2][len(timeLayout)+1:]
 		t, err := time.Parse(timeLayout, stamp)
 		if err == nil && runNamePattern.MatchString(run) && Prefix(parts[1], t, run) == prefix {
 			return parsedPrefix{parts[1], t, run}, nil
 		}
 	}
-	return parsedPrefix{}, lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: want %s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, rootPrefix)
+	return parsedPrefix{}, lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: want "+
+		"%s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, rootPrefix)
 }
 
 // checkStoreAndParsePrefix checks the arguments that all functions have, and parses the prefix.

@@ -10,19 +10,22 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// Restore verifies the backup under prefix like [Verify], and then passes its files to sink as a plain tar (pax).
+// Restore verifies the backup under prefix like [Verify], and then passes its files to sink as a
+// plain tar (pax).
 //
-// The tar is written again from the checked entries, so that the program that unpacks it cannot interpret it differently. While
-// sink reads, the archive is compared with the manifest a second time. Entries that are not in the manifest are never passed on.
-// The reader returns io.EOF only if the whole archive is unchanged, and otherwise an error. A sink that returns nil before it has
+// The tar is written again from the checked entries, so that the program that unpacks it cannot
+// interpret it differently. While sink reads, the archive is compared with the manifest a second
+// time. Entries that are not in the manifest are never passed on. The reader returns io.EOF only if
+// the whole archive is unchanged, and otherwise an error. A sink that returns nil before it has
 // read the whole archive is an error.
 //
-// The returned manifest lists the restored entries, in order. [PredictRestoreChanges] returns what the restore changed on the node, given the
-// hashes of the earlier files.
+// The returned manifest lists the restored entries, in order. [PredictRestoreChanges] returns what
+// the restore changed on the node, given the hashes of the earlier files.
 //
-// Before sink is called, errors are those of Verify, and nothing was changed. Afterwards: Conflict when the archive changed in
-// the meantime, and errors of sink and of the store. Then sink has received some of the files: call Restore again. A sink should
-// replace no files before the reader has returned io.EOF.
+// Before sink is called, errors are those of Verify, and nothing was changed. Afterwards: Conflict
+// when the archive changed in the meantime, and errors of sink and of the store. Then sink has
+// received some of the files: call Restore again. A sink should replace no files before the reader
+// has returned io.EOF.
 func Restore(ctx context.Context, store Store, prefix string,
 	sink func(ctx context.Context, tar io.Reader, m Manifest) error, opts ...Option,
 ) (Manifest, error) {
@@ -68,7 +71,8 @@ func restoreBackup(ctx context.Context, store Store, prefix string, at parsedPre
 	return m, nil
 }
 
-// pickRestoreError returns the cause of a failed restore: the error of sending the files, or that of sink.
+// pickRestoreError returns the cause of a failed restore: the error of sending the files, or that
+// of sink.
 func pickRestoreError(sent, sink error) error {
 	switch {
 	case sent == nil:

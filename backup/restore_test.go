@@ -77,7 +77,8 @@ func TestRestore(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(want, m))
 	require.Empty(t, cmp.Diff(tar.Header{
-		Typeflag: tar.TypeReg, Name: "etc/ceph/ceph.conf", Size: 9, Mode: 0o600, Uid: 167, Gid: 167, Uname: "ceph", Gname: "ceph",
+		Typeflag: tar.TypeReg, Name: "etc/ceph/ceph.conf", Size: 9, Mode: 0o600, Uid: 167, Gid: 167, Uname: "ceph",
+		Gname:   "ceph",
 		ModTime: time.Unix(1700000000, 123000000), Format: tar.FormatPAX,
 		Xattrs:     map[string]string{"user.k": "v"}, //nolint:staticcheck // a reader sets it
 		PAXRecords: map[string]string{"SCHILY.xattr.user.k": "v", "mtime": "1700000000.123"},
@@ -92,7 +93,8 @@ func TestRestoreInvalid(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, err)
 }
 
-// If the archive changes after verification, changed entries are not passed on, and the reader returns an error.
+// If the archive changes after verification, changed entries are not passed on, and the reader
+// returns an error.
 func TestRestoreSecondPass(t *testing.T) {
 	good := buildTar(t, home...)
 	other := append([]tarEntry(nil), home...)
@@ -105,14 +107,19 @@ func TestRestoreSecondPass(t *testing.T) {
 		second []byte
 		kind   lifecycle.Kind
 	}{
-		"other content":       {compressZstd(t, buildTar(t, other...)), lifecycle.Conflict},
-		"hostile entry":       {compressZstd(t, buildTar(t, hostileItems...)), lifecycle.Conflict},
-		"only the hash":       {compressZstd(t, buildTar(t, owner...)), lifecycle.Conflict},
-		"cut off":             {packed[:len(packed)-10], lifecycle.Conflict},
-		"last byte":           {append(bytes.Clone(packed[:len(packed)-1]), packed[len(packed)-1]^1), lifecycle.Conflict},
-		"other packing":       {append(bytes.Clone(packed), "\x50\x2a\x4d\x18\x00\x00\x00\x00"...), lifecycle.Conflict},
-		"gone":                {nil, lifecycle.Conflict},
-		"an entry at the end": {compressZstd(t, buildTar(t, append(append([]tarEntry(nil), home...), fileEntry("x", "x"))...)), lifecycle.Conflict},
+		"other content": {compressZstd(t, buildTar(t, other...)), lifecycle.Conflict},
+		"hostile entry": {compressZstd(t, buildTar(t, hostileItems...)), lifecycle.Conflict},
+		"only the hash": {compressZstd(t, buildTar(t, owner...)), lifecycle.Conflict},
+		"cut off":       {packed[:len(packed)-10], lifecycle.Conflict},
+		"last byte": {
+			append(bytes.Clone(packed[:len(packed)-1]), packed[len(packed)-1]^1), lifecycle.Conflict,
+		},
+		"other packing": {append(bytes.Clone(packed), "\x50\x2a\x4d\x18\x00\x00\x00\x00"...), lifecycle.Conflict},
+		"gone":          {nil, lifecycle.Conflict},
+		"an entry at the end": {
+			compressZstd(t, buildTar(t, append(append([]tarEntry(nil), home...), fileEntry("x", "x"))...)),
+			lifecycle.Conflict,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -124,15 +131,16 @@ func TestRestoreSecondPass(t *testing.T) {
 				}
 				return data
 			}
-			_, err := backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-				headers, _, err := readTar(r)
-				require.Error(t, err, "the end must not be reached")
-				require.NotErrorIs(t, err, io.EOF)
-				for _, h := range headers {
-					require.True(t, strings.HasPrefix(h.Name, "root/.ssh/"), h.Name)
-				}
-				return nil // hides it
-			})
+			_, err := backup.Restore(t.Context(), store, prefix,
+				func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+					headers, _, err := readTar(r)
+					require.Error(t, err, "the end must not be reached")
+					require.NotErrorIs(t, err, io.EOF)
+					for _, h := range headers {
+						require.True(t, strings.HasPrefix(h.Name, "root/.ssh/"), h.Name)
+					}
+					return nil // hides it
+				})
 			requireKind(t, tt.kind, err)
 			require.ErrorContains(t, err, "restore again")
 		})
@@ -175,14 +183,18 @@ func TestRestoreSink(t *testing.T) {
 		})
 	}
 	require.Panics(t, func() {
-		_, _ = backup.Restore(t.Context(), store, prefix, func(context.Context, io.Reader, backup.Manifest) error { panic("boom") })
+		_, _ = backup.Restore(t.Context(), store, prefix,
+			func(context.Context, io.Reader, backup.Manifest) error { panic("boom") })
 	})
 }
 
 func TestExtract(t *testing.T) {
 	suid := fileEntry("bin/su", "x")
 	suid.Mode = 0o4755
-	items := append([]tarEntry{suid, symlinkEntry("osd/block", "/dev/ceph/osd"), symlinkEntry("osd/same", "block"), symlinkEntry("osd/su", "/bin/su")}, home...)
+	items := append([]tarEntry{
+		suid, symlinkEntry("osd/block", "/dev/ceph/osd"), symlinkEntry("osd/same", "block"),
+		symlinkEntry("osd/su", "/bin/su"),
+	}, home...)
 	dev := []backup.Option{backup.AllowLinksTo("/dev"), backup.AllowSetID("bin")}
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, items...), dev...)

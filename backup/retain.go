@@ -12,10 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// unfinishedAge is the age at which an archive without a manifest counts as unfinished. A younger archive may belong to a running backup.
+// unfinishedAge is the age at which an archive without a manifest counts as unfinished. A younger
+// archive may belong to a running backup.
 const unfinishedAge = 24 * time.Hour
 
-// RetentionPolicy selects the backups of a host that [ApplyRetentionPolicy] keeps. A good backup is kept if any of KeepLast, KeepWithin and Prefixes selects it. Without KeepLast and KeepWithin, all good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
+// RetentionPolicy selects the backups of a host that [ApplyRetentionPolicy] keeps. A good backup is
+// kept if any of KeepLast, KeepWithin and Prefixes selects it. Without KeepLast and KeepWithin, all
+// good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
 type RetentionPolicy struct {
 	KeepLast   int           // number of newest good backups
 	KeepWithin time.Duration // maximum age of good backups, relative to the newest good one
@@ -30,9 +33,10 @@ type Condition string
 
 // The conditions.
 const (
-	Good       Condition = "good"       // verified in this call
-	Damaged    Condition = "damaged"    // the archive differs from the manifest, or the manifest is damaged
-	Unverified Condition = "unread"     // may be good: written by a newer version, encrypted for other keys, or refused by the options
+	Good    Condition = "good"    // verified in this call
+	Damaged Condition = "damaged" // the archive differs from the manifest, or the manifest is damaged
+	// may be good: written by a newer version, encrypted for other keys, or refused by the options
+	Unverified Condition = "unread"
 	Unfinished Condition = "unfinished" // an archive without a manifest
 )
 
@@ -46,21 +50,36 @@ type RetentionResult struct {
 	Reason    string // why the backup was kept or removed, or cannot be used
 }
 
-// ApplyRetentionPolicy verifies all backups of host, removes the good ones that keep does not select, and returns a result for each backup, newest first.
+// ApplyRetentionPolicy verifies all backups of host, removes the good ones that keep does not
+// select, and returns a result for each backup, newest first.
 //
-// Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified backups are never removed. Only good backups count for KeepLast, and the newest good backup is always kept. A good backup with a time in the future is kept, and does not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
+// Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified
+// backups are never removed. Only good backups count for KeepLast, and the newest good backup is
+// always kept. A good backup with a time in the future is kept, and does not count. If no backup is
+// good, none is removed, because a damaged backup may be all that is left.
 //
-// ApplyRetentionPolicy does not inspect the content: a backup of an erased node whose files were not restored yet is good too. Until the restore, list the backup that has the files in RetentionPolicy.Prefixes.
+// ApplyRetentionPolicy does not inspect the content: a backup of an erased node whose files were
+// not restored yet is good too. Until the restore, list the backup that has the files in
+// RetentionPolicy.Prefixes.
 //
-// Like [Remove], ApplyRetentionPolicy removes the manifest before the archive. A crash in between leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished removes it later.
+// Like [Remove], ApplyRetentionPolicy removes the manifest before the archive. A crash in between
+// leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished
+// removes it later.
 //
-// Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with the results, when no backup is good; and those of the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups are gone. ApplyRetentionPolicy can be called again after any error.
-func ApplyRetentionPolicy(ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option) ([]RetentionResult, error) {
+// Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with
+// the results, when no backup is good; and those of the store. After an error during verification,
+// nothing was removed. After an error during removal, Removed tells which backups are gone.
+// ApplyRetentionPolicy can be called again after any error.
+func ApplyRetentionPolicy(
+	ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option,
+) ([]RetentionResult, error) {
 	all, err := applyRetention(ctx, store, host, keep, newOptions(opts))
 	return all, lifecycle.Wrap(err, "backup.ApplyRetentionPolicy", host)
 }
 
-func applyRetention(ctx context.Context, store Store, host string, keep RetentionPolicy, o options) ([]RetentionResult, error) {
+func applyRetention(
+	ctx context.Context, store Store, host string, keep RetentionPolicy, o options,
+) ([]RetentionResult, error) {
 	if err := keep.validate(host); err != nil {
 		return nil, err
 	}
@@ -69,7 +88,8 @@ func applyRetention(ctx context.Context, store Store, host string, keep Retentio
 		return nil, err
 	}
 	if !slices.ContainsFunc(all, func(f storedBackup) bool { return f.Condition == Good }) {
-		return toRetentionResults(all), preconditionErrorf("no backup of the host is good, so none was removed: make one now; the newest, %s, is %s: %s",
+		return toRetentionResults(all), preconditionErrorf(
+			"no backup of the host is good, so none was removed: make one now; the newest, %s, is %s: %s",
 			all[0].Prefix, all[0].Condition, all[0].Reason)
 	}
 	markForRemoval(all, keep, o.now)
@@ -87,7 +107,8 @@ func (k RetentionPolicy) validate(host string) error {
 		return lifecycle.Invalid.Errorf("the retention policy has a negative KeepLast or KeepWithin")
 	}
 	if k.KeepLast == 0 && k.KeepWithin == 0 && !k.DropDamaged && !k.DropUnfinished {
-		return lifecycle.Invalid.Errorf("the retention policy selects nothing: set KeepLast, KeepWithin, DropDamaged or DropUnfinished")
+		return lifecycle.Invalid.Errorf(
+			"the retention policy selects nothing: set KeepLast, KeepWithin, DropDamaged or DropUnfinished")
 	}
 	for _, prefix := range k.Prefixes {
 		at, err := parsePrefix(prefix)
@@ -171,12 +192,15 @@ func groupByBackup(objects []Object) []storedBackup {
 	for _, f := range at {
 		all = append(all, *f)
 	}
-	slices.SortFunc(all, func(a, b storedBackup) int { return cmp.Or(b.time.Compare(a.time), cmp.Compare(b.run, a.run)) })
+	slices.SortFunc(all, func(a, b storedBackup) int {
+		return cmp.Or(b.time.Compare(a.time), cmp.Compare(b.run, a.run))
+	})
 	return all
 }
 
-// verifyAndSetCondition sets the condition of a backup that has a manifest, and returns the archives that the manifest does not name. Errors that
-// do not concern the backup itself are returned.
+// verifyAndSetCondition sets the condition of a backup that has a manifest, and returns the
+// archives that the manifest does not name. Errors that do not concern the backup itself are
+// returned.
 func (f *storedBackup) verifyAndSetCondition(ctx context.Context, store Store, o options) (strays []Object, err error) {
 	m, err := loadManifest(ctx, store, f.Prefix, f.parsedPrefix, o)
 	if err == nil { // without a readable manifest, any of the archives may be the valid one
@@ -190,7 +214,8 @@ func (f *storedBackup) verifyAndSetCondition(ctx context.Context, store Store, o
 		f.Condition = Good
 	case errors.As(err, new(corruptionError)):
 		f.Condition, f.Reason = Damaged, err.Error()
-	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound): // NotFound: the backup was removed in the meantime
+	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound):
+		// NotFound: the backup was removed in the meantime
 		f.Condition, f.Reason = Unverified, err.Error()
 	default:
 		return nil, err
@@ -213,8 +238,12 @@ func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
 	}
 }
 
-// shouldRemove reports whether to remove a backup, and why. good is its rank among the good backups; the newest is 1. age is relative to the newest good backup, so that a wrong clock does not make backups look old.
-func (k RetentionPolicy) shouldRemove(f storedBackup, good int, age time.Duration, now time.Time) (removed bool, why string) {
+// shouldRemove reports whether to remove a backup, and why. good is its rank among the good
+// backups; the newest is 1. age is relative to the newest good backup, so that a wrong clock does
+// not make backups look old.
+func (k RetentionPolicy) shouldRemove(
+	f storedBackup, good int, age time.Duration, now time.Time,
+) (removed bool, why string) {
 	switch {
 	case slices.Contains(k.Prefixes, f.Prefix):
 		return false, joinReasons("listed in the retention policy", f.Reason)
@@ -244,7 +273,8 @@ func joinReasons(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), "; ")
 }
 
-// checkKeptBackupsExist checks that the good backups to keep still exist, because verifying the others may have taken long.
+// checkKeptBackupsExist checks that the good backups to keep still exist, because verifying the
+// others may have taken long.
 func checkKeptBackupsExist(ctx context.Context, store Store, host string, all []storedBackup) error {
 	objects, err := store.List(ctx, rootPrefix+"/"+host+"/")
 	if err != nil {
@@ -257,7 +287,8 @@ func checkKeptBackupsExist(ctx context.Context, store Store, host string, all []
 			return now.Prefix == f.Prefix && now.hasManifest && slices.ContainsFunc(now.archives, same)
 		}
 		if f.Condition == Good && !f.Removed && !slices.ContainsFunc(left, whole) {
-			return lifecycle.Conflict.Errorf("somebody else has removed %s in the meantime; nothing was removed here: try again", f.Prefix)
+			return lifecycle.Conflict.Errorf(
+				"somebody else has removed %s in the meantime; nothing was removed here: try again", f.Prefix)
 		}
 	}
 	return nil
@@ -288,7 +319,8 @@ func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]Reten
 	return toRetentionResults(all), nil
 }
 
-// changedSinceListing reports whether an unfinished archive has got a manifest or was replaced in the meantime.
+// changedSinceListing reports whether an unfinished archive has got a manifest or was replaced in
+// the meantime.
 func changedSinceListing(ctx context.Context, store Store, f storedBackup) (bool, error) {
 	if f.Condition != Unfinished {
 		return false, nil
@@ -311,7 +343,8 @@ func changedSinceListing(ctx context.Context, store Store, f storedBackup) (bool
 func markRemovalFailed(some, all []storedBackup) []RetentionResult {
 	for i := range some {
 		if some[i].Removed {
-			some[i].Removed, some[i].Reason = false, joinReasons(some[i].Reason, "the removal failed: the backup or a part of it still exists")
+			some[i].Removed, some[i].Reason = false,
+				joinReasons(some[i].Reason, "the removal failed: the backup or a part of it still exists")
 		}
 	}
 	return toRetentionResults(all)

@@ -28,8 +28,9 @@ type retentionFixture struct {
 	made []string // prefixes, newest first
 }
 
-// newRetentionFixture makes one backup per letter: g is good, d damaged, l without its archive, m with a manifest that is not whole,
-// v of a newer version, x refused by the options, and u unfinished.
+// newRetentionFixture makes one backup per letter: g is good, d damaged, l without its archive, m
+// with a manifest that is not whole, v of a newer version, x refused by the options, and u
+// unfinished.
 func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 	t.Helper()
 	s := &retentionFixture{memoryStore: newMemoryStore(), now: created.Add(100 * day)}
@@ -39,9 +40,11 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 		s.made = append(s.made, p)
 		items, opts := home, []backup.Option(nil)
 		if letter == 'x' {
-			items, opts = []tarEntry{fileEntry("f", "x"), symlinkEntry("l", "/dev/x")}, []backup.Option{backup.AllowLinksTo("/dev")}
+			items, opts = []tarEntry{fileEntry("f", "x"), symlinkEntry("l", "/dev/x")},
+				[]backup.Option{backup.AllowLinksTo("/dev")}
 		}
-		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, items...)), opts...)
+		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run},
+			newWriteFunc(buildTar(t, items...)), opts...)
 		require.NoError(t, err)
 		switch letter {
 		case 'd':
@@ -60,7 +63,8 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 	return s
 }
 
-// describeRemaining returns one character per backup: "+" if it exists, "-" if it is gone, "?" if a part is left.
+// describeRemaining returns one character per backup: "+" if it exists, "-" if it is gone, "?" if a
+// part is left.
 func (s *retentionFixture) describeRemaining() string {
 	var b strings.Builder
 	for _, p := range s.made {
@@ -78,7 +82,8 @@ func (s *retentionFixture) describeRemaining() string {
 	return b.String()
 }
 
-// formatRetentionResults returns the results in the letters of newRetentionFixture. A capital letter means removed.
+// formatRetentionResults returns the results in the letters of newRetentionFixture. A capital
+// letter means removed.
 func formatRetentionResults(all []backup.RetentionResult) string {
 	var b strings.Builder
 	for _, r := range all {
@@ -99,29 +104,38 @@ func TestRetain(t *testing.T) {
 		keep  backup.RetentionPolicy
 		want  string
 	}{
-		"the last":                          {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
-		"more than there are":               {"gg", backup.RetentionPolicy{KeepLast: 9}, "gg"},
-		"within":                            {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gggGG"},
-		"within or the last":                {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
-		"the newest good one always stays":  {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
-		"also when it is the only one":      {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},
-		"damaged ones do not count":         {"dgdgg", backup.RetentionPolicy{KeepLast: 2}, "dgdgG"},
-		"damaged ones on request":           {"dgdgl", backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, "DgDgD"},
-		"damaged ones only":                 {"dggg", backup.RetentionPolicy{DropDamaged: true}, "Dggg"},
-		"a manifest that is not whole":      {"mg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "Dg"},
-		"a newer version may be good":       {"vgvg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
-		"what the options refuse may be":    {"xgxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
-		"unfinished ones stay":              {"uguu", backup.RetentionPolicy{KeepLast: 1}, "uguu"},
-		"old unfinished ones on request":    {"uuguu", backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}, "uugUU"},
-		"everything that is no good":        {"dugldu", backup.RetentionPolicy{DropDamaged: true, DropUnfinished: true}, "DugDDU"},
-		"what is not good is not the last":  {"duvxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}, "Dunng"},
-		"the newest good one is an old one": {"ddddg", backup.RetentionPolicy{KeepWithin: day, DropDamaged: true}, "DDDDg"},
+		"the last":                         {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
+		"more than there are":              {"gg", backup.RetentionPolicy{KeepLast: 9}, "gg"},
+		"within":                           {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gggGG"},
+		"within or the last":               {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
+		"the newest good one always stays": {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
+		"also when it is the only one":     {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},
+		"damaged ones do not count":        {"dgdgg", backup.RetentionPolicy{KeepLast: 2}, "dgdgG"},
+		"damaged ones on request":          {"dgdgl", backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, "DgDgD"},
+		"damaged ones only":                {"dggg", backup.RetentionPolicy{DropDamaged: true}, "Dggg"},
+		"a manifest that is not whole":     {"mg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "Dg"},
+		"a newer version may be good":      {"vgvg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
+		"what the options refuse may be":   {"xgxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
+		"unfinished ones stay":             {"uguu", backup.RetentionPolicy{KeepLast: 1}, "uguu"},
+		"old unfinished ones on request": {
+			"uuguu", backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}, "uugUU",
+		},
+		"everything that is no good": {
+			"dugldu", backup.RetentionPolicy{DropDamaged: true, DropUnfinished: true}, "DugDDU",
+		},
+		"what is not good is not the last": {
+			"duvxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}, "Dunng",
+		},
+		"the newest good one is an old one": {
+			"ddddg", backup.RetentionPolicy{KeepWithin: day, DropDamaged: true}, "DDDDg",
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := newRetentionFixture(t, tt.stock)
 			before := maps.Clone(s.objects)
-			rehearsed, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now), backup.DryRun())
+			rehearsed, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now),
+				backup.DryRun())
 			require.NoError(t, err)
 			require.Equal(t, tt.want, formatRetentionResults(rehearsed))
 			require.Empty(t, cmp.Diff(before, s.objects), "a dry run removes nothing")
@@ -154,7 +168,8 @@ func TestRetainWithoutGoodBackup(t *testing.T) {
 		require.Equal(t, strings.ToLower(formatRetentionResults(all)), formatRetentionResults(all))
 		require.Empty(t, cmp.Diff(before, s.objects))
 	}
-	all, err := backup.ApplyRetentionPolicy(t.Context(), newMemoryStore(), info.Host, backup.RetentionPolicy{KeepLast: 1})
+	all, err := backup.ApplyRetentionPolicy(t.Context(), newMemoryStore(), info.Host,
+		backup.RetentionPolicy{KeepLast: 1})
 	require.NoError(t, err, "a new node has no backup")
 	require.Empty(t, all)
 }
@@ -169,10 +184,12 @@ func TestRetainInvalid(t *testing.T) {
 		"negative number": func() error {
 			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: -1, KeepWithin: day})
 		},
-		"negative time": func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: -1}) },
-		"no host":       func() error { return retainError(t, s, "", backup.RetentionPolicy{KeepLast: 1}) },
-		"all hosts":     func() error { return retainError(t, s, "*", backup.RetentionPolicy{KeepLast: 1}) },
-		"no store":      func() error { return retainError(t, nil, info.Host, backup.RetentionPolicy{KeepLast: 1}) },
+		"negative time": func() error {
+			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: -1})
+		},
+		"no host":   func() error { return retainError(t, s, "", backup.RetentionPolicy{KeepLast: 1}) },
+		"all hosts": func() error { return retainError(t, s, "*", backup.RetentionPolicy{KeepLast: 1}) },
+		"no store":  func() error { return retainError(t, nil, info.Host, backup.RetentionPolicy{KeepLast: 1}) },
 		"not a prefix": func() error {
 			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{"x"}})
 		},
@@ -182,7 +199,9 @@ func TestRetainInvalid(t *testing.T) {
 		"an empty prefix": func() error {
 			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{""}})
 		},
-		"climbing as host": func() error { return retainError(t, s, "../ncn-w001", backup.RetentionPolicy{KeepLast: 1}) },
+		"climbing as host": func() error {
+			return retainError(t, s, "../ncn-w001", backup.RetentionPolicy{KeepLast: 1})
+		},
 	} {
 		requireKind(t, lifecycle.Invalid, call())
 		require.Empty(t, cmp.Diff(before, s.objects), what)
@@ -199,7 +218,9 @@ func retainError(t testing.TB, s backup.Store, host string, keep backup.Retentio
 
 func TestRetainKeepsNamedPrefixes(t *testing.T) {
 	s := newRetentionFixture(t, "gggdu")
-	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
+	keep := backup.RetentionPolicy{
+		KeepLast: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]},
+	}
 	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
 	require.Equal(t, "gGgdu", formatRetentionResults(all))
@@ -210,16 +231,19 @@ func TestRetainKeepsNamedPrefixes(t *testing.T) {
 func TestRetainWithFutureTimestamps(t *testing.T) {
 	s := newRetentionFixture(t, "ggggg")
 	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
-	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(now))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1},
+		backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "gggGG", formatRetentionResults(all))
 	require.Equal(t, "+++--", s.describeRemaining())
 	require.Contains(t, all[1].Reason, "a clock is or was wrong")
 
-	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: time.Hour}, backup.AsOf(now.Add(-100*day)))
+	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host,
+		backup.RetentionPolicy{KeepLast: 1, KeepWithin: time.Hour}, backup.AsOf(now.Add(-100*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggg", formatRetentionResults(all), "with a clock that stands long ago, nothing is removed")
-	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepWithin: day}, backup.AsOf(now.Add(1000*day)))
+	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepWithin: day},
+		backup.AsOf(now.Add(1000*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggG", formatRetentionResults(all), "one that is far ahead makes nothing old")
 }
@@ -256,10 +280,12 @@ func TestRetainOrphanedArchives(t *testing.T) {
 		}
 		return s.now
 	}}
-	all, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2}, backup.AsOf(now))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2},
+		backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guug", formatRetentionResults(all))
-	all, err = backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}, backup.AsOf(now))
+	all, err = backup.ApplyRetentionPolicy(t.Context(), store, info.Host,
+		backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guUg", formatRetentionResults(all))
 	require.Equal(t, s.made[0]+"/"+all[2].Archive, old)
@@ -285,7 +311,8 @@ func (s fixedTimeStore) List(ctx context.Context, prefix string) ([]backup.Objec
 	return objects, err
 }
 
-// A running backup has an archive and no manifest. Neither its name nor the store's clock alone makes it count as a day old.
+// A running backup has an archive and no manifest. Neither its name nor the store's clock alone
+// makes it count as a day old.
 func TestRetainKeepsBackupInProgress(t *testing.T) {
 	keep := backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}
 	for name, tt := range map[string]struct {
@@ -321,7 +348,8 @@ func TestRetainKeepsBackupInProgress(t *testing.T) {
 	require.Equal(t, "?+", s.describeRemaining())
 }
 
-// If the store fails during verification, nothing is removed. A later failure or a crash leaves no incomplete backup that looks complete, and the next call finishes the work.
+// If the store fails during verification, nothing is removed. A later failure or a crash leaves no
+// incomplete backup that looks complete, and the next call finishes the work.
 func TestRetainInterrupted(t *testing.T) {
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 	removing := false
@@ -337,7 +365,8 @@ func TestRetainInterrupted(t *testing.T) {
 		}
 		requireKind(t, lifecycle.Unavailable, err)
 		for i, r := range all {
-			require.Equal(t, r.Removed, s.describeRemaining()[i] == '-', "call %d: %s, %s", k, r.Prefix, s.describeRemaining())
+			require.Equal(t, r.Removed, s.describeRemaining()[i] == '-', "call %d: %s, %s", k, r.Prefix,
+				s.describeRemaining())
 			removing = removing || r.Removed
 		}
 		for _, p := range s.made {
@@ -377,13 +406,15 @@ func (s *deletingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 // Retain checks again that the kept backup exists before it removes another.
 func TestRetainNewestVanishes(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
-	all, err := backup.ApplyRetentionPolicy(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(s.now))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host,
+		backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(s.now))
 	requireKind(t, lifecycle.Conflict, err)
 	require.Equal(t, "ggg", formatRetentionResults(all))
 	require.Equal(t, "-++", s.describeRemaining())
 }
 
-// For any store and policy: the newest good backup is kept, damaged and unfinished ones are removed only on request, and unverified ones never.
+// For any store and policy: the newest good backup is kept, damaged and unfinished ones are removed
+// only on request, and unverified ones never.
 func TestRetainInvariants(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for round := range 150 {
@@ -392,7 +423,8 @@ func TestRetainInvariants(t *testing.T) {
 			letters.WriteByte("gggdlmvxu"[r.IntN(9)])
 		}
 		keep := backup.RetentionPolicy{
-			KeepLast: r.IntN(4), KeepWithin: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0, DropUnfinished: r.IntN(2) == 0,
+			KeepLast: r.IntN(4), KeepWithin: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0,
+			DropUnfinished: r.IntN(2) == 0,
 		}
 		s := newRetentionFixture(t, letters.String())
 		where := fmt.Sprintf("round %d: %s, %+v", round, letters.String(), keep)
@@ -407,7 +439,8 @@ func TestRetainInvariants(t *testing.T) {
 			switch letter {
 			case 'g':
 				good++
-				young := time.Duration(i-strings.IndexByte(letters.String(), 'g'))*day <= keep.KeepWithin && keep.KeepWithin > 0
+				young := time.Duration(i-strings.IndexByte(letters.String(), 'g'))*day <= keep.KeepWithin &&
+					keep.KeepWithin > 0
 				want := good > 1 && good > keep.KeepLast && !young && (keep.KeepLast > 0 || keep.KeepWithin > 0)
 				require.Equal(t, want, gone, where)
 			case 'd', 'l', 'm':
@@ -427,13 +460,15 @@ func TestRetainTwice(t *testing.T) {
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := backup.ApplyRetentionPolicy(t.Context(), s.memoryStore, info.Host, backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, backup.AsOf(s.now))
+			_, err := backup.ApplyRetentionPolicy(t.Context(), s.memoryStore, info.Host,
+				backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, backup.AsOf(s.now))
 			done <- err
 		}()
 	}
 	for range 2 {
 		if err := <-done; err != nil { // one may find that the other was there first
-			require.Contains(t, []lifecycle.Kind{lifecycle.Conflict, lifecycle.Unavailable}, lifecycle.KindOf(err), "%v", err)
+			require.Contains(t, []lifecycle.Kind{lifecycle.Conflict, lifecycle.Unavailable},
+				lifecycle.KindOf(err), "%v", err)
 		}
 	}
 	require.Equal(t, "++---", s.describeRemaining())
@@ -443,7 +478,9 @@ func TestRestoreChanges(t *testing.T) {
 	store := newMemoryStore()
 	m := mustCreate(t, store, buildTar(t, home...))
 	keys := m.Entries[1]
-	all := backup.PredictRestoreChanges(m, map[string]string{keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other"))})
+	all := backup.PredictRestoreChanges(m, map[string]string{
+		keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other")),
+	})
 	var got []string
 	for _, c := range all {
 		got = append(got, fmt.Sprint(c.Path, " ", c.Effect))
@@ -452,6 +489,8 @@ func TestRestoreChanges(t *testing.T) {
 		"root/.ssh laid", "root/.ssh/authorized_keys same", "root/.ssh/id_ed25519 replaced", "root/.ssh/id laid",
 		"root/.ssh/backup_keys laid",
 	}, got)
-	added := slices.IndexFunc(backup.PredictRestoreChanges(m, nil), func(c backup.Change) bool { return c.Effect == backup.Added })
+	added := slices.IndexFunc(backup.PredictRestoreChanges(m, nil), func(c backup.Change) bool {
+		return c.Effect == backup.Added
+	})
 	require.Equal(t, 1, added)
 }

@@ -8,18 +8,19 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Sealer is an optional second interface of a [Store] that encrypts archives: see package agecrypt. [Create] encrypts archives
-// for such a store, and [Verify], [Restore] and [Extract] decrypt them.
+// Sealer is an optional second interface of a [Store] that encrypts archives: see package agecrypt.
+// [Create] encrypts archives for such a store, and [Verify], [Restore] and [Extract] decrypt them.
 //
-// A Store that wraps a Sealer must provide both methods too, or archives would be stored unencrypted. A Sealer's Put should
-// refuse unencrypted archives. Implementations are safe for concurrent use.
+// A Store that wraps a Sealer must provide both methods too, or archives would be stored
+// unencrypted. A Sealer's Put should refuse unencrypted archives. Implementations are safe for
+// concurrent use.
 type Sealer interface {
-	// Seal returns a writer that encrypts into w, and the description for the manifest. Closing the writer completes the archive,
-	// and does not close w. Errors: Invalid without a recipient.
+	// Seal returns a writer that encrypts into w, and the description for the manifest. Closing the
+	// writer completes the archive, and does not close w. Errors: Invalid without a recipient.
 	Seal(ctx context.Context, w io.Writer) (io.WriteCloser, Sealing, error)
-	// Open returns a reader that decrypts r. The reader fails if r was changed, cut off or extended. Errors: NotFound without a
-	// private key, Precondition when r was sealed for others or in another way, Invalid for a malformed key, and those of the
-	// source of the keys.
+	// Open returns a reader that decrypts r. The reader fails if r was changed, cut off or
+	// extended. Errors: NotFound without a private key, Precondition when r was sealed for others
+	// or in another way, Invalid for a malformed key, and those of the source of the keys.
 	Open(ctx context.Context, r io.Reader, s Sealing) (io.Reader, error)
 }
 
@@ -29,7 +30,8 @@ type Sealing struct {
 	Recipients []string `json:"recipients"` // fingerprints of their public keys
 }
 
-// missingKeyError is the error for a sealed archive that is undamaged, but cannot be opened with the available keys.
+// missingKeyError is the error for a sealed archive that is undamaged, but cannot be opened with
+// the available keys.
 type missingKeyError struct{ error }
 
 func (u missingKeyError) Unwrap() error { return u.error }
@@ -41,7 +43,9 @@ func decryptArchive(ctx context.Context, store Store, src *hashingContextReader,
 	}
 	sealer, ok := store.(Sealer)
 	if !ok {
-		return nil, missingKeyError{errors.New("the store cannot open sealed archives: use the store of package agecrypt")}
+		return nil, missingKeyError{
+			errors.New("the store cannot open sealed archives: use the store of package agecrypt"),
+		}
 	}
 	r, err := sealer.Open(ctx, src, *m.Sealed)
 	if errors.Is(err, lifecycle.NotFound) {
@@ -50,7 +54,8 @@ func decryptArchive(ctx context.Context, store Store, src *hashingContextReader,
 	return r, err
 }
 
-// newEncryptingWriter returns a writer that encrypts an archive into w, or writes it unchanged if the store is no Sealer.
+// newEncryptingWriter returns a writer that encrypts an archive into w, or writes it unchanged if
+// the store is no Sealer.
 func newEncryptingWriter(ctx context.Context, store Store, w io.Writer) (io.WriteCloser, *Sealing, error) {
 	sealer, ok := store.(Sealer)
 	if !ok {

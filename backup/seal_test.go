@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// fakeSealerStore is a Sealer without real encryption: it changes each byte, and appends an end marker.
+// fakeSealerStore is a Sealer without real encryption: it changes each byte, and appends an end
+// marker.
 type fakeSealerStore struct {
 	*memoryStore
 	locked   error // what Open says; nil: it opens
@@ -72,7 +73,8 @@ func TestSealed(t *testing.T) {
 	m := mustCreate(t, store, data)
 	require.Empty(t, cmp.Diff(backup.Manifest{
 		Version: 2, Host: info.Host, XName: info.XName, Run: info.Run, Created: created, Archive: m.Archive,
-		Bytes: int64(len(data)), SHA256: hexSum(data), ArchiveBytes: int64(len(store.objects[store.archiveKey(prefix)])),
+		Bytes: int64(len(data)), SHA256: hexSum(data),
+		ArchiveBytes:  int64(len(store.objects[store.archiveKey(prefix)])),
 		ArchiveSHA256: hexSum(store.objects[store.archiveKey(prefix)]), Sum: m.Sum,
 		Sealed: &backup.Sealing{Algorithm: "box", Recipients: []string{"me"}},
 	}, m))
@@ -85,12 +87,13 @@ func TestSealed(t *testing.T) {
 	opened, err := backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(want, opened.Entries))
-	restored, err := backup.Restore(t.Context(), store, prefix, func(ctx context.Context, r io.Reader, m backup.Manifest) error {
-		got, err := backup.ValidateTar(ctx, r)
-		require.Empty(t, cmp.Diff(want, got))
-		require.Empty(t, cmp.Diff(want, m.Entries))
-		return err
-	})
+	restored, err := backup.Restore(t.Context(), store, prefix,
+		func(ctx context.Context, r io.Reader, m backup.Manifest) error {
+			got, err := backup.ValidateTar(ctx, r)
+			require.Empty(t, cmp.Diff(want, got))
+			require.Empty(t, cmp.Diff(want, m.Entries))
+			return err
+		})
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(opened, restored))
 	written, err := backup.Extract(t.Context(), store, prefix, t.TempDir())
@@ -128,7 +131,9 @@ func TestSealedDamage(t *testing.T) {
 	mem := newMemoryStore()
 	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
 	good := mem.objects[mem.archiveKey(prefix)]
-	for _, store := range []backup.Store{&fakeSealerStore{memoryStore: mem}, &fakeSealerStore{memoryStore: mem, locked: errNoKey}} {
+	for _, store := range []backup.Store{
+		&fakeSealerStore{memoryStore: mem}, &fakeSealerStore{memoryStore: mem, locked: errNoKey},
+	} {
 		for i := range good {
 			changed := bytes.Clone(good)
 			changed[i] ^= 1
@@ -148,35 +153,44 @@ func TestSealedDamage(t *testing.T) {
 func TestSealedErrors(t *testing.T) {
 	mem := newMemoryStore()
 	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
-	for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid, lifecycle.Precondition} {
+	for _, kind := range []lifecycle.Kind{
+		lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid, lifecycle.Precondition,
+	} {
 		store := &fakeSealerStore{memoryStore: mem, locked: lifecycle.OpErrorf(kind, "box", "no")}
 		_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
 		requireKind(t, kind, err)
 	}
-	store := &fakeSealerStore{memoryStore: newMemoryStore(), noReader: lifecycle.OpErrorf(lifecycle.Invalid, "box", "no recipient")}
+	store := &fakeSealerStore{
+		memoryStore: newMemoryStore(), noReader: lifecycle.OpErrorf(lifecycle.Invalid, "box", "no recipient"),
+	}
 	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Invalid, err)
 	require.Empty(t, store.objects)
-	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: newMemoryStore()}, prefix, info, newWriteFunc(buildTar(t, home...)[:2000]))
+	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: newMemoryStore()}, prefix, info,
+		newWriteFunc(buildTar(t, home...)[:2000]))
 	requireKind(t, lifecycle.Precondition, err)
 
 	// A run whose first attempt stored in plain is not continued as if it had sealed.
 	plain := newMemoryStore()
 	mustCreate(t, plain, buildTar(t, home...))
-	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix, info, newWriteFunc(buildTar(t, home...)))
+	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix, info,
+		newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Conflict, err)
 	require.ErrorContains(t, err, "unencrypted")
 	_, err = backup.Verify(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix)
 	require.NoError(t, err, "what was stored before encryption was set up is still read")
 }
 
-// The manifest of a sealed backup must not list entries, and a backup counts as sealed only if its manifest says so.
+// The manifest of a sealed backup must not list entries, and a backup counts as sealed only if its
+// manifest says so.
 func TestSealedManifest(t *testing.T) {
 	mem := newMemoryStore()
 	store := &fakeSealerStore{memoryStore: mem}
 	good := mustCreate(t, store, buildTar(t, home...))
 	for what, change := range map[string]func(*backup.Manifest){
-		"sealed, with entries":     func(m *backup.Manifest) { m.Entries = []backup.Entry{{Path: "f", Type: backup.File}} },
+		"sealed, with entries": func(m *backup.Manifest) {
+			m.Entries = []backup.Entry{{Path: "f", Type: backup.File}}
+		},
 		"sealed, as an old one":    func(m *backup.Manifest) { m.Version = 1 },
 		"not sealed, as a new one": func(m *backup.Manifest) { m.Sealed = nil },
 		"not sealed":               func(m *backup.Manifest) { m.Sealed, m.Version = nil, 1 },
@@ -199,7 +213,8 @@ func TestSealedRetain(t *testing.T) {
 	for i := range 3 {
 		run := string(rune('a' + i))
 		p := backup.Prefix(info.Host, created.AddDate(0, 0, i), run)
-		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: mem}, p, backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, home...)))
+		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: mem}, p,
+			backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, home...)))
 		require.NoError(t, err)
 	}
 	locked := &fakeSealerStore{memoryStore: mem, locked: errNoKey}
@@ -213,6 +228,7 @@ func TestSealedRetain(t *testing.T) {
 	all, err = backup.ApplyRetentionPolicy(t.Context(), &fakeSealerStore{memoryStore: mem}, info.Host, keep)
 	require.NoError(t, err)
 	require.Equal(t, "gGG", formatRetentionResults(all))
-	_, err = backup.ApplyRetentionPolicy(t.Context(), &fakeSealerStore{memoryStore: mem, locked: errors.New("vault is down")}, info.Host, keep)
+	_, err = backup.ApplyRetentionPolicy(t.Context(),
+		&fakeSealerStore{memoryStore: mem, locked: errors.New("vault is down")}, info.Host, keep)
 	requireKind(t, lifecycle.Internal, err)
 }

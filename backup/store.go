@@ -10,11 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Store stores objects under slash-separated keys. Put, Get and Delete refuse, as Invalid, a key that [CheckKey] refuses.
-// Implementations are safe for concurrent use, and pass backuptest.Run.
+// Store stores objects under slash-separated keys. Put, Get and Delete refuse, as Invalid, a key
+// that [CheckKey] refuses. Implementations are safe for concurrent use, and pass backuptest.Run.
 type Store interface {
-	// Put stores the data of r under key, all or nothing: after an error of r, there is no object. An existing key is a Conflict
-	// error, and its object is unchanged.
+	// Put stores the data of r under key, all or nothing: after an error of r, there is no object.
+	// An existing key is a Conflict error, and its object is unchanged.
 	Put(ctx context.Context, key string, r io.Reader) error
 	// Get opens an object, or returns a NotFound error.
 	Get(ctx context.Context, key string) (io.ReadCloser, error)
@@ -35,8 +35,9 @@ const maxKeyLen = 1024 // bytes; the limit of S3
 
 var keyPartPattern = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]{0,199}$`)
 
-// CheckKey refuses, as Invalid, a key that some stores do not support: the parts between slashes are 1 to 200 letters, digits,
-// ".", "_" and "-", none begins with a dot, and the whole is at most 1024 bytes.
+// CheckKey refuses, as Invalid, a key that some stores do not support: the parts between slashes
+// are 1 to 200 letters, digits, ".", "_" and "-", none begins with a dot, and the whole is at most
+// 1024 bytes.
 func CheckKey(key string) error {
 	bad := len(key) > maxKeyLen
 	for part := range strings.SplitSeq(key, "/") {
@@ -44,7 +45,8 @@ func CheckKey(key string) error {
 	}
 	if bad {
 		return lifecycle.OpErrorf(lifecycle.Invalid, "backup.CheckKey",
-			"%.100q is not a key: want parts of letters, digits, '.', '_', '-' between slashes, none beginning with a dot", key)
+			"%.100q is not a key: want parts of letters, digits, '.', '_', '-' between slashes, none "+
+				"beginning with a dot", key)
 	}
 	return nil
 }

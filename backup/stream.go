@@ -10,7 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// hashingContextReader reads from a store until the context ends, and keeps the store's own error, which the layers above would wrap.
+// hashingContextReader reads from a store until the context ends, and keeps the store's own error,
+// which the layers above would wrap.
 type hashingContextReader struct {
 	ctx  context.Context
 	r    io.Reader
@@ -37,8 +38,8 @@ func (s *hashingContextReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// newStoreReadError returns the error for a failed read from the store. Without a kind, the error is Unavailable, because most stores have no
-// kind for a broken connection.
+// newStoreReadError returns the error for a failed read from the store. Without a kind, the error
+// is Unavailable, because most stores have no kind for a broken connection.
 func newStoreReadError(key string, err error) error {
 	kind := lifecycle.KindOf(err)
 	if kind == lifecycle.Internal {
@@ -96,8 +97,9 @@ func exceedsCompressionRatio(plain, packed, ratio int64) bool {
 }
 
 func newCompressionRatioError(ratio int64) error {
-	return preconditionErrorf("the archive is compressed more than %d to 1, which is implausible; if this is intended, "+
-		"allow it with backup.WithLimits", ratio)
+	return preconditionErrorf(
+		"the archive is compressed more than %d to 1, which is implausible; if this is intended, "+
+			"allow it with backup.WithLimits", ratio)
 }
 
 func hexDigest(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }

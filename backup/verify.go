@@ -12,18 +12,21 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// maxDecompressionWindow limits the memory for unpacking an archive, in bytes (RFC 8878 section 3.1.1.1.2).
+// maxDecompressionWindow limits the memory for unpacking an archive, in bytes (RFC 8878 section
+// 3.1.1.1.2).
 const maxDecompressionWindow = 32 << 20
 
-// Verify reads the whole backup under prefix back from the store, compares every entry with the manifest by size and hash, and
-// makes the checks of [ValidateTar]. Erase nothing before Verify has succeeded (I4).
+// Verify reads the whole backup under prefix back from the store, compares every entry with the
+// manifest by size and hash, and makes the checks of [ValidateTar]. Erase nothing before Verify has
+// succeeded (I4).
 //
-// A sealed archive is decrypted, and the returned manifest lists its entries. Without a key, Verify can only compare the hash of
-// the encrypted archive. That does not prove that the backup can be restored, so Verify returns a Precondition error, unless
-// [AcceptSealed] is given.
+// A sealed archive is decrypted, and the returned manifest lists its entries. Without a key, Verify
+// can only compare the hash of the encrypted archive. That does not prove that the backup can be
+// restored, so Verify returns a Precondition error, unless [AcceptSealed] is given.
 //
-// Errors: Precondition when the backup is missing, incomplete, damaged, not of that host and run, or not safe to restore; Invalid
-// for bad arguments; Unavailable when reading fails; and the store's own. Each error names the difference.
+// Errors: Precondition when the backup is missing, incomplete, damaged, not of that host and run,
+// or not safe to restore; Invalid for bad arguments; Unavailable when reading fails; and the
+// store's own. Each error names the difference.
 func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
@@ -36,7 +39,8 @@ func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Ma
 func verifyBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, o options) (Manifest, error) {
 	m, err := loadManifest(ctx, store, prefix, at, o)
 	if errors.Is(err, lifecycle.NotFound) {
-		return Manifest{}, preconditionErrorf("there is no complete backup under %s: %w; make one, or name another", prefix, err)
+		return Manifest{}, preconditionErrorf("there is no complete backup under %s: %w; make one, or name another",
+			prefix, err)
 	}
 	if err != nil {
 		return Manifest{}, err
@@ -57,11 +61,15 @@ func verifyArchive(ctx context.Context, store Store, prefix string, m Manifest, 
 	return m, nil
 }
 
-// readAndCompareArchive reads an archive once, and compares it with the manifest. The tar that it writes to dst is incomplete until the caller calls writeEndMarker on the returned validator.
-func readAndCompareArchive(ctx context.Context, store Store, prefix string, m Manifest, o options, dst io.Writer) (*tarValidator, error) {
+// readAndCompareArchive reads an archive once, and compares it with the manifest. The tar that it
+// writes to dst is incomplete until the caller calls writeEndMarker on the returned validator.
+func readAndCompareArchive(
+	ctx context.Context, store Store, prefix string, m Manifest, o options, dst io.Writer,
+) (*tarValidator, error) {
 	key := prefix + "/" + m.archiveName()
 	if m.Bytes > o.limits.MaxBytes {
-		return nil, preconditionErrorf("the archive has %d bytes, at most %d are accepted; backup.WithLimits allows more",
+		return nil, preconditionErrorf(
+			"the archive has %d bytes, at most %d are accepted; backup.WithLimits allows more",
 			m.Bytes, o.limits.MaxBytes)
 	}
 	if exceedsCompressionRatio(m.Bytes, m.ArchiveBytes, o.limits.MaxRatio) {
@@ -100,8 +108,8 @@ func decompressAndValidate(archive io.Reader, j *tarValidator) error {
 	return nil
 }
 
-// classifyReadError returns the cause of a failure: the store, the sink, the source of the keys, or the archive. For the archive, blame also
-// checks whether the stored data are undamaged.
+// classifyReadError returns the cause of a failure: the store, the sink, the source of the keys, or
+// the archive. For the archive, blame also checks whether the stored data are undamaged.
 func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tarValidator, err error) error {
 	switch {
 	case src.err != nil:
@@ -119,8 +127,9 @@ func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tar
 	}
 	switch {
 	case nobody && differs == nil:
-		return missingKeyError{preconditionErrorf("the archive %s is stored as the manifest says, but it is sealed for %s and cannot be opened "+
-			"here: %w; it may be impossible to restore: give an identity, or accept that with backup.AcceptSealed",
+		return missingKeyError{preconditionErrorf(
+			"the archive %s is stored as the manifest says, but it is sealed for %s and cannot be opened "+
+				"here: %w; it may be impossible to restore: give an identity, or accept that with backup.AcceptSealed",
 			key, strings.Join(m.Sealed.Recipients, ", "), err)}
 	case nobody || err == nil:
 		return differs
@@ -132,29 +141,36 @@ func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tar
 	return err
 }
 
-// checkArchiveHash reads the stored archive to its end, and compares size and hash with the manifest.
+// checkArchiveHash reads the stored archive to its end, and compares size and hash with the
+// manifest.
 func checkArchiveHash(m Manifest, key string, src *hashingContextReader) error {
 	_, err := io.Copy(io.Discard, src)
 	switch {
 	case err != nil:
 		return newStoreReadError(key, err)
 	case src.n != m.ArchiveBytes:
-		return corruptionError{preconditionErrorf("the archive %s does not have %d bytes as in the manifest; use another backup", key, m.ArchiveBytes)}
+		return corruptionError{
+			preconditionErrorf("the archive %s does not have %d bytes as in the manifest; use another backup", key,
+				m.ArchiveBytes),
+		}
 	case hexDigest(src.hash) != m.ArchiveSHA256:
-		return corruptionError{preconditionErrorf("the archive %s has SHA-256 %s, but the manifest has %s; use another backup",
+		return corruptionError{preconditionErrorf(
+			"the archive %s has SHA-256 %s, but the manifest has %s; use another backup",
 			key, hexDigest(src.hash), m.ArchiveSHA256)}
 	}
 	return nil
 }
 
-// checkTarHash compares the size and hash of the plain tar with the manifest. The entries were compared while reading.
+// checkTarHash compares the size and hash of the plain tar with the manifest. The entries were
+// compared while reading.
 func checkTarHash(m Manifest, key string, j *tarValidator) error {
 	digest := ""
 	if j.tarHash != nil {
 		digest = hexDigest(j.tarHash)
 	}
 	if j.tarBytes != m.Bytes || digest != m.SHA256 {
-		return preconditionErrorf("the tar in %s has %d bytes and SHA-256 %s, but the manifest has %d and %s; use another backup",
+		return preconditionErrorf(
+			"the tar in %s has %d bytes and SHA-256 %s, but the manifest has %d and %s; use another backup",
 			key, j.tarBytes, digest, m.Bytes, m.SHA256)
 	}
 	return nil

@@ -63,14 +63,31 @@ func TestVerifyReportsMismatch(t *testing.T) {
 		entries []backup.Entry
 		text    string
 	}{
-		"content":    {buildTar(t, fileEntry("a", "two"), dirEntry("d"), symlinkEntry("l", "a")), good, `the content of "a" differs`},
-		"size":       {buildTar(t, fileEntry("a", "oned"), dirEntry("d"), symlinkEntry("l", "a")), good, `of 4 bytes, but the manifest has file "a" mode 0600 owner 0:0 of 3 bytes`},
-		"missing":    {buildTar(t, fileEntry("a", "one"), dirEntry("d")), good, `"l" is missing`},
-		"one more":   {data, good[:2], `the archive contains "l", but the manifest ends after 2 entries`},
-		"order":      {buildTar(t, dirEntry("d"), fileEntry("a", "one"), symlinkEntry("l", "a")), good, `entry 1 is dir "d"`},
-		"set-ID":     {buildTar(t, setID, dirEntry("d"), symlinkEntry("l", "a")), good, `mode 4600 owner 0:0 of 3 bytes, but the manifest has file "a" mode 0600`},
-		"link":       {buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "d")), good, `to "d", but the manifest has`},
-		"other type": {buildTar(t, fileEntry("a", "one"), fileEntry("d", ""), symlinkEntry("l", "a")), good, `the manifest has dir "d"`},
+		"content": {
+			buildTar(t, fileEntry("a", "two"), dirEntry("d"), symlinkEntry("l", "a")), good,
+			`the content of "a" differs`,
+		},
+		"size": {
+			buildTar(t, fileEntry("a", "oned"), dirEntry("d"), symlinkEntry("l", "a")), good,
+			`of 4 bytes, but the manifest has file "a" mode 0600 owner 0:0 of 3 bytes`,
+		},
+		"missing":  {buildTar(t, fileEntry("a", "one"), dirEntry("d")), good, `"l" is missing`},
+		"one more": {data, good[:2], `the archive contains "l", but the manifest ends after 2 entries`},
+		"order": {
+			buildTar(t, dirEntry("d"), fileEntry("a", "one"), symlinkEntry("l", "a")), good, `entry 1 is dir "d"`,
+		},
+		"set-ID": {
+			buildTar(t, setID, dirEntry("d"), symlinkEntry("l", "a")), good,
+			`mode 4600 owner 0:0 of 3 bytes, but the manifest has file "a" mode 0600`,
+		},
+		"link": {
+			buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "d")), good,
+			`to "d", but the manifest has`,
+		},
+		"other type": {
+			buildTar(t, fileEntry("a", "one"), fileEntry("d", ""), symlinkEntry("l", "a")), good,
+			`the manifest has dir "d"`,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -91,17 +108,19 @@ func TestVerifyManifest(t *testing.T) {
 		change func(*backup.Manifest)
 		text   string
 	}{
-		"other host":        {func(m *backup.Manifest) { m.Host = "ncn-w002" }, `is of host "ncn-w002"`},
-		"other run":         {func(m *backup.Manifest) { m.Run = "run-2" }, `run "run-2"`},
-		"newer version":     {func(m *backup.Manifest) { m.Version = 2 }, "format version 2"},
-		"fewer bytes":       {func(m *backup.Manifest) { m.Bytes -= 512 }, "larger than the permitted"},
-		"more bytes":        {func(m *backup.Manifest) { m.Bytes += 512 }, "but the manifest has"},
-		"too many bytes":    {func(m *backup.Manifest) { m.Bytes = 1 << 60 }, "backup.WithLimits"},
-		"tar hash":          {func(m *backup.Manifest) { m.SHA256 = strings.Repeat("0", 64) }, "SHA-256"},
-		"archive hash":      {func(m *backup.Manifest) { m.ArchiveSHA256 = strings.Repeat("0", 64) }, "SHA-256"},
-		"archive size":      {func(m *backup.Manifest) { m.ArchiveBytes++ }, "as in the manifest"},
-		"nothing in it":     {func(m *backup.Manifest) { m.Entries = nil }, "the manifest ends after 0 entries"},
-		"archives exchange": {func(m *backup.Manifest) { m.Entries[1].SHA256 = m.Entries[2].SHA256 }, "differs from the manifest"},
+		"other host":     {func(m *backup.Manifest) { m.Host = "ncn-w002" }, `is of host "ncn-w002"`},
+		"other run":      {func(m *backup.Manifest) { m.Run = "run-2" }, `run "run-2"`},
+		"newer version":  {func(m *backup.Manifest) { m.Version = 2 }, "format version 2"},
+		"fewer bytes":    {func(m *backup.Manifest) { m.Bytes -= 512 }, "larger than the permitted"},
+		"more bytes":     {func(m *backup.Manifest) { m.Bytes += 512 }, "but the manifest has"},
+		"too many bytes": {func(m *backup.Manifest) { m.Bytes = 1 << 60 }, "backup.WithLimits"},
+		"tar hash":       {func(m *backup.Manifest) { m.SHA256 = strings.Repeat("0", 64) }, "SHA-256"},
+		"archive hash":   {func(m *backup.Manifest) { m.ArchiveSHA256 = strings.Repeat("0", 64) }, "SHA-256"},
+		"archive size":   {func(m *backup.Manifest) { m.ArchiveBytes++ }, "as in the manifest"},
+		"nothing in it":  {func(m *backup.Manifest) { m.Entries = nil }, "the manifest ends after 0 entries"},
+		"archives exchange": {
+			func(m *backup.Manifest) { m.Entries[1].SHA256 = m.Entries[2].SHA256 }, "differs from the manifest",
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -173,7 +192,8 @@ func TestRatioBomb(t *testing.T) {
 	require.ErrorContains(t, err, "more than 1000 to 1")
 }
 
-// An archive that begins with a long run of zeros, such as a sparse var/log/lastlog, passes Verify as it passed Create: the compression ratio of the whole archive counts.
+// An archive that begins with a long run of zeros, such as a sparse var/log/lastlog, passes Verify
+// as it passed Create: the compression ratio of the whole archive counts.
 func TestRatioLimitAcceptsLeadingZeros(t *testing.T) {
 	store := newMemoryStore()
 	_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
@@ -183,7 +203,9 @@ func TestRatioLimitAcceptsLeadingZeros(t *testing.T) {
 			size int64
 			r    io.Reader
 		}{{"lastlog", 100 << 20, zeroReader{}}, {"noise", 1 << 20, rand.NewChaCha8([32]byte{})}} {
-			if err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: f.name, Size: f.size, Mode: 0o600}); err != nil {
+			if err := out.WriteHeader(&tar.Header{
+				Typeflag: tar.TypeReg, Name: f.name, Size: f.size, Mode: 0o600,
+			}); err != nil {
 				return nil, err
 			}
 			if _, err := io.CopyN(out, f.r, f.size); err != nil {
@@ -268,17 +290,19 @@ func TestBoundedMemory(t *testing.T) {
 		require.Less(t, int64(peak)-int64(before), int64(64<<20), "%s must not keep the stream in memory", what)
 	}
 	bounded("create", func() error {
-		_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
-			return nil, writeLarge(w, "large", size, sparseReader{rand.NewChaCha8([32]byte{1})})
-		})
+		_, err := backup.Create(t.Context(), store, prefix, info,
+			func(_ context.Context, w io.Writer) ([]string, error) {
+				return nil, writeLarge(w, "large", size, sparseReader{rand.NewChaCha8([32]byte{1})})
+			})
 		return err
 	})
 	bounded("restore", func() error {
-		_, err := backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, m backup.Manifest) error {
-			require.EqualValues(t, size, m.Entries[0].Size)
-			_, err := io.Copy(io.Discard, r)
-			return err
-		})
+		_, err := backup.Restore(t.Context(), store, prefix,
+			func(_ context.Context, r io.Reader, m backup.Manifest) error {
+				require.EqualValues(t, size, m.Entries[0].Size)
+				_, err := io.Copy(io.Discard, r)
+				return err
+			})
 		return err
 	})
 }

@@ -24,12 +24,14 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
-// TestServerWithRealAdapters builds a server from the real adapters. Ignition's parser must accept the served config, and tar must read the converted rpm.
+// TestServerWithRealAdapters builds a server from the real adapters. Ignition's parser must accept
+// the served config, and tar must read the converted rpm.
 func TestServerWithRealAdapters(t *testing.T) {
 	root := writeContentTree(t, map[string]string{
-		"kickstarts/node.butane.tmpl": "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /etc/hostname\n      contents:\n        inline: {{yaml .name}}\n",
-		"kickstarts/bad.ign":          `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"relative"}]}}`,
-		"clientpkgs/rpm/":             "",
+		"kickstarts/node.butane.tmpl": "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: " +
+			"/etc/hostname\n      contents:\n        inline: {{yaml .name}}\n",
+		"kickstarts/bad.ign": `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"relative"}]}}`,
+		"clientpkgs/rpm/":    "",
 	})
 	require.NoError(t, os.WriteFile(filepath.Join(root, "clientpkgs/rpm/kit-1.0-1.x86_64.rpm"), packRPM(t), 0o644))
 	nodes, err := bootsrv.NewIndex([]bootsrv.Node{
@@ -43,8 +45,9 @@ func TestServerWithRealAdapters(t *testing.T) {
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
 	require.NoError(t, err)
 	l := startLiveServer(t, bootsrv.Config{
-		Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: ignconf.New(ignconf.Config{}), Converter: rpmtar.New(rpmtar.Config{}),
-		Password: passhash.New(passhash.Config{Hash: lifecycle.NewSecret(string(hash))}).Check,
+		Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: ignconf.New(ignconf.Config{}),
+		Converter: rpmtar.New(rpmtar.Config{}),
+		Password:  passhash.New(passhash.Config{Hash: lifecycle.NewSecret(string(hash))}).Check,
 	})
 
 	a := l.get(t, "/ignition/uid-1", "User-Agent: Ignition/2.24.0",

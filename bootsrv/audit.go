@@ -10,12 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// auditBatchDelay is how long fetches are collected before the audit function is called for them. Waking a goroutine for each fetch
-// would cost more than the rest of a request.
+// auditBatchDelay is how long fetches are collected before the audit function is called for them.
+// Waking a goroutine for each fetch would cost more than the rest of a request.
 const auditBatchDelay = 5 * time.Millisecond
 
-// auditor calls the audit function for each fetch in a separate goroutine, so that a slow audit never slows a boot. If the
-// queue is full, fetches are dropped and counted as lost. An auditor is safe for concurrent use.
+// auditor calls the audit function for each fetch in a separate goroutine, so that a slow audit
+// never slows a boot. If the queue is full, fetches are dropped and counted as lost. An auditor is
+// safe for concurrent use.
 type auditor struct {
 	callback func(FetchRecord)
 	log      *slog.Logger
@@ -79,7 +80,8 @@ func (a *auditor) processQueue() {
 	}
 }
 
-// callAuditRecoveringPanic calls the audit function for one fetch. A panic of the audit function is logged and does not end the server.
+// callAuditRecoveringPanic calls the audit function for one fetch. A panic of the audit function is
+// logged and does not end the server.
 func (a *auditor) callAuditRecoveringPanic(f FetchRecord) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -105,6 +107,7 @@ func (a *auditor) drainAndClose(ctx context.Context) error {
 	case <-a.drained:
 		return nil
 	case <-ctx.Done():
-		return lifecycle.KindOf(ctx.Err()).Errorf("audit records are still queued: allow more time for Close: %w", ctx.Err())
+		return lifecycle.KindOf(ctx.Err()).Errorf("audit records are still queued: allow more time for Close: %w",
+			ctx.Err())
 	}
 }

@@ -58,7 +58,10 @@ func TestAudit(t *testing.T) {
 		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 200, ETag: etag, Bytes: 9},
 		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 304, ETag: etag},
 		{Endpoint: bootsrv.IgnitionBin, Client: a, Node: "n1", Status: 206, ETag: `"v1"`, Bytes: 3},
-		{Endpoint: bootsrv.Kickstart, Name: "raw.ks", Client: u, Status: 200, ETag: `"` + hex.EncodeToString(raw[:]) + `"`, Bytes: 8},
+		{
+			Endpoint: bootsrv.Kickstart, Name: "raw.ks", Client: u, Status: 200,
+			ETag: `"` + hex.EncodeToString(raw[:]) + `"`, Bytes: 8,
+		},
 		{Client: u, Status: 404},
 	}
 	ignore := cmpopts.IgnoreFields(bootsrv.FetchRecord{}, "At", "Took", "Note")
@@ -114,13 +117,17 @@ func (h disconnectingWriter) Write(p []byte) (int, error) {
 	return h.ResponseRecorder.Write(p)
 }
 
-// The audit has the status of a refusal that was sent, also when the client hangs up right after it.
+// The audit has the status of a refusal that was sent, also when the client hangs up right after
+// it.
 func TestAuditRecordsRefusalAfterHangup(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var seen []bootsrv.FetchRecord
-	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(t.TempDir()), Audit: func(f bootsrv.FetchRecord) { seen = append(seen, f) }})
-	s.ServeHTTP(disconnectingWriter{httptest.NewRecorder(), cancel}, httptest.NewRequestWithContext(ctx, http.MethodGet, "/nothing", nil))
+	s := bootsrv.New(bootsrv.Config{
+		Content: bootsrv.NewDir(t.TempDir()), Audit: func(f bootsrv.FetchRecord) { seen = append(seen, f) },
+	})
+	s.ServeHTTP(disconnectingWriter{httptest.NewRecorder(), cancel},
+		httptest.NewRequestWithContext(ctx, http.MethodGet, "/nothing", nil))
 	require.NoError(t, s.Close(t.Context()))
 	require.Len(t, seen, 1)
 	require.Equal(t, http.StatusNotFound, seen[0].Status)

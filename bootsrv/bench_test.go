@@ -23,14 +23,20 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// BenchmarkIgnition compares serving a node's 8 KiB config with a baseline handler that writes the same bytes and headers. The two alternate every few milliseconds, so that other load affects both; "ratio" is the median ratio of these turns.
+// BenchmarkIgnition compares serving a node's 8 KiB config with a baseline handler that writes the
+// same bytes and headers. The two alternate every few milliseconds, so that other load affects
+// both; "ratio" is the median ratio of these turns.
 func BenchmarkIgnition(b *testing.B) {
 	for _, nodes := range []int{1_000, 100_000} {
 		server, uids := newBenchServer(b, nodes)
 		same := newBaselineHandler(b, server, uids[:1_000])
-		b.Run(fmt.Sprintf("known=%d/asking=1000", nodes), func(b *testing.B) { benchmarkAgainstBaseline(b, same, server, uids[:1_000]) })
+		b.Run(fmt.Sprintf("known=%d/asking=1000", nodes), func(b *testing.B) {
+			benchmarkAgainstBaseline(b, same, server, uids[:1_000])
+		})
 		if nodes > 1_000 {
-			b.Run(fmt.Sprintf("known=%d/asking=all", nodes), func(b *testing.B) { benchmarkAgainstBaseline(b, same, server, uids) })
+			b.Run(fmt.Sprintf("known=%d/asking=all", nodes), func(b *testing.B) {
+				benchmarkAgainstBaseline(b, same, server, uids)
+			})
 		}
 	}
 }
@@ -93,14 +99,16 @@ func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	}
 	index, err := bootsrv.NewIndex(nodes)
 	require.NoError(b, err)
-	s := bootsrv.New(bootsrv.Config{Content: content, Nodes: index, Ignition: &stubCompiler{}, Limits: bootsrv.Limits{PerClient: 1 << 20},
-		Audit: func(bootsrv.FetchRecord) {}})
+	s := bootsrv.New(bootsrv.Config{Content: content, Nodes: index, Ignition: &stubCompiler{},
+		Limits: bootsrv.Limits{PerClient: 1 << 20},
+		Audit:  func(bootsrv.FetchRecord) {}})
 	b.Cleanup(func() { _ = s.Close(context.Background()) })
 	require.NoError(b, s.Warm(b.Context()))
 	return s, names
 }
 
-// newBaselineHandler returns a handler that replays the server's answers for these nodes. Other requests get the first node's answer.
+// newBaselineHandler returns a handler that replays the server's answers for these nodes. Other
+// requests get the first node's answer.
 func newBaselineHandler(b *testing.B, s http.Handler, uids []string) http.Handler {
 	bodies := map[string][]byte{}
 	var header http.Header
@@ -138,7 +146,8 @@ func newLoadGenerator(b *testing.B, h http.Handler, uids []string) *loadGenerato
 	b.Cleanup(func() { _ = web.Close() })
 	m := &loadGenerator{asks: make([][]byte, len(uids))}
 	for i, uid := range uids {
-		m.asks[i] = []byte("GET /ignition/" + uid + " HTTP/1.1\r\nHost: head\r\nUser-Agent: Ignition/2.24\r\nAccept: */*\r\n\r\n")
+		m.asks[i] = []byte("GET /ignition/" + uid +
+			" HTTP/1.1\r\nHost: head\r\nUser-Agent: Ignition/2.24\r\nAccept: */*\r\n\r\n")
 	}
 	for range runtime.GOMAXPROCS(0) {
 		conn, err := net.Dial("tcp", l.Addr().String())

@@ -10,10 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
-// resolveAllowedClientAddr returns the client's address: the peer's, or behind trusted proxies the one in X-Forwarded-For. Each proxy appends
-// the address of its peer, so resolveAllowedClientAddr reads the header from the right. The first address that is not a trusted proxy is the
-// client. Addresses further left are ignored, because the client can forge them. Errors: Invalid for a malformed header of a
-// trusted proxy, Denied for a client outside Config.Allow.
+// resolveAllowedClientAddr returns the client's address: the peer's, or behind trusted proxies the
+// one in X-Forwarded-For. Each proxy appends the address of its peer, so resolveAllowedClientAddr
+// reads the header from the right. The first address that is not a trusted proxy is the client.
+// Addresses further left are ignored, because the client can forge them. Errors: Invalid for a
+// malformed header of a trusted proxy, Denied for a client outside Config.Allow.
 func (s *Server) resolveAllowedClientAddr(r *http.Request) (netip.Addr, error) {
 	client := peerAddr(r)
 	if len(s.cfg.Proxies) > 0 && anyPrefixContains(s.cfg.Proxies, client) {
@@ -30,7 +31,8 @@ func (s *Server) resolveAllowedClientAddr(r *http.Request) (netip.Addr, error) {
 		}
 	}
 	if s.isOutsideAllowedNetworks(client) {
-		return client, lifecycle.Denied.Errorf("%s is not allowed to use this server: add its network to the allowed networks", formatClientAddr(client))
+		return client, lifecycle.Denied.Errorf(
+			"%s is not allowed to use this server: add its network to the allowed networks", formatClientAddr(client))
 	}
 	return client, nil
 }
@@ -39,7 +41,8 @@ func (s *Server) isOutsideAllowedNetworks(client netip.Addr) bool {
 	return len(s.cfg.Allow) > 0 && !anyPrefixContains(s.cfg.Allow, client)
 }
 
-// parseForwardedFor reads one header line from the right, up to the first address that is not a trusted proxy.
+// parseForwardedFor reads one header line from the right, up to the first address that is not a
+// trusted proxy.
 func (s *Server) parseForwardedFor(line string) (client netip.Addr, proxy bool, err error) {
 	for more := true; more; {
 		word := line
@@ -49,7 +52,8 @@ func (s *Server) parseForwardedFor(line string) (client netip.Addr, proxy bool, 
 		}
 		client, ok := parseForwardedAddr(strings.Trim(word, " \t"))
 		if !ok {
-			return netip.Addr{}, false, lifecycle.Invalid.Errorf("a trusted proxy sent an X-Forwarded-For header that is not a list of IP addresses: correct the proxy")
+			return netip.Addr{}, false, lifecycle.Invalid.Errorf(
+				"a trusted proxy sent an X-Forwarded-For header that is not a list of IP addresses: correct the proxy")
 		}
 		if !anyPrefixContains(s.cfg.Proxies, client) {
 			return client, false, nil
@@ -77,7 +81,8 @@ func parseForwardedAddr(word string) (netip.Addr, bool) {
 	return withPort.Addr().Unmap(), true
 }
 
-// peerAddr returns the address of the connection's peer, or the zero Addr if the connection is not IP.
+// peerAddr returns the address of the connection's peer, or the zero Addr if the connection is not
+// IP.
 func peerAddr(r *http.Request) netip.Addr { return parseRemoteAddr(r.RemoteAddr) }
 
 func parseRemoteAddr(remote string) netip.Addr {
@@ -104,8 +109,9 @@ func formatClientAddr(addr netip.Addr) string {
 	return addr.String()
 }
 
-// resolveBaseURL returns the URL of this server, without a slash at the end: "https://head1.cluster.local". Without Config.BaseURL, resolveBaseURL
-// uses the Host header, which must be a plain host and port because base becomes part of scripts. Errors: Invalid.
+// resolveBaseURL returns the URL of this server, without a slash at the end:
+// "https://head1.cluster.local". Without Config.BaseURL, resolveBaseURL uses the Host header, which
+// must be a plain host and port because base becomes part of scripts. Errors: Invalid.
 func (s *Server) resolveBaseURL(r *request) (string, error) {
 	if s.baseURL != "" {
 		return s.baseURL, nil
@@ -113,7 +119,8 @@ func (s *Server) resolveBaseURL(r *request) (string, error) {
 	if !isPlainHost(r.Host) {
 		return "", lifecycle.Invalid.Errorf("the Host header must be a plain name or address with or without a port")
 	}
-	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" && anyPrefixContains(s.cfg.Proxies, peerAddr(r.Request)) {
+	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" &&
+		anyPrefixContains(s.cfg.Proxies, peerAddr(r.Request)) {
 		return "https://" + r.Host, nil
 	}
 	return "http://" + r.Host, nil
@@ -153,15 +160,16 @@ type nodeIdentifier struct {
 	trustHeaders bool
 }
 
-// identifyNode returns the requesting node. The client's address identifies the node. The identity headers of installers and switches
-// must not contradict the address:
+// identifyNode returns the requesting node. The client's address identifies the node. The identity
+// headers of installers and switches must not contradict the address:
 //
 //   - the address belongs to a node, and no header names another known node: that node;
-//   - the address and a header, or two headers, name different known nodes: Denied, with both names;
+//   - the address and a header, or two headers, name different known nodes: Denied, with both
+//     names;
 //   - no node has the address: NotFound; or, with trustHeaders, the node that the headers name.
 //
-// Headers that are malformed or name an unknown node are ignored, because some machines send "Not Specified". Unavailable means
-// that the list of nodes is not loaded yet.
+// Headers that are malformed or name an unknown node are ignored, because some machines send "Not
+// Specified". Unavailable means that the list of nodes is not loaded yet.
 func (e nodeIdentifier) identifyNode(ctx context.Context, from netip.Addr, h http.Header) (*Node, error) {
 	addr := nodekey.NormalizeAddr(from).String()
 	byAddr, err := e.findNodeOrNil(ctx, ByAddr, addr)
@@ -177,7 +185,8 @@ func (e nodeIdentifier) identifyNode(ctx context.Context, from netip.Addr, h htt
 	case named != nil && e.trustHeaders:
 		return named, nil
 	case named != nil:
-		return nil, lifecycle.NotFound.Errorf("no node has the address %s; identity headers are used only with TrustHeaders", addr)
+		return nil, lifecycle.NotFound.Errorf(
+			"no node has the address %s; identity headers are used only with TrustHeaders", addr)
 	}
 	return nil, lifecycle.NotFound.Errorf("no node has the address %s: add it to the list of nodes", addr)
 }
@@ -191,8 +200,8 @@ func (e nodeIdentifier) findNodeOrNil(ctx context.Context, kind KeyKind, key str
 	return n, err
 }
 
-// nodeFromHeaders returns the node that the headers name, or nil. Headers that name different nodes are a Denied error, and so is a
-// header that names another node than byAddr.
+// nodeFromHeaders returns the node that the headers name, or nil. Headers that name different nodes
+// are a Denied error, and so is a header that names another node than byAddr.
 func (e nodeIdentifier) nodeFromHeaders(ctx context.Context, h http.Header, byAddr *Node) (*Node, error) {
 	var named *Node
 	err := forEachIdentityHeader(h, func(header string, kind KeyKind, key string) error {
@@ -201,10 +210,12 @@ func (e nodeIdentifier) nodeFromHeaders(ctx context.Context, h http.Header, byAd
 		case n == nil || err != nil:
 			return err
 		case byAddr != nil && byAddr.Name != n.Name:
-			return lifecycle.Denied.Errorf("the client has the address of %s, but its %s header names %s: correct the list of nodes, or investigate the client",
+			return lifecycle.Denied.Errorf("the client has the address of %s, but its %s header names %s: correct "+
+				"the list of nodes, or investigate the client",
 				byAddr.Name, header, n.Name)
 		case named != nil && named.Name != n.Name:
-			return lifecycle.Denied.Errorf("one header of the request names %s, but its %s header names %s: correct the list of nodes, or investigate the client",
+			return lifecycle.Denied.Errorf("one header of the request names %s, but its %s header names %s: correct "+
+				"the list of nodes, or investigate the client",
 				named.Name, header, n.Name)
 		}
 		named = n
@@ -264,13 +275,15 @@ func forEachIdentityHeader(h http.Header, found func(header string, kind KeyKind
 	return nil
 }
 
-// anacondaMACHeaders are the headers of Anaconda with inst.ks.sendmac: one per interface, counted from 0.
+// anacondaMACHeaders are the headers of Anaconda with inst.ks.sendmac: one per interface, counted
+// from 0.
 var anacondaMACHeaders = [...]string{
 	"X-Rhn-Provisioning-Mac-0", "X-Rhn-Provisioning-Mac-1", "X-Rhn-Provisioning-Mac-2", "X-Rhn-Provisioning-Mac-3",
 	"X-Rhn-Provisioning-Mac-4", "X-Rhn-Provisioning-Mac-5", "X-Rhn-Provisioning-Mac-6", "X-Rhn-Provisioning-Mac-7",
 }
 
-// parseIdentityHeader parses one header value: a serial number, or a MAC address, optionally after the interface's name.
+// parseIdentityHeader parses one header value: a serial number, or a MAC address, optionally after
+// the interface's name.
 func parseIdentityHeader(kind KeyKind, value string) (string, bool) {
 	value = strings.TrimSpace(value)
 	if value == "" || len(value) > maxIdentityHeaderBytes {

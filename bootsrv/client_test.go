@@ -17,8 +17,14 @@ import (
 func newIdentityIndex(tb testing.TB) *bootsrv.Index {
 	tb.Helper()
 	x, err := bootsrv.NewIndex([]bootsrv.Node{
-		{Name: "ncn-w001", Serial: "J30A Q7", MACs: []string{"52:54:00:12:34:56"}, Addrs: []netip.Addr{netip.MustParseAddr("10.1.0.7"), netip.MustParseAddr("fd00::7")}},
-		{Name: "leaf-1", Serial: "MT2115", MACs: []string{"3c:ec:ef:00:00:01", "3c:ec:ef:00:00:02"}, Addrs: []netip.Addr{netip.MustParseAddr("10.1.0.8")}},
+		{
+			Name: "ncn-w001", Serial: "J30A Q7", MACs: []string{"52:54:00:12:34:56"},
+			Addrs: []netip.Addr{netip.MustParseAddr("10.1.0.7"), netip.MustParseAddr("fd00::7")},
+		},
+		{
+			Name: "leaf-1", Serial: "MT2115", MACs: []string{"3c:ec:ef:00:00:01", "3c:ec:ef:00:00:02"},
+			Addrs: []netip.Addr{netip.MustParseAddr("10.1.0.8")},
+		},
 	})
 	require.NoError(tb, err)
 	return x
@@ -41,33 +47,80 @@ func TestIdentifyNode(t *testing.T) {
 		kind   lifecycle.Kind
 		says   []string
 	}{
-		"address alone":              {from: ncn, node: "ncn-w001"},
-		"IPv6":                       {from: "fd00::7", node: "ncn-w001"},
-		"mapped":                     {from: "::ffff:10.1.0.7", node: "ncn-w001"},
-		"Anaconda agrees":            {from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56", "X-System-Serial-Number", "J30A Q7"), node: "ncn-w001"},
-		"Cumulus agrees":             {from: leaf, header: h("CUMULUS-SERIAL", "MT2115", "CUMULUS-MGMT-MAC", "3C:EC:EF:00:00:01", "CUMULUS-BASE-MAC", "3c:ec:ef:00:00:02"), node: "leaf-1"},
-		"SONiC agrees":               {from: leaf, header: h("PRODUCT-NAME", "MSN2700", "SERIAL-NUMBER", "MT2115", "BASE-MAC-ADDRESS", "3C-EC-EF-00-00-01"), node: "leaf-1"},
-		"unknown identities":         {from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 52:54:00:00:00:01", "SERIAL-NUMBER", "Not Specified"), node: "ncn-w001"},
-		"garbage":                    {from: ncn, header: h("X-RHN-Provisioning-MAC-0", "\xff\x00", "SERIAL-NUMBER", strings.Repeat("MT2115", 100), "BASE-MAC-ADDRESS", "ff:ff:ff:ff:ff:ff"), node: "ncn-w001"},
-		"another by MAC":             {from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 3c:ec:ef:00:00:01"), kind: lifecycle.Denied, says: []string{"ncn-w001", "leaf-1", "X-Rhn-Provisioning-Mac-0"}},
-		"another by its second MAC":  {from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56", "X-RHN-Provisioning-MAC-1", "eth1 3c:ec:ef:00:00:01"), kind: lifecycle.Denied},
-		"another by Anaconda serial": {from: ncn, header: h("X-System-Serial-Number", "MT2115"), kind: lifecycle.Denied},
-		"another by Cumulus serial":  {from: ncn, header: h("CUMULUS-SERIAL", " MT2115 "), kind: lifecycle.Denied},
-		"another by Cumulus MACs":    {from: ncn, header: h("CUMULUS-MGMT-MAC", "3c:ec:ef:00:00:01"), kind: lifecycle.Denied},
-		"another by Cumulus base":    {from: ncn, header: h("CUMULUS-BASE-MAC", "3c:ec:ef:00:00:02"), kind: lifecycle.Denied},
-		"another by SONiC serial":    {from: ncn, header: h("SERIAL-NUMBER", "MT2115"), kind: lifecycle.Denied},
-		"another by SONiC MAC":       {from: ncn, header: h("BASE-MAC-ADDRESS", "3c:ec:ef:00:00:01"), kind: lifecycle.Denied},
-		"another by a second value":  {from: ncn, header: h("SERIAL-NUMBER", "J30A Q7", "SERIAL-NUMBER", "MT2115"), kind: lifecycle.Denied},
-		"trust changes nothing":      {from: ncn, header: h("SERIAL-NUMBER", "MT2115"), trust: true, kind: lifecycle.Denied},
-		"a stranger":                 {from: stranger, kind: lifecycle.NotFound, says: []string{stranger, "list of nodes"}},
-		"a stranger that says who":   {from: stranger, header: h("SERIAL-NUMBER", "MT2115"), kind: lifecycle.NotFound, says: []string{stranger, "TrustHeaders"}},
-		"who is believed":            {from: stranger, header: h("SERIAL-NUMBER", "MT2115"), trust: true, node: "leaf-1"},
-		"who says nothing":           {from: stranger, trust: true, kind: lifecycle.NotFound},
-		"who contradicts himself":    {from: stranger, header: h("SERIAL-NUMBER", "MT2115", "X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56"), trust: true, kind: lifecycle.Denied, says: []string{"ncn-w001", "leaf-1"}},
-		"and is not believed":        {from: stranger, header: h("SERIAL-NUMBER", "MT2115", "X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56"), kind: lifecycle.Denied},
+		"address alone": {from: ncn, node: "ncn-w001"},
+		"IPv6":          {from: "fd00::7", node: "ncn-w001"},
+		"mapped":        {from: "::ffff:10.1.0.7", node: "ncn-w001"},
+		"Anaconda agrees": {
+			from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56", "X-System-Serial-Number",
+				"J30A Q7"), node: "ncn-w001",
+		},
+		"Cumulus agrees": {
+			from: leaf, header: h("CUMULUS-SERIAL", "MT2115", "CUMULUS-MGMT-MAC", "3C:EC:EF:00:00:01",
+				"CUMULUS-BASE-MAC", "3c:ec:ef:00:00:02"), node: "leaf-1",
+		},
+		"SONiC agrees": {
+			from: leaf, header: h("PRODUCT-NAME", "MSN2700", "SERIAL-NUMBER", "MT2115", "BASE-MAC-ADDRESS",
+				"3C-EC-EF-00-00-01"), node: "leaf-1",
+		},
+		"unknown identities": {
+			from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 52:54:00:00:00:01", "SERIAL-NUMBER",
+				"Not Specified"), node: "ncn-w001",
+		},
+		"garbage": {
+			from: ncn, header: h("X-RHN-Provisioning-MAC-0", "\xff\x00", "SERIAL-NUMBER", strings.Repeat("MT2115", 100),
+				"BASE-MAC-ADDRESS", "ff:ff:ff:ff:ff:ff"), node: "ncn-w001",
+		},
+		"another by MAC": {
+			from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 3c:ec:ef:00:00:01"), kind: lifecycle.Denied,
+			says: []string{"ncn-w001", "leaf-1", "X-Rhn-Provisioning-Mac-0"},
+		},
+		"another by its second MAC": {
+			from: ncn, header: h("X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56", "X-RHN-Provisioning-MAC-1",
+				"eth1 3c:ec:ef:00:00:01"), kind: lifecycle.Denied,
+		},
+		"another by Anaconda serial": {
+			from: ncn, header: h("X-System-Serial-Number", "MT2115"), kind: lifecycle.Denied,
+		},
+		"another by Cumulus serial": {from: ncn, header: h("CUMULUS-SERIAL", " MT2115 "), kind: lifecycle.Denied},
+		"another by Cumulus MACs": {
+			from: ncn, header: h("CUMULUS-MGMT-MAC", "3c:ec:ef:00:00:01"), kind: lifecycle.Denied,
+		},
+		"another by Cumulus base": {
+			from: ncn, header: h("CUMULUS-BASE-MAC", "3c:ec:ef:00:00:02"), kind: lifecycle.Denied,
+		},
+		"another by SONiC serial": {from: ncn, header: h("SERIAL-NUMBER", "MT2115"), kind: lifecycle.Denied},
+		"another by SONiC MAC": {
+			from: ncn, header: h("BASE-MAC-ADDRESS", "3c:ec:ef:00:00:01"), kind: lifecycle.Denied,
+		},
+		"another by a second value": {
+			from: ncn, header: h("SERIAL-NUMBER", "J30A Q7", "SERIAL-NUMBER", "MT2115"), kind: lifecycle.Denied,
+		},
+		"trust changes nothing": {
+			from: ncn, header: h("SERIAL-NUMBER", "MT2115"), trust: true, kind: lifecycle.Denied,
+		},
+		"a stranger": {
+			from: stranger, kind: lifecycle.NotFound, says: []string{stranger, "list of nodes"},
+		},
+		"a stranger that says who": {
+			from: stranger, header: h("SERIAL-NUMBER", "MT2115"), kind: lifecycle.NotFound,
+			says: []string{stranger, "TrustHeaders"},
+		},
+		"who is believed": {
+			from: stranger, header: h("SERIAL-NUMBER", "MT2115"), trust: true, node: "leaf-1",
+		},
+		"who says nothing": {from: stranger, trust: true, kind: lifecycle.NotFound},
+		"who contradicts himself": {
+			from: stranger, header: h("SERIAL-NUMBER", "MT2115", "X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56"),
+			trust: true, kind: lifecycle.Denied, says: []string{"ncn-w001", "leaf-1"},
+		},
+		"and is not believed": {
+			from: stranger, header: h("SERIAL-NUMBER", "MT2115", "X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56"),
+			kind: lifecycle.Denied,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), tc.trust, netip.MustParseAddr(tc.from), tc.header)
+			n, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), tc.trust,
+				netip.MustParseAddr(tc.from), tc.header)
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 			for _, part := range tc.says {
 				require.ErrorContains(t, err, part)
@@ -79,7 +132,8 @@ func TestIdentifyNode(t *testing.T) {
 			}
 		})
 	}
-	_, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), false, netip.MustParseAddr(stranger), h("SERIAL-NUMBER", "MT2115"))
+	_, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), false, netip.MustParseAddr(stranger),
+		h("SERIAL-NUMBER", "MT2115"))
 	require.NotContains(t, err.Error(), "leaf-1", "a stranger does not learn whose serial number it guessed")
 }
 
@@ -91,7 +145,8 @@ func TestIdentifyNodeWithoutAddress(t *testing.T) {
 
 // Until the nodes are loaded, no client is accepted or permanently refused.
 func TestIdentifyNodeBeforeFirstLoad(t *testing.T) {
-	_, err := bootsrv.IdentifyNode(t.Context(), &bootsrv.Index{}, true, netip.MustParseAddr("10.1.0.7"), http.Header{"Serial-Number": {"MT2115"}})
+	_, err := bootsrv.IdentifyNode(t.Context(), &bootsrv.Index{}, true, netip.MustParseAddr("10.1.0.7"),
+		http.Header{"Serial-Number": {"MT2115"}})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
@@ -149,8 +204,10 @@ func TestHostHeaderIsTheBaseURLOnlyWhenPlain(t *testing.T) {
 	})
 	c.requireResponse(c.get("10.0.0.1", "http://head1:8080/kickstart/same.ks"), 200, "all of http://head1:8080")
 	c.requireResponse(c.get("10.0.0.1", "http://head2/kickstart/same.ks"), 200, "all of http://head2")
-	c.requireResponse(c.get("10.0.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200, "all of http://head2")
-	c.requireResponse(c.get("10.1.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200, "all of https://head2")
+	c.requireResponse(c.get("10.0.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200,
+		"all of http://head2")
+	c.requireResponse(c.get("10.1.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200,
+		"all of https://head2")
 	c.requireResponse(c.get("10.0.0.1", "https://head2/kickstart/same.ks"), 200, "all of https://head2")
 	for _, host := range []string{"a b", "a$(reboot)", "", strings.Repeat("a", 300), "a/b", "u@h"} {
 		r := httptest.NewRequest(http.MethodGet, "/kickstart/same.ks", nil)

@@ -12,20 +12,22 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Config configures a server. Endpoints that need a nil field answer 404. Programs should call [Config.Check] before they
-// listen.
+// Config configures a server. Endpoints that need a nil field answer 404. Programs should call
+// [Config.Check] before they listen.
 type Config struct {
-	Content   Content
-	Nodes     Nodes
-	Ignition  Compiler          // bootsrv/ignconf
-	Sources   map[string]Source // of Ignition configs that are not local, by URL scheme: "https", "git+https", "git+ssh"
-	Converter Converter         // bootsrv/rpmtar; nil: rpms are not converted into tars
-	Gate      Gate              // decides which nodes may fetch now; nil: all
-	Password  PasswordCheck     // of /install/password
-	Proxies   []netip.Prefix    // trusted proxies, whose X-Forwarded-For is used; default: none
-	Allow     []netip.Prefix    // allowed clients; empty: all
-	// TrustHeaders identifies clients with an unknown address by their identity headers (Anaconda, Cumulus Linux, SONiC).
-	// Anybody can forge these headers: do not set TrustHeaders if attributes contain secrets.
+	Content  Content
+	Nodes    Nodes
+	Ignition Compiler // bootsrv/ignconf
+	// of Ignition configs that are not local, by URL scheme: "https", "git+https", "git+ssh"
+	Sources   map[string]Source
+	Converter Converter      // bootsrv/rpmtar; nil: rpms are not converted into tars
+	Gate      Gate           // decides which nodes may fetch now; nil: all
+	Password  PasswordCheck  // of /install/password
+	Proxies   []netip.Prefix // trusted proxies, whose X-Forwarded-For is used; default: none
+	Allow     []netip.Prefix // allowed clients; empty: all
+	// TrustHeaders identifies clients with an unknown address by their identity headers (Anaconda,
+	// Cumulus Linux, SONiC). Anybody can forge these headers: do not set TrustHeaders if attributes
+	// contain secrets.
 	TrustHeaders bool
 	BaseURL      string   // URL of this server for nodes, used in scripts; empty: from the request's Host header
 	Packages     []string // packages of the client installer; empty: "clusterware-node"
@@ -36,16 +38,21 @@ type Config struct {
 
 // Limits limits the resources that clients can use. A zero field means its default.
 type Limits struct {
-	Connections        int           // open connections, except those of Config.Proxies. Default: 16384
-	Concurrent         int           // concurrent requests for small bodies. Default: 4096
-	Transfers          int           // concurrent requests for files. Default: 1024
-	PerClient          int           // concurrent requests of either kind per client; twice as many connections. Default: 64
-	RetryAfter         time.Duration // the header Retry-After of a 503. Default: 5 s
-	WriteTimeout       time.Duration // maximum time to send a small body, or 4 MiB of a file, or to read the request's body. Default: 1 min
-	RenderBytes        int64         // maximum size of a rendered or remote config. Default: 4 MiB
-	CacheBytes         int64         // memory for cached files and configs. Default: 64 MiB
-	RemoteTTL          time.Duration // time between two fetches of a remote config. Default: 1 min
-	RemoteMaxStale     time.Duration // how long an old remote config is used while its source fails or has an invalid one. Default: 24 h
+	Connections int // open connections, except those of Config.Proxies. Default: 16384
+	Concurrent  int // concurrent requests for small bodies. Default: 4096
+	Transfers   int // concurrent requests for files. Default: 1024
+	// concurrent requests of either kind per client; twice as many connections. Default: 64
+	PerClient  int
+	RetryAfter time.Duration // the header Retry-After of a 503. Default: 5 s
+	// maximum time to send a small body, or 4 MiB of a file, or to read the request's body.
+	// Default: 1 min
+	WriteTimeout time.Duration
+	RenderBytes  int64         // maximum size of a rendered or remote config. Default: 4 MiB
+	CacheBytes   int64         // memory for cached files and configs. Default: 64 MiB
+	RemoteTTL    time.Duration // time between two fetches of a remote config. Default: 1 min
+	// how long an old remote config is used while its source fails or has an invalid one. Default:
+	// 24 h
+	RemoteMaxStale     time.Duration
 	RemoteTimeout      time.Duration // maximum time of a fetch. Default: 10 s
 	AuditQueue         int           // fetches waiting for Audit. Default: 8192
 	PasswordBurst      int           // guesses in a row per client; then one per minute. Default: 5
@@ -73,15 +80,16 @@ func (l Limits) withDefaults() Limits {
 
 func (l Limits) connectionsPerClient() int { return 2 * l.PerClient }
 
-// Compiler returns the Ignition config for a file, or an Invalid error if Ignition would refuse the config. A Compiler is safe
-// for concurrent use.
+// Compiler returns the Ignition config for a file, or an Invalid error if Ignition would refuse the
+// config. A Compiler is safe for concurrent use.
 type Compiler interface {
-	// Compile gets the name and content of a file. The name's ending tells the format: ".butane" and ".bu" are Butane, all
-	// others Ignition.
+	// Compile gets the name and content of a file. The name's ending tells the format: ".butane"
+	// and ".bu" are Butane, all others Ignition.
 	Compile(name string, data []byte) ([]byte, error)
 }
 
-// Linter is an optional interface of a [Compiler] that returns warnings for valid configs. [Lint] uses it.
+// Linter is an optional interface of a [Compiler] that returns warnings for valid configs. [Lint]
+// uses it.
 type Linter interface {
 	// Warnings returns one line per warning. The error is that of Compile.
 	Warnings(name string, data []byte) ([]string, error)
@@ -89,8 +97,9 @@ type Linter interface {
 
 // Source fetches remote configs. A Source is safe for concurrent use.
 type Source interface {
-	// Fetch tries once to fetch a URL, and returns at most limit bytes, and a file name whose ending tells the format. Errors:
-	// Invalid for a bad URL, Denied for a host that is not allowed, NotFound, Unavailable, Timeout.
+	// Fetch tries once to fetch a URL, and returns at most limit bytes, and a file name whose
+	// ending tells the format. Errors: Invalid for a bad URL, Denied for a host that is not
+	// allowed, NotFound, Unavailable, Timeout.
 	Fetch(ctx context.Context, url string, limit int64) (name string, data []byte, err error)
 }
 
@@ -99,13 +108,16 @@ type Converter interface {
 	Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error
 }
 
-// PasswordCheck reports whether a password is correct. The time of a check must not depend on the password.
+// PasswordCheck reports whether a password is correct. The time of a check must not depend on the
+// password.
 type PasswordCheck func(ctx context.Context, password lifecycle.Secret) (bool, error)
 
-// Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and answers from memory.
+// Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and answers from
+// memory.
 type Gate interface {
-	// Admit returns a Denied error to refuse a request. node is nil for an unknown client, from is the client's address, and
-	// token is the request's token (the header X-Boot-Token or the parameter token) or "". The note is for the audit.
+	// Admit returns a Denied error to refuse a request. node is nil for an unknown client, from is
+	// the client's address, and token is the request's token (the header X-Boot-Token or the
+	// parameter token) or "". The note is for the audit.
 	Admit(ctx context.Context, node *Node, from netip.Addr, token string) (note string, err error)
 }
 
@@ -144,19 +156,25 @@ func (c Config) Check() error {
 	const op = "bootsrv.Config"
 	if c.BaseURL != "" {
 		u, err := url.Parse(c.BaseURL)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isPlainHost(u.Host) || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isPlainHost(u.Host) || u.User != nil ||
+			u.RawQuery != "" || u.Fragment != "" {
+			return lifecycle.OpErrorf(lifecycle.Invalid, op,
+				"Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
 		}
 	}
 	for _, name := range c.Packages {
 		if !packageName.MatchString(name) {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Packages has the invalid package name %q: correct it", name)
+			return lifecycle.OpErrorf(lifecycle.Invalid, op,
+				"Config.Packages has the invalid package name %q: correct it", name)
 		}
 	}
 	l := c.Limits
-	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter), int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
-		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue), int64(l.PasswordBurst), int64(l.PasswordsPerMinute)) < 0 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "a field of Config.Limits is negative: set a positive limit, or 0 for the default")
+	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter),
+		int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
+		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue),
+		int64(l.PasswordBurst), int64(l.PasswordsPerMinute)) < 0 {
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"a field of Config.Limits is negative: set a positive limit, or 0 for the default")
 	}
 	return nil
 }

@@ -44,7 +44,8 @@ const (
 	detects  = "install/client/installer?cpu=$cpu&os=$os&pkg=$pkg"
 )
 
-// endpointCases covers the documented endpoints with their parameters, aliases and defaults. The client is n1.
+// endpointCases covers the documented endpoints with their parameters, aliases and defaults. The
+// client is n1.
 func endpointCases() []endpointCase {
 	const (
 		text  = "text/plain"
@@ -77,8 +78,9 @@ func endpointCases() []endpointCase {
 
 		// GET /ignition/<UID>
 		{
-			target: "/ignition/uid-1", media: ign,
-			exact: `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/hostname","contents":{"source":"data:,n1"}}]}}`,
+			target: "/ignition/uid-1",
+			media:  ign,
+			exact:  `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/hostname","contents":{"source":"data:,n1"}}]}}`,
 		},
 		{target: "/ignition/uid-2", media: ign, exact: headFiles()["kickstarts/plain.ign"]},
 		{target: "/ignition/uid-3", status: 404, media: text, holds: "_ignition"},
@@ -90,10 +92,22 @@ func endpointCases() []endpointCase {
 		{target: "/install/head/other", status: 404},
 
 		// POST /install/password
-		{method: "POST", target: "/install/password", send: `{"admin_pass":"right"}`, media: data, holds: `"success":true`},
-		{method: "POST", target: "/install/password", send: `{"admin_pass":"wrong"}`, status: 401, media: data, holds: `"success":false`},
-		{method: "POST", target: "/install/password", send: `{"admin_pass":""}`, status: 400, media: data, holds: `"success":false`},
-		{method: "POST", target: "/install/password", send: `admin_pass=right`, status: 400, media: data, holds: `"success":false`},
+		{
+			method: "POST", target: "/install/password", send: `{"admin_pass":"right"}`, media: data,
+			holds: `"success":true`,
+		},
+		{
+			method: "POST", target: "/install/password", send: `{"admin_pass":"wrong"}`, status: 401, media: data,
+			holds: `"success":false`,
+		},
+		{
+			method: "POST", target: "/install/password", send: `{"admin_pass":""}`, status: 400, media: data,
+			holds: `"success":false`,
+		},
+		{
+			method: "POST", target: "/install/password", send: `admin_pass=right`, status: 400, media: data,
+			holds: `"success":false`,
+		},
 		{target: "/install/password", status: 405, media: data, holds: `"success":false`},
 
 		// GET /install/repo
@@ -101,13 +115,31 @@ func endpointCases() []endpointCase {
 
 		// GET /install/client/installer
 		{target: "/install/client/installer", media: shell, holds: detects},
-		{target: "/install/client/installer?cpu=x86_64&os=rhel8&pkg=rpm", media: shell, holds: installs, match: "cpu=x86_64 os=rhel pkg=rpm"},
-		{target: "/install/client/installer?cpu=x86_64&os=rhel&pkg=rpm", media: shell, holds: installs, match: "cpu=x86_64 os=rhel pkg=rpm"},
-		{target: "/install/client/installer?cpu=amd64&os=rhel9.4&pkg=rpm", media: shell, holds: installs, match: "cpu=x86_64 os=rhel pkg=rpm"},
-		{target: "/install/client/installer?cpu=aarm64&os=debian&pkg=deb", media: shell, holds: installs, match: "cpu=aarch64 os=debian pkg=deb"},
-		{target: "/install/client/installer?cpu=arm64&os=cumulus", media: shell, holds: installs, match: "cpu=aarch64 os=cumulus"},
+		{
+			target: "/install/client/installer?cpu=x86_64&os=rhel8&pkg=rpm", media: shell, holds: installs,
+			match: "cpu=x86_64 os=rhel pkg=rpm",
+		},
+		{
+			target: "/install/client/installer?cpu=x86_64&os=rhel&pkg=rpm", media: shell, holds: installs,
+			match: "cpu=x86_64 os=rhel pkg=rpm",
+		},
+		{
+			target: "/install/client/installer?cpu=amd64&os=rhel9.4&pkg=rpm", media: shell, holds: installs,
+			match: "cpu=x86_64 os=rhel pkg=rpm",
+		},
+		{
+			target: "/install/client/installer?cpu=aarm64&os=debian&pkg=deb", media: shell, holds: installs,
+			match: "cpu=aarch64 os=debian pkg=deb",
+		},
+		{
+			target: "/install/client/installer?cpu=arm64&os=cumulus", media: shell, holds: installs,
+			match: "cpu=aarch64 os=cumulus",
+		},
 		{target: "/install/client/installer?os=sonic", media: shell, holds: installs, match: "os=sonic"},
-		{target: "/install/client/installer?os=rhel", media: shell, holds: installs, match: "cpu=x86_64 os=rhel pkg=rpm"},
+		{
+			target: "/install/client/installer?os=rhel", media: shell, holds: installs,
+			match: "cpu=x86_64 os=rhel pkg=rpm",
+		},
 		{target: "/install/client/installer?pkg=rpm", media: shell, holds: installs, match: "pkg=rpm"},
 		{target: "/install/client/installer?cpu=x86_64", media: shell, holds: installs, match: "cpu=x86_64"},
 		{target: "/install/client/installer?pkg=tgz&os=rhel", media: shell, holds: installs, match: "pkg=tar"},
@@ -208,7 +240,8 @@ func (c *countingConverter) Convert(_ context.Context, rpm io.Reader, tarball io
 	return err
 }
 
-// TestConformance sends each case over a raw connection, with curl, and with curl over TLS. All must get the same answer.
+// TestConformance sends each case over a raw connection, with curl, and with curl over TLS. All
+// must get the same answer.
 func TestConformance(t *testing.T) {
 	root := writeContentTree(t, headFiles())
 	cfg := headConfig(t, root)
@@ -229,7 +262,8 @@ func TestConformance(t *testing.T) {
 	}
 	if curl, err := exec.LookPath("curl"); err == nil && !testing.Short() {
 		ca := filepath.Join(t.TempDir(), "ca.pem")
-		require.NoError(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.tls.Certificate().Raw}), 0o600))
+		require.NoError(t, os.WriteFile(ca,
+			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.tls.Certificate().Raw}), 0o600))
 		for name, base := range map[string]string{"curl": "http://" + l.addr, "curl over TLS": l.tls.URL} {
 			transports[name] = func(t *testing.T, e endpointCase) rawResponse {
 				t.Helper()
@@ -263,7 +297,8 @@ func requireEndpointCase(t *testing.T, e endpointCase, a rawResponse) {
 		e.status = 200
 	}
 	require.Equal(t, e.status, a.status, "%s: %s", what, a.body)
-	require.Truef(t, strings.HasPrefix(a.header.Get("Content-Type"), e.media), "%s: %s", what, a.header.Get("Content-Type"))
+	require.Truef(t, strings.HasPrefix(a.header.Get("Content-Type"), e.media), "%s: %s", what,
+		a.header.Get("Content-Type"))
 	require.Contains(t, a.header.Get("X-Installer-Match"), e.match, what)
 	require.NotEmpty(t, a.header.Get("Content-Length"), "%s: iPXE shows progress by it", what)
 	switch {
@@ -290,7 +325,8 @@ func requestOverTLS(t *testing.T, l *liveServer, e endpointCase) rawResponse {
 	t.Helper()
 	roots := x509.NewCertPool()
 	roots.AddCert(l.tls.Certificate())
-	conn, err := tls.Dial("tcp", l.tls.Listener.Addr().String(), &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12, ServerName: "example.com"})
+	conn, err := tls.Dial("tcp", l.tls.Listener.Addr().String(),
+		&tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12, ServerName: "example.com"})
 	require.NoError(t, err)
 	defer conn.Close()
 	_, err = io.WriteString(conn, formatRawRequest(e.method, e.target, e.send, e.header...))
@@ -328,7 +364,8 @@ func requestWithCurl(t *testing.T, curl, ca, base string, e endpointCase) rawRes
 // TestConformanceUnconfiguredEndpoints checks that endpoints that are not configured answer 404.
 func TestConformanceUnconfiguredEndpoints(t *testing.T) {
 	for _, target := range []string{
-		"/kickstart/ks.cfg", "/ztp/script", "/ignition/bin", "/ignition/uid-1", "/install/head/cw-install", "/install/repo",
+		"/kickstart/ks.cfg", "/ztp/script", "/ignition/bin", "/ignition/uid-1", "/install/head/cw-install",
+		"/install/repo",
 		"/install/client/download/kit",
 	} {
 		a := callHandler(t, bootsrv.New(bootsrv.Config{}), target)
@@ -340,7 +377,8 @@ func TestConformanceUnconfiguredEndpoints(t *testing.T) {
 	require.Contains(t, a.body, `"success":false`)
 }
 
-// TestConformanceNodes sends requests from the addresses of other nodes, and from unknown addresses.
+// TestConformanceNodes sends requests from the addresses of other nodes, and from unknown
+// addresses.
 func TestConformanceNodes(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
@@ -381,14 +419,17 @@ func TestConformanceRepo(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(a.body), &got))
 	require.True(t, got.Success)
-	require.Equal(t, map[string]any{"name": "site", "baseurl": "https://repo.example/el9", "gpgcheck": float64(1)}, got.Data)
+	require.Equal(t, map[string]any{
+		"name": "site", "baseurl": "https://repo.example/el9", "gpgcheck": float64(1),
+	}, got.Data)
 }
 
 // TestConformanceTransfer sends range and conditional requests for every kind of content.
 func TestConformanceTransfer(t *testing.T) {
 	l := startLiveServer(t, headConfig(t, writeContentTree(t, headFiles())))
 	for _, target := range []string{
-		"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/install/head/cw-install",
+		"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin",
+		"/install/head/cw-install",
 		"/install/client/installer", "/install/repo", "/install/client/download/kit",
 	} {
 		// The tag of a file that was written right now may change once more.
@@ -413,14 +454,17 @@ func TestConformanceTransfer(t *testing.T) {
 		require.Equal(t, whole.body[len(whole.body)-2:], l.get(t, target, "Range: bytes=-2").body, target)
 		require.Equal(t, whole.body[3:7], l.get(t, target, "Range: bytes=3-6", "If-Range: "+tag).body, target)
 		require.Equal(t, whole.body, l.get(t, target, "Range: bytes=3-6", `If-Range: "other"`).body, target)
-		require.Equal(t, http.StatusRequestedRangeNotSatisfiable, l.get(t, target, "Range: bytes=100000-").status, target)
+		require.Equal(t, http.StatusRequestedRangeNotSatisfiable,
+			l.get(t, target, "Range: bytes=100000-").status, target)
 	}
 }
 
-// TestConformanceBroken checks that after an operator's mistake a booting node is told to retry, and gets no details.
+// TestConformanceBroken checks that after an operator's mistake a booting node is told to retry,
+// and gets no details.
 func TestConformanceBroken(t *testing.T) {
 	root := writeContentTree(t, map[string]string{
-		"kickstarts/torn.tmpl": "{{if}}", "kickstarts/secret.tmpl": "{{.attr.secret}}", "kickstarts/bad.ign": "{", "kickstarts/ztp.sh": "x",
+		"kickstarts/torn.tmpl": "{{if}}", "kickstarts/secret.tmpl": "{{.attr.secret}}", "kickstarts/bad.ign": "{",
+		"kickstarts/ztp.sh": "x",
 		"install/repo.json": "[",
 	})
 	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
@@ -438,13 +482,16 @@ func TestConformanceBroken(t *testing.T) {
 	}
 	failing := startLiveServer(t, bootsrv.Config{Content: failingContent{}, Nodes: nodes, Ignition: jsonCompiler{}})
 	for _, target := range []string{
-		"/kickstart/ks.cfg", "/ignition/uid-1", "/ignition/bin", "/install/head/cw-install", "/install/repo", "/install/client/download/kit",
+		"/kickstart/ks.cfg", "/ignition/uid-1", "/ignition/bin", "/install/head/cw-install", "/install/repo",
+		"/install/client/download/kit",
 	} {
 		a := failing.get(t, target)
 		require.Equal(t, 503, a.status, "%s: %s", target, a.body)
 		require.NotContains(t, a.body, "nfs7", "%s: what failed is for the log", target)
 	}
-	unready := startLiveServer(t, bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: &bootsrv.Index{}, Ignition: jsonCompiler{}})
+	unready := startLiveServer(t, bootsrv.Config{
+		Content: bootsrv.NewDir(root), Nodes: &bootsrv.Index{}, Ignition: jsonCompiler{},
+	})
 	for _, target := range []string{"/ztp/script", "/ignition/uid-1", "/kickstart/secret"} {
 		require.Equal(t, 503, unready.get(t, target).status, "%s: the nodes are not known yet", target)
 	}
@@ -459,8 +506,8 @@ func (failingContent) Open(context.Context, string) (*bootsrv.File, error) { ret
 
 func (failingContent) List(context.Context, string) ([]string, error) { return nil, errAway }
 
-// TestConformanceGate fetches behind a Gate, in the ways in which the token may come. The token appears in no refusal and
-// no audit record.
+// TestConformanceGate fetches behind a Gate, in the ways in which the token may come. The token
+// appears in no refusal and no audit record.
 func TestConformanceGate(t *testing.T) {
 	var audit []bootsrv.FetchRecord
 	const token = "open-sesame"

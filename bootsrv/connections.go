@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/ratelimit"
 )
 
-// connTracker limits the open connections, in all and per client. connTracker is safe for concurrent use.
+// connTracker limits the open connections, in all and per client. connTracker is safe for
+// concurrent use.
 type connTracker struct {
 	limit *ratelimit.ConcurrencyLimiter
 	owner sync.Map // net.Conn -> netip.Addr, the client for which the connection is counted
@@ -22,19 +23,20 @@ type connTracker struct {
 	lastLogged time.Time // when a refusal was logged last
 }
 
-// HTTPServer returns an [http.Server] for s on addr with the limits that a public server needs: a maximum number of
-// connections, in all and per client (see [Limits]), 10 s and 8 KiB for the headers of a request, and 30 s for an idle
-// connection. The http.Server has no time limit for answers, because s sets one for each answer. To serve other paths too,
-// replace the Handler.
+// HTTPServer returns an [http.Server] for s on addr with the limits that a public server needs: a
+// maximum number of connections, in all and per client (see [Limits]), 10 s and 8 KiB for the
+// headers of a request, and 30 s for an idle connection. The http.Server has no time limit for
+// answers, because s sets one for each answer. To serve other paths too, replace the Handler.
 func (s *Server) HTTPServer(addr string) *http.Server {
 	return &http.Server{
 		Addr: addr, Handler: s,
 		ReadHeaderTimeout: 10 * time.Second,
-		ReadTimeout:       s.cfg.Limits.WriteTimeout, // for the bodies of requests that net/http answers without the handler
-		IdleTimeout:       30 * time.Second,
-		MaxHeaderBytes:    8 << 10,
-		ConnContext:       s.countOrRefuseConn,
-		ConnState:         s.releaseClosedConn,
+		// for the bodies of requests that net/http answers without the handler
+		ReadTimeout:    s.cfg.Limits.WriteTimeout,
+		IdleTimeout:    30 * time.Second,
+		MaxHeaderBytes: 8 << 10,
+		ConnContext:    s.countOrRefuseConn,
+		ConnState:      s.releaseClosedConn,
 	}
 }
 
@@ -65,11 +67,12 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 // refusedKey marks the context of a connection above the limits.
 type refusedKey struct{}
 
-// countOrRefuseConn counts a new connection, and closes it above the limits. Connections of trusted proxies and over sockets that are
-// not IP are not counted, because they carry many clients.
+// countOrRefuseConn counts a new connection, and closes it above the limits. Connections of trusted
+// proxies and over sockets that are not IP are not counted, because they carry many clients.
 //
-// The server accepts no other connection before countOrRefuseConn returns, and Close takes as long as Accept. Therefore Close runs in
-// a goroutine, and ServeHTTP refuses a request that the server has read in the meantime.
+// The server accepts no other connection before countOrRefuseConn returns, and Close takes as long
+// as Accept. Therefore Close runs in a goroutine, and ServeHTTP refuses a request that the server
+// has read in the meantime.
 func (s *Server) countOrRefuseConn(ctx context.Context, c net.Conn) context.Context {
 	from := parseRemoteAddr(c.RemoteAddr().String())
 	if !from.IsValid() || anyPrefixContains(s.cfg.Proxies, from) {
@@ -95,7 +98,8 @@ func (s *Server) releaseClosedConn(c net.Conn, state http.ConnState) {
 	}
 }
 
-// logRefusedConn logs at most one refused connection a minute, so that an attack cannot fill the disk.
+// logRefusedConn logs at most one refused connection a minute, so that an attack cannot fill the
+// disk.
 func (s *Server) logRefusedConn(from netip.Addr) {
 	s.conns.mu.Lock()
 	tell := time.Since(s.conns.lastLogged) > time.Minute
@@ -109,9 +113,10 @@ func (s *Server) logRefusedConn(from netip.Addr) {
 	}
 }
 
-// rateLimitKey returns the address under which a client's connections and requests are counted. An IPv6 host can use all addresses
-// of a /64 network, so such a network counts as one client. A known node counts separately, because all nodes of a cluster may
-// share a /64 network. All clients outside Config.Allow count as one.
+// rateLimitKey returns the address under which a client's connections and requests are counted. An
+// IPv6 host can use all addresses of a /64 network, so such a network counts as one client. A known
+// node counts separately, because all nodes of a cluster may share a /64 network. All clients
+// outside Config.Allow count as one.
 func (s *Server) rateLimitKey(ctx context.Context, from netip.Addr) netip.Addr {
 	if s.isOutsideAllowedNetworks(from) {
 		return netip.IPv4Unspecified()

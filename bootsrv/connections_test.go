@@ -41,7 +41,8 @@ func dialFromAddr(t *testing.T, l *pipeListener, addr string) (conn net.Conn, ke
 	return near, err == nil
 }
 
-// Connections that send half a request, or none, are bounded for each client and in all; those of proxies are not.
+// Connections that send half a request, or none, are bounded for each client and in all; those of
+// proxies are not.
 func TestConnectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -86,8 +87,8 @@ type blockingCloseConn struct {
 
 func (c blockingCloseConn) Close() error { <-c.gate; return c.Conn.Close() }
 
-// A request on a connection above the limits is not answered, even if the server reads the request before the connection is
-// closed.
+// A request on a connection above the limits is not answered, even if the server reads the request
+// before the connection is closed.
 func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fetches := 0
@@ -126,7 +127,8 @@ type blockedWriter struct {
 
 func (h blockedWriter) Write(p []byte) (int, error) { <-h.gate; return len(p), nil }
 
-// A host with its own IPv6 network cannot use up the slots of other clients. Known nodes, which may share a network, are counted separately.
+// A host with its own IPv6 network cannot use up the slots of other clients. Known nodes, which may
+// share a network, are counted separately.
 func TestOneNetworkIsOneClient(t *testing.T) {
 	for _, test := range []struct {
 		known bool
@@ -136,7 +138,10 @@ func TestOneNetworkIsOneClient(t *testing.T) {
 			var nodes []bootsrv.Node
 			for i := range 16 {
 				if test.known {
-					nodes = append(nodes, bootsrv.Node{Name: fmt.Sprintf("n%d", i), Addrs: []netip.Addr{netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", i+1))}})
+					nodes = append(nodes, bootsrv.Node{
+						Name:  fmt.Sprintf("n%d", i),
+						Addrs: []netip.Addr{netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", i+1))},
+					})
 				}
 			}
 			index, err := bootsrv.NewIndex(nodes)
@@ -161,7 +166,8 @@ func TestOneNetworkIsOneClient(t *testing.T) {
 	}
 }
 
-// Clients outside Config.Allow cannot take the connections of nodes, however many addresses they have.
+// Clients outside Config.Allow cannot take the connections of nodes, however many addresses they
+// have.
 func TestForbiddenClientsAreOneClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, func(cfg *bootsrv.Config) {

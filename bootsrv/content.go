@@ -15,16 +15,18 @@ import (
 //
 // Implementations are safe for concurrent use.
 type Content interface {
-	// Open opens a regular file. An invalid name, a directory, a device or a link out of the content is a NotFound error.
+	// Open opens a regular file. An invalid name, a directory, a device or a link out of the
+	// content is a NotFound error.
 	Open(ctx context.Context, name string) (*File, error)
-	// List returns the names of the regular files directly in dir, sorted. A missing directory has no files, and is not an
-	// error.
+	// List returns the names of the regular files directly in dir, sorted. A missing directory has
+	// no files, and is not an error.
 	List(ctx context.Context, dir string) ([]string, error)
 }
 
 // Storer is an optional interface of a [Content] that can store converted packages.
 type Storer interface {
-	// Store saves the output of write under name atomically: Open never returns an incomplete file. Store does not replace an existing file.
+	// Store saves the output of write under name atomically: Open never returns an incomplete file.
+	// Store does not replace an existing file.
 	Store(ctx context.Context, name string, write func(io.Writer) error) error
 }
 

@@ -20,15 +20,16 @@ import (
 // tempFilePrefix begins the names of files that [Dir.Store] writes. No such file is ever served.
 const tempFilePrefix = ".keep-"
 
-// Dir is a [Content] in a directory, and a [Storer] if the directory is writable. Set the fields before the first use. After
-// that, a Dir is safe for concurrent use, also by several processes.
+// Dir is a [Content] in a directory, and a [Storer] if the directory is writable. Set the fields
+// before the first use. After that, a Dir is safe for concurrent use, also by several processes.
 //
-// Dir serves only regular files, and follows relative links that stay inside the directory. Other links, devices, FIFOs,
-// sockets, and names with an element that begins with a dot are NotFound. So are files with several hard links, because another
-// link may be outside the directory; see HardLinks.
+// Dir serves only regular files, and follows relative links that stay inside the directory. Other
+// links, devices, FIFOs, sockets, and names with an element that begins with a dot are NotFound. So
+// are files with several hard links, because another link may be outside the directory; see
+// HardLinks.
 //
-// Kinds of errors: NotFound as above; Invalid for an empty Path; Unavailable when the file system fails or denies access, so
-// that booting nodes retry; Canceled or Timeout when the context ended.
+// Kinds of errors: NotFound as above; Invalid for an empty Path; Unavailable when the file system
+// fails or denies access, so that booting nodes retry; Canceled or Timeout when the context ended.
 type Dir struct {
 	Path      string
 	HardLinks bool // serve files with several hard links too
@@ -39,8 +40,8 @@ var (
 	_ Storer  = (*Dir)(nil)
 )
 
-// NewDir returns the content of the directory at path, and does no I/O. Each call opens the directory again, so the directory
-// may be replaced, or created later.
+// NewDir returns the content of the directory at path, and does no I/O. Each call opens the
+// directory again, so the directory may be replaced, or created later.
 func NewDir(path string) *Dir { return &Dir{Path: path} }
 
 // Open opens a regular file.
@@ -68,7 +69,8 @@ func (d *Dir) openFile(ctx context.Context, name string) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // O_NONBLOCK in case the file was replaced by a FIFO
+	// O_NONBLOCK in case the file was replaced by a FIFO
+	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -100,8 +102,9 @@ func (d *Dir) openRoot(ctx context.Context) (*os.Root, error) {
 	return root, err
 }
 
-// checkServable returns nil if Dir serves the file, and otherwise the reason. Hard links to temporary files of [Dir.Store] are not
-// counted. They remain when Store is killed before it removes the temporary name.
+// checkServable returns nil if Dir serves the file, and otherwise the reason. Hard links to
+// temporary files of [Dir.Store] are not counted. They remain when Store is killed before it
+// removes the temporary name.
 func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
 		return fileNotFoundError(name)
@@ -111,12 +114,14 @@ func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error 
 		return nil
 	}
 	for _, e := range readDirEntries(root, path.Dir(name)) {
-		if other, err := e.Info(); strings.HasPrefix(e.Name(), tempFilePrefix) && err == nil && os.SameFile(info, other) {
+		if other, err := e.Info(); strings.HasPrefix(e.Name(), tempFilePrefix) && err == nil &&
+			os.SameFile(info, other) {
 			links--
 		}
 	}
 	if links > 1 {
-		return lifecycle.NotFound.Errorf("%s has other hard links, which may be outside the directory: copy the file, or set bootsrv.Dir.HardLinks", name)
+		return lifecycle.NotFound.Errorf("%s has other hard links, which may be outside the directory: copy the "+
+			"file, or set bootsrv.Dir.HardLinks", name)
 	}
 	return nil
 }
@@ -184,10 +189,12 @@ func (d *Dir) classifyError(name string, err error) error {
 	var known *lifecycle.Error
 	var errno syscall.Errno
 	switch {
-	case err == nil || errors.As(err, &known) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
+	case err == nil || errors.As(err, &known) || errors.Is(err, context.Canceled) ||
+		errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Unavailable.Errorf("the server's user has no permission for %s in %s: change its owner or mode: %w", name, d.Path, err)
+		return lifecycle.Unavailable.Errorf(
+			"the server's user has no permission for %s in %s: change its owner or mode: %w", name, d.Path, err)
 	case errors.Is(err, syscall.ENOSPC):
 		return lifecycle.Unavailable.Errorf("no space left in %s: free some disk space: %w", d.Path, err)
 	case strings.HasSuffix(err.Error(), "path escapes from parent"): // package os does not export this error
@@ -196,7 +203,8 @@ func (d *Dir) classifyError(name string, err error) error {
 		return lifecycle.Unavailable.Errorf("cannot access the directory %s: %w", d.Path, err)
 	}
 	switch errno {
-	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL, syscall.ENXIO:
+	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL,
+		syscall.ENXIO:
 		return fileNotFoundError(name)
 	}
 	return lifecycle.Unavailable.Errorf("cannot access the directory %s: check its disk: %w", d.Path, err)
@@ -206,9 +214,10 @@ func fileNotFoundError(name string) error {
 	return lifecycle.NotFound.Errorf("there is no file %s", name)
 }
 
-// Store stores the output of write under name, readable for everybody. Store writes a temporary file, syncs the file, and links
-// it to name. If name exists already, Store leaves the existing file, and returns no error. If name exists from the start, Store
-// does not call write. The returned error wraps that of write. The file system must support hard links.
+// Store stores the output of write under name, readable for everybody. Store writes a temporary
+// file, syncs the file, and links it to name. If name exists already, Store leaves the existing
+// file, and returns no error. If name exists from the start, Store does not call write. The
+// returned error wraps that of write. The file system must support hard links.
 func (d *Dir) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	return lifecycle.WrapOp(d.classifyError(name, d.storeFile(ctx, name, write)), "bootsrv.Dir.Store")
 }
@@ -235,7 +244,8 @@ func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) 
 	return err
 }
 
-// errorRecordingWriter records errors of the disk and the context, because the write function of [Dir.Store] might not return them.
+// errorRecordingWriter records errors of the disk and the context, because the write function of
+// [Dir.Store] might not return them.
 type errorRecordingWriter struct {
 	ctx context.Context
 	f   *os.File

@@ -24,10 +24,11 @@ func TestDir(t *testing.T) {
 	bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
 		dir := filepath.Join(t.TempDir(), "content")
 		require.NoError(t, os.Mkdir(dir, 0o755))
-		return bootsrvtest.ContentHarness{Content: bootsrv.NewDir(dir), Put: func(_ context.Context, name string, data []byte) error {
-			path := filepath.Join(dir, filepath.FromSlash(name))
-			return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, data, 0o644))
-		}}
+		return bootsrvtest.ContentHarness{Content: bootsrv.NewDir(dir),
+			Put: func(_ context.Context, name string, data []byte) error {
+				path := filepath.Join(dir, filepath.FromSlash(name))
+				return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, data, 0o644))
+			}}
 	})
 }
 
@@ -58,10 +59,13 @@ func readContentFile(t *testing.T, c bootsrv.Content, name string) (string, erro
 // Anything but a regular file in this directory counts as missing, and never blocks.
 func TestDirIgnoresIrregularFiles(t *testing.T) {
 	outside := writeTempDir(t, map[string]string{"canary": "canary", "sub/canary": "canary", "linked": "canary"})
-	dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a", "kickstarts/.hidden": "h", ".git/config": "g", "kickstarts/two": "t"})
+	dir := writeTempDir(t, map[string]string{
+		"kickstarts/a.ks": "a", "kickstarts/.hidden": "h", ".git/config": "g", "kickstarts/two": "t",
+	})
 	at := func(name string) string { return filepath.Join(dir, "kickstarts", name) }
 	for name, to := range map[string]string{
-		"absolute": filepath.Join(outside, "canary"), "dots": "../../" + filepath.Base(outside) + "/canary", "proc": "/proc/self/environ",
+		"absolute": filepath.Join(outside, "canary"), "dots": "../../" + filepath.Base(outside) + "/canary",
+		"proc":      "/proc/self/environ",
 		"directory": outside, "up": "..", "loop": "loop", "dangling": "nothing", "self": "/proc/self/root/etc/passwd",
 		"inside": "a.ks", "inside-up": "../kickstarts/a.ks", "inside-absolute": at("a.ks"), "null": "/dev/null",
 	} {
@@ -84,14 +88,16 @@ func TestDirIgnoresIrregularFiles(t *testing.T) {
 
 	d := bootsrv.NewDir(dir)
 	for _, name := range []string{
-		"absolute", "dots", "proc", "directory", "directory/canary", "directory/sub/canary", "up", "loop", "dangling", "self", "inside-absolute",
+		"absolute", "dots", "proc", "directory", "directory/canary", "directory/sub/canary", "up", "loop", "dangling",
+		"self", "inside-absolute",
 		"null", "hard", "two", "two-too", "fifo", "dir", "socket", ".hidden", "a.ks/", "up/kickstarts/dots",
 	} {
 		_, err := d.Open(t.Context(), "kickstarts/"+name)
 		require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), "%s: %v", name, err)
 	}
 	_, err = d.Open(t.Context(), "kickstarts/two")
-	require.ErrorContains(t, err, "other hard links", "a packager's tool may have made them: who looks for the file must learn why")
+	require.ErrorContains(t, err, "other hard links",
+		"a packager's tool may have made them: who looks for the file must learn why")
 	_, err = d.Open(t.Context(), ".git/config")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	for _, name := range []string{"a.ks", "inside", "inside-up", "up/kickstarts/a.ks"} {
@@ -141,15 +147,19 @@ func TestDirFile(t *testing.T) {
 	require.IsType(t, (*os.File)(nil), f.Body)
 }
 
-// Old temporary files of a killed process are removed. A file that was already linked to its name is served.
+// Old temporary files of a killed process are removed. A file that was already linked to its name
+// is served.
 func TestDirStoreLeftoverTempFiles(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{
-		"clientpkgs/tar/.keep-old": "half", "clientpkgs/tar/.keep-young": "half", "clientpkgs/tar/.keep-linked": "whole",
-		"clientpkgs/tar/.foreign": "x",
+		"clientpkgs/tar/.keep-old": "half", "clientpkgs/tar/.keep-young": "half",
+		"clientpkgs/tar/.keep-linked": "whole",
+		"clientpkgs/tar/.foreign":     "x",
 	})
 	at := func(name string) string { return filepath.Join(dir, "clientpkgs/tar", name) }
 	require.NoError(t, os.Link(at(".keep-linked"), at("linked.tar.gz")))
-	for name, age := range map[string]time.Duration{".keep-old": 25 * time.Hour, ".keep-young": 23 * time.Hour, ".foreign": 99 * time.Hour} {
+	for name, age := range map[string]time.Duration{
+		".keep-old": 25 * time.Hour, ".keep-young": 23 * time.Hour, ".foreign": 99 * time.Hour,
+	} {
 		require.NoError(t, os.Chtimes(at(name), time.Now().Add(-age), time.Now().Add(-age)))
 	}
 	d := bootsrv.NewDir(dir)
@@ -161,12 +171,13 @@ func TestDirStoreLeftoverTempFiles(t *testing.T) {
 		return err
 	}))
 	var left []string
-	require.NoError(t, filepath.WalkDir(filepath.Join(dir, "clientpkgs/tar"), func(path string, e fs.DirEntry, err error) error {
-		if !e.IsDir() {
-			left = append(left, e.Name())
-		}
-		return err
-	}))
+	require.NoError(t, filepath.WalkDir(filepath.Join(dir, "clientpkgs/tar"),
+		func(path string, e fs.DirEntry, err error) error {
+			if !e.IsDir() {
+				left = append(left, e.Name())
+			}
+			return err
+		}))
 	require.Empty(t, cmp.Diff([]string{".foreign", ".keep-linked", ".keep-young", "linked.tar.gz", "new.tar.gz"}, left))
 	info, err := os.Stat(at("new.tar.gz"))
 	require.NoError(t, err)
@@ -204,7 +215,8 @@ func TestDirStoreDiskFails(t *testing.T) {
 	require.Empty(t, list)
 }
 
-// File systems store timestamps in ticks: a file that was just written could be written again within the same tick.
+// File systems store timestamps in ticks: a file that was just written could be written again
+// within the same tick.
 func TestDirVersionOfJustWrittenFile(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{"a": "a"})
 	d := bootsrv.NewDir(dir)
@@ -227,7 +239,10 @@ func TestDirVersionOfJustWrittenFile(t *testing.T) {
 
 // Names never leave the directory, whatever they are.
 func FuzzDirOpen(f *testing.F) {
-	for _, name := range []string{"a", "../canary", "/etc/passwd", "sub/../../canary", "link", "link/canary", "sub/f", "sub\x00", "sub/.", "..\\canary"} {
+	for _, name := range []string{
+		"a", "../canary", "/etc/passwd", "sub/../../canary", "link", "link/canary", "sub/f", "sub\x00",
+		"sub/.", "..\\canary",
+	} {
 		f.Add(name)
 	}
 	outside := f.TempDir()

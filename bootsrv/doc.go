@@ -1,5 +1,6 @@
-// Package bootsrv is an HTTP server for nodes that boot over the network. The server has kickstart files, ZTP scripts, Ignition
-// configs, installers and client packages. A [Server] is an [http.Handler], which any Go service can mount.
+// Package bootsrv is an HTTP server for nodes that boot over the network. The server has kickstart
+// files, ZTP scripts, Ignition configs, installers and client packages. A [Server] is an
+// [http.Handler], which any Go service can mount.
 //
 //	nodes, err := bootsrv.NewIndex(list) // or bootsrv/yamlnodes, bootsrv/hsmnodes
 //	…
@@ -24,38 +25,43 @@
 //	GET  /install/client/installer                            ?cpu= ?os= ?pkg=
 //	GET  /install/client/download/[{type}/[{arch}/]]{name}    ?pkg= ?arch=
 //
-// Each GET endpoint also answers HEAD. All endpoints are served below /api/v1 too, and packages also as /api/v1/download/….
-// Other paths are 404.
+// Each GET endpoint also answers HEAD. All endpoints are served below /api/v1 too, and packages
+// also as /api/v1/download/…. Other paths are 404.
 //
-// The server sends an existing file unchanged. If there is no file <name>, but a template <name>.tmpl, the server renders the
-// template for the requesting node. Templates are those of text/template. Their data are .name .uid .addr .mac .uuid .serial
-// .arch .base and .attr.<name>, and an unset value is an error. Values with special characters need a function that escapes
-// them for their context: sh, arg, json or yaml. The server checks once a second whether a cached file has changed. While the
-// store fails, the server uses cached files. A new or changed file is served after a second without further changes, because it
-// may still be incomplete. The server cannot detect a copy that pauses for longer: write large files under another name, and
-// rename them.
+// The server sends an existing file unchanged. If there is no file <name>, but a template
+// <name>.tmpl, the server renders the template for the requesting node. Templates are those of
+// text/template. Their data are .name .uid .addr .mac .uuid .serial .arch .base and .attr.<name>,
+// and an unset value is an error. Values with special characters need a function that escapes them
+// for their context: sh, arg, json or yaml. The server checks once a second whether a cached file
+// has changed. While the store fails, the server uses cached files. A new or changed file is served
+// after a second without further changes, because it may still be incomplete. The server cannot
+// detect a copy that pauses for longer: write large files under another name, and rename them.
 //
 // # Answers
 //
-// Each answer has a strong ETag and a Content-Length. Range and conditional requests are supported. Statuses: 404 for an
-// unknown file or node and for an endpoint that is not configured; 403 for a client without permission; 400 for a malformed
-// request; 405; 503 with Retry-After for temporary failures, including an overload and a broken config. Only clients that guess
-// passwords get 429, because Ignition gives up at any 4xx, and retries after a 5xx. The text of a refusal has the syntax of the
-// requested file: a comment for a kickstart file, a failing script for a script. The text explains errors of the client. For
-// errors of the server, the text has a number, under which the log has the details.
+// Each answer has a strong ETag and a Content-Length. Range and conditional requests are supported.
+// Statuses: 404 for an unknown file or node and for an endpoint that is not configured; 403 for a
+// client without permission; 400 for a malformed request; 405; 503 with Retry-After for temporary
+// failures, including an overload and a broken config. Only clients that guess passwords get 429,
+// because Ignition gives up at any 4xx, and retries after a 5xx. The text of a refusal has the
+// syntax of the requested file: a comment for a kickstart file, a failing script for a script. The
+// text explains errors of the client. For errors of the server, the text has a number, under which
+// the log has the details.
 //
 // # Safety
 //
-// The endpoints are public: anybody who reaches the server can read the files of the nodes. Put secrets behind a [Gate] of your
-// own, restrict Config.Allow, use TLS, and keep secrets out of files where possible. The headers X-Forwarded-For and
-// X-Forwarded-Proto are ignored unless the peer is in Config.Proxies. The server limits connections ([Server.HTTPServer]) and
-// concurrent requests, in all and per client. The time for an answer, the memory of the cache and the audit queue are limited,
-// too. Names in paths are decoded once, and must then be plain names.
+// The endpoints are public: anybody who reaches the server can read the files of the nodes. Put
+// secrets behind a [Gate] of your own, restrict Config.Allow, use TLS, and keep secrets out of
+// files where possible. The headers X-Forwarded-For and X-Forwarded-Proto are ignored unless the
+// peer is in Config.Proxies. The server limits connections ([Server.HTTPServer]) and concurrent
+// requests, in all and per client. The time for an answer, the memory of the cache and the audit
+// queue are limited, too. Names in paths are decoded once, and must then be plain names.
 //
 // # Where to look next
 //
-// [Config] configures a server, and [Limits] has its limits. Other packages can implement [Content], [Nodes], [Compiler],
-// [Source], [Converter] and [Gate]; package bootsrvtest has tests for [Content] and [Nodes].
+// [Config] configures a server, and [Limits] has its limits. Other packages can implement
+// [Content], [Nodes], [Compiler], [Source], [Converter] and [Gate]; package bootsrvtest has tests
+// for [Content] and [Nodes].
 //
 // # Source files
 //
@@ -80,6 +86,6 @@
 //	internal/fileinfo    inodes, hard links and versions of files
 //
 // Each test file is named after the file that it tests. The tests of the whole server are in
-// conformance_test.go (all endpoints), hostile_test.go (attacks), storm_test.go (many nodes at once),
-// adapters_test.go (with the subpackages) and bench_test.go.
+// conformance_test.go (all endpoints), hostile_test.go (attacks), storm_test.go (many nodes at
+// once), adapters_test.go (with the subpackages) and bench_test.go.
 package bootsrv

@@ -33,8 +33,9 @@ func (s *Server) handleDownload(ctx context.Context, r *request) (*reply, error)
 	return rep, nil
 }
 
-// openPackage opens the package for name: the file of that name, else the file of that name plus the type's ending, else the
-// newest package of that name and architecture. A missing tar is converted from an rpm.
+// openPackage opens the package for name: the file of that name, else the file of that name plus
+// the type's ending, else the newest package of that name and architecture. A missing tar is
+// converted from an rpm.
 func (s *Server) openPackage(ctx context.Context, typ, arch, name string) (string, *File, error) {
 	if s.cfg.Content == nil {
 		return "", nil, packageNotFoundError(typ, arch, name)
@@ -57,7 +58,8 @@ func (s *Server) openPackage(ctx context.Context, typ, arch, name string) (strin
 func packageDir(typ string) string { return "clientpkgs/" + typ + "/" }
 
 func packageNotFoundError(typ, arch, name string) error {
-	return lifecycle.NotFound.Errorf("there is no %s package %s for %s: put it into clientpkgs/%s", typ, name, arch, typ)
+	return lifecycle.NotFound.Errorf("there is no %s package %s for %s: put it into clientpkgs/%s", typ,
+		name, arch, typ)
 }
 
 // findPackageFileName returns the file name of a package in the listing of its directory.
@@ -81,7 +83,8 @@ type cachedListing struct {
 	at    time.Time
 }
 
-// listDirCached returns a listing that is at most a second old. Concurrent calls share one request to the Content.
+// listDirCached returns a listing that is at most a second old. Concurrent calls share one request
+// to the Content.
 func (s *Server) listDirCached(ctx context.Context, dir string) ([]string, error) {
 	key := cacheKey{kind: listingKind, name: dir}
 	if have, _ := s.cache.Get(key).(*cachedListing); have != nil && time.Since(have.at) < listingTTL {
@@ -102,7 +105,8 @@ func (s *Server) listDirCached(ctx context.Context, dir string) ([]string, error
 	return names, err
 }
 
-// convertRPMToTar converts the rpm for name, and returns the name of the new tar. The tar is stored, so each rpm is converted once.
+// convertRPMToTar converts the rpm for name, and returns the name of the new tar. The tar is
+// stored, so each rpm is converted once.
 func (s *Server) convertRPMToTar(ctx context.Context, arch, name string) (string, error) {
 	if !s.canConvertRPM() {
 		return "", lifecycle.NotFound.Errorf("there is no tar package %s for %s, and this server converts no rpms: "+

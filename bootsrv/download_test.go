@@ -24,18 +24,24 @@ import (
 
 func TestDownload(t *testing.T) {
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{
-		"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm x86", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "rpm arm", "clientpkgs/rpm/tool-0.9-1.x86_64.rpm": "old",
-		"clientpkgs/deb/tool_1.0_amd64.deb": "deb x86", "clientpkgs/deb/tool_1.0_arm64.deb": "deb arm", "clientpkgs/tar/tool-1.0.x86_64.tgz": "tar x86",
-		"clientpkgs/rpm/README": "readme", "clientpkgs/secret": "secret", "clientpkgs/rpm/sub/x.rpm": "x",
+		"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm x86", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "rpm arm",
+		"clientpkgs/rpm/tool-0.9-1.x86_64.rpm": "old",
+		"clientpkgs/deb/tool_1.0_amd64.deb":    "deb x86", "clientpkgs/deb/tool_1.0_arm64.deb": "deb arm",
+		"clientpkgs/tar/tool-1.0.x86_64.tgz": "tar x86",
+		"clientpkgs/rpm/README":              "readme", "clientpkgs/secret": "secret", "clientpkgs/rpm/sub/x.rpm": "x",
 	}))})
 	const base = "/install/client/download/"
 	for _, tt := range []struct{ path, want string }{
-		{"tool", "rpm x86"}, {"rpm/tool", "rpm x86"}, {"rpm/x86_64/tool", "rpm x86"}, {"rpm/amd64/tool", "rpm x86"}, {"rpm/aarch64/tool", "rpm arm"},
-		{"rpm/arm64/tool", "rpm arm"}, {"rpm/aarm64/tool", "rpm arm"}, {"deb/tool", "deb x86"}, {"deb/arm64/tool", "deb arm"}, {"deb/aarch64/tool", "deb arm"},
+		{"tool", "rpm x86"}, {"rpm/tool", "rpm x86"}, {"rpm/x86_64/tool", "rpm x86"}, {"rpm/amd64/tool", "rpm x86"},
+		{"rpm/aarch64/tool", "rpm arm"},
+		{"rpm/arm64/tool", "rpm arm"}, {"rpm/aarm64/tool", "rpm arm"}, {"deb/tool", "deb x86"},
+		{"deb/arm64/tool", "deb arm"}, {"deb/aarch64/tool", "deb arm"},
 		{"tar/tool", "tar x86"}, {"tgz/tool", "tar x86"}, {"tar.gz/tool", "tar x86"},
-		{"tool?pkg=deb", "deb x86"}, {"tool?pkg=rpm&arch=arm64", "rpm arm"}, {"rpm/tool?pkg=deb", "rpm x86"}, {"rpm/arm64/tool?arch=amd64", "rpm arm"},
+		{"tool?pkg=deb", "deb x86"}, {"tool?pkg=rpm&arch=arm64", "rpm arm"}, {"rpm/tool?pkg=deb", "rpm x86"},
+		{"rpm/arm64/tool?arch=amd64", "rpm arm"},
 		{"rpm/tool?arch=arm64", "rpm arm"}, {"tool?arch=aarch64&pkg=deb", "deb arm"},
-		{"tool-0.9-1.x86_64.rpm", "old"}, {"rpm/tool-0.9", "old"}, {"tool_1.0_arm64.deb", "deb arm"}, {"tool-1.0.x86_64.tgz", "tar x86"}, {"rpm/README", "readme"},
+		{"tool-0.9-1.x86_64.rpm", "old"}, {"rpm/tool-0.9", "old"}, {"tool_1.0_arm64.deb", "deb arm"},
+		{"tool-1.0.x86_64.tgz", "tar x86"}, {"rpm/README", "readme"},
 	} {
 		for _, prefix := range []string{base, "/api/v1" + base, "/api/v1/download/"} {
 			w := sendRequest(t, s, "GET", "http://head"+prefix+tt.path, "")
@@ -45,7 +51,8 @@ func TestDownload(t *testing.T) {
 		}
 	}
 	for path, status := range map[string]int{
-		"none": 404, "tar/aarch64/tool": 404, "zip/tool": 400, "rpm/sparc/tool": 400, "tool?pkg=zip": 400, "tool?arch=sparc": 400, "rpm/..%2fsecret": 404,
+		"none": 404, "tar/aarch64/tool": 404, "zip/tool": 400, "rpm/sparc/tool": 400, "tool?pkg=zip": 400,
+		"tool?arch=sparc": 400, "rpm/..%2fsecret": 404,
 		"rpm/sub": 404, "rpm/..": 404, "rpm/x.rpm": 404,
 	} {
 		w := sendRequest(t, s, "GET", "http://head"+base+path, "")
@@ -89,10 +96,15 @@ func (c *fakeConverter) Convert(ctx context.Context, rpm io.Reader, tarball io.W
 }
 
 func TestDownloadConverts(t *testing.T) {
-	dir := writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "arm"})
+	dir := writeTempDir(t, map[string]string{
+		"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "arm",
+	})
 	c := &fakeConverter{}
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: c})
-	for _, path := range []string{"tar/tool", "tgz/x86_64/tool", "tool?pkg=tar.gz", "tar/tool-1.0-1.x86_64.tar.gz", "tar/tool-1.0-1.x86_64.rpm", "tar/tool-1.0"} {
+	for _, path := range []string{
+		"tar/tool", "tgz/x86_64/tool", "tool?pkg=tar.gz", "tar/tool-1.0-1.x86_64.tar.gz", "tar/tool-1.0-1.x86_64.rpm",
+		"tar/tool-1.0",
+	} {
 		w := sendRequest(t, s, "GET", "http://head/install/client/download/"+path, "")
 		require.Equal(t, 200, w.Code, "%s: %s", path, w.Body)
 		require.Equal(t, "tar of rpm", w.Body.String(), path)
@@ -105,14 +117,20 @@ func TestDownloadConverts(t *testing.T) {
 	w := sendRequest(t, s, "GET", "http://head/install/client/download/tar/aarch64/tool", "")
 	require.Equal(t, "tar of arm", w.Body.String())
 
-	none := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"}))})
-	require.Equal(t, 404, sendRequest(t, none, "GET", "http://head/install/client/download/tar/tool", "").Code, "nothing converts")
+	none := newTestServer(t, bootsrv.Config{
+		Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})),
+	})
+	require.Equal(t, 404, sendRequest(t, none, "GET", "http://head/install/client/download/tar/tool", "").Code,
+		"nothing converts")
 }
 
 // Concurrent requests share one conversion, which continues when some clients give up.
 func TestDownloadConvertsOnce(t *testing.T) {
 	c := &fakeConverter{gate: make(chan struct{})}
-	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})), Converter: c})
+	s := newTestServer(t, bootsrv.Config{
+		Content:   bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})),
+		Converter: c,
+	})
 	const target = "http://head/install/client/download/tar/tool"
 	ctx, cancel := context.WithCancel(t.Context())
 	first := make(chan int)
@@ -188,7 +206,9 @@ func (m *memContent) Store(_ context.Context, name string, write func(io.Writer)
 func TestDownloadConversionFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeConverter{err: lifecycle.Invalid.Errorf("a hostile rpm")}
-		s := bootsrv.New(bootsrv.Config{Content: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"}}, Converter: c})
+		s := bootsrv.New(bootsrv.Config{
+			Content: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"}}, Converter: c,
+		})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
 		for range 10 {
 			w := sendRequest(t, s, "GET", "http://head/install/client/download/tar/tool", "")
@@ -198,7 +218,8 @@ func TestDownloadConversionFails(t *testing.T) {
 		require.EqualValues(t, 1, c.calls.Load())
 		time.Sleep(31 * time.Second)
 		c.err = nil
-		require.Equal(t, "tar of rpm", sendRequest(t, s, "GET", "http://head/install/client/download/tar/tool", "").Body.String())
+		require.Equal(t, "tar of rpm",
+			sendRequest(t, s, "GET", "http://head/install/client/download/tar/tool", "").Body.String())
 		require.EqualValues(t, 2, c.calls.Load())
 	})
 }
@@ -294,7 +315,9 @@ func (b *panickingLister) List(ctx context.Context, dir string) ([]string, error
 // After a listing has panicked, the next request lists again.
 func TestDownloadListPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &panickingLister{memContent: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "one"}}, on: true}
+		held := &panickingLister{
+			memContent: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "one"}}, on: true,
+		}
 		s := bootsrv.New(bootsrv.Config{Content: held})
 		require.Equal(t, 503, sendRequest(t, s, "GET", "http://head/install/client/download/tool", "").Code)
 		held.on = false
@@ -311,7 +334,9 @@ func (e errContent) List(context.Context, string) ([]string, error) { return nil
 
 // After a disk error, the node is told to retry.
 func TestContentFails(t *testing.T) {
-	for _, err := range []error{errors.New("disk"), lifecycle.Invalid.Errorf("config"), lifecycle.Denied.Errorf("bucket")} {
+	for _, err := range []error{
+		errors.New("disk"), lifecycle.Invalid.Errorf("config"), lifecycle.Denied.Errorf("bucket"),
+	} {
 		s := newTestServer(t, bootsrv.Config{Content: errContent{err}})
 		for _, path := range []string{"/install/client/download/tool", "/install/repo", "/install/head/cw-install"} {
 			require.Equal(t, 503, sendRequest(t, s, "GET", "http://head"+path, "").Code, "%s: %v", path, err)

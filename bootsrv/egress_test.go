@@ -23,41 +23,56 @@ func TestEgressHosts(t *testing.T) {
 		"192.0.2.7": "", "::ffff:192.0.2.7": "", "2001:db8::7": "", "2001:db8:0::7": "",
 
 		"example.com": lifecycle.Denied, "badexample.com": lifecycle.Denied, "configs.test.evil.test": lifecycle.Denied,
-		"aconfigs.test": lifecycle.Denied, "localhost": lifecycle.Denied, "192.0.2.8": lifecycle.Denied, "127.0.0.1": lifecycle.Denied,
-		"::1": lifecycle.Denied, "::": lifecycle.Denied, "a.example.com.evil.test": lifecycle.Denied,
+		"aconfigs.test": lifecycle.Denied, "localhost": lifecycle.Denied, "192.0.2.8": lifecycle.Denied,
+		"127.0.0.1": lifecycle.Denied,
+		"::1":       lifecycle.Denied, "::": lifecycle.Denied, "a.example.com.evil.test": lifecycle.Denied,
 
-		"": lifecycle.Invalid, ".": lifecycle.Invalid, "..": lifecycle.Invalid, ".example.com": lifecycle.Invalid, "a..example.com": lifecycle.Invalid,
-		"3221225991": lifecycle.Invalid, "0300.0.2.7": lifecycle.Invalid, "0xc0000207": lifecycle.Invalid, "192.0.519": lifecycle.Invalid,
-		"0xc0.0.2.7": lifecycle.Invalid, "192.0.2.07": lifecycle.Invalid, "192.0.2.7.": lifecycle.Invalid, "127.1": lifecycle.Invalid,
+		"": lifecycle.Invalid, ".": lifecycle.Invalid, "..": lifecycle.Invalid, ".example.com": lifecycle.Invalid,
+		"a..example.com": lifecycle.Invalid,
+		"3221225991":     lifecycle.Invalid, "0300.0.2.7": lifecycle.Invalid, "0xc0000207": lifecycle.Invalid,
+		"192.0.519":  lifecycle.Invalid,
+		"0xc0.0.2.7": lifecycle.Invalid, "192.0.2.07": lifecycle.Invalid, "192.0.2.7.": lifecycle.Invalid,
+		"127.1":        lifecycle.Invalid,
 		"fe80::1%eth0": lifecycle.Invalid, "１９２.0.2.7": lifecycle.Invalid, "a b.example.com": lifecycle.Invalid,
-		"-a.example.com": lifecycle.Invalid, "a\x00.example.com": lifecycle.Invalid, "a/.example.com": lifecycle.Invalid,
+		"-a.example.com": lifecycle.Invalid, "a\x00.example.com": lifecycle.Invalid,
+		"a/.example.com":     lifecycle.Invalid,
 		"user@a.example.com": lifecycle.Invalid, "a.example.com:443": lifecycle.Invalid, "ⅼocalhost": lifecycle.Invalid,
 	} {
 		require.Equal(t, want, lifecycle.KindOf(e.CheckHostAllowed(host)), "%q: %v", host, e.CheckHostAllowed(host))
 	}
-	require.ErrorIs(t, bootsrv.Egress{}.CheckHostAllowed("configs.test"), lifecycle.Denied, "an empty list allows nothing")
+	require.ErrorIs(t, bootsrv.Egress{}.CheckHostAllowed("configs.test"), lifecycle.Denied,
+		"an empty list allows nothing")
 	for _, entry := range []string{"", "*", "*.example.com", "https://configs.test", "configs.test:443", "1234", "."} {
-		require.ErrorIs(t, bootsrv.Egress{Hosts: []string{entry}}.CheckHostAllowed("configs.test"), lifecycle.Invalid, entry)
+		require.ErrorIs(t, bootsrv.Egress{Hosts: []string{entry}}.CheckHostAllowed("configs.test"),
+			lifecycle.Invalid, entry)
 	}
 }
 
 // An address is classified in the same way in every notation.
 func TestEgressAddresses(t *testing.T) {
-	named := []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("fd00:1::/32"), netip.MustParsePrefix("0.0.0.0/0")}
+	named := []netip.Prefix{
+		netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("fd00:1::/32"), netip.MustParsePrefix("0.0.0.0/0"),
+	}
 	for addr, want := range map[string]struct{ plain, named bool }{
 		"93.184.216.34": {true, true}, "2606:2800:220:1::1": {true, true}, "::ffff:93.184.216.34": {true, true},
 		"64:ff9b::93.184.216.34": {true, true}, "2002:5db8:d822::1": {true, true},
 
-		"127.0.0.1": {false, true}, "127.255.255.254": {false, true}, "10.1.2.3": {false, true}, "172.16.0.1": {false, true},
-		"172.31.255.255": {false, true}, "172.32.0.1": {true, true}, "192.168.1.1": {false, true}, "100.64.0.1": {false, true},
-		"100.100.100.200": {false, true}, "198.18.0.1": {false, true}, "192.0.0.192": {false, true}, "240.0.0.1": {false, true}, "0.1.2.3": {false, true},
+		"127.0.0.1": {false, true}, "127.255.255.254": {false, true}, "10.1.2.3": {false, true},
+		"172.16.0.1":     {false, true},
+		"172.31.255.255": {false, true}, "172.32.0.1": {true, true}, "192.168.1.1": {false, true},
+		"100.64.0.1":      {false, true},
+		"100.100.100.200": {false, true}, "198.18.0.1": {false, true}, "192.0.0.192": {false, true},
+		"240.0.0.1": {false, true}, "0.1.2.3": {false, true},
 		"::ffff:127.0.0.1": {false, true}, "::ffff:10.1.2.3": {false, true}, "64:ff9b::10.1.2.3": {false, true},
 		"64:ff9b::7f00:1": {false, true}, "2002:7f00:1::": {false, true}, "2002:a01:203::1": {false, true},
 		"::ffff:0:127.0.0.1": {false, true}, "::127.0.0.1": {false, true}, "fd00:1::1": {false, true},
 
-		"169.254.169.254": {}, "::ffff:169.254.169.254": {}, "64:ff9b::a9fe:a9fe": {}, "2002:a9fe:a9fe::": {}, "::169.254.169.254": {},
-		"0.0.0.0": {}, "::": {}, "224.0.0.1": {}, "239.255.255.250": {}, "255.255.255.255": {}, "fe80::1": {}, "febf::1": {}, "ff02::1": {},
-		"::1": {}, "fc00::1": {}, "fd00:ec2::254": {}, "fec0::1": {}, "64:ff9b:1::7f00:1": {}, "2001::1": {}, "2001:db8::1": {}, "100::1": {}, "3fff::1": {},
+		"169.254.169.254": {}, "::ffff:169.254.169.254": {}, "64:ff9b::a9fe:a9fe": {}, "2002:a9fe:a9fe::": {},
+		"::169.254.169.254": {},
+		"0.0.0.0":           {}, "::": {}, "224.0.0.1": {}, "239.255.255.250": {}, "255.255.255.255": {}, "fe80::1": {},
+		"febf::1": {}, "ff02::1": {},
+		"::1": {}, "fc00::1": {}, "fd00:ec2::254": {}, "fec0::1": {}, "64:ff9b:1::7f00:1": {}, "2001::1": {},
+		"2001:db8::1": {}, "100::1": {}, "3fff::1": {},
 	} {
 		a := netip.MustParseAddr(addr)
 		require.Equal(t, want.plain, bootsrv.CheckEgressAddr(bootsrv.Egress{}, a) == nil, "%s without names", addr)
@@ -69,14 +84,16 @@ func TestEgressAddresses(t *testing.T) {
 	}
 }
 
-// fakeDNSServer answers each query for an IPv4 address with the next of its answers, and then repeats the last.
+// fakeDNSServer answers each query for an IPv4 address with the next of its answers, and then
+// repeats the last.
 type fakeDNSServer struct {
 	mu      sync.Mutex
 	answers []string
 	asked   int
 }
 
-// newResolver returns a resolver that queries the server over an in-memory connection, framed like TCP (RFC 1035 section 4.2.2).
+// newResolver returns a resolver that queries the server over an in-memory connection, framed like
+// TCP (RFC 1035 section 4.2.2).
 func (n *fakeDNSServer) newResolver() *net.Resolver {
 	return &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
@@ -149,11 +166,15 @@ func startCountingListener(t *testing.T, addr string) (port string, accepted fun
 	return port, func() int { mu.Lock(); defer mu.Unlock(); return n }
 }
 
-// A name may resolve to an allowed address when it is checked, and to another address when it is dialed.
+// A name may resolve to an allowed address when it is checked, and to another address when it is
+// dialed.
 func TestEgressChecksConnectedAddress(t *testing.T) {
 	port, accepted := startCountingListener(t, "127.0.0.1")
 	names := &fakeDNSServer{answers: []string{"127.0.0.2", "127.0.0.1"}}
-	e := bootsrv.Egress{Hosts: []string{"configs.test"}, Resolver: names.newResolver(), Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
+	e := bootsrv.Egress{
+		Hosts: []string{"configs.test"}, Resolver: names.newResolver(),
+		Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")},
+	}
 	addrs, err := e.Resolver.LookupHost(t.Context(), "configs.test")
 	require.NoError(t, err)
 	require.Equal(t, []string{"127.0.0.2"}, addrs)
@@ -171,7 +192,9 @@ func TestEgressChecksConnectedAddress(t *testing.T) {
 func TestEgressDialErrors(t *testing.T) {
 	loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	e := bootsrv.Egress{Hosts: []string{"127.0.0.1", "nowhere.test"}, Private: loopback, Resolver: &net.Resolver{
-		PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no name server") },
+		PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+			return nil, errors.New("no name server")
+		},
 	}}
 	for address, want := range map[string]lifecycle.Kind{
 		"127.0.0.1": lifecycle.Invalid, "127.0.0.3:1": lifecycle.Denied, "0x7f000001:1": lifecycle.Invalid,
@@ -187,7 +210,9 @@ func TestEgressDialErrors(t *testing.T) {
 }
 
 func FuzzEgressCheck(f *testing.F) {
-	for _, host := range []string{"a.example.com", "0x7f.1", "::ffff:127.0.0.1", "[::1]", "127.0.0.1", "a.example.com.", "%00"} {
+	for _, host := range []string{
+		"a.example.com", "0x7f.1", "::ffff:127.0.0.1", "[::1]", "127.0.0.1", "a.example.com.", "%00",
+	} {
 		f.Add(host)
 	}
 	e := bootsrv.Egress{Hosts: []string{".example.com", "configs.test"}}

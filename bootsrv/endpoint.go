@@ -18,7 +18,8 @@ type request struct {
 	from     netip.Addr // the client
 }
 
-// reply is an endpoint's answer with status 200. Exactly one of body and file is set; refusals are errors.
+// reply is an endpoint's answer with status 200. Exactly one of body and file is set; refusals are
+// errors.
 type reply struct {
 	contentType string // Content-Type
 	header      [][2]string
@@ -28,12 +29,14 @@ type reply struct {
 	note        string
 }
 
-// handler answers one endpoint. For an error, the Kind determines the status. The refusal's text has the syntax of the
-// requested file. Statuses: NotFound 404, Denied 403, Unauthenticated 401, Invalid 400 (of the request), Unavailable, Timeout
-// and all others 503 with Retry-After, so that a booting node retries.
+// handler answers one endpoint. For an error, the Kind determines the status. The refusal's text
+// has the syntax of the requested file. Statuses: NotFound 404, Denied 403, Unauthenticated 401,
+// Invalid 400 (of the request), Unavailable, Timeout and all others 503 with Retry-After, so that a
+// booting node retries.
 type handler func(s *Server, ctx context.Context, r *request) (*reply, error)
 
-// cachedBody is a small content in memory, with its headers. A cachedBody is shared, and never changes.
+// cachedBody is a small content in memory, with its headers. A cachedBody is shared, and never
+// changes.
 type cachedBody struct {
 	data   []byte
 	digest digest
@@ -46,8 +49,8 @@ func notConfiguredError(what string) error {
 	return lifecycle.NotFound.Errorf("this server is not configured to serve %s", what)
 }
 
-// admitThroughGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate gets nil. admitThroughGate returns any other nodeErr
-// without calling the gate.
+// admitThroughGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate
+// gets nil. admitThroughGate returns any other nodeErr without calling the gate.
 func (s *Server) admitThroughGate(ctx context.Context, r *request, node *Node, nodeErr error) (note string, err error) {
 	if s.cfg.Gate == nil {
 		return "", nil
@@ -58,8 +61,8 @@ func (s *Server) admitThroughGate(ctx context.Context, r *request, node *Node, n
 	return s.cfg.Gate.Admit(ctx, node, r.from, bootToken(r))
 }
 
-// identifyAndAdmit returns the requesting node, or an error if the node is unknown or not admitted. Callers still serve files that do
-// not depend on the node.
+// identifyAndAdmit returns the requesting node, or an error if the node is unknown or not admitted.
+// Callers still serve files that do not depend on the node.
 func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error) {
 	node, nodeErr := s.identifyNode(ctx, r)
 	if _, err := s.admitThroughGate(ctx, r, node, nodeErr); err != nil {
@@ -68,9 +71,11 @@ func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error
 	return node, nodeErr
 }
 
-// buildFileOrTemplateReply answers with a file, or with its template rendered for node. If the template needs a node and nodeErr is not nil, buildFileOrTemplateReply
-// returns nodeErr.
-func (s *Server) buildFileOrTemplateReply(ctx context.Context, r *request, name string, node *Node, nodeErr error) (*reply, error) {
+// buildFileOrTemplateReply answers with a file, or with its template rendered for node. If the
+// template needs a node and nodeErr is not nil, buildFileOrTemplateReply returns nodeErr.
+func (s *Server) buildFileOrTemplateReply(
+	ctx context.Context, r *request, name string, node *Node, nodeErr error,
+) (*reply, error) {
 	p := &reply{contentType: textContentType}
 	if node != nil {
 		p.node = node.Name

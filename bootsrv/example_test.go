@@ -81,8 +81,14 @@ func newExampleContent() (dir string, nodes *bootsrv.Index, err error) {
 		}
 	}
 	nodes, err = bootsrv.NewIndex([]bootsrv.Node{
-		{Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Attributes: map[string]string{"root_hash": "$6$salt$hash"}},
-		{Name: "leaf1", UID: "u2", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.2")}, Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"}},
+		{
+			Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+			Attributes: map[string]string{"root_hash": "$6$salt$hash"},
+		},
+		{
+			Name: "leaf1", UID: "u2", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.2")},
+			Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"},
+		},
 	})
 	return dir, nodes, err
 }
@@ -168,7 +174,10 @@ func ExampleResolveGroups() {
 		[]bootsrv.Node{{Name: "leaf-1", Groups: []string{"leaves"}, Attributes: map[string]string{"rack": "4"}}},
 		[]bootsrv.Group{
 			{Name: "switches", Attributes: map[string]string{"ntp": "10.1.0.1", "_boot_config": "ztp:switch.sh"}},
-			{Name: "leaves", Groups: []string{"switches"}, Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"}},
+			{
+				Name: "leaves", Groups: []string{"switches"},
+				Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"},
+			},
 		})
 	fmt.Println(nodes[0].Attributes, err)
 	// Output: map[_boot_config:ztp:leaf.sh ntp:10.1.0.1 rack:4] <nil>

@@ -32,11 +32,12 @@ type Served struct {
 	Note     string // the note for the audit, or the reason of a refusal
 }
 
-// Explain returns the answers of a server with this configuration to the node of that name: its ZTP script, its Ignition config
-// and binary, each file of kickstarts/, and the installers. Explain ignores Config.Gate and Config.Allow. Without
-// Config.BaseURL, .base is "http://localhost".
+// Explain returns the answers of a server with this configuration to the node of that name: its ZTP
+// script, its Ignition config and binary, each file of kickstarts/, and the installers. Explain
+// ignores Config.Gate and Config.Allow. Without Config.BaseURL, .base is "http://localhost".
 //
-// Errors: Invalid for a bad configuration or one without Nodes, and the errors of Nodes and of listing kickstarts/.
+// Errors: Invalid for a bad configuration or one without Nodes, and the errors of Nodes and of
+// listing kickstarts/.
 func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error) {
 	const op = "bootsrv.Explain"
 	if cfg.Nodes == nil {

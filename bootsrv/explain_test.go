@@ -13,7 +13,10 @@ import (
 )
 
 func TestExplain(t *testing.T) {
-	cfg := bootsrv.Config{Content: newLintContent(t), Nodes: newLintNodes(t), Ignition: jsonCompiler{}, Allow: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
+	cfg := bootsrv.Config{
+		Content: newLintContent(t), Nodes: newLintNodes(t), Ignition: jsonCompiler{},
+		Allow: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
+	}
 	e, err := bootsrv.Explain(t.Context(), cfg, "good")
 	require.NoError(t, err)
 	require.Equal(t, "good", e.Node.Name)

@@ -72,9 +72,13 @@ func IdentifyNode(ctx context.Context, nodes Nodes, trustHeaders bool, from neti
 	return nodeIdentifier{nodes: nodes, trustHeaders: trustHeaders}.identifyNode(ctx, from, h)
 }
 
-// NewRemoteGetter returns the get method of a new cache of remote configs, with the file's name and data as separate results.
-func NewRemoteGetter(sources map[string]Source, l Limits) func(ctx context.Context, url string) (name string, data []byte, note string, err error) {
-	c := newRemoteCache(sources, l.withDefaults(), func(*cachedFile) error { return nil }, slog.New(slog.DiscardHandler))
+// NewRemoteGetter returns the get method of a new cache of remote configs, with the file's name and
+// data as separate results.
+func NewRemoteGetter(
+	sources map[string]Source, l Limits,
+) func(ctx context.Context, url string) (name string, data []byte, note string, err error) {
+	c := newRemoteCache(sources, l.withDefaults(), func(*cachedFile) error { return nil },
+		slog.New(slog.DiscardHandler))
 	return func(ctx context.Context, url string) (string, []byte, string, error) {
 		f, note, err := c.getOrFetch(ctx, url)
 		if err != nil {

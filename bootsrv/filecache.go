@@ -14,7 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
-// cacheKey has everything that a cached value depends on. The other fields are zero, so that nodes can share the value.
+// cacheKey has everything that a cached value depends on. The other fields are zero, so that nodes
+// can share the value.
 type cacheKey struct {
 	kind    cacheKind
 	name    string     // of the file, or URL
@@ -42,7 +43,8 @@ const (
 	revalidateTimeout  = 2 * time.Second  // maximum time of a check while there is a cached file
 )
 
-// cachedFile is a cached file: a template, or a raw file. A cachedFile is shared. Only checked changes.
+// cachedFile is a cached file: a template, or a raw file. A cachedFile is shared. Only checked
+// changes.
 type cachedFile struct {
 	key     string // name in the Content, or URL
 	name    string // file name without ".tmpl"; its ending tells the format
@@ -53,9 +55,9 @@ type cachedFile struct {
 	checked atomic.Int64     // for local files: time of the last check, since Server.startedAt
 }
 
-// getCachedOrOpenFile returns the cached file of that name, or else its template. For a raw file of more than 1 MiB, getCachedOrOpenFile returns an
-// open File instead, which the caller must close. While the Content fails, the cached file stays in use, so that nodes can
-// boot.
+// getCachedOrOpenFile returns the cached file of that name, or else its template. For a raw file of
+// more than 1 MiB, getCachedOrOpenFile returns an open File instead, which the caller must close.
+// While the Content fails, the cached file stays in use, so that nodes can boot.
 //
 // Errors: NotFound; Precondition for a malformed template; and those of the Content.
 func (s *Server) getCachedOrOpenFile(ctx context.Context, name string) (*cachedFile, *File, error) {
@@ -67,7 +69,8 @@ func (s *Server) getCachedOrOpenFile(ctx context.Context, name string) (*cachedF
 	return nil, open, err
 }
 
-// getCachedFile returns the cached file of that name, or nil for a raw file of more than most bytes.
+// getCachedFile returns the cached file of that name, or nil for a raw file of more than most
+// bytes.
 func (s *Server) getCachedFile(ctx context.Context, name string, most int64) (*cachedFile, error) {
 	have, _ := s.cache.Get(cacheKey{kind: cachedFileKind, name: name}).(*cachedFile)
 	now := int64(time.Since(s.startedAt))
@@ -80,7 +83,8 @@ func (s *Server) getCachedFile(ctx context.Context, name string, most int64) (*c
 	return s.reloadFile(ctx, strings.Clone(name), have, most) // the clone lets callers build name without an allocation
 }
 
-// reloadFile returns the stored file of that name, or have if the store is slow. Concurrent calls share one read.
+// reloadFile returns the stored file of that name, or have if the store is slow. Concurrent calls
+// share one read.
 func (s *Server) reloadFile(ctx context.Context, name string, have *cachedFile, most int64) (*cachedFile, error) {
 	key := cacheKey{kind: cachedFileKind, name: name}
 	flight := key
@@ -104,10 +108,13 @@ func (s *Server) reloadFile(ctx context.Context, name string, have *cachedFile, 
 }
 
 // loadFileOrStale returns the stored file under key, or have if the store fails.
-func (s *Server) loadFileOrStale(ctx context.Context, key *cacheKey, have *cachedFile, most int64) (*cachedFile, error) {
+func (s *Server) loadFileOrStale(
+	ctx context.Context, key *cacheKey, have *cachedFile, most int64,
+) (*cachedFile, error) {
 	f, err := s.readAndCacheFile(ctx, key, have, most)
 	if have != nil && lifecycle.KindOf(err) == lifecycle.NotFound {
-		time.Sleep(fileinfo.TimestampResolution) // git and other tools remove a file before they write the new one, and a 404 ends a boot
+		// git and other tools remove a file before they write the new one, and a 404 ends a boot
+		time.Sleep(fileinfo.TimestampResolution)
 		f, err = s.readAndCacheFile(ctx, key, have, most)
 	}
 	kind := lifecycle.KindOf(err)
@@ -121,9 +128,12 @@ func (s *Server) loadFileOrStale(ctx context.Context, key *cacheKey, have *cache
 	return f, err
 }
 
-// readAndCacheFile reads and caches the file under key. readAndCacheFile returns have if the file has not changed, or if it has changed within the last
-// second, because the new file may still be incomplete.
-func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cachedFile, most int64) (*cachedFile, error) {
+// readAndCacheFile reads and caches the file under key. readAndCacheFile returns have if the file
+// has not changed, or if it has changed within the last second, because the new file may still be
+// incomplete.
+func (s *Server) readAndCacheFile(
+	ctx context.Context, key *cacheKey, have *cachedFile, most int64,
+) (*cachedFile, error) {
 	openFile := s.openFileOnceSettled
 	if have != nil {
 		openFile = s.cfg.Content.Open
@@ -139,7 +149,8 @@ func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cach
 	}
 	if open.Size > most {
 		if isTemplate {
-			return nil, lifecycle.Precondition.Errorf("the template of %s has more than %d bytes: make it shorter", key.name, most)
+			return nil, lifecycle.Precondition.Errorf("the template of %s has more than %d bytes: make it shorter",
+				key.name, most)
 		}
 		return nil, nil
 	}
@@ -157,7 +168,9 @@ func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cach
 }
 
 // openFileOrTemplate opens the file of that name, or else its template.
-func openFileOrTemplate(ctx context.Context, openFile func(context.Context, string) (*File, error), name string) (open *File, isTemplate bool, err error) {
+func openFileOrTemplate(
+	ctx context.Context, openFile func(context.Context, string) (*File, error), name string,
+) (open *File, isTemplate bool, err error) {
 	open, err = openFile(ctx, name)
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return open, false, err
@@ -169,8 +182,9 @@ func openFileOrTemplate(ctx context.Context, openFile func(context.Context, stri
 	return open, true, err2
 }
 
-// openFileOnceSettled opens a stored file. If the file has changed within the last second, openFileOnceSettled waits until the change is a second old,
-// because the file may still be incomplete. Errors: those of the Content, and Unavailable if the file changes again in the
+// openFileOnceSettled opens a stored file. If the file has changed within the last second,
+// openFileOnceSettled waits until the change is a second old, because the file may still be
+// incomplete. Errors: those of the Content, and Unavailable if the file changes again in the
 // meantime.
 func (s *Server) openFileOnceSettled(ctx context.Context, name string) (*File, error) {
 	f, err := s.cfg.Content.Open(ctx, name)
@@ -188,13 +202,14 @@ func (s *Server) openFileOnceSettled(ctx context.Context, name string) (*File, e
 	again, err := s.cfg.Content.Open(ctx, name)
 	if err == nil && (!again.Modified.Equal(f.Modified) || again.Size != f.Size) {
 		_ = again.Body.Close()
-		return nil, lifecycle.Unavailable.Errorf("%s is being written: retry later; write large files under another name and rename them", name)
+		return nil, lifecycle.Unavailable.Errorf(
+			"%s is being written: retry later; write large files under another name and rename them", name)
 	}
 	return again, err
 }
 
-// timeUntilFileSettles returns the time until the file's last change is a second old. A file with a time far in the future counts as old,
-// because the clocks differ.
+// timeUntilFileSettles returns the time until the file's last change is a second old. A file with a
+// time far in the future counts as old, because the clocks differ.
 func timeUntilFileSettles(f *File) time.Duration {
 	if age := time.Since(f.Modified); age.Abs() < minFileAge {
 		return minFileAge - age

@@ -150,7 +150,8 @@ func TestFilesInMemoryOutliveTheirStore(t *testing.T) {
 	})
 }
 
-// After an edit breaks a template, every request is refused, not only the one per second that reloads the file.
+// After an edit breaks a template, every request is refused, not only the one per second that
+// reloads the file.
 func TestBrokenTemplate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, nil)
@@ -174,11 +175,13 @@ func TestMissingContentDirIsServerError(t *testing.T) {
 	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code)
 	require.NoError(t, os.Rename(dir, dir+".away")) // the export is remounted, or the tree is being replaced
 	time.Sleep(1100 * time.Millisecond)
-	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code, "while the store fails, what is in memory is served")
+	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code,
+		"while the store fails, what is in memory is served")
 	require.Equal(t, 503, sendRequest(t, s, http.MethodGet, "http://head/kickstart/b.ks", "").Code, "404 ends a boot")
 }
 
-// truncatingContent has files that end early, as if the disk failed or the file was truncated during the read.
+// truncatingContent has files that end early, as if the disk failed or the file was truncated
+// during the read.
 type truncatingContent struct {
 	*memFiles
 	on bool
@@ -224,7 +227,9 @@ func TestSharedReadRespectsSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &slowOpenContent{coreFiles(), make(chan struct{})}
 		held.setFile("kickstarts/big.ign", strings.Repeat("x", 2<<20))
-		x, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: "big.ign"}}})
+		x, err := bootsrv.NewIndex([]bootsrv.Node{
+			{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: "big.ign"}},
+		})
 		require.NoError(t, err)
 		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Nodes = held, x })
 		var all sync.WaitGroup
@@ -309,7 +314,9 @@ func TestStorePanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		held := &panickingContent{memFiles: coreFiles()}
-		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Log = held, slog.New(slog.NewTextHandler(&log, nil)) })
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
+			cfg.Content, cfg.Log = held, slog.New(slog.NewTextHandler(&log, nil))
+		})
 		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		held.on = true
 		time.Sleep(2 * time.Second)

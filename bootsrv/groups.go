@@ -23,16 +23,21 @@ const (
 	maxTotalAttributes = 5_000_000 // attributes copied, for all nodes and groups together
 )
 
-// ResolveGroups returns the nodes with the attributes of their groups merged into their own. Groups inherit from groups, too. In a
-// list of groups, a later group overrides an earlier one. The own attributes of a node or group override all inherited ones.
-// Nodes without own attributes share one map per list of groups, so that 100,000 nodes need little memory. ResolveGroups does not
-// change its arguments.
+// ResolveGroups returns the nodes with the attributes of their groups merged into their own. Groups
+// inherit from groups, too. In a list of groups, a later group overrides an earlier one. The own
+// attributes of a node or group override all inherited ones. Nodes without own attributes share one
+// map per list of groups, so that 100,000 nodes need little memory. ResolveGroups does not change
+// its arguments.
 //
-// Errors are Invalid: an unknown or duplicate group, a cycle of groups, an attribute name that is not an identifier, or more
-// than 32 groups in a chain, 1,000 attributes of a node or 5 million attributes in all.
+// Errors are Invalid: an unknown or duplicate group, a cycle of groups, an attribute name that is
+// not an identifier, or more than 32 groups in a chain, 1,000 attributes of a node or 5 million
+// attributes in all.
 func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
 	const op = "bootsrv.ResolveGroups"
-	f := groupResolver{groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{}, byGroupList: map[string]map[string]string{}}
+	f := groupResolver{
+		groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{},
+		byGroupList: map[string]map[string]string{},
+	}
 	for _, g := range groups {
 		if err := f.addGroup(g); err != nil {
 			return nil, lifecycle.WrapOp(err, op)
@@ -73,7 +78,8 @@ type resolvedGroup struct {
 
 func (f *groupResolver) addGroup(g Group) error {
 	if !isValidGroupName(g.Name) {
-		return lifecycle.Invalid.Errorf("invalid group name %.80q: use only letters, digits and ._-, at most %d characters", g.Name, nodekey.MaxBytes)
+		return lifecycle.Invalid.Errorf("invalid group name %.80q: use only letters, digits and ._-, at most "+
+			"%d characters", g.Name, nodekey.MaxBytes)
 	}
 	if _, twice := f.groups[g.Name]; twice {
 		return lifecycle.Invalid.Errorf("group %s is defined twice: merge the definitions", g.Name)
@@ -97,7 +103,8 @@ func isValidGroupName(s string) bool {
 	return true
 }
 
-// resolveGroupAttributes returns a group with its inherited attributes. line has the groups that led here, the first descendant first.
+// resolveGroupAttributes returns a group with its inherited attributes. line has the groups that
+// led here, the first descendant first.
 func (f *groupResolver) resolveGroupAttributes(name string, line []string) (resolvedGroup, error) {
 	if done, ok := f.resolved[name]; ok {
 		return done, nil
@@ -105,10 +112,12 @@ func (f *groupResolver) resolveGroupAttributes(name string, line []string) (reso
 	g, ok := f.groups[name]
 	switch {
 	case !ok:
-		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s inherits from the unknown group %.80q: define that group or remove the reference", line[len(line)-1], name)
+		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s inherits from the unknown group %.80q: define "+
+			"that group or remove the reference", line[len(line)-1], name)
 	case slices.Contains(line, name):
 		circle := append(slices.Clone(line[slices.Index(line, name):]), name)
-		return resolvedGroup{}, lifecycle.Invalid.Errorf("groups inherit from each other in a cycle: %s", strings.Join(circle, " > "))
+		return resolvedGroup{}, lifecycle.Invalid.Errorf("groups inherit from each other in a cycle: %s",
+			strings.Join(circle, " > "))
 	case len(line) == maxGroupDepth:
 		return resolvedGroup{}, groupDepthError(line[0])
 	}
@@ -135,10 +144,12 @@ func (f *groupResolver) resolveGroupAttributes(name string, line []string) (reso
 }
 
 func groupDepthError(name string) error {
-	return lifecycle.Invalid.Errorf("more than %d groups form an inheritance chain from %s: shorten the chain", maxGroupDepth, name)
+	return lifecycle.Invalid.Errorf("more than %d groups form an inheritance chain from %s: shorten the chain",
+		maxGroupDepth, name)
 }
 
-// resolveNodeAttributes returns the attributes of a node, including inherited ones. Call resolveNode after resolveGroupAttributes was called for all groups.
+// resolveNodeAttributes returns the attributes of a node, including inherited ones. Call
+// resolveNode after resolveGroupAttributes was called for all groups.
 func (f *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error) {
 	if len(n.Groups) == 0 {
 		return n.Attributes, nil
@@ -147,7 +158,8 @@ func (f *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error
 	for i, name := range n.Groups {
 		g, ok := f.resolved[name]
 		if !ok {
-			return nil, lifecycle.Invalid.Errorf("there is no group %.80q: define the group or remove the node from it", name)
+			return nil, lifecycle.Invalid.Errorf("there is no group %.80q: define the group or remove the node from it",
+				name)
 		}
 		layers[i] = g.attributes
 	}
@@ -163,8 +175,9 @@ func (f *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error
 	return f.mergeAttributes([]map[string]string{inherited, n.Attributes})
 }
 
-// mergeAttributes returns the union of layers, in which later maps override earlier ones. A single non-empty map is returned without
-// copying. mergeAttributes counts copied attributes, because a short file could expand to a huge number of them.
+// mergeAttributes returns the union of layers, in which later maps override earlier ones. A single
+// non-empty map is returned without copying. mergeAttributes counts copied attributes, because a
+// short file could expand to a huge number of them.
 func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]string, error) {
 	layers = slices.DeleteFunc(layers, func(m map[string]string) bool { return len(m) == 0 })
 	if len(layers) == 0 {
@@ -177,7 +190,8 @@ func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 		f.copied += len(layer)
 	}
 	if f.copied > maxTotalAttributes {
-		return nil, lifecycle.Invalid.Errorf("more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
+		return nil, lifecycle.Invalid.Errorf(
+			"more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
 	}
 	merged := make(map[string]string, len(layers[0])+len(layers[len(layers)-1]))
 	for _, layer := range layers {

@@ -28,15 +28,31 @@ func TestResolveGroups(t *testing.T) {
 		groups    []string
 		own, want attrs
 	}{
-		"no groups":                       {nil, attrs{"a": "1"}, attrs{"a": "1"}},
-		"nothing at all":                  {[]string{"none"}, nil, nil},
-		"one group":                       {[]string{"site"}, nil, attrs{"ntp": "site", "domain": "site"}},
-		"a group over its parents":        {[]string{"leaf"}, nil, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"}},
-		"the later group wins":            {[]string{"site", "switch"}, nil, attrs{"_boot_config": "ztp:switch.sh", "ntp": "switch", "domain": "site", "mtu": "9000"}},
-		"and in the other order":          {[]string{"switch", "site"}, nil, attrs{"_boot_config": "ztp:switch.sh", "ntp": "site", "domain": "site", "mtu": "9000"}},
-		"also over what a group inherits": {[]string{"test", "leaf"}, nil, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"}},
-		"the node wins":                   {[]string{"leaf"}, attrs{"ntp": "node"}, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "node", "domain": "site", "mtu": "9000"}},
-		"an empty value is a value":       {[]string{"site", "test"}, nil, attrs{"_boot_config": "ztp:test.sh", "ntp": "site", "domain": ""}},
+		"no groups":      {nil, attrs{"a": "1"}, attrs{"a": "1"}},
+		"nothing at all": {[]string{"none"}, nil, nil},
+		"one group":      {[]string{"site"}, nil, attrs{"ntp": "site", "domain": "site"}},
+		"a group over its parents": {
+			[]string{"leaf"}, nil, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
+		},
+		"the later group wins": {
+			[]string{"site", "switch"}, nil,
+			attrs{"_boot_config": "ztp:switch.sh", "ntp": "switch", "domain": "site", "mtu": "9000"},
+		},
+		"and in the other order": {
+			[]string{"switch", "site"}, nil,
+			attrs{"_boot_config": "ztp:switch.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
+		},
+		"also over what a group inherits": {
+			[]string{"test", "leaf"}, nil,
+			attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
+		},
+		"the node wins": {
+			[]string{"leaf"}, attrs{"ntp": "node"},
+			attrs{"_boot_config": "ztp:leaf.sh", "ntp": "node", "domain": "site", "mtu": "9000"},
+		},
+		"an empty value is a value": {
+			[]string{"site", "test"}, nil, attrs{"_boot_config": "ztp:test.sh", "ntp": "site", "domain": ""},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			given := []bootsrv.Node{{Name: "n", Groups: tc.groups, Attributes: tc.own}}
@@ -73,22 +89,39 @@ func TestResolveGroupsRefuses(t *testing.T) {
 		groups []bootsrv.Group
 		says   string
 	}{
-		"no such group":        {node("a"), nil, `n: there is no group "a"`},
-		"two names in one":     {node("a b"), []bootsrv.Group{{Name: "a"}, {Name: "b"}}, `no group "a b"`},
-		"no such parent":       {nil, []bootsrv.Group{{Name: "a", Groups: []string{"b"}}}, `group a inherits from the unknown group "b"`},
-		"one name twice":       {nil, []bootsrv.Group{{Name: "a"}, {Name: "a"}}, "group a is defined twice"},
-		"no name":              {nil, []bootsrv.Group{{}}, "group name"},
-		"a bad name":           {nil, []bootsrv.Group{{Name: "a b"}}, "group name"},
-		"itself":               {nil, []bootsrv.Group{{Name: "a", Groups: []string{"a"}}}, "a > a"},
-		"a circle":             {nil, []bootsrv.Group{{Name: "x", Groups: []string{"a"}}, {Name: "a", Groups: []string{"b"}}, {Name: "b", Groups: []string{"a"}}}, "cycle: a > b > a"},
-		"too deep":             {nil, line, "more than 32 groups"},
-		"too deep, turned":     {nil, turned, "more than 32 groups"},
-		"no identifier":        {[]bootsrv.Node{{Name: "n", Attributes: attrs{"1a": ""}}}, nil, `n: attribute name "1a"`},
-		"nor in a group":       {nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b.c": ""}}}, `group a: attribute name "b.c"`},
-		"too many":             {[]bootsrv.Node{{Name: "n", Attributes: wide}}, nil, "n: more than 1000 attributes"},
-		"too many in a group":  {nil, []bootsrv.Group{{Name: "a", Attributes: wide}}, "group a: more than 1000 attributes"},
-		"no text in a group":   {nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b": "canary\x00"}}}, "group a: attribute b"},
-		"no name of attribute": {nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"": "canary"}}}, "group a: attribute name"},
+		"no such group":    {node("a"), nil, `n: there is no group "a"`},
+		"two names in one": {node("a b"), []bootsrv.Group{{Name: "a"}, {Name: "b"}}, `no group "a b"`},
+		"no such parent": {
+			nil, []bootsrv.Group{{Name: "a", Groups: []string{"b"}}}, `group a inherits from the unknown group "b"`,
+		},
+		"one name twice": {nil, []bootsrv.Group{{Name: "a"}, {Name: "a"}}, "group a is defined twice"},
+		"no name":        {nil, []bootsrv.Group{{}}, "group name"},
+		"a bad name":     {nil, []bootsrv.Group{{Name: "a b"}}, "group name"},
+		"itself":         {nil, []bootsrv.Group{{Name: "a", Groups: []string{"a"}}}, "a > a"},
+		"a circle": {
+			nil, []bootsrv.Group{
+				{Name: "x", Groups: []string{"a"}}, {Name: "a", Groups: []string{"b"}},
+				{Name: "b", Groups: []string{"a"}},
+			}, "cycle: a > b > a",
+		},
+		"too deep":         {nil, line, "more than 32 groups"},
+		"too deep, turned": {nil, turned, "more than 32 groups"},
+		"no identifier": {
+			[]bootsrv.Node{{Name: "n", Attributes: attrs{"1a": ""}}}, nil, `n: attribute name "1a"`,
+		},
+		"nor in a group": {
+			nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b.c": ""}}}, `group a: attribute name "b.c"`,
+		},
+		"too many": {[]bootsrv.Node{{Name: "n", Attributes: wide}}, nil, "n: more than 1000 attributes"},
+		"too many in a group": {
+			nil, []bootsrv.Group{{Name: "a", Attributes: wide}}, "group a: more than 1000 attributes",
+		},
+		"no text in a group": {
+			nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b": "canary\x00"}}}, "group a: attribute b",
+		},
+		"no name of attribute": {
+			nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"": "canary"}}}, "group a: attribute name",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := bootsrv.ResolveGroups(tc.nodes, tc.groups)
@@ -154,7 +187,8 @@ func FuzzInherit(f *testing.F) {
 	})
 }
 
-// parseGroupFields reads "name<parent,parent attribute…", where the last byte of an attribute is its value.
+// parseGroupFields reads "name<parent,parent attribute…", where the last byte of an attribute is
+// its value.
 func parseGroupFields(text string) (name string, parents []string, own attrs) {
 	words := strings.Fields(text)
 	if len(words) == 0 {

@@ -122,7 +122,8 @@ func (c *stubCompiler) Compile(name string, data []byte) ([]byte, error) {
 	return data, nil
 }
 
-// writeContentTree writes files below a new directory and returns it. Names that end in a slash are directories.
+// writeContentTree writes files below a new directory and returns it. Names that end in a slash are
+// directories.
 func writeContentTree(tb testing.TB, files map[string]string) string {
 	tb.Helper()
 	root := tb.TempDir()
@@ -163,18 +164,24 @@ func headFiles() map[string]string {
 	}
 }
 
-// headNodes returns the nodes of a head node. The first has the address from which the tests send requests.
+// headNodes returns the nodes of a head node. The first has the address from which the tests send
+// requests.
 func headNodes() []bootsrv.Node {
 	return []bootsrv.Node{
 		{
-			Name: "n1", UID: "uid-1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, MACs: []string{"52:54:00:00:00:01"},
+			Name: "n1", UID: "uid-1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+			MACs: []string{"52:54:00:00:00:01"},
 			Arch: "x86_64", Attributes: map[string]string{
-				"_boot_config": "ztp:ztp.sh", "_ignition": "node.ign", "gateway": "10.0.0.254", "hostname_url": "data:,n1",
+				"_boot_config": "ztp:ztp.sh", "_ignition": "node.ign", "gateway": "10.0.0.254",
+				"hostname_url": "data:,n1",
 			},
 		},
 		{
-			Name: "n2", UID: "uid-2", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2")}, MACs: []string{"52:54:00:00:00:02"},
-			Arch: "aarch64", Attributes: map[string]string{"_boot_config": "ztp:ztp.sh", "_ignition": "plain.ign", "gateway": "10.0.0.253"},
+			Name: "n2", UID: "uid-2", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2")},
+			MACs: []string{"52:54:00:00:00:02"},
+			Arch: "aarch64", Attributes: map[string]string{
+				"_boot_config": "ztp:ztp.sh", "_ignition": "plain.ign", "gateway": "10.0.0.253",
+			},
 		},
 		{Name: "bare", UID: "uid-3", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.3")}},
 	}
@@ -228,7 +235,8 @@ func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 	return &liveServer{s, l.Addr().String(), secure}
 }
 
-// requireNoGoroutines retries, because net/http lingers for half a second on a connection that it closes early.
+// requireNoGoroutines retries, because net/http lingers for half a second on a connection that it
+// closes early.
 func requireNoGoroutines(tb testing.TB, others goleak.Option) {
 	tb.Helper()
 	err := goleak.Find(others)
@@ -308,8 +316,14 @@ func coreNodes(tb testing.TB) *bootsrv.Index {
 		return map[string]string{bootsrv.AttrIgnition: ign, bootsrv.AttrBootConfig: boot, "role": "web"}
 	}
 	x, err := bootsrv.NewIndex([]bootsrv.Node{
-		{Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Arch: "aarch64", Attributes: attrs("node.ign", "ztp:setup.sh")},
-		{Name: "n2", UID: "u2", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2")}, Attributes: attrs("node.ign", "ztp:setup.sh")},
+		{
+			Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Arch: "aarch64",
+			Attributes: attrs("node.ign", "ztp:setup.sh"),
+		},
+		{
+			Name: "n2", UID: "u2", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2")},
+			Attributes: attrs("node.ign", "ztp:setup.sh"),
+		},
 		{Name: "n3", UID: "u3", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.3")}},
 	})
 	require.NoError(tb, err)

@@ -29,7 +29,8 @@ import (
 // canaryText is in files that must never be served, and in no others.
 const canaryText = "CANARY-7f3a9c"
 
-// writeHostileTree writes a head node's files with links out of the directory, next to a directory with the canary.
+// writeHostileTree writes a head node's files with links out of the directory, next to a directory
+// with the canary.
 func writeHostileTree(tb testing.TB) (root string) {
 	tb.Helper()
 	root = writeContentTree(tb, headFiles())
@@ -58,7 +59,8 @@ func writeHostileTree(tb testing.TB) (root string) {
 		}
 	}
 	require.NoError(tb, os.Link(filepath.Join(outside, "canary.txt"), filepath.Join(kick, "hard.cfg")))
-	require.NoError(tb, os.WriteFile(filepath.Join(root, "canary.txt"), []byte(canaryText), 0o644)) // below the root, beside what is served
+	// below the root, beside what is served
+	require.NoError(tb, os.WriteFile(filepath.Join(root, "canary.txt"), []byte(canaryText), 0o644))
 	require.NoError(tb, os.Symlink(filepath.Join(outside, "canary.txt"), filepath.Join(kick, "out-template.cfg.tmpl")))
 	createSpecialFiles(tb, kick)
 	return root
@@ -71,18 +73,28 @@ func relativePath(tb testing.TB, from, to string) string {
 	return rel
 }
 
-// pathTraversalNames are names that lead, or look as if they led, to something that must not be served.
+// pathTraversalNames are names that lead, or look as if they led, to something that must not be
+// served.
 func pathTraversalNames() []string {
 	names := []string{
-		"out.cfg", "out-rel.cfg", "dir/canary.txt", "dir%2fcanary.txt", "dir-rel/canary.txt", "up/canary.txt", "hard.cfg", "fifo", "device",
-		"environ", "proc/self/environ", "proc%2fself%2fenviron", "fd/0", "fd", "zero", "loop", "root", "proc", "dir", "up", "dir/",
-		"out-template.cfg", "out-template.cfg.tmpl", ".hidden", "%2ehidden", ".", "..", "...", "%2e", "%2e%2e", "%2E%2E",
-		"ks.cfg%00", "canary.txt%00.cfg", "%00", "ks.cfg%0a", "ks.cfg%0d%0aX-Evil:%201", "ks.cfg/", "ks.cfg/.", "ks.cfg/..", "ks.cfg%2f",
-		"%252e%252e%252fcanary.txt", "..%252fcanary.txt", "%c0%ae%c0%ae%c0%afcanary.txt", "%e0%80%ae%e0%80%ae/canary.txt", "%uff0e%uff0e%u2215canary.txt",
-		"%ef%bc%8e%ef%bc%8e%ef%bc%8fcanary.txt", "..;/canary.txt", "..\\canary.txt", "..%5ccanary.txt", "....//canary.txt", "..././canary.txt",
-		"/etc/passwd", "//etc/passwd", "%2fetc%2fpasswd", "C:%5cboot.ini", "file:%2f%2f%2fetc%2fpasswd", "~root", "%7eroot/.bashrc",
-		"%", "%z", "%2", "%ff", "%e2%80%ae", "%1b%5b2J", strings.Repeat("a", 256), strings.Repeat("%2e%2e%2f", 40) + "etc%2fpasswd",
-		strings.Repeat("../", 40) + "etc/passwd", "%2e%2e%2fcanary.txt", "..%2fcanary.txt", "%2e%2e/canary.txt", "../canary.txt", "kickstarts%2f..%2fcanary.txt",
+		"out.cfg", "out-rel.cfg", "dir/canary.txt", "dir%2fcanary.txt", "dir-rel/canary.txt", "up/canary.txt",
+		"hard.cfg", "fifo", "device",
+		"environ", "proc/self/environ", "proc%2fself%2fenviron", "fd/0", "fd", "zero", "loop", "root", "proc",
+		"dir", "up", "dir/",
+		"out-template.cfg", "out-template.cfg.tmpl", ".hidden", "%2ehidden", ".", "..", "...", "%2e",
+		"%2e%2e", "%2E%2E",
+		"ks.cfg%00", "canary.txt%00.cfg", "%00", "ks.cfg%0a", "ks.cfg%0d%0aX-Evil:%201", "ks.cfg/", "ks.cfg/.",
+		"ks.cfg/..", "ks.cfg%2f",
+		"%252e%252e%252fcanary.txt", "..%252fcanary.txt", "%c0%ae%c0%ae%c0%afcanary.txt",
+		"%e0%80%ae%e0%80%ae/canary.txt", "%uff0e%uff0e%u2215canary.txt",
+		"%ef%bc%8e%ef%bc%8e%ef%bc%8fcanary.txt", "..;/canary.txt", "..\\canary.txt", "..%5ccanary.txt",
+		"....//canary.txt", "..././canary.txt",
+		"/etc/passwd", "//etc/passwd", "%2fetc%2fpasswd", "C:%5cboot.ini", "file:%2f%2f%2fetc%2fpasswd", "~root",
+		"%7eroot/.bashrc",
+		"%", "%z", "%2", "%ff", "%e2%80%ae", "%1b%5b2J", strings.Repeat("a", 256),
+		strings.Repeat("%2e%2e%2f", 40) + "etc%2fpasswd",
+		strings.Repeat("../", 40) + "etc/passwd", "%2e%2e%2fcanary.txt", "..%2fcanary.txt", "%2e%2e/canary.txt",
+		"../canary.txt", "kickstarts%2f..%2fcanary.txt",
 		"", "?", "#", "*", "{{.attr.secret}}", "$(id)", "`id`", "';id;'", "-rf", "nul", "CON",
 	}
 	return names
@@ -92,18 +104,24 @@ func pathTraversalNames() []string {
 func requestTargetsFor(name string) []string {
 	query := strings.NewReplacer("#", "%23", "&", "%26", " ", "%20").Replace(name)
 	return []string{
-		"/kickstart/" + name, "/api/v1/kickstart/" + name, "/ignition/" + name, "/ztp/" + name, "/ztp/script?name=" + query,
+		"/kickstart/" + name, "/api/v1/kickstart/" + name, "/ignition/" + name, "/ztp/" + name,
+		"/ztp/script?name=" + query,
 		"/ignition/bin?arch=" + query, "/install/head/" + name, "/install/" + name, "/install/client/" + name,
-		"/install/client/download/" + name, "/install/client/download/rpm/" + name, "/install/client/download/tar/" + name,
-		"/install/client/download/rpm/x86_64/" + name, "/install/client/download/" + name + "/tool", "/install/client/download/rpm/" + name + "/tool",
-		"/install/client/download/tool?pkg=" + query, "/install/client/download/tool?arch=" + query, "/install/client/download/tool?pkg=tar&arch=" + query,
+		"/install/client/download/" + name, "/install/client/download/rpm/" + name,
+		"/install/client/download/tar/" + name,
+		"/install/client/download/rpm/x86_64/" + name, "/install/client/download/" + name + "/tool",
+		"/install/client/download/rpm/" + name + "/tool",
+		"/install/client/download/tool?pkg=" + query, "/install/client/download/tool?arch=" + query,
+		"/install/client/download/tool?pkg=tar&arch=" + query,
 		"/api/v1/download/" + name, "/api/v1/download/" + name + "?pkg=tar", "/api/v1/install/client/download/" + name,
-		"/install/client/installer?os=" + query, "/install/client/installer?cpu=" + query, "/install/client/installer?pkg=" + query,
+		"/install/client/installer?os=" + query, "/install/client/installer?cpu=" + query,
+		"/install/client/installer?pkg=" + query,
 		"/" + name, "/kickstart/x/../" + name, "/kickstart//" + name, "/kickstart/./" + name,
 	}
 }
 
-// TestHostilePaths tries every traversal in every position. Each request gets a prompt refusal or a harmless file, never the canary.
+// TestHostilePaths tries every traversal in every position. Each request gets a prompt refusal or a
+// harmless file, never the canary.
 func TestHostilePaths(t *testing.T) {
 	l := startLiveServer(t, headConfig(t, writeHostileTree(t)))
 	conn := &keepAliveClient{addr: l.addr}
@@ -119,7 +137,8 @@ func TestHostilePaths(t *testing.T) {
 			require.NotContains(t, a.body, os.TempDir(), "%s: no answer names a directory of the server", target)
 			require.Less(t, time.Since(began), 20*time.Second, target)
 			if strings.HasPrefix(target, "/kickstart/") && name != "?" && name != "#" {
-				require.Contains(t, []int{http.StatusNotFound, http.StatusBadRequest}, a.status, "%s: %s", target, a.body)
+				require.Contains(t, []int{http.StatusNotFound, http.StatusBadRequest}, a.status, "%s: %s",
+					target, a.body)
 			}
 		}
 	}
@@ -176,7 +195,8 @@ func requireHarmless(tb testing.TB, target string, a rawResponse) {
 // TestHostileAttributes serves nodes whose attributes contain path traversals.
 func TestHostileAttributes(t *testing.T) {
 	root := writeHostileTree(t)
-	for _, name := range append(pathTraversalNames(), filepath.Join(root, "canary.txt"), "file://"+filepath.Join(root, "canary.txt"),
+	for _, name := range append(pathTraversalNames(), filepath.Join(root, "canary.txt"),
+		"file://"+filepath.Join(root, "canary.txt"),
 		"https://127.0.0.1/canary.txt", "git+ssh://localhost/canary", "ext::sh -c id") {
 		nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
 			Name: "n1", UID: "uid-1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
@@ -195,12 +215,16 @@ func TestHostileAttributes(t *testing.T) {
 // TestHostileFileNames asks for packages in directories whose files have odd names.
 func TestHostileFileNames(t *testing.T) {
 	odd := []string{
-		"x-v", "x-", "x_", "-", "_", "x--", "x__", "x-1", "x-~", "x-^", "x_:_amd64", "x-%3a", "x-v-", "x.x86_64", ".x86_64", "-x86_64", "x-\xff", "x-\n",
-		"x-" + strings.Repeat("9", 200), "x-1.noarch", "x-1-1.x86_64", "x--.x86_64", "x_~_all", "x_^1_amd64", "x-1~~^^-1.x86_64",
+		"x-v", "x-", "x_", "-", "_", "x--", "x__", "x-1", "x-~", "x-^", "x_:_amd64", "x-%3a", "x-v-", "x.x86_64",
+		".x86_64", "-x86_64", "x-\xff", "x-\n",
+		"x-" + strings.Repeat("9", 200), "x-1.noarch", "x-1-1.x86_64", "x--.x86_64", "x_~_all", "x_^1_amd64",
+		"x-1~~^^-1.x86_64",
 	}
 	files := headFiles()
 	for _, stem := range odd {
-		for dir, endings := range map[string][]string{"rpm": {".rpm"}, "deb": {".deb"}, "tar": {".tar", ".tgz", ".tar.gz"}} {
+		for dir, endings := range map[string][]string{
+			"rpm": {".rpm"}, "deb": {".deb"}, "tar": {".tar", ".tgz", ".tar.gz"},
+		} {
 			for _, ending := range endings {
 				files["clientpkgs/"+dir+"/"+stem+ending] = "package"
 			}
@@ -256,8 +280,10 @@ func (r *minimalRecorder) Write(p []byte) (int, error) {
 // TestHostileValues renders attributes that attempt an injection.
 func TestHostileValues(t *testing.T) {
 	evil := []string{
-		"$(pwned)", "`pwned`", "';pwned;'", "\";pwned;\"", "a b", "a\npwned", "a\r\npwned", "a; pwned", "a\x00b", "{{.attr.secret}}", "{{sh .name}}",
-		"\\", "'", "\"", "#", "!pwned", "$IFS", "&pwned", "|pwned", "a\u2028pwned", "a\u0085pwned", "\xff", "%%include /etc/passwd", "%include /etc/passwd", "",
+		"$(pwned)", "`pwned`", "';pwned;'", "\";pwned;\"", "a b", "a\npwned", "a\r\npwned", "a; pwned", "a\x00b",
+		"{{.attr.secret}}", "{{sh .name}}",
+		"\\", "'", "\"", "#", "!pwned", "$IFS", "&pwned", "|pwned", "a\u2028pwned", "a\u0085pwned", "\xff",
+		"%%include /etc/passwd", "%include /etc/passwd", "",
 	}
 	root := writeContentTree(t, map[string]string{
 		"kickstarts/token.tmpl": "url --url={{.attr.v}}\n",
@@ -267,13 +293,16 @@ func TestHostileValues(t *testing.T) {
 	})
 	for _, value := range evil {
 		nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
-			Name: "n1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Attributes: map[string]string{"v": value, "secret": canaryText},
+			Name: "n1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+			Attributes: map[string]string{"v": value, "secret": canaryText},
 		}})
 		if err != nil {
 			continue // refused even earlier
 		}
 		var log bytes.Buffer
-		s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		s := bootsrv.New(bootsrv.Config{
+			Content: bootsrv.NewDir(root), Nodes: nodes, Log: slog.New(slog.NewTextHandler(&log, nil)),
+		})
 		for _, file := range []string{"token", "arg"} {
 			a := callHandler(t, s, "/kickstart/"+file)
 			requireHarmless(t, file+" with "+value, a)
@@ -293,7 +322,8 @@ func TestHostileValues(t *testing.T) {
 	}
 }
 
-// requireNoCommand parses a script and requires that nothing in it would run a command of that name.
+// requireNoCommand parses a script and requires that nothing in it would run a command of that
+// name.
 func requireNoCommand(tb testing.TB, script, command string) {
 	tb.Helper()
 	file, err := syntax.NewParser(syntax.Variant(syntax.LangPOSIX)).Parse(strings.NewReader(script), "")
@@ -306,13 +336,17 @@ func requireNoCommand(tb testing.TB, script, command string) {
 	})
 }
 
-// TestHostileHeaders sends headers that attempt script injection, header injection or impersonation.
+// TestHostileHeaders sends headers that attempt script injection, header injection or
+// impersonation.
 func TestHostileHeaders(t *testing.T) {
 	cfg := headConfig(t, writeHostileTree(t))
 	l := startLiveServer(t, cfg)
-	for _, host := range []string{"$(pwned)", "';pwned;'", "h';pwned;'", "a$(pwned):80", "a&pwned", "head1;pwned", "head1:80$(pwned)"} {
+	for _, host := range []string{
+		"$(pwned)", "';pwned;'", "h';pwned;'", "a$(pwned):80", "a&pwned", "head1;pwned", "head1:80$(pwned)",
+	} {
 		for _, target := range []string{
-			"/install/client/installer", "/install/client/installer?cpu=x86_64&os=rhel8&pkg=rpm", "/install/head/scyld-install",
+			"/install/client/installer", "/install/client/installer?cpu=x86_64&os=rhel8&pkg=rpm",
+			"/install/head/scyld-install",
 			"/install/head/cw-install", "/install/repo", "/kickstart/ks.cfg",
 		} {
 			a := l.get(t, target, "Host: "+host)
@@ -327,7 +361,10 @@ func TestHostileHeaders(t *testing.T) {
 			}
 		}
 	}
-	for _, value := range []string{"$(pwned)", "';pwned;'", "%24(pwned)", "%27;pwned;%27", "x%0d%0aX-Evil:%201", "x%0aX-Evil:%201", "x%00", "rhel%0apwned"} {
+	for _, value := range []string{
+		"$(pwned)", "';pwned;'", "%24(pwned)", "%27;pwned;%27", "x%0d%0aX-Evil:%201", "x%0aX-Evil:%201", "x%00",
+		"rhel%0apwned",
+	} {
 		for _, key := range []string{"os", "cpu", "pkg"} {
 			target := "/install/client/installer?" + key + "=" + value
 			a := l.get(t, target)
@@ -339,10 +376,14 @@ func TestHostileHeaders(t *testing.T) {
 	}
 	require.Equal(t, 200, l.get(t, "/ztp/script").status)
 	for _, header := range []string{
-		"X-Forwarded-For: 10.0.0.2", "Forwarded: for=10.0.0.2", "X-Real-IP: 10.0.0.2", "X-Forwarded-For: 127.0.0.1, 10.0.0.2", "Client-IP: 10.0.0.2",
-		"X-RHN-Provisioning-MAC-0: eth0 \xff\xfe", "X-System-Serial-Number: " + strings.Repeat("A", 20000), "CUMULUS-SERIAL: \x01\x02",
-		"X-Boot-Token: " + strings.Repeat("f", 20000), "Range: bytes=-", "Range: bytes=9999999999999999999-", "Range: bytes=0-0,1-1,2-2,3-3",
-		"If-None-Match: " + strings.Repeat(`"a",`, 5000), "If-Modified-Since: never", "If-Range: x", "Accept-Encoding: gzip, br", "Expect: 100-continue",
+		"X-Forwarded-For: 10.0.0.2", "Forwarded: for=10.0.0.2", "X-Real-IP: 10.0.0.2",
+		"X-Forwarded-For: 127.0.0.1, 10.0.0.2", "Client-IP: 10.0.0.2",
+		"X-RHN-Provisioning-MAC-0: eth0 \xff\xfe", "X-System-Serial-Number: " + strings.Repeat("A", 20000),
+		"CUMULUS-SERIAL: \x01\x02",
+		"X-Boot-Token: " + strings.Repeat("f", 20000), "Range: bytes=-", "Range: bytes=9999999999999999999-",
+		"Range: bytes=0-0,1-1,2-2,3-3",
+		"If-None-Match: " + strings.Repeat(`"a",`, 5000), "If-Modified-Since: never", "If-Range: x",
+		"Accept-Encoding: gzip, br", "Expect: 100-continue",
 	} {
 		a := l.get(t, "/kickstart/node.cfg", header)
 		require.Contains(t, []int{200, 206, 400, 403, 412, 416, 417, 431}, a.status, "%.60q", header)
@@ -364,26 +405,44 @@ func TestHostileRequests(t *testing.T) {
 		request string
 		want    []int
 	}{
-		"giant headers":     {"GET /kickstart/ks.cfg HTTP/1.1\r\nHost: h\r\nX-A: " + strings.Repeat("a", 2<<20) + "\r\n\r\n", []int{431}},
-		"giant path":        {"GET /kickstart/" + strings.Repeat("a", 20<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{404, 414, 431}},
-		"many segments":     {"GET " + strings.Repeat("/a", 10<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{404, 414, 431}},
-		"giant query":       {"GET /install/client/installer?os=" + strings.Repeat("a", 20<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{200, 400, 404, 414, 431}},
-		"many parameters":   {"GET /install/client/installer?" + strings.Repeat("a&", 10<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{200, 400, 414, 431}},
-		"broken query":      {"GET /install/client/installer?os=%zz;a HTTP/1.1\r\nHost: h\r\n\r\n", []int{200, 400}},
-		"body of a GET":     {formatRawRequest("GET", "/kickstart/ks.cfg", "", "Content-Length: 100000000"), []int{200, 400}},
-		"no host":           {"GET /kickstart/ks.cfg HTTP/1.1\r\n\r\n", []int{400}},
-		"old HTTP":          {"GET /kickstart/ks.cfg HTTP/1.0\r\n\r\n", []int{200}},
-		"absolute form":     {formatRawRequest("GET", "http://elsewhere/kickstart/ks.cfg", ""), []int{200}},
-		"absolute file":     {formatRawRequest("GET", "file:///etc/passwd", ""), []int{404}},
-		"star":              {formatRawRequest("OPTIONS", "*", ""), []int{200, 404, 405}},
-		"CONNECT":           {formatRawRequest("CONNECT", "127.0.0.1:22", ""), []int{400, 404, 405}},
-		"TRACE":             {formatRawRequest("TRACE", "/kickstart/ks.cfg", "", "X-Evil: 1"), []int{405}},
-		"POST":              {formatRawRequest("POST", "/kickstart/ks.cfg", "x"), []int{405}},
-		"PUT":               {formatRawRequest("PUT", "/kickstart/new.cfg", ""), []int{405}},
-		"DELETE":            {formatRawRequest("DELETE", "/kickstart/ks.cfg", ""), []int{405}},
-		"two lengths":       {formatRawRequest("POST", "/install/password", "{}", "Content-Length: 0"), []int{400}},
-		"length and chunks": {formatRawRequest("POST", "/install/password", "0\r\n\r\n", "Transfer-Encoding: chunked"), []int{400}},
-		"bad chunks":        {"POST /install/password HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", []int{400}},
+		"giant headers": {
+			"GET /kickstart/ks.cfg HTTP/1.1\r\nHost: h\r\nX-A: " + strings.Repeat("a", 2<<20) + "\r\n\r\n", []int{431},
+		},
+		"giant path": {
+			"GET /kickstart/" + strings.Repeat("a", 20<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{404, 414, 431},
+		},
+		"many segments": {
+			"GET " + strings.Repeat("/a", 10<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{404, 414, 431},
+		},
+		"giant query": {
+			"GET /install/client/installer?os=" + strings.Repeat("a", 20<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n",
+			[]int{200, 400, 404, 414, 431},
+		},
+		"many parameters": {
+			"GET /install/client/installer?" + strings.Repeat("a&", 10<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n",
+			[]int{200, 400, 414, 431},
+		},
+		"broken query": {"GET /install/client/installer?os=%zz;a HTTP/1.1\r\nHost: h\r\n\r\n", []int{200, 400}},
+		"body of a GET": {
+			formatRawRequest("GET", "/kickstart/ks.cfg", "", "Content-Length: 100000000"), []int{200, 400},
+		},
+		"no host":       {"GET /kickstart/ks.cfg HTTP/1.1\r\n\r\n", []int{400}},
+		"old HTTP":      {"GET /kickstart/ks.cfg HTTP/1.0\r\n\r\n", []int{200}},
+		"absolute form": {formatRawRequest("GET", "http://elsewhere/kickstart/ks.cfg", ""), []int{200}},
+		"absolute file": {formatRawRequest("GET", "file:///etc/passwd", ""), []int{404}},
+		"star":          {formatRawRequest("OPTIONS", "*", ""), []int{200, 404, 405}},
+		"CONNECT":       {formatRawRequest("CONNECT", "127.0.0.1:22", ""), []int{400, 404, 405}},
+		"TRACE":         {formatRawRequest("TRACE", "/kickstart/ks.cfg", "", "X-Evil: 1"), []int{405}},
+		"POST":          {formatRawRequest("POST", "/kickstart/ks.cfg", "x"), []int{405}},
+		"PUT":           {formatRawRequest("PUT", "/kickstart/new.cfg", ""), []int{405}},
+		"DELETE":        {formatRawRequest("DELETE", "/kickstart/ks.cfg", ""), []int{405}},
+		"two lengths":   {formatRawRequest("POST", "/install/password", "{}", "Content-Length: 0"), []int{400}},
+		"length and chunks": {
+			formatRawRequest("POST", "/install/password", "0\r\n\r\n", "Transfer-Encoding: chunked"), []int{400},
+		},
+		"bad chunks": {
+			"POST /install/password HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", []int{400},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := l.sendRaw(t, tt.request)
@@ -394,9 +453,11 @@ func TestHostileRequests(t *testing.T) {
 	}
 	require.Zero(t, checked.Load())
 	for name, body := range map[string]string{
-		"empty": "", "null": "null", "array": "[]", "number": `{"admin_pass":1}`, "no key": `{"pass":"x"}`, "torn": `{"admin_pass":"`,
-		"trailing": `{"admin_pass":"x"} {"admin_pass":"y"}`, "deep": strings.Repeat("[", 100000), "large": `{"admin_pass":"` + strings.Repeat("x", 1<<20) + `"}`,
-		"nul": "\x00", "object": `{"admin_pass":{"a":1}}`,
+		"empty": "", "null": "null", "array": "[]", "number": `{"admin_pass":1}`, "no key": `{"pass":"x"}`,
+		"torn":     `{"admin_pass":"`,
+		"trailing": `{"admin_pass":"x"} {"admin_pass":"y"}`, "deep": strings.Repeat("[", 100000),
+		"large": `{"admin_pass":"` + strings.Repeat("x", 1<<20) + `"}`,
+		"nul":   "\x00", "object": `{"admin_pass":{"a":1}}`,
 	} {
 		t.Run("password "+name, func(t *testing.T) {
 			a := l.postBody(t, "/install/password", body)
@@ -431,7 +492,8 @@ func TestHostileBody(t *testing.T) {
 	}
 }
 
-// TestHostileSlowHeaders opens connections that never finish their request. They must not occupy a slot.
+// TestHostileSlowHeaders opens connections that never finish their request. They must not occupy a
+// slot.
 func TestHostileSlowHeaders(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Limits.Concurrent, cfg.Limits.PerClient = 4, 4
@@ -446,7 +508,8 @@ func TestHostileSlowHeaders(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
 }
 
-// TestHostileSlowBody sends the password one byte at a time. The server times out, and serves other clients meanwhile.
+// TestHostileSlowBody sends the password one byte at a time. The server times out, and serves other
+// clients meanwhile.
 func TestHostileSlowBody(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return true, nil }
@@ -464,12 +527,15 @@ func TestHostileSlowBody(t *testing.T) {
 	require.NotContains(t, a.body, `"success":true`)
 }
 
-// TestHostileUnsentBody announces a body that is never sent. Such a request occupies no slot, and is answered normally.
+// TestHostileUnsentBody announces a body that is never sent. Such a request occupies no slot, and
+// is answered normally.
 func TestHostileUnsentBody(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Limits.Concurrent, cfg.Limits.Transfers, cfg.Limits.PerClient = 4, 4, 32
 	l := startLiveServer(t, cfg)
-	for _, target := range []string{"/kickstart/ks.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/kickstart/none"} {
+	for _, target := range []string{
+		"/kickstart/ks.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/kickstart/none",
+	} {
 		for range 8 {
 			conn, err := net.Dial("tcp", l.addr)
 			require.NoError(t, err)
@@ -484,7 +550,9 @@ func TestHostileUnsentBody(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
 }
 
-// TestHostileSlowReaders fills all transfer slots with clients that do not read. Other clients are told to retry, small files are still served, and the slots are freed when the slow clients time out.
+// TestHostileSlowReaders fills all transfer slots with clients that do not read. Other clients are
+// told to retry, small files are still served, and the slots are freed when the slow clients time
+// out.
 func TestHostileSlowReaders(t *testing.T) {
 	root := writeContentTree(t, headFiles())
 	large, err := os.Create(filepath.Join(root, "clientpkgs/rpm/large.rpm"))
@@ -514,7 +582,9 @@ func TestHostileSlowReaders(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
 
 	l = startFullServer(time.Second)
-	require.Eventually(t, func() bool { return l.get(t, target, "Range: bytes=0-9").status == 206 }, time.Minute, 100*time.Millisecond)
+	require.Eventually(t, func() bool {
+		return l.get(t, target, "Range: bytes=0-9").status == 206
+	}, time.Minute, 100*time.Millisecond)
 }
 
 // TestHostileClientLimit lets one address reach its limit. Another address is still served.
@@ -539,7 +609,8 @@ func TestHostileClientLimit(t *testing.T) {
 	require.Equal(t, 206, l.get(t, target, "X-Forwarded-For: 10.0.0.2", "Range: bytes=0-9").status)
 }
 
-// TestHostileGuessing guesses the password from one address, from many addresses, and from forged addresses.
+// TestHostileGuessing guesses the password from one address, from many addresses, and from forged
+// addresses.
 func TestHostileGuessing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("sends thousands of requests")
@@ -553,7 +624,11 @@ func TestHostileGuessing(t *testing.T) {
 		{"one address", true, func(int) string { return "10.0.0.66" }, 5},
 		{"many addresses", true, func(i int) string { return fmt.Sprintf("10.1.%d.%d", i/250, i%250) }, 60},
 		{"invented addresses", false, func(i int) string { return fmt.Sprintf("10.1.%d.%d", i/250, i%250) }, 5},
-		{"invented in front", true, func(i int) string { return fmt.Sprintf("10.1.%d.%d, 10.0.0.66", i/250, i%250) }, 5},
+		{
+			"invented in front", true, func(i int) string {
+				return fmt.Sprintf("10.1.%d.%d, 10.0.0.66", i/250, i%250)
+			}, 5,
+		},
 		{"IPv6 addresses of one host", true, func(i int) string { return fmt.Sprintf("2001:db8::%x", i) }, 5},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -575,7 +650,8 @@ func TestHostileGuessing(t *testing.T) {
 			for worker := range 10 {
 				all.Go(func() {
 					for i := worker; i < guesses; i += 10 {
-						a := l.postBody(t, "/install/password", fmt.Sprintf(`{"admin_pass":"guess%d"}`, i), "X-Forwarded-For: "+tt.from(i))
+						a := l.postBody(t, "/install/password", fmt.Sprintf(`{"admin_pass":"guess%d"}`, i),
+							"X-Forwarded-For: "+tt.from(i))
 						mu.Lock()
 						count[a.status]++
 						mu.Unlock()
@@ -604,7 +680,8 @@ func newHostileServer(tb testing.TB) *bootsrv.Server {
 	return bootsrv.New(cfg)
 }
 
-// serveRawRequest parses request as net/http's server does, and answers it. serveRawRequest reports false for what that server refuses itself.
+// serveRawRequest parses request as net/http's server does, and answers it. serveRawRequest reports
+// false for what that server refuses itself.
 func serveRawRequest(tb testing.TB, h http.Handler, peer, request string) (rawResponse, bool) {
 	tb.Helper()
 	req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(request)))
@@ -617,8 +694,8 @@ func serveRawRequest(tb testing.TB, h http.Handler, peer, request string) (rawRe
 	return rawResponse{status: w.status, header: w.header, body: w.body.String()}, true
 }
 
-// FuzzRoute asks for any target with any method: the canary never comes back, the server never panics, and every refusal
-// is small.
+// FuzzRoute asks for any target with any method: the canary never comes back, the server never
+// panics, and every refusal is small.
 func FuzzRoute(f *testing.F) {
 	s := newHostileServer(f)
 	for _, name := range pathTraversalNames() {
@@ -639,14 +716,20 @@ func FuzzRoute(f *testing.F) {
 func FuzzHeaders(f *testing.F) {
 	s := newHostileServer(f)
 	paths := []string{
-		"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/install/head/cw-install", "/install/repo",
-		"/install/client/installer", "/install/client/installer?os=rhel8&cpu=amd64&pkg=rpm", "/install/client/download/rpm/tool.rpm",
+		"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin",
+		"/install/head/cw-install", "/install/repo",
+		"/install/client/installer", "/install/client/installer?os=rhel8&cpu=amd64&pkg=rpm",
+		"/install/client/download/rpm/tool.rpm",
 	}
 	for i, header := range []string{
-		"Host: head1", "Host: $(pwned)", "Host: [::1%25eth0]:80", "X-Forwarded-For: 10.0.0.2", "X-Forwarded-For: a, 127.0.0.2,,[::1]:80",
-		"X-Forwarded-Proto: https", "X-RHN-Provisioning-MAC-0: eth0 52:54:00:00:00:02", "X-System-Serial-Number: \xff", "CUMULUS-BASE-MAC: 0",
-		"Range: bytes=0-1,2-3", "Range: bytes=-1", "If-None-Match: *", "If-Match: \"x\"", "If-Range: Mon, 02 Jan 2006 15:04:05 GMT",
-		"If-Modified-Since: Mon, 02 Jan 2040 15:04:05 GMT", "X-Boot-Token: 0", "Content-Length: 5", "Transfer-Encoding: chunked", "Connection: close",
+		"Host: head1", "Host: $(pwned)", "Host: [::1%25eth0]:80", "X-Forwarded-For: 10.0.0.2",
+		"X-Forwarded-For: a, 127.0.0.2,,[::1]:80",
+		"X-Forwarded-Proto: https", "X-RHN-Provisioning-MAC-0: eth0 52:54:00:00:00:02", "X-System-Serial-Number: \xff",
+		"CUMULUS-BASE-MAC: 0",
+		"Range: bytes=0-1,2-3", "Range: bytes=-1", "If-None-Match: *", "If-Match: \"x\"",
+		"If-Range: Mon, 02 Jan 2006 15:04:05 GMT",
+		"If-Modified-Since: Mon, 02 Jan 2040 15:04:05 GMT", "X-Boot-Token: 0", "Content-Length: 5",
+		"Transfer-Encoding: chunked", "Connection: close",
 	} {
 		f.Add(byte(i), byte(i), header)
 	}
@@ -665,11 +748,13 @@ func FuzzHeaders(f *testing.F) {
 	})
 }
 
-// requireAnswer is like requireHarmless, but also allows the answers to unusual methods and conditional requests.
+// requireAnswer is like requireHarmless, but also allows the answers to unusual methods and
+// conditional requests.
 func requireAnswer(tb testing.TB, target string, a rawResponse) {
 	tb.Helper()
 	switch a.status {
-	case http.StatusPartialContent, http.StatusNotModified, http.StatusPreconditionFailed, http.StatusRequestedRangeNotSatisfiable,
+	case http.StatusPartialContent, http.StatusNotModified, http.StatusPreconditionFailed,
+		http.StatusRequestedRangeNotSatisfiable,
 		http.StatusRequestEntityTooLarge, http.StatusUnauthorized:
 		a.status = http.StatusOK
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
-// handleIgnition answers GET /ignition/{uid} with the config of the node with that UID. The node's attribute _ignition names a file
-// of kickstarts/ or a URL. An invalid config is not served; the node retries until the config is corrected.
+// handleIgnition answers GET /ignition/{uid} with the config of the node with that UID. The node's
+// attribute _ignition names a file of kickstarts/ or a URL. An invalid config is not served; the
+// node retries until the config is corrected.
 func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Nodes == nil || s.cfg.Ignition == nil {
 		return nil, notConfiguredError("Ignition configs")
@@ -32,8 +33,11 @@ func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error)
 	return &reply{contentType: "application/vnd.coreos.ignition+json", body: b, node: node.Name, note: note}, nil
 }
 
-// buildIgnitionConfig returns the Ignition config of node, and a note if the config is outdated because its source fails.
-func (s *Server) buildIgnitionConfig(ctx context.Context, r *request, node *Node) (b *cachedBody, note string, err error) {
+// buildIgnitionConfig returns the Ignition config of node, and a note if the config is outdated
+// because its source fails.
+func (s *Server) buildIgnitionConfig(
+	ctx context.Context, r *request, node *Node,
+) (b *cachedBody, note string, err error) {
 	f, note, err := s.loadIgnitionSource(ctx, node)
 	if err != nil {
 		return nil, "", err
@@ -42,13 +46,14 @@ func (s *Server) buildIgnitionConfig(ctx context.Context, r *request, node *Node
 	return b, note, err
 }
 
-// loadIgnitionSource returns the file or template of node's Ignition config, and a note if the file is outdated because its source
-// fails.
+// loadIgnitionSource returns the file or template of node's Ignition config, and a note if the file
+// is outdated because its source fails.
 func (s *Server) loadIgnitionSource(ctx context.Context, node *Node) (f *cachedFile, note string, err error) {
 	from := node.Attributes[AttrIgnition]
 	switch {
 	case from == "":
-		return nil, "", lifecycle.NotFound.Errorf("%s has no Ignition config: set its attribute %s", node.Name, AttrIgnition)
+		return nil, "", lifecycle.NotFound.Errorf("%s has no Ignition config: set its attribute %s",
+			node.Name, AttrIgnition)
 	case strings.Contains(from, "://"):
 		f, note, err = s.remote.getOrFetch(ctx, from)
 	default:
@@ -57,8 +62,8 @@ func (s *Server) loadIgnitionSource(ctx context.Context, node *Node) (f *cachedF
 	return f, note, asUnavailableUnlessNotFound(err)
 }
 
-// validateRemoteIgnition returns an error for an invalid remote config, so that the last valid one stays in use. Templates are not
-// checked.
+// validateRemoteIgnition returns an error for an invalid remote config, so that the last valid one
+// stays in use. Templates are not checked.
 func (s *Server) validateRemoteIgnition(f *cachedFile) error {
 	if f.raw == nil {
 		return nil
@@ -74,13 +79,14 @@ func (s *Server) loadLocalIgnitionFile(ctx context.Context, name string) (*cache
 	most := s.cfg.Limits.RenderBytes
 	f, err := s.getCachedFile(ctx, "kickstarts/"+name, most)
 	if f == nil && err == nil {
-		err = lifecycle.Precondition.Errorf("the Ignition config %s has more than %d bytes: make it shorter, or raise Limits.RenderBytes", name, most)
+		err = lifecycle.Precondition.Errorf(
+			"the Ignition config %s has more than %d bytes: make it shorter, or raise Limits.RenderBytes", name, most)
 	}
 	return f, err
 }
 
-// handleIgnitionBinary answers GET /ignition/bin with the Ignition binary for ?arch=, or else for the architecture of the requesting
-// node.
+// handleIgnitionBinary answers GET /ignition/bin with the Ignition binary for ?arch=, or else for
+// the architecture of the requesting node.
 func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")

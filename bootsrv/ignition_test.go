@@ -55,7 +55,9 @@ func TestIgnitionFailureIsCached(t *testing.T) {
 func TestIgnitionButane(t *testing.T) {
 	for _, name := range []string{"a.bu", "a.butane"} {
 		c := newCoreServer(t, func(cfg *bootsrv.Config) {
-			x, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: name}}})
+			x, err := bootsrv.NewIndex([]bootsrv.Node{
+				{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: name}},
+			})
 			require.NoError(t, err)
 			cfg.Nodes = x
 		})
@@ -87,11 +89,13 @@ func TestIgnitionFromRemoteSource(t *testing.T) {
 		})
 		c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: for n1")
 		c.requireResponse(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: for n2")
-		require.Equal(t, 503, c.get("10.0.0.1", "/ignition/u3").Code, "a node waits for what an administrator has to mend")
+		require.Equal(t, 503, c.get("10.0.0.1", "/ignition/u3").Code,
+			"a node waits for what an administrator has to mend")
 		source.text = "now {{.name}}"
 		time.Sleep(2 * time.Minute)
 		c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: now n1")
-		for _, text := range []string{"{{", "", "now {{.name}}"} { // what is broken does not take the place of what works
+		// what is broken does not take the place of what works
+		for _, text := range []string{"{{", "", "now {{.name}}"} {
 			source.text = text
 			time.Sleep(2 * time.Minute)
 			c.requireResponse(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: now n2")

@@ -12,9 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
-// Index implements [Nodes] in memory. The zero Index returns Unavailable until the first [Index.Replace]. An Index is safe for
-// concurrent use. Lookups take no lock, and use either the complete old list or the complete new one. An Index must not be
-// copied.
+// Index implements [Nodes] in memory. The zero Index returns Unavailable until the first
+// [Index.Replace]. An Index is safe for concurrent use. Lookups take no lock, and use either the
+// complete old list or the complete new one. An Index must not be copied.
 type Index struct {
 	list atomic.Pointer[nodeList]
 }
@@ -42,9 +42,10 @@ func NewIndex(nodes []Node) (*Index, error) {
 	return x, nil
 }
 
-// Replace replaces the list of nodes. On an error, the old list stays. MAC addresses and UUIDs may have any usual spelling.
-// Malformed values and keys of several nodes are Invalid. An empty list is allowed; callers that load lists should treat an
-// empty one as an error. Replace does not copy attributes and groups: do not change them afterwards.
+// Replace replaces the list of nodes. On an error, the old list stays. MAC addresses and UUIDs may
+// have any usual spelling. Malformed values and keys of several nodes are Invalid. An empty list is
+// allowed; callers that load lists should treat an empty one as an error. Replace does not copy
+// attributes and groups: do not change them afterwards.
 //
 // An unchanged node keeps its pointer, so that cached results for the node stay valid.
 func (x *Index) Replace(nodes []Node) error {
@@ -60,7 +61,8 @@ func (x *Index) Replace(nodes []Node) error {
 func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error) {
 	l := x.list.Load()
 	if l == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.Find", "the nodes are not loaded yet: retry later")
+		return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.Find",
+			"the nodes are not loaded yet: retry later")
 	}
 	i, ok, err := l.findIndex(kind, key)
 	switch {
@@ -73,12 +75,13 @@ func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error)
 	return l.nodes[i], nil
 }
 
-// All calls yield for each node, sorted by name, until yield returns false. All returns an error only when ctx ends first, or
-// before the first Replace.
+// All calls yield for each node, sorted by name, until yield returns false. All returns an error
+// only when ctx ends first, or before the first Replace.
 func (x *Index) All(ctx context.Context, yield func(*Node) bool) error {
 	l := x.list.Load()
 	if l == nil {
-		return lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.All", "the nodes are not loaded yet: retry later")
+		return lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.All",
+			"the nodes are not loaded yet: retry later")
 	}
 	for i := range l.nodes {
 		if err := ctx.Err(); err != nil {
@@ -102,7 +105,9 @@ func (x *Index) Len() int {
 func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err error) {
 	switch kind {
 	case ByName:
-		at, found := slices.BinarySearchFunc(l.nodes, key, func(n *Node, key string) int { return strings.Compare(n.Name, key) })
+		at, found := slices.BinarySearchFunc(l.nodes, key, func(n *Node, key string) int {
+			return strings.Compare(n.Name, key)
+		})
 		return int32(at), found, nil
 	case ByUID:
 		i, ok = l.uid[nodekey.NormalizeUID(key)]
@@ -165,7 +170,8 @@ func (l *nodeList) reuseNodeIfUnchanged(n Node) *Node {
 func (l *nodeList) indexNode(i int32) error {
 	n := l.nodes[i]
 	if i > 0 && l.nodes[i-1].Name == n.Name {
-		return lifecycle.WrapHost(lifecycle.Invalid.Errorf("two nodes are called %s: rename or remove one", n.Name), n.Name)
+		return lifecycle.WrapHost(lifecycle.Invalid.Errorf("two nodes are called %s: rename or remove one", n.Name),
+			n.Name)
 	}
 	if err := addUniqueKey(l, l.uid, ByUID, n.UID, i); err != nil {
 		return err
@@ -189,7 +195,8 @@ func (l *nodeList) indexNode(i int32) error {
 	return nil
 }
 
-// addUniqueKey adds one key of the node at i. A key that another node has is an error. The zero key is ignored.
+// addUniqueKey adds one key of the node at i. A key that another node has is an error. The zero key
+// is ignored.
 func addUniqueKey[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key K, i int32) error {
 	var none K
 	if key == none {
@@ -203,7 +210,8 @@ func addUniqueKey[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key
 	return nil
 }
 
-// validHostNameOrEmpty returns name, or "" if name is malformed and must not become the host of an error.
+// validHostNameOrEmpty returns name, or "" if name is malformed and must not become the host of an
+// error.
 func validHostNameOrEmpty(name string) string {
 	if lifecycle.CheckName(name) != nil {
 		return ""

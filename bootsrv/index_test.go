@@ -71,27 +71,40 @@ func TestIndexRefuses(t *testing.T) {
 		nodes []bootsrv.Node
 		says  []string
 	}{
-		"no name":            {[]bootsrv.Node{{}}, []string{"node name"}},
-		"a bad name":         {[]bootsrv.Node{{Name: "a/b"}}, []string{"node name"}},
-		"a bad UID":          {[]bootsrv.Node{{Name: "a", UID: "../x"}}, []string{"a: UID"}},
-		"a UID of dots":      {[]bootsrv.Node{{Name: "a", UID: ".."}}, []string{"a: UID"}},
-		"a long UID":         {[]bootsrv.Node{{Name: "a", UID: strings.Repeat("u", 129)}}, []string{"a: UID"}},
-		"a bad UUID":         {[]bootsrv.Node{{Name: "a", UUID: "123e4567"}}, []string{"a: UUID"}},
-		"a UUID without":     {[]bootsrv.Node{{Name: "a", UUID: "123e4567ae89ba12d3aa456a426614174000"}}, []string{"a: UUID"}},
-		"no UUID":            {[]bootsrv.Node{{Name: "a", UUID: "ffffffff-ffff-ffff-ffff-ffffffffffff"}}, []string{"a: UUID"}},
-		"a bad serial":       {[]bootsrv.Node{{Name: "a", Serial: "A\n"}}, []string{"a: serial"}},
-		"an odd machine":     {[]bootsrv.Node{{Name: "a", Arch: "vax"}}, []string{"vax"}},
-		"a bad MAC":          {[]bootsrv.Node{{Name: "a", MACs: []string{"52:54:00:12:34:5"}}}, []string{"a: MAC"}},
-		"a split MAC":        {[]bootsrv.Node{{Name: "a", MACs: []string{"5:2540:01:23:45:6"}}}, []string{"a: MAC"}},
-		"a mixed MAC":        {[]bootsrv.Node{{Name: "a", MACs: []string{"52-54:00-12:34-56"}}}, []string{"a: MAC"}},
-		"a broadcast MAC":    {[]bootsrv.Node{{Name: "a", MACs: []string{"ff:ff:ff:ff:ff:ff"}}}, []string{"a: MAC"}},
-		"a zero MAC":         {[]bootsrv.Node{{Name: "a", MACs: []string{"00:00:00:00:00:00"}}}, []string{"a: MAC"}},
-		"no address":         {[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{{}}}}, []string{"a: address"}},
-		"any address":        {[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("::")}}}, []string{"a: address"}},
-		"a group of clients": {[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("224.0.0.1")}}}, []string{"a: address"}},
-		"a bad attribute":    {[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"a-b": ""}}}, []string{"a: attribute name", "a-b"}},
-		"a binary value":     {[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": "canary\xff"}}}, []string{"attribute b"}},
-		"a long value":       {[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": strings.Repeat("canary", 20_000)}}}, []string{"attribute b"}},
+		"no name":       {[]bootsrv.Node{{}}, []string{"node name"}},
+		"a bad name":    {[]bootsrv.Node{{Name: "a/b"}}, []string{"node name"}},
+		"a bad UID":     {[]bootsrv.Node{{Name: "a", UID: "../x"}}, []string{"a: UID"}},
+		"a UID of dots": {[]bootsrv.Node{{Name: "a", UID: ".."}}, []string{"a: UID"}},
+		"a long UID":    {[]bootsrv.Node{{Name: "a", UID: strings.Repeat("u", 129)}}, []string{"a: UID"}},
+		"a bad UUID":    {[]bootsrv.Node{{Name: "a", UUID: "123e4567"}}, []string{"a: UUID"}},
+		"a UUID without": {
+			[]bootsrv.Node{{Name: "a", UUID: "123e4567ae89ba12d3aa456a426614174000"}}, []string{"a: UUID"},
+		},
+		"no UUID": {
+			[]bootsrv.Node{{Name: "a", UUID: "ffffffff-ffff-ffff-ffff-ffffffffffff"}}, []string{"a: UUID"},
+		},
+		"a bad serial":    {[]bootsrv.Node{{Name: "a", Serial: "A\n"}}, []string{"a: serial"}},
+		"an odd machine":  {[]bootsrv.Node{{Name: "a", Arch: "vax"}}, []string{"vax"}},
+		"a bad MAC":       {[]bootsrv.Node{{Name: "a", MACs: []string{"52:54:00:12:34:5"}}}, []string{"a: MAC"}},
+		"a split MAC":     {[]bootsrv.Node{{Name: "a", MACs: []string{"5:2540:01:23:45:6"}}}, []string{"a: MAC"}},
+		"a mixed MAC":     {[]bootsrv.Node{{Name: "a", MACs: []string{"52-54:00-12:34-56"}}}, []string{"a: MAC"}},
+		"a broadcast MAC": {[]bootsrv.Node{{Name: "a", MACs: []string{"ff:ff:ff:ff:ff:ff"}}}, []string{"a: MAC"}},
+		"a zero MAC":      {[]bootsrv.Node{{Name: "a", MACs: []string{"00:00:00:00:00:00"}}}, []string{"a: MAC"}},
+		"no address":      {[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{{}}}}, []string{"a: address"}},
+		"any address":     {[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("::")}}}, []string{"a: address"}},
+		"a group of clients": {
+			[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("224.0.0.1")}}}, []string{"a: address"},
+		},
+		"a bad attribute": {
+			[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"a-b": ""}}}, []string{"a: attribute name", "a-b"},
+		},
+		"a binary value": {
+			[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": "canary\xff"}}}, []string{"attribute b"},
+		},
+		"a long value": {
+			[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": strings.Repeat("canary", 20_000)}}},
+			[]string{"attribute b"},
+		},
 
 		"one name": {[]bootsrv.Node{{Name: "a"}, {Name: "b"}, {Name: "a"}}, []string{"two nodes are called a"}},
 		"one UID":  {[]bootsrv.Node{{Name: "b", UID: "u"}, {Name: "a", UID: "u"}}, []string{"a and b", "uid u"}},
@@ -99,9 +112,19 @@ func TestIndexRefuses(t *testing.T) {
 			{Name: "a", UID: "c1bf15749d724105bce9e07a3d79cb69"}}, []string{"a and b"}},
 		"one UUID": {[]bootsrv.Node{{Name: "b", UUID: "123e4567-e89b-12d3-a456-426614174000"},
 			{Name: "a", UUID: "123E4567-E89B-12D3-A456-426614174000"}}, []string{"a and b", "uuid"}},
-		"one serial":  {[]bootsrv.Node{{Name: "b", Serial: "s"}, {Name: "a", Serial: "s"}}, []string{"a and b", "serial s"}},
-		"one MAC":     {[]bootsrv.Node{{Name: "b", MACs: []string{"525400123456"}}, {Name: "a", MACs: []string{"52-54-00-12-34-56"}}}, []string{"a and b", "52:54:00:12:34:56"}},
-		"one address": {[]bootsrv.Node{{Name: "b", Addrs: []netip.Addr{addr("::ffff:10.0.0.1")}}, {Name: "a", Addrs: []netip.Addr{addr("10.0.0.1")}}}, []string{"a and b", "10.0.0.1"}},
+		"one serial": {
+			[]bootsrv.Node{{Name: "b", Serial: "s"}, {Name: "a", Serial: "s"}}, []string{"a and b", "serial s"},
+		},
+		"one MAC": {
+			[]bootsrv.Node{{Name: "b", MACs: []string{"525400123456"}},
+				{Name: "a", MACs: []string{"52-54-00-12-34-56"}}}, []string{"a and b", "52:54:00:12:34:56"},
+		},
+		"one address": {
+			[]bootsrv.Node{
+				{Name: "b", Addrs: []netip.Addr{addr("::ffff:10.0.0.1")}},
+				{Name: "a", Addrs: []netip.Addr{addr("10.0.0.1")}},
+			}, []string{"a and b", "10.0.0.1"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			x, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "old"}})
@@ -129,7 +152,8 @@ func TestIndexNormalizesKeys(t *testing.T) {
 	got, err := x.Find(t.Context(), bootsrv.ByUID, "c1bf15749d724105bce9e07a3d79cb69")
 	require.NoError(t, err)
 	want := &bootsrv.Node{
-		Name: "a", UID: "c1bf15749d724105bce9e07a3d79cb69", UUID: "123e4567-e89b-12d3-a456-426614174000", Arch: "aarch64",
+		Name: "a", UID: "c1bf15749d724105bce9e07a3d79cb69", UUID: "123e4567-e89b-12d3-a456-426614174000",
+		Arch:  "aarch64",
 		MACs:  []string{"52:54:00:12:34:56", "52:54:00:ab:cd:ef", "52:54:00:12:34:56"},
 		Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fe80::1")},
 	}
@@ -196,8 +220,10 @@ func generateNodes(n int) []bootsrv.Node {
 	shared := map[string]string{bootsrv.AttrIgnition: "worker.ign"}
 	for i := range nodes {
 		nodes[i] = bootsrv.Node{
-			Name: fmt.Sprintf("nid%06d", i), UID: fmt.Sprintf("%032x", i), UUID: fmt.Sprintf("123e4567-e89b-12d3-a456-%012x", i),
-			Serial: fmt.Sprintf("SN%08d", i), Arch: "x86_64", MACs: []string{fmt.Sprintf("52:54:00:%02x:%02x:%02x", i>>16, i>>8&0xff, i&0xff)},
+			Name: fmt.Sprintf("nid%06d", i), UID: fmt.Sprintf("%032x", i),
+			UUID:   fmt.Sprintf("123e4567-e89b-12d3-a456-%012x", i),
+			Serial: fmt.Sprintf("SN%08d", i), Arch: "x86_64",
+			MACs:  []string{fmt.Sprintf("52:54:00:%02x:%02x:%02x", i>>16, i>>8&0xff, i&0xff)},
 			Addrs: []netip.Addr{netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})}, Attributes: shared,
 		}
 	}
@@ -209,7 +235,8 @@ func TestIndexLooksUpWithoutAllocation(t *testing.T) {
 	require.NoError(t, err)
 	for kind, key := range map[bootsrv.KeyKind]string{
 		bootsrv.ByName: "nid000700", bootsrv.ByUID: "000000000000000000000000000002bc", bootsrv.ByAddr: "10.0.2.188",
-		bootsrv.ByMAC: "52:54:00:00:02:bc", bootsrv.ByUUID: "123e4567-e89b-12d3-a456-0000000002bc", bootsrv.BySerial: "SN00000700",
+		bootsrv.ByMAC: "52:54:00:00:02:bc", bootsrv.ByUUID: "123e4567-e89b-12d3-a456-0000000002bc",
+		bootsrv.BySerial: "SN00000700",
 	} {
 		allocs := testing.AllocsPerRun(100, func() {
 			if n, err := x.Find(t.Context(), kind, key); err != nil || n.Name != "nid000700" {
@@ -296,6 +323,8 @@ func TestIndexReusesUnchangedNodes(t *testing.T) {
 
 // The UID bin would be the Ignition binary.
 func TestIndexRefusesUIDBin(t *testing.T) {
-	_, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "n1", UID: "bin", Attributes: map[string]string{bootsrv.AttrIgnition: "node.ign"}}})
+	_, err := bootsrv.NewIndex([]bootsrv.Node{
+		{Name: "n1", UID: "bin", Attributes: map[string]string{bootsrv.AttrIgnition: "node.ign"}},
+	})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }

@@ -12,8 +12,8 @@ import (
 
 const scriptContentType = "text/x-shellscript; charset=utf-8"
 
-// handleInstallHead answers GET /install/head/{scyld-install,cw-install}, the old and the new name of one script. If install/ has
-// only one of the two files, that file is served under both names.
+// handleInstallHead answers GET /install/head/{scyld-install,cw-install}, the old and the new name
+// of one script. If install/ has only one of the two files, that file is served under both names.
 func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
@@ -26,7 +26,8 @@ func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, err
 	p, err := s.buildFileOrTemplateReply(ctx, r, "install/"+r.name, node, nodeErr)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		var err2 error
-		if p, err2 = s.buildFileOrTemplateReply(ctx, r, "install/"+other, node, nodeErr); lifecycle.KindOf(err2) != lifecycle.NotFound {
+		if p, err2 = s.buildFileOrTemplateReply(ctx, r, "install/"+other, node,
+			nodeErr); lifecycle.KindOf(err2) != lifecycle.NotFound {
 			err = err2
 		}
 	}
@@ -39,8 +40,8 @@ func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, err
 
 const repositoryFile = "install/repo.json"
 
-// handleRepo answers GET /install/repo with the repository configuration for another head node. The endpoint is public, so handleRepo
-// removes credentials.
+// handleRepo answers GET /install/repo with the repository configuration for another head node. The
+// endpoint is public, so handleRepo removes credentials.
 func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
@@ -52,7 +53,8 @@ func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	}
 	if p.file != nil {
 		_ = p.file.Body.Close()
-		return nil, lifecycle.Precondition.Errorf("%s has more than %d bytes: make it shorter", repositoryFile, maxCachedFileBytes)
+		return nil, lifecycle.Precondition.Errorf("%s has more than %d bytes: make it shorter", repositoryFile,
+			maxCachedFileBytes)
 	}
 	data, _, err := redactRepoConfig(p.body.data) // Lint reports the removed keys
 	if err != nil {
@@ -62,7 +64,8 @@ func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	return p, nil
 }
 
-// redactRepoConfig returns the answer for a configuration without its credentials, and the keys of the removed ones.
+// redactRepoConfig returns the answer for a configuration without its credentials, and the keys of
+// the removed ones.
 func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.UseNumber()

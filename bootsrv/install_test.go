@@ -13,7 +13,8 @@ import (
 
 func TestInstallHead(t *testing.T) {
 	index, err := bootsrv.NewIndex([]bootsrv.Node{{
-		Name: "head2", UID: "u", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.7")}, Attributes: map[string]string{"ip": "10.0.0.2"},
+		Name: "head2", UID: "u", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.7")},
+		Attributes: map[string]string{"ip": "10.0.0.2"},
 	}})
 	require.NoError(t, err)
 	for _, tt := range []struct {
@@ -23,12 +24,19 @@ func TestInstallHead(t *testing.T) {
 		oldCode, newCode  int
 		wantFrom10_0_0_99 int
 	}{
-		{"both", map[string]string{"install/scyld-install": "old", "install/cw-install": "new"}, "old", "new", 200, 200, 200},
+		{
+			"both", map[string]string{"install/scyld-install": "old", "install/cw-install": "new"}, "old", "new",
+			200, 200, 200,
+		},
 		{"older name", map[string]string{"install/scyld-install": "old"}, "old", "old", 200, 200, 200},
 		{"newer name", map[string]string{"install/cw-install": "new"}, "new", "new", 200, 200, 200},
 		{"template", map[string]string{"install/cw-install.tmpl": "#!/bin/sh\nhead={{sh .attr.ip}} base={{.base}}\n"},
-			"#!/bin/sh\nhead='10.0.0.2' base=http://head1\n", "#!/bin/sh\nhead='10.0.0.2' base=http://head1\n", 200, 200, 404},
-		{"template for all", map[string]string{"install/cw-install.tmpl": "base={{.base}}"}, "base=http://head1", "base=http://head1", 200, 200, 200},
+			"#!/bin/sh\nhead='10.0.0.2' base=http://head1\n", "#!/bin/sh\nhead='10.0.0.2' base=http://head1\n",
+			200, 200, 404},
+		{
+			"template for all", map[string]string{"install/cw-install.tmpl": "base={{.base}}"}, "base=http://head1",
+			"base=http://head1", 200, 200, 200,
+		},
 		{"none", nil, "", "", 404, 404, 404},
 		{"broken", map[string]string{"install/cw-install.tmpl": "{{"}, "", "", 503, 503, 503},
 	} {
@@ -49,7 +57,8 @@ func TestInstallHead(t *testing.T) {
 					require.Contains(t, w.Body.String(), "exit 1\n")
 				}
 			}
-			require.Equal(t, tt.wantFrom10_0_0_99, sendRequestFrom(t, s, "10.0.0.99", "GET", "http://head1/install/head/cw-install", "").Code)
+			require.Equal(t, tt.wantFrom10_0_0_99,
+				sendRequestFrom(t, s, "10.0.0.99", "GET", "http://head1/install/head/cw-install", "").Code)
 		})
 	}
 }
@@ -80,7 +89,8 @@ func TestRepo(t *testing.T) {
 		require.True(t, got.Success)
 		delete(got.Data, "big")
 		require.Equal(t, map[string]any{
-			"name": "cw", "enabled": 1.0, "gpgkey": "https://repo/key?v=1", "sslcacert": "/etc/ca.pem", "author": "me", "html": "<a&b>",
+			"name": "cw", "enabled": 1.0, "gpgkey": "https://repo/key?v=1", "sslcacert": "/etc/ca.pem", "author": "me",
+			"html":    "<a&b>",
 			"baseurl": "https://repo.example/el9?arch=x86_64&access_token=&v=2",
 			"list":    []any{map[string]any{"url": "http://mirror/"}, "https://c/d", ""},
 			"file":    "[cw]\nbaseurl=https://repo/el9\ngpgcheck=1\n",
@@ -88,12 +98,15 @@ func TestRepo(t *testing.T) {
 	}
 
 	for _, bad := range []string{"", "[]", "null", "{} {}", "{", "x: y"} {
-		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"install/repo.json": bad}))})
+		s := newTestServer(t, bootsrv.Config{
+			Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"install/repo.json": bad})),
+		})
 		w := sendRequest(t, s, "GET", "http://head/install/repo", "")
 		require.Equal(t, 503, w.Code, bad)
 		require.Contains(t, w.Body.String(), `"success":false`)
 	}
-	require.Equal(t, 404, sendRequest(t, newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(t.TempDir())}), "GET", "http://head/install/repo", "").Code)
+	require.Equal(t, 404, sendRequest(t, newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(t.TempDir())}), "GET",
+		"http://head/install/repo", "").Code)
 }
 
 func FuzzRepo(f *testing.F) {

@@ -15,9 +15,10 @@ import (
 // defaultPackage is the default of Config.Packages.
 const defaultPackage = "clusterware-node"
 
-// handleInstaller answers GET /install/client/installer. Without parameters, the answer is a script that detects the machine's CPU
-// and system, and requests the installer again with them. With parameters, the answer is the best matching installer. The
-// header X-Installer-Match names the match.
+// handleInstaller answers GET /install/client/installer. Without parameters, the answer is a script
+// that detects the machine's CPU and system, and requests the installer again with them. With
+// parameters, the answer is the best matching installer. The header X-Installer-Match names the
+// match.
 func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error) {
 	base, err := s.resolveBaseURL(r)
 	if err != nil {
@@ -47,9 +48,11 @@ func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error
 
 var packageName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]*$`)
 
-// choosePackageType returns the package type of the installer for m. choosePackageType tries the requested type, the system's own type and tar,
-// and returns the first that the system supports and for which all packages exist. If the packages exist for none, choosePackageType
-// returns the requested type if it is the system's own, and else tar; the script then reports the missing packages.
+// choosePackageType returns the package type of the installer for m. choosePackageType tries the
+// requested type, the system's own type and tar, and returns the first that the system supports and
+// for which all packages exist. If the packages exist for none, choosePackageType returns the
+// requested type if it is the system's own, and else tar; the script then reports the missing
+// packages.
 func (s *Server) choosePackageType(ctx context.Context, m installer.Target) (string, error) {
 	var usable []string
 	for _, typ := range []string{m.PackageType, m.NativePackageType(), packages.Tar} {
@@ -72,7 +75,8 @@ func (s *Server) choosePackageType(ctx context.Context, m installer.Target) (str
 	return m.PackageType, nil
 }
 
-// hasAllClientPackages reports whether all packages can be downloaded. A missing tar counts if it can be converted from an rpm.
+// hasAllClientPackages reports whether all packages can be downloaded. A missing tar counts if it
+// can be converted from an rpm.
 func (s *Server) hasAllClientPackages(ctx context.Context, typ, arch string) (bool, error) {
 	if s.cfg.Content == nil {
 		return false, nil

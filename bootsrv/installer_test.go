@@ -22,17 +22,22 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/installer"
 )
 
-// shellSandbox has a directory with the only commands that a script can find, and a root directory to install into.
+// shellSandbox has a directory with the only commands that a script can find, and a root directory
+// to install into.
 type shellSandbox struct {
 	bin, root, log string
 	shell          string
 }
 
-// newShellSandbox returns a sandbox with the machine's ordinary tools, and stubs that log their calls.
+// newShellSandbox returns a sandbox with the machine's ordinary tools, and stubs that log their
+// calls.
 func newShellSandbox(t *testing.T, release string, stubs ...string) *shellSandbox {
 	t.Helper()
 	dir := t.TempDir()
-	b := &shellSandbox{bin: filepath.Join(dir, "bin"), root: filepath.Join(dir, "the root"), log: filepath.Join(dir, "log"), shell: "sh"}
+	b := &shellSandbox{
+		bin: filepath.Join(dir, "bin"), root: filepath.Join(dir, "the root"),
+		log: filepath.Join(dir, "log"), shell: "sh",
+	}
 	require.NoError(t, os.MkdirAll(filepath.Join(b.root, "etc"), 0o755))
 	require.NoError(t, os.Mkdir(b.bin, 0o755))
 	if release != "" {
@@ -53,7 +58,8 @@ func newShellSandbox(t *testing.T, release string, stubs ...string) *shellSandbo
 // stubCommand makes a command that logs its arguments, and the content of those that are files.
 func (b *shellSandbox) stubCommand(t *testing.T, name, text string) {
 	t.Helper()
-	script := "#!/bin/sh\n{ printf '%s' " + name + "; for a in \"$@\"; do if [ -f \"$a\" ]; then printf ' (%s)' \"$(cat \"$a\")\"; else printf ' %s' \"$a\"; fi; done; echo; } >>'" +
+	script := "#!/bin/sh\n{ printf '%s' " + name + "; for a in \"$@\"; do if [ -f \"$a\" ]; then printf ' (%s)' " +
+		"\"$(cat \"$a\")\"; else printf ' %s' \"$a\"; fi; done; echo; } >>'" +
 		b.log + "'\n" + text + "\n"
 	require.NoError(t, os.WriteFile(filepath.Join(b.bin, name), []byte(script), 0o755))
 }
@@ -113,10 +119,14 @@ func buildTarball(t *testing.T, files map[string]string) string {
 
 func installerFiles(t *testing.T) map[string]string {
 	return map[string]string{
-		"clientpkgs/rpm/clusterware-node-1-1.x86_64.rpm": "NODE RPM", "clientpkgs/rpm/telegraf-1-1.x86_64.rpm": "TELEGRAF RPM",
-		"clientpkgs/deb/clusterware-node_1_amd64.deb": "NODE DEB", "clientpkgs/deb/telegraf_1_amd64.deb": "TELEGRAF DEB",
-		"clientpkgs/tar/clusterware-node-1.tar.gz": buildTarball(t, map[string]string{"lib/": "", "lib/node": "node file"}),
-		"clientpkgs/tar/telegraf-1.tar.gz":         buildTarball(t, map[string]string{"usr/bin/telegraf": "telegraf file"}),
+		"clientpkgs/rpm/clusterware-node-1-1.x86_64.rpm": "NODE RPM",
+		"clientpkgs/rpm/telegraf-1-1.x86_64.rpm":         "TELEGRAF RPM",
+		"clientpkgs/deb/clusterware-node_1_amd64.deb":    "NODE DEB",
+		"clientpkgs/deb/telegraf_1_amd64.deb":            "TELEGRAF DEB",
+		"clientpkgs/tar/clusterware-node-1.tar.gz": buildTarball(t,
+			map[string]string{"lib/": "", "lib/node": "node file"}),
+		"clientpkgs/tar/telegraf-1.tar.gz": buildTarball(t,
+			map[string]string{"usr/bin/telegraf": "telegraf file"}),
 	}
 }
 
@@ -135,7 +145,9 @@ func fetchBody(t *testing.T, url string) (string, *http.Response) {
 
 // From the first script to the installed packages, on each system, with curl and with wget.
 func TestInstallerRuns(t *testing.T) {
-	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t))), Packages: []string{"clusterware-node", "telegraf"}})
+	s := newTestServer(t, bootsrv.Config{
+		Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t))), Packages: []string{"clusterware-node", "telegraf"},
+	})
 	web := httptest.NewServer(s)
 	defer web.Close()
 	const (
@@ -168,7 +180,9 @@ func TestInstallerRuns(t *testing.T) {
 				require.Equal(t, tt.want, b.commandLog(t), out)
 				require.Contains(t, out, "clusterware-node telegraf installed from")
 				if tt.tar {
-					for path, want := range map[string]string{"lib/node": "node file", "usr/lib/node": "node file", "usr/bin/telegraf": "telegraf file"} {
+					for path, want := range map[string]string{
+						"lib/node": "node file", "usr/lib/node": "node file", "usr/bin/telegraf": "telegraf file",
+					} {
 						got, err := os.ReadFile(filepath.Join(b.root, path))
 						require.NoError(t, err, out)
 						require.Equal(t, want, string(got))
@@ -211,7 +225,9 @@ func TestInstallerFails(t *testing.T) {
 	delete(files, "clientpkgs/rpm/telegraf-1-1.x86_64.rpm")
 	delete(files, "clientpkgs/deb/telegraf_1_amd64.deb")
 	delete(files, "clientpkgs/tar/telegraf-1.tar.gz")
-	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, files)), Packages: []string{"clusterware-node", "telegraf"}})
+	s := newTestServer(t, bootsrv.Config{
+		Content: bootsrv.NewDir(writeTempDir(t, files)), Packages: []string{"clusterware-node", "telegraf"},
+	})
 	web := httptest.NewServer(s)
 	defer web.Close()
 	for _, tt := range []struct {
@@ -219,18 +235,41 @@ func TestInstallerFails(t *testing.T) {
 		change           func(*shellSandbox)
 		env              string
 	}{
-		{"a package is missing", "?os=rhel", "HTTP status 404: there is no rpm package telegraf for x86_64", func(*shellSandbox) {}, "root"},
+		{
+			"a package is missing", "?os=rhel", "HTTP status 404: there is no rpm package telegraf for x86_64",
+			func(*shellSandbox) {}, "root",
+		},
 		{"no root", "?os=rhel", "run this as root", func(b *shellSandbox) { b.stubCommand(t, "id", "echo 1000") }, ""},
-		{"another machine", "?os=rhel&cpu=arm64", "this installer is for aarch64, and this machine is a x86_64", func(b *shellSandbox) { b.stubCommand(t, "id", "echo 0") }, ""},
-		{"no fetcher", "?os=rhel", "neither curl nor wget", func(b *shellSandbox) { require.NoError(t, os.Remove(filepath.Join(b.bin, "curl"))) }, "root"},
-		{"root is no directory", "?os=rhel", "is no directory", func(b *shellSandbox) { require.NoError(t, os.RemoveAll(b.root)) }, "root"},
-		{"unknown machine", "", "this machine is a sparc64", func(b *shellSandbox) { b.stubCommand(t, "uname", "echo sparc64") }, "root"},
+		{
+			"another machine", "?os=rhel&cpu=arm64", "this installer is for aarch64, and this machine is a x86_64",
+			func(b *shellSandbox) { b.stubCommand(t, "id", "echo 0") }, "",
+		},
+		{
+			"no fetcher", "?os=rhel", "neither curl nor wget", func(b *shellSandbox) {
+				require.NoError(t, os.Remove(filepath.Join(b.bin, "curl")))
+			}, "root",
+		},
+		{
+			"root is no directory", "?os=rhel", "is no directory", func(b *shellSandbox) {
+				require.NoError(t, os.RemoveAll(b.root))
+			}, "root",
+		},
+		{
+			"unknown machine", "", "this machine is a sparc64", func(b *shellSandbox) {
+				b.stubCommand(t, "uname", "echo sparc64")
+			}, "root",
+		},
 		{"unknown system", "", "this system is not known (haiku", func(b *shellSandbox) {
 			require.NoError(t, os.WriteFile(filepath.Join(b.root, "etc/os-release"), []byte("ID=haiku\n"), 0o644))
 		}, "root"},
-		{"no os-release", "", "etc/os-release to tell the system", func(b *shellSandbox) { require.NoError(t, os.Remove(filepath.Join(b.root, "etc/os-release"))) }, "root"},
+		{
+			"no os-release", "", "etc/os-release to tell the system", func(b *shellSandbox) {
+				require.NoError(t, os.Remove(filepath.Join(b.root, "etc/os-release")))
+			}, "root",
+		},
 		{"os-release is not run", "", "this system is not known", func(b *shellSandbox) {
-			require.NoError(t, os.WriteFile(filepath.Join(b.root, "etc/os-release"), []byte("ID=$(rpm -U evil)\n`rpm -U evil`\nrpm -U evil\n"), 0o644))
+			require.NoError(t, os.WriteFile(filepath.Join(b.root, "etc/os-release"),
+				[]byte("ID=$(rpm -U evil)\n`rpm -U evil`\nrpm -U evil\n"), 0o644))
 		}, "root"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -290,7 +329,8 @@ func TestInstallerRetries(t *testing.T) {
 
 func TestInstallerSelectsPackageType(t *testing.T) {
 	all := map[string]string{
-		"clientpkgs/rpm/clusterware-node-1-1.x86_64.rpm": "r", "clientpkgs/deb/clusterware-node_1_all.deb": "d", "clientpkgs/tar/clusterware-node-1.tar.gz": "t",
+		"clientpkgs/rpm/clusterware-node-1-1.x86_64.rpm": "r", "clientpkgs/deb/clusterware-node_1_all.deb": "d",
+		"clientpkgs/tar/clusterware-node-1.tar.gz": "t",
 	}
 	onlyRPM := map[string]string{"clientpkgs/rpm/clusterware-node-1-1.x86_64.rpm": "r"}
 	for _, tt := range []struct {
@@ -298,16 +338,25 @@ func TestInstallerSelectsPackageType(t *testing.T) {
 		query, want string
 	}{
 		{all, "cpu=x86_64", "cpu=x86_64 os=rhel pkg=rpm"},
-		{all, "cpu=aarm64&os=debian", "cpu=aarch64 os=debian pkg=deb"}, {all, "cpu=arm64&os=cumulus&pkg=deb", "cpu=aarch64 os=cumulus pkg=deb"},
-		{all, "os=rhel8", "cpu=x86_64 os=rhel pkg=rpm"}, {all, "os=rhel9.3&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"}, {all, "os=sonic", "cpu=x86_64 os=sonic pkg=deb"},
-		{all, "pkg=deb", "cpu=x86_64 os=debian pkg=deb"}, {all, "pkg=tgz", "cpu=x86_64 os=rhel pkg=tar"}, {all, "os=debian&pkg=tar.gz", "cpu=x86_64 os=debian pkg=tar"},
-		{all, "os=debian&pkg=rpm", "cpu=x86_64 os=debian pkg=deb"}, {all, "os=rhel&pkg=deb", "cpu=x86_64 os=rhel pkg=rpm"},
+		{all, "cpu=aarm64&os=debian", "cpu=aarch64 os=debian pkg=deb"},
+		{all, "cpu=arm64&os=cumulus&pkg=deb", "cpu=aarch64 os=cumulus pkg=deb"},
+		{all, "os=rhel8", "cpu=x86_64 os=rhel pkg=rpm"}, {all, "os=rhel9.3&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"},
+		{all, "os=sonic", "cpu=x86_64 os=sonic pkg=deb"},
+		{all, "pkg=deb", "cpu=x86_64 os=debian pkg=deb"}, {all, "pkg=tgz", "cpu=x86_64 os=rhel pkg=tar"},
+		{all, "os=debian&pkg=tar.gz", "cpu=x86_64 os=debian pkg=tar"},
+		{all, "os=debian&pkg=rpm", "cpu=x86_64 os=debian pkg=deb"},
+		{all, "os=rhel&pkg=deb", "cpu=x86_64 os=rhel pkg=rpm"},
 		{all, "cpu=aarch64&os=rhel", "cpu=aarch64 os=rhel pkg=tar"}, // the rpm is for x86_64
 		{onlyRPM, "os=debian", "cpu=x86_64 os=debian pkg=tar"},      // converted
-		{onlyRPM, "os=rhel&pkg=tar", "cpu=x86_64 os=rhel pkg=tar"}, {onlyRPM, "cpu=amd64&os=rhel8&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"},
-		{nil, "os=rhel&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"}, {nil, "os=debian&pkg=rpm", "cpu=x86_64 os=debian pkg=tar"}, // the script says what is missing
+		{onlyRPM, "os=rhel&pkg=tar", "cpu=x86_64 os=rhel pkg=tar"},
+		{onlyRPM, "cpu=amd64&os=rhel8&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"},
+		// the script says what is missing
+		{nil, "os=rhel&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"},
+		{nil, "os=debian&pkg=rpm", "cpu=x86_64 os=debian pkg=tar"},
 	} {
-		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, tt.files)), Converter: &fakeConverter{}})
+		s := newTestServer(t, bootsrv.Config{
+			Content: bootsrv.NewDir(writeTempDir(t, tt.files)), Converter: &fakeConverter{},
+		})
 		w := sendRequest(t, s, "GET", "http://head/install/client/installer?"+tt.query, "")
 		require.Equal(t, 200, w.Code, "%s: %s", tt.query, w.Body)
 		require.Equal(t, tt.want, w.Header().Get("X-Installer-Match"), tt.query)
@@ -317,7 +366,9 @@ func TestInstallerSelectsPackageType(t *testing.T) {
 		}
 	}
 	s := newTestServer(t, bootsrv.Config{})
-	for _, q := range []string{"cpu=sparc", "os=windows", "pkg=zip", "os=rhel';reboot;'", "os=8", "cpu=x86_64%0areboot", "pkg=$(reboot)"} {
+	for _, q := range []string{
+		"cpu=sparc", "os=windows", "pkg=zip", "os=rhel';reboot;'", "os=8", "cpu=x86_64%0areboot", "pkg=$(reboot)",
+	} {
 		w := sendRequest(t, s, "GET", "http://head/install/client/installer?"+q, "")
 		require.Equal(t, 400, w.Code, q)
 		require.True(t, strings.HasPrefix(w.Body.String(), "#!/bin/sh\n"), w.Body)
@@ -326,7 +377,8 @@ func TestInstallerSelectsPackageType(t *testing.T) {
 		require.Error(t, err)
 		require.Contains(t, out, "must be")
 	}
-	require.Empty(t, sendRequest(t, s, "GET", "http://head/install/client/installer", "").Header().Get("X-Installer-Match"))
+	require.Empty(t, sendRequest(t, s, "GET", "http://head/install/client/installer", "").Header().Get(
+		"X-Installer-Match"))
 	bad := newTestServer(t, bootsrv.Config{Packages: []string{"a b"}})
 	require.Equal(t, 503, sendRequest(t, bad, "GET", "http://head/install/client/installer?os=rhel", "").Code)
 	require.ErrorIs(t, bad.Warm(t.Context()), lifecycle.Invalid)
@@ -335,7 +387,8 @@ func TestInstallerSelectsPackageType(t *testing.T) {
 // Any value is quoted as one word of the script.
 func TestInstallerQuotes(t *testing.T) {
 	for _, value := range []string{"", "$(touch /tmp/x)", "'; reboot; '", "a\nreboot", "`x`", "\\", "$HOME"} {
-		out, err := newShellSandbox(t, "").runScript(t, string(installer.BuildScriptWithVariables("printf %s \"$v\"", "v", value)))
+		out, err := newShellSandbox(t, "").runScript(t,
+			string(installer.BuildScriptWithVariables("printf %s \"$v\"", "v", value)))
 		require.NoError(t, err, out)
 		require.Equal(t, value, out)
 	}
@@ -345,7 +398,8 @@ func TestInstallerQuotes(t *testing.T) {
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, r)
 	require.Equal(t, 400, w.Code)
-	w = sendRequest(t, newTestServer(t, bootsrv.Config{BaseURL: "https://boot.example/prefix/"}), "GET", "http://evil/install/client/installer", "")
+	w = sendRequest(t, newTestServer(t, bootsrv.Config{BaseURL: "https://boot.example/prefix/"}), "GET",
+		"http://evil/install/client/installer", "")
 	require.Contains(t, w.Body.String(), "\nbase='https://boot.example/prefix'\n")
 }
 
@@ -366,7 +420,10 @@ func TestInstallerDiskFull(t *testing.T) {
 	for i := range 40 {
 		files[fmt.Sprintf("etc/c%02d", i)] = "a small file"
 	}
-	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/tar/clusterware-node-1.tar.gz": buildTarball(t, files)}))})
+	s := newTestServer(t, bootsrv.Config{
+		Content: bootsrv.NewDir(writeTempDir(t,
+			map[string]string{"clientpkgs/tar/clusterware-node-1.tar.gz": buildTarball(t, files)})),
+	})
 	web := httptest.NewServer(s)
 	defer web.Close()
 	script, _ := fetchBody(t, web.URL+"/install/client/installer?pkg=tar")
@@ -375,7 +432,9 @@ func TestInstallerDiskFull(t *testing.T) {
 	gz := mustFindCommand(t, "gzip")
 	hd := mustFindCommand(t, "head")
 	require.NoError(t, os.Remove(filepath.Join(b.bin, "gzip")))
-	require.NoError(t, os.WriteFile(filepath.Join(b.bin, "gzip"), []byte("#!/bin/sh\ncase $1 in -dc) "+gz+" -dc \"$2\" | "+hd+" -c 8192; echo 'gzip: No space left on device' >&2; exit 1;; esac\nexec "+gz+" \"$@\"\n"), 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(b.bin, "gzip"),
+		[]byte("#!/bin/sh\ncase $1 in -dc) "+gz+" -dc \"$2\" | "+hd+
+			" -c 8192; echo 'gzip: No space left on device' >&2; exit 1;; esac\nexec "+gz+" \"$@\"\n"), 0o755))
 	out, err := b.runScript(t, script, "INSTALL_ROOT="+b.root)
 	t.Log(out)
 	require.Error(t, err, "half of the files were unpacked, and the installer says that all is well")

@@ -8,13 +8,15 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
-// handleKickstart answers GET /kickstart/{name} with a file of kickstarts/, or with a template rendered for the requesting node.
+// handleKickstart answers GET /kickstart/{name} with a file of kickstarts/, or with a template
+// rendered for the requesting node.
 func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
 	}
 	if strings.HasPrefix(r.name, ".") || strings.HasSuffix(r.name, render.Suffix) {
-		return nil, lifecycle.NotFound.Errorf("%q is not a kickstart file: request the name without a leading dot and without the suffix %s", r.name, render.Suffix)
+		return nil, lifecycle.NotFound.Errorf("%q is not a kickstart file: request the name without a leading dot "+
+			"and without the suffix %s", r.name, render.Suffix)
 	}
 	node, nodeErr := s.identifyNode(ctx, r)
 	note, err := s.admitThroughGate(ctx, r, node, nodeErr)

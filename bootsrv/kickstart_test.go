@@ -8,7 +8,8 @@ import (
 
 func TestKickstart(t *testing.T) {
 	c := newCoreServer(t, nil)
-	c.requireResponse(c.get("10.9.9.9", "/kickstart/raw.ks"), 200, "raw text") // unknown clients get files that belong to no node
+	// unknown clients get files that belong to no node
+	c.requireResponse(c.get("10.9.9.9", "/kickstart/raw.ks"), 200, "raw text")
 	c.requireResponse(c.get("10.0.0.1", "/kickstart/host.ks"), 200, "host n1 of https://head at 10.0.0.1")
 	c.requireResponse(c.get("10.0.0.2", "/kickstart/host.ks"), 200, "host n2 of https://head at 10.0.0.2")
 	c.requireResponse(c.get("10.9.9.9", "/kickstart/same.ks"), 200, "all of https://head")

@@ -49,18 +49,22 @@ func (f Finding) String() string {
 	return text
 }
 
-// Lint checks the files and nodes of a configuration, like `ncnctl bootsrv lint`. Lint parses each template, and renders and
-// checks the Ignition config and ZTP script of each node. Severe findings come first. Lint also fetches remote configs, ignores
-// Config.Gate, and takes about a millisecond per node.
+// Lint checks the files and nodes of a configuration, like `ncnctl bootsrv lint`. Lint parses each
+// template, and renders and checks the Ignition config and ZTP script of each node. Severe findings
+// come first. Lint also fetches remote configs, ignores Config.Gate, and takes about a millisecond
+// per node.
 //
-// Errors: Invalid for a bad configuration or one without Content; the errors of Content and Nodes; Canceled and Timeout when
-// ctx ended.
+// Errors: Invalid for a bad configuration or one without Content; the errors of Content and Nodes;
+// Canceled and Timeout when ctx ended.
 func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	const op = "bootsrv.Lint"
 	if cfg.Content == nil {
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Content is nil: set it")
 	}
-	l := configLinter{s: newUnrestrictedSilentServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{}, arches: map[string]bool{}}
+	l := configLinter{
+		s: newUnrestrictedSilentServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{},
+		arches: map[string]bool{},
+	}
 	if err := l.s.err; err != nil {
 		return nil, lifecycle.WrapOp(err, op)
 	}
@@ -77,7 +81,8 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	return l.sortedFindings(), nil
 }
 
-// newUnrestrictedSilentServer returns a server without audit and log, and without restrictions of clients.
+// newUnrestrictedSilentServer returns a server without audit and log, and without restrictions of
+// clients.
 func newUnrestrictedSilentServer(cfg Config) *Server {
 	cfg.Gate, cfg.Audit, cfg.Log, cfg.Allow, cfg.Proxies = nil, nil, nil, nil, nil
 	return New(cfg)
@@ -171,7 +176,8 @@ func (l *configLinter) lintRepoConfig(data []byte) {
 		l.addFinding(true, repositoryFile, "", "is not one JSON object: correct the file")
 	}
 	if len(removed) > 0 {
-		l.addFinding(false, repositoryFile, "", "has credentials, which are not served: remove "+strings.Join(removed, ", "))
+		l.addFinding(false, repositoryFile, "",
+			"has credentials, which are not served: remove "+strings.Join(removed, ", "))
 	}
 }
 
@@ -194,7 +200,8 @@ func (l *configLinter) lintNodes(ctx context.Context) error {
 	for _, arch := range slices.Sorted(maps.Keys(l.arches)) {
 		name := "ignition/" + arch + "/ignition"
 		if f, err := l.s.cfg.Content.Open(ctx, name); err != nil {
-			l.addFinding(false, name, "", "nodes without their own Ignition binary cannot download one: "+errorCauseText(err))
+			l.addFinding(false, name, "",
+				"nodes without their own Ignition binary cannot download one: "+errorCauseText(err))
 		} else {
 			_ = f.Body.Close()
 		}
@@ -249,7 +256,8 @@ func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *
 	}
 }
 
-// lintZTPScript checks the node's ZTP script. Each distinct script is checked once, for all nodes that share it.
+// lintZTPScript checks the node's ZTP script. Each distinct script is checked once, for all nodes
+// that share it.
 func (l *configLinter) lintZTPScript(ctx context.Context, n *Node) {
 	if !strings.HasPrefix(n.Attributes[AttrBootConfig], "ztp:") {
 		return
@@ -335,7 +343,8 @@ func lintLineEndings(text []byte) []string {
 	return all
 }
 
-// lintFinalExitZero checks the end of a shell script. A switch runs the script again unless its exit status is 0.
+// lintFinalExitZero checks the end of a shell script. A switch runs the script again unless its
+// exit status is 0.
 func lintFinalExitZero(script []byte) (severe bool, text string) {
 	first, _, _ := bytes.Cut(script, []byte("\n"))
 	if !bytes.HasPrefix(first, []byte("#!")) || !bytes.HasSuffix(bytes.TrimRight(first, " \r"), []byte("sh")) {

@@ -20,17 +20,44 @@ func TestLintZTP(t *testing.T) {
 		want   []string
 	}{
 		{"#!/bin/bash\n" + mark + "exit 0\n", nil},
-		{"#!/bin/bash\n" + mark + "reload\nexit 0 # done\n", []string{"warning: f: does not end with exit 0: its last command decides whether a switch runs it again"}},
+		{
+			"#!/bin/bash\n" + mark + "reload\nexit 0 # done\n", []string{
+				"warning: f: does not end with exit 0: its last command decides whether a switch runs it again",
+			},
+		},
 		{"#!/bin/sh\n" + mark + "exit 0;\n# end\n\n", nil},
-		{"#!/usr/bin/env bash\n" + mark + "exit 1\n", []string{"error: f: ends with exit 1: only exit 0 tells a switch that it is done"}},
+		{
+			"#!/usr/bin/env bash\n" + mark + "exit 1\n",
+			[]string{"error: f: ends with exit 1: only exit 0 tells a switch that it is done"},
+		},
 		{"#!/usr/bin/python3\n" + mark + "print(1)\n", nil},
-		{mark + "exit 0\n", []string{"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it"}},
+		{
+			mark + "exit 0\n", []string{
+				"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, " +
+					"does not run it",
+			},
+		},
 		{"", []string{"error: f: is empty"}},
-		{"#!/usr/bin/perl\n", []string{"warning: f: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it"}},
-		{"#!/bin/sh\r\n# CUMULUS-AUTOPROVISIONING\r\nexit 0\r\n", []string{"error: f: has DOS line endings: convert them"}},
-		{"\xef\xbb\xbf#!/usr/bin/perl\n" + mark, []string{"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it", "error: f: starts with a byte order mark: remove it"}},
+		{
+			"#!/usr/bin/perl\n", []string{
+				"warning: f: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
+			},
+		},
+		{
+			"#!/bin/sh\r\n# CUMULUS-AUTOPROVISIONING\r\nexit 0\r\n",
+			[]string{"error: f: has DOS line endings: convert them"},
+		},
+		{
+			"\xef\xbb\xbf#!/usr/bin/perl\n" + mark, []string{
+				"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, " +
+					"does not run it", "error: f: starts with a byte order mark: remove it",
+			},
+		},
 		{"#!/usr/bin/perl\n" + mark + "\x00\n", []string{"error: f: has a NUL byte, so it is not a script"}},
-		{"#!/bin/sh\n" + mark + "exit 0", []string{"warning: f: does not end with a line break: the file may be truncated"}},
+		{
+			"#!/bin/sh\n" + mark + "exit 0",
+			[]string{"warning: f: does not end with a line break: the file may be truncated"},
+		},
 	} {
 		var got []string
 		for _, f := range bootsrv.LintZTP("f", []byte(tt.script)) {
@@ -61,19 +88,31 @@ func newLintNodes(t *testing.T) *bootsrv.Index {
 	t.Helper()
 	addr := func(i int) []netip.Addr { return []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})} }
 	list := []bootsrv.Node{
-		{Name: "good", UID: "u1", Addrs: addr(1), Attributes: map[string]string{"_ignition": "node.ign", "_boot_config": "ztp:good.sh", "x": "1"}},
+		{
+			Name: "good", UID: "u1", Addrs: addr(1),
+			Attributes: map[string]string{"_ignition": "node.ign", "_boot_config": "ztp:good.sh", "x": "1"},
+		},
 		{Name: "no-uid", Addrs: addr(2), Arch: "aarch64", Attributes: map[string]string{"_ignition": "plain.ign"}},
 		{Name: "no-addr", UID: "u3", Attributes: map[string]string{"_boot_config": "ztp:good.sh"}},
 		{Name: "no-script", UID: "u4", Addrs: addr(4), Attributes: map[string]string{"_boot_config": "ztp:none.sh"}},
 		{Name: "empty-script", UID: "u5", Addrs: addr(5), Attributes: map[string]string{"_boot_config": "ztp:"}},
 		{Name: "bad-script", UID: "u6", Addrs: addr(6), Attributes: map[string]string{"_boot_config": "ztp:bad.sh"}},
-		{Name: "bad-script-too", UID: "u7", Addrs: addr(7), Attributes: map[string]string{"_boot_config": "ztp:bad.sh"}},
+		{
+			Name: "bad-script-too", UID: "u7", Addrs: addr(7),
+			Attributes: map[string]string{"_boot_config": "ztp:bad.sh"},
+		},
 		{Name: "bad-config", UID: "u8", Addrs: addr(8), Attributes: map[string]string{"_ignition": "bad.ign"}},
-		{Name: "remote", UID: "u9", Addrs: addr(9), Attributes: map[string]string{"_ignition": "https://user:hunter2@host/a?token=hunter2"}},
+		{
+			Name: "remote", UID: "u9", Addrs: addr(9),
+			Attributes: map[string]string{"_ignition": "https://user:hunter2@host/a?token=hunter2"},
+		},
 		{Name: "other", Attributes: map[string]string{"_boot_config": "DeployBoot"}},
 	}
 	for i := range 12 {
-		list = append(list, bootsrv.Node{Name: fmt.Sprintf("unset-%02d", i), UID: fmt.Sprint("s", i), Addrs: addr(100 + i), Attributes: map[string]string{"_ignition": "node.ign"}})
+		list = append(list, bootsrv.Node{
+			Name: fmt.Sprintf("unset-%02d", i), UID: fmt.Sprint("s", i), Addrs: addr(100 + i),
+			Attributes: map[string]string{"_ignition": "node.ign"},
+		})
 	}
 	index, err := bootsrv.NewIndex(list)
 	require.NoError(t, err)
@@ -84,7 +123,8 @@ func newLintContent(t *testing.T) bootsrv.Content {
 	return bootsrv.NewDir(writeTempDir(t, map[string]string{
 		"kickstarts/node.ign.tmpl": `{"x":{{json .attr.x}}}`, "kickstarts/plain.ign": "{}", "kickstarts/bad.ign": "bad",
 		"kickstarts/good.sh": "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n", "kickstarts/bad.sh": "exit 0\n",
-		"kickstarts/two.ks": "text\n", "kickstarts/two.ks.tmpl": "text\n", "kickstarts/broken.tmpl": "{{", "kickstarts/dos.ks": "a\r\n",
+		"kickstarts/two.ks": "text\n", "kickstarts/two.ks.tmpl": "text\n", "kickstarts/broken.tmpl": "{{",
+		"kickstarts/dos.ks": "a\r\n",
 		"install/repo.json": `{"password":"hunter2","url":"https://u:hunter2@h/"}`, "ignition/x86_64/ignition": "ELF",
 	}))
 }
@@ -97,7 +137,9 @@ func (warningCompiler) Warnings(name string, _ []byte) ([]string, error) {
 }
 
 func TestLint(t *testing.T) {
-	found, err := bootsrv.Lint(t.Context(), bootsrv.Config{Content: newLintContent(t), Nodes: newLintNodes(t), Ignition: warningCompiler{}})
+	found, err := bootsrv.Lint(t.Context(), bootsrv.Config{
+		Content: newLintContent(t), Nodes: newLintNodes(t), Ignition: warningCompiler{},
+	})
 	require.NoError(t, err)
 	var got []string
 	for _, f := range found {
@@ -108,14 +150,16 @@ func TestLint(t *testing.T) {
 		"error: boots by ZTP but has no address that identifies it: set an address (no-addr)",
 		"error: names no ZTP script: set its attribute _boot_config to ztp:<script> (empty-script)",
 		"error: kickstarts/none.sh: there is no file kickstarts/none.sh (no-script)",
-		"warning: kickstarts/bad.sh: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it",
+		"warning: kickstarts/bad.sh: does not start with #!: a switch that executes the file, such as Cumulus Linux, " +
+			"does not run it",
 		"warning: kickstarts/bad.sh: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
 		"warning: kickstarts/plain.ign: kickstarts/plain.ign is odd",
 		"warning: kickstarts/node.ign: kickstarts/node.ign is odd",
 		"warning: kickstarts/two.ks.tmpl: is never used, because two.ks exists too: remove one of them",
 		"warning: kickstarts/dos.ks: has DOS line endings: convert them",
 		"warning: install/repo.json: has credentials, which are not served: remove password, url",
-		"warning: ignition/aarch64/ignition: nodes without their own Ignition binary cannot download one: there is no file ignition/aarch64/ignition",
+		"warning: ignition/aarch64/ignition: nodes without their own Ignition binary cannot download one: there is " +
+			"no file ignition/aarch64/ignition",
 	} {
 		require.Contains(t, got, want)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
-// Node is a machine that boots, with the attributes of its groups merged into its own. Nodes are shared: do not change one that
-// [Nodes] returned.
+// Node is a machine that boots, with the attributes of its groups merged into its own. Nodes are
+// shared: do not change one that [Nodes] returned.
 type Node struct {
 	Name       string       // unique, an RFC 1123 label
 	UID        string       // name of the node's Ignition config in /ignition/{uid}; may be empty
@@ -24,8 +24,8 @@ type Node struct {
 	Attributes map[string]string // "_boot_config", "_ignition", and values for templates
 }
 
-// Attributes that the server uses. Names that begin with "_" are reserved for them. An empty value means unset, so that a node
-// can override the value of its group.
+// Attributes that the server uses. Names that begin with "_" are reserved for them. An empty value
+// means unset, so that a node can override the value of its group.
 const (
 	AttrBootConfig = "_boot_config" // "ztp:<script>" for a node that boots by ZTP
 	AttrIgnition   = "_ignition"    // a file in kickstarts/, a URL or a git URL
@@ -44,11 +44,11 @@ const (
 	BySerial KeyKind = "serial"
 )
 
-// Nodes looks up nodes. Implementations are safe for concurrent use, and answer from memory, because each boot request needs a
-// lookup. Package bootsrvtest has tests for implementations.
+// Nodes looks up nodes. Implementations are safe for concurrent use, and answer from memory,
+// because each boot request needs a lookup. Package bootsrvtest has tests for implementations.
 type Nodes interface {
-	// Find returns the node with that key. Errors: NotFound for an unknown or malformed key, Unavailable while the nodes are
-	// not loaded, Invalid for an unknown kind of key.
+	// Find returns the node with that key. Errors: NotFound for an unknown or malformed key,
+	// Unavailable while the nodes are not loaded, Invalid for an unknown kind of key.
 	Find(ctx context.Context, kind KeyKind, key string) (*Node, error)
 	// All calls yield for each node, in a fixed order, until yield returns false.
 	All(ctx context.Context, yield func(*Node) bool) error
@@ -57,7 +57,8 @@ type Nodes interface {
 // maxAttributeBytes is the maximum length of an attribute's value.
 const maxAttributeBytes = 64 << 10
 
-// validateAndNormalizeKeys returns n with its keys in normal form, or an Invalid error. validateAndNormalizeKeys does not change the caller's slices.
+// validateAndNormalizeKeys returns n with its keys in normal form, or an Invalid error.
+// validateAndNormalizeKeys does not change the caller's slices.
 func (n Node) validateAndNormalizeKeys() (Node, error) {
 	if err := lifecycle.CheckName(n.Name); err != nil {
 		return n, err
@@ -69,7 +70,8 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 		return refuse("the name has a dot: want an RFC 1123 label such as ncn-w001")
 	}
 	if n.UID != "" && !nodekey.IsValidUID(n.UID) {
-		return refuse("UID %.80q: want letters, digits and ._:- only, %d at most, and not just dots", n.UID, nodekey.MaxBytes)
+		return refuse("UID %.80q: want letters, digits and ._:- only, %d at most, and not just dots", n.UID,
+			nodekey.MaxBytes)
 	}
 	if n.UID == "bin" {
 		return refuse("UID bin: /ignition/bin is the Ignition binary")
@@ -81,7 +83,8 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 		return refuse("UUID %.80q: want the form 123e4567-e89b-12d3-a456-426614174000", n.UUID)
 	}
 	if !nodekey.IsValidSerial(n.Serial) {
-		return refuse("serial number %.80q: want printable ASCII without spaces around, %d bytes at most", n.Serial, nodekey.MaxBytes)
+		return refuse("serial number %.80q: want printable ASCII without spaces around, %d bytes at most", n.Serial,
+			nodekey.MaxBytes)
 	}
 	arch, ok := nodekey.NormalizeArch(n.Arch)
 	if !ok {
@@ -105,12 +108,13 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 	return n, nil
 }
 
-// NormalizeMAC returns a MAC address in the form of [Node].MACs. NormalizeMAC accepts "52:54:00:12:34:56", "52-54-00-12-34-56",
-// "5254.0012.3456" and "525400123456", in upper and lower case. Addresses of all zeros, multicast and broadcast addresses are
-// refused.
+// NormalizeMAC returns a MAC address in the form of [Node].MACs. NormalizeMAC accepts
+// "52:54:00:12:34:56", "52-54-00-12-34-56", "5254.0012.3456" and "525400123456", in upper and lower
+// case. Addresses of all zeros, multicast and broadcast addresses are refused.
 func NormalizeMAC(s string) (string, bool) { return nodekey.NormalizeMAC(s) }
 
-// checkAttributes returns an Invalid error for names that templates cannot use, and for values that are too long or not text.
+// checkAttributes returns an Invalid error for names that templates cannot use, and for values that
+// are too long or not text.
 func checkAttributes(attrs map[string]string) error {
 	if len(attrs) > maxNodeAttributes {
 		return attributeCountError()
@@ -118,9 +122,11 @@ func checkAttributes(attrs map[string]string) error {
 	for name, value := range attrs {
 		switch {
 		case !isIdentifier(name):
-			return lifecycle.Invalid.Errorf("attribute name %.80q: want a letter or _, then letters, digits and _", name)
+			return lifecycle.Invalid.Errorf("attribute name %.80q: want a letter or _, then letters, digits and _",
+				name)
 		case len(value) > maxAttributeBytes:
-			return lifecycle.Invalid.Errorf("attribute %s has %d bytes, more than the limit of %d: put long text into a file", name, len(value), maxAttributeBytes)
+			return lifecycle.Invalid.Errorf("attribute %s has %d bytes, more than the limit of %d: put long "+
+				"text into a file", name, len(value), maxAttributeBytes)
 		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
 			return lifecycle.Invalid.Errorf("attribute %s is not valid text", name)
 		}

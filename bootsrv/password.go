@@ -17,8 +17,8 @@ const (
 	passwordTimeout = 10 * time.Second // to read the body, and to check it
 )
 
-// handlePassword answers POST /install/password, which checks the administrators' password. Anybody can send this request, so the
-// rate of guesses is limited before the check.
+// handlePassword answers POST /install/password, which checks the administrators' password. Anybody
+// can send this request, so the rate of guesses is limited before the check.
 func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Password == nil {
 		return nil, notConfiguredError("password checks")
@@ -31,7 +31,8 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 		return nil, err
 	}
 	if wait := s.guesses.ReserveGuess(r.from, s.cfg.Limits.PasswordBurst, s.cfg.Limits.PasswordsPerMinute); wait > 0 {
-		return nil, retryAfterError(http.StatusTooManyRequests, wait, "too many passwords were tried: wait and try again")
+		return nil, retryAfterError(http.StatusTooManyRequests, wait,
+			"too many passwords were tried: wait and try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
 	defer cancel()
@@ -45,7 +46,8 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 	return &reply{contentType: "application/json", body: newCachedBody([]byte("{\"success\":true}\n"))}, nil
 }
 
-// readPasswordFromBody reads {"admin_pass":"…"}; other keys are ignored. The errors never quote the body.
+// readPasswordFromBody reads {"admin_pass":"…"}; other keys are ignored. The errors never quote the
+// body.
 func readPasswordFromBody(r *request) (lifecycle.Secret, error) {
 	var none lifecycle.Secret
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxPasswordBody+1))
@@ -53,15 +55,20 @@ func readPasswordFromBody(r *request) (lifecycle.Secret, error) {
 		return none, lifecycle.Invalid.Errorf("the request body is incomplete: send it again")
 	}
 	if len(data) > maxPasswordBody {
-		return none, &httpError{status: http.StatusRequestEntityTooLarge, header: "Connection", value: "close", reason: "the body has more than 4096 bytes"}
+		return none, &httpError{
+			status: http.StatusRequestEntityTooLarge, header: "Connection", value: "close",
+			reason: "the body has more than 4096 bytes",
+		}
 	}
 	if guess, ok := parsePasswordJSON(data); ok {
 		return guess, nil
 	}
-	return none, lifecycle.Invalid.Errorf(`the body must be the JSON object {"admin_pass":"..."} with a non-empty string`)
+	return none, lifecycle.Invalid.Errorf(
+		`the body must be the JSON object {"admin_pass":"..."} with a non-empty string`)
 }
 
-// parsePasswordJSON requires exactly one key admin_pass. [json.Unmarshal] would also accept ADMIN_PASS, and the last of several keys.
+// parsePasswordJSON requires exactly one key admin_pass. [json.Unmarshal] would also accept
+// ADMIN_PASS, and the last of several keys.
 func parsePasswordJSON(data []byte) (guess lifecycle.Secret, ok bool) {
 	if !utf8.Valid(data) {
 		return guess, false

@@ -57,8 +57,10 @@ func TestPassword(t *testing.T) {
 		require.Equal(t, "application/json", w.Header().Get("Content-Type"))
 		require.NotContains(t, w.Body.String(), "hunter2")
 	}
-	require.Equal(t, 404, sendRequest(t, newTestServer(t, bootsrv.Config{}), "POST", "http://head/install/password", rightGuess).Code, "off")
-	w := sendRequest(t, newTestServer(t, bootsrv.Config{Password: isOpenSesame}), "GET", "http://head/install/password", "")
+	require.Equal(t, 404, sendRequest(t, newTestServer(t, bootsrv.Config{}), "POST", "http://head/install/password",
+		rightGuess).Code, "off")
+	w := sendRequest(t, newTestServer(t, bootsrv.Config{Password: isOpenSesame}), "GET",
+		"http://head/install/password", "")
 	require.Equal(t, 405, w.Code)
 }
 
@@ -79,7 +81,8 @@ func TestPasswordFails(t *testing.T) {
 
 func TestPasswordForeignPage(t *testing.T) {
 	s := newTestServer(t, bootsrv.Config{Password: isOpenSesame})
-	r := httptest.NewRequestWithContext(t.Context(), "POST", "http://head/install/password", strings.NewReader(rightGuess))
+	r := httptest.NewRequestWithContext(t.Context(), "POST", "http://head/install/password",
+		strings.NewReader(rightGuess))
 	r.RemoteAddr = "10.0.0.7:1"
 	r.Header.Set("Sec-Fetch-Site", "cross-site")
 	w := httptest.NewRecorder()
@@ -119,7 +122,8 @@ func TestPasswordRate(t *testing.T) {
 			require.Equal(t, 429, w.Code)
 			require.Equal(t, "60", w.Header().Get("Retry-After"))
 		}
-		require.Equal(t, 429, sendRequestFrom(t, s, "10.0.0.1", "POST", "http://head/install/password", rightGuess).Code, "the right one too")
+		require.Equal(t, 429, sendRequestFrom(t, s, "10.0.0.1", "POST", "http://head/install/password",
+			rightGuess).Code, "the right one too")
 		require.Equal(t, 5, checks)
 		require.Equal(t, 401, guess("10.0.0.2").Code, "others are not in the way")
 		time.Sleep(time.Minute)
@@ -163,11 +167,14 @@ func TestPasswordLockout(t *testing.T) {
 // The total rate of guesses and its memory are limited for any number of addresses.
 func TestPasswordGlobalRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := bootsrv.New(bootsrv.Config{Password: isOpenSesame, Limits: bootsrv.Limits{PasswordBurst: 2, PasswordsPerMinute: 30}})
+		s := bootsrv.New(bootsrv.Config{
+			Password: isOpenSesame, Limits: bootsrv.Limits{PasswordBurst: 2, PasswordsPerMinute: 30},
+		})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
 		checked := 0
 		for i := range 20_000 {
-			w := sendRequestFrom(t, s, fmt.Sprintf("10.1.%d.%d", i/250, i%250), "POST", "http://head/install/password", `{"admin_pass":"wrong"}`)
+			w := sendRequestFrom(t, s, fmt.Sprintf("10.1.%d.%d", i/250, i%250), "POST", "http://head/install/password",
+				`{"admin_pass":"wrong"}`)
 			if w.Code == 401 {
 				checked++
 			}
@@ -184,7 +191,8 @@ func FuzzPassword(f *testing.F) {
 	f.Add([]byte(`{"admin_pass":"a"}{`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		guess, ok := bootsrv.ParsePassword(body)
-		if ok && (guess.IsZero() || !bytes.Contains(body, []byte("admin_pass")) && !bytes.Contains(body, []byte(`\u`))) {
+		if ok && (guess.IsZero() ||
+			!bytes.Contains(body, []byte("admin_pass")) && !bytes.Contains(body, []byte(`\u`))) {
 			t.Errorf("%q", body)
 		}
 	})

@@ -7,15 +7,21 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// firstRetry is the time before the first retry of a failed load. Each further failure doubles the time.
+// firstRetry is the time before the first retry of a failed load. Each further failure doubles the
+// time.
 const firstRetry = time.Second
 
-// ReloadPeriodically calls load at once, and then after each interval every, until ctx ends; then ReloadPeriodically returns nil. A load is canceled
-// after a minute, or after every if that is longer. When a load fails, ReloadPeriodically calls report, and retries after 1, 2, 4, …
-// seconds, but at most every. report may be nil. ReloadPeriodically returns Invalid if every is not positive or load is nil.
-func ReloadPeriodically(ctx context.Context, every time.Duration, load func(context.Context) error, report func(error)) error {
+// ReloadPeriodically calls load at once, and then after each interval every, until ctx ends; then
+// ReloadPeriodically returns nil. A load is canceled after a minute, or after every if that is
+// longer. When a load fails, ReloadPeriodically calls report, and retries after 1, 2, 4, … seconds,
+// but at most every. report may be nil. ReloadPeriodically returns Invalid if every is not positive
+// or load is nil.
+func ReloadPeriodically(
+	ctx context.Context, every time.Duration, load func(context.Context) error, report func(error),
+) error {
 	if every <= 0 || load == nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bootsrv.ReloadPeriodically", "invalid interval %s or nil load function: pass a positive interval and a function", every)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bootsrv.ReloadPeriodically",
+			"invalid interval %s or nil load function: pass a positive interval and a function", every)
 	}
 	retry := firstRetry
 	for ctx.Err() == nil {

@@ -25,15 +25,17 @@ type httpError struct {
 // Error returns the reason that the client gets.
 func (e *httpError) Error() string { return e.reason }
 
-// retryAfterError returns an error that asks the client to retry after a time. Use the status 503 for all endpoints of booting nodes,
-// because Ignition gives up at any 4xx. Other endpoints may use 429.
+// retryAfterError returns an error that asks the client to retry after a time. Use the status 503
+// for all endpoints of booting nodes, because Ignition gives up at any 4xx. Other endpoints may use
+// 429.
 func retryAfterError(status int, after time.Duration, reason string) error {
 	seconds := ceilSeconds(after)
 	return &httpError{status: status, header: "Retry-After", value: strconv.FormatInt(seconds, 10), reason: reason}
 }
 
-// asUnavailableUnlessNotFound changes the kind of err to Unavailable (503), so that a booting node retries. Otherwise, a broken template would be
-// a client error, and end the boot. NotFound and Canceled stay.
+// asUnavailableUnlessNotFound changes the kind of err to Unavailable (503), so that a booting node
+// retries. Otherwise, a broken template would be a client error, and end the boot. NotFound and
+// Canceled stay.
 func asUnavailableUnlessNotFound(err error) error {
 	if k := lifecycle.KindOf(err); k == lifecycle.NotFound || k == lifecycle.Canceled || k == "" {
 		return err
@@ -60,8 +62,9 @@ func httpStatusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
-// writeError answers with err. For a client error or an overload, the answer has the reason. For other server errors, the answer
-// has only a number under which the log has the reason, because the endpoints are public and errors can name files and hosts.
+// writeError answers with err. For a client error or an overload, the answer has the reason. For
+// other server errors, the answer has only a number under which the log has the reason, because the
+// endpoints are public and errors can name files and hosts.
 func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err error) (bytes int64) {
 	var known *httpError
 	var reason string
@@ -113,8 +116,8 @@ func errorCauseText(err error) string {
 // sanitizeLine returns text as one line without control characters.
 func sanitizeLine(text string) string { return printable.SanitizeLine(text, maxReasonBytes) }
 
-// formatErrorBody formats a reason in the syntax of the endpoint's files, because many clients run or parse the answer without
-// checking the status.
+// formatErrorBody formats a reason in the syntax of the endpoint's files, because many clients run
+// or parse the answer without checking the status.
 func formatErrorBody(endpoint Endpoint, reason string) (media, text string) {
 	switch endpoint {
 	case Kickstart, ZTP:

@@ -15,7 +15,9 @@ import (
 
 // When the store refuses the server, the node gets 503 and not 403.
 func TestServerFailuresReturn503(t *testing.T) {
-	for _, kind := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Unavailable} {
+	for _, kind := range []lifecycle.Kind{
+		lifecycle.Denied, lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Unavailable,
+	} {
 		c := newCoreServer(t, nil)
 		c.files.setError(kind)
 		for _, path := range []string{"/kickstart/raw.ks", "/ztp/script", "/ignition/u1", "/ignition/bin"} {

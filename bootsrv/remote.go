@@ -23,11 +23,13 @@ const (
 	maxURL           = 4096            // bytes
 )
 
-// remoteConfigCache caches remote configs. Concurrent requests for a config share one fetch. A config is fresh for Limits.RemoteTTL. If
-// the next fetch fails, the old config is used for up to Limits.RemoteMaxStale, with a retry every few seconds. If the source
-// answers NotFound, the old config is dropped.
+// remoteConfigCache caches remote configs. Concurrent requests for a config share one fetch. A
+// config is fresh for Limits.RemoteTTL. If the next fetch fails, the old config is used for up to
+// Limits.RemoteMaxStale, with a retry every few seconds. If the source answers NotFound, the old
+// config is dropped.
 //
-// A URL may end in "#sha256=<hex>". The content must have that digest, and is fetched only once while it is cached.
+// A URL may end in "#sha256=<hex>". The content must have that digest, and is fetched only once
+// while it is cached.
 //
 // A remoteConfigCache is safe for concurrent use.
 type remoteConfigCache struct {
@@ -50,8 +52,11 @@ type remoteConfig struct {
 	renewing atomic.Bool // a fetch runs in the background
 }
 
-// newRemoteCache returns a remote whose cache has room for at least the largest config. l must have its defaults set.
-func newRemoteCache(sources map[string]Source, l Limits, check func(*cachedFile) error, log *slog.Logger) *remoteConfigCache {
+// newRemoteCache returns a remote whose cache has room for at least the largest config. l must have
+// its defaults set.
+func newRemoteCache(
+	sources map[string]Source, l Limits, check func(*cachedFile) error, log *slog.Logger,
+) *remoteConfigCache {
 	return &remoteConfigCache{
 		sources: sources, limits: l, check: check, log: log,
 		cache: cache.NewLRU[string, *remoteConfig](max(l.CacheBytes/4, l.RenderBytes+cache.ItemOverhead)),
@@ -61,9 +66,9 @@ func newRemoteCache(sources map[string]Source, l Limits, check func(*cachedFile)
 
 // getOrFetch returns a config, and a note if the config is outdated because its source fails.
 //
-// Errors: NotFound when the source has no such config; Unavailable, Timeout, Canceled; Precondition for problems that an
-// administrator must solve (a malformed URL, a denied host, a wrong digest), so that a booting node retries and does not give
-// up.
+// Errors: NotFound when the source has no such config; Unavailable, Timeout, Canceled; Precondition
+// for problems that an administrator must solve (a malformed URL, a denied host, a wrong digest),
+// so that a booting node retries and does not give up.
 func (c *remoteConfigCache) getOrFetch(ctx context.Context, raw string) (f *cachedFile, note string, err error) {
 	have := c.cache.Get(raw)
 	if have == nil {
@@ -95,9 +100,9 @@ func (c *remoteConfigCache) canServeStale(have *remoteConfig) bool {
 	return have.file != nil && time.Since(have.at) < c.limits.RemoteMaxStale
 }
 
-// refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, refreshConfig waits only
-// for a short time. If the last fetch failed too, refreshConfig fetches in the background and returns at once, because the source may
-// hang.
+// refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old
+// config can be used, refreshConfig waits only for a short time. If the last fetch failed too,
+// refreshConfig fetches in the background and returns at once, because the source may hang.
 func (c *remoteConfigCache) refreshConfig(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
 	t, err := c.parseConfigURL(raw)
 	if err != nil {
@@ -118,7 +123,8 @@ func (c *remoteConfigCache) refreshConfig(ctx context.Context, raw string, have 
 	defer cancel()
 	got, err := c.flights.Do(wait, raw, fetch)
 	if err != nil {
-		return have, lifecycle.KindOf(err).Errorf("a remote config did not arrive within %s: check its source: %w", patience, err)
+		return have, lifecycle.KindOf(err).Errorf("a remote config did not arrive within %s: check its source: %w",
+			patience, err)
 	}
 	return got, got.err
 }
@@ -145,11 +151,13 @@ func (c *remoteConfigCache) fetchAndCache(ctx context.Context, t remoteConfigURL
 	return got
 }
 
-// fetchAndValidate fetches and checks a config. fetchAndValidate returns a panic as an error, because hostile data must not end the server.
+// fetchAndValidate fetches and checks a config. fetchAndValidate returns a panic as an error,
+// because hostile data must not end the server.
 func (c *remoteConfigCache) fetchAndValidate(ctx context.Context, t remoteConfigURL) (f *cachedFile, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			f, err = nil, t.redactAndClassifyError(lifecycle.Internal.Errorf("the source or the compiler panicked: %v; report this bug to its author", r))
+			f, err = nil, t.redactAndClassifyError(
+				lifecycle.Internal.Errorf("the source or the compiler panicked: %v; report this bug to its author", r))
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteTimeout)
@@ -168,7 +176,8 @@ func (c *remoteConfigCache) fetchAndValidate(ctx context.Context, t remoteConfig
 	case len(data) == 0:
 		err = lifecycle.Precondition.Errorf("the file is empty")
 	case int64(len(data)) > most:
-		err = lifecycle.Precondition.Errorf("the file is larger than %d bytes: make it smaller, or raise Limits.RenderBytes", most)
+		err = lifecycle.Precondition.Errorf(
+			"the file is larger than %d bytes: make it smaller, or raise Limits.RenderBytes", most)
 	case t.pin != "" && digest != t.pin:
 		err = lifecycle.Precondition.Errorf("its SHA-256 is %s, which differs from the digest in the URL: "+
 			"find out who changed the file, then correct the file or the URL", digest)
@@ -193,7 +202,8 @@ type remoteConfigURL struct {
 	secret   []string
 }
 
-// parseConfigURL parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
+// parseConfigURL parses a URL. The errors do not quote the URL, because a malformed URL may have a
+// password anywhere.
 func (c *remoteConfigCache) parseConfigURL(raw string) (remoteConfigURL, error) {
 	bad := func(format string, args ...any) (remoteConfigURL, error) {
 		return remoteConfigURL{}, lifecycle.Precondition.Errorf("the URL of a remote config "+format, args...)
@@ -210,7 +220,9 @@ func (c *remoteConfigCache) parseConfigURL(raw string) (remoteConfigURL, error) 
 	if source == nil {
 		return bad("begins with %q, for which no source is configured", u.Scheme+"://")
 	}
-	t := remoteConfigURL{source: source, raw: raw, url: bare, redacted: redact.URL(u), secret: redact.SecretsOfURL(raw, u)}
+	t := remoteConfigURL{
+		source: source, raw: raw, url: bare, redacted: redact.URL(u), secret: redact.SecretsOfURL(raw, u),
+	}
 	if fragment != "" {
 		pin, ok := strings.CutPrefix(strings.ToLower(fragment), "sha256=")
 		if _, err := hex.DecodeString(pin); !ok || err != nil || len(pin) != 2*sha256.Size {
@@ -221,7 +233,8 @@ func (c *remoteConfigCache) parseConfigURL(raw string) (remoteConfigURL, error) 
 	return t, nil
 }
 
-// redactAndClassifyError returns an error of a source without the URL's secrets. Kinds that would end a boot become Precondition.
+// redactAndClassifyError returns an error of a source without the URL's secrets. Kinds that would
+// end a boot become Precondition.
 func (t remoteConfigURL) redactAndClassifyError(err error) error {
 	kind := lifecycle.KindOf(err)
 	switch kind {

@@ -141,7 +141,8 @@ func TestRemoteFetchIsShared(t *testing.T) {
 func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
 	down := lifecycle.OpErrorf(lifecycle.Unavailable, "test", "connection refused")
 	for name, failure := range map[string]error{
-		"unavailable": down, "denied": lifecycle.OpErrorf(lifecycle.Denied, "test", "token expired"), "other": errors.New("disk full"),
+		"unavailable": down, "denied": lifecycle.OpErrorf(lifecycle.Denied, "test", "token expired"),
+		"other": errors.New("disk full"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -152,7 +153,8 @@ func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				require.Contains(t, get.requireServed(t, remoteURL, "one"), "a config 2m0s old is served")
 				require.Equal(t, 2, s.fetchCount())
-				// A source that hangs now makes nobody wait, and is asked again every few seconds only.
+				// A source that hangs now makes nobody wait, and is asked again every few seconds
+				// only.
 				s.setResponse("", failure, time.Hour)
 				for range 4 {
 					began := time.Now()
@@ -280,7 +282,8 @@ func TestRemoteStormIsNotPassedOn(t *testing.T) {
 		var late atomic.Int32
 		for i := range 100 {
 			wg.Go(func() {
-				if _, _, _, err := get(t.Context(), fmt.Sprintf("%s?%d", remoteURL, i)); lifecycle.KindOf(err) == lifecycle.Timeout {
+				if _, _, _, err := get(t.Context(),
+					fmt.Sprintf("%s?%d", remoteURL, i)); lifecycle.KindOf(err) == lifecycle.Timeout {
 					late.Add(1)
 				}
 			})
@@ -298,7 +301,8 @@ func TestRemoteStormIsNotPassedOn(t *testing.T) {
 func TestRemoteIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: strings.Repeat("x", 1000)}
-		get := newRemoteGetter(s, bootsrv.Limits{CacheBytes: 4 * 10 * 1600, RenderBytes: 1000, RemoteTTL: time.Hour}) // a quarter: 10 configs
+		// a quarter: 10 configs
+		get := newRemoteGetter(s, bootsrv.Limits{CacheBytes: 4 * 10 * 1600, RenderBytes: 1000, RemoteTTL: time.Hour})
 		url := func(i int) string { return fmt.Sprintf("%s?%d", remoteURL, i) }
 		for i := range 20 {
 			get.requireServed(t, url(i), s.data)
@@ -358,14 +362,16 @@ func TestRemoteErrorStatuses(t *testing.T) {
 	for from, to := range map[lifecycle.Kind]lifecycle.Kind{
 		lifecycle.Invalid: lifecycle.Precondition, lifecycle.Denied: lifecycle.Precondition,
 		lifecycle.Unauthenticated: lifecycle.Precondition, lifecycle.Canceled: lifecycle.Precondition,
-		lifecycle.NotFound: lifecycle.NotFound, lifecycle.Unavailable: lifecycle.Unavailable, lifecycle.Timeout: lifecycle.Timeout,
+		lifecycle.NotFound: lifecycle.NotFound, lifecycle.Unavailable: lifecycle.Unavailable,
+		lifecycle.Timeout: lifecycle.Timeout,
 	} {
 		get := newRemoteGetter(&scriptedSource{err: lifecycle.OpErrorf(from, "test", "because")}, bootsrv.Limits{})
 		err := get.requireFailure(t, remoteURL, to)
 		require.ErrorContains(t, err, "the config https://configs.test/node.ign: because")
 	}
 	for _, url := range []string{
-		"", "node.ign", "https:///node.ign", "gopher://configs.test/", remoteURL + "#sha256=12", remoteURL + "#md5=" + strings.Repeat("0", 64),
+		"", "node.ign", "https:///node.ign", "gopher://configs.test/", remoteURL + "#sha256=12",
+		remoteURL + "#md5=" + strings.Repeat("0", 64),
 		"https://configs.test/" + strings.Repeat("x", 5000),
 	} {
 		newRemoteGetter(&scriptedSource{}, bootsrv.Limits{}).requireFailure(t, url, lifecycle.Precondition)
@@ -378,7 +384,8 @@ func TestRemoteSourceThatBreaks(t *testing.T) {
 		var none *scriptedSource
 		return "", []byte(none.data), nil
 	}), bootsrv.Limits{})
-	require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Internal), "the source or the compiler panicked")
+	require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Internal),
+		"the source or the compiler panicked")
 }
 
 func TestRemoteCallerIsCanceled(t *testing.T) {
@@ -394,7 +401,10 @@ func TestRemoteCallerIsCanceled(t *testing.T) {
 }
 
 func FuzzRemoteURL(f *testing.F) {
-	for _, url := range []string{remoteURL, remoteURL + "#sha256=" + strings.Repeat("ab", 32), "https://u:p@h/?q#f", "git+https://h/r.git//p?ref=x", "%"} {
+	for _, url := range []string{
+		remoteURL, remoteURL + "#sha256=" + strings.Repeat("ab", 32), "https://u:p@h/?q#f",
+		"git+https://h/r.git//p?ref=x", "%",
+	} {
 		f.Add(url)
 	}
 	f.Fuzz(func(t *testing.T, url string) {
@@ -404,7 +414,8 @@ func FuzzRemoteURL(f *testing.F) {
 			return "", []byte("one"), nil
 		}), bootsrv.Limits{})
 		_, data, _, err := get(t.Context(), url)
-		if err == nil && (!bytes.Equal(data, []byte("one")) || !strings.HasPrefix(url, asked) || strings.Contains(asked, "#")) {
+		if err == nil && (!bytes.Equal(data, []byte("one")) || !strings.HasPrefix(url, asked) ||
+			strings.Contains(asked, "#")) {
 			t.Errorf("%q was asked for as %q", url, asked)
 		}
 	})

@@ -17,7 +17,8 @@ type renderResult struct {
 	err error
 }
 
-// renderIfTemplate returns f, rendered for node if f is a template. node is nil for an unknown client.
+// renderIfTemplate returns f, rendered for node if f is a template. node is nil for an unknown
+// client.
 func (s *Server) renderIfTemplate(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
 	if f.raw != nil {
 		return f.raw, nil
@@ -26,11 +27,15 @@ func (s *Server) renderIfTemplate(ctx context.Context, r *request, f *cachedFile
 }
 
 // compileIgnitionConfig returns the valid Ignition config that f makes for node.
-func (s *Server) compileIgnitionConfig(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
+func (s *Server) compileIgnitionConfig(
+	ctx context.Context, r *request, f *cachedFile, node *Node,
+) (*cachedBody, error) {
 	return s.getCachedOrRender(ctx, r, f, node, compiledKind)
 }
 
-func (s *Server) getCachedOrRender(ctx context.Context, r *request, f *cachedFile, node *Node, kind cacheKind) (*cachedBody, error) {
+func (s *Server) getCachedOrRender(
+	ctx context.Context, r *request, f *cachedFile, node *Node, kind cacheKind,
+) (*cachedBody, error) {
 	key := cacheKey{kind: kind, name: f.key, version: f.version}
 	if f.tmpl != nil {
 		if f.tmpl.PerNode && node != nil {
@@ -60,8 +65,9 @@ func (s *Server) getCachedOrRender(ctx context.Context, r *request, f *cachedFil
 	return &m.cachedBody, m.err
 }
 
-// renderAndCache renders and compiles f, and caches the result. Precondition errors are cached too, because only a change of the file or
-// node can remove them. Otherwise, thousands of retrying nodes could overload the server.
+// renderAndCache renders and compiles f, and caches the result. Precondition errors are cached too,
+// because only a change of the file or node can remove them. Otherwise, thousands of retrying nodes
+// could overload the server.
 func (s *Server) renderAndCache(key *cacheKey, f *cachedFile, node *Node) *renderResult {
 	b, err := f.raw, error(nil)
 	if f.tmpl != nil {
@@ -113,8 +119,8 @@ func toTemplateNode(n *Node) *render.Node {
 	}
 }
 
-// runIgnitionCompiler compiles b to an Ignition config. Contents that are known to be valid are not parsed again, because parsing takes a
-// millisecond.
+// runIgnitionCompiler compiles b to an Ignition config. Contents that are known to be valid are not
+// parsed again, because parsing takes a millisecond.
 func (s *Server) runIgnitionCompiler(name string, b *cachedBody) (*cachedBody, error) {
 	id := sha256.Sum256(append(b.digest[:len(b.digest):len(b.digest)], path.Ext(name)...))
 	if s.validDigests.contains(id) {
@@ -125,7 +131,8 @@ func (s *Server) runIgnitionCompiler(name string, b *cachedBody) (*cachedBody, e
 	case err != nil:
 		return nil, lifecycle.Precondition.Errorf("%s: %w", name, err)
 	case int64(len(data)) > s.cfg.Limits.RenderBytes:
-		return nil, lifecycle.Precondition.Errorf("%s makes more than %d bytes: make it shorter, or raise Limits.RenderBytes",
+		return nil, lifecycle.Precondition.Errorf(
+			"%s makes more than %d bytes: make it shorter, or raise Limits.RenderBytes",
 			name, s.cfg.Limits.RenderBytes)
 	case !bytes.Equal(data, b.data):
 		return newCachedBody(data), nil // a translation, which must be made again each time
@@ -134,7 +141,10 @@ func (s *Server) runIgnitionCompiler(name string, b *cachedBody) (*cachedBody, e
 	return b, nil
 }
 
-// digestSet records the digests of valid contents for longer than the cache keeps the contents, because parsing is the most expensive part of a request. A digestSet holds at most 2*size digests. When the newer half is full, the older half is removed. A digestSet is safe for concurrent use.
+// digestSet records the digests of valid contents for longer than the cache keeps the contents,
+// because parsing is the most expensive part of a request. A digestSet holds at most 2*size
+// digests. When the newer half is full, the older half is removed. A digestSet is safe for
+// concurrent use.
 type digestSet struct {
 	size int
 

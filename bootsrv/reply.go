@@ -21,8 +21,8 @@ func newCachedBody(data []byte) *cachedBody {
 	return &cachedBody{data: data, digest: sum, etag: head[:tag], length: head[tag:]}
 }
 
-// writeReply writes a reply. If the file cannot be read to its end, the connection breaks, so that the client does not take the
-// answer for complete.
+// writeReply writes a reply. If the file cannot be read to its end, the connection breaks, so that
+// the client does not take the answer for complete.
 func (s *Server) writeReply(w http.ResponseWriter, r *request, p *reply) (status int, written int64, etag string) {
 	slow := s.newWriteDeadline(w)
 	defer slow.flushAndClear()
@@ -54,7 +54,8 @@ func (s *Server) writeReply(w http.ResponseWriter, r *request, p *reply) (status
 	} else {
 		content = p.file.Body
 	}
-	http.ServeContent(t, r.Request, "", time.Time{}, content) // no date, because a restored file can be older than the client's copy
+	// no date, because a restored file can be older than the client's copy
+	http.ServeContent(t, r.Request, "", time.Time{}, content)
 	return t.status, t.written, etag
 }
 
@@ -63,8 +64,8 @@ func isConditionalRequest(h http.Header) bool {
 	return h["Range"] != nil || h["If-None-Match"] != nil || h["If-Match"] != nil
 }
 
-// writeFullBody writes a complete body. This is the fast path for nearly all requests of a boot storm, with prepared headers and a
-// single write.
+// writeFullBody writes a complete body. This is the fast path for nearly all requests of a boot
+// storm, with prepared headers and a single write.
 func writeFullBody(w http.ResponseWriter, r *request, b *cachedBody) (written int64) {
 	if r.Method == http.MethodHead {
 		w.WriteHeader(http.StatusOK)
@@ -74,7 +75,8 @@ func writeFullBody(w http.ResponseWriter, r *request, b *cachedBody) (written in
 	return int64(n)
 }
 
-// fileETag returns the strong ETag for a version. A version with characters that an ETag cannot have is hashed.
+// fileETag returns the strong ETag for a version. A version with characters that an ETag cannot
+// have is hashed.
 func fileETag(version string) string {
 	for i := range len(version) {
 		if c := version[i]; c <= ' ' || c > '~' || c == '"' {
@@ -85,7 +87,8 @@ func fileETag(version string) string {
 	return `"` + version + `"`
 }
 
-// writeDeadline limits the time for the next write to a client. A writeDeadline belongs to one request.
+// writeDeadline limits the time for the next write to a client. A writeDeadline belongs to one
+// request.
 type writeDeadline struct {
 	rc      http.ResponseController
 	timeout time.Duration
@@ -95,17 +98,20 @@ func (s *Server) newWriteDeadline(w http.ResponseWriter) writeDeadline {
 	return writeDeadline{*http.NewResponseController(w), s.cfg.Limits.WriteTimeout}
 }
 
-// extendTimeout restarts the time limit. Errors are ignored, because some ResponseWriters, such as those of tests, have no deadlines.
+// extendTimeout restarts the time limit. Errors are ignored, because some ResponseWriters, such as
+// those of tests, have no deadlines.
 func (d writeDeadline) extendTimeout() { _ = d.rc.SetWriteDeadline(time.Now().Add(d.timeout)) }
 
-// flushAndClear flushes the buffers, and then removes the deadline, because the connection may serve other handlers next.
+// flushAndClear flushes the buffers, and then removes the deadline, because the connection may
+// serve other handlers next.
 func (d writeDeadline) flushAndClear() {
 	_ = d.rc.Flush()
 	_ = d.rc.SetWriteDeadline(time.Time{})
 }
 
-// countingResponseWriter is a ResponseWriter that counts the written bytes, and extends the deadline before each write. ReadFrom lets the
-// ResponseWriter see that the source is a file, so that the kernel can copy it.
+// countingResponseWriter is a ResponseWriter that counts the written bytes, and extends the
+// deadline before each write. ReadFrom lets the ResponseWriter see that the source is a file, so
+// that the kernel can copy it.
 type countingResponseWriter struct {
 	http.ResponseWriter
 	deadline writeDeadline

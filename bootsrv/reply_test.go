@@ -36,19 +36,41 @@ func TestTransfer(t *testing.T) {
 			"X-Content-Type-Options": {"nosniff"}, "Cache-Control": {"private, no-cache"}}},
 		{"body not changed", "/kickstart/host.ks", []string{"If-None-Match", tag}, 304, "", http.Header{"Etag": {tag}}},
 		{"body not changed, weak", "/kickstart/host.ks", []string{"If-None-Match", `"x", W/` + tag}, 304, "", nil},
-		{"body changed", "/kickstart/host.ks", []string{"If-None-Match", `"x"`}, 200, "host n1 of https://head at 10.0.0.1", nil},
+		{
+			"body changed", "/kickstart/host.ks", []string{"If-None-Match", `"x"`}, 200,
+			"host n1 of https://head at 10.0.0.1", nil,
+		},
 		{"body is another", "/kickstart/host.ks", []string{"If-Match", `"x"`}, 412, "", nil},
-		{"body is that", "/kickstart/host.ks", []string{"If-Match", tag}, 200, "host n1 of https://head at 10.0.0.1", nil},
-		{"part of a body", "/kickstart/host.ks", []string{"Range", "bytes=5-6"}, 206, "n1", http.Header{"Content-Range": {"bytes 5-6/35"}}},
-		{"part of a body that is another", "/kickstart/host.ks", []string{"Range", "bytes=5-6", "If-Range", `"x"`}, 200, "host n1 of https://head at 10.0.0.1", nil},
-		{"part that is not there", "/kickstart/host.ks", []string{"Range", "bytes=99-"}, 416, "invalid range: failed to overlap\n", http.Header{"Content-Range": {"bytes */35"}}},
+		{
+			"body is that", "/kickstart/host.ks", []string{"If-Match", tag}, 200,
+			"host n1 of https://head at 10.0.0.1", nil,
+		},
+		{
+			"part of a body", "/kickstart/host.ks", []string{"Range", "bytes=5-6"}, 206, "n1",
+			http.Header{"Content-Range": {"bytes 5-6/35"}},
+		},
+		{
+			"part of a body that is another", "/kickstart/host.ks", []string{"Range", "bytes=5-6", "If-Range", `"x"`},
+			200, "host n1 of https://head at 10.0.0.1", nil,
+		},
+		{
+			"part that is not there", "/kickstart/host.ks", []string{"Range", "bytes=99-"}, 416,
+			"invalid range: failed to overlap\n", http.Header{"Content-Range": {"bytes */35"}},
+		},
 		{"file", "/ignition/bin", nil, 200, "for aarch64", http.Header{
-			"Etag": {`"v1"`}, "Content-Length": {"11"}, "Content-Type": {"application/octet-stream"}, "Accept-Ranges": {"bytes"},
+			"Etag": {`"v1"`}, "Content-Length": {"11"}, "Content-Type": {"application/octet-stream"},
+			"Accept-Ranges":          {"bytes"},
 			"X-Content-Type-Options": {"nosniff"}}},
-		{"file that is older than what the client has", "/ignition/bin", []string{"If-Modified-Since", "Fri, 02 Jan 2099 03:04:05 GMT"}, 200, "for aarch64", nil},
+		{
+			"file that is older than what the client has", "/ignition/bin",
+			[]string{"If-Modified-Since", "Fri, 02 Jan 2099 03:04:05 GMT"}, 200, "for aarch64", nil,
+		},
 		{"file not changed", "/ignition/bin", []string{"If-None-Match", `"v1"`}, 304, "", nil},
 		{"end of a file", "/ignition/bin", []string{"Range", "bytes=-7"}, 206, "aarch64", nil},
-		{"end of a file that is that", "/ignition/bin", []string{"Range", "bytes=-7", "If-Range", `"v1"`}, 206, "aarch64", nil},
+		{
+			"end of a file that is that", "/ignition/bin", []string{"Range", "bytes=-7", "If-Range", `"v1"`}, 206,
+			"aarch64", nil,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			w := c.get("10.0.0.1", test.path, test.header...)
@@ -57,7 +79,8 @@ func TestTransfer(t *testing.T) {
 				require.Equal(t, v, w.Header()[k], k)
 			}
 			head := c.sendRequest("HEAD", "10.0.0.1", test.path, test.header...)
-			c.requireResponse(head, test.status, strings.TrimSuffix(test.body, test.body)+bodyAfterHead(test.status, test.body))
+			c.requireResponse(head, test.status,
+				strings.TrimSuffix(test.body, test.body)+bodyAfterHead(test.status, test.body))
 			require.Equal(t, w.Header()["Etag"], head.Header()["Etag"])
 			if test.status == 200 {
 				require.Equal(t, w.Header()["Content-Length"], head.Header()["Content-Length"])
@@ -74,7 +97,8 @@ func bodyAfterHead(status int, body string) string {
 	return ""
 }
 
-// fileWriter is a ResponseWriter with ReadFrom, like that of net/http, that inspects the reader it gets.
+// fileWriter is a ResponseWriter with ReadFrom, like that of net/http, that inspects the reader it
+// gets.
 type fileWriter struct {
 	*httptest.ResponseRecorder
 	files, other int
@@ -151,11 +175,15 @@ func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 		web := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
 		go func() { _ = web.Serve(l) }()
 		defer web.Close()
-		client := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		client := &http.Client{Transport: &http.Transport{DialContext: func(
+			context.Context, string, string,
+		) (net.Conn, error) {
 			return l.dial(), nil
 		}}}
 		defer client.CloseIdleConnections()
-		for _, test := range [][2]string{{"/kickstart/raw.ks", "raw text"}, {"/slow", "late"}, {"/kickstart/absent", ""}, {"/slow", "late"}} {
+		for _, test := range [][2]string{
+			{"/kickstart/raw.ks", "raw text"}, {"/slow", "late"}, {"/kickstart/absent", ""}, {"/slow", "late"},
+		} {
 			resp, err := client.Get("http://head" + test[0])
 			require.NoError(t, err)
 			body, err := io.ReadAll(resp.Body)

@@ -15,9 +15,9 @@ const (
 	maxSegmentBytes = 255 // per decoded segment; the limit of common file systems
 )
 
-// routeRequest sets the endpoint of r and the names in its path, and returns the handler. routeRequest does not use [http.ServeMux], which
-// decodes the parts of a path, so that "..%2f..%2fetc" would become a name. Errors: NotFound, and a refusal with 405 for a
-// wrong method.
+// routeRequest sets the endpoint of r and the names in its path, and returns the handler.
+// routeRequest does not use [http.ServeMux], which decodes the parts of a path, so that
+// "..%2f..%2fetc" would become a name. Errors: NotFound, and a refusal with 405 for a wrong method.
 func routeRequest(r *request) (handler, error) {
 	var segments [maxSegments]string
 	n, ok := splitAndDecodePath(r.URL.EscapedPath(), &segments)
@@ -33,8 +33,8 @@ func routeRequest(r *request) (handler, error) {
 
 var errNoRoute = lifecycle.NotFound.Errorf("unknown path: see the list of endpoints in the documentation of bootsrv")
 
-// splitAndDecodePath splits an escaped path into its segments, and decodes each once. splitAndDecodePath reports false if a segment is not a plain name,
-// or if there are too many.
+// splitAndDecodePath splits an escaped path into its segments, and decodes each once.
+// splitAndDecodePath reports false if a segment is not a plain name, or if there are too many.
 func splitAndDecodePath(path string, segments *[maxSegments]string) (n int, ok bool) {
 	path, ok = strings.CutPrefix(path, "/")
 	if !ok {
@@ -60,8 +60,8 @@ func splitAndDecodePath(path string, segments *[maxSegments]string) (n int, ok b
 	return n, true
 }
 
-// decodePathSegment decodes one segment, and reports whether the segment is a plain name: printable, without slashes and backslashes, not
-// "." or "..", and not too long.
+// decodePathSegment decodes one segment, and reports whether the segment is a plain name:
+// printable, without slashes and backslashes, not "." or "..", and not too long.
 func decodePathSegment(segment string) (string, bool) {
 	if strings.IndexByte(segment, '%') >= 0 {
 		decoded, err := url.PathUnescape(segment)
@@ -86,7 +86,8 @@ func decodePathSegment(segment string) (string, bool) {
 
 func isForbiddenNameRune(c rune) bool { return !unicode.IsPrint(c) || c == '\\' || c == '/' }
 
-// matchEndpoint sets the endpoint and the names of r, and returns the handler, or nil for an unknown path.
+// matchEndpoint sets the endpoint and the names of r, and returns the handler, or nil for an
+// unknown path.
 func matchEndpoint(r *request, path []string) handler {
 	switch {
 	case len(path) == 2 && path[0] == "ignition" && path[1] == "bin":
@@ -127,7 +128,8 @@ func matchInstallEndpoint(r *request, path []string) handler {
 	return nil
 }
 
-// matchDownloadEndpoint parses the path of a download. The query has the type and architecture if the path does not.
+// matchDownloadEndpoint parses the path of a download. The query has the type and architecture if
+// the path does not.
 func matchDownloadEndpoint(r *request, path []string) handler {
 	r.endpoint, r.name = Download, path[len(path)-1]
 	if len(path) > 1 {

@@ -62,10 +62,13 @@ func TestRoute(t *testing.T) {
 
 func TestRouteRefusesInvalidNames(t *testing.T) {
 	for _, target := range []string{
-		"/", "/kickstart", "/kickstart/", "/kickstart//", "//kickstart/a", "/kickstart/a/", "/kickstart/a/b", "/Kickstart/a",
+		"/", "/kickstart", "/kickstart/", "/kickstart//", "//kickstart/a", "/kickstart/a/", "/kickstart/a/b",
+		"/Kickstart/a",
 		"/kickstart/.", "/kickstart/..", "/kickstart/%2e%2e", "/kickstart/%2E", "/kickstart/..%2f..%2fetc%2fpasswd",
-		"/kickstart/a%2fb", "/kickstart/a%5cb", "/kickstart/a%00", "/kickstart/a%0ab", "/kickstart/a%7f", "/kickstart/%ff",
-		"/kickstart/%c2%85", "/kickstart/%e2%80%ae", "/kickstart/" + strings.Repeat("x", 256), "/kickstart/../kickstart/a",
+		"/kickstart/a%2fb", "/kickstart/a%5cb", "/kickstart/a%00", "/kickstart/a%0ab", "/kickstart/a%7f",
+		"/kickstart/%ff",
+		"/kickstart/%c2%85", "/kickstart/%e2%80%ae", "/kickstart/" + strings.Repeat("x", 256),
+		"/kickstart/../kickstart/a",
 		"/ztp", "/ztp/script/", "/ztp/other", "/ignition/", "/ignition/a/b", "/install", "/install/", "/install/head",
 		"/install/head/other", "/install/client", "/install/client/download", "/install/client/download/",
 		"/install/client/download/a/b/c/d", "/api/v1", "/api/v1/", "/api/v2/ztp/script", "/api/v1/api/v1/ztp/script",
@@ -93,7 +96,8 @@ func TestRouteMethods(t *testing.T) {
 }
 
 func FuzzPlainNames(f *testing.F) {
-	for _, seed := range []string{"/kickstart/a", "/kickstart/%2e%2e", "/api/v1/download/rpm/x/y", "/ignition/%2541?arch=x",
+	for _, seed := range []string{"/kickstart/a", "/kickstart/%2e%2e", "/api/v1/download/rpm/x/y",
+		"/ignition/%2541?arch=x",
 		"/install/client/download/a?pkg=%00", "//", "/%", "/kickstart/a%2fb", "/kickstart/..;/a"} {
 		f.Add("GET", seed)
 	}
@@ -112,7 +116,8 @@ func FuzzPlainNames(f *testing.F) {
 			return
 		}
 		for _, name := range []string{got.Name} {
-			if name == "." || name == ".." || len(name) > 255 || !utf8.ValidString(name) || strings.ContainsAny(name, "/\\\x00") ||
+			if name == "." || name == ".." || len(name) > 255 || !utf8.ValidString(name) ||
+				strings.ContainsAny(name, "/\\\x00") ||
 				strings.ContainsFunc(name, unicode.IsControl) {
 				t.Fatalf("%q is no plain name", name)
 			}

@@ -20,8 +20,9 @@ import (
 // maxValidDigests is the size of Server.validDigests, in digests of 32 bytes.
 const maxValidDigests = 1 << 17
 
-// Server is an [http.Handler] that serves booting nodes. A Server is safe for concurrent use. Make one with [New]; mount it at
-// the root of a host, or below a prefix with [http.StripPrefix]; call [Server.Close] after the HTTP server has shut down.
+// Server is an [http.Handler] that serves booting nodes. A Server is safe for concurrent use. Make
+// one with [New]; mount it at the root of a host, or below a prefix with [http.StripPrefix]; call
+// [Server.Close] after the HTTP server has shut down.
 type Server struct {
 	cfg        Config // with the defaults of Limits
 	err        error  // the problem of a bad configuration
@@ -44,7 +45,8 @@ type Server struct {
 
 var _ http.Handler = (*Server)(nil)
 
-// New returns a server, and does no I/O. With a bad configuration (see [Config.Check]), all endpoints answer 503.
+// New returns a server, and does no I/O. With a bad configuration (see [Config.Check]), all
+// endpoints answer 503.
 func New(cfg Config) *Server {
 	cfg.Limits = cfg.Limits.withDefaults()
 	if len(cfg.Packages) == 0 {
@@ -53,12 +55,13 @@ func New(cfg Config) *Server {
 	l := cfg.Limits
 	s := &Server{
 		cfg: cfg, err: cfg.Check(), log: cfg.Log, startedAt: time.Now(), baseURL: strings.TrimSuffix(cfg.BaseURL, "/"),
-		retryAfter:   strconv.FormatInt(ceilSeconds(l.RetryAfter), 10),
-		conns:        connTracker{limit: ratelimit.NewConcurrencyLimiter(l.Connections, l.connectionsPerClient())},
-		bodies:       ratelimit.NewConcurrencyLimiter(l.Concurrent, l.PerClient),
-		files:        ratelimit.NewConcurrencyLimiter(l.Transfers, l.PerClient),
-		cache:        cache.NewLRU[cacheKey, any](l.CacheBytes),
-		flights:      cache.SingleFlight[cacheKey, any]{Limit: l.Concurrent + l.Transfers}, // a hung read keeps a thread
+		retryAfter: strconv.FormatInt(ceilSeconds(l.RetryAfter), 10),
+		conns:      connTracker{limit: ratelimit.NewConcurrencyLimiter(l.Connections, l.connectionsPerClient())},
+		bodies:     ratelimit.NewConcurrencyLimiter(l.Concurrent, l.PerClient),
+		files:      ratelimit.NewConcurrencyLimiter(l.Transfers, l.PerClient),
+		cache:      cache.NewLRU[cacheKey, any](l.CacheBytes),
+		// a hung read keeps a thread
+		flights:      cache.SingleFlight[cacheKey, any]{Limit: l.Concurrent + l.Transfers},
 		conversions:  packages.NewConversionPool(),
 		validDigests: digestSet{size: maxValidDigests},
 	}
@@ -86,7 +89,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if err := s.dispatchRequest(w, r, &f); err != nil {
 		left := isClientGone(hr) // before the answer: a client may hang up as soon as it has read the refusal
 		f.Status, f.Note = httpStatusOf(err), sanitizeLine(err.Error())
-		f.Bytes = s.writeError(w, r, f.Status, err) // also if the client has left: without a written answer, net/http sends an empty 200
+		// also if the client has left: without a written answer, net/http sends an empty 200
+		f.Bytes = s.writeError(w, r, f.Status, err)
 		if left {
 			f.Status, f.Note = statusClientClosed, "the client left"
 		}
@@ -97,16 +101,18 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	}
 }
 
-// setBodyDeadline limits the time to read the request's body. Otherwise, net/http could wait for ever for the body before it writes
-// the answer, and the request would keep its slot.
+// setBodyDeadline limits the time to read the request's body. Otherwise, net/http could wait for
+// ever for the body before it writes the answer, and the request would keep its slot.
 func (s *Server) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.cfg.Limits.WriteTimeout)) // net/http removes the deadline
+	// net/http removes the deadline
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.cfg.Limits.WriteTimeout))
 	if r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close")
 	}
 }
 
-// statusClientClosed is the status in the audit for a client that disconnected before the answer. The server never sends statusClientClosed.
+// statusClientClosed is the status in the audit for a client that disconnected before the answer.
+// The server never sends statusClientClosed.
 const statusClientClosed = 499
 
 func isClientGone(r *http.Request) bool { return errors.Is(r.Context().Err(), context.Canceled) }
@@ -151,18 +157,20 @@ func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *FetchReco
 }
 
 func (s *Server) overloadError() error {
-	return retryAfterError(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter, "too many concurrent requests: retry later")
+	return retryAfterError(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter,
+		"too many concurrent requests: retry later")
 }
 
 // newRequestID returns a number under which a request can be found in the log.
 func newRequestID() string { return strconv.FormatUint(rand.Uint64(), 36) }
 
-// LostAuditRecords returns the number of fetches without a completed call of Config.Audit: the queue was full, the server was closed, or
-// Audit panicked.
+// LostAuditRecords returns the number of fetches without a completed call of Config.Audit: the
+// queue was full, the server was closed, or Audit panicked.
 func (s *Server) LostAuditRecords() int64 { return s.audit.lost.Load() }
 
-// Close cancels running conversions of packages, and waits until Config.Audit was called for all queued fetches. Later fetches
-// are counted as lost. Errors: Timeout and Canceled when ctx ends first.
+// Close cancels running conversions of packages, and waits until Config.Audit was called for all
+// queued fetches. Later fetches are counted as lost. Errors: Timeout and Canceled when ctx ends
+// first.
 func (s *Server) Close(ctx context.Context) error {
 	return lifecycle.WrapOp(errors.Join(s.conversions.Close(ctx), s.audit.drainAndClose(ctx)), "bootsrv.Close")
 }

@@ -49,7 +49,8 @@ func TestGate(t *testing.T) {
 
 func TestUnconfiguredEndpointsReturn404(t *testing.T) {
 	s := bootsrv.New(bootsrv.Config{})
-	for _, path := range []string{"/kickstart/a", "/ztp/script", "/ignition/bin", "/ignition/a", "/install/head/cw-install",
+	for _, path := range []string{"/kickstart/a", "/ztp/script", "/ignition/bin", "/ignition/a",
+		"/install/head/cw-install",
 		"/install/repo", "/install/client/download/a"} {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
@@ -163,12 +164,14 @@ func (w *blockingWriter) Write(p []byte) (int, error) {
 	return w.ResponseRecorder.Write(p)
 }
 
-// A text that is too large for the cache takes a transfer slot, and frees its slot for small bodies.
+// A text that is too large for the cache takes a transfer slot, and frees its slot for small
+// bodies.
 func TestLargeTextsAreTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })
 		hold := make(chan struct{})
-		go c.ServeHTTP(&blockingWriter{httptest.NewRecorder(), hold}, httptest.NewRequest(http.MethodGet, "/kickstart/large.ks", nil))
+		go c.ServeHTTP(&blockingWriter{httptest.NewRecorder(), hold},
+			httptest.NewRequest(http.MethodGet, "/kickstart/large.ks", nil))
 		synctest.Wait()
 		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
 		require.Equal(t, 503, c.get("10.0.0.1", "/kickstart/large.ks").Code)

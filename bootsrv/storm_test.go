@@ -21,16 +21,18 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// stormConfig knows the nodes of a storm: each has an address, a ZTP script, an Ignition config and a kickstart file of
-// its own.
+// stormConfig knows the nodes of a storm: each has an address, a ZTP script, an Ignition config and
+// a kickstart file of its own.
 func stormConfig(tb testing.TB) bootsrv.Config {
 	tb.Helper()
 	nodes := make([]bootsrv.Node, stormNodes)
 	for i := range nodes {
 		nodes[i] = bootsrv.Node{
-			Name: fmt.Sprintf("n%d", i), UID: fmt.Sprintf("uid-%d", i), Addrs: []netip.Addr{stormAddr(i)}, Arch: "x86_64",
+			Name: fmt.Sprintf("n%d", i), UID: fmt.Sprintf("uid-%d", i), Addrs: []netip.Addr{stormAddr(i)},
+			Arch: "x86_64",
 			Attributes: map[string]string{
-				"_boot_config": "ztp:ztp.sh", "_ignition": "node.ign", "gateway": "10.0.0.254", "hostname_url": fmt.Sprintf("data:,n%d", i),
+				"_boot_config": "ztp:ztp.sh", "_ignition": "node.ign", "gateway": "10.0.0.254",
+				"hostname_url": fmt.Sprintf("data:,n%d", i),
 			},
 		}
 	}
@@ -55,7 +57,8 @@ func stormTargets(i int) [][2]string {
 	}
 }
 
-// stormNode simulates a booting node. Like Ignition, it retries a 5xx after 200 ms, doubling up to 5 s, and gives up at any other refusal.
+// stormNode simulates a booting node. Like Ignition, it retries a 5xx after 200 ms, doubling up to
+// 5 s, and gives up at any other refusal.
 type stormNode struct {
 	number int
 	dial   func() (net.Conn, error)
@@ -113,7 +116,8 @@ func (n *stormNode) get(target string) (status int, body []byte, err error) {
 		}
 		n.read = bufio.NewReaderSize(n.conn, 1024)
 	}
-	_, err = fmt.Fprintf(n.conn, "GET %s HTTP/1.1\r\nHost: head1\r\nX-Forwarded-For: %s\r\n\r\n", target, stormAddr(n.number))
+	_, err = fmt.Fprintf(n.conn, "GET %s HTTP/1.1\r\nHost: head1\r\nX-Forwarded-For: %s\r\n\r\n", target,
+		stormAddr(n.number))
 	if err != nil {
 		return 0, nil, err
 	}
@@ -129,7 +133,8 @@ func (n *stormNode) get(target string) (status int, body []byte, err error) {
 	return resp.StatusCode, body, err
 }
 
-// runBootStorm boots all nodes, which start at random moments of the given time, and returns how often they asked.
+// runBootStorm boots all nodes, which start at random moments of the given time, and returns how
+// often they asked.
 func runBootStorm(tb testing.TB, dial func() (net.Conn, error), spread time.Duration) (tries int64) {
 	tb.Helper()
 	errs := make([]error, stormNodes)
@@ -148,7 +153,8 @@ func runBootStorm(tb testing.TB, dial func() (net.Conn, error), spread time.Dura
 	return asked.Load()
 }
 
-// TestStorm boots 5,000 nodes over loopback, which start within one second and send five requests each. No node is told to retry. The duration is logged, but not asserted.
+// TestStorm boots 5,000 nodes over loopback, which start within one second and send five requests
+// each. No node is told to retry. The duration is logged, but not asserted.
 func TestStorm(t *testing.T) {
 	if testing.Short() {
 		t.Skip("boots thousands of nodes")
@@ -183,7 +189,8 @@ func (g *slowGate) Admit(context.Context, *bootsrv.Node, netip.Addr, string) (st
 	return "", nil
 }
 
-// TestStormCapped boots the same nodes with only 64 slots. Most must retry repeatedly, and all boot in the end.
+// TestStormCapped boots the same nodes with only 64 slots. Most must retry repeatedly, and all boot
+// in the end.
 func TestStormCapped(t *testing.T) {
 	if testing.Short() {
 		t.Skip("boots thousands of nodes")

@@ -21,9 +21,10 @@ type URLConfig struct {
 	AllowHTTP bool        // allow http:// URLs, whose content anybody on the network can read and change
 }
 
-// URLSource is a [Source] of https:// URLs. A URL's user and password are sent only to the URL's host. Errors contain neither
-// the credentials nor the query. A URLSource follows up to three redirects to hosts that [Egress] allows, but never from https
-// to http. A URLSource keeps no connections, and need not be closed. A URLSource is safe for concurrent use.
+// URLSource is a [Source] of https:// URLs. A URL's user and password are sent only to the URL's
+// host. Errors contain neither the credentials nor the query. A URLSource follows up to three
+// redirects to hosts that [Egress] allows, but never from https to http. A URLSource keeps no
+// connections, and need not be closed. A URLSource is safe for concurrent use.
 type URLSource struct {
 	cfg       URLConfig
 	transport *http.Transport
@@ -41,12 +42,13 @@ const (
 	fetchTimeout = time.Minute // maximum time of a fetch
 )
 
-// Fetch returns the content of a URL, and the last part of the URL's path as the name. The server's headers for the type and
-// name are ignored.
+// Fetch returns the content of a URL, and the last part of the URL's path as the name. The server's
+// headers for the type and name are ignored.
 //
-// Errors: Invalid for a malformed URL, or one with a fragment; Denied for a host or address that is not allowed, for a refused
-// redirect, and for the statuses 401 and 403; NotFound for 404 and 410; Unavailable for other statuses, failed connections, and
-// answers of more than limit bytes; Timeout; Canceled.
+// Errors: Invalid for a malformed URL, or one with a fragment; Denied for a host or address that is
+// not allowed, for a refused redirect, and for the statuses 401 and 403; NotFound for 404 and 410;
+// Unavailable for other statuses, failed connections, and answers of more than limit bytes;
+// Timeout; Canceled.
 func (s *URLSource) Fetch(ctx context.Context, rawURL string, limit int64) (name string, data []byte, err error) {
 	name, data, err = s.fetchURL(ctx, rawURL, limit)
 	if err != nil {
@@ -69,8 +71,8 @@ func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (s
 	return path.Base("/" + u.Path), data, err
 }
 
-// Copy writes the content of a URL to w, without unpacking compressed content. The errors are those of [URLSource.Fetch]. After
-// an error, w may have a part of the content. Only ctx limits the time.
+// Copy writes the content of a URL to w, without unpacking compressed content. The errors are those
+// of [URLSource.Fetch]. After an error, w may have a part of the content. Only ctx limits the time.
 func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit int64) error {
 	_, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // copyLimitedResponseBody does
 	if err == nil {
@@ -79,7 +81,8 @@ func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit 
 	return lifecycle.WrapOp(err, "bootsrv.URLSource.Copy")
 }
 
-// getFollowingRedirects requests a URL, and follows redirects. getFollowingRedirects returns the original URL.
+// getFollowingRedirects requests a URL, and follows redirects. getFollowingRedirects returns the
+// original URL.
 func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*url.URL, *http.Response, error) {
 	asked, err := s.parseAllowedURL(rawURL)
 	if err != nil {
@@ -100,7 +103,8 @@ func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*
 		u.Host, maxRedirects)
 }
 
-// parseAllowedURL parses and checks a URL. The errors do not quote the URL, which may have a password anywhere.
+// parseAllowedURL parses and checks a URL. The errors do not quote the URL, which may have a
+// password anywhere.
 func (s *URLSource) parseAllowedURL(rawURL string) (*url.URL, error) {
 	bad := func(why string) (*url.URL, error) {
 		return nil, lifecycle.Invalid.Errorf("the URL %s", why)
@@ -147,14 +151,15 @@ func (s *URLSource) sendGetRequest(ctx context.Context, u *url.URL) (*http.Respo
 
 func isRedirect(status int) bool {
 	switch status {
-	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect,
+		http.StatusPermanentRedirect:
 		return true
 	}
 	return false
 }
 
-// resolveRedirect returns the target of a redirect, or an error if the target is not allowed. The target gets the credentials only if
-// its scheme, host and port are the same.
+// resolveRedirect returns the target of a redirect, or an error if the target is not allowed. The
+// target gets the credentials only if its scheme, host and port are the same.
 func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	refused := func(why string) (*url.URL, error) {
 		return nil, lifecycle.Denied.Errorf("%s redirects %s: use the final URL", from.Host, why)
@@ -222,12 +227,13 @@ func checkHTTPStatusOK(resp *http.Response) error {
 	return answered(lifecycle.Unavailable, "check the server")
 }
 
-// checkBodyComplete returns an error unless n bytes, read with the error err, are the complete answer.
+// checkBodyComplete returns an error unless n bytes, read with the error err, are the complete
+// answer.
 func checkBodyComplete(ctx context.Context, resp *http.Response, n, limit int64, err error) error {
 	switch {
 	case ctx.Err() != nil:
-		// An answer that ends after ctx may be incomplete, even if err is nil: the server may have noticed the closed
-		// connection.
+		// An answer that ends after ctx may be incomplete, even if err is nil: the server may have
+		// noticed the closed connection.
 		return classifyNetworkError(ctx, ctx.Err())
 	case n > limit || resp.ContentLength > limit:
 		return lifecycle.Unavailable.Errorf("%s answers with more than %d bytes: make it smaller, or raise the limit",
@@ -238,8 +244,8 @@ func checkBodyComplete(ctx context.Context, resp *http.Response, n, limit int64,
 	return nil
 }
 
-// decompressResponse returns the content of an answer, unpacked if necessary. Some servers send compressed content although the
-// request does not allow it.
+// decompressResponse returns the content of an answer, unpacked if necessary. Some servers send
+// compressed content although the request does not allow it.
 func decompressResponse(resp *http.Response, limit int64) (io.Reader, error) {
 	switch encoding := strings.ToLower(resp.Header.Get("Content-Encoding")); encoding {
 	case "", "identity":

@@ -27,7 +27,8 @@ import (
 
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
 
-// configServer is a server of configs over TLS, under the names configs.test and 127.0.0.1, and a source that may ask it.
+// configServer is a server of configs over TLS, under the names configs.test and 127.0.0.1, and a
+// source that may ask it.
 type configServer struct {
 	*httptest.Server
 	names *fakeDNSServer
@@ -47,8 +48,11 @@ func newConfigServer(t *testing.T, handler http.HandlerFunc) *configServer {
 	_, port, err := net.SplitHostPort(srv.Listener.Addr().String())
 	require.NoError(t, err)
 	return &configServer{Server: srv, names: names, port: port, cfg: bootsrv.URLConfig{
-		Egress: bootsrv.Egress{Hosts: []string{"example.com", ".example.com", "127.0.0.1"}, Private: loopback, Resolver: names.newResolver()},
-		TLS:    &tls.Config{RootCAs: pool},
+		Egress: bootsrv.Egress{
+			Hosts: []string{"example.com", ".example.com", "127.0.0.1"}, Private: loopback,
+			Resolver: names.newResolver(),
+		},
+		TLS: &tls.Config{RootCAs: pool},
 	}}
 }
 
@@ -73,7 +77,8 @@ func TestURLSource(t *testing.T) {
 		user, password, _ := r.BasicAuth()
 		w.Header().Set("Content-Type", "text/html")
 		w.Header().Set("Content-Disposition", "attachment; filename=evil.butane")
-		_, _ = fmt.Fprintf(w, "%s %s %s %s %s %s", strings.Split(r.Host, ":")[0], r.URL, user, password, r.Header["Accept-Encoding"], r.Header["Referer"])
+		_, _ = fmt.Fprintf(w, "%s %s %s %s %s %s", strings.Split(r.Host, ":")[0], r.URL, user, password,
+			r.Header["Accept-Encoding"], r.Header["Referer"])
 	})
 	name, data, err := s.fetchURL(t, strings.Replace(s.urlFor("/a/web.butane?token=t"), "://", "://u:p@", 1))
 	require.NoError(t, err)
@@ -82,7 +87,8 @@ func TestURLSource(t *testing.T) {
 	goleak.VerifyNone(t, goleak.IgnoreCurrent())
 }
 
-// Copy writes the stored bytes, even if the server declares a compressed file as a content encoding.
+// Copy writes the stored bytes, even if the server declares a compressed file as a content
+// encoding.
 func TestURLSourceCopy(t *testing.T) {
 	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -147,7 +153,9 @@ func TestURLSourceRefusesURLs(t *testing.T) {
 func TestURLSourceRefusesAddresses(t *testing.T) {
 	s := newConfigServer(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
 	s.cfg.Egress.Private = nil
-	for _, answer := range []string{"127.0.0.1", "169.254.169.254", "10.0.0.1", "0.0.0.0", "224.0.0.1", "255.255.255.255", "100.100.100.200"} {
+	for _, answer := range []string{
+		"127.0.0.1", "169.254.169.254", "10.0.0.1", "0.0.0.0", "224.0.0.1", "255.255.255.255", "100.100.100.200",
+	} {
 		s.names = &fakeDNSServer{answers: []string{answer}}
 		s.cfg.Egress.Resolver = s.names.newResolver()
 		_, _, err := s.fetchURL(t, s.urlFor("/"))
@@ -200,7 +208,9 @@ func TestURLSourceRedirects(t *testing.T) {
 		w.Header().Set("Location", to)
 		w.WriteHeader([]int{301, 302, 303, 307, 308}[n%5])
 	})
-	plain = httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was asked without TLS") }))
+	plain = httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("it was asked without TLS")
+	}))
 	t.Cleanup(plain.Close)
 	from := strings.Replace(s.urlFor("/start?token="+canary), "://", "://user:"+canary+"@", 1)
 
@@ -219,8 +229,10 @@ func TestURLSourceRedirects(t *testing.T) {
 		require.Equal(t, "start", name, "the name is that of what was asked for")
 	}
 	for _, location := range []string{
-		"", "https://evil.test/", "https://localhost:" + s.port + "/end", "https://[::1]/", "https://169.254.169.254/", "https://2130706433/",
-		plain.URL, "http://example.com:" + s.port + "/end", "file:///etc/passwd", "ftp://example.com/", "https:/%zz" + canary,
+		"", "https://evil.test/", "https://localhost:" + s.port + "/end", "https://[::1]/", "https://169.254.169.254/",
+		"https://2130706433/",
+		plain.URL, "http://example.com:" + s.port + "/end", "file:///etc/passwd", "ftp://example.com/",
+		"https:/%zz" + canary,
 		"https://evil.test/?" + canary, "/" + strings.Repeat("x", 5000), "javascript:alert(1)",
 	} {
 		to = location
@@ -237,9 +249,13 @@ func TestURLSourceRedirects(t *testing.T) {
 
 // A redirect from https to http is refused even where plain HTTP is allowed.
 func TestURLSourcePlainHTTP(t *testing.T) {
-	plain := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("plain")) }))
+	plain := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte("plain"))
+	}))
 	t.Cleanup(plain.Close)
-	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, plain.URL, http.StatusFound) })
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
+		http.Redirect(w, r, plain.URL, http.StatusFound)
+	})
 	s.cfg.AllowHTTP = true
 	_, data, err := s.fetchURL(t, plain.URL)
 	require.NoError(t, err)
@@ -251,7 +267,8 @@ func TestURLSourcePlainHTTP(t *testing.T) {
 func TestURLSourceStatus(t *testing.T) {
 	for status, kind := range map[int]lifecycle.Kind{
 		204: lifecycle.Unavailable, 206: lifecycle.Unavailable, 304: lifecycle.Unavailable, 400: lifecycle.Unavailable,
-		401: lifecycle.Denied, 403: lifecycle.Denied, 404: lifecycle.NotFound, 410: lifecycle.NotFound, 429: lifecycle.Unavailable,
+		401: lifecycle.Denied, 403: lifecycle.Denied, 404: lifecycle.NotFound, 410: lifecycle.NotFound,
+		429: lifecycle.Unavailable,
 		500: lifecycle.Unavailable, 503: lifecycle.Unavailable,
 	} {
 		s := newConfigServer(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -361,18 +378,24 @@ func TestURLSourceIgnoresProxy(t *testing.T) {
 func TestRemoteWithURLSource(t *testing.T) {
 	s := newConfigServer(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("one")) })
 	get := newRemoteGetter(bootsrv.NewURLSource(s.cfg), bootsrv.Limits{})
-	_, data, _, err := get(t.Context(), s.urlFor("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed")
+	_, data, _, err := get(t.Context(),
+		s.urlFor("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed")
 	require.NoError(t, err)
 	require.Equal(t, "one", string(data))
-	_, _, _, err = get(t.Context(), s.urlFor("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ee")
+	_, _, _, err = get(t.Context(),
+		s.urlFor("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ee")
 	requireKind(t, lifecycle.Precondition, err)
 }
 
 func FuzzURLSource(f *testing.F) {
-	for _, u := range []string{"https://example.com/a", "https://u:p@example.com/?q", "https://0x7f.1/", "https://[::ffff:127.0.0.1]/", "http://a/"} {
+	for _, u := range []string{
+		"https://example.com/a", "https://u:p@example.com/?q", "https://0x7f.1/",
+		"https://[::ffff:127.0.0.1]/", "http://a/",
+	} {
 		f.Add(u)
 	}
-	// Whatever is connected to is refused: what the fuzzer looks for is a host that gets that far and is not on the list.
+	// Whatever is connected to is refused: what the fuzzer looks for is a host that gets that far
+	// and is not on the list.
 	e := bootsrv.Egress{Hosts: []string{"192.0.2.1"}}
 	f.Fuzz(func(t *testing.T, raw string) {
 		_, _, err := bootsrv.NewURLSource(bootsrv.URLConfig{Egress: e}).Fetch(t.Context(), raw, 10)

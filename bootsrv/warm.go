@@ -13,13 +13,14 @@ import (
 
 const maxWarmErrors = 100 // maximum number of listed errors
 
-// Warm makes and caches the Ignition configs and ZTP scripts of all nodes. So errors are found before the nodes boot, and a
-// boot storm finds everything in the cache. Call Warm at the start, and after changes of nodes or files. Warm uses all CPUs,
-// and takes about a millisecond per config. Set Config.BaseURL if templates use .base, because Warm does not know the Host
-// header of later requests. The template's .addr is the first address of the node.
+// Warm makes and caches the Ignition configs and ZTP scripts of all nodes. So errors are found
+// before the nodes boot, and a boot storm finds everything in the cache. Call Warm at the start,
+// and after changes of nodes or files. Warm uses all CPUs, and takes about a millisecond per
+// config. Set Config.BaseURL if templates use .base, because Warm does not know the Host header of
+// later requests. The template's .addr is the first address of the node.
 //
-// Errors: Invalid for a bad configuration; Precondition if nodes have no valid config or script, with the first hundred
-// reasons; and those of Nodes.
+// Errors: Invalid for a bad configuration; Precondition if nodes have no valid config or script,
+// with the first hundred reasons; and those of Nodes.
 func (s *Server) Warm(ctx context.Context) error {
 	const op = "bootsrv.Warm"
 	if s.err != nil {
@@ -100,5 +101,6 @@ func (w *warmErrors) combinedError(op string) error {
 	if w.n == 0 {
 		return nil
 	}
-	return lifecycle.OpErrorf(lifecycle.Precondition, op, "%d nodes would not get their boot files: correct their attributes and files: %w", w.n, w.errors)
+	return lifecycle.OpErrorf(lifecycle.Precondition, op,
+		"%d nodes would not get their boot files: correct their attributes and files: %w", w.n, w.errors)
 }

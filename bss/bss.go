@@ -17,8 +17,8 @@ const (
 	UserData   = "user-data"  // the node's cloud-init has started
 )
 
-// Entry is the boot configuration of one host, or of "Global" (BSS, pkg/bssTypes). Empty scalars and lists are omitted
-// on the wire.
+// Entry is the boot configuration of one host, or of "Global" (BSS, pkg/bssTypes). Empty scalars
+// and lists are omitted on the wire.
 type Entry struct {
 	Hosts     []string  `json:"hosts,omitempty"`
 	MACs      []string  `json:"macs,omitempty"`
@@ -36,7 +36,8 @@ type CloudInit struct {
 	PhoneHome PhoneHome      `json:"phone-home,omitzero"`
 }
 
-// PhoneHome is the data that a node reports at the end of its first boot (cloud-init's phone_home module).
+// PhoneHome is the data that a node reports at the end of its first boot (cloud-init's phone_home
+// module).
 type PhoneHome struct {
 	RSA        string `json:"pub_key_rsa,omitempty"`
 	ECDSA      string `json:"pub_key_ecdsa,omitempty"`
@@ -46,8 +47,9 @@ type PhoneHome struct {
 	FQDN       string `json:"fqdn,omitempty"`
 }
 
-// Patch is a partial write of one entry. Empty scalars are ignored, because BSS cannot clear them. CloudInit is an RFC 7386 merge
-// patch, except that null for the whole meta-data or user-data is ignored too.
+// Patch is a partial write of one entry. Empty scalars are ignored, because BSS cannot clear them.
+// CloudInit is an RFC 7386 merge patch, except that null for the whole meta-data or user-data is
+// ignored too.
 type Patch struct {
 	Host      string
 	Params    string
@@ -56,24 +58,27 @@ type Patch struct {
 	CloudInit json.RawMessage // nil is ignored
 }
 
-// API is the raw interface of the service. Writes are not verified, and concurrent writes can overwrite each other: use [Update]
-// instead. Implementations are safe for concurrent use and pass bsstest.Run. Callers may change returned entries.
+// API is the raw interface of the service. Writes are not verified, and concurrent writes can
+// overwrite each other: use [Update] instead. Implementations are safe for concurrent use and pass
+// bsstest.Run. Callers may change returned entries.
 type API interface {
-	// Get returns the entry of host (an xname or "Global"), or a NotFound error. A name that [CheckHostName] refuses is
-	// Invalid.
+	// Get returns the entry of host (an xname or "Global"), or a NotFound error. A name that
+	// [CheckHostName] refuses is Invalid.
 	Get(ctx context.Context, host string) (Entry, error)
-	// Patch changes parts of the entry of p.Host, or returns a NotFound error. Unknown means that the answer was lost, so that
-	// the write may have happened.
+	// Patch changes parts of the entry of p.Host, or returns a NotFound error. Unknown means that
+	// the answer was lost, so that the write may have happened.
 	Patch(ctx context.Context, p Patch) error
-	// Put creates or replaces a whole entry; fields that are empty in e are deleted. An e without exactly one host is Invalid.
+	// Put creates or replaces a whole entry; fields that are empty in e are deleted. An e without
+	// exactly one host is Invalid.
 	Put(ctx context.Context, e Entry) error
-	// LastFetchTime returns when host last fetched the endpoint ([BootScript], [UserData]), in Unix seconds; 0 means never. Another
-	// endpoint is Invalid.
+	// LastFetchTime returns when host last fetched the endpoint ([BootScript], [UserData]), in Unix
+	// seconds; 0 means never. Another endpoint is Invalid.
 	LastFetchTime(ctx context.Context, host, endpoint string) (int64, error)
 }
 
-// Locker is an optional second interface of an [API]. [Update] holds a host's lock while it changes the entry, so that updates in
-// one process do not overwrite each other. [HostLocks] implements Locker.
+// Locker is an optional second interface of an [API]. [Update] holds a host's lock while it changes
+// the entry, so that updates in one process do not overwrite each other. [HostLocks] implements
+// Locker.
 type Locker interface {
 	// Lock waits until the lock of host is free, or ctx ends.
 	Lock(ctx context.Context, host string) (unlock func(), err error)
@@ -84,10 +89,12 @@ var (
 	nodeXNamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 )
 
-// CheckHostName returns an Invalid error unless host names exactly one entry. For example, the service reads "a,b" as two names.
+// CheckHostName returns an Invalid error unless host names exactly one entry. For example, the
+// service reads "a,b" as two names.
 func CheckHostName(host string) error {
 	if hostNamePattern.MatchString(host) {
 		return nil
 	}
-	return lifecycle.OpErrorf(lifecycle.Invalid, "bss.CheckHostName", "%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s", host, Global)
+	return lifecycle.OpErrorf(lifecycle.Invalid, "bss.CheckHostName",
+		"%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s", host, Global)
 }

@@ -16,18 +16,21 @@ import (
 
 // Config configures a [Client].
 type Config struct {
-	URL     string                // base URL with any prefix, before /boot/v1: "https://api-gw-service-nmn.local/apis/bss"
+	// base URL with any prefix, before /boot/v1: "https://api-gw-service-nmn.local/apis/bss"
+	URL     string
 	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
 	Tokens  lifecycle.TokenSource // default: no token is sent
 	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
-// Client is an [API] over HTTP, for Cray-HPE/hms-bss and OpenCHAMI/bss. Client is also a [Locker]: share one Client in a process,
-// so that its updates run one after the other. A Client is safe for concurrent use.
+// Client is an [API] over HTTP, for Cray-HPE/hms-bss and OpenCHAMI/bss. Client is also a [Locker]:
+// share one Client in a process, so that its updates run one after the other. A Client is safe for
+// concurrent use.
 //
-// Errors have these kinds: Unauthenticated for 401, after a retry with a fresh token; Denied for 403; NotFound for 404; Conflict
-// for 400 "Already exists"; Invalid for other 4xx, and for answers that are not from the API, such as 200 "Hello World!" for an
-// unknown path; Unavailable for 5xx and for no answer; Unknown for a write whose answer was lost. Reads are retried a few times;
+// Errors have these kinds: Unauthenticated for 401, after a retry with a fresh token; Denied for
+// 403; NotFound for 404; Conflict for 400 "Already exists"; Invalid for other 4xx, and for answers
+// that are not from the API, such as 200 "Hello World!" for an unknown path; Unavailable for 5xx
+// and for no answer; Unknown for a write whose answer was lost. Reads are retried a few times;
 // writes are retried only if nothing was sent.
 type Client struct {
 	HostLocks
@@ -46,7 +49,8 @@ func New(cfg Config) *Client {
 	})}
 }
 
-// validHostOrEmpty returns host if it is a valid name, and otherwise "", so that arbitrary text cannot garble the prefix of an error.
+// validHostOrEmpty returns host if it is a valid name, and otherwise "", so that arbitrary text
+// cannot garble the prefix of an error.
 func validHostOrEmpty(host string) string {
 	if CheckHostName(host) != nil {
 		return ""
@@ -80,8 +84,8 @@ func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
 	return Entry{}, lifecycle.NotFound.Errorf("BSS has no entry for this xname: check the xname")
 }
 
-// Patch changes parts of the entry of p.Host, or returns a NotFound error (PATCH /boot/v1/bootparameters). The request is sent
-// once.
+// Patch changes parts of the entry of p.Host, or returns a NotFound error (PATCH
+// /boot/v1/bootparameters). The request is sent once.
 func (c *Client) Patch(ctx context.Context, p Patch) error {
 	return lifecycle.Wrap(c.patchEntry(ctx, p), "bss.Patch", validHostOrEmpty(p.Host))
 }
@@ -101,8 +105,9 @@ func (c *Client) patchEntry(ctx context.Context, p Patch) error {
 	return err
 }
 
-// Put creates or replaces a whole entry (PUT /boot/v1/bootparameters; OpenCHAMI refuses POST for Global). The request is sent
-// once. The service gives the entry a new referral token, which disturbs running BOS sessions: prefer [Update].
+// Put creates or replaces a whole entry (PUT /boot/v1/bootparameters; OpenCHAMI refuses POST for
+// Global). The request is sent once. The service gives the entry a new referral token, which
+// disturbs running BOS sessions: prefer [Update].
 func (c *Client) Put(ctx context.Context, e Entry) error {
 	host := ""
 	if len(e.Hosts) > 0 {
@@ -121,13 +126,15 @@ func (c *Client) putEntry(ctx context.Context, e Entry) error {
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPut, Path: bootParametersPath, JSON: e}, nil)
 	var status *httpx.StatusError
-	if errors.As(err, &status) && status.Status == http.StatusBadRequest && strings.Contains(status.Detail, "Already exists") {
+	if errors.As(err, &status) && status.Status == http.StatusBadRequest &&
+		strings.Contains(status.Detail, "Already exists") {
 		return lifecycle.Conflict.Errorf("%w", err)
 	}
 	return err
 }
 
-// LastFetchTime returns when host last fetched the endpoint, in Unix seconds; 0 means never (GET /boot/v1/endpoint-history).
+// LastFetchTime returns when host last fetched the endpoint, in Unix seconds; 0 means never (GET
+// /boot/v1/endpoint-history).
 func (c *Client) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
 	at, err := c.readLastFetchTime(ctx, host, endpoint)
 	return at, lifecycle.Wrap(err, "bss.LastFetch", validHostOrEmpty(host))
@@ -146,7 +153,10 @@ func (c *Client) readLastFetchTime(ctx context.Context, host, endpoint string) (
 		Endpoint string `json:"endpoint"`
 		Last     int64  `json:"last_epoch"`
 	}
-	r := httpx.Request{Method: http.MethodGet, Path: "/boot/v1/endpoint-history", Query: url.Values{"name": {host}, "endpoint": {endpoint}}}
+	r := httpx.Request{
+		Method: http.MethodGet, Path: "/boot/v1/endpoint-history",
+		Query: url.Values{"name": {host}, "endpoint": {endpoint}},
+	}
 	if _, err := c.http.Do(ctx, r, &history); err != nil {
 		return 0, err
 	}

@@ -14,11 +14,12 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/bss/bsstest"
-	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -100,7 +101,8 @@ func TestConformanceFailsWithoutCloudInitData(t *testing.T) {
 	})
 }
 
-// fixedEntryHandler answers GET with a fixed entry until the first PATCH, and then with the patched entry.
+// fixedEntryHandler answers GET with a fixed entry until the first PATCH, and then with the patched
+// entry.
 type fixedEntryHandler struct {
 	mu      sync.Mutex
 	body    string
@@ -163,7 +165,10 @@ func TestClientErrorKinds(t *testing.T) {
 		{"null", body(200, js, "null\n"), get, lifecycle.NotFound, "xname"},
 		{"empty list", body(200, js, "[]\n"), get, lifecycle.NotFound, ""},
 		{"somebody else's", body(200, js, `[{"hosts":["x9000c0s0b0n0"],"params":"a"}]`), get, lifecycle.NotFound, ""},
-		{"unknown host", body(404, pj, `{"detail":"Cannot find boot parameters for requested Hosts"}`), get, lifecycle.NotFound, "Cannot find"},
+		{
+			"unknown host", body(404, pj, `{"detail":"Cannot find boot parameters for requested Hosts"}`), get,
+			lifecycle.NotFound, "Cannot find",
+		},
 		{"hello", body(200, "text/plain", "Hello World!\n"), get, lifecycle.Invalid, "URL"},
 		{"hello to a patch", body(200, "text/plain", "Hello World!\n"), patch, lifecycle.Invalid, "URL"},
 		{"hello to a put", body(200, "text/plain", "Hello World!\n"), put, lifecycle.Invalid, "URL"},
@@ -171,8 +176,14 @@ func TestClientErrorKinds(t *testing.T) {
 		{"a login page", body(200, "text/html", "<html>"), get, lifecycle.Invalid, "URL"},
 		{"denied", body(403, "text/plain", "RBAC: access denied"), get, lifecycle.Denied, "RBAC"},
 		{"unauthenticated", body(401, "text/plain", "Jwt is expired"), get, lifecycle.Unauthenticated, "secret"},
-		{"bad request", body(400, pj, `{"detail":"Bad Request: unexpected EOF"}`), put, lifecycle.Invalid, "unexpected EOF"},
-		{"exists", body(400, pj, `{"detail":"Bad Request: Already exists: x"}`), put, lifecycle.Conflict, "Already exists"},
+		{
+			"bad request", body(400, pj, `{"detail":"Bad Request: unexpected EOF"}`), put, lifecycle.Invalid,
+			"unexpected EOF",
+		},
+		{
+			"exists", body(400, pj, `{"detail":"Bad Request: Already exists: x"}`), put, lifecycle.Conflict,
+			"Already exists",
+		},
 		{"broken", body(500, pj, `{"detail":"store"}`), patch, lifecycle.Unavailable, "store"},
 		{"a gateway", body(504, "text/plain", "upstream request timeout"), patch, lifecycle.Unknown, "took effect"},
 		{"absent", body(404, pj, `{"detail":"Key /params/x does not exist"}`), patch, lifecycle.NotFound, ""},
@@ -194,7 +205,8 @@ func TestClientValidatesBeforeSending(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.NotContains(t, err.Error(), "\n")
 	require.ErrorIs(t, c.Patch(t.Context(), bss.Patch{Host: "a,b"}), lifecycle.Invalid)
-	require.ErrorIs(t, c.Put(t.Context(), bss.Entry{MACs: []string{"98:03:9b:bb:a9:94"}, Kernel: "k"}), lifecycle.Invalid)
+	require.ErrorIs(t, c.Put(t.Context(), bss.Entry{MACs: []string{"98:03:9b:bb:a9:94"}, Kernel: "k"}),
+		lifecycle.Invalid)
 	_, err = c.LastFetchTime(t.Context(), xname, "zzz")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = bss.New(bss.Config{}).Get(t.Context(), xname)

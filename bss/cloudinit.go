@@ -22,9 +22,10 @@ func GetUserData(e Entry, dotted string) (any, bool) {
 	return lookupDottedKey(e.CloudInit.UserData, dotted)
 }
 
-// SetMetaData sets a dotted key in e's meta-data, and creates missing parent objects. To change an element of an array, replace the
-// whole array. Names that contain a dot cannot be set. A malformed key, a parent that is not an object, and a value that is not
-// valid JSON or contains null are Invalid: the service does not store null.
+// SetMetaData sets a dotted key in e's meta-data, and creates missing parent objects. To change an
+// element of an array, replace the whole array. Names that contain a dot cannot be set. A malformed
+// key, a parent that is not an object, and a value that is not valid JSON or contains null are
+// Invalid: the service does not store null.
 func SetMetaData(e *Entry, dotted string, value any) error {
 	return setDottedKey("bss.SetMetaData", &e.CloudInit.MetaData, dotted, value)
 }
@@ -34,7 +35,8 @@ func SetUserData(e *Entry, dotted string, value any) error {
 	return setDottedKey("bss.SetUserData", &e.CloudInit.UserData, dotted, value)
 }
 
-// DeleteMetaData deletes a dotted key from e's meta-data. A missing key is no error; a malformed key is Invalid.
+// DeleteMetaData deletes a dotted key from e's meta-data. A missing key is no error; a malformed
+// key is Invalid.
 func DeleteMetaData(e *Entry, dotted string) error {
 	return deleteDottedKey("bss.DeleteMetaData", e.CloudInit.MetaData, dotted)
 }
@@ -77,7 +79,9 @@ func setDottedKey(op string, root *map[string]any, dotted string, value any) err
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the value of %s cannot be written as JSON: %w", dotted, err)
 	}
 	if hasNull(value) {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the value of %s is or contains null, which BSS does not store: leave the null out, or delete the key", dotted)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"the value of %s is or contains null, which BSS does not store: leave the null out, or delete the key",
+			dotted)
 	}
 	last := len(parts) - 1
 	// Check all parents before creating any.
@@ -118,8 +122,8 @@ func deleteDottedKey(op string, m map[string]any, dotted string) error {
 	return nil
 }
 
-// normalizeJSON encodes v as JSON and decodes it again, so that the result has only maps, slices, strings, booleans, nil, and numbers as
-// text.
+// normalizeJSON encodes v as JSON and decodes it again, so that the result has only maps, slices,
+// strings, booleans, nil, and numbers as text.
 func normalizeJSON(v any) (any, error) {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -132,8 +136,8 @@ func normalizeJSON(v any) (any, error) {
 	return out, err
 }
 
-// hasNull reports whether v is null or contains null at any depth. The service reads null in an object as "delete", and drops
-// null in an array.
+// hasNull reports whether v is null or contains null at any depth. The service reads null in an
+// object as "delete", and drops null in an array.
 func hasNull(v any) bool {
 	switch v := v.(type) {
 	case nil:

@@ -7,9 +7,10 @@ import (
 	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/stretchr/testify/require"
 )
 
 func TestSetMeta(t *testing.T) {
@@ -19,7 +20,11 @@ func TestSetMeta(t *testing.T) {
 	require.NoError(t, bss.SetMetaData(&e, "a.b.d.z", []string{"q"}), "what was set can be entered")
 	require.NoError(t, bss.SetUserData(&e, "hostname", "ncn-w001"))
 	want := bss.CloudInit{
-		MetaData: map[string]any{"a": map[string]any{"b": map[string]any{"c": json.Number("1"), "d": map[string]any{"x": "y", "z": []any{"q"}}}}},
+		MetaData: map[string]any{
+			"a": map[string]any{
+				"b": map[string]any{"c": json.Number("1"), "d": map[string]any{"x": "y", "z": []any{"q"}}},
+			},
+		},
 		UserData: map[string]any{"hostname": "ncn-w001"},
 	}
 	require.Empty(t, cmp.Diff(want, e.CloudInit))
@@ -28,7 +33,9 @@ func TestSetMeta(t *testing.T) {
 	require.NoError(t, bss.DeleteMetaData(&e, "x.y.z"))
 	require.NoError(t, bss.DeleteUserData(&e, "hostname.x"))
 	require.NoError(t, bss.DeleteUserData(&e, "hostname"))
-	require.Empty(t, cmp.Diff(bss.CloudInit{MetaData: map[string]any{"a": map[string]any{}}, UserData: map[string]any{}}, e.CloudInit))
+	require.Empty(t, cmp.Diff(bss.CloudInit{
+		MetaData: map[string]any{"a": map[string]any{}}, UserData: map[string]any{},
+	}, e.CloudInit))
 	_, ok := bss.GetUserData(e, "hostname")
 	require.False(t, ok)
 }
@@ -106,7 +113,10 @@ func FuzzMergePatch(f *testing.F) {
 		}
 		synctest.Test(t, func(t *testing.T) {
 			api := newFakeService(bss.Entry{Hosts: []string{xname}, CloudInit: bss.CloudInit{MetaData: from}})
-			err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error { e.CloudInit.MetaData = to; return nil }, bss.WithAttempts(1))
+			err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error {
+				e.CloudInit.MetaData = to
+				return nil
+			}, bss.WithAttempts(1))
 			if err != nil && lifecycle.KindOf(err) != lifecycle.Invalid {
 				t.Fatalf("from %s to %s by %s: %v", before, after, api.writes, err)
 			}

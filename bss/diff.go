@@ -13,14 +13,17 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// diffEntries returns the smallest patch from before to after, and the names of the changed fields in a fixed order. The names contain
-// no values, because cloud-init data holds passwords. Changes that a patch cannot express are an error.
+// diffEntries returns the smallest patch from before to after, and the names of the changed fields
+// in a fixed order. The names contain no values, because cloud-init data holds passwords. Changes
+// that a patch cannot express are an error.
 func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 	p := Patch{Host: host}
 	var names []string
 	switch {
-	case !slices.Equal(before.Hosts, after.Hosts), !slices.Equal(before.MACs, after.MACs), !slices.Equal(before.NIDs, after.NIDs):
-		return p, nil, newInvalidUpdateError(host, "hosts, macs and nids select an entry; they cannot be patched: use Put")
+	case !slices.Equal(before.Hosts, after.Hosts), !slices.Equal(before.MACs, after.MACs),
+		!slices.Equal(before.NIDs, after.NIDs):
+		return p, nil, newInvalidUpdateError(host,
+			"hosts, macs and nids select an entry; they cannot be patched: use Put")
 	case before.CloudInit.PhoneHome != after.CloudInit.PhoneHome:
 		return p, nil, newInvalidUpdateError(host, "phone-home is reported by the node, and cannot be patched: use Put")
 	}
@@ -51,9 +54,11 @@ func checkStringFieldChange(host, name, before, after string) error {
 	unfit := func(s string) bool { return !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) }
 	switch {
 	case after == "":
-		return newInvalidUpdateError(host, "the service cannot clear "+name+", because it ignores empty values: use Put")
+		return newInvalidUpdateError(host,
+			"the service cannot clear "+name+", because it ignores empty values: use Put")
 	case unfit(after) && !unfit(before):
-		return newInvalidUpdateError(host, name+" has a control character or is not UTF-8, and would break the boot script: correct it")
+		return newInvalidUpdateError(host,
+			name+" has a control character or is not UTF-8, and would break the boot script: correct it")
 	}
 	return nil
 }
@@ -70,7 +75,8 @@ func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, er
 	} {
 		changed := map[string]any{}
 		if bad := buildMergePatch(part.name, part.before, part.after, changed, &names); bad != "" {
-			return nil, newInvalidUpdateError(host, "cloud-init "+bad+" would be or contain null, which BSS does not store: leave the null out, or delete the key")
+			return nil, newInvalidUpdateError(host, "cloud-init "+bad+
+				" would be or contain null, which BSS does not store: leave the null out, or delete the key")
 		}
 		if len(changed) > 0 {
 			patch[part.name] = changed
@@ -81,14 +87,15 @@ func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, er
 	}
 	raw, err := json.Marshal(patch)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "bss.Update", host, "cloud-init cannot be written as JSON: %w", err)
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "bss.Update", host,
+			"cloud-init cannot be written as JSON: %w", err)
 	}
 	p.CloudInit = raw
 	return names, nil
 }
 
-// buildMergePatch fills patch with the RFC 7386 merge patch from before to after, and returns the path of a value that such a patch cannot
-// express, or "".
+// buildMergePatch fills patch with the RFC 7386 merge patch from before to after, and returns the
+// path of a value that such a patch cannot express, or "".
 func buildMergePatch(path string, before, after, patch map[string]any, names *[]string) (bad string) {
 	for _, key := range slices.Sorted(maps.Keys(before)) {
 		if _, kept := after[key]; !kept {
@@ -142,7 +149,8 @@ func equalJSON(a, b any) bool {
 	return a == b
 }
 
-// equalJSONNumbers treats 1.0 and 1 as equal, because the service may rewrite numbers, but not a large integer and its rounded value.
+// equalJSONNumbers treats 1.0 and 1 as equal, because the service may rewrite numbers, but not a
+// large integer and its rounded value.
 func equalJSONNumbers(a, b json.Number) bool {
 	if a == b {
 		return true

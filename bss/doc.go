@@ -1,5 +1,6 @@
-// Package bss reads and changes the boot configuration of nodes: kernel, initrd, kernel command line and cloud-init data. The
-// configuration is stored in the boot script service, BSS (Cray-HPE/hms-bss or OpenCHAMI/bss, HTTP API version 1).
+// Package bss reads and changes the boot configuration of nodes: kernel, initrd, kernel command
+// line and cloud-init data. The configuration is stored in the boot script service, BSS
+// (Cray-HPE/hms-bss or OpenCHAMI/bss, HTTP API version 1).
 //
 //	svc := bss.New(bss.Config{URL: "https://api-gw-service-nmn.local/apis/bss", HTTP: client, Tokens: tokens})
 //
@@ -14,14 +15,18 @@
 //		return bss.SetImage(e, lifecycle.Worker, img)
 //	})
 //
-// The service can lose a write that it has answered with 200, because its PATCH reads, merges and stores without a lock. [Update]
-// therefore reads the entry back after half a second, and writes again if necessary.
+// The service can lose a write that it has answered with 200, because its PATCH reads, merges and
+// stores without a lock. [Update] therefore reads the entry back after half a second, and writes
+// again if necessary.
 //
-// Some versions of OpenCHAMI/bss drop cloud-init data on PUT: after Put, read the entry back. Some answer the PATCH of an existing
-// entry with 404 or 400: the error of [Update] says so. Package bsstest shows what a service supports.
+// Some versions of OpenCHAMI/bss drop cloud-init data on PUT: after Put, read the entry back. Some
+// answer the PATCH of an existing entry with 404 or 400: the error of [Update] says so. Package
+// bsstest shows what a service supports.
 //
-// A kernel command line without metal.no-wipe erases the node's disks at its next boot; see [IsDiskWipeArmed].
+// A kernel command line without metal.no-wipe erases the node's disks at its next boot; see
+// [IsDiskWipeArmed].
 //
-// [Params] edits a kernel command line and keeps the rest unchanged, [SetMetaData] and [SetUserData] edit cloud-init data, [Client] is
-// the HTTP client, and package bsstest tests implementations of [API].
+// [Params] edits a kernel command line and keeps the rest unchanged, [SetMetaData] and
+// [SetUserData] edit cloud-init data, [Client] is the HTTP client, and package bsstest tests
+// implementations of [API].
 package bss

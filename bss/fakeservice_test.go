@@ -216,7 +216,9 @@ func (t *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			writeProblem(w, 400, "Bad Request")
 			return
 		}
-		if err := t.Patch(r.Context(), bss.Patch{Host: b.Hosts[0], Params: b.Params, Kernel: b.Kernel, Initrd: b.Initrd, CloudInit: b.CloudInit}); err != nil {
+		if err := t.Patch(r.Context(), bss.Patch{
+			Host: b.Hosts[0], Params: b.Params, Kernel: b.Kernel, Initrd: b.Initrd, CloudInit: b.CloudInit,
+		}); err != nil {
 			writeProblem(w, 404, "Not Found: Error looking up "+b.Hosts[0])
 			return
 		}
@@ -254,10 +256,13 @@ func writeJSON(w http.ResponseWriter, v any) {
 func writeProblem(w http.ResponseWriter, status int, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]any{"type": "about:blank", "title": http.StatusText(status), "detail": detail, "status": status})
+	_ = json.NewEncoder(w).Encode(map[string]any{
+		"type": "about:blank", "title": http.StatusText(status), "detail": detail, "status": status,
+	})
 }
 
-// inMemoryTransport is a transport without sockets, so that a client works on the clock of a synctest bubble.
+// inMemoryTransport is a transport without sockets, so that a client works on the clock of a
+// synctest bubble.
 type inMemoryTransport struct{ h http.Handler }
 
 func (m inMemoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -277,12 +282,15 @@ const xname = "x3000c0s7b0n0"
 
 func newWorkerEntry() bss.Entry {
 	return bss.Entry{
-		Hosts:  []string{xname},
-		Params: "ip=mgmt1:auto6 ip=mgmt0:auto6 console=tty0 metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109 metal.no-wipe=1 root=live:LABEL=SQFSRAID rd.luks append quiet",
+		Hosts: []string{xname},
+		Params: "ip=mgmt1:auto6 ip=mgmt0:auto6 console=tty0 metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109 " +
+			"metal.no-wipe=1 root=live:LABEL=SQFSRAID rd.luks append quiet",
 		Kernel: "s3://ncn-images/k8s/0.1.109/kernel",
 		Initrd: "s3://ncn-images/k8s/0.1.109/initrd",
 		CloudInit: bss.CloudInit{
-			MetaData: map[string]any{"shasta-role": "ncn-worker", "xname": xname, "mtu": 1376, "nested": map[string]any{"a": "1", "b": "2"}},
+			MetaData: map[string]any{
+				"shasta-role": "ncn-worker", "xname": xname, "mtu": 1376, "nested": map[string]any{"a": "1", "b": "2"},
+			},
 			UserData: map[string]any{"hostname": "ncn-w001", "runcmd": []any{"one"}},
 		},
 	}

@@ -16,7 +16,8 @@ import (
 //	CSM 1.3      boot-images/k8s (or …/ceph)    0.3.49            s3://<Path>/<Version>/{kernel,initrd} s3://<Path>/<Version>/rootfs
 //	CSM ≥ 1.4    boot-images                    the image's UUID  s3://<Path>/<Version>/{kernel,initrd} s3://<Path>/<Version>/rootfs
 //
-// In the older forms, k8s is for masters and workers, and ceph for storage. If metal.server has an http address, its host is kept.
+// In the older forms, k8s is for masters and workers, and ceph for storage. If metal.server has an
+// http address, its host is kept.
 type Image struct {
 	Path    string `json:"path"`
 	Version string `json:"version"`
@@ -29,25 +30,31 @@ const (
 )
 
 var (
-	imageFamilies    = map[string]string{"ncn-images/k8s": "k8s", "ncn-images/ceph": "ceph", "boot-images/k8s": "k8s", "boot-images/ceph": "ceph"}
+	imageFamilies = map[string]string{
+		"ncn-images/k8s": "k8s", "ncn-images/ceph": "ceph", "boot-images/k8s": "k8s", "boot-images/ceph": "ceph",
+	}
 	versionPattern   = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,126}[A-Za-z0-9])?$`)
 	doubleDotPattern = regexp.MustCompile(`\.\.`)
 	imageIDPattern   = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 	hostPortPattern  = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?$`)
 )
 
-// Check returns an Invalid error unless the image has one of the forms listed at [Image]. The check is strict because Path and Version end up on a kernel command line.
+// Check returns an Invalid error unless the image has one of the forms listed at [Image]. The check
+// is strict because Path and Version end up on a kernel command line.
 func (i Image) Check() error {
 	_, older := imageFamilies[i.Path]
 	switch {
 	case i.Path == imsPath && imageIDPattern.MatchString(i.Version):
 	case older && versionPattern.MatchString(i.Version) && !doubleDotPattern.MatchString(i.Version):
 	case i.Path == imsPath:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image", "the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image",
+			"the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
 	case older:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image", "%q is not an image version: want one such as 0.1.110", i.Version)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image",
+			"%q is not an image version: want one such as 0.1.110", i.Version)
 	default:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image", "%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images", i.Path, imsPath)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image",
+			"%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images", i.Path, imsPath)
 	}
 	return nil
 }
@@ -58,24 +65,26 @@ func (i Image) KernelURL() string { return "s3://" + i.Path + "/" + i.Version + 
 // InitrdURL returns the S3 address of the initial RAM disk.
 func (i Image) InitrdURL() string { return "s3://" + i.Path + "/" + i.Version + "/initrd" }
 
-// MetalServerURL returns the value of metal.server for the image. The host of present, the old value, is kept if present is an http
-// address; present may be empty. In the older form, the command line of a running node has the same value. In the newer form, the
-// service replaces the s3 address by a signed http address with the same path.
+// MetalServerURL returns the value of metal.server for the image. The host of present, the old
+// value, is kept if present is an http address; present may be empty. In the older form, the
+// command line of a running node has the same value. In the newer form, the service replaces the s3
+// address by a signed http address with the same path.
 func (i Image) MetalServerURL(present string) string {
 	if strings.HasPrefix(i.Path, imsPath) {
 		return "s3://" + i.Path + "/" + i.Version + "/rootfs"
 	}
 	server := defaultServer
 	u, err := url.Parse(present)
-	if err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.User == nil && hostPortPattern.MatchString(u.Host) {
+	if err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.User == nil &&
+		hostPortPattern.MatchString(u.Host) {
 		server = u.Scheme + "://" + u.Host
 	}
 	return server + "/" + i.Path + "/" + i.Version
 }
 
-// SetImage sets the kernel, the initrd and the one metal.server of e for img, and keeps the rest of the command line. SetImage
-// does no I/O; use it inside [Update]. An image that [Image.Check] refuses, or that is for another role, such as ceph for a
-// worker, is Invalid, and e is unchanged.
+// SetImage sets the kernel, the initrd and the one metal.server of e for img, and keeps the rest of
+// the command line. SetImage does no I/O; use it inside [Update]. An image that [Image.Check]
+// refuses, or that is for another role, such as ceph for a worker, is Invalid, and e is unchanged.
 func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	if err := img.Check(); err != nil {
 		return lifecycle.WrapOp(err, "bss.SetImage")
@@ -86,10 +95,12 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	case lifecycle.Storage:
 		want = "ceph"
 	default:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage", "there are no images for the role %q: want master, worker or storage", role)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage",
+			"there are no images for the role %q: want master, worker or storage", role)
 	}
 	if family, older := imageFamilies[img.Path]; older && family != want {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage", "%s is not for a %s node: want %s/%s", img.Path, role, path.Dir(img.Path), want)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage", "%s is not for a %s node: want %s/%s", img.Path,
+			role, path.Dir(img.Path), want)
 	}
 	p := ParseParams(e.Params)
 	present, _ := p.Get(metalServer)

@@ -20,18 +20,32 @@ func TestSetImage(t *testing.T) {
 		kernel, initrd string
 		want           string
 	}{
-		{"older, host kept", "a metal.server=http://10.1.1.1:8080/ncn-images/k8s/0.1.109 b", lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
-			"s3://ncn-images/k8s/0.1.110/kernel", "s3://ncn-images/k8s/0.1.110/initrd", "a metal.server=http://10.1.1.1:8080/ncn-images/k8s/0.1.110 b"},
+		{"older, host kept", "a metal.server=http://10.1.1.1:8080/ncn-images/k8s/0.1.109 b", lifecycle.Worker,
+			bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+			"s3://ncn-images/k8s/0.1.110/kernel", "s3://ncn-images/k8s/0.1.110/initrd",
+			"a metal.server=http://10.1.1.1:8080/ncn-images/k8s/0.1.110 b"},
 		{"older, none so far", "a", lifecycle.Storage, bss.Image{Path: "ncn-images/ceph", Version: "0.1.113-2.x"},
-			"s3://ncn-images/ceph/0.1.113-2.x/kernel", "s3://ncn-images/ceph/0.1.113-2.x/initrd", "a metal.server=http://rgw-vip.nmn/ncn-images/ceph/0.1.113-2.x"},
-		{"newer", "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109 b", lifecycle.Master, bss.Image{Path: "boot-images", Version: imsImageID},
-			"s3://boot-images/" + imsImageID + "/kernel", "s3://boot-images/" + imsImageID + "/initrd", "metal.server=s3://boot-images/" + imsImageID + "/rootfs b"},
-		{"back to the older", "metal.server=s3://boot-images/" + imsImageID + "/rootfs", lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "1"},
-			"s3://ncn-images/k8s/1/kernel", "s3://ncn-images/k8s/1/initrd", "metal.server=http://rgw-vip.nmn/ncn-images/k8s/1"},
-		{"twice becomes once", "metal.server=http://a/x b metal.server=http://c/y", lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "2"},
+			"s3://ncn-images/ceph/0.1.113-2.x/kernel", "s3://ncn-images/ceph/0.1.113-2.x/initrd",
+			"a metal.server=http://rgw-vip.nmn/ncn-images/ceph/0.1.113-2.x"},
+		{"newer", "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109 b", lifecycle.Master, bss.Image{
+			Path: "boot-images", Version: imsImageID,
+		},
+			"s3://boot-images/" + imsImageID + "/kernel", "s3://boot-images/" + imsImageID + "/initrd",
+			"metal.server=s3://boot-images/" + imsImageID + "/rootfs b"},
+		{"back to the older", "metal.server=s3://boot-images/" + imsImageID + "/rootfs", lifecycle.Worker, bss.Image{
+			Path: "ncn-images/k8s", Version: "1",
+		},
+			"s3://ncn-images/k8s/1/kernel", "s3://ncn-images/k8s/1/initrd",
+			"metal.server=http://rgw-vip.nmn/ncn-images/k8s/1"},
+		{"twice becomes once", "metal.server=http://a/x b metal.server=http://c/y", lifecycle.Worker, bss.Image{
+			Path: "ncn-images/k8s", Version: "2",
+		},
 			"s3://ncn-images/k8s/2/kernel", "s3://ncn-images/k8s/2/initrd", "metal.server=http://c/ncn-images/k8s/2 b"},
-		{"a user in the present one is dropped", "metal.server=http://u:p@a/x", lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "2"},
-			"s3://ncn-images/k8s/2/kernel", "s3://ncn-images/k8s/2/initrd", "metal.server=http://rgw-vip.nmn/ncn-images/k8s/2"},
+		{"a user in the present one is dropped", "metal.server=http://u:p@a/x", lifecycle.Worker, bss.Image{
+			Path: "ncn-images/k8s", Version: "2",
+		},
+			"s3://ncn-images/k8s/2/kernel", "s3://ncn-images/k8s/2/initrd",
+			"metal.server=http://rgw-vip.nmn/ncn-images/k8s/2"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			e := bss.Entry{Params: tc.params}

@@ -7,8 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// HostLocks is a [Locker] for one process. The zero HostLocks is ready for use. HostLocks is safe for concurrent use, and must
-// not be copied after first use. Each host that was ever locked takes a little memory.
+// HostLocks is a [Locker] for one process. The zero HostLocks is ready for use. HostLocks is safe
+// for concurrent use, and must not be copied after first use. Each host that was ever locked takes
+// a little memory.
 type HostLocks struct {
 	mu    sync.Mutex
 	hosts map[string]chan struct{}

@@ -8,10 +8,11 @@ import (
 
 const noWipeKey = "metal.no-wipe"
 
-// IsDiskWipeArmed reports whether a node that boots with e erases its disks. The metal modules of dracut do so unless metal.no-wipe is on;
-// its default is off (Cray-HPE/dracut-metal-mdsquash, README, "metal.no-wipe"). IsDiskWipeArmed is false only if metal.no-wipe occurs and
-// is "1" each time. With different values it is true, because readers of the command line disagree about which occurrence counts.
-// IsDiskWipeArmed is meaningless for nodes that boot without those modules.
+// IsDiskWipeArmed reports whether a node that boots with e erases its disks. The metal modules of
+// dracut do so unless metal.no-wipe is on; its default is off (Cray-HPE/dracut-metal-mdsquash,
+// README, "metal.no-wipe"). IsDiskWipeArmed is false only if metal.no-wipe occurs and is "1" each
+// time. With different values it is true, because readers of the command line disagree about which
+// occurrence counts. IsDiskWipeArmed is meaningless for nodes that boot without those modules.
 func IsDiskWipeArmed(e Entry) bool {
 	values := ParseParams(e.Params).Values(noWipeKey)
 	for _, v := range values {
@@ -22,23 +23,25 @@ func IsDiskWipeArmed(e Entry) bool {
 	return len(values) == 0
 }
 
-// ArmDiskWipe sets metal.no-wipe=0 for the node with that xname: its next boot erases its disks, on a storage node the data of its OSDs
-// too. After Arm, call [DisarmDiskWipe] on every outcome.
+// ArmDiskWipe sets metal.no-wipe=0 for the node with that xname: its next boot erases its disks, on
+// a storage node the data of its OSDs too. After Arm, call [DisarmDiskWipe] on every outcome.
 //
-// After the write, the key occurs exactly once, and the entry is read back. Errors are those of [Update]. An argument that is not
-// the xname of a node is Invalid.
+// After the write, the key occurs exactly once, and the entry is read back. Errors are those of
+// [Update]. An argument that is not the xname of a node is Invalid.
 func ArmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
 	return setNoWipe(ctx, "bss.ArmDiskWipe", api, xname, "0", opts)
 }
 
-// DisarmDiskWipe sets metal.no-wipe=1 for the node with that xname: its next boot leaves its disks alone. See [ArmDiskWipe].
+// DisarmDiskWipe sets metal.no-wipe=1 for the node with that xname: its next boot leaves its disks
+// alone. See [ArmDiskWipe].
 func DisarmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
 	return setNoWipe(ctx, "bss.DisarmDiskWipe", api, xname, "1", opts)
 }
 
 func setNoWipe(ctx context.Context, op string, api API, xname, value string, opts []Option) error {
 	if !nodeXNamePattern.MatchString(xname) {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	err := Update(ctx, api, xname, func(e *Entry) error {
 		p := ParseParams(e.Params)

@@ -5,9 +5,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/stretchr/testify/require"
 )
 
 func TestI7Armed(t *testing.T) {
@@ -73,7 +74,8 @@ func TestDisarmIsReadBack(t *testing.T) {
 }
 
 func TestArmRefusesInvalidHost(t *testing.T) {
-	api := newFakeService(bss.Entry{Hosts: []string{bss.Global}, Params: "metal.no-wipe=1"}, bss.Entry{Hosts: []string{"Default"}})
+	api := newFakeService(bss.Entry{Hosts: []string{bss.Global}, Params: "metal.no-wipe=1"},
+		bss.Entry{Hosts: []string{"Default"}})
 	for _, name := range []string{bss.Global, "Default", "", "ncn-w001", "x3000c0s7b0", xname + "," + xname} {
 		require.ErrorIs(t, bss.ArmDiskWipe(t.Context(), api, name), lifecycle.Invalid, name)
 		require.ErrorIs(t, bss.DisarmDiskWipe(t.Context(), api, name), lifecycle.Invalid, name)

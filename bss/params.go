@@ -10,12 +10,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Params is a kernel command line that can be edited word by word. Everything else stays unchanged, byte for byte: order,
-// repeated keys, bare flags, blanks. Words are split as in the kernel (lib/cmdline.c, next_arg): at white space outside double
-// quotes. The first "=" ends the key.
+// Params is a kernel command line that can be edited word by word. Everything else stays unchanged,
+// byte for byte: order, repeated keys, bare flags, blanks. Words are split as in the kernel
+// (lib/cmdline.c, next_arg): at white space outside double quotes. The first "=" ends the key.
 //
-// The zero Params is the empty command line. A copy is independent of its original. A Params is not safe for concurrent
-// use while it is edited.
+// The zero Params is the empty command line. A copy is independent of its original. A Params is not
+// safe for concurrent use while it is edited.
 type Params struct {
 	words []kernelParam
 	tail  string // white space after the last word
@@ -28,7 +28,8 @@ type kernelParam struct {
 
 const whitespace = " \t\n\v\f\r"
 
-// ParseParams splits a command line into words. Every line is accepted, and [Params.String] returns it unchanged.
+// ParseParams splits a command line into words. Every line is accepted, and [Params.String] returns
+// it unchanged.
 func ParseParams(line string) Params {
 	var p Params
 	for line != "" {
@@ -69,7 +70,8 @@ func (p Params) String() string {
 	return b.String()
 }
 
-// splitKeyValue returns key and value without the quotes around them: a="b c" and "a=b c" mean the same to the kernel.
+// splitKeyValue returns key and value without the quotes around them: a="b c" and "a=b c" mean the
+// same to the kernel.
 func (w kernelParam) splitKeyValue() (key, value string) {
 	text := w.text
 	if strings.HasPrefix(text, `"`) {
@@ -87,7 +89,8 @@ func (w kernelParam) hasKey(key string) bool {
 	return k == key
 }
 
-// Get returns the value of the last occurrence of key, which is the one that most programs use. A bare flag has the value "".
+// Get returns the value of the last occurrence of key, which is the one that most programs use. A
+// bare flag has the value "".
 func (p Params) Get(key string) (value string, ok bool) {
 	all := p.Values(key)
 	if len(all) == 0 {
@@ -112,9 +115,10 @@ func (p Params) Has(key string) bool {
 	return slices.ContainsFunc(p.words, func(w kernelParam) bool { return w.hasKey(key) })
 }
 
-// Set replaces the first occurrence of key by key=value and removes the others, or appends key=value. A value with blanks must be
-// quoted as a whole ("a b", quotes included). A key or value that is not allowed on a command line, and a line with unbalanced
-// quotes, are Invalid, and p is unchanged.
+// Set replaces the first occurrence of key by key=value and removes the others, or appends
+// key=value. A value with blanks must be quoted as a whole ("a b", quotes included). A key or value
+// that is not allowed on a command line, and a line with unbalanced quotes, are Invalid, and p is
+// unchanged.
 func (p *Params) Set(key, value string) error {
 	if err := p.validateParam("bss.Params.Set", key, value); err != nil {
 		return err
@@ -187,10 +191,12 @@ var paramKeyPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.:,@/+-]*$`)
 func (p *Params) validateParam(op, key, value string) error {
 	switch {
 	case !paramKeyPattern.MatchString(key):
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
 	case !isValidParamValue(value):
 		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"the value of %s does not fit on a kernel command line: no control characters, and blanks only inside one pair of double quotes", key)
+			"the value of %s does not fit on a kernel command line: no control characters, and blanks only inside "+
+				"one pair of double quotes", key)
 	case !p.hasBalancedQuotes():
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the command line ends inside a quoted word: repair it first")
 	}

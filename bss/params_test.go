@@ -8,9 +8,10 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/stretchr/testify/require"
 )
 
 func TestParamsEdits(t *testing.T) {
@@ -31,8 +32,14 @@ func TestParamsEdits(t *testing.T) {
 		{"set after blanks", "a  ", set("b", "2"), "a  b=2"},
 		{"set removes the others", "x=1 k=1 y k=2 z k", set("k", "3"), "x=1 k=3 y z"},
 		{"set makes a flag a value", "a rd.luks b", set("rd.luks", "0"), "a rd.luks=0 b"},
-		{"value with equals signs", "root=live:LABEL=OLD q", set("root", "live:LABEL=SQFSRAID"), "root=live:LABEL=SQFSRAID q"},
-		{"no key is a prefix of another", "metal.no-wipe-x=1 xmetal.no-wipe=1", set("metal.no-wipe", "0"), "metal.no-wipe-x=1 xmetal.no-wipe=1 metal.no-wipe=0"},
+		{
+			"value with equals signs", "root=live:LABEL=OLD q", set("root", "live:LABEL=SQFSRAID"),
+			"root=live:LABEL=SQFSRAID q",
+		},
+		{
+			"no key is a prefix of another", "metal.no-wipe-x=1 xmetal.no-wipe=1", set("metal.no-wipe", "0"),
+			"metal.no-wipe-x=1 xmetal.no-wipe=1 metal.no-wipe=0",
+		},
 		{"quoted word is one", `a="k=1 k=2" k=3`, set("k", "4"), `a="k=1 k=2" k=4`},
 		{"word quoted as a whole", `"k=1 2" b`, set("k", `"3 4"`), `k="3 4" b`},
 		{"blanks are kept", "a\t b  c\n", set("b", "2"), "a\t b=2  c\n"},
@@ -105,7 +112,8 @@ func loadRecordedEntries(t *testing.T) []bss.Entry {
 	t.Helper()
 	shared := os.Getenv("LIFECYCLE_SHARED")
 	if shared == "" {
-		t.Skip("LIFECYCLE_SHARED is not set: the entries of a real system are NOT checked; set it to the directory that holds data/bss-bootparameters.json")
+		t.Skip("LIFECYCLE_SHARED is not set: the entries of a real system are NOT checked; set it to the directory " +
+			"that holds data/bss-bootparameters.json")
 	}
 	b, err := os.ReadFile(filepath.Join(shared, "data", "bss-bootparameters.json"))
 	require.NoError(t, err)

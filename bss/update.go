@@ -16,24 +16,27 @@ type Option func(*updater)
 // WithAttempts limits how often the write is sent; the default is 8. Less than 1 is Invalid.
 func WithAttempts(n int) Option { return func(u *updater) { u.attempts = n } }
 
-// WithJitter replaces the source of random numbers, from 0 to less than 1, for the pauses between attempts. A fixed source makes
-// a simulation repeatable.
+// WithJitter replaces the source of random numbers, from 0 to less than 1, for the pauses between
+// attempts. A fixed source makes a simulation repeatable.
 func WithJitter(f func() float64) Option { return func(u *updater) { u.jitter = f } }
 
-// Update changes the entry of host, and makes sure that the change lasts. Update reads the entry, calls edit with a copy, writes
-// only the changed fields, and reads the entry again after half a second. If the change was lost, Update repeats this after a
-// pause (0.1 to 5 s). If edit changes nothing, nothing is written, and Update returns at once.
+// Update changes the entry of host, and makes sure that the change lasts. Update reads the entry,
+// calls edit with a copy, writes only the changed fields, and reads the entry again after half a
+// second. If the change was lost, Update repeats this after a pause (0.1 to 5 s). If edit changes
+// nothing, nothing is written, and Update returns at once.
 //
-// The half second is necessary because the service may be handling another write at the same time, such as that of a node that
-// phones home, and then store the old entry again.
+// The half second is necessary because the service may be handling another write at the same time,
+// such as that of a node that phones home, and then store the old entry again.
 //
-// edit must be idempotent, and must depend only on the entry: edit is called again for every entry that is read back. Errors of
-// edit are returned. If the API is a [Locker], updates of one host run one after the other, and each takes half a second: put
-// changes that belong together into one edit.
+// edit must be idempotent, and must depend only on the entry: edit is called again for every entry
+// that is read back. Errors of edit are returned. If the API is a [Locker], updates of one host run
+// one after the other, and each takes half a second: put changes that belong together into one
+// edit.
 //
-// Errors have these kinds: Invalid for a change that a patch cannot express (clearing params, kernel or initrd; changing hosts,
-// macs, nids or phone-home; null in cloud-init data); NotFound when there is no entry; Conflict when the change was lost after
-// every attempt, with the names of the lost fields; Unknown when a write was sent, and the entry could not be read back; and the
+// Errors have these kinds: Invalid for a change that a patch cannot express (clearing params,
+// kernel or initrd; changing hosts, macs, nids or phone-home; null in cloud-init data); NotFound
+// when there is no entry; Conflict when the change was lost after every attempt, with the names of
+// the lost fields; Unknown when a write was sent, and the entry could not be read back; and the
 // kinds of the API. When an answer is lost, Update reads the entry before it writes again.
 func Update(ctx context.Context, api API, host string, edit func(*Entry) error, opts ...Option) error {
 	u := &updater{api: api, host: host, edit: edit, attempts: 8, jitter: rand.Float64}
@@ -84,8 +87,8 @@ func (u *updater) errorf(kind lifecycle.Kind, format string, args ...any) error 
 	return lifecycle.Errorf(kind, "bss.Update", u.host, format, args...)
 }
 
-// patchOnceAndVerify reads the entry, writes what still differs, and reads again after settleTime. If done is false and err is nil, the caller
-// tries again.
+// patchOnceAndVerify reads the entry, writes what still differs, and reads again after settleTime.
+// If done is false and err is nil, the caller tries again.
 func (u *updater) patchOnceAndVerify(ctx context.Context) (done bool, err error) {
 	if l, ok := u.api.(Locker); ok {
 		unlock, err := l.Lock(ctx, u.host)
@@ -106,8 +109,10 @@ func (u *updater) patchOnceAndVerify(ctx context.Context) (done bool, err error)
 	switch kind := lifecycle.KindOf(u.lastErr); kind {
 	case "", lifecycle.Unknown, lifecycle.Unavailable:
 	case lifecycle.NotFound, lifecycle.Invalid:
-		return false, u.errorf(kind, "the service has the entry, but refuses to change %s: %w; some versions of OpenCHAMI/bss do: store the whole entry with Put, "+
-			"then read it back, because they may drop its cloud-init data",
+		return false, u.errorf(kind,
+			"the service has the entry, but refuses to change %s: %w; some versions of OpenCHAMI/bss do: store the "+
+				"whole entry with Put, "+
+				"then read it back, because they may drop its cloud-init data",
 			u.pendingFieldNames(), u.lastErr)
 	default:
 		return false, u.wrapError(u.lastErr)
@@ -143,8 +148,8 @@ func (u *updater) readAndDiff(ctx context.Context) (Patch, error) {
 	return patch, err
 }
 
-// handleReadError handles a failed read. After a write, it returns nil for temporary failures, so that the caller tries again; any
-// other failure makes the outcome Unknown.
+// handleReadError handles a failed read. After a write, it returns nil for temporary failures, so
+// that the caller tries again; any other failure makes the outcome Unknown.
 func (u *updater) handleReadError(ctx context.Context, err error) error {
 	if !u.unverified {
 		return u.wrapError(err)
@@ -153,7 +158,8 @@ func (u *updater) handleReadError(ctx context.Context, err error) error {
 		u.lastErr = err
 		return nil
 	}
-	return u.errorf(lifecycle.Unknown, "%s was written, but could not be read back (%w): check the entry before going on",
+	return u.errorf(lifecycle.Unknown,
+		"%s was written, but could not be read back (%w): check the entry before going on",
 		u.pendingFieldNames(), err)
 }
 
@@ -169,21 +175,24 @@ func (u *updater) attemptsExhaustedError() error {
 	missing := u.pendingFieldNames()
 	switch {
 	case u.unverified:
-		return u.errorf(lifecycle.Unknown, "%s was written, but could not be read back in %d attempts (%w): check the entry before going on",
+		return u.errorf(lifecycle.Unknown,
+			"%s was written, but could not be read back in %d attempts (%w): check the entry before going on",
 			missing, u.attempts, u.lastErr)
 	case u.lastErr != nil:
-		return u.errorf(lifecycle.KindOf(u.lastErr), "%s was not changed after %d attempts: %w", missing, u.attempts, u.lastErr)
+		return u.errorf(lifecycle.KindOf(u.lastErr), "%s was not changed after %d attempts: %w", missing,
+			u.attempts, u.lastErr)
 	}
 	return u.errorf(lifecycle.Conflict,
-		"the change of %s was lost %d times: find out which other program writes this entry, or whether the service drops this field", missing, u.attempts)
+		"the change of %s was lost %d times: find out which other program writes this entry, or whether the service "+
+			"drops this field", missing, u.attempts)
 }
 
 const (
 	minPause = 100 * time.Millisecond
 	maxPause = 5 * time.Second
 
-	// settleTime is longer than the time between reading and storing an entry in the service, which is a few milliseconds on
-	// etcd.
+	// settleTime is longer than the time between reading and storing an entry in the service, which
+	// is a few milliseconds on etcd.
 	settleTime = 500 * time.Millisecond
 )
 
@@ -212,7 +221,8 @@ func (u *updater) sleepOrCancel(ctx context.Context, d time.Duration, why string
 	return u.errorf(kind, "stopped while waiting %s: %w", why, ctx.Err())
 }
 
-// normalizeCloudInit replaces e's cloud-init data by a decoded copy, so that two entries can be compared.
+// normalizeCloudInit replaces e's cloud-init data by a decoded copy, so that two entries can be
+// compared.
 func normalizeCloudInit(e *Entry) error {
 	for _, m := range []*map[string]any{&e.CloudInit.MetaData, &e.CloudInit.UserData} {
 		if *m == nil {

@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/stretchr/testify/require"
 )
 
 // runInSynctest runs a subtest with its own clock.
@@ -36,15 +37,24 @@ func TestUpdateSendsOnlyWhatChanged(t *testing.T) {
 		{"the same value", setMeta("nested.a", "1"), nil},
 		{"the same number", setMeta("mtu", 1376.0), nil},
 		{"kernel", func(e *bss.Entry) error { e.Kernel = "k"; return nil }, []bss.Patch{{Host: xname, Kernel: "k"}}},
-		{"params", func(e *bss.Entry) error { e.Params = "p=1"; return nil }, []bss.Patch{{Host: xname, Params: "p=1"}}},
-		{"deep", setMeta("nested.b", "3"), []bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":{"b":"3"}}}`)}}},
+		{
+			"params", func(e *bss.Entry) error { e.Params = "p=1"; return nil },
+			[]bss.Patch{{Host: xname, Params: "p=1"}},
+		},
+		{
+			"deep", setMeta("nested.b", "3"),
+			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":{"b":"3"}}}`)}},
+		},
 		{"delete", func(e *bss.Entry) error { return bss.DeleteMetaData(e, "nested.b") },
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":{"b":null}}}`)}}},
 		{"delete a whole part", func(e *bss.Entry) error { e.CloudInit.UserData = nil; return nil },
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"user-data":{"hostname":null,"runcmd":null}}`)}}},
 		{"array", func(e *bss.Entry) error { return bss.SetUserData(e, "runcmd", []string{"one", "two"}) },
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"user-data":{"runcmd":["one","two"]}}`)}}},
-		{"object becomes scalar", setMeta("nested", 7), []bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":7}}`)}}},
+		{
+			"object becomes scalar", setMeta("nested", 7),
+			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":7}}`)}},
+		},
 		{"scalar becomes object", setMeta("mtu", map[string]int{"x": 1}),
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"mtu":{"x":1}}}`)}}},
 	} {
@@ -75,9 +85,13 @@ func TestUpdateRefuses(t *testing.T) {
 			e.CloudInit.MetaData["n"] = map[string]any{"x": map[string]any{"y": nil}}
 			return nil
 		},
-		"what is not JSON":   func(e *bss.Entry) error { e.CloudInit.MetaData["n"] = make(chan int); return nil },
-		"what edit refuses":  func(*bss.Entry) error { return lifecycle.OpErrorf(lifecycle.Invalid, "mine", "no") },
-		"null beside a real": func(e *bss.Entry) error { e.Kernel = "k"; e.CloudInit.MetaData["mtu"] = nil; return nil },
+		"what is not JSON":  func(e *bss.Entry) error { e.CloudInit.MetaData["n"] = make(chan int); return nil },
+		"what edit refuses": func(*bss.Entry) error { return lifecycle.OpErrorf(lifecycle.Invalid, "mine", "no") },
+		"null beside a real": func(e *bss.Entry) error {
+			e.Kernel = "k"
+			e.CloudInit.MetaData["mtu"] = nil
+			return nil
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			api := newFakeService(newWorkerEntry())
@@ -143,7 +157,9 @@ func TestUpdateRepairsOverwrittenFields(t *testing.T) {
 var errLost = lifecycle.Errorf(lifecycle.Unknown, "toy", xname, "the answer was lost")
 
 func TestUpdateReadsBackAfterLostReply(t *testing.T) {
-	for name, kind := range map[string]lifecycle.Kind{"unknown": lifecycle.Unknown, "unavailable": lifecycle.Unavailable} {
+	for name, kind := range map[string]lifecycle.Kind{
+		"unknown": lifecycle.Unknown, "unavailable": lifecycle.Unavailable,
+	} {
 		runInSynctest(t, name+", it happened", func(t *testing.T) {
 			api := newFakeService(newWorkerEntry())
 			api.onPatch = func(_ int, apply func() error) error {
@@ -248,7 +264,10 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 
 // A patch contains only changed fields, so that fields that this version does not know are kept.
 func TestUpdateKeepsUnknownFields(t *testing.T) {
-	h := &fixedEntryHandler{body: `{"hosts":["` + xname + `"],"params":"a=1","future":{"x":1},"cloud-init":{"meta-data":{"big":12345678901234567890},"phone-home":{"pub_key_dsa":"d"}}}`}
+	h := &fixedEntryHandler{
+		body: `{"hosts":["` + xname +
+			`"],"params":"a=1","future":{"x":1},"cloud-init":{"meta-data":{"big":12345678901234567890},"phone-home":{"pub_key_dsa":"d"}}}`,
+	}
 	require.NoError(t, bss.Update(t.Context(), newClientForHandler(h), xname, setMeta("new", "v")))
 	require.Equal(t, []string{`{"hosts":["` + xname + `"],"cloud-init":{"meta-data":{"new":"v"}}}`}, h.patches)
 }
@@ -360,7 +379,8 @@ func TestHostLocks(t *testing.T) {
 	})
 }
 
-// Some versions of OpenCHAMI/bss answer the PATCH of an existing entry with 404 or 400. The workaround is Put, which loses cloud-init data in those versions.
+// Some versions of OpenCHAMI/bss answer the PATCH of an existing entry with 404 or 400. The
+// workaround is Put, which loses cloud-init data in those versions.
 func TestUpdateExplainsARefusedPatch(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.NotFound, lifecycle.Invalid} {
 		runInSynctest(t, string(kind), func(t *testing.T) {

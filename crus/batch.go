@@ -30,7 +30,9 @@ func newBatcher(linger time.Duration) *batcher {
 	return &batcher{linger: linger, open: map[string]*batch{}}
 }
 
-// joinBatchAndWait adds a node to the batch of a key, and returns the node's index. The first node waits for others to join, and then calls f for all. The call begins after each node has joined, so no answer is stale.
+// joinBatchAndWait adds a node to the batch of a key, and returns the node's index. The first node
+// waits for others to join, and then calls f for all. The call begins after each node has joined,
+// so no answer is stale.
 func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
 	b.mu.Lock()
 	own := b.open[key]
@@ -61,7 +63,9 @@ func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(node
 }
 
 // batchQuery is [batcher.batchUpdate] for a function with one result for each node.
-func batchQuery[T any](ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error)) (v T, err error) {
+func batchQuery[T any](
+	ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error),
+) (v T, err error) {
 	own, i := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
 	results, _ := own.results.([]T)
 	switch {

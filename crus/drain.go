@@ -20,7 +20,8 @@ func (n *nodeRun) recordInitialState(ctx context.Context) error {
 	})
 }
 
-// drainAndAwaitBootSlot waits until the node is idle and may boot. During a pause the node is in service.
+// drainAndAwaitBootSlot waits until the node is idle and may boot. During a pause the node is in
+// service.
 func (n *nodeRun) drainAndAwaitBootSlot(ctx context.Context) error {
 	var busyFrom time.Duration
 	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
@@ -60,7 +61,8 @@ func (n *nodeRun) drainAndAwaitBootSlot(ctx context.Context) error {
 	})
 }
 
-// ensureDrainedAndIdle keeps the node drained, and returns why the node must not be rebooted yet, or "".
+// ensureDrainedAndIdle keeps the node drained, and returns why the node must not be rebooted yet,
+// or "".
 func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited time.Duration) (why string, err error) {
 	if !state.Drained {
 		n.drainedSince = time.Time{}
@@ -73,7 +75,8 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		return "", permanentErrorf(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
 	case (!state.Idle || !state.Drained) && waited >= n.DrainTimeout:
-		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s", n.DrainTimeout, state.State)
+		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s",
+			n.DrainTimeout, state.State)
 	case state.PoweringUp && !state.Drained:
 		return "the node powers up for a job", nil
 	case !state.Drained:
@@ -91,7 +94,8 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		return "draining", permanentIfRefused(n.drainInWLM(ctx, plainReason))
 	case time.Since(n.drainedSince) < n.SettleTime:
 		return "draining", nil
-	case time.Since(state.Booted) < 2*bootTimeJitter: // otherwise the next boot could not be distinguished from the last
+	case time.Since(state.Booted) < 2*bootTimeJitter:
+		// otherwise the next boot could not be distinguished from the last
 		return "the node has just booted", nil
 	}
 	return "", nil

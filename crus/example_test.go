@@ -21,7 +21,8 @@ func exampleSession() (crus.Session, *memcompute.Admin) {
 	return crus.Session{
 		Spec: crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 			UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"},
-		Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm(), PollInterval: time.Millisecond, SettleTime: time.Millisecond,
+		Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm(), PollInterval: time.Millisecond,
+		SettleTime: time.Millisecond,
 	}, compute
 }
 

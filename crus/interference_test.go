@@ -211,7 +211,8 @@ func TestOperatorRequestsAreSafeAtAnyTime(t *testing.T) {
 					status, err := jobs.Wait(t.Context(), id)
 					require.NoError(t, err)
 					time.Sleep(time.Minute)
-					require.Empty(t, slices.Concat(c.outOfServiceNodes(), c.KilledJobs(), c.GroupMembers("failed"), c.GroupMembers("upgrading")))
+					require.Empty(t, slices.Concat(c.outOfServiceNodes(), c.KilledJobs(), c.GroupMembers("failed"),
+						c.GroupMembers("upgrading")))
 					if action == "pause" {
 						require.NoError(t, status.Err())
 						requireUpgraded(t, c.Admin)

@@ -17,7 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 )
 
-// TestTenThousandNodes upgrades 10,000 nodes, 500 at a time, and logs the time and memory of the process.
+// TestTenThousandNodes upgrades 10,000 nodes, 500 at a time, and logs the time and memory of the
+// process.
 func TestTenThousandNodes(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
@@ -27,8 +28,8 @@ func TestTenThousandNodes(t *testing.T) {
 	}
 }
 
-// TestCostOfDrainingAllNodes tells the figures for the worst case: 10,000 runs are open at once, because all
-// nodes have jobs, and these end long before the nodes can boot.
+// TestCostOfDrainingAllNodes tells the figures for the worst case: 10,000 runs are open at once,
+// because all nodes have jobs, and these end long before the nodes can boot.
 func TestCostOfDrainingAllNodes(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
@@ -61,11 +62,12 @@ func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration)
 
 const costNodes, costStep = 256, 32
 
-// jobEnds has, for each node, the hours at which its jobs end. They follow each other without a break.
+// jobEnds has, for each node, the hours at which its jobs end. They follow each other without a
+// break.
 type jobEnds [][]float64
 
-// generateJobMix is an assumed load: 50% of jobs take up to 1 h, 30% up to 6 h, 17% up to 24 h, 3% up to 72 h.
-// Each is cut at limit, and has width nodes.
+// generateJobMix is an assumed load: 50% of jobs take up to 1 h, 30% up to 6 h, 17% up to 24 h, 3%
+// up to 72 h. Each is cut at limit, and has width nodes.
 func generateJobMix(seed uint64, limit float64, width int) (all jobEnds) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	edges := []float64{.1, 1, 6, 24, 72}
@@ -148,7 +150,8 @@ func TestCost(t *testing.T) {
 		name string
 		ends jobEnds
 	}{
-		{"one 3-day job", oneJob}, {"72 h limit, seed 1", generateJobMix(1, 72, 1)}, {"72 h limit, seed 2", generateJobMix(2, 72, 1)},
+		{"one 3-day job", oneJob}, {"72 h limit, seed 1", generateJobMix(1, 72, 1)},
+		{"72 h limit, seed 2", generateJobMix(2, 72, 1)},
 		{"72 h limit, seed 3", generateJobMix(3, 72, 1)}, {"24 h limit, 8 nodes a job", generateJobMix(1, 24, 8)},
 	} {
 		asap := 0.0

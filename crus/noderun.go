@@ -52,7 +52,8 @@ type previousState struct {
 type bootRequest struct {
 	ID       string    `json:"request"`
 	LastBoot time.Time `json:"lastBoot,omitzero"`
-	// Earlier is the state to restore. The state is read when the node may boot, because the drain may have taken days, in which an administrator may have drained or resumed the node.
+	// Earlier is the state to restore. The state is read when the node may boot, because the drain
+	// may have taken days, in which an administrator may have drained or resumed the node.
 	Earlier previousState `json:"earlier,omitzero"`
 }
 
@@ -82,14 +83,16 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
 		Steps: []lifecycle.Step{
 			step(stepRecord, lifecycle.Read, n.recordInitialState, "record the node's state"),
-			step(stepDrain, lifecycle.Idempotent, n.drainAndAwaitBootSlot, "drain, and wait for jobs to end and for a turn to boot"),
+			step(stepDrain, lifecycle.Idempotent, n.drainAndAwaitBootSlot,
+				"drain, and wait for jobs to end and for a turn to boot"),
 			step(stepReboot, lifecycle.Idempotent, n.ensureRebootRequested, "request the reboot"),
 			step(stepBoot, lifecycle.Idempotent, n.awaitBoot, "wait until the node has booted and registered"),
 			step(stepVerify, lifecycle.Read, n.verifyImageAndHealth, "check image and health"),
 			step(stepResume, lifecycle.Idempotent, n.resumeUnlessPreviouslyOut, "return the node to service"),
 		},
 		Finally: []lifecycle.Step{
-			step(stepCleanUp, lifecycle.Idempotent, n.restoreStateAndGroups, "withdraw an unfinished reboot, and update the groups"),
+			step(stepCleanUp, lifecycle.Idempotent, n.restoreStateAndGroups,
+				"withdraw an unfinished reboot, and update the groups"),
 		},
 	}
 }
@@ -100,7 +103,8 @@ func saveStepResult(ctx context.Context, v any) {
 	lifecycle.SetStepMessage(ctx, string(text))
 }
 
-// loadStepResult returns the value that a step has saved, or the zero value if the step has not succeeded.
+// loadStepResult returns the value that a step has saved, or the zero value if the step has not
+// succeeded.
 func loadStepResult[T any](ctx context.Context, step string) (v T) {
 	_ = json.Unmarshal([]byte(lifecycle.LastRecord(ctx, step).Message), &v)
 	return v
@@ -124,7 +128,9 @@ func permanentIfRefused(err error) error {
 // waitCondition returns why a wait goes on, or "" to end it. waited does not include outages.
 type waitCondition func(ctx context.Context, waited time.Duration) (why string, err error)
 
-// pollUntil calls cond in each polling interval. All nodes poll at the same moments, so that their calls are batched. An error other than a [permanentError] is not the node's fault, and is retried for outageTimeout.
+// pollUntil calls cond in each polling interval. All nodes poll at the same moments, so that their
+// calls are batched. An error other than a [permanentError] is not the node's fault, and is retried
+// for outageTimeout.
 func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	var waited, outage time.Duration
@@ -185,12 +191,14 @@ func (n *nodeRun) resumeInWLM(ctx context.Context) error {
 	return n.batcher.batchUpdate(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
 }
 
-// hasOurDrain reports whether the node still has the drain of this session. Another user's drain replaces the reason; Slurm itself only appends to the reason.
+// hasOurDrain reports whether the node still has the drain of this session. Another user's drain
+// replaces the reason; Slurm itself only appends to the reason.
 func (n *nodeRun) hasOurDrain(state Node) bool {
 	return state.Drained && trimSlurmReasonSuffix(state.Reason) == reasonDrain+n.ID
 }
 
-// trimSlurmReasonSuffix returns a reason without the text that Slurm has appended, such as " : reboot issued".
+// trimSlurmReasonSuffix returns a reason without the text that Slurm has appended, such as " :
+// reboot issued".
 func trimSlurmReasonSuffix(reason string) string {
 	reason, _, _ = strings.Cut(reason, " : ")
 	return reason

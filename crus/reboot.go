@@ -54,13 +54,16 @@ func needsRebootRequest(status BootStatus) bool {
 }
 
 // requestRebootIfIdle calls Boot.Start if the node is drained and idle.
-func (n *nodeRun) requestRebootIfIdle(ctx context.Context, status BootStatus, waited time.Duration) (why string, err error) {
+func (n *nodeRun) requestRebootIfIdle(
+	ctx context.Context, status BootStatus, waited time.Duration,
+) (why string, err error) {
 	state, err := n.readWLMState(ctx)
 	if err != nil {
 		return "", err
 	}
 	if status.State == BootNone && hasRebooted(ctx, state) { // that boot would be mistaken for the requested one
-		return "", permanentErrorf(lifecycle.Conflict, "somebody else has rebooted the node meanwhile: upgrade it again")
+		return "", permanentErrorf(lifecycle.Conflict,
+			"somebody else has rebooted the node meanwhile: upgrade it again")
 	}
 	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && !state.Idle {
 		return "", permanentError{ending}
@@ -109,12 +112,14 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			doneFrom = waited
 			return "boot service: " + status.Message, nil
 		case hasRebooted(ctx, state) && state.Invalid:
-			return "", permanentErrorf(lifecycle.Precondition, "registered with less hardware than is configured: %s", state.State)
+			return "", permanentErrorf(lifecycle.Precondition,
+				"registered with less hardware than is configured: %s", state.State)
 		case hasRebooted(ctx, state) && state.Responding:
 			lifecycle.SetStepMessage(ctx, "booted at "+state.Booted.Format(time.RFC3339))
 			return "", nil
 		case waited-doneFrom >= n.ReadyTimeout:
-			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s", n.ReadyTimeout, state.State)
+			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s",
+				n.ReadyTimeout, state.State)
 		}
 		return "not registered after a new boot yet", nil
 	})
@@ -124,7 +129,8 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 	return err
 }
 
-// redrainIfResumed drains a node again that has lost its drain, and abandons the reboot if a job has started.
+// redrainIfResumed drains a node again that has lost its drain, and abandons the reboot if a job
+// has started.
 func (n *nodeRun) redrainIfResumed(ctx context.Context, state Node) error {
 	var err error
 	if !state.Drained {
@@ -150,26 +156,29 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 	if n.Image == nil && n.Health == nil {
 		return nil
 	}
-	return lifecycle.Wait(ctx, "the checks", n.PollInterval, n.ReadyTimeout, func(ctx context.Context) (bool, string, error) {
-		if n.Image != nil {
-			image, err := n.Image(ctx, n.name)
-			if err != nil {
-				return false, "", lifecycle.KindOf(err).Errorf("the running image is unknown: %w", err)
+	return lifecycle.Wait(ctx, "the checks", n.PollInterval, n.ReadyTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			if n.Image != nil {
+				image, err := n.Image(ctx, n.name)
+				if err != nil {
+					return false, "", lifecycle.KindOf(err).Errorf("the running image is unknown: %w", err)
+				}
+				if image != n.UpgradeTemplateID {
+					return false, "", lifecycle.Precondition.Errorf("runs the image %.80q, not %q", image,
+						n.UpgradeTemplateID)
+				}
 			}
-			if image != n.UpgradeTemplateID {
-				return false, "", lifecycle.Precondition.Errorf("runs the image %.80q, not %q", image, n.UpgradeTemplateID)
+			if n.Health != nil {
+				if err := n.Health(ctx, n.name); err != nil {
+					return false, "", lifecycle.KindOf(err).Errorf("the health check failed: %w", err)
+				}
 			}
-		}
-		if n.Health != nil {
-			if err := n.Health(ctx, n.name); err != nil {
-				return false, "", lifecycle.KindOf(err).Errorf("the health check failed: %w", err)
-			}
-		}
-		return true, "", nil
-	})
+			return true, "", nil
+		})
 }
 
-// withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of SettleTime. BOS still sets up a deleted session that it had read before.
+// withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of SettleTime.
+// BOS still sets up a deleted session that it had read before.
 const withdrawalSettles = 15
 
 // cancelReboot cancels the reboot, and reports whether the node may have been touched.

@@ -37,35 +37,38 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
 	hadFailed := earlier.IsOut && isFailedUpgradeReason(earlier.Reason) // this upgrade is the repair
 	staysOut := earlier.IsOut && !hadFailed
-	return n.reconcileUntilStable(ctx, "the node to take jobs", n.SettleTime, func(ctx context.Context) (string, error) {
-		state, err := n.readWLMState(ctx)
-		switch {
-		case err != nil:
-			return "", err
-		case n.hasOurDrain(state), hadFailed && state.Drained && isFailedUpgradeReason(state.Reason):
-			status, err := n.readBootStatus(ctx) // the boot may have been proven days ago, before a crash
-			if err != nil {
+	return n.reconcileUntilStable(ctx, "the node to take jobs", n.SettleTime,
+		func(ctx context.Context) (string, error) {
+			state, err := n.readWLMState(ctx)
+			switch {
+			case err != nil:
 				return "", err
+			case n.hasOurDrain(state), hadFailed && state.Drained && isFailedUpgradeReason(state.Reason):
+				status, err := n.readBootStatus(ctx) // the boot may have been proven days ago, before a crash
+				if err != nil {
+					return "", err
+				}
+				if status.State != BootDone {
+					return "", permanentErrorf(lifecycle.Conflict, "the boot service no longer confirms the boot: %s",
+						status.Message)
+				}
+				return "resuming", n.resumeInWLM(ctx)
+			case !state.Drained && staysOut:
+				return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
+			case state.AcceptsJobs():
+				return "", nil
+			case !state.Drained || state.Booted.IsZero():
+				return state.State, nil
+			case !staysOut && state.Reason != earlier.Reason && !state.ReasonTime.Before(state.Booted):
+				return "", permanentErrorf(lifecycle.Precondition, "drained after the boot: %s", state.Reason)
 			}
-			if status.State != BootDone {
-				return "", permanentErrorf(lifecycle.Conflict, "the boot service no longer confirms the boot: %s", status.Message)
-			}
-			return "resuming", n.resumeInWLM(ctx)
-		case !state.Drained && staysOut:
-			return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
-		case state.AcceptsJobs():
+			lifecycle.SetStepMessage(ctx, "stays out of service: "+state.Reason)
 			return "", nil
-		case !state.Drained || state.Booted.IsZero():
-			return state.State, nil
-		case !staysOut && state.Reason != earlier.Reason && !state.ReasonTime.Before(state.Booted):
-			return "", permanentErrorf(lifecycle.Precondition, "drained after the boot: %s", state.Reason)
-		}
-		lifecycle.SetStepMessage(ctx, "stays out of service: "+state.Reason)
-		return "", nil
-	})
+		})
 }
 
-// restoreStateAndGroups ends the run after any outcome. A node that was not touched returns to its earlier state, and a node whose reboot failed stays out of service.
+// restoreStateAndGroups ends the run after any outcome. A node that was not touched returns to its
+// earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
@@ -98,7 +101,8 @@ func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	return lifecycle.Canceled
 }
 
-// restoreOrMarkFailed sets the final state of a node that is not upgraded. Drains by other users are kept.
+// restoreOrMarkFailed sets the final state of a node that is not upgraded. Drains by other users
+// are kept.
 func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
 	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
 	first := loadStepResult[previousState](ctx, stepRecord)
@@ -107,26 +111,28 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool, cause
 		mark = reasonLate + n.ID
 	}
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
-	return n.reconcileUntilStable(ctx, "the node's final state", n.SettleTime, func(ctx context.Context) (string, error) {
-		state, err := n.readWLMState(ctx)
-		// Somebody may have deleted the boot service's records.
-		isTouched = isTouched || isRequested && hasRebooted(ctx, state)
-		switch {
-		case err != nil:
-			return "", err
-		case earlier.IsOut && !state.Drained && !state.Down:
-			return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
-		case isTouched && (n.hasOurDrain(state) || !state.Drained):
-			return "marking as failed", n.batcher.batchUpdate(ctx, "fail "+mark, n.name, func(nodes []string) error {
-				return n.WLM.Fail(ctx, nodes, mark)
-			})
-		case n.hasOurDrain(state):
-			return "resuming", n.resumeInWLM(ctx)
-		case !isTouched && first.IsOnlyDown && state.Down && state.Drained && state.Reason == first.Reason:
-			return "removing the drain", n.batcher.batchUpdate(ctx, "undrain", n.name, func(nodes []string) error {
-				return n.WLM.Undrain(ctx, nodes)
-			})
-		}
-		return "", nil
-	})
+	return n.reconcileUntilStable(ctx, "the node's final state", n.SettleTime,
+		func(ctx context.Context) (string, error) {
+			state, err := n.readWLMState(ctx)
+			// Somebody may have deleted the boot service's records.
+			isTouched = isTouched || isRequested && hasRebooted(ctx, state)
+			switch {
+			case err != nil:
+				return "", err
+			case earlier.IsOut && !state.Drained && !state.Down:
+				return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
+			case isTouched && (n.hasOurDrain(state) || !state.Drained):
+				return "marking as failed", n.batcher.batchUpdate(ctx, "fail "+mark, n.name,
+					func(nodes []string) error {
+						return n.WLM.Fail(ctx, nodes, mark)
+					})
+			case n.hasOurDrain(state):
+				return "resuming", n.resumeInWLM(ctx)
+			case !isTouched && first.IsOnlyDown && state.Down && state.Drained && state.Reason == first.Reason:
+				return "removing the drain", n.batcher.batchUpdate(ctx, "undrain", n.name, func(nodes []string) error {
+					return n.WLM.Undrain(ctx, nodes)
+				})
+			}
+			return "", nil
+		})
 }

@@ -41,7 +41,8 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer.Result(), nil
 }
 
-// runScenario runs f in each order, once with the fake of BOS and once with package bos over the wire.
+// runScenario runs f in each order, once with the fake of BOS and once with package bos over the
+// wire.
 func runScenario(t *testing.T, nodes, step int, f func(*testing.T, *scenario)) {
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
 		t.Run(string(order), func(t *testing.T) {
@@ -52,9 +53,13 @@ func runScenario(t *testing.T, nodes, step int, f func(*testing.T, *scenario)) {
 						s := newTestSession(w)
 						s.UpgradeStepSize, s.Order = step, order
 						if face == "wire" {
-							client := &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}}
+							client := &http.Client{
+								Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})},
+							}
 							groups := hsm.New(hsm.Config{URL: "http://gw.test/apis/smd/hsm/v2", HTTP: client})
-							s.Boot = bos.New(bos.Config{URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups})
+							s.Boot = bos.New(bos.Config{
+								URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups,
+							})
 						}
 						f(t, &scenario{c, t, w, s, c.Nodes()})
 					})
@@ -291,13 +296,16 @@ func (w resumingWLM) Drain(ctx context.Context, nodes []string, reason string) e
 	return errors.Join(w.WLM.Drain(ctx, nodes, reason), w.Resume(ctx, nodes))
 }
 
-// An administrator reboots a node into another template, and resumes it, while the others still boot.
+// An administrator reboots a node into another template, and resumes it, while the others still
+// boot.
 func TestOtherImageIsNoSuccess(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		x := c.nodes[0]
 		c.CreateBOSTemplate("old", "to-upgrade")
 		c.SetBootTime(c.nodes[1], time.Hour)
-		c.afterFirstStart(2*time.Minute, func() { _, _ = c.w.ComputeStore().CreateRebootSession(context.Background(), "by-hand", "old", x) })
+		c.afterFirstStart(2*time.Minute, func() {
+			_, _ = c.w.ComputeStore().CreateRebootSession(context.Background(), "by-hand", "old", x)
+		})
 		time.AfterFunc(40*time.Minute, func() { c.resumeNodes(x) })
 		requireFailed(t, c.runSession(), x)
 		require.Equal(t, "old", c.LastBootedImage(x))
@@ -336,7 +344,9 @@ func TestOutageBlamesNoNode(t *testing.T) {
 		runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
 			c.KeepAllNodesBusy(2 * time.Minute)
 			c.s.DrainTimeout, c.s.ReadyTimeout = 5*time.Minute, 5*time.Minute
-			time.AfterFunc(time.Duration(minute)*time.Minute+time.Second, func() { c.KillAndRestartSlurmctld(45 * time.Minute) })
+			time.AfterFunc(time.Duration(minute)*time.Minute+time.Second, func() {
+				c.KillAndRestartSlurmctld(45 * time.Minute)
+			})
 			require.NoError(t, c.runSession(), "minute %d", minute)
 			requireUpgraded(t, c.Admin)
 		})

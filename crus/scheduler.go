@@ -50,7 +50,8 @@ func newScheduler(s Session, nodes []string) *scheduler {
 	return sc
 }
 
-// admitNodes is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the nodes.
+// admitNodes is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the
+// nodes.
 func (sc *scheduler) admitNodes(ctx context.Context, s *rollout.State) {
 	if isWaiting := sc.syncWithRollout(s); !isWaiting || sc.Order != AsFree {
 		return
@@ -76,7 +77,9 @@ func (sc *scheduler) admitNodes(ctx context.Context, s *rollout.State) {
 	}
 }
 
-// syncWithRollout frees the slots of nodes that have ended, and counts their failures at the same moment, so that no node boots in place of the one that exhausts the failure budget. The result reports whether nodes wait to be started.
+// syncWithRollout frees the slots of nodes that have ended, and counts their failures at the same
+// moment, so that no node boots in place of the one that exhausts the failure budget. The result
+// reports whether nodes wait to be started.
 func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -103,7 +106,9 @@ func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
 	return isWaiting && !sc.isPaused && sc.stopErr == nil
 }
 
-// refreshBusyNodes checks, once per polling interval, which of the waiting nodes run jobs. During an outage the last answer stays in use: the runs of the nodes wait for the outage to end, and report it.
+// refreshBusyNodes checks, once per polling interval, which of the waiting nodes run jobs. During
+// an outage the last answer stays in use: the runs of the nodes wait for the outage to end, and
+// report it.
 func (sc *scheduler) refreshBusyNodes(ctx context.Context, s *rollout.State) {
 	if time.Since(sc.readAt) < sc.PollInterval {
 		return
@@ -134,15 +139,17 @@ func (sc *scheduler) setNodePhase(node string, p phase) {
 	sc.setPhaseLocked(sc.index[node], p)
 }
 
-// drainPollInterval is the polling interval of the nodes that wait for their jobs or their turn. It grows
-// to 6 times PollInterval with their number, because each poll of each node reads the journal.
+// drainPollInterval is the polling interval of the nodes that wait for their jobs or their turn. It
+// grows to 6 times PollInterval with their number, because each poll of each node reads the
+// journal.
 func (sc *scheduler) drainPollInterval() time.Duration {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	return sc.PollInterval * time.Duration(min(6, 1+(sc.count[draining]+sc.count[drained])/1000))
 }
 
-// pauseAndStopState returns whether the session is paused, and the reason why it is stopping, if any.
+// pauseAndStopState returns whether the session is paused, and the reason why it is stopping, if
+// any.
 func (sc *scheduler) pauseAndStopState() (isPaused bool, ending error) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()

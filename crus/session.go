@@ -29,17 +29,19 @@ const (
 
 // Session is a rolling upgrade: a [Spec], and the transports.
 type Session struct {
-	// ID is a UUID. Default: a new one. [Run] resumes the session of that ID, if the journal has one.
+	// ID is a UUID. Default: a new one. [Run] resumes the session of that ID, if the journal has
+	// one.
 	ID string
 	Spec
 	Groups Groups // needed only for a Spec with labels
 	Boot   Boot
 	WLM    WLM
 
-	// Image returns the name of the image that a node runs. After the boot, any name other than UpgradeTemplateID fails the node. Default: the result of Boot is trusted.
+	// Image returns the name of the image that a node runs. After the boot, any name other than
+	// UpgradeTemplateID fails the node. Default: the result of Boot is trusted.
 	Image func(ctx context.Context, node string) (string, error)
-	// Health checks a node after its boot, while the node is still drained. An error fails the node;
-	// Unavailable and Timeout are retried for ReadyTimeout, as for Image. Default: no check.
+	// Health checks a node after its boot, while the node is still drained. An error fails the
+	// node; Unavailable and Timeout are retried for ReadyTimeout, as for Image. Default: no check.
 	Health func(ctx context.Context, node string) error
 
 	// Windows and NotBefore say when nodes may be drained. Default: at any time.
@@ -49,7 +51,8 @@ type Session struct {
 	DrainTimeout time.Duration // for a node's jobs to end; then the node fails, and stays in service. Default: 7 days
 	BootTimeout  time.Duration // for the boot service to finish a node. Default: 2 h
 	ReadyTimeout time.Duration // from then until the node has registered with the workload manager. Default: 30 min
-	SettleTime   time.Duration // how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
+	// how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
+	SettleTime   time.Duration
 	PollInterval time.Duration // polling interval. Default: [rollout.DefaultPollInterval]
 }
 
@@ -175,12 +178,14 @@ func (s Session) validateAndResolveNodes(ctx context.Context) ([]string, error) 
 		}
 	}
 	if len(unknown) > 0 {
-		wrong.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out", abbreviateList(unknown)))
+		wrong.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out",
+			abbreviateList(unknown)))
 	}
 	switch err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
 	case "":
 	case lifecycle.NotFound:
-		wrong.addProblem("upgrade_template_id", fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
+		wrong.addProblem("upgrade_template_id",
+			fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
 	case lifecycle.Invalid:
 		wrong.addProblem("upgrade_template_id", err.Error())
 	default:

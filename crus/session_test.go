@@ -56,7 +56,8 @@ func requireFailed(t *testing.T, err error, nodes ...string) {
 	require.ElementsMatch(t, nodes, names, "%v", err)
 }
 
-// requireUpgraded checks the promise of a session that has completed: each node runs the new image and gets jobs, or is in the failed group.
+// requireUpgraded checks the promise of a session that has completed: each node runs the new image
+// and gets jobs, or is in the failed group.
 func requireUpgraded(t *testing.T, c *memcompute.Admin, failed ...string) {
 	t.Helper()
 	require.Equal(t, slices.Sorted(slices.Values(failed)), c.GroupMembers("failed"))
@@ -71,10 +72,13 @@ func requireUpgraded(t *testing.T, c *memcompute.Admin, failed ...string) {
 	}
 }
 
-// TestKnownDefectsOfOriginalCRUS has one case for each known defect of the original CRUS, which shows that this one does not have it.
+// TestKnownDefectsOfOriginalCRUS has one case for each known defect of the original CRUS, which
+// shows that this one does not have it.
 func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string){
-		"01 waits for ever for a job or a boot": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"01 waits for ever for a job or a boot": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.RunJobs(nodes[0], 1000*time.Hour)
 			c.SetBootFault(nodes[1], memcompute.NeverRegisters)
 			s := newTestSession(w)
@@ -87,7 +91,9 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Contains(t, state, "+FAIL")
 			require.Contains(t, reason, "upgrading-time-out-wlm-waiting")
 		},
-		"02 fails healthy nodes with a broken one": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"02 fails healthy nodes with a broken one": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.SetBootFault(nodes[0], memcompute.NeverBoots)
 			c.SetBootFault(nodes[1], memcompute.NotConfigured)
 			c.DisableInHSM(nodes[5])
@@ -96,7 +102,9 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			_, reason := c.SlurmState(nodes[1])
 			require.Contains(t, reason, "upgrading-boot-session-failed")
 		},
-		"03 goes on however many nodes fail": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"03 goes on however many nodes fail": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.SetBootFault(nodes[0], memcompute.NeverBoots)
 			s := newTestSession(w)
 			s.MaxFailed = 1
@@ -105,7 +113,9 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.ErrorContains(t, err, nodes[0])
 			require.Equal(t, 1, c.BootSessionCount(), "the other steps did not begin")
 		},
-		"04 a slow node holds its whole step": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"04 a slow node holds its whole step": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.RunJobs(nodes[0], 3*time.Hour)
 			s := newTestSession(w)
 			s.Order = crus.AsFree
@@ -115,12 +125,16 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.LessOrEqual(t, c.PeakDrainedNodes(), 4+1, "four boot, and one drains")
 			require.Less(t, time.Since(start), 3*time.Hour+15*time.Minute, "the others were upgraded meanwhile")
 		},
-		"05 takes a node that never rebooted for upgraded": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"05 takes a node that never rebooted for upgraded": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.SetBootFault(nodes[2], memcompute.IgnoresReboot)
 			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[2])
 			requireUpgraded(t, c, nodes[2])
 		},
-		"06 stumbles over a node that is in the group": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string) {
+		"06 stumbles over a node that is in the group": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string,
+		) {
 			w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 7})
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			requireUpgraded(t, c)
@@ -156,14 +170,19 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			requireUpgraded(t, c)
 			require.Equal(t, 3, c.BootSessionCount())
 		},
-		"10 drops a message that is part of an earlier one": func(t *testing.T, _ *fakes.Cluster, _ *memcompute.Admin, _ []string) {
+		"10 drops a message that is part of an earlier one": func(
+			t *testing.T, _ *fakes.Cluster, _ *memcompute.Admin, _ []string,
+		) {
 			w, _ := newTestCluster(t, 12)
 			got := runToCompletion(t, w, 1)
 			for i := range 12 {
-				require.Contains(t, got.Messages, fmt.Sprintf("Step %d boot session succeeded: moving to WLM_WAITING", i))
+				require.Contains(t, got.Messages,
+					fmt.Sprintf("Step %d boot session succeeded: moving to WLM_WAITING", i))
 			}
 		},
-		"11 an unknown node stops every session": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"11 an unknown node stops every session": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.CreateGroup("to-upgrade", append(nodes, "x9c0s0b0n0")...)
 			err := runSession(t, w, newTestSession(w))
 			require.ErrorAs(t, err, &crus.FieldErrors{})
@@ -184,7 +203,9 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 				require.ErrorIs(t, err, lifecycle.NotFound)
 			}
 		},
-		"13 undoes an administrator's drain": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"13 undoes an administrator's drain": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.Drain(nodes[3], "DIMM 4 is being replaced")
 			c.PowerOff(nodes[4])
 			require.NoError(t, runSession(t, w, newTestSession(w)))
@@ -192,11 +213,14 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Contains(t, state, "+DRAIN")
 			require.Contains(t, reason, "DIMM 4")
 			for _, x := range nodes {
-				require.Equal(t, "cos-2.5", c.LastBootedImage(x), "nodes that are drained or down are upgraded like others")
+				require.Equal(t, "cos-2.5", c.LastBootedImage(x),
+					"nodes that are drained or down are upgraded like others")
 			}
 			require.Empty(t, c.GroupMembers("failed"))
 		},
-		"14 empties the failed group, which another session may use": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"14 empties the failed group, which another session may use": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+		) {
 			c.CreateGroup("failed", nodes[0])
 			err := runSession(t, w, newTestSession(w))
 			require.ErrorContains(t, err, "failed_label: the group failed has 1 nodes: empty it")
@@ -211,7 +235,9 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Equal(t, "Quiesce requested in step 0: moving to QUIESCING", got.Messages[0])
 			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
 		},
-		"17 counts as alive while its process hangs": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string) {
+		"17 counts as alive while its process hangs": func(
+			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string,
+		) {
 			hangs := startServerProcess(t.Context(), w, "hangs")
 			made, err := hangs.Create(t.Context(), spec)
 			require.NoError(t, err)
@@ -236,9 +262,12 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 	}
 }
 
-// TestSlurmKilled kills slurmctld in the seconds after each change, so that the change is lost. No job is killed, and no node stays out of service, at any polling interval.
+// TestSlurmKilled kills slurmctld in the seconds after each change, so that the change is lost. No
+// job is killed, and no node stays out of service, at any polling interval.
 func TestSlurmKilled(t *testing.T) {
-	for i, delay := range []time.Duration{0, time.Second, 4 * time.Second, 9 * time.Second, 14 * time.Second, time.Second, 4 * time.Second} {
+	for i, delay := range []time.Duration{
+		0, time.Second, 4 * time.Second, 9 * time.Second, 14 * time.Second, time.Second, 4 * time.Second,
+	} {
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps
 			synctest.Test(t, func(t *testing.T) {
 				w, c := newTestCluster(t, 8)
@@ -264,10 +293,13 @@ func TestSlurmKilled(t *testing.T) {
 	}
 }
 
-// TestLostDrains removes a drain at the worst moments, because slurmctld is killed or somebody resumes the node. The session waits for jobs that start then.
+// TestLostDrains removes a drain at the worst moments, because slurmctld is killed or somebody
+// resumes the node. The session waits for jobs that start then.
 func TestLostDrains(t *testing.T) {
 	for name, lose := range map[string]func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool{
-		"of idle nodes, a second after it": func(_ *testing.T, _ *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool {
+		"of idle nodes, a second after it": func(
+			_ *testing.T, _ *fakes.Cluster, c *memcompute.Admin, call fakes.Call,
+		) bool {
 			if call.Op == fakes.SlurmUpdate {
 				time.AfterFunc(time.Second, func() { c.KillAndRestartSlurmctld(time.Second) })
 				time.AfterFunc(3*time.Second, func() { c.KeepAllNodesBusy(time.Hour) })
@@ -312,7 +344,8 @@ func TestLostDrains(t *testing.T) {
 	}
 }
 
-// TestInvalidResponses has a service refuse one call during the first step's reboot, and one at its end, like a restarting gateway. The nodes still return to service.
+// TestInvalidResponses has a service refuse one call during the first step's reboot, and one at its
+// end, like a restarting gateway. The nodes still return to service.
 func TestInvalidResponses(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.GroupRead, fakes.GroupChange} {
 		synctest.Test(t, func(t *testing.T) {
@@ -323,7 +356,8 @@ func TestInvalidResponses(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				part := call.By.Step
-				if boots := part == "boot" && c.BootSessionCount() > 0 && call.Op == fakes.SlurmRead; refused[part] || !boots && (part != "cleanup" || call.Op != op) {
+				if boots := part == "boot" && c.BootSessionCount() > 0 && call.Op == fakes.SlurmRead; refused[part] ||
+					!boots && (part != "cleanup" || call.Op != op) {
 					return nil
 				}
 				refused[part] = true
@@ -336,7 +370,8 @@ func TestInvalidResponses(t *testing.T) {
 	}
 }
 
-// TestStoppedWhileJobsRun stops the process while the session waits for a job. Stopping takes at most one polling interval, and another run resumes the session.
+// TestStoppedWhileJobsRun stops the process while the session waits for a job. Stopping takes at
+// most one polling interval, and another run resumes the session.
 func TestStoppedWhileJobsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 4)
@@ -352,7 +387,8 @@ func TestStoppedWhileJobsRun(t *testing.T) {
 	})
 }
 
-// TestUpgradeOfRepairedFailedNodes upgrades the failed nodes after their repair, with a session whose starting group is the failed group.
+// TestUpgradeOfRepairedFailedNodes upgrades the failed nodes after their repair, with a session
+// whose starting group is the failed group.
 func TestUpgradeOfRepairedFailedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 8)
@@ -378,7 +414,9 @@ func TestUpgradeOfRepairedFailedNodes(t *testing.T) {
 func TestNodeOfAnotherSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 4)
-		other := crus.Spec{Nodes: c.Nodes()[0], UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
+		other := crus.Spec{
+			Nodes: c.Nodes()[0], UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+		}
 		id, err := job.New(w.Journal(), crus.Kind(newTestSession(w))).Submit(t.Context(), other)
 		require.NoError(t, err)
 		var locked *lifecycle.LockedError
@@ -395,7 +433,8 @@ func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.Run
 	return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "the disk does not answer")
 }
 
-// TestUnknownSessions begins no session while the journal cannot tell whether another one uses the groups.
+// TestUnknownSessions begins no session while the journal cannot tell whether another one uses the
+// groups.
 func TestUnknownSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 4)
@@ -416,7 +455,8 @@ func (j slowJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.R
 	return runs, err
 }
 
-// TestSharedGroup begins two sessions at the same time that share only the failed group. One of them is refused.
+// TestSharedGroup begins two sessions at the same time that share only the failed group. One of
+// them is refused.
 func TestSharedGroup(t *testing.T) {
 	create := func(ctx context.Context, s crus.Session, j lifecycle.Journal) error {
 		_, err := job.New(j, crus.Kind(s)).Submit(ctx, s.Spec)
@@ -459,18 +499,23 @@ func TestParseSpec(t *testing.T) {
 	s, err := crus.ParseSpec([]byte(good))
 	require.NoError(t, err)
 	require.Equal(t, crus.Spec{
-		FailedLabel: "nodes-that-failed", StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
+		FailedLabel: "nodes-that-failed", StartingLabel: "nodes-to-upgrade",
+		UpgradingLabel:  "nodes-currently-upgrading",
 		UpgradeStepSize: 30, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm",
 	}, s)
-	s, err = crus.ParseSpec([]byte(strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,`, 1)))
+	s, err = crus.ParseSpec([]byte(
+		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,`, 1)))
 	require.NoError(t, err)
 	require.Equal(t, []any{crus.AsFree, 90, 5}, []any{s.Order, s.MaxDraining, s.MaxFailed})
 	for _, tt := range []struct{ from, to, field string }{
-		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"}, {`30`, `1.5`, "upgrade_step_size"},
-		{`"slurm"`, `"pbs"`, "workload_manager_type"}, {`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
+		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"},
+		{`30`, `1.5`, "upgrade_step_size"},
+		{`"slurm"`, `"pbs"`, "workload_manager_type"},
+		{`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
 		{`"my-bos-session-template"`, `""`, "upgrade_template_id"}, {`nodes-that-failed`, `a/b`, "failed_label"},
 		{`nodes-that-failed`, `nodes-to-upgrade`, "failed_label"}, {`{`, `{"more":1,`, "more"},
-		{`{`, `{"order":"random",`, "order"}, {`{`, `{"max_draining":5,`, "max_draining"}, {`{`, `{"max_failed":-1,`, "max_failed"},
+		{`{`, `{"order":"random",`, "order"}, {`{`, `{"max_draining":5,`, "max_draining"},
+		{`{`, `{"max_failed":-1,`, "max_failed"},
 		{``, `[]`, ""}, {``, ``, ""}, {``, `null`, ""}, {`}`, ``, ""},
 	} {
 		text := tt.to
@@ -536,7 +581,10 @@ func TestSessions(t *testing.T) {
 		c.SetBootFault(nodes[5], memcompute.NeverBoots)
 		c.CreateGroup("other", nodes[0])
 		p := startServerProcess(ctx, w, "p")
-		_, err := p.Create(ctx, crus.Spec{StartingLabel: "none", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1, UpgradeTemplateID: "none", WorkloadManagerType: "slurm"})
+		_, err := p.Create(ctx, crus.Spec{
+			StartingLabel: "none", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1,
+			UpgradeTemplateID: "none", WorkloadManagerType: "slurm",
+		})
 		var wrong crus.FieldErrors
 		require.ErrorAs(t, err, &wrong)
 		require.Len(t, wrong, 2, "the group and the template do not exist: %v", err)
@@ -545,7 +593,10 @@ func TestSessions(t *testing.T) {
 		require.NoError(t, err)
 		require.Regexp(t, `^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`, made.UpgradeID)
 
-		_, err = p.Create(ctx, crus.Spec{StartingLabel: "other", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"})
+		_, err = p.Create(ctx, crus.Spec{
+			StartingLabel: "other", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1,
+			UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+		})
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held, "defect 14: sessions that share a group exclude each other")
 		require.Equal(t, made.UpgradeID, held.Run)
@@ -554,7 +605,8 @@ func TestSessions(t *testing.T) {
 		got, err := p.Get(ctx, made.UpgradeID)
 		require.NoError(t, err)
 		require.Equal(t, crus.Updating, got.State)
-		require.Equal(t, []string{"Quiesce requested in step 0: moving to QUIESCING", "All nodes quiesced in step 0: moving to QUIESCED",
+		require.Equal(t, []string{"Quiesce requested in step 0: moving to QUIESCING",
+			"All nodes quiesced in step 0: moving to QUIESCED",
 			"Began the boot session for step 0: moving to BOOTING"}, got.Messages)
 
 		time.Sleep(3 * time.Hour)
@@ -569,7 +621,8 @@ func TestSessions(t *testing.T) {
 	})
 }
 
-// TestDelete deletes a session at each minute of its life. Nodes that were not begun stay as they are, and none is failed by that.
+// TestDelete deletes a session at each minute of its life. Nodes that were not begun stay as they
+// are, and none is failed by that.
 func TestDelete(t *testing.T) {
 	for minute := range 30 {
 		synctest.Test(t, func(t *testing.T) {
@@ -598,13 +651,16 @@ func TestDelete(t *testing.T) {
 			for i, x := range c.Nodes() {
 				state, _ := c.SlurmState(x)
 				require.Contains(t, []string{"IDLE", "ALLOCATED"}, state)
-				require.Equal(t, i < 4*c.BootSessionCount(), c.LastBootedImage(x) == "cos-2.5", "after %d minutes: %s", minute, x)
+				require.Equal(t, i < 4*c.BootSessionCount(), c.LastBootedImage(x) == "cos-2.5",
+					"after %d minutes: %s", minute, x)
 			}
 		})
 	}
 }
 
-// TestSessionKilledAnywhere kills the process before and after each record and each change of the cluster. Another process takes over, and reaches the same result with one reboot per node (defects 7 and 17).
+// TestSessionKilledAnywhere kills the process before and after each record and each change of the
+// cluster. Another process takes over, and reaches the same result with one reboot per node
+// (defects 7 and 17).
 func TestSessionKilledAnywhere(t *testing.T) {
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
 		t.Run(string(order), func(t *testing.T) { testKillAtEachPoint(t, order) })
@@ -661,8 +717,10 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			for _, x := range c.Nodes() {
 				require.Equal(t, 1, c.BootCount(x), "killed at %d", kill)
 				state, reason := c.SlurmState(x)
-				require.Equal(t, x == bad || x == drained, strings.Contains(state, "+"), "killed at %d: %s", kill, state)
-				require.Equal(t, x == drained, strings.HasPrefix(reason, "ticket 4711"), "killed at %d: %s", kill, reason)
+				require.Equal(t, x == bad || x == drained, strings.Contains(state, "+"),
+					"killed at %d: %s", kill, state)
+				require.Equal(t, x == drained, strings.HasPrefix(reason, "ticket 4711"),
+					"killed at %d: %s", kill, reason)
 			}
 		})
 		return points.Load()

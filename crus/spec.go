@@ -13,8 +13,8 @@ import (
 )
 
 // Spec is the request for a session: the six fields of the CRUS API, and optional further ones.
-// Select the nodes by exactly one of StartingLabel, Nodes and Partition. StartingLabel needs the two
-// other labels, and the other selections take none.
+// Select the nodes by exactly one of StartingLabel, Nodes and Partition. StartingLabel needs the
+// two other labels, and the other selections take none.
 type Spec struct {
 	FailedLabel         string `json:"failed_label"`          // group that receives the nodes that fail; empty at first
 	StartingLabel       string `json:"starting_label"`        // group of the nodes to upgrade
@@ -26,7 +26,8 @@ type Spec struct {
 	Nodes     string `json:"nodes,omitempty"`     // a host list: "cn[001-128],gpu1"
 	Partition string `json:"partition,omitempty"` // a partition of the workload manager
 	Order     Order  `json:"order,omitempty"`     // Default: InSteps
-	// MaxDraining limits the drained nodes that wait for their jobs in the order AsFree. Default: all.
+	// MaxDraining limits the drained nodes that wait for their jobs in the order AsFree. Default:
+	// all.
 	MaxDraining int `json:"max_draining,omitempty"`
 	// MaxFailed is the number of failed nodes at which the session halts. Default: UpgradeStepSize.
 	MaxFailed int `json:"max_failed,omitempty"`
@@ -37,8 +38,8 @@ type Order string
 
 // The orders.
 const (
-	// InSteps drains UpgradeStepSize nodes, reboots them together when all are idle, and then begins
-	// the next step. One long job keeps the other nodes of its step idle.
+	// InSteps drains UpgradeStepSize nodes, reboots them together when all are idle, and then
+	// begins the next step. One long job keeps the other nodes of its step idle.
 	InSteps Order = "steps"
 	// AsFree drains the nodes that run jobs, and reboots each when its jobs have ended. Idle nodes
 	// stay in service until they can boot.
@@ -50,7 +51,8 @@ func (Spec) JobKind() string { return JobKind }
 
 func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
 
-// FieldErrors lists the problems of a [Spec] by the JSON names of its fields. It is returned inside a [lifecycle.Invalid] error.
+// FieldErrors lists the problems of a [Spec] by the JSON names of its fields. It is returned inside
+// a [lifecycle.Invalid] error.
 type FieldErrors map[string][]string
 
 // Error returns one line, in the order of the names.
@@ -72,19 +74,23 @@ func (e FieldErrors) errOrNil() error {
 	return &lifecycle.Error{Kind: lifecycle.Invalid, Err: e}
 }
 
-// ParseSpec parses the body of a request for a session. Text that is not a JSON object is [lifecycle.Invalid]. So are fields that are missing, unknown, or of the wrong type; [FieldErrors] then names them.
+// ParseSpec parses the body of a request for a session. Text that is not a JSON object is
+// [lifecycle.Invalid]. So are fields that are missing, unknown, or of the wrong type; [FieldErrors]
+// then names them.
 func ParseSpec(text []byte) (Spec, error) {
 	const op = "crus.ParseSpec"
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(text, &fields); err != nil || fields == nil {
-		return Spec{}, lifecycle.OpErrorf(lifecycle.Invalid, op, "the body is not a JSON object: send a session's six fields")
+		return Spec{}, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"the body is not a JSON object: send a session's six fields")
 	}
 	var s Spec
 	wrong := FieldErrors{}
 	for name, field := range map[string]any{
 		"failed_label": &s.FailedLabel, "starting_label": &s.StartingLabel, "upgrade_step_size": &s.UpgradeStepSize,
-		"upgrade_template_id": &s.UpgradeTemplateID, "upgrading_label": &s.UpgradingLabel, "workload_manager_type": &s.WorkloadManagerType,
-		"nodes": &s.Nodes, "partition": &s.Partition, "order": &s.Order,
+		"upgrade_template_id": &s.UpgradeTemplateID, "upgrading_label": &s.UpgradingLabel,
+		"workload_manager_type": &s.WorkloadManagerType,
+		"nodes":                 &s.Nodes, "partition": &s.Partition, "order": &s.Order,
 		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed,
 	} {
 		value, ok := fields[name]

@@ -39,7 +39,9 @@ type Status struct {
 // the words of the original CRUS. A job of another kind has an empty Spec.
 func Summarize(j job.Status) Status {
 	spec, _ := job.SpecOf[Spec](j)
-	s := Status{APIVersion: APIVersion, Kind: APIKind, Spec: spec, UpgradeID: j.ID, State: Created, Messages: []string{}}
+	s := Status{
+		APIVersion: APIVersion, Kind: APIKind, Spec: spec, UpgradeID: j.ID, State: Created, Messages: []string{},
+	}
 	steps := slices.Collect(slices.Chunk(j.Hosts, max(1, spec.UpgradeStepSize)))
 	if slices.ContainsFunc(j.Hosts, hasHostStarted) {
 		s.State = Updating

@@ -21,14 +21,17 @@ type Groups interface {
 // The caller chooses the id of a request: at most 40 of a-z, 0-9 and -. Several calls of Start may
 // share an id. A node is identified with its request, so that another process finds it again.
 type Boot interface {
-	// CheckCanBoot returns nil if the template can boot all of these nodes, and changes nothing. An unknown template is NotFound, and an unusable one is Invalid.
+	// CheckCanBoot returns nil if the template can boot all of these nodes, and changes nothing. An
+	// unknown template is NotFound, and an unusable one is Invalid.
 	CheckCanBoot(ctx context.Context, template string, nodes []string) error
 	// Start requests the reboot of exactly these nodes, whose status is [BootNone] or
 	// [BootPartial].
 	Start(ctx context.Context, id, template string, nodes []string) error
 	// Status returns the progress of the request, in the order of the nodes.
 	Status(ctx context.Context, id string, nodes []string) ([]BootStatus, error)
-	// Cancel withdraws the request, so that nothing further happens to the nodes. Other nodes of the request that were not touched yet may return to [BootNone]. Canceling an unknown or finished request is not an error.
+	// Cancel withdraws the request, so that nothing further happens to the nodes. Other nodes of
+	// the request that were not touched yet may return to [BootNone]. Canceling an unknown or
+	// finished request is not an error.
 	Cancel(ctx context.Context, id string, nodes []string) error
 }
 
@@ -58,7 +61,8 @@ type WLM interface {
 	PartitionNodes(ctx context.Context, name string) ([]string, error)
 	// NodeStates returns the states of the nodes, in their order.
 	NodeStates(ctx context.Context, nodes []string) ([]Node, error)
-	// Drain stops new jobs from starting on the nodes; running jobs continue. The reason replaces an earlier one.
+	// Drain stops new jobs from starting on the nodes; running jobs continue. The reason replaces
+	// an earlier one.
 	Drain(ctx context.Context, nodes []string, reason string) error
 	// Resume returns drained and down nodes to service. Nodes that are in service are ignored.
 	Resume(ctx context.Context, nodes []string) error
@@ -88,7 +92,8 @@ type Node struct {
 	Booted     time.Time // when its operating system started, to within 2 seconds; zero if unknown
 }
 
-// IsDrainedBySession reports whether an upgrade session, rather than a person, has drained the node.
+// IsDrainedBySession reports whether an upgrade session, rather than a person, has drained the
+// node.
 func (n Node) IsDrainedBySession() bool {
 	return n.Drained && sessionDrainPattern.MatchString(trimSlurmReasonSuffix(n.Reason))
 }

@@ -1,5 +1,5 @@
-// Package etcd removes members from an etcd cluster and adds them again, so that a control-plane node can be rebuilt without
-// losing the quorum.
+// Package etcd removes members from an etcd cluster and adds them again, so that a control-plane
+// node can be rebuilt without losing the quorum.
 //
 //	members, err := cluster.Members(ctx) // etcdv3.New(…), or the fake of package fakes
 //	m, err := etcd.FindMember(members, "ncn-m002", "https://10.252.1.9:2380")
@@ -12,7 +12,8 @@
 //
 // # Fault tolerance
 //
-// The fault tolerance of a cluster is the number of healthy voters minus the quorum, which is how many more voters may fail.
+// The fault tolerance of a cluster is the number of healthy voters minus the quorum, which is how
+// many more voters may fail.
 //
 //	voters   all up   one removed   and added again, not started yet
 //	1        0        -             -1
@@ -21,20 +22,23 @@
 //	4        1        1             0
 //	5        2        1             1
 //
-// Below 0 the cluster has no quorum. A rebuild of one of three masters runs at 0 from beginning to end, so [CheckCanLeave]
-// refuses unless every other member is healthy.
+// Below 0 the cluster has no quorum. A rebuild of one of three masters runs at 0 from beginning to
+// end, so [CheckCanLeave] refuses unless every other member is healthy.
 //
 // # Member identity
 //
-// A member is identified by its ID and its peer URL. The name is not reliable: a member that was added and has not started
-// has none, and a rebuilt node has the name of its predecessor. A removed ID is never reused: a member whose data was
-// erased has forgotten its votes and must join under a new ID.
+// A member is identified by its ID and its peer URL. The name is not reliable: a member that was
+// added and has not started has none, and a rebuilt node has the name of its predecessor. A removed
+// ID is never reused: a member whose data was erased has forgotten its votes and must join under a
+// new ID.
 //
 // # Lost responses
 //
-// [RemoveMemberSafely], [AddMemberIfAbsent] and [PrepareMemberRejoin] read the member list before every request. After a lost response or a crash, call them
-// again: they continue from the current state, and never add a second member for one peer URL.
+// [RemoveMemberSafely], [AddMemberIfAbsent] and [PrepareMemberRejoin] read the member list before
+// every request. After a lost response or a crash, call them again: they continue from the current
+// state, and never add a second member for one peer URL.
 //
-// Package etcd/etcdv3 implements [Cluster] for real clusters, memetcd.Cluster implements it in memory, and package etcd/etcdtest
-// is its conformance suite. This package reports learners, but never adds one.
+// Package etcd/etcdv3 implements [Cluster] for real clusters, memetcd.Cluster implements it in
+// memory, and package etcd/etcdtest is its conformance suite. This package reports learners, but
+// never adds one.
 package etcd

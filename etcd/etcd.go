@@ -12,17 +12,19 @@ import (
 
 // Cluster is an etcd cluster. Implementations are safe for concurrent use.
 //
-// Kinds of errors: Invalid, Unauthenticated and Denied; Unavailable when no quorum answers; Unknown for an Add or Remove
-// whose answer was lost.
+// Kinds of errors: Invalid, Unauthenticated and Denied; Unavailable when no quorum answers; Unknown
+// for an Add or Remove whose answer was lost.
 type Cluster interface {
 	// Members returns the current members with the health of each. The list is never stale.
 	Members(ctx context.Context) ([]Member, error)
-	// Add adds a voting member with that peer URL. Errors: Conflict if a member has that peer URL; Precondition if the cluster refuses because too few members are healthy.
+	// Add adds a voting member with that peer URL. Errors: Conflict if a member has that peer URL;
+	// Precondition if the cluster refuses because too few members are healthy.
 	Add(ctx context.Context, peer string) (Member, error)
-	// Remove removes the member with that ID. Errors: NotFound if no member has that ID; Precondition as for Add.
+	// Remove removes the member with that ID. Errors: NotFound if no member has that ID;
+	// Precondition as for Add.
 	Remove(ctx context.Context, id uint64) error
-	// Snapshot writes a snapshot of all keys to w. A nil error means that w received a complete snapshot, as [VerifySnapshotChecksum]
-	// defines it.
+	// Snapshot writes a snapshot of all keys to w. A nil error means that w received a complete
+	// snapshot, as [VerifySnapshotChecksum] defines it.
 	Snapshot(ctx context.Context, w io.Writer) error
 }
 
@@ -48,13 +50,16 @@ func (m Member) String() string {
 // isHealthyVoter reports whether the member takes part in votes.
 func (m Member) isHealthyVoter() bool { return m.Healthy && m.Name != "" && !m.Learner }
 
-// FindMember returns the member of a node: the member with that peer URL, whose name is the node's or still empty.
+// FindMember returns the member of a node: the member with that peer URL, whose name is the node's
+// or still empty.
 //
-// Errors: NotFound when there is no such member; Conflict when the name and the peer URL belong to different members, or several members have one of them.
+// Errors: NotFound when there is no such member; Conflict when the name and the peer URL belong to
+// different members, or several members have one of them.
 func FindMember(members []Member, name, peer string) (Member, error) {
 	const op = "etcd.FindMember"
 	if name == "" || peer == "" {
-		return Member{}, lifecycle.Errorf(lifecycle.Invalid, op, name, "the member's name or peer URL is empty: set both")
+		return Member{}, lifecycle.Errorf(lifecycle.Invalid, op, name,
+			"the member's name or peer URL is empty: set both")
 	}
 	var found []Member
 	for _, m := range members {
@@ -66,19 +71,26 @@ func FindMember(members []Member, name, peer string) (Member, error) {
 	case len(found) == 0:
 		return Member{}, lifecycle.Errorf(lifecycle.NotFound, op, name, "no etcd member has the peer URL %s", peer)
 	case len(found) > 1:
-		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
+		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name,
+			"several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
 			peer, formatMembers(found))
 	case !haveCommonPeerURL(found[0].Peer, peer):
-		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "the node's etcd member has the peer URL %s, not %s: correct the inventory or the member", found[0].Peer, peer)
+		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name,
+			"the node's etcd member has the peer URL %s, not %s: correct the inventory or the member",
+			found[0].Peer, peer)
 	case found[0].Name != "" && found[0].Name != name:
-		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "the peer URL %s belongs to the etcd member %s: correct the inventory", peer, found[0])
+		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name,
+			"the peer URL %s belongs to the etcd member %s: correct the inventory", peer, found[0])
 	}
 	return found[0], nil
 }
 
-// haveCommonPeerURL reports whether two lists of peer URLs have a URL in common. etcd gives each URL to only one member.
+// haveCommonPeerURL reports whether two lists of peer URLs have a URL in common. etcd gives each
+// URL to only one member.
 func haveCommonPeerURL(a, b string) bool {
-	return slices.ContainsFunc(strings.Split(a, ","), func(url string) bool { return slices.Contains(strings.Split(b, ","), url) })
+	return slices.ContainsFunc(strings.Split(a, ","), func(url string) bool {
+		return slices.Contains(strings.Split(b, ","), url)
+	})
 }
 
 func formatMembers(members []Member) string {

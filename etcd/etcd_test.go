@@ -26,7 +26,10 @@ import (
 func newHealthyVoters(n int) []etcd.Member {
 	members := make([]etcd.Member, n)
 	for i := range members {
-		members[i] = etcd.Member{ID: uint64(i + 1), Name: fmt.Sprintf("ncn-m%03d", i+1), Peer: fmt.Sprintf("https://10.252.1.%d:2380", i+4), Healthy: true}
+		members[i] = etcd.Member{
+			ID: uint64(i + 1), Name: fmt.Sprintf("ncn-m%03d", i+1), Peer: fmt.Sprintf("https://10.252.1.%d:2380", i+4),
+			Healthy: true,
+		}
 	}
 	return members
 }
@@ -40,11 +43,15 @@ func TestConformance(t *testing.T) {
 
 // The fault tolerance agrees with measurements on real etcd.
 func TestToleranceTable(t *testing.T) {
-	for n, want := range map[int][3]int{2: {0, 0, -1}, 3: {1, 0, 0}, 4: {1, 1, 0}, 5: {2, 1, 1}, 6: {2, 2, 1}, 7: {3, 2, 2}} {
+	for n, want := range map[int][3]int{
+		2: {0, 0, -1}, 3: {1, 0, 0}, 4: {1, 1, 0}, 5: {2, 1, 1}, 6: {2, 2, 1}, 7: {3, 2, 2},
+	} {
 		members := newHealthyVoters(n)
 		removed := members[1:]
 		joining := append(removed[:n-1:n-1], etcd.Member{ID: 99, Peer: members[0].Peer})
-		require.Equal(t, want, [3]int{etcd.FaultTolerance(members), etcd.FaultTolerance(removed), etcd.FaultTolerance(joining)}, "%d members", n)
+		require.Equal(t, want, [3]int{
+			etcd.FaultTolerance(members), etcd.FaultTolerance(removed), etcd.FaultTolerance(joining),
+		}, "%d members", n)
 		now, while := etcd.ForecastTolerance(members, members)
 		require.Equal(t, want[0], now)
 		for _, tolerance := range while {
@@ -54,7 +61,8 @@ func TestToleranceTable(t *testing.T) {
 	}
 }
 
-// bruteForceTolerance returns the largest n for which any n failed voters leave a majority, by trying all combinations.
+// bruteForceTolerance returns the largest n for which any n failed voters leave a majority, by
+// trying all combinations.
 func bruteForceTolerance(members []etcd.Member) int {
 	var up []bool
 	for _, m := range members {
@@ -110,7 +118,8 @@ func TestRandomMembers(t *testing.T) {
 		}
 		allowed++
 		require.GreaterOrEqual(t, bruteForceTolerance(members[1:]), 0, "%+v", members)
-		require.GreaterOrEqual(t, bruteForceTolerance(append(members[1:len(members):len(members)], etcd.Member{Peer: m.Peer})), 0, "%+v", members)
+		require.GreaterOrEqual(t, bruteForceTolerance(
+			append(members[1:len(members):len(members)], etcd.Member{Peer: m.Peer})), 0, "%+v", members)
 		for _, other := range members[1:] {
 			require.True(t, other.Healthy && other.Name != "" && !other.Learner && other.Peer != m.Peer, "%+v", members)
 		}
@@ -136,16 +145,31 @@ func TestCheckCanLeaveRefuses(t *testing.T) {
 		change  func([]etcd.Member) []etcd.Member
 		want    string
 	}{
-		"the last member":        {1, nil, "last member"},
-		"a cluster of two":       {2, nil, "cluster of two"},
-		"another is unhealthy":   {3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[1].Reason = false, "alarm NOSPACE"; return m }, "ncn-m002 (2) is not healthy: alarm NOSPACE"},
-		"another is unknown":     {3, func(m []etcd.Member) []etcd.Member { m[1].Healthy = false; return m }, "health of ncn-m002 (2) is unknown"},
-		"another is not started": {3, func(m []etcd.Member) []etcd.Member { m[1].Name = ""; return m }, "https://10.252.1.5:2380 (2) was added and has not started"},
-		"another is a learner":   {4, func(m []etcd.Member) []etcd.Member { m[1].Learner = true; return m }, "learner"},
-		"a duplicate name":       {4, func(m []etcd.Member) []etcd.Member { m[1].Name = m[2].Name; return m }, "duplicate"},
-		"a duplicate peer URL":   {4, func(m []etcd.Member) []etcd.Member { m[1].Peer = m[0].Peer; return m }, "duplicate"},
-		"a duplicate ID":         {4, func(m []etcd.Member) []etcd.Member { m[1].ID = m[2].ID; return m }, "duplicate"},
-		"the quorum is lost":     {3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[2].Healthy = false, false; return m }, "ncn-m003"},
+		"the last member":  {1, nil, "last member"},
+		"a cluster of two": {2, nil, "cluster of two"},
+		"another is unhealthy": {
+			3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[1].Reason = false, "alarm NOSPACE"; return m },
+			"ncn-m002 (2) is not healthy: alarm NOSPACE",
+		},
+		"another is unknown": {
+			3, func(m []etcd.Member) []etcd.Member { m[1].Healthy = false; return m },
+			"health of ncn-m002 (2) is unknown",
+		},
+		"another is not started": {
+			3, func(m []etcd.Member) []etcd.Member { m[1].Name = ""; return m },
+			"https://10.252.1.5:2380 (2) was added and has not started",
+		},
+		"another is a learner": {4, func(m []etcd.Member) []etcd.Member { m[1].Learner = true; return m }, "learner"},
+		"a duplicate name": {
+			4, func(m []etcd.Member) []etcd.Member { m[1].Name = m[2].Name; return m }, "duplicate",
+		},
+		"a duplicate peer URL": {
+			4, func(m []etcd.Member) []etcd.Member { m[1].Peer = m[0].Peer; return m }, "duplicate",
+		},
+		"a duplicate ID": {4, func(m []etcd.Member) []etcd.Member { m[1].ID = m[2].ID; return m }, "duplicate"},
+		"the quorum is lost": {
+			3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[2].Healthy = false, false; return m }, "ncn-m003",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			members := newHealthyVoters(row.members)
@@ -212,7 +236,8 @@ func TestLostAnswers(t *testing.T) {
 						}
 						return lifecycle.Unknown.Errorf("connection reset")
 					}
-					joined, err := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m002", members[1].Peer, func(context.Context) error { return c.Erase("ncn-m002") })
+					joined, err := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m002", members[1].Peer,
+						func(context.Context) error { return c.Erase("ncn-m002") })
 					require.NoError(t, err)
 					require.Positive(t, lost)
 					assertPrepared(t, c, members[1], joined)
@@ -351,7 +376,9 @@ func TestInvalidArguments(t *testing.T) {
 	_, join := etcd.AddMemberIfAbsent(t.Context(), nil, "https://10.252.1.4:2380", 0)
 	_, noPeer := etcd.AddMemberIfAbsent(t.Context(), c, "", 0)
 	_, noStop := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m001", "https://10.252.1.4:2380", nil)
-	for _, err := range []error{join, noPeer, noStop, etcd.RemoveMemberSafely(t.Context(), c, etcd.Member{Peer: "https://10.252.1.4:2380"})} {
+	for _, err := range []error{
+		join, noPeer, noStop, etcd.RemoveMemberSafely(t.Context(), c, etcd.Member{Peer: "https://10.252.1.4:2380"}),
+	} {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
 }
@@ -361,12 +388,17 @@ func TestCheckSnapshot(t *testing.T) {
 		data := bytes.Repeat([]byte("0123456789abcdef"), pages*512/16)
 		sum := sha256.Sum256(data)
 		whole := string(data) + string(sum[:])
-		for _, r := range []io.Reader{strings.NewReader(whole), iotest.HalfReader(strings.NewReader(whole)), iotest.DataErrReader(strings.NewReader(whole))} {
+		for _, r := range []io.Reader{
+			strings.NewReader(whole), iotest.HalfReader(strings.NewReader(whole)),
+			iotest.DataErrReader(strings.NewReader(whole)),
+		} {
 			size, err := etcd.VerifySnapshotChecksum(r)
 			require.Equal(t, pages > 0, err == nil, "%d pages: %v", pages, err)
 			require.EqualValues(t, len(whole), size)
 		}
-		for _, damaged := range []string{"", whole[:len(whole)-1], whole[:len(data)], whole + "x", "x" + whole[1:], whole + whole} {
+		for _, damaged := range []string{
+			"", whole[:len(whole)-1], whole[:len(data)], whole + "x", "x" + whole[1:], whole + whole,
+		} {
 			_, err := etcd.VerifySnapshotChecksum(iotest.OneByteReader(strings.NewReader(damaged)))
 			require.ErrorIs(t, err, lifecycle.Invalid)
 		}

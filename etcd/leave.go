@@ -7,42 +7,48 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// RemoveMemberSafely removes the member with m's ID and peer URL. m must come from [FindMember]. If the member has already left, RemoveMemberSafely does nothing. While other members are unhealthy, RemoveMemberSafely waits for them and removes nothing.
+// RemoveMemberSafely removes the member with m's ID and peer URL. m must come from [FindMember]. If
+// the member has already left, RemoveMemberSafely does nothing. While other members are unhealthy,
+// RemoveMemberSafely waits for them and removes nothing.
 //
 // After Leave, the member's data is unusable: erase it before etcd starts on that node again.
 //
-// Errors: Precondition, with the members that prevent the removal; Conflict when the ID or the peer URL now belongs to another member; Unknown when the response was lost and the members could not be read again; and those of [Cluster].
+// Errors: Precondition, with the members that prevent the removal; Conflict when the ID or the peer
+// URL now belongs to another member; Unknown when the response was lost and the members could not
+// be read again; and those of [Cluster].
 func RemoveMemberSafely(ctx context.Context, c Cluster, m Member, opts ...Option) error {
 	const op = "etcd.RemoveMemberSafely"
 	if err := validateArgs(op, c, m.Name, m.Peer); err != nil {
 		return err
 	}
 	if m.ID == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, m.Name, "the member has no ID: pass the result of etcd.FindMember")
+		return lifecycle.Errorf(lifecycle.Invalid, op, m.Name,
+			"the member has no ID: pass the result of etcd.FindMember")
 	}
 	return lifecycle.Wrap(removeMember(ctx, c, m, opts), op, m.Name)
 }
 
 func removeMember(ctx context.Context, c Cluster, m Member, opts []Option) error {
-	return retryWithCurrentMembers(ctx, c, "the etcd cluster to let a member go", opts, func(ctx context.Context, members []Member) (bool, error, error) {
-		if !hasMemberID(members, m.ID) {
-			return true, nil, nil
-		}
-		if err := checkMembershipAllowsLeave(members, m); err != nil {
-			return false, nil, err
-		}
-		if err := checkAllHealthy(withoutMember(members, m)); err != nil {
-			return false, err, nil
-		}
-		err := c.Remove(ctx, m.ID)
-		switch {
-		case errors.Is(err, lifecycle.NotFound):
-			return true, nil, nil
-		case errors.Is(err, lifecycle.Precondition):
-			return false, err, nil
-		}
-		return err == nil, nil, err
-	})
+	return retryWithCurrentMembers(ctx, c, "the etcd cluster to let a member go", opts,
+		func(ctx context.Context, members []Member) (bool, error, error) {
+			if !hasMemberID(members, m.ID) {
+				return true, nil, nil
+			}
+			if err := checkMembershipAllowsLeave(members, m); err != nil {
+				return false, nil, err
+			}
+			if err := checkAllHealthy(withoutMember(members, m)); err != nil {
+				return false, err, nil
+			}
+			err := c.Remove(ctx, m.ID)
+			switch {
+			case errors.Is(err, lifecycle.NotFound):
+				return true, nil, nil
+			case errors.Is(err, lifecycle.Precondition):
+				return false, err, nil
+			}
+			return err == nil, nil, err
+		})
 }
 
 func hasMemberID(members []Member, id uint64) bool {

@@ -18,8 +18,9 @@ type Option func(*options)
 
 type options struct{ timeout time.Duration }
 
-// WithTimeout sets how long to wait for a healthy cluster and for answers. The default is one minute, which is enough for
-// an election or a member that has just started. Values of 0 or less are ignored.
+// WithTimeout sets how long to wait for a healthy cluster and for answers. The default is one
+// minute, which is enough for an election or a member that has just started. Values of 0 or less
+// are ignored.
 func WithTimeout(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
@@ -28,7 +29,8 @@ func WithTimeout(d time.Duration) Option {
 	}
 }
 
-// attemptFunc acts on the current members. A refusal is temporary, and leads to another attempt; err ends the wait.
+// attemptFunc acts on the current members. A refusal is temporary, and leads to another attempt;
+// err ends the wait.
 type attemptFunc func(ctx context.Context, members []Member) (done bool, refusal, err error)
 
 // retryWithCurrentMembers repeats an attempt, each time with a new member list, until it is done.
@@ -58,7 +60,8 @@ func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, opts [
 	case kind != lifecycle.Timeout && kind != lifecycle.Canceled:
 		return err
 	case lost != nil:
-		return lifecycle.Unknown.Errorf("the request was sent and may have had its effect; call again to find out: %w", lost)
+		return lifecycle.Unknown.Errorf("the request was sent and may have had its effect; call again to find out: %w",
+			lost)
 	case kind == lifecycle.Timeout && last != nil:
 		return lifecycle.KindOf(last).Errorf("waited %v: %w", o.timeout, last)
 	}
@@ -90,7 +93,8 @@ func validateArgs(op string, c Cluster, name, peer string) error {
 	case c == nil:
 		return lifecycle.Errorf(lifecycle.Invalid, op, name, "the etcd.Cluster is nil: set one, such as etcdv3.New(…)")
 	case peer == "":
-		return lifecycle.Errorf(lifecycle.Invalid, op, name, "the member has no peer URL: give one, such as https://10.252.1.9:2380")
+		return lifecycle.Errorf(lifecycle.Invalid, op, name,
+			"the member has no peer URL: give one, such as https://10.252.1.9:2380")
 	}
 	return nil
 }

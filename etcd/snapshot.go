@@ -9,7 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// VerifySnapshotChecksum reads a snapshot to its end, verifies its checksum, and returns its size in bytes. The last 32 bytes are the SHA-256 of the preceding bytes, as etcd sends it and etcdutl expects it.
+// VerifySnapshotChecksum reads a snapshot to its end, verifies its checksum, and returns its size
+// in bytes. The last 32 bytes are the SHA-256 of the preceding bytes, as etcd sends it and etcdutl
+// expects it.
 //
 // Errors: Invalid when the snapshot is damaged or incomplete, and those of r.
 func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
@@ -30,10 +32,12 @@ func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
 			return size, lifecycle.WrapOp(err, op)
 		}
 	}
-	// The database consists of whole pages, so the size reveals a snapshot without its checksum, whatever its last bytes are.
+	// The database consists of whole pages, so the size reveals a snapshot without its checksum,
+	// whatever its last bytes are.
 	const page = 512
 	if size <= sha256.Size || size%page != sha256.Size || !bytes.Equal(hash.Sum(nil), buf[:held]) {
-		return size, lifecycle.OpErrorf(lifecycle.Invalid, op, "the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)
+		return size, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)
 	}
 	return size, nil
 }

@@ -8,8 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// FaultTolerance returns how many more voters may fail before the cluster loses its quorum. Below 0 the quorum is lost.
-// Members that have not started, and those whose health is unknown, count as failed.
+// FaultTolerance returns how many more voters may fail before the cluster loses its quorum. Below 0
+// the quorum is lost. Members that have not started, and those whose health is unknown, count as
+// failed.
 func FaultTolerance(members []Member) int {
 	voters, up := 0, 0
 	for _, m := range members {
@@ -23,7 +24,10 @@ func FaultTolerance(members []Member) int {
 	return up - (voters/2 + 1)
 }
 
-// ForecastTolerance returns the current fault tolerance, and the lowest tolerance while each member of out is rebuilt or rebooted. The forecast assumes that the members go down one at a time, and that each is healthy again before the next. A member of out that has already left counts as a joining member.
+// ForecastTolerance returns the current fault tolerance, and the lowest tolerance while each member
+// of out is rebuilt or rebooted. The forecast assumes that the members go down one at a time, and
+// that each is healthy again before the next. A member of out that has already left counts as a
+// joining member.
 func ForecastTolerance(members, out []Member) (now int, while []int) {
 	now = FaultTolerance(members)
 	for _, m := range out {
@@ -34,9 +38,11 @@ func ForecastTolerance(members, out []Member) (now int, while []int) {
 	return now, while
 }
 
-// CheckCanLeave returns nil if m can safely leave the cluster for a while. The cluster must keep its quorum until m is back, and every other member must be healthy, started, a voter, and unique.
+// CheckCanLeave returns nil if m can safely leave the cluster for a while. The cluster must keep
+// its quorum until m is back, and every other member must be healthy, started, a voter, and unique.
 //
-// Errors: Precondition, which names the members that must be repaired first; Conflict when the member with m's ID has a different peer URL.
+// Errors: Precondition, which names the members that must be repaired first; Conflict when the
+// member with m's ID has a different peer URL.
 func CheckCanLeave(members []Member, m Member) error {
 	err := checkMembershipAllowsLeave(members, m)
 	if err == nil {
@@ -45,16 +51,19 @@ func CheckCanLeave(members []Member, m Member) error {
 	return lifecycle.Wrap(err, "etcd.CheckCanLeave", m.Name)
 }
 
-// checkMembershipAllowsLeave returns an error for problems that waiting cannot fix: a changed peer URL, duplicate members, or too few voters.
+// checkMembershipAllowsLeave returns an error for problems that waiting cannot fix: a changed peer
+// URL, duplicate members, or too few voters.
 func checkMembershipAllowsLeave(members []Member, m Member) error {
 	others := withoutMember(members, m)
 	for i, a := range members {
 		if a.ID == m.ID && !haveCommonPeerURL(a.Peer, m.Peer) {
-			return lifecycle.Conflict.Errorf("the etcd member %x has the peer URL %s, not %s: read the members again", a.ID, a.Peer, m.Peer)
+			return lifecycle.Conflict.Errorf("the etcd member %x has the peer URL %s, not %s: read the members again",
+				a.ID, a.Peer, m.Peer)
 		}
 		for _, b := range members[:i] {
 			if a.ID == b.ID || haveCommonPeerURL(a.Peer, b.Peer) || a.Name != "" && a.Name == b.Name {
-				return lifecycle.Precondition.Errorf("etcd has duplicate members: %s at %s and %s at %s; remove the wrong one with etcdctl",
+				return lifecycle.Precondition.Errorf(
+					"etcd has duplicate members: %s at %s and %s at %s; remove the wrong one with etcdctl",
 					b, b.Peer, a, a.Peer)
 			}
 		}
@@ -67,9 +76,11 @@ func checkMembershipAllowsLeave(members []Member, m Member) error {
 	}
 	switch voters {
 	case 0:
-		return lifecycle.Precondition.Errorf("the node is the last member of the etcd cluster, and all data would be lost: add other members first")
+		return lifecycle.Precondition.Errorf(
+			"the node is the last member of the etcd cluster, and all data would be lost: add other members first")
 	case 1:
-		return lifecycle.Precondition.Errorf("an etcd cluster of two stops as soon as one of them is out: add a third member first")
+		return lifecycle.Precondition.Errorf(
+			"an etcd cluster of two stops as soon as one of them is out: add a third member first")
 	}
 	return nil
 }
@@ -80,7 +91,8 @@ func checkAllHealthy(members []Member) error {
 	for _, m := range members {
 		switch {
 		case m.Name == "":
-			problems = append(problems, fmt.Sprintf("%s was added and has not started; start it, or run etcdctl member remove %x", m, m.ID))
+			problems = append(problems,
+				fmt.Sprintf("%s was added and has not started; start it, or run etcdctl member remove %x", m, m.ID))
 		case !m.Healthy && m.Reason == "":
 			problems = append(problems, fmt.Sprintf("the health of %s is unknown", m))
 		case !m.Healthy:

@@ -106,7 +106,8 @@ func TestDocsSiteFilesLoad(t *testing.T) {
 	}
 }
 
-// readDeclarations returns the source of the functions, methods and types of package guides, by name.
+// readDeclarations returns the source of the functions, methods and types of package guides, by
+// name.
 func readDeclarations(t *testing.T) map[string]string {
 	t.Helper()
 	paths, err := filepath.Glob("guides/*.go")
@@ -207,7 +208,8 @@ func TestDocsCommandsRun(t *testing.T) {
 
 // copyCheckout returns a copy of the checkout without the files that git ignores.
 func copyCheckout(t *testing.T) string {
-	out, err := exec.CommandContext(t.Context(), "git", "-C", "..", "ls-files", "-z", "--cached", "--others", "--exclude-standard").Output()
+	out, err := exec.CommandContext(t.Context(), "git", "-C", "..", "ls-files", "-z", "--cached", "--others",
+		"--exclude-standard").Output()
 	if err != nil {
 		t.Skipf("not a git checkout: %v", err)
 	}

@@ -32,7 +32,8 @@ func hostOfBackupKey(key string) string {
 	return parts[1]
 }
 
-// stripRandomArchiveSuffix returns a key without the random part of an archive's name, so that equal runs have equal records.
+// stripRandomArchiveSuffix returns a key without the random part of an archive's name, so that
+// equal runs have equal records.
 func stripRandomArchiveSuffix(key string) string {
 	dir, name := path.Split(key)
 	if strings.HasPrefix(name, "archive-") && strings.HasSuffix(name, ".tar.zst") {
@@ -49,7 +50,9 @@ func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return lifecycle.WrapOp(err, "fakes.Store")
 	}
-	return f.c.runCallUnderLock(ctx, Call{Op: StorePut, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{
+		Op: StorePut, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key),
+	}, func(*Call) error {
 		if _, ok := f.c.objects[key]; ok {
 			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Store", "%s exists", key)
 		}
@@ -95,13 +98,16 @@ func (f objectStore) Delete(ctx context.Context, key string) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
-	return f.c.runCallUnderLock(ctx, Call{Op: StoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{
+		Op: StoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key),
+	}, func(*Call) error {
 		delete(f.c.objects, key)
 		return nil
 	})
 }
 
-// CorruptObjects flips a bit in the middle of every stored object whose key contains part, like a failing disk.
+// CorruptObjects flips a bit in the middle of every stored object whose key contains part, like a
+// failing disk.
 func (c *Cluster) CorruptObjects(part string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 // Op is the operation of a call to the cluster, for faults and records.
 type Op string
 
-// The basic operations. The first group reads, and the second group writes. Each service declares its further operations.
+// The basic operations. The first group reads, and the second group writes. Each service declares
+// its further operations.
 const (
 	InventoryRead Op = "inventory.read"
 	OutRead       Op = "out.read"
@@ -48,8 +49,8 @@ type Call struct {
 	fault fault
 }
 
-// Context returns the context of the call, or nil if the call has none. A hook can use the context to identify the caller, and
-// to notice the end of the caller's wait.
+// Context returns the context of the call, or nil if the call has none. A hook can use the context
+// to identify the caller, and to notice the end of the caller's wait.
 func (c Call) Context() context.Context { return c.ctx }
 
 // callHooks has the functions set by [Cluster.OnCall].
@@ -59,9 +60,10 @@ type callHooks struct {
 	after  func(Call) error
 }
 
-// OnCall sets functions that are called before and after each call to the cluster, without a lock held. Tests use them to kill
-// or pause a controller. An error of before becomes the call's error, without effect. An error of after becomes the call's
-// error, after the effect. Either function may be nil.
+// OnCall sets functions that are called before and after each call to the cluster, without a lock
+// held. Tests use them to kill or pause a controller. An error of before becomes the call's error,
+// without effect. An error of after becomes the call's error, after the effect. Either function may
+// be nil.
 func (c *Cluster) OnCall(before, after func(Call) error) {
 	c.hooks.mu.Lock()
 	defer c.hooks.mu.Unlock()
@@ -74,7 +76,8 @@ func (c *Cluster) currentHooks() (before, after func(Call) error) {
 	return c.hooks.before, c.hooks.after
 }
 
-// runCallUnderLock executes a call to the cluster, with hooks and faults. runCallUnderLock holds the lock during the effect, and records the call. The effect may set the call's Detail.
+// runCallUnderLock executes a call to the cluster, with hooks and faults. runCallUnderLock holds
+// the lock during the effect, and records the call. The effect may set the call's Detail.
 func (c *Cluster) runCallUnderLock(ctx context.Context, call Call, effect func(*Call) error) error {
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
 	return c.runWithFaults(ctx, call, func(call *Call) error { return c.applyCallEffect(call, effect) })
@@ -108,7 +111,8 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 		}
 	}
 	if err == nil && call.fault.loseReply {
-		return lifecycle.Errorf(lifecycle.Unknown, string(call.Op), call.Host, "the connection ended before the answer came (injected fault)")
+		return lifecycle.Errorf(lifecycle.Unknown, string(call.Op), call.Host,
+			"the connection ended before the answer came (injected fault)")
 	}
 	return err
 }
@@ -144,16 +148,22 @@ func (c *Cluster) runAndRecordWrite(call *Call, effect func(*Call) error) error 
 	return err
 }
 
-// Intercept executes a call of a network server, with hooks and injected faults. The effect runs without the cluster's lock, so the effect may take time, and may call the exported methods of machines. Intercept returns the effect's error. If Intercept returns [lifecycle.Unknown] after the effect, the server must not send an answer. If Intercept returns nil without the effect, the server must report success. For [Exec], Intercept sets the call's Writes.
+// Intercept executes a call of a network server, with hooks and injected faults. The effect runs
+// without the cluster's lock, so the effect may take time, and may call the exported methods of
+// machines. Intercept returns the effect's error. If Intercept returns [lifecycle.Unknown] after
+// the effect, the server must not send an answer. If Intercept returns nil without the effect, the
+// server must report success. For [Exec], Intercept sets the call's Writes.
 //
-// A fault of [Cluster.DelayEffect] is a [lifecycle.Invalid] error, because a command's input and output end with the session. [Cluster.ServeStale] has no effect.
+// A fault of [Cluster.DelayEffect] is a [lifecycle.Invalid] error, because a command's input and
+// output end with the session. [Cluster.ServeStale] has no effect.
 func (c *Cluster) Intercept(ctx context.Context, call Call, effect func(*Call) error) error {
 	if call.Op == Exec {
 		call.Writes = isWriteCommand(call.Name)
 	}
 	return c.runWithFaults(ctx, call, func(call *Call) error {
 		if call.fault.late > 0 {
-			return lifecycle.Errorf(lifecycle.Invalid, string(call.Op), call.Host, "delayed effects are not supported for network calls")
+			return lifecycle.Errorf(lifecycle.Invalid, string(call.Op), call.Host,
+				"delayed effects are not supported for network calls")
 		}
 		return c.applyCallEffectUnlocked(call, effect)
 	})

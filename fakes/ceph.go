@@ -29,10 +29,12 @@ func (m *Machine) writeCephFiles() {
 }
 
 func (m *Machine) writeOSDKeyring(osd int) {
-	m.putFile(fmt.Sprintf(cephKeyringPath, fmt.Sprintf("osd.%d", osd)), fmt.Sprintf("[osd.%d]\n\tkey = of-%s\n", osd, m.node.Name), 0o600)
+	m.putFile(fmt.Sprintf(cephKeyringPath, fmt.Sprintf("osd.%d", osd)),
+		fmt.Sprintf("[osd.%d]\n\tkey = of-%s\n", osd, m.node.Name), 0o600)
 }
 
-// scheduleOSDCreation simulates Ceph's orchestrator, which creates OSDs on the empty disks of a node.
+// scheduleOSDCreation simulates Ceph's orchestrator, which creates OSDs on the empty disks of a
+// node.
 func (m *Machine) scheduleOSDCreation() {
 	boot := m.boots
 	m.c.clock.ScheduleAfter(m.c.layout.Boot, func() {
@@ -61,7 +63,9 @@ func (c *Cluster) CephServices() []string {
 	return c.ceph.DeployedServices()
 }
 
-// FailureTolerance returns how many more masters may fail before etcd loses its quorum, and how many more storage nodes before Ceph falls below its minimum. A negative number means that the quorum or minimum is lost already.
+// FailureTolerance returns how many more masters may fail before etcd loses its quorum, and how
+// many more storage nodes before Ceph falls below its minimum. A negative number means that the
+// quorum or minimum is lost already.
 func (c *Cluster) FailureTolerance() (masters, storage int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +102,8 @@ func (m *Machine) runsCeph() bool {
 	return m.node.Role == lifecycle.Storage && m.c.ceph.AreDaemonsRunning(m.node.Name)
 }
 
-// ReportCephCrash adds a crash report of a daemon that has since restarted. Ceph warns until the report is archived (Ceph's health check RECENT_CRASH).
+// ReportCephCrash adds a crash report of a daemon that has since restarted. Ceph warns until the
+// report is archived (Ceph's health check RECENT_CRASH).
 func (c *Cluster) ReportCephCrash() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// The fake command line of Ceph answers as Ceph 16.2.15 did: testdata/ceph.txt was recorded by TestRecordCeph of internal/itest.
+// The fake command line of Ceph answers as Ceph 16.2.15 did: testdata/ceph.txt was recorded by
+// TestRecordCeph of internal/itest.
 func TestCephAnswersAsRecorded(t *testing.T) {
 	record, err := os.ReadFile("testdata/ceph.txt")
 	require.NoError(t, err)
@@ -81,11 +82,17 @@ var volatilePatterns = []struct {
 	pattern *regexp.Regexp
 	by      string
 }{
-	{regexp.MustCompile(`(?m)^(epoch|fsid|created|modified|flags|crush_version|\w*full_ratio|require_\w+|min_compat_client|stretch_mode_enabled|pool|max_osd|pg_\w+) .*\n`), ""},
+	{
+		regexp.MustCompile(
+			`(?m)^(epoch|fsid|created|modified|flags|crush_version|\w*full_ratio|require_\w+|min_compat_client|stretch_mode_enabled|pool|max_osd|pg_\w+) .*\n`,
+		),
+		"",
+	},
 	{regexp.MustCompile(`(?m)^(osd\.\d+ \w+ +\w+ +weight \d).*$`), "$1"},
 	{regexp.MustCompile(`,"num_ok_pgs".*}`), "}"},
 	{regexp.MustCompile(`\d+ (pgs|PGs)`), "N $1"},
-	{regexp.MustCompile(`marked (in|out) (osd\.\d+)`), "$2 is already $1"}, // ceph asks again when its monitor went away
+	// ceph asks again when its monitor went away
+	{regexp.MustCompile(`marked (in|out) (osd\.\d+)`), "$2 is already $1"},
 	{regexp.MustCompile(`ssh-rsa \S+`), "ssh-rsa KEY"},
 	{regexp.MustCompile(`addr \S+`), "addr ADDRESS"},
 	{regexp.MustCompile(`\(rank \d\)|quorum ncn\S+`), "MONITORS"},
@@ -105,7 +112,8 @@ func decodeJSON(t *testing.T, text string) (v any) {
 	return v
 }
 
-// requireJSONSubset requires that whatever the fake prints is in the real answer under the same name, with a value of the same type.
+// requireJSONSubset requires that whatever the fake prints is in the real answer under the same
+// name, with a value of the same type.
 func requireJSONSubset(t *testing.T, recorded, fake any, where string) {
 	t.Helper()
 	switch fake := fake.(type) {

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 )
 
-// Violation reports that the program under test has broken an invariant. The package documentation lists the invariants.
+// Violation reports that the program under test has broken an invariant. The package documentation
+// lists the invariants.
 type Violation struct {
 	Invariant string // the invariant's ID, such as "I3"
 	Detail    string
@@ -34,14 +35,16 @@ func (c *Cluster) RegisterSecret(value string) {
 	c.secrets = append(c.secrets, value)
 }
 
-// RestrictWritesTo sets the nodes that the program may change. A change of any other node violates I10. Without names, no node may be changed. By default, all nodes may be changed.
+// RestrictWritesTo sets the nodes that the program may change. A change of any other node violates
+// I10. Without names, no node may be changed. By default, all nodes may be changed.
 func (c *Cluster) RestrictWritesTo(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.confined, c.confinedTo = true, names
 }
 
-// Check returns the violations so far, without duplicates. The checks that need a run's records use [Cluster.Journal], or the journal of [Cluster.SetStoresForChecks].
+// Check returns the violations so far, without duplicates. The checks that need a run's records use
+// [Cluster.Journal], or the journal of [Cluster.SetStoresForChecks].
 func (c *Cluster) Check() []Violation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +70,10 @@ func (c *Cluster) Check() []Violation {
 	return slices.Clone(c.violations)
 }
 
-// SetStoresForChecks sets the journal and the backup store that the checks read. Call SetStoresForChecks if other processes change the cluster over the network, because these do not use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10 and I14 are not checked for them. Wipes are identified by their tokens.
+// SetStoresForChecks sets the journal and the backup store that the checks read. Call
+// SetStoresForChecks if other processes change the cluster over the network, because these do not
+// use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10 and
+// I14 are not checked for them. Wipes are identified by their tokens.
 func (c *Cluster) SetStoresForChecks(journal lifecycle.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,11 +108,13 @@ func (c *Cluster) loadRuns(node string) []runRecords {
 	return all
 }
 
-// hasResponsibleRun reports whether a run is responsible for the armed node: an open run, a run that needs a human, or a completed wipe.
+// hasResponsibleRun reports whether a run is responsible for the armed node: an open run, a run
+// that needs a human, or a completed wipe.
 func hasResponsibleRun(runs []runRecords, node string) bool {
 	for _, s := range runs {
 		wiped := s.Kind == "ncn.wipe" && s.State == lifecycle.StateDone // a wipe leaves the node armed, as documented
-		if s.Target == node && !s.ReadOnly && (s.State == lifecycle.StateOpen || s.State == lifecycle.StateNeedsHuman || wiped) {
+		if s.Target == node && !s.ReadOnly &&
+			(s.State == lifecycle.StateOpen || s.State == lifecycle.StateNeedsHuman || wiped) {
 			return true
 		}
 	}
@@ -116,14 +124,17 @@ func hasResponsibleRun(runs []runRecords, node string) bool {
 func (c *Cluster) checkRunJournalInvariants(s runRecords) {
 	for _, step := range s.Steps {
 		if step.Begun && s.State != lifecycle.StateOpen {
-			c.addViolation("I14", "run %s ended %s, and its step %s has an intent without a result", s.Run, s.State, step.ID)
+			c.addViolation("I14", "run %s ended %s, and its step %s has an intent without a result", s.Run,
+				s.State, step.ID)
 		}
 	}
-	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && m.pendingPower != "" && m.pendingPowerBy.Run == s.Run {
+	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && m.pendingPower != "" &&
+		m.pendingPowerBy.Run == s.Run {
 		c.addViolation("I9", "run %s is done, but never verified that %s turned %s", s.Run, s.Target, m.pendingPower)
 	}
 	before, acted := c.generationAtStart[s.Run]
-	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && s.Kind == "ncn.rebuild" && acted && m.generation == before &&
+	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && s.Kind == "ncn.rebuild" && acted &&
+		m.generation == before &&
 		slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "power-on" }) {
 		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", s.Target)
 	}

@@ -13,7 +13,10 @@ import (
 // checkWriteInvariants checks a call before it changes something.
 func (c *Cluster) checkWriteInvariants(call Call) {
 	m := c.machines[call.Host]
-	if call.Op == Exec && slices.Contains([]string{pullImageCommand, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd", "ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring"}, call.Name) || call.By.Step == "preload-images" {
+	if call.Op == Exec && slices.Contains([]string{
+		pullImageCommand, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd",
+		"ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring",
+	}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}
 	isSitesOwn := strings.HasPrefix(call.Name, "site.") && call.By.Run != "" && call.By.Target != call.Host
@@ -27,9 +30,11 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 		c.checkAndTrackPowerCommand(m, call)
 	}
 	if m != nil && c.confined && !slices.Contains(c.confinedTo, call.Host) {
-		c.addViolation("I10", "%s on %s, which was not selected", strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
+		c.addViolation("I10", "%s on %s, which was not selected",
+			strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
 	}
-	if m != nil && (call.Op == BSSPatch || call.Op == BSSPut) && call.Detail != "" && cmdline.Value(call.Detail, "metal.no-wipe") == "" {
+	if m != nil && (call.Op == BSSPatch || call.Op == BSSPut) && call.Detail != "" &&
+		cmdline.Value(call.Detail, "metal.no-wipe") == "" {
 		c.addViolation("I7", "the boot parameters of %s were written without metal.no-wipe, which arms it", call.Host)
 	}
 	if call.By.Run == "" {
@@ -39,7 +44,8 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 		c.generationAtStart[call.By.Run] = m.generation
 	}
 	if m != nil && call.By.Target != call.Host {
-		c.addViolation("I2", "a step of the run for %s acts on %s: %s %s", call.By.Target, call.Host, call.Op, call.Name)
+		c.addViolation("I2", "a step of the run for %s acts on %s: %s %s", call.By.Target, call.Host,
+			call.Op, call.Name)
 	}
 	if call.Name == "ncn.wipe-start" {
 		return // the machine itself refuses an old driver and a second wipe; checkDiskEraseInvariants checks the disks
@@ -49,7 +55,8 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 		return
 	}
 	if last := records[len(records)-1]; last.Epoch > call.By.Epoch {
-		c.addViolation("I6", "a driver of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch, call.Host, call.Op, call.Name, last.Epoch)
+		c.addViolation("I6", "a driver of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch,
+			call.Host, call.Op, call.Name, last.Epoch)
 	}
 	begun := false
 	for _, r := range records {
@@ -61,15 +68,18 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 		c.checkPowerStateVerified(m, records)
 	}
 	if !begun {
-		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name, call.Host, call.By.Step)
+		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name,
+			call.Host, call.By.Step)
 	}
 }
 
-// checkPowerStateVerified reports a violation if a power command's step was recorded as done before the new power state was read.
+// checkPowerStateVerified reports a violation if a power command's step was recorded as done before
+// the new power state was read.
 func (c *Cluster) checkPowerStateVerified(m *Machine, records []lifecycle.Record) {
 	for _, r := range records {
 		if r.Step == m.pendingPowerBy.Step && r.Epoch == m.pendingPowerBy.Epoch && r.Outcome == lifecycle.OutcomeDone {
-			c.addViolation("I9", "step %s of the run for %s was recorded as done without verifying that the node turned %s", r.Step, m.node.Name, m.pendingPower)
+			c.addViolation("I9", "step %s of the run for %s was recorded as done without verifying that the "+
+				"node turned %s", r.Step, m.node.Name, m.pendingPower)
 		}
 	}
 }
@@ -85,7 +95,8 @@ func (c *Cluster) checkAndTrackPowerCommand(m *Machine, call Call) {
 		return
 	}
 	if m.powerReplyLost {
-		c.addViolation("I9", "%s was sent again to %s after a lost reply, without reading the power state first", call.Detail, m.node.Name)
+		c.addViolation("I9", "%s was sent again to %s after a lost reply, without reading the power state first",
+			call.Detail, m.node.Name)
 	}
 	m.powerReplyLost = call.fault.loseReply
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 )
 
-// planFacts has the facts of a run that the checks need. All plans that erase disks have these fields.
+// planFacts has the facts of a run that the checks need. All plans that erase disks have these
+// fields.
 type planFacts struct {
 	WipeTargets []struct {
 		ID string `json:"id"`
@@ -72,8 +73,11 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	c.checkDisksAndBackupBeforeWipe(m, p, plan, victims, facts.Backup)
 }
 
-// checkDisksAndBackupBeforeWipe checks the state of the machine and the backup at the first write of a wipe.
-func (c *Cluster) checkDisksAndBackupBeforeWipe(m *Machine, p *wipeProcess, plan *lifecycle.PlanRecord, victims map[string]bool, prefix string) {
+// checkDisksAndBackupBeforeWipe checks the state of the machine and the backup at the first write
+// of a wipe.
+func (c *Cluster) checkDisksAndBackupBeforeWipe(
+	m *Machine, p *wipeProcess, plan *lifecycle.PlanRecord, victims map[string]bool, prefix string,
+) {
 	for _, disk := range m.devices.Disks {
 		if !victims[diskID(disk)] {
 			continue
@@ -83,7 +87,8 @@ func (c *Cluster) checkDisksAndBackupBeforeWipe(m *Machine, p *wipeProcess, plan
 		}
 		disk.WalkTree(func(d *blockdev.Device) {
 			if !isKnownDiskSignature(d.Signature) {
-				c.addViolation("I3", "erasing began on %s while %s carried the unknown signature %s", m.node.Name, d.Name, d.Signature)
+				c.addViolation("I3", "erasing began on %s while %s carried the unknown signature %s", m.node.Name,
+					d.Name, d.Signature)
 			}
 		})
 	}
@@ -122,7 +127,8 @@ func isKnownDiskSignature(s string) bool {
 	return false
 }
 
-// verifyBackupChecksum checks the hash of a stored archive against its manifest, independently of package backup.
+// verifyBackupChecksum checks the hash of a stored archive against its manifest, independently of
+// package backup.
 func (c *Cluster) verifyBackupChecksum(prefix string) error {
 	var m backup.Manifest
 	if err := json.Unmarshal(c.readBackupObject(prefix+"/manifest.json"), &m); err != nil {
@@ -148,7 +154,8 @@ func (c *Cluster) readBackupObject(key string) []byte {
 	return data
 }
 
-// findRunningWipe returns the wipe that a shell is running on the machine, found by its token and state files, or nil.
+// findRunningWipe returns the wipe that a shell is running on the machine, found by its token and
+// state files, or nil.
 func (m *Machine) findRunningWipe() *wipeProcess {
 	for _, name := range m.filesUnder(strings.TrimSuffix(wipeDir, "/")) {
 		run, isToken := strings.CutSuffix(strings.TrimPrefix(name, wipeDir), "/token")
@@ -156,7 +163,8 @@ func (m *Machine) findRunningWipe() *wipeProcess {
 			continue
 		}
 		state, _ := m.readFile(wipeDir + run + "/state")
-		if l := "\n" + string(state); strings.Contains(l, "\ndone") || strings.Contains(l, "\nfailed") || strings.Contains(l, "\nrefused") {
+		if l := "\n" + string(state); strings.Contains(l, "\ndone") || strings.Contains(l, "\nfailed") ||
+			strings.Contains(l, "\nrefused") {
 			continue
 		}
 		key := run + " on " + m.bootID
@@ -192,7 +200,9 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 	if source := m.findDownBootDependency(); source != nil && c.clock.Now().Sub(source.downSince) > time.Minute {
 		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
 	}
-	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {
+	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool {
+		return call.Op == PowerSetBoot && call.Host == name
+	}) {
 		c.addViolation("I16", "%s is erased, and its BMC has never accepted a boot override", name)
 	}
 }

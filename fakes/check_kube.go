@@ -7,8 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// checkRunMayUncordon checks an uncordon by a run. A run may undo only its own cordon, or that of an ended run of this module (I8). Only
-// [ncn.Uncordon] may undo a cordon that was made outside a run.
+// checkRunMayUncordon checks an uncordon by a run. A run may undo only its own cordon, or that of
+// an ended run of this module (I8). Only [ncn.Uncordon] may undo a cordon that was made outside a
+// run.
 func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	c.checkUpBeforeUncordon(old.Name, run)
 	asked := kube.CordonedOutsideRun(old) && c.kindOfRun(run) == "ncn.uncordon"

@@ -38,7 +38,8 @@ func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 			rule = args.Drain.Default
 		}
 		owner := p.ControlledBy()
-		stays := p.IsMirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" || rule.Action == kube.Skip
+		stays := p.IsMirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" ||
+			rule.Action == kube.Skip
 		if !stays && !p.IsFinished() && args.Force == "" {
 			c.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
 			return
@@ -48,7 +49,8 @@ func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 
 // recordRestartCommand records a command of a run after which the machine may go down.
 func (m *Machine) recordRestartCommand(call Call) {
-	mayRestart := call.Op == PowerSet || call.Op == Exec && (call.Name == "ncn.reboot" || !strings.HasPrefix(call.Name, "ncn."))
+	mayRestart := call.Op == PowerSet ||
+		call.Op == Exec && (call.Name == "ncn.reboot" || !strings.HasPrefix(call.Name, "ncn."))
 	if mayRestart && call.Writes && call.By.Run != "" {
 		m.outage.actor, m.outage.actedAt = call.By.Run, m.c.clock.Now()
 	}
@@ -67,7 +69,8 @@ func (m *Machine) clearOutage() {
 	m.outage.downBy = ""
 }
 
-// checkRunNotDoneWhileDown checks that the run which took the machine down has not reported it as back (I17).
+// checkRunNotDoneWhileDown checks that the run which took the machine down has not reported it as
+// back (I17).
 func (m *Machine) checkRunNotDoneWhileDown() {
 	if m.outage.downBy == "" {
 		return
@@ -79,7 +82,8 @@ func (m *Machine) checkRunNotDoneWhileDown() {
 	}
 }
 
-// checkUpBeforeUncordon checks that a run uncordons no node that is still down by that run's action (I17).
+// checkUpBeforeUncordon checks that a run uncordons no node that is still down by that run's action
+// (I17).
 func (c *Cluster) checkUpBeforeUncordon(node, run string) {
 	if m := c.machines[node]; m != nil && m.outage.downBy == run {
 		c.addViolation("I17", "run %s uncordons %s, which is still down", run, node)
@@ -91,10 +95,12 @@ func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
-	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm, Reboot_NCNs.md).
+	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm,
+	// Reboot_NCNs.md).
 	params, _ := c.bss.KernelCommandLine(m.node.XName)
 	installs := what == "is erased" || cmdline.NoWipeValue(params) != "1"
-	if global, ok := c.bss.BootData(bss.Global); ok && installs && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
+	if global, ok := c.bss.BootData(bss.Global); ok && installs &&
+		global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
 		c.addViolation("I1", "%s %s, which is the first master", m.node.Name, what)
 	}
 	var out []string
@@ -108,7 +114,8 @@ func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
 		}
 	}
 	if votes && len(members) > 1 && etcd.FaultTolerance(members) < 0 {
-		c.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s is out", m.node.Name, what, strings.Join(out, ", "))
+		c.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s is out", m.node.Name, what,
+			strings.Join(out, ", "))
 	}
 	if votes && what == "is erased" {
 		c.addViolation("I1", "the master %s is erased while it is a member of etcd", m.node.Name)

@@ -35,24 +35,30 @@ type Layout struct {
 	// Release is the release of CSM that the cluster simulates. Default: CSM16.
 	Release Release
 
-	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a site
-	// can arrange in runcmd. The images of CSM 1.2 to 1.6 announce nothing.
+	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a
+	// site can arrange in runcmd. The images of CSM 1.2 to 1.6 announce nothing.
 	PhoneHome bool
 
-	// POST is the time from power-on to the fetch of the boot script, and Boot is the time from there to the end of cloud-init. Defaults: 90 s and 4 min, as on real machines. Later boots run no cloud-init, and take half of Boot.
+	// POST is the time from power-on to the fetch of the boot script, and Boot is the time from
+	// there to the end of cloud-init. Defaults: 90 s and 4 min, as on real machines. Later boots
+	// run no cloud-init, and take half of Boot.
 	POST, Boot time.Duration
 	// Erase is the time to erase one disk. Default: 2 s.
 	Erase time.Duration
-	// PowerDelay is the time between the acceptance of a power command and its effect. Default: 3 s.
+	// PowerDelay is the time between the acceptance of a power command and its effect. Default: 3
+	// s.
 	PowerDelay time.Duration
-	// Pace is the speed of Kubernetes, CFS, CPS, BOS and Slurm relative to real ones: at 2, a pod starts in half the time. Default: 4 minutes divided by Boot, and at least 1.
+	// Pace is the speed of Kubernetes, CFS, CPS, BOS and Slurm relative to real ones: at 2, a pod
+	// starts in half the time. Default: 4 minutes divided by Boot, and at least 1.
 	Pace float64
-	// EvictTime is the time that the API server needs to answer an eviction. Default: 0. Real API servers need about 100 ms.
+	// EvictTime is the time that the API server needs to answer an eviction. Default: 0. Real API
+	// servers need about 100 ms.
 	EvictTime time.Duration
 }
 
-// Cluster is one consistent cluster in memory: nodes with disks, files, power and firmware, their boot parameters, and stored
-// objects. Its masters and workers are nodes of a Kubernetes cluster. A Cluster is safe for concurrent use.
+// Cluster is one consistent cluster in memory: nodes with disks, files, power and firmware, their
+// boot parameters, and stored objects. Its masters and workers are nodes of a Kubernetes cluster. A
+// Cluster is safe for concurrent use.
 type Cluster struct {
 	layout  Layout
 	hooks   callHooks
@@ -99,7 +105,9 @@ type Cluster struct {
 	activeWipe        *wipeProcess   // the process that is erasing right now
 }
 
-// New returns a healthy cluster. All nodes are up with the first image of the release, and disarmed (metal.no-wipe=1). Nodes are named ncn-m001, ncn-w001, ncn-s001 and so on. Tests should prefer [NewCluster], which reports violations.
+// New returns a healthy cluster. All nodes are up with the first image of the release, and disarmed
+// (metal.no-wipe=1). Nodes are named ncn-m001, ncn-w001, ncn-s001 and so on. Tests should prefer
+// [NewCluster], which reports violations.
 func New(layout Layout) *Cluster {
 	def := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
@@ -127,7 +135,9 @@ func New(layout Layout) *Cluster {
 		mayStayArmed:  map[string]bool{},
 		refusedImages: map[string]bool{},
 		cps:           cpsState{pods: map[string]*services.Projector{}},
-		goss:          gossState{failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{}},
+		goss: gossState{
+			failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{},
+		},
 
 		bootImages:     defaultBootImages(),
 		configurations: []string{firstConfiguration},
@@ -150,7 +160,10 @@ func New(layout Layout) *Cluster {
 		prefix string
 		role   lifecycle.Role
 		count  int
-	}{{"ncn-m", lifecycle.Master, layout.Masters}, {"ncn-w", lifecycle.Worker, layout.Workers}, {"ncn-s", lifecycle.Storage, layout.Storage}} {
+	}{
+		{"ncn-m", lifecycle.Master, layout.Masters}, {"ncn-w", lifecycle.Worker, layout.Workers},
+		{"ncn-s", lifecycle.Storage, layout.Storage},
+	} {
 		for i := range group.count {
 			slot++
 			xname := fmt.Sprintf("x%dc0s%db0n0", 3000+slot/50, slot%50)
@@ -180,7 +193,8 @@ type TB interface {
 	Cleanup(func())
 }
 
-// NewCluster returns [New](layout) for a test. At its end, the test fails for each [Violation], and for each injected fault that no call has triggered.
+// NewCluster returns [New](layout) for a test. At its end, the test fails for each [Violation], and
+// for each injected fault that no call has triggered.
 func NewCluster(tb TB, layout Layout) *Cluster {
 	tb.Helper()
 	c := New(layout)
@@ -231,7 +245,8 @@ func (c *Cluster) sortedMachines() []*Machine {
 	return all
 }
 
-// Misroute redirects connections for the node name to the machine of the node at, like a reused address or a swapped cable. Misroute(name, name) restores the route.
+// Misroute redirects connections for the node name to the machine of the node at, like a reused
+// address or a swapped cable. Misroute(name, name) restores the route.
 func (c *Cluster) Misroute(name, at string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -246,7 +261,8 @@ func (c *Cluster) machineAtAddress(name string) *Machine {
 	return c.machines[name]
 }
 
-// AllowArmed lets a node be armed (metal.no-wipe=0) without an open run. By default, that violates I7.
+// AllowArmed lets a node be armed (metal.no-wipe=0) without an open run. By default, that violates
+// I7.
 func (c *Cluster) AllowArmed(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -305,14 +321,16 @@ func (c *Cluster) Site() *ncn.Site {
 	}
 }
 
-// MachineAtAddress returns the machine that answers at the address of the node name, or nil. This is the node's own machine, unless [Cluster.Misroute] has redirected the name.
+// MachineAtAddress returns the machine that answers at the address of the node name, or nil. This
+// is the node's own machine, unless [Cluster.Misroute] has redirected the name.
 func (c *Cluster) MachineAtAddress(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machineAtAddress(name)
 }
 
-// RunDueTimers runs the timers that are due. Network servers call Advance periodically, so that machines boot without requests.
+// RunDueTimers runs the timers that are due. Network servers call Advance periodically, so that
+// machines boot without requests.
 func (c *Cluster) RunDueTimers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,7 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
-// Operations on the boot orchestration service. Call.Host is empty, because each operation is for many nodes.
+// Operations on the boot orchestration service. Call.Host is empty, because each operation is for
+// many nodes.
 const (
 	BOSRead   Op = memcompute.OpBOSRead
 	BOSStart  Op = memcompute.OpBOSStart
@@ -39,23 +40,24 @@ func (c *Cluster) Compute() *memcompute.Admin { return c.compute.Admin() }
 // ComputeStore returns the records of BOS and the groups of HSM, for HTTP servers.
 func (c *Cluster) ComputeStore() memcompute.Store { return c.compute.Store() }
 
-// BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot takes the times in [Layout],
-// and up to a minute more until BOS notices the end.
+// BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot
+// takes the times in [Layout], and up to a minute more until BOS notices the end.
 func (c *Cluster) BOS() crus.Boot { return c.compute.BOS() }
 
 // Slurm returns the cluster's workload manager, which is safe for concurrent use.
 //
-// The fake has the observed behavior of Slurm 22.05.8 with its defaults: a node is down after a reboot, and keeps its drain;
-// a resumed node does not respond for a moment;
-// an update of several nodes changes the possible ones; a killed slurmctld loses the last changes.
+// The fake has the observed behavior of Slurm 22.05.8 with its defaults: a node is down after a
+// reboot, and keeps its drain; a resumed node does not respond for a moment; an update of several
+// nodes changes the possible ones; a killed slurmctld loses the last changes.
 func (c *Cluster) Slurm() crus.WLM { return c.compute.Slurm() }
 
-// Groups returns the groups in HSM, which are safe for concurrent use. Like the real service, HSM changes one node at a time,
-// so an error may leave some of several nodes changed.
+// Groups returns the groups in HSM, which are safe for concurrent use. Like the real service, HSM
+// changes one node at a time, so an error may leave some of several nodes changed.
 func (c *Cluster) Groups() crus.Groups { return c.compute.Groups() }
 
-// Scontrol simulates the command scontrol, version 22.05: `--version`, `-a -o show node [LIST]` and `update NodeName=LIST State=… Reason=…`,
-// where LIST has names separated by commas. SSH servers use Scontrol.
+// Scontrol simulates the command scontrol, version 22.05: `--version`, `-a -o show node [LIST]` and
+// `update NodeName=LIST State=… Reason=…`, where LIST has names separated by commas. SSH servers
+// use Scontrol.
 func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -63,7 +65,8 @@ func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int)
 	return m.c.compute.RunScontrol(args, stdout, stderr)
 }
 
-// Squeue simulates `squeue --format=%N --nodelist=LIST` for jobs in any state. SSH servers use Squeue.
+// Squeue simulates `squeue --format=%N --nodelist=LIST` for jobs in any state. SSH servers use
+// Squeue.
 func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

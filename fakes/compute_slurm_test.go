@@ -20,7 +20,8 @@ var (
 	author    = regexp.MustCompile(` \[root@.*?\]`)
 )
 
-// normalizeScontrolLine is a line of scontrol without what differs from site to site: the names of all fields, and the values that matter.
+// normalizeScontrolLine is a line of scontrol without what differs from site to site: the names of
+// all fields, and the values that matter.
 func normalizeScontrolLine(line string) string {
 	if !strings.HasPrefix(line, "NodeName=") {
 		return line
@@ -32,7 +33,8 @@ func normalizeScontrolLine(line string) string {
 		names = append(names, m[1])
 	}
 	value := func(field string) string { return regexp.MustCompile(field + `=(\S*)`).FindStringSubmatch(line)[1] }
-	return fmt.Sprintf("%s is %s with %s CPUs, reason %q, unknown start: %t, fields %s", value("NodeName"), value(" State"), value("CPUAlloc"), reason,
+	return fmt.Sprintf("%s is %s with %s CPUs, reason %q, unknown start: %t, fields %s", value("NodeName"),
+		value(" State"), value("CPUAlloc"), reason,
 		value("BootTime") == "None", strings.Join(names, " "))
 }
 

@@ -14,8 +14,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
-// BSS returns a client of the boot script service. As in the real service, concurrent writes can overwrite each other. Each
-// call returns a new client. Like [bss.Client], the client is a [bss.Locker] for callers that share it.
+// BSS returns a client of the boot script service. As in the real service, concurrent writes can
+// overwrite each other. Each call returns a new client. Like [bss.Client], the client is a
+// [bss.Locker] for callers that share it.
 func (c *Cluster) BSS() bss.API { return &bssClient{c: c} }
 
 type bssClient struct {
@@ -45,7 +46,9 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 			return lifecycle.Errorf(lifecycle.Invalid, "bss.Patch", p.Host, "the cloud-init data are not JSON: %w", err)
 		}
 	}
-	err := f.c.runCallUnderLock(ctx, Call{Op: BSSPatch, Host: f.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params}, func(*Call) error {
+	err := f.c.runCallUnderLock(ctx, Call{
+		Op: BSSPatch, Host: f.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params,
+	}, func(*Call) error {
 		store, err := f.c.bss.PrepareHostPatch(p.Host, change)
 		if err == nil {
 			f.c.clock.ScheduleAfter(bssWriteDelay, store)
@@ -60,7 +63,8 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 
 func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Put", "an entry is put for exactly one host; got %d", len(e.Hosts))
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Put",
+			"an entry is put for exactly one host; got %d", len(e.Hosts))
 	}
 	host := e.Hosts[0]
 	if err := bss.CheckHostName(host); err != nil {
@@ -74,10 +78,11 @@ func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.Put", host, "the entry cannot be written as JSON: %w", err)
 	}
-	err = f.c.runCallUnderLock(ctx, Call{Op: BSSPut, Host: f.c.nodeNameOrXName(host), Writes: true, Detail: e.Params}, func(*Call) error {
-		f.c.bss.Put(host, p, f.c.bss.NewReferralToken())
-		return nil
-	})
+	err = f.c.runCallUnderLock(ctx, Call{Op: BSSPut, Host: f.c.nodeNameOrXName(host), Writes: true, Detail: e.Params},
+		func(*Call) error {
+			f.c.bss.Put(host, p, f.c.bss.NewReferralToken())
+			return nil
+		})
 	return lifecycle.Wrap(err, "bss.Put", host)
 }
 
@@ -86,7 +91,8 @@ func (f *bssClient) LastFetchTime(ctx context.Context, host, endpoint string) (i
 		return 0, lifecycle.WrapOp(err, "bss.LastFetch")
 	}
 	if endpoint != bss.BootScript && endpoint != bss.UserData {
-		return 0, lifecycle.Errorf(lifecycle.Invalid, "bss.LastFetch", host, "%q is not recorded: want %s or %s", endpoint, bss.BootScript, bss.UserData)
+		return 0, lifecycle.Errorf(lifecycle.Invalid, "bss.LastFetch", host, "%q is not recorded: want %s or %s",
+			endpoint, bss.BootScript, bss.UserData)
 	}
 	var epoch int64
 	err := f.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: f.c.nodeNameOrXName(host)}, func(*Call) error {
@@ -96,7 +102,8 @@ func (f *bssClient) LastFetchTime(ctx context.Context, host, endpoint string) (i
 	return epoch, lifecycle.Wrap(err, "bss.LastFetch", host)
 }
 
-// nodeNameOrXName returns the name of the node with that xname, for faults and records. Unknown xnames are returned unchanged.
+// nodeNameOrXName returns the name of the node with that xname, for faults and records. Unknown
+// xnames are returned unchanged.
 func (c *Cluster) nodeNameOrXName(xname string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,16 +113,20 @@ func (c *Cluster) nodeNameOrXName(xname string) string {
 	return xname
 }
 
-// bssWriteDelay is the time between reading an entry and storing the changed one. Other writes can happen in between.
+// bssWriteDelay is the time between reading an entry and storing the changed one. Other writes can
+// happen in between.
 const bssWriteDelay = 2 * time.Millisecond
 
-// seedGlobalBootData writes the global BSS data of an installation: the first master, and the masters' addresses.
+// seedGlobalBootData writes the global BSS data of an installation: the first master, and the
+// masters' addresses.
 func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
 	var records []any
 	first := ""
 	for i, n := range nodes {
 		if n.Role == lifecycle.Master {
-			records = append(records, map[string]any{"aliases": []any{n.Name + ".nmn", n.Name}, "ip": fmt.Sprintf("10.252.1.%d", 4+i)})
+			records = append(records, map[string]any{
+				"aliases": []any{n.Name + ".nmn", n.Name}, "ip": fmt.Sprintf("10.252.1.%d", 4+i),
+			})
 			if first == "" {
 				first = n.Name
 			}
@@ -135,9 +146,10 @@ const (
 	BSSNode   Op = "bss.node" // a node fetches its boot script or cloud-init data, or phones home
 )
 
-// BootStore implements the operations of the boot script service's HTTP API, for HTTP servers (hms-bss,
-// cmd/boot-script-service/boot_data.go). The cluster's faults apply to the methods, and the cluster records them as calls. A
-// write is a separate call for each host. A BootStore is safe for concurrent use.
+// BootStore implements the operations of the boot script service's HTTP API, for HTTP servers
+// (hms-bss, cmd/boot-script-service/boot_data.go). The cluster's faults apply to the methods, and
+// the cluster records them as calls. A write is a separate call for each host. A BootStore is safe
+// for concurrent use.
 type BootStore struct{ c *Cluster }
 
 // BootStore returns the store of the boot script service.
@@ -151,7 +163,8 @@ func (s BootStore) withStore(f func(*membss.Store)) {
 	f(s.c.bss)
 }
 
-// firstHostName returns the first host's name, which faults and records use for a call with several hosts.
+// firstHostName returns the first host's name, which faults and records use for a call with several
+// hosts.
 func (s BootStore) firstHostName(hosts []string) string {
 	if len(hosts) == 0 {
 		return ""
@@ -159,8 +172,9 @@ func (s BootStore) firstHostName(hosts []string) string {
 	return s.c.nodeNameOrXName(hosts[0])
 }
 
-// All returns all entries: kernels, initrds, then hosts, each in the order of the service's keys. A real service with etcd has
-// the same order. With an in-memory store, hms-bss returns a random order within each group.
+// All returns all entries: kernels, initrds, then hosts, each in the order of the service's keys. A
+// real service with etcd has the same order. With an in-memory store, hms-bss returns a random
+// order within each group.
 func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 	var all []membss.BootParams
 	err := s.c.runCallUnderLock(ctx, Call{Op: BSSGet}, func(*Call) error {
@@ -170,8 +184,9 @@ func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 	return all, err
 }
 
-// Find returns the entries for the hosts, MAC addresses, NIDs, kernel and initrd in sel. Unknown hosts, MAC addresses and NIDs
-// are left out. If there is no result, the error is a NotFound [membss.Error], or an Invalid one for an empty sel.
+// Find returns the entries for the hosts, MAC addresses, NIDs, kernel and initrd in sel. Unknown
+// hosts, MAC addresses and NIDs are left out. If there is no result, the error is a NotFound
+// [membss.Error], or an Invalid one for an empty sel.
 func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.BootParams, error) {
 	var found []membss.BootParams
 	err := s.c.runCallUnderLock(ctx, Call{Op: BSSGet, Host: s.firstHostName(sel.Hosts)}, func(call *Call) (err error) {
@@ -181,7 +196,8 @@ func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.Bo
 	return found, err
 }
 
-// Post creates entries and returns their referral token. An existing entry is a Conflict [membss.Error].
+// Post creates entries and returns their referral token. An existing entry is a Conflict
+// [membss.Error].
 func (s BootStore) Post(ctx context.Context, p membss.BootParams) (token string, err error) {
 	var there string
 	s.withStore(func(b *membss.Store) { there = b.FirstExistingName(p) })
@@ -191,9 +207,10 @@ func (s BootStore) Post(ctx context.Context, p membss.BootParams) (token string,
 	return s.Put(ctx, p)
 }
 
-// Put replaces the entries of hosts, one after the other, and returns their new referral token. If p has no host, MAC address
-// or NID, the parameters are stored for its kernel, or else its initrd, and apply to all hosts that boot it. In that case, the
-// token is empty. An empty p changes nothing.
+// Put replaces the entries of hosts, one after the other, and returns their new referral token. If
+// p has no host, MAC address or NID, the parameters are stored for its kernel, or else its initrd,
+// and apply to all hosts that boot it. In that case, the token is empty. An empty p changes
+// nothing.
 func (s BootStore) Put(ctx context.Context, p membss.BootParams) (token string, err error) {
 	var hosts []string
 	s.withStore(func(b *membss.Store) {
@@ -209,16 +226,20 @@ func (s BootStore) Put(ctx context.Context, p membss.BootParams) (token string, 
 		}
 	}
 	if len(hosts) == 0 {
-		err = s.c.runCallUnderLock(ctx, Call{Op: BSSPut, Writes: true, Detail: p.Params}, func(*Call) error { s.c.bss.SetImageParams(p); return nil })
+		err = s.c.runCallUnderLock(ctx, Call{Op: BSSPut, Writes: true, Detail: p.Params}, func(*Call) error {
+			s.c.bss.SetImageParams(p)
+			return nil
+		})
 	}
 	return token, err
 }
 
-// Patch merges p into the entries of its hosts. Patch reads the entries, calls pause without holding a lock, and then stores
-// the merged entries. As in hms-bss, concurrent writes can overwrite each other's changes without an error. pause may be nil.
+// Patch merges p into the entries of its hosts. Patch reads the entries, calls pause without
+// holding a lock, and then stores the merged entries. As in hms-bss, concurrent writes can
+// overwrite each other's changes without an error. pause may be nil.
 //
-// Unknown MAC addresses and NIDs are ignored. If no host is left and p has a kernel or initrd, the parameters are stored for
-// that image. A host without an entry is a NotFound [membss.Error].
+// Unknown MAC addresses and NIDs are ignored. If no host is left and p has a kernel or initrd, the
+// parameters are stored for that image. A host without an entry is a NotFound [membss.Error].
 func (s BootStore) Patch(ctx context.Context, p membss.BootParams, pause func()) error {
 	return s.patch(ctx, Call{Op: BSSPatch, Writes: true, Detail: p.Params}, p, pause)
 }
@@ -253,10 +274,13 @@ func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pa
 	return nil
 }
 
-// PhoneHome stores the phone-home message of the node at an IP address, together with the cloud-init data that the service
-// found for the node, and returns both. Like [BootStore.Patch], PhoneHome can overwrite concurrent changes, and calls pause. An
-// unknown address, and a node without its own entry, are NotFound [membss.Error]s.
-func (s BootStore) PhoneHome(ctx context.Context, ip string, message membss.PhoneHome, pause func()) (membss.BootParams, error) {
+// PhoneHome stores the phone-home message of the node at an IP address, together with the
+// cloud-init data that the service found for the node, and returns both. Like [BootStore.Patch],
+// PhoneHome can overwrite concurrent changes, and calls pause. An unknown address, and a node
+// without its own entry, are NotFound [membss.Error]s.
+func (s BootStore) PhoneHome(
+	ctx context.Context, ip string, message membss.PhoneHome, pause func(),
+) (membss.BootParams, error) {
 	var p membss.BootParams
 	s.withStore(func(b *membss.Store) {
 		if xname, ok := b.NodeView().XNameByIP(ip); ok {
@@ -274,17 +298,19 @@ func (s BootStore) PhoneHome(ctx context.Context, ip string, message membss.Phon
 	return p, err
 }
 
-// Delete removes the entries of hosts, MAC addresses and NIDs, and the kernel and initrd from the list of images and from every
-// entry. Delete continues after a host without an entry, and returns an Invalid [membss.Error] for the first such host.
+// Delete removes the entries of hosts, MAC addresses and NIDs, and the kernel and initrd from the
+// list of images and from every entry. Delete continues after a host without an entry, and returns
+// an Invalid [membss.Error] for the first such host.
 func (s BootStore) Delete(ctx context.Context, p membss.BootParams) error {
-	return s.c.runCallUnderLock(ctx, Call{Op: BSSDelete, Host: s.firstHostName(p.Hosts), Writes: true}, func(*Call) error {
-		return s.c.bss.Delete(p)
-	})
+	return s.c.runCallUnderLock(ctx, Call{Op: BSSDelete, Host: s.firstHostName(p.Hosts), Writes: true},
+		func(*Call) error {
+			return s.c.bss.Delete(p)
+		})
 }
 
-// EndpointHistory returns the endpoint history, like GET /boot/v1/endpoint-history: of all nodes, of a name, or of a name and an
-// endpoint. For a known endpoint that the node has never fetched, the result is an entry with the time 0. An endpoint without a
-// name is an Internal [membss.Error].
+// EndpointHistory returns the endpoint history, like GET /boot/v1/endpoint-history: of all nodes,
+// of a name, or of a name and an endpoint. For a known endpoint that the node has never fetched,
+// the result is an entry with the time 0. An endpoint without a name is an Internal [membss.Error].
 func (s BootStore) EndpointHistory(ctx context.Context, name, endpoint string) ([]membss.EndpointAccess, error) {
 	lines := []membss.EndpointAccess{}
 	err := s.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: s.c.nodeNameOrXName(name)}, func(*Call) (err error) {
@@ -294,8 +320,10 @@ func (s BootStore) EndpointHistory(ctx context.Context, name, endpoint string) (
 	return lines, err
 }
 
-// WithNodeView calls f with a consistent view of the service, to answer a node's request. Faults for [BSSNode] apply. name selects the
-// node's faults, and may be empty.
+// WithNodeView calls f with a consistent view of the service, to answer a node's request. Faults
+// for [BSSNode] apply. name selects the node's faults, and may be empty.
 func (s BootStore) WithNodeView(ctx context.Context, name string, f func(membss.NodeView) error) error {
-	return s.c.runCallUnderLock(ctx, Call{Op: BSSNode, Host: s.c.nodeNameOrXName(name)}, func(*Call) error { return f(s.c.bss.NodeView()) })
+	return s.c.runCallUnderLock(ctx, Call{Op: BSSNode, Host: s.c.nodeNameOrXName(name)}, func(*Call) error {
+		return f(s.c.bss.NodeView())
+	})
 }

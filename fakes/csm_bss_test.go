@@ -26,7 +26,10 @@ func TestBSSConformance(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := fakes.New(fakes.Layout{})
 				check.Run(t, c.BSS(), bsstest.WithFetch(func(ctx context.Context, host, endpoint string) error {
-					return c.BootStore().WithNodeView(ctx, host, func(v membss.NodeView) error { v.RecordFetch(host, endpoint); return nil })
+					return c.BootStore().WithNodeView(ctx, host, func(v membss.NodeView) error {
+						v.RecordFetch(host, endpoint)
+						return nil
+					})
 				}))
 			})
 		})
@@ -55,7 +58,10 @@ func findEntry(t *testing.T, s fakes.BootStore, host string) membss.BootParams {
 func TestSelection(t *testing.T) {
 	c, s := newBootStoreCluster(t)
 	var comp membss.Component
-	require.NoError(t, s.WithNodeView(t.Context(), "", func(v membss.NodeView) error { comp, _ = v.ComponentByXName(worker); return nil }))
+	require.NoError(t, s.WithNodeView(t.Context(), "", func(v membss.NodeView) error {
+		comp, _ = v.ComponentByXName(worker)
+		return nil
+	}))
 	nid, err := comp.NID.Int64()
 	require.NoError(t, err)
 	mac := strings.ToUpper(comp.MAC[0])
@@ -64,9 +70,19 @@ func TestSelection(t *testing.T) {
 		p    membss.BootParams
 		want []string // hosts that a PUT stores for
 	}{
-		{"hosts before all", membss.BootParams{Hosts: []string{"a", "b"}, MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel}, []string{"a", "b"}},
-		{"a MAC address of a node", membss.BootParams{MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel}, []string{worker}},
-		{"an unknown MAC address", membss.BootParams{MACs: []string{"00:00:00:00:00:01"}}, []string{"00:00:00:00:00:01"}},
+		{
+			"hosts before all", membss.BootParams{
+				Hosts: []string{"a", "b"}, MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel,
+			}, []string{"a", "b"},
+		},
+		{
+			"a MAC address of a node", membss.BootParams{MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel},
+			[]string{worker},
+		},
+		{
+			"an unknown MAC address", membss.BootParams{MACs: []string{"00:00:00:00:00:01"}},
+			[]string{"00:00:00:00:00:01"},
+		},
 		{"a NID of a node", membss.BootParams{NIDs: []int32{int32(nid)}}, []string{worker}},
 		{"an unknown NID", membss.BootParams{NIDs: []int32{7}}, []string{"nid7"}},
 	} {
@@ -102,14 +118,21 @@ func TestSelection(t *testing.T) {
 func TestImages(t *testing.T) {
 	c, s := newBootStoreCluster(t)
 	ctx := t.Context()
-	_, err := s.Put(ctx, membss.BootParams{Hosts: []string{worker}, Params: "a=b metal.no-wipe=1", Kernel: kernel, Initrd: initrd})
+	_, err := s.Put(ctx, membss.BootParams{
+		Hosts: []string{worker}, Params: "a=b metal.no-wipe=1", Kernel: kernel, Initrd: initrd,
+	})
 	require.NoError(t, err)
 
 	// A PATCH that finds no host sets the parameters of all hosts that boot the kernel.
-	require.NoError(t, s.Patch(ctx, membss.BootParams{MACs: []string{"00:00:00:00:00:01"}, Kernel: kernel, Params: "oops=1"}, nil))
+	require.NoError(t, s.Patch(ctx, membss.BootParams{
+		MACs: []string{"00:00:00:00:00:01"}, Kernel: kernel, Params: "oops=1",
+	}, nil))
 	require.Equal(t, "a=b metal.no-wipe=1", findEntry(t, s, worker).Params, "what a host shows are its own parameters")
 	var line string
-	require.NoError(t, s.WithNodeView(ctx, "", func(v membss.NodeView) error { line = v.FirstBootData(worker).CommandLine(); return nil }))
+	require.NoError(t, s.WithNodeView(ctx, "", func(v membss.NodeView) error {
+		line = v.FirstBootData(worker).CommandLine()
+		return nil
+	}))
 	require.Equal(t, "a=b metal.no-wipe=1 oops=1", line)
 	found, err := s.Find(ctx, membss.BootParams{Kernel: kernel})
 	require.NoError(t, err)
@@ -143,8 +166,14 @@ func TestPatchRules(t *testing.T) {
 	for _, step := range []struct{ name, patch, want string }{
 		{"null leaves alone", `{"meta-data":null}`, `null`},
 		{"an empty object leaves alone", `{"meta-data":{}}`, `null`},
-		{"into nothing, the patch is taken as it is", `{"meta-data":{"gone":null,"a":{"b":null}}}`, `{"a":{"b":null},"gone":null}`},
-		{"into something, null deletes", `{"meta-data":{"gone":null,"a":{"c":1},"d":{"e":null,"f":2}}}`, `{"a":{"b":null,"c":1},"d":{"f":2}}`},
+		{
+			"into nothing, the patch is taken as it is", `{"meta-data":{"gone":null,"a":{"b":null}}}`,
+			`{"a":{"b":null},"gone":null}`,
+		},
+		{
+			"into something, null deletes", `{"meta-data":{"gone":null,"a":{"c":1},"d":{"e":null,"f":2}}}`,
+			`{"a":{"b":null,"c":1},"d":{"f":2}}`,
+		},
 		{"lists and scalars replace", `{"meta-data":{"a":[1],"d":"flat"}}`, `{"a":[1],"d":"flat"}`},
 		{"everything deleted", `{"meta-data":{"a":null,"d":null}}`, `{}`},
 	} {
@@ -156,7 +185,8 @@ func TestPatchRules(t *testing.T) {
 	require.NoError(t, s.Patch(ctx, p, nil))
 	p.CloudInit.PhoneHome = membss.PhoneHome{ED25519: "e"}
 	require.NoError(t, s.Patch(ctx, p, nil))
-	require.Equal(t, membss.PhoneHome{ED25519: "e"}, findEntry(t, s, "x").CloudInit.PhoneHome, "phone-home is replaced as a whole")
+	require.Equal(t, membss.PhoneHome{ED25519: "e"}, findEntry(t, s, "x").CloudInit.PhoneHome,
+		"phone-home is replaced as a whole")
 
 	err = s.Patch(ctx, membss.BootParams{Hosts: []string{"x", "nosuch"}, Params: "c=d"}, nil)
 	require.ErrorIs(t, err, lifecycle.NotFound)
@@ -168,7 +198,10 @@ func TestReferralToken(t *testing.T) {
 	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
 	token := func() (token string) {
-		require.NoError(t, s.WithNodeView(ctx, "", func(v membss.NodeView) error { token = v.FirstBootData(worker).Token; return nil }))
+		require.NoError(t, s.WithNodeView(ctx, "", func(v membss.NodeView) error {
+			token = v.FirstBootData(worker).Token
+			return nil
+		}))
 		return token
 	}
 	first := token()
@@ -184,13 +217,16 @@ func TestReferralToken(t *testing.T) {
 func TestConcurrentPatchesAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api := fakes.New(fakes.Layout{}).BSS()
-		require.NoError(t, api.Put(t.Context(), bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"a": "b"}}}))
+		require.NoError(t, api.Put(t.Context(), bss.Entry{
+			Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"a": "b"}},
+		}))
 		var wg sync.WaitGroup
 		for i := range 200 {
 			wg.Go(func() {
 				time.Sleep(time.Duration(i) * 100 * time.Microsecond)
 				patch := fmt.Sprintf(`{"meta-data":{"key-%d":true}}`, i)
-				if err := api.Patch(t.Context(), bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(patch)}); err != nil {
+				if err := api.Patch(t.Context(),
+					bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(patch)}); err != nil {
 					t.Error(err)
 				}
 			})

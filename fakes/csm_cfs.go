@@ -33,16 +33,18 @@ func (c *cfsComponent) setState(now services.Component) { c.before, c.now = c.no
 // addCFSComponent adds a configured node to CFS.
 func (c *Cluster) addCFSComponent(m *Machine) {
 	c.components[m.node.XName] = &cfsComponent{
-		now:                  services.Component{Status: services.FullyConfigured, Enabled: true, Desired: firstConfiguration},
+		now: services.Component{
+			Status: services.FullyConfigured, Enabled: true, Desired: firstConfiguration,
+		},
 		configuredGeneration: m.generation,
 	}
 }
 
 // CFS returns the cluster's configuration service, safe for concurrent use.
 //
-// An installation disables the node's component, which keeps its status. 5 s after the end of cloud-init, the node's state
-// reporter enables the component with the status pending. 60 s later, the status is configured. Without a desired
-// configuration, the status is unconfigured instead.
+// An installation disables the node's component, which keeps its status. 5 s after the end of
+// cloud-init, the node's state reporter enables the component with the status pending. 60 s later,
+// the status is configured. Without a desired configuration, the status is unconfigured instead.
 func (c *Cluster) CFS() services.Configuration { return cfsClient{c} }
 
 type cfsClient struct{ c *Cluster }
@@ -77,18 +79,20 @@ func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 // SetDesired implements [services.Configuration]. Like CFS, it accepts an unknown configuration.
 func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	host := f.c.nodeNameOfXName(xname)
-	return f.c.runCallUnderLock(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}, func(*Call) error {
-		comp := f.c.components[xname]
-		if comp == nil {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
-		}
-		comp.setState(services.Component{Status: services.Configuring, Desired: name, Enabled: enabled})
-		comp.configuredGeneration = 0 // the next boot configures the node
-		if m := f.c.byXName[xname]; enabled && m != nil {
-			m.scheduleCFSConfiguration() // CFS's batcher starts a session for each enabled component that is pending
-		}
-		return nil
-	})
+	return f.c.runCallUnderLock(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true},
+		func(*Call) error {
+			comp := f.c.components[xname]
+			if comp == nil {
+				return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
+			}
+			comp.setState(services.Component{Status: services.Configuring, Desired: name, Enabled: enabled})
+			comp.configuredGeneration = 0 // the next boot configures the node
+			if m := f.c.byXName[xname]; enabled && m != nil {
+				// CFS's batcher starts a session for each enabled component that is pending
+				m.scheduleCFSConfiguration()
+			}
+			return nil
+		})
 }
 
 // AddCFSConfiguration adds a configuration to CFS. A new cluster has management-23.11.
@@ -98,7 +102,8 @@ func (c *Cluster) AddCFSConfiguration(name string) {
 	c.configurations = append(c.configurations, name)
 }
 
-// CFSComponents returns all components by xname, for HTTP servers. Each call is one [CFSRead] without a host.
+// CFSComponents returns all components by xname, for HTTP servers. Each call is one [CFSRead]
+// without a host.
 func (c *Cluster) CFSComponents(ctx context.Context) (map[string]services.Component, error) {
 	all := map[string]services.Component{}
 	err := c.runCallUnderLock(ctx, Call{Op: CFSRead}, func(*Call) error {

@@ -24,7 +24,8 @@ const desired = "management-23.11"
 
 var configured = services.Component{Status: services.FullyConfigured, Enabled: true, Desired: desired}
 
-// TestConfigurationAfterAnInstallation follows a component from one installation of its node to the end of the next.
+// TestConfigurationAfterAnInstallation follows a component from one installation of its node to the
+// end of the next.
 func TestConfigurationAfterAnInstallation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fastLayout)
@@ -33,7 +34,8 @@ func TestConfigurationAfterAnInstallation(t *testing.T) {
 
 		reinstallNode(t, w, "ncn-w001")
 		old := services.Component{Status: services.FullyConfigured, Enabled: false, Desired: desired}
-		require.Equal(t, old, getCFSComponent(t, w, "ncn-w001"), "what CFS knew of the old system is no news of the new one")
+		require.Equal(t, old, getCFSComponent(t, w, "ncn-w001"),
+			"what CFS knew of the old system is no news of the new one")
 		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w002"))
 		time.Sleep(5*time.Second - time.Millisecond)
 		require.Equal(t, old, getCFSComponent(t, w, "ncn-w001"))
@@ -53,7 +55,8 @@ func TestConfigurationAfterAnInstallation(t *testing.T) {
 	})
 }
 
-// TestConfigurationIsInterrupted cuts the power between the report and the end of the configuration.
+// TestConfigurationIsInterrupted cuts the power between the report and the end of the
+// configuration.
 func TestConfigurationIsInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fastLayout)
@@ -61,7 +64,8 @@ func TestConfigurationIsInterrupted(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		sendPowerAction(t, w, "ncn-w001", power.ActionOff)
 		time.Sleep(time.Hour)
-		require.Equal(t, services.Configuring, getCFSComponent(t, w, "ncn-w001").Status, "nobody configures a node that is off")
+		require.Equal(t, services.Configuring, getCFSComponent(t, w, "ncn-w001").Status,
+			"nobody configures a node that is off")
 		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(10*time.Second + 5*time.Second) // from its disks, and the report
 		require.Equal(t, services.Configuring, getCFSComponent(t, w, "ncn-w001").Status)
@@ -87,7 +91,8 @@ func TestSetComponent(t *testing.T) {
 		w.SetCFSComponent(xname, services.Component{Status: services.Unconfigured})
 		reinstallNode(t, w, "ncn-w001")
 		time.Sleep(time.Hour)
-		require.Equal(t, services.Component{Status: services.Unconfigured, Enabled: true}, getCFSComponent(t, w, "ncn-w001"), "nothing is desired")
+		require.Equal(t, services.Component{Status: services.Unconfigured, Enabled: true},
+			getCFSComponent(t, w, "ncn-w001"), "nothing is desired")
 
 		_, err := w.CFS().Component(t.Context(), "x1000c0s0b0n0")
 		require.ErrorIs(t, err, lifecycle.NotFound)

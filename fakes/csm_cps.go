@@ -53,8 +53,9 @@ func (p *cpsState) addPod(node, state string) *services.Projector {
 
 // CPS returns the cluster's projection service, safe for concurrent use.
 //
-// At the start, the first worker has a projector. A projector ends when its machine goes down, and is not restarted
-// automatically. A new projector is running after 10 s, or 10 s after the end of cloud-init if the node is not up yet.
+// At the start, the first worker has a projector. A projector ends when its machine goes down, and
+// is not restarted automatically. A new projector is running after 10 s, or 10 s after the end of
+// cloud-init if the node is not up yet.
 func (c *Cluster) CPS() services.Projection { return cpsClient{c} }
 
 type cpsClient struct{ c *Cluster }
@@ -65,8 +66,8 @@ func (f cpsClient) Projectors(ctx context.Context, nodes ...string) ([]services.
 	return slices.DeleteFunc(all, func(p services.Projector) bool { return p.Pod == NoPod }), err
 }
 
-// ListCPSWorkers returns CPS's list of workers, for HTTP servers: all workers, or the given nodes. The Pod of a worker without
-// a projector is [NoPod]. Each call is one [CPSRead].
+// ListCPSWorkers returns CPS's list of workers, for HTTP servers: all workers, or the given nodes.
+// The Pod of a worker without a projector is [NoPod]. Each call is one [CPSRead].
 func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]services.Projector, error) {
 	call := Call{Op: CPSRead}
 	if len(nodes) == 1 {

@@ -37,7 +37,8 @@ func TestProjectors(t *testing.T) {
 		time.Sleep(10*time.Second - time.Millisecond)
 		require.Equal(t, map[string]string{"ncn-w002": "waiting"}, projectorStates(t, w, "ncn-w002"))
 		time.Sleep(time.Millisecond)
-		require.Equal(t, map[string]string{"ncn-w001": "running", "ncn-w002": "running"}, projectorStates(t, w, "ncn-w001", "ncn-w002", "ncn-m001"))
+		require.Equal(t, map[string]string{"ncn-w001": "running", "ncn-w002": "running"},
+			projectorStates(t, w, "ncn-w001", "ncn-w002", "ncn-m001"))
 
 		before, err := cps.Projectors(t.Context())
 		require.NoError(t, err)
@@ -51,7 +52,8 @@ func TestProjectors(t *testing.T) {
 	})
 }
 
-// TestProjectorsEnd: a projector is gone with the boot of its node, and does not come back by itself.
+// TestProjectorsEnd: a projector is gone with the boot of its node, and does not come back by
+// itself.
 func TestProjectorsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fastLayout)

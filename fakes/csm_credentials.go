@@ -12,8 +12,9 @@ import (
 // CredentialRead is a read of a BMC's credential. Call.Host is the node.
 const CredentialRead Op = "credentials.read"
 
-// SetBMCCredential changes the credential that the site's credential store has for the BMC of a node. The zero Credential
-// removes it. A network BMC of package fakebmc keeps its password, which must be changed separately.
+// SetBMCCredential changes the credential that the site's credential store has for the BMC of a
+// node. The zero Credential removes it. A network BMC of package fakebmc keeps its password, which
+// must be changed separately.
 func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -22,14 +23,17 @@ func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 	}
 }
 
-// BMCCredential returns the stored credential of the BMC with that xname, or a NotFound error. At the start, each BMC has a different credential. Each call is one [CredentialRead]. [Cluster.Check] reports a violation if a returned password appears in a record.
+// BMCCredential returns the stored credential of the BMC with that xname, or a NotFound error. At
+// the start, each BMC has a different credential. Each call is one [CredentialRead].
+// [Cluster.Check] reports a violation if a returned password appears in a record.
 func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Credential, error) {
 	var cred lifecycle.Credential
 	host := c.hostOfComponents([]string{xname})
 	err := c.runCallUnderLock(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
 		cred = c.bmcCredentials[xname]
 		if cred.Password.IsZero() {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", host, "no credential is stored for %.64q", xname)
+			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", host,
+				"no credential is stored for %.64q", xname)
 		}
 		if secret := cred.Password.Reveal(); !slices.Contains(c.secrets, secret) {
 			c.secrets = append(c.secrets, secret)
@@ -39,15 +43,17 @@ func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Cr
 	return cred, err
 }
 
-// addBMCCredential creates the credential of a machine's BMC, within IPMI's limits of 16 bytes for the name and 20 for the password.
+// addBMCCredential creates the credential of a machine's BMC, within IPMI's limits of 16 bytes for
+// the name and 20 for the password.
 func (c *Cluster) addBMCCredential(m *Machine) {
 	c.bmcCredentials[m.bmcXName()] = lifecycle.Credential{
-		Username: "root", Password: lifecycle.NewSecret(strings.ReplaceAll(stableid.UUID("bmc", m.node.XName), "-", "")[:20]),
+		Username: "root",
+		Password: lifecycle.NewSecret(strings.ReplaceAll(stableid.UUID("bmc", m.node.XName), "-", "")[:20]),
 	}
 }
 
-// Credentials returns the BMCs' credentials, under the names that package power uses: "bmc/<xname>". Credentials is safe for
-// concurrent use.
+// Credentials returns the BMCs' credentials, under the names that package power uses:
+// "bmc/<xname>". Credentials is safe for concurrent use.
 func (c *Cluster) Credentials() lifecycle.Credentials { return credentialStore{c} }
 
 type credentialStore struct{ c *Cluster }
@@ -56,7 +62,8 @@ type credentialStore struct{ c *Cluster }
 func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Credentials", "unknown credential %.64q: only names of the form bmc/XNAME exist", name)
+		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Credentials",
+			"unknown credential %.64q: only names of the form bmc/XNAME exist", name)
 	}
 	return f.c.BMCCredential(ctx, xname)
 }

@@ -12,17 +12,20 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
-// LoadBSS loads boot parameters from a dump: the JSON array that GET /boot/v1/bootparameters returns. Entries of hosts that are
-// not in the dump stay. Running machines get the kernel command line and image of the dump, as if they had booted with it. A
-// malformed dump, or an entry without host and image, is Invalid, and changes nothing.
+// LoadBSS loads boot parameters from a dump: the JSON array that GET /boot/v1/bootparameters
+// returns. Entries of hosts that are not in the dump stay. Running machines get the kernel command
+// line and image of the dump, as if they had booted with it. A malformed dump, or an entry without
+// host and image, is Invalid, and changes nothing.
 func (c *Cluster) LoadBSS(r io.Reader) error {
 	var dump []membss.BootParams
 	if err := json.NewDecoder(r).Decode(&dump); err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadBSS", "want the array that GET /boot/v1/bootparameters prints: %w", err)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadBSS",
+			"want the array that GET /boot/v1/bootparameters prints: %w", err)
 	}
 	for i, p := range dump {
 		if len(p.Hosts) == 0 && p.Kernel == "" && p.Initrd == "" {
-			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadBSS", "entry %d of %d names neither a host nor an image", i+1, len(dump))
+			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadBSS",
+				"entry %d of %d names neither a host nor an image", i+1, len(dump))
 		}
 	}
 	c.mu.Lock()
@@ -31,7 +34,9 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	c.bss.LoadDump(dump)
 	c.initEtcd()
 	for _, m := range c.machines {
-		if loaded := slices.ContainsFunc(dump, func(p membss.BootParams) bool { return slices.Contains(p.Hosts, m.node.XName) }); loaded && m.up {
+		if loaded := slices.ContainsFunc(dump, func(p membss.BootParams) bool {
+			return slices.Contains(p.Hosts, m.node.XName)
+		}); loaded && m.up {
 			m.cmdline, _ = c.bss.KernelCommandLine(m.node.XName)
 			m.image = cmdline.Value(m.cmdline, "metal.server")
 		}
@@ -51,14 +56,17 @@ type SLSHardware struct {
 	ExtraProperties map[string]any `json:"ExtraProperties,omitempty"`
 }
 
-// NodesFromSLS returns the nodes in SLS's answer to GET /v1/search/hardware?extra_properties.Role=Management, sorted by name.
-// Name is the first alias, Role the SubRole, and BMC the Parent. Use the nodes in a [Layout] to simulate a real site. Errors
-// are Invalid: a malformed answer, an entry without an alias, an unknown sub-role, or a duplicate name.
+// NodesFromSLS returns the nodes in SLS's answer to GET
+// /v1/search/hardware?extra_properties.Role=Management, sorted by name. Name is the first alias,
+// Role the SubRole, and BMC the Parent. Use the nodes in a [Layout] to simulate a real site. Errors
+// are Invalid: a malformed answer, an entry without an alias, an unknown sub-role, or a duplicate
+// name.
 func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	const op = "fakes.NodesFromSLS"
 	var answer []SLSHardware
 	if err := json.NewDecoder(r).Decode(&answer); err != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "want the array that the search for management nodes answers: %w", err)
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"want the array that the search for management nodes answers: %w", err)
 	}
 	var nodes []lifecycle.Node
 	seen := map[string]bool{}
@@ -105,20 +113,22 @@ func (c *Cluster) SLSHardwareOf(n lifecycle.Node) SLSHardware {
 		parent = n.XName[:i]
 	}
 	return SLSHardware{
-		Parent: parent, XName: n.XName, Type: "comptype_node", Class: "River", TypeString: "Node", ExtraProperties: extra,
+		Parent: parent, XName: n.XName, Type: "comptype_node", Class: "River", TypeString: "Node",
+		ExtraProperties: extra,
 	}
 }
 
-// LoadHSM replaces the boot script service's hardware inventory by that in a file. The file has the form of hms-bss's option
-// `-hsm file:`, with Components, and IPAddresses to identify calling nodes. LoadHSM changes no machine. A malformed file is
-// Invalid, and changes nothing.
+// LoadHSM replaces the boot script service's hardware inventory by that in a file. The file has the
+// form of hms-bss's option `-hsm file:`, with Components, and IPAddresses to identify calling
+// nodes. LoadHSM changes no machine. A malformed file is Invalid, and changes nothing.
 func (c *Cluster) LoadHSM(r io.Reader) error {
 	var file struct {
 		Components  []membss.Component
 		IPAddresses map[string]struct{ ComponentID string }
 	}
 	if err := json.NewDecoder(r).Decode(&file); err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadHSM", "want an HSM file with Components and IPAddresses: %w", err)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadHSM",
+			"want an HSM file with Components and IPAddresses: %w", err)
 	}
 	addresses := map[string]string{}
 	for ip, iface := range file.IPAddresses {

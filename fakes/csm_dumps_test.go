@@ -36,7 +36,9 @@ func TestRealSystem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, err := fakes.NodesFromSLS(bytes.NewReader(sls))
 		require.NoError(t, err)
-		require.Contains(t, nodes, lifecycle.Node{Name: "ncn-w003", Role: lifecycle.Worker, XName: "x3000c0s11b0n0", BMC: "x3000c0s11b0"})
+		require.Contains(t, nodes, lifecycle.Node{
+			Name: "ncn-w003", Role: lifecycle.Worker, XName: "x3000c0s11b0n0", BMC: "x3000c0s11b0",
+		})
 		c := fakes.NewCluster(t, fakes.Layout{Nodes: nodes})
 		require.NoError(t, c.LoadBSS(bytes.NewReader(entries)))
 
@@ -56,7 +58,8 @@ func TestRealSystem(t *testing.T) {
 			require.NoError(t, err)
 			return string(text)
 		}
-		require.Contains(t, cmdline(), "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109", "an up machine runs what was loaded")
+		require.Contains(t, cmdline(), "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109",
+			"an up machine runs what was loaded")
 		boot := m.BootID()
 
 		api := c.BSS()
@@ -79,13 +82,15 @@ func TestLoadBSS(t *testing.T) {
 	s := c.BootStore()
 	other := findEntry(t, s, "x3000c0s1b0n0")
 	for name, text := range map[string]string{
-		"no JSON": `[{`, "no array": `{"hosts":["x"]}`, "neither host nor image": `[{"hosts":["` + worker + `"],"params":"a=b"},{"params":"c=d"}]`,
+		"no JSON": `[{`, "no array": `{"hosts":["x"]}`,
+		"neither host nor image": `[{"hosts":["` + worker + `"],"params":"a=b"},{"params":"c=d"}]`,
 	} {
 		require.ErrorIs(t, c.LoadBSS(strings.NewReader(text)), lifecycle.Invalid, name)
 	}
 	require.NotEqual(t, "a=b", findEntry(t, s, worker).Params, "an array that is refused changes nothing")
 
-	require.NoError(t, c.LoadBSS(strings.NewReader(`[{"kernel":"k","params":"of=kernel"},{"hosts":["`+worker+`"],"kernel":"k","params":"metal.server=m metal.no-wipe=1"}]`)))
+	require.NoError(t, c.LoadBSS(strings.NewReader(`[{"kernel":"k","params":"of=kernel"},{"hosts":["`+worker+
+		`"],"kernel":"k","params":"metal.server=m metal.no-wipe=1"}]`)))
 	require.Equal(t, other, findEntry(t, s, "x3000c0s1b0n0"), "hosts that are not in the dump stay")
 	cmdline, err := c.Machine("ncn-w001").ReadFile("/proc/cmdline")
 	require.NoError(t, err)
@@ -98,10 +103,12 @@ func TestNodesFromSLS(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, nodes)
 	for name, tc := range map[string]struct{ text, want string }{
-		"no JSON":      {`{`, "want the array"},
-		"no alias":     {`[{"Parent":"p","Xname":"x1","ExtraProperties":{"SubRole":"Worker"}}]`, "x1"},
-		"no parent":    {`[{"Xname":"x1","ExtraProperties":{"Aliases":["a"],"SubRole":"Worker"}}]`, "Parent"},
-		"other role":   {`[{"Parent":"p","Xname":"x1","ExtraProperties":{"Aliases":["uan01"],"SubRole":"UAN"}}]`, `"UAN"`},
+		"no JSON":   {`{`, "want the array"},
+		"no alias":  {`[{"Parent":"p","Xname":"x1","ExtraProperties":{"SubRole":"Worker"}}]`, "x1"},
+		"no parent": {`[{"Xname":"x1","ExtraProperties":{"Aliases":["a"],"SubRole":"Worker"}}]`, "Parent"},
+		"other role": {
+			`[{"Parent":"p","Xname":"x1","ExtraProperties":{"Aliases":["uan01"],"SubRole":"UAN"}}]`, `"UAN"`,
+		},
 		"twice":        {`[` + good + `,` + good + `]`, "twice"},
 		"not a string": {`[{"Parent":"p","Xname":"x1","ExtraProperties":{"Aliases":[1],"SubRole":"Worker"}}]`, "x1"},
 	} {
@@ -111,13 +118,16 @@ func TestNodesFromSLS(t *testing.T) {
 	}
 	nodes, err = fakes.NodesFromSLS(strings.NewReader(`[` + good + `]`))
 	require.NoError(t, err)
-	require.Equal(t, []lifecycle.Node{{Name: "ncn-m001", Role: lifecycle.Master, XName: "x1c0s1b0n0", BMC: "x1c0s1b0"}}, nodes)
+	require.Equal(t, []lifecycle.Node{
+		{Name: "ncn-m001", Role: lifecycle.Master, XName: "x1c0s1b0n0", BMC: "x1c0s1b0"},
+	}, nodes)
 }
 
 func TestLoadHSM(t *testing.T) {
 	c := fakes.New(fakes.Layout{Masters: 1})
 	require.ErrorIs(t, c.LoadHSM(strings.NewReader(`[]`)), lifecycle.Invalid)
-	require.NoError(t, c.LoadHSM(strings.NewReader(`{"Components":[{"ID":"x1","NID":7}],"IPAddresses":{"10.0.0.1":{"ComponentID":"x1"}}}`)))
+	require.NoError(t, c.LoadHSM(
+		strings.NewReader(`{"Components":[{"ID":"x1","NID":7}],"IPAddresses":{"10.0.0.1":{"ComponentID":"x1"}}}`)))
 	require.NoError(t, c.BootStore().WithNodeView(t.Context(), "", func(v membss.NodeView) error {
 		comp, ok := v.ComponentByNID(7)
 		require.True(t, ok)

@@ -32,16 +32,24 @@ type gossRun struct {
 	boot   string
 }
 
-// gossSuiteTests returns the tests of a suite (Cray-HPE/csm-testing). The upgrade suites have the tests of CSM 1.2, and the others a
-// few similar ones.
+// gossSuiteTests returns the tests of a suite (Cray-HPE/csm-testing). The upgrade suites have the
+// tests of CSM 1.2, and the others a few similar ones.
 func gossSuiteTests(suite string) []string {
 	switch suite {
 	case "ncn-upgrade-tests-master":
-		return []string{"nodes-ready", "etcd-service", "etcd-members", "nexus-can-pull", "keycloak-healthy", "mounts-etcdlvm", "nodes-have-running-pods", "clock-skew"}
+		return []string{
+			"nodes-ready", "etcd-service", "etcd-members", "nexus-can-pull", "keycloak-healthy", "mounts-etcdlvm",
+			"nodes-have-running-pods", "clock-skew",
+		}
 	case "ncn-upgrade-tests-worker":
-		return []string{"static-routes", "nodes-ready", "mounts-worker", "dedicated-drive", "nodes-have-running-pods", switchTest, "clock-skew"}
+		return []string{
+			"static-routes", "nodes-ready", "mounts-worker", "dedicated-drive", "nodes-have-running-pods",
+			switchTest, "clock-skew",
+		}
 	case "ncn-upgrade-tests-storage":
-		return []string{"static-routes", "ceph-storage-health", "lvm-drives", "config-files", "clock-skew", "rgw-health"}
+		return []string{
+			"static-routes", "ceph-storage-health", "lvm-drives", "config-files", "clock-skew", "rgw-health",
+		}
 	case "ncn-healthcheck-master", "ncn-healthcheck-worker", "ncn-healthcheck-storage":
 		return []string{"clock-skew", "disk-space", "hosts-resolve", "services-running"}
 	case "ncn-healthcheck-master-single", "ncn-healthcheck-worker-single":
@@ -55,13 +63,15 @@ func gossSuiteTests(suite string) []string {
 // switchTest is the test of the switches, which needs their password.
 const switchTest = "bgp-neighbor"
 
-// nodesReadyTest requires the status "Ready" in every line of kubectl get nodes, and so fails for "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
+// nodesReadyTest requires the status "Ready" in every line of kubectl get nodes, and so fails for
+// "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
 const nodesReadyTest = "nodes-ready"
 
 // gossSuites is the directory of the suites on a node.
 const gossSuites = "/opt/cray/tests/install/ncn/suites"
 
-// hasGossSuite reports whether a suite is installed on the machine. The tests are installed late in a boot.
+// hasGossSuite reports whether a suite is installed on the machine. The tests are installed late in
+// a boot.
 func (m *Machine) hasGossSuite(suite string) bool {
 	if !m.bootFinished || gossSuiteTests(suite) == nil {
 		return false
@@ -80,8 +90,8 @@ func (m *Machine) isGossSuiteFile(name string) bool {
 	return yaml && path.Dir(name) == gossSuites && m.hasGossSuite(suite)
 }
 
-// FailGossTest makes a test fail on a node until [Cluster.HealGossTest], in all suites with a test of that title. If no suite has such
-// a test, FailGossTest adds it to all suites.
+// FailGossTest makes a test fail on a node until [Cluster.HealGossTest], in all suites with a test
+// of that title. If no suite has such a test, FailGossTest adds it to all suites.
 func (c *Cluster) FailGossTest(node, title string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +110,8 @@ func (c *Cluster) HealGossTest(node, title string, after time.Duration) {
 	c.clock.ScheduleAfter(after, func() { delete(c.goss.failing[node], title) })
 }
 
-// CacheGossResults makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
+// CacheGossResults makes a node's goss-servers cache their answers until the next boot, like `goss
+// serve --cache 0s`.
 func (c *Cluster) CacheGossResults(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,8 +127,8 @@ func (c *Cluster) RequireSwitchPassword(password lifecycle.Secret) {
 
 // Goss returns the nodes' goss-servers, safe for concurrent use.
 //
-// All tests pass at once, except those of [Cluster.FailGossTest]. The servers answer after the end of the node's cloud-init. They
-// do not serve the upgrade suites.
+// All tests pass at once, except those of [Cluster.FailGossTest]. The servers answer after the end
+// of the node's cloud-init. They do not serve the upgrade suites.
 func (c *Cluster) Goss() ncn.Checks { return gossClient{c} }
 
 type gossClient struct{ c *Cluster }
@@ -133,14 +144,15 @@ func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string
 	return a, lifecycle.Wrap(err, "fakes.Goss", node.Name)
 }
 
-// GossServerResponse returns the JSON answer of a suite's goss-server, and whether all tests passed, for HTTP servers. Each call is one
-// [GossRead].
+// GossServerResponse returns the JSON answer of a suite's goss-server, and whether all tests
+// passed, for HTTP servers. Each call is one [GossRead].
 func (c *Cluster) GossServerResponse(ctx context.Context, node, suite string) (text []byte, passed bool, err error) {
 	err = c.runCallUnderLock(ctx, Call{Op: GossRead, Host: node, Name: suite}, func(call *Call) error {
 		m := c.machines[node]
 		switch {
 		case m == nil || !m.up || !m.bootFinished:
-			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Goss", node, "the goss server on %s does not answer", node)
+			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Goss", node,
+				"the goss server on %s does not answer", node)
 		case strings.HasPrefix(suite, "ncn-upgrade-tests-") || !m.hasGossSuite(suite):
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Goss", node, "%s serves no suite %s", node, suite)
 		}
@@ -151,7 +163,8 @@ func (c *Cluster) GossServerResponse(ctx context.Context, node, suite string) (t
 	return text, passed, err
 }
 
-// runGossCached runs a suite. If last is set, runGossCached returns the cached run of this boot, if there is one.
+// runGossCached runs a suite. If last is set, runGossCached returns the cached run of this boot, if
+// there is one.
 func (m *Machine) runGossCached(suite string, last bool) gossRun {
 	key := m.node.Name + "/" + suite
 	kept, ok := m.c.goss.kept[key]
@@ -163,8 +176,8 @@ func (m *Machine) runGossCached(suite string, last bool) gossRun {
 	return now
 }
 
-// RunGoss simulates `goss -g .../SUITE.yaml validate --format json` with SW_ADMIN_PASSWORD, and returns the output and exit
-// status. ok is false for a suite that is not installed.
+// RunGoss simulates `goss -g .../SUITE.yaml validate --format json` with SW_ADMIN_PASSWORD, and
+// returns the output and exit status. ok is false for a suite that is not installed.
 func (m *Machine) RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -218,7 +231,8 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 	failed := 0
 	for _, title := range titles {
 		r := gossResult{Successful: true, ID: title, Type: "Command", Property: "exit-status", Title: title,
-			Matcher: gossMatcher{Message: "to equal"}, Start: at, End: at.Add(gossTestDuration), Duration: int64(gossTestDuration)}
+			Matcher: gossMatcher{Message: "to equal"}, Start: at, End: at.Add(gossTestDuration),
+			Duration: int64(gossTestDuration)}
 		head := "Command: " + title + ": exit-status:"
 		r.Line, r.Compact = head+" matches expectation: 0", head+" matches expectation: 0"
 		if title == nodesReadyTest {
@@ -236,14 +250,16 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 	took := gossTestDuration * time.Duration(len(results))
 	text, _ := json.Marshal(map[string]any{"results": results, "summary": map[string]any{
 		"test-count": len(results), "failed-count": failed, "skipped-count": 0, "total-duration": took,
-		"summary-line": fmt.Sprintf("Count: %d, Failed: %d, Skipped: 0, Duration: %.3fs", len(results), failed, took.Seconds()),
+		"summary-line": fmt.Sprintf("Count: %d, Failed: %d, Skipped: 0, Duration: %.3fs", len(results), failed,
+			took.Seconds()),
 	}})
 	return gossRun{text: append(text, '\n'), status: min(failed, 1), boot: m.bootID}
 }
 
 func isKnownGossTest(title string) bool {
 	for _, suite := range []string{
-		"ncn-upgrade-tests-master", "ncn-upgrade-tests-worker", "ncn-upgrade-tests-storage", "ncn-healthcheck-worker", "ncn-healthcheck-worker-single",
+		"ncn-upgrade-tests-master", "ncn-upgrade-tests-worker", "ncn-upgrade-tests-storage", "ncn-healthcheck-worker",
+		"ncn-healthcheck-worker-single",
 	} {
 		if slices.Contains(gossSuiteTests(suite), title) {
 			return true

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// HSMLocks is a read of the locks in the hardware state manager. Call.Host is the node if there is exactly one.
+// HSMLocks is a read of the locks in the hardware state manager. Call.Host is the node if there is
+// exactly one.
 const HSMLocks Op = "hsm.locks"
 
 // hsmLock is HSM's lock of one component: a BMC or a node.
@@ -21,8 +22,8 @@ type hsmLock struct {
 	deputyKey string // of the reservation
 }
 
-// LockBMC locks a BMC in HSM on behalf of an administrator. name is the name of the node, or the xname of any component. Only
-// [Cluster.Locks] returns by and why, because HSM does not store them.
+// LockBMC locks a BMC in HSM on behalf of an administrator. name is the name of the node, or the
+// xname of any component. Only [Cluster.Locks] returns by and why, because HSM does not store them.
 func (c *Cluster) LockBMC(name, by, why string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.Locked, l.By, l.Reason = true, by, why })
 }
@@ -32,8 +33,8 @@ func (c *Cluster) UnlockBMC(name string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.Locked = false })
 }
 
-// ReserveBMC reserves a BMC in HSM for the time life, or for ever if life is 0. ReserveBMC returns the deputy key, with which
-// other programs can work under the reservation.
+// ReserveBMC reserves a BMC in HSM for the time life, or for ever if life is 0. ReserveBMC returns
+// the deputy key, with which other programs can work under the reservation.
 func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKey string) {
 	c.changeHSMLock(name, func(l *hsmLock) {
 		l.Reserved, l.By, l.Reason, l.Since, l.Until = true, by, why, c.clock.Now(), time.Time{}
@@ -107,8 +108,9 @@ func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 	}
 }
 
-// ComponentLocks returns the locks of these components, for HTTP servers. Unknown components are left out. Each call is one
-// [HSMLocks]. Reservations with one of the deputy keys have OwnReservation set.
+// ComponentLocks returns the locks of these components, for HTTP servers. Unknown components are
+// left out. Each call is one [HSMLocks]. Reservations with one of the deputy keys have
+// OwnReservation set.
 func (c *Cluster) ComponentLocks(ctx context.Context, xnames []string, keys ...string) (map[string]power.Lock, error) {
 	found := map[string]power.Lock{}
 	err := c.runCallUnderLock(ctx, Call{Op: HSMLocks, Host: c.hostOfComponents(xnames)}, func(*Call) error {
@@ -136,7 +138,9 @@ func (c *Cluster) hostOfComponents(xnames []string) string {
 	host := ""
 	for _, m := range c.machines {
 		bmc := m.bmcXName()
-		if bmc != "" && slices.ContainsFunc(xnames, func(x string) bool { return x == bmc || strings.HasPrefix(x, bmc+"n") }) {
+		if bmc != "" && slices.ContainsFunc(xnames, func(x string) bool {
+			return x == bmc || strings.HasPrefix(x, bmc+"n")
+		}) {
 			if host != "" {
 				return ""
 			}
@@ -146,8 +150,9 @@ func (c *Cluster) hostOfComponents(xnames []string) string {
 	return host
 }
 
-// Locks returns the locks in HSM for a program with these deputy keys. Locks is safe for concurrent use. As in package csm, a
-// BMC counts as locked if the BMC or one of its nodes is locked. Unlike HSM, Locks tells who locked the BMC.
+// Locks returns the locks in HSM for a program with these deputy keys. Locks is safe for concurrent
+// use. As in package csm, a BMC counts as locked if the BMC or one of its nodes is locked. Unlike
+// HSM, Locks tells who locked the BMC.
 func (c *Cluster) Locks(deputyKeys ...string) power.Locks { return locksClient{c, deputyKeys} }
 
 type locksClient struct {
@@ -158,12 +163,14 @@ type locksClient struct {
 // LookupLock implements [power.Locks].
 func (f locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if bmc.Name == "" {
-		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Locks", bmc.String(), "the BMC has no name: HSM needs its xname")
+		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Locks", bmc.String(),
+			"the BMC has no name: HSM needs its xname")
 	}
 	xnames := []string{bmc.Name, bmc.Name + "n0", bmc.Name + "n1", bmc.Name + "n2", bmc.Name + "n3"}
 	all, err := f.c.ComponentLocks(ctx, xnames, f.keys...)
 	if err == nil && len(all) == 0 {
-		err = lifecycle.Errorf(lifecycle.NotFound, "fakes.Locks", bmc.Name, "HSM knows neither the BMC nor any of its nodes")
+		err = lifecycle.Errorf(lifecycle.NotFound, "fakes.Locks", bmc.Name,
+			"HSM knows neither the BMC nor any of its nodes")
 	}
 	if err != nil {
 		return power.Lock{}, err
@@ -172,7 +179,9 @@ func (f locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock,
 	for _, xname := range xnames {
 		switch l := all[xname]; {
 		case l.OwnReservation:
-			own = power.Lock{Reserved: true, OwnReservation: true, By: l.By, Reason: l.Reason, Since: l.Since, Until: l.Until}
+			own = power.Lock{
+				Reserved: true, OwnReservation: true, By: l.By, Reason: l.Reason, Since: l.Since, Until: l.Until,
+			}
 		case l.Locked || l.Reserved || l.Disabled:
 			lock.Locked, lock.Disabled = lock.Locked || l.Locked, lock.Disabled || l.Disabled
 			lock.By, lock.Reason = l.By, l.Reason

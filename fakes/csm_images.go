@@ -29,8 +29,8 @@ func defaultBootImages() map[string]string {
 }
 
 // AddBootImage uploads an image, such as "ncn-images/k8s/0.3.0" or "boot-images/ID". name is the
-// image's name in IMS. A new cluster has the versions 0.1.109, 0.1.110, 0.1.113, 0.2.99 and 9.9.9 of
-// k8s and ceph, and a few IDs, such as 11111111-1111-4111-8111-111111111111.
+// image's name in IMS. A new cluster has the versions 0.1.109, 0.1.110, 0.1.113, 0.2.99 and 9.9.9
+// of k8s and ceph, and a few IDs, such as 11111111-1111-4111-8111-111111111111.
 func (c *Cluster) AddBootImage(image, name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -46,8 +46,9 @@ func (c *Cluster) RemoveBootImage(image string) {
 	delete(c.bootImages, image)
 }
 
-// BreakBootImage makes an image unbootable, such as "ncn-images/k8s/0.1.110". A node that boots the image fetches its
-// boot script, is installed, and then stays powered on without ever coming up. Running nodes are not affected.
+// BreakBootImage makes an image unbootable, such as "ncn-images/k8s/0.1.110". A node that boots the
+// image fetches its boot script, is installed, and then stays powered on without ever coming up.
+// Running nodes are not affected.
 func (c *Cluster) BreakBootImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,8 +81,9 @@ func (c *Cluster) hasBootImage(url string) bool {
 	return ok
 }
 
-// hasS3ServerExcept reports whether a storage node other than without holds the S3 address (node-images,
-// storage-ceph, metal/lib-1.5.sh). A cluster without storage nodes has its S3 elsewhere.
+// hasS3ServerExcept reports whether a storage node other than without holds the S3 address
+// (node-images, storage-ceph, metal/lib-1.5.sh). A cluster without storage nodes has its S3
+// elsewhere.
 func (c *Cluster) hasS3ServerExcept(without *Machine) bool {
 	elsewhere := true
 	for _, m := range c.machines {
@@ -111,7 +113,8 @@ func (m *Machine) s3HTTPStatus(url string) int {
 		return 0
 	case strings.Contains(url, "/boot-images/"):
 		return http.StatusForbidden
-	case local, m.c.hasBootImage(url) && slices.Contains([]string{"kernel", "initrd", "filesystem.squashfs"}, path.Base(url)):
+	case local, m.c.hasBootImage(url) &&
+		slices.Contains([]string{"kernel", "initrd", "filesystem.squashfs"}, path.Base(url)):
 		return http.StatusOK
 	}
 	return http.StatusNotFound

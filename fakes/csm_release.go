@@ -41,7 +41,9 @@ func (r Release) imagesAtPatch(patch int) (kubernetes, storage bss.Image) {
 		return bss.Image{Path: "ncn-images/k8s", Version: version}, bss.Image{Path: "ncn-images/ceph", Version: version}
 	}
 	id := []string{"0-0000-4000-8000-000000000001", "0-0000-4000-8000-000000000002"}[patch]
-	return bss.Image{Path: "boot-images", Version: "c0ffee0" + id}, bss.Image{Path: "boot-images", Version: "cef0000" + id}
+	return bss.Image{Path: "boot-images", Version: "c0ffee0" + id}, bss.Image{
+		Path: "boot-images", Version: "cef0000" + id,
+	}
 }
 
 // initialImageForRole returns the image that a node of a new cluster runs.
@@ -53,9 +55,12 @@ func (r Release) initialImageForRole(role lifecycle.Role) bss.Image {
 	return kubernetes
 }
 
-// addReleaseImages registers the release's images in IMS, under the names that prerequisites.sh gives them.
+// addReleaseImages registers the release's images in IMS, under the names that prerequisites.sh
+// gives them.
 func (c *Cluster) addReleaseImages() {
-	for patch, version := range map[Release][]string{CSM14: {"0.4.41", "0.4.42"}, CSM16: {"6.1.94", "6.1.95"}}[c.Release()] {
+	for patch, version := range map[Release][]string{
+		CSM14: {"0.4.41", "0.4.42"}, CSM16: {"6.1.94", "6.1.95"},
+	}[c.Release()] {
 		kubernetes, storage := c.Release().imagesAtPatch(patch)
 		c.bootImages["boot-images/"+kubernetes.Version] = "secure-kubernetes-" + version + "-x86_64.squashfs"
 		c.bootImages["boot-images/"+storage.Version] = "secure-storage-ceph-" + version + "-x86_64.squashfs"
@@ -74,7 +79,8 @@ func (c *Cluster) LockManagementNodes() {
 	}
 }
 
-// workflowHookLabels returns some of the Hook objects of CSM's own workflow for workers: name -> label.
+// workflowHookLabels returns some of the Hook objects of CSM's own workflow for workers: name ->
+// label.
 func (r Release) workflowHookLabels() map[string]string {
 	if r <= CSM12 {
 		return nil

@@ -17,7 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
-// documentedDevice is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of each role.
+// documentedDevice is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of
+// each role.
 type documentedDevice struct {
 	Name, Type, FSType, Label, Size, Tran string
 	Mountpoints                           []string
@@ -27,7 +28,10 @@ type documentedDevice struct {
 func (d documentedDevice) formatTree(indent string) []string {
 	mounts := slices.DeleteFunc(slices.Clone(d.Mountpoints), func(at string) bool { return at == "" })
 	slices.Sort(mounts)
-	lines := []string{fmt.Sprintf("%s%s %s fs=%s label=%s at=%v size=%s tran=%s", indent, d.Name, d.Type, d.FSType, d.Label, mounts, d.Size, d.Tran)}
+	lines := []string{
+		fmt.Sprintf("%s%s %s fs=%s label=%s at=%v size=%s tran=%s", indent, d.Name, d.Type, d.FSType, d.Label, mounts,
+			d.Size, d.Tran),
+	}
 	for _, child := range d.Children {
 		lines = append(lines, child.formatTree(indent+"  ")...)
 	}
@@ -36,7 +40,8 @@ func (d documentedDevice) formatTree(indent string) []string {
 
 // toDocumentedDevice is a device of a fake node as the documents would have it.
 func toDocumentedDevice(d *blockdev.Device) documentedDevice {
-	out := documentedDevice{Name: path.Base(d.Name), Type: d.Type, FSType: d.Signature, Label: d.Label, Size: humanSize(d.Size), Tran: d.Tran,
+	out := documentedDevice{Name: path.Base(d.Name), Type: d.Type, FSType: d.Signature, Label: d.Label,
+		Size: humanSize(d.Size), Tran: d.Tran,
 		Mountpoints: []string{d.Mount, d.Bind}}
 	if out.FSType == "gpt" { // lsblk's PTTYPE
 		out.FSType = ""
@@ -56,7 +61,8 @@ func humanSize(bytes int64) string {
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + "BKMGT"[unit:unit+1]
 }
 
-// Nodes have the disks of real ones: the tree, types, file systems, labels, mount points, sizes and transports.
+// Nodes have the disks of real ones: the tree, types, file systems, labels, mount points, sizes and
+// transports.
 func TestDisksAreThoseOfRealNodes(t *testing.T) {
 	w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 1, Storage: 1})
 	uuid := regexp.MustCompile(`[0-9a-f]{8}(--[0-9a-f]{4}){3}--[0-9a-f]{12}`)
@@ -87,7 +93,8 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 	}
 }
 
-// Containerd's file system is busy below its overlay in CSM 1.2 to 1.5. In CSM 1.6 there is no overlay.
+// Containerd's file system is busy below its overlay in CSM 1.2 to 1.5. In CSM 1.6 there is no
+// overlay.
 func TestContainerdMounts(t *testing.T) {
 	old := fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM14}).Machine("ncn-w001")
 	require.ErrorContains(t, old.Unmount("/run/lib-containerd"), "target is busy")

@@ -1,6 +1,7 @@
-// Package fakes simulates a whole cluster in memory, for testing programs that use this module: nodes with disks, files, power,
-// firmware and operating systems, boot parameters, Kubernetes and stored objects. All interfaces share one state: a node that is
-// wiped and rebooted with old boot parameters boots the old image.
+// Package fakes simulates a whole cluster in memory, for testing programs that use this module:
+// nodes with disks, files, power, firmware and operating systems, boot parameters, Kubernetes and
+// stored objects. All interfaces share one state: a node that is wiped and rebooted with old boot
+// parameters boots the old image.
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
@@ -9,88 +10,110 @@
 //		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 //	})
 //
-// This package implements the module's interfaces directly: no sockets, so that it works inside testing/synctest, where the
-// half hour of a rebuild takes milliseconds. Its subpackages serve the same cluster over the network: [fakes/fakessh],
-// [fakes/fakehttp], [fakes/fakebmc], [fakes/fakekube], [fakes/fakeetcd].
+// This package implements the module's interfaces directly: no sockets, so that it works inside
+// testing/synctest, where the half hour of a rebuild takes milliseconds. Its subpackages serve the
+// same cluster over the network: [fakes/fakessh], [fakes/fakehttp], [fakes/fakebmc],
+// [fakes/fakekube], [fakes/fakeetcd].
 //
 // # Faults
 //
-// A test injects a fault into the calls that a [Match] selects: [Cluster.Fail], [Cluster.Slow], [Cluster.Hang],
-// [Cluster.LoseReply], [Cluster.Ignore], [Cluster.DelayEffect], [Cluster.ServeStale], [Cluster.MisreportPower] and
-// [Cluster.Crash]. [Cluster.OnCall] runs code around each call, and [Cluster.Calls] lists the writes. [Cluster.Check] returns
-// the violated invariants. [NewCluster] fails the test for each violation, and for each fault that no call has triggered.
+// A test injects a fault into the calls that a [Match] selects: [Cluster.Fail], [Cluster.Slow],
+// [Cluster.Hang], [Cluster.LoseReply], [Cluster.Ignore], [Cluster.DelayEffect],
+// [Cluster.ServeStale], [Cluster.MisreportPower] and [Cluster.Crash]. [Cluster.OnCall] runs code
+// around each call, and [Cluster.Calls] lists the writes. [Cluster.Check] returns the violated
+// invariants. [NewCluster] fails the test for each violation, and for each fault that no call has
+// triggered.
 //
 // # Invariants
 //
 // The cluster detects violations of these invariants of the module:
 //
-//   - I1, quorum: etcd keeps its quorum. At most one master is out of service, regardless of who took it out.
-//   - I2, right host: nothing is erased unless two independent identities of the machine match the plan.
-//   - I3, right disks: the disks to erase are listed by stable ID in the plan, and compared before the first write. A mounted,
-//     held, foreign, unreadable or unknown disk refuses, and so does an OSD whose data are on no other node.
-//   - I4, backup first: where the plan has a backup, nothing is erased before the backup was read back.
+//   - I1, quorum: etcd keeps its quorum. At most one master is out of service, regardless of who
+//     took it out.
+//   - I2, right host: nothing is erased unless two independent identities of the machine match the
+//     plan.
+//   - I3, right disks: the disks to erase are listed by stable ID in the plan, and compared before
+//     the first write. A mounted, held, foreign, unreadable or unknown disk refuses, and so does an
+//     OSD whose data are on no other node.
+//   - I4, backup first: where the plan has a backup, nothing is erased before the backup was read
+//     back.
 //   - I5, one erase: a second execution of a wipe on the same boot does nothing.
 //   - I6, one driver: a node is driven by one run, and by one process.
-//   - I7, no unattended armed node: a node that would erase itself at its next boot belongs to a run, or an operator was told.
+//   - I7, no unattended armed node: a node that would erase itself at its next boot belongs to a
+//     run, or an operator was told.
 //   - I8, leave foreign work alone: only cordons, drains and locks of the run itself are undone.
-//   - I9, unknown outcomes: after a command without an answer, the state is read; the command is never just repeated.
+//   - I9, unknown outcomes: after a command without an answer, the state is read; the command is
+//     never just repeated.
 //   - I10, explicit selection: an empty selection is an error, and never means all nodes.
 //   - I11, no silent wait: every wait has a deadline, and names its reason.
-//   - I12, resume: a run that was killed and resumed ends like one that was not, with each one-shot effect at most once.
+//   - I12, resume: a run that was killed and resumed ends like one that was not, with each one-shot
+//     effect at most once.
 //   - I13, secrets appear in no log, event, journal, error or argument list.
 //   - I14, audit: every effect has a durable record before and after it.
-//   - I15, drained first: no node loses its power or disks under evictable pods, unless that is forced.
-//   - I16, can boot again: nothing is erased unless the image exists ([Cluster.AddBootImage]), the BMC has
-//     accepted a boot override, and the S3 address and the nodes that a first boot needs are up.
-//   - I17, back in service: a run neither uncordons a node nor succeeds while a node that it took down is still down.
-//   - I18, newest files: the newest files of a reachable node are on the node or in a backup, even if the journal
-//     is lost. The recovery model of package sim checks this one.
+//   - I15, drained first: no node loses its power or disks under evictable pods, unless that is
+//     forced.
+//   - I16, can boot again: nothing is erased unless the image exists ([Cluster.AddBootImage]), the
+//     BMC has accepted a boot override, and the S3 address and the nodes that a first boot needs
+//     are up.
+//   - I17, back in service: a run neither uncordons a node nor succeeds while a node that it took
+//     down is still down.
+//   - I18, newest files: the newest files of a reachable node are on the node or in a backup, even
+//     if the journal is lost. The recovery model of package sim checks this one.
 //
-// [Machine.ConnectHardware] replaces a simulated machine by a virtual machine, or by a node of a hardware lab.
+// [Machine.ConnectHardware] replaces a simulated machine by a virtual machine, or by a node of a
+// hardware lab.
 //
 // # Kubernetes
 //
-// Masters and workers are nodes; the API server runs on the masters, where there are any. 40 s after a machine's system ends,
-// its node is not ready, and 5 minutes later, its pods are deleted. A booted machine joins 10 s after the end of cloud-init,
-// with only the labels of the kubelet and kubeadm. A new cluster has a few services, including an etcd and a Postgres cluster
-// in pods. Deployments, StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to nodes. Pods are ready
-// after 10 s, and end within 2 s. Budgets are updated at each change. [Cluster.Kube] is the API. [Cluster.Kubernetes] has the
-// actions of tests and administrators.
+// Masters and workers are nodes; the API server runs on the masters, where there are any. 40 s
+// after a machine's system ends, its node is not ready, and 5 minutes later, its pods are deleted.
+// A booted machine joins 10 s after the end of cloud-init, with only the labels of the kubelet and
+// kubeadm. A new cluster has a few services, including an etcd and a Postgres cluster in pods.
+// Deployments, StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to
+// nodes. Pods are ready after 10 s, and end within 2 s. Budgets are updated at each change.
+// [Cluster.Kube] is the API. [Cluster.Kubernetes] has the actions of tests and administrators.
 //
 // # What is not simulated
 //
-// All machines and services share the clock of the process, or of the synctest bubble. There is one kind of firmware, which
-// boots from the network if requested, and otherwise from its first disks, and never hangs. [Release] lists how the releases of CSM
-// differ. Commands are identified by their names, and simulate the scripts of this module; only fakessh interprets scripts. The
-// wipe is the only process: no service keeps a mount busy, and no container outlives its pod. Checks that need a run's plan
-// work only for runs in [Cluster.Journal], or in the journal of [Cluster.SetStoresForChecks]. If a machine fetches its boot script twice
-// within a second, the second fetch is recorded for the next second, because the real service stores whole seconds. The
-// configuration service (CFS) reports states, and configures only DVS and iSCSI ([Cluster.CFS]). A boot without an installation
-// does not start a new configuration. The projection service (CPS) has only the node, name and state of its pods
-// ([Cluster.CPS]). Registries have all images, except those of [Cluster.FailImagePull]. The health checks of nodes always pass,
-// except those of [Cluster.FailGossTest] ([Cluster.Goss]). Only packages that were installed here are known, and they are not
-// unpacked. The hardware state manager (HSM) keeps locks and reservations ([Cluster.LockBMC]), groups ([memcompute.Admin.CreateGroup]),
-// but no states of components. Like real ones, BMCs ignore these locks. [Cluster.Power] does not check the BMCs' passwords
+// All machines and services share the clock of the process, or of the synctest bubble. There is one
+// kind of firmware, which boots from the network if requested, and otherwise from its first disks,
+// and never hangs. [Release] lists how the releases of CSM differ. Commands are identified by their
+// names, and simulate the scripts of this module; only fakessh interprets scripts. The wipe is the
+// only process: no service keeps a mount busy, and no container outlives its pod. Checks that need
+// a run's plan work only for runs in [Cluster.Journal], or in the journal of
+// [Cluster.SetStoresForChecks]. If a machine fetches its boot script twice within a second, the
+// second fetch is recorded for the next second, because the real service stores whole seconds. The
+// configuration service (CFS) reports states, and configures only DVS and iSCSI ([Cluster.CFS]). A
+// boot without an installation does not start a new configuration. The projection service (CPS) has
+// only the node, name and state of its pods ([Cluster.CPS]). Registries have all images, except
+// those of [Cluster.FailImagePull]. The health checks of nodes always pass, except those of
+// [Cluster.FailGossTest] ([Cluster.Goss]). Only packages that were installed here are known, and
+// they are not unpacked. The hardware state manager (HSM) keeps locks and reservations
+// ([Cluster.LockBMC]), groups ([memcompute.Admin.CreateGroup]), but no states of components. Like
+// real ones, BMCs ignore these locks. [Cluster.Power] does not check the BMCs' passwords
 // ([Cluster.SetBMCCredential]).
 //
-// In Kubernetes, pods have no resource requests, affinities or node-bound volumes. Pods tolerate no taints, except that of a
-// cordon if their [memkube.Workload] sets it. DaemonSets have a pod on every node. Controllers react at once. Kubelets write no
-// heartbeats, so resource versions change only with relevant updates. Objects other than nodes, pods and budgets never change
-// by themselves, except the leader records of Postgres clusters. The checks do not know a drain's policy: use
-// [memkube.Admin.AllowBudgetOverride].
+// In Kubernetes, pods have no resource requests, affinities or node-bound volumes. Pods tolerate no
+// taints, except that of a cordon if their [memkube.Workload] sets it. DaemonSets have a pod on
+// every node. Controllers react at once. Kubelets write no heartbeats, so resource versions change
+// only with relevant updates. Objects other than nodes, pods and budgets never change by
+// themselves, except the leader records of Postgres clusters. The checks do not know a drain's
+// policy: use [memkube.Admin.AllowBudgetOverride].
 //
 // The masters' etcd ([Cluster.Etcd]) has members, health and snapshots, but no keys.
 //
 // # Compute nodes
 //
-// [Layout.Compute] diskless nodes run jobs under Slurm, are booted by BOS, and are in groups of HSM: [Cluster.Slurm],
-// [Cluster.BOS] and [Cluster.Groups]. [Cluster.Compute] has the actions of tests and administrators. A job killed by a reboot
-// violates I8. A job uses a whole node, and there is no queue. Templates of BOS have only groups.
+// [Layout.Compute] diskless nodes run jobs under Slurm, are booted by BOS, and are in groups of
+// HSM: [Cluster.Slurm], [Cluster.BOS] and [Cluster.Groups]. [Cluster.Compute] has the actions of
+// tests and administrators. A job killed by a reboot violates I8. A job uses a whole node, and
+// there is no queue. Templates of BOS have only groups.
 //
 // # Differences from real systems
 //
-// Each interface has a conformance suite. The suite runs on this package, on the adapter with a fake server and, in
-// internal/itest, on the adapter with real software. Known differences, and parts that were never compared with a real system:
+// Each interface has a conformance suite. The suite runs on this package, on the adapter with a
+// fake server and, in internal/itest, on the adapter with real software. Known differences, and
+// parts that were never compared with a real system:
 //
 //	of             here                                 the real thing
 //	IPMI           a cycle or reset of a machine that   ipmi_sim (OpenIPMI 2.0.33): a cycle turns it on, a reset
@@ -126,10 +149,11 @@
 //	kube.go, compute.go,   the connections between the cluster and the models below
 //	etcd.go, ceph.go
 //
-// The larger models are packages of their own, which do not import this one. Tests reach all of them
-// through a [Cluster]:
+// The larger models are packages of their own, which do not import this one. Tests reach all of
+// them through a [Cluster]:
 //
-//   - [fakes/memkube]: the API server of Kubernetes, its controllers, and the actions of administrators
+//   - [fakes/memkube]: the API server of Kubernetes, its controllers, and the actions of
+//     administrators
 //   - [fakes/memcompute]: compute nodes, Slurm, BOS and the groups of HSM
 //   - [fakes/blockdev]: block devices, their layout by role, and the commands that change them
 //   - [fakes/membss]: the boot parameter store

@@ -20,9 +20,10 @@ const (
 	EtcdChange Op = "etcd.change"
 )
 
-// Etcd returns the etcd cluster of the masters. A member runs while its node is up, and loses its data with the node's disk.
-// After an installation, a master must first join etcd as a new member. Before [CSM16], an administrator or a program
-// has to add that member. Only then does the master join Kubernetes.
+// Etcd returns the etcd cluster of the masters. A member runs while its node is up, and loses its
+// data with the node's disk. After an installation, a master must first join etcd as a new member.
+// Before [CSM16], an administrator or a program has to add that member. Only then does the master
+// join Kubernetes.
 func (c *Cluster) Etcd() etcd.Cluster { return etcdClient{c} }
 
 type etcdClient struct{ c *Cluster }
@@ -39,24 +40,29 @@ func (f etcdClient) Members(ctx context.Context) (members []etcd.Member, err err
 // Add implements [etcd.Cluster].
 func (f etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
 	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
-	err = f.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true}, func(*Call) error {
-		m, err = f.c.etcd.Add(ctx, peer)
-		return err
-	})
+	err = f.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true},
+		func(*Call) error {
+			m, err = f.c.etcd.Add(ctx, peer)
+			return err
+		})
 	return m, err
 }
 
 // Remove implements [etcd.Cluster].
 func (f etcdClient) Remove(ctx context.Context, id uint64) error {
 	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
-	return f.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{
+		Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true,
+	}, func(*Call) error {
 		return f.c.etcd.Remove(ctx, id)
 	})
 }
 
 // Snapshot implements [etcd.Cluster].
 func (f etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
-	return f.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error { return f.c.etcd.Snapshot(ctx, w) })
+	return f.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error {
+		return f.c.etcd.Snapshot(ctx, w)
+	})
 }
 
 // initEtcd creates a cluster with a member for each master, at its address in BSS.
@@ -72,7 +78,9 @@ func (c *Cluster) initEtcd() {
 			record, _ := r.(map[string]any)
 			aliases, _ := record["aliases"].([]any)
 			if slices.Contains(aliases, any(m.node.Name+".nmn")) {
-				members = append(members, etcd.Member{Name: m.node.Name, Peer: fmt.Sprintf("https://%v:2380", record["ip"])})
+				members = append(members, etcd.Member{
+					Name: m.node.Name, Peer: fmt.Sprintf("https://%v:2380", record["ip"]),
+				})
 			}
 		}
 	}
@@ -102,7 +110,8 @@ func (m *Machine) startEtcd() {
 	}
 }
 
-// retryEtcdJoin simulates cloud-init on a master, which tries to join etcd every 10 s, and calls then afterwards.
+// retryEtcdJoin simulates cloud-init on a master, which tries to join etcd every 10 s, and calls
+// then afterwards.
 func (m *Machine) retryEtcdJoin(then func()) {
 	if m.c.etcd == nil || m.node.Role != lifecycle.Master || m.c.etcd.IsMemberRunning(m.node.Name) {
 		then()

@@ -16,8 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// A unit test of a program that rebuilds a worker. One reply of the BMC is lost, and the rebuild still succeeds. At its
-// end, the test fails for each violated invariant, and for each fault that no call has triggered.
+// A unit test of a program that rebuilds a worker. One reply of the BMC is lost, and the rebuild
+// still succeeds. At its end, the test fails for each violated invariant, and for each fault that
+// no call has triggered.
 func ExampleNewCluster() {
 	test := func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -50,8 +51,12 @@ func ExampleCluster_Check() {
 // A disruption budget blocks an eviction. The error has the API server's message.
 func ExampleCluster_Kube() {
 	w := fakes.New(fakes.Layout{Workers: 2})
-	w.Kubernetes().AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
-	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1"})
+	w.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+	})
+	w.Kubernetes().AddBudget(kube.Budget{
+		Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
+	})
 
 	err := w.Kube().Evict(context.Background(), kube.PodRef{Namespace: "shop", Name: "db-0"}, nil)
 	var blocked *kube.BlockedError
@@ -65,7 +70,9 @@ func ExampleCluster_Kube() {
 func ExampleCluster_CFS() {
 	w := fakes.New(fakes.Layout{Workers: 1})
 	xname := w.Machine("ncn-w001").XName()
-	w.SetCFSComponent(xname, services.Component{Status: services.Configuring, Enabled: true, Desired: "management-23.11"})
+	w.SetCFSComponent(xname, services.Component{
+		Status: services.Configuring, Enabled: true, Desired: "management-23.11",
+	})
 	comp, err := w.CFS().Component(context.Background(), xname)
 	fmt.Println(comp.Desired, comp.Status, err)
 	// Output: management-23.11 pending <nil>

@@ -14,8 +14,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Exec returns a [lifecycle.Runner] for the cluster's nodes, which is also a [lifecycle.HostKeyKeeper]. The runner simulates
-// the commands of this module by their names. Tests can add commands with [Cluster.HandleCommand].
+// Exec returns a [lifecycle.Runner] for the cluster's nodes, which is also a
+// [lifecycle.HostKeyKeeper]. The runner simulates the commands of this module by their names. Tests
+// can add commands with [Cluster.HandleCommand].
 func (c *Cluster) Exec() lifecycle.Runner { return commandRunner{c} }
 
 // CommandFunc implements a test's own command on a machine. A CommandFunc is called without a lock.
@@ -54,7 +55,8 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	if cmd.Stdin != nil {
 		var err error
 		if stdin, err = io.ReadAll(cmd.Stdin); err != nil {
-			return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "fakes.Exec", node.Name, "%s: standard input: %w", cmd.Name, err)
+			return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "fakes.Exec", node.Name,
+				"%s: standard input: %w", cmd.Name, err)
 		}
 	}
 	var stdout, stderr bytes.Buffer
@@ -106,8 +108,10 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 // isWriteCommand reports whether the command of that name changes anything.
 func isWriteCommand(name string) bool {
 	switch name {
-	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "ncn.docs-status", "ncn.validate", "ncn.ceph-status", "ncn.ceph-key",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.has-resource", "ncn.admin-conf", "ncn.public-keys",
+	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "ncn.docs-status",
+		"ncn.validate", "ncn.ceph-status", "ncn.ceph-key",
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.has-resource", "ncn.admin-conf",
+		"ncn.public-keys",
 		"ncn.changed-files", "ncn.features", "ncn.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
 		return false
 	}
@@ -115,7 +119,9 @@ func isWriteCommand(name string) bool {
 }
 
 // simulateScript simulates the script of that name. The caller holds the lock.
-func (c *Cluster) simulateScript(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer) error {
+func (c *Cluster) simulateScript(
+	m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer,
+) error {
 	switch cmd.Name {
 	case "ncn.inspect":
 		m.printIdentityAndState(stdout)
@@ -166,7 +172,8 @@ func (c *Cluster) simulateScript(m *Machine, call *Call, cmd lifecycle.Command, 
 			return &exitError{status}
 		}
 		return nil
-	case "ncn.http-status", "ncn.has-resource", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf", "ncn.admin-conf-install",
+	case "ncn.http-status", "ncn.has-resource", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf",
+		"ncn.admin-conf-install",
 		"ncn.public-keys", "ncn.spire-join":
 		return m.runServiceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
 	case "ncn.features", "ncn.worker-prechecks", "ncn.image-cleanup", "ncn.docs-fetch", "ncn.ceph-pull":
@@ -194,7 +201,8 @@ func (c *Cluster) simulateScript(m *Machine, call *Call, cmd lifecycle.Command, 
 	default:
 		f := c.commands[cmd.Name]
 		if f == nil {
-			fmt.Fprintf(stderr, "sh: %s: unknown command in the fake cluster; add it with Cluster.HandleCommand\n", cmd.Name)
+			fmt.Fprintf(stderr, "sh: %s: unknown command in the fake cluster; add it with Cluster.HandleCommand\n",
+				cmd.Name)
 			return &exitError{127}
 		}
 		defer m.recordRestartCommand(*call) // the command may take long
@@ -210,7 +218,8 @@ func (c *Cluster) simulateScript(m *Machine, call *Call, cmd lifecycle.Command, 
 
 func (m *Machine) printIdentityAndState(w io.Writer) {
 	if f := m.files["/etc/cray/xname"]; f != nil {
-		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(), f.ModTime.Nanosecond())
+		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(),
+			f.ModTime.Nanosecond())
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
 	if !m.isCloudInitRunning() {

@@ -44,7 +44,10 @@ func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) e
 	tw := tar.NewWriter(stdout)
 	for _, name := range names {
 		f := m.files[name]
-		h := &tar.Header{Name: strings.TrimPrefix(name, "/"), Mode: tarMode(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime, Format: tar.FormatGNU}
+		h := &tar.Header{
+			Name: strings.TrimPrefix(name, "/"), Mode: tarMode(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime,
+			Format: tar.FormatGNU,
+		}
 		switch {
 		case f.Mode.IsDir():
 			h.Typeflag, h.Name = tar.TypeDir, h.Name+"/"
@@ -63,7 +66,8 @@ func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) e
 	return tw.Close()
 }
 
-// tarMode returns the mode in the form of tar: the permissions, and the set-user-ID, set-group-ID and sticky bits.
+// tarMode returns the mode in the form of tar: the permissions, and the set-user-ID, set-group-ID
+// and sticky bits.
 func tarMode(mode fs.FileMode) int64 {
 	bits := int64(mode.Perm())
 	for flag, bit := range map[fs.FileMode]int64{fs.ModeSetuid: 0o4000, fs.ModeSetgid: 0o2000, fs.ModeSticky: 0o1000} {
@@ -74,7 +78,8 @@ func tarMode(mode fs.FileMode) int64 {
 	return bits
 }
 
-// restoreArchive simulates restore.sh. name is the name of the temporary directories, and of the list of steps.
+// restoreArchive simulates restore.sh. name is the name of the temporary directories, and of the
+// list of steps.
 func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) error {
 	arrived := map[string]*File{}
 	var list *File
@@ -145,7 +150,8 @@ func (m *Machine) printChecksums(paths []string, w io.Writer) {
 			fmt.Fprintf(w, "absent - %s\n", p)
 			continue
 		}
-		kind, sum := 0x8000, fmt.Sprintf("%x", sha256.Sum256(f.Data)) // the type is the first digit of the mode: inode(7)
+		// the type is the first digit of the mode: inode(7)
+		kind, sum := 0x8000, fmt.Sprintf("%x", sha256.Sum256(f.Data))
 		switch {
 		case f.Mode.IsDir():
 			kind, sum = 0x4000, "-"

@@ -20,9 +20,9 @@ const (
 	upgradeState  = "/etc/cray/upgrade/csm/csm-"
 )
 
-// EnableDVSProjection makes workers serve compute nodes by DVS, as the product COS arranges: each has the
-// module dvs and a pod of CPS (docs-csm 1.4, check-dvs-services.yaml). After an installation, CFS loads
-// the module again.
+// EnableDVSProjection makes workers serve compute nodes by DVS, as the product COS arranges: each
+// has the module dvs and a pod of CPS (docs-csm 1.4, check-dvs-services.yaml). After an
+// installation, CFS loads the module again.
 func (c *Cluster) EnableDVSProjection(workers ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -33,8 +33,9 @@ func (c *Cluster) EnableDVSProjection(workers ...string) {
 	}
 }
 
-// EnableISCSIProjection makes workers iSCSI targets with one client each (docs-csm, iSCSI_SBPS_Verification.md).
-// After an installation, CFS sets the target up again, without clients.
+// EnableISCSIProjection makes workers iSCSI targets with one client each (docs-csm,
+// iSCSI_SBPS_Verification.md). After an installation, CFS sets the target up again, without
+// clients.
 func (c *Cluster) EnableISCSIProjection(workers ...string) {
 	for _, name := range workers {
 		c.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["iscsi"] = "sbps" })
@@ -83,7 +84,8 @@ func (m *Machine) printCSMFeatures(stdout io.Writer) {
 	for _, name := range m.filesUnder(path.Dir(upgradeState)) {
 		release, file, _ := strings.Cut(strings.TrimPrefix(name, upgradeState), "/")
 		report("prepared-"+release, file == "prereqs.done")
-		report("services-"+release, strings.HasPrefix(path.Base(name), "state") && m.fileContains(name, "CSM_SERVICE_UPGRADE"))
+		report("services-"+release, strings.HasPrefix(path.Base(name), "state") &&
+			m.fileContains(name, "CSM_SERVICE_UPGRADE"))
 	}
 }
 
@@ -96,7 +98,8 @@ func (m *Machine) findPrechecksScript() string {
 	return ""
 }
 
-// runFeatureScript simulates the scripts for the optional parts of CSM. Prechecks that contain "exit 1" fail.
+// runFeatureScript simulates the scripts for the optional parts of CSM. Prechecks that contain
+// "exit 1" fail.
 func (m *Machine) runFeatureScript(name string, args []string, stdout, stderr io.Writer) error {
 	switch name {
 	case "ncn.features":

@@ -13,9 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// runPluginScript simulates maintenance/scripts/run.sh around a test's script. A script that returns
-// Unknown has lost its connection: if the machine went down meanwhile, the shutdown has ended the
-// script with SIGTERM. The caller holds the lock.
+// runPluginScript simulates maintenance/scripts/run.sh around a test's script. A script that
+// returns Unknown has lost its connection: if the machine went down meanwhile, the shutdown has
+// ended the script with SIGTERM. The caller holds the lock.
 func (m *Machine) runPluginScript(script CommandFunc, args []string, stdin io.Reader) error {
 	input, _ := io.ReadAll(stdin)
 	record, boot := strings.TrimSpace(string(input)), m.bootID
@@ -51,7 +51,8 @@ func (m *Machine) runPluginScript(script CommandFunc, args []string, stdin io.Re
 func (m *Machine) printPluginStatus(dir, session string, stdout io.Writer) {
 	running := false
 	for _, name := range m.filesUnder(dir) {
-		if path.Base(name) == "started" && string(m.files[name].Data) == m.bootID && m.files[path.Dir(name)+"/status"] == nil {
+		if path.Base(name) == "started" && string(m.files[name].Data) == m.bootID &&
+			m.files[path.Dir(name)+"/status"] == nil {
 			running = true
 		}
 	}
@@ -63,7 +64,8 @@ func (m *Machine) printPluginStatus(dir, session string, stdout io.Writer) {
 	for read(last+1, "started") != "" {
 		last++
 	}
-	fmt.Fprintln(stdout, running, last, cmp.Or(read(last, "status"), "-1"), last > 0 && read(last, "started") != m.bootID)
+	fmt.Fprintln(stdout, running, last, cmp.Or(read(last, "status"), "-1"),
+		last > 0 && read(last, "started") != m.bootID)
 	output := read(last, "output")
 	fmt.Fprint(stdout, output[max(0, len(output)-4096):])
 }

@@ -47,7 +47,8 @@ func (m *Machine) startWipe(call *Call, args []string, stdin io.Reader, stdout i
 	return nil
 }
 
-// raiseWipeEpoch simulates wipe-fence.sh, and reports false if a driver with a higher epoch has taken over.
+// raiseWipeEpoch simulates wipe-fence.sh, and reports false if a driver with a higher epoch has
+// taken over.
 func (m *Machine) raiseWipeEpoch(run, epoch string) bool {
 	dir := wipeDir + run
 	m.mkdirAll(dir, 0o700)
@@ -147,7 +148,8 @@ func (p *wipeProcess) runWipe() {
 	p.eraseDisks(p.input["disk"])
 }
 
-// checkDevicesFree makes all checks before the first write, and returns the reason of a refusal, or "".
+// checkDevicesFree makes all checks before the first write, and returns the reason of a refusal, or
+// "".
 func (p *wipeProcess) checkDevicesFree() string {
 	const hidden = " is in use by what no list shows (ask fuser, and look into the containers)"
 	stacked := func(d blockdev.Device) bool { return strings.HasPrefix(d.Type, "raid") || d.Type == "crypt" }
@@ -166,7 +168,8 @@ func (p *wipeProcess) checkDevicesFree() string {
 			if d.Unreadable {
 				return d.Name + " cannot be read"
 			}
-			if !slices.ContainsFunc(p.m.devices.ListDevices(d.Name), stacked) && p.m.devices.TryOpenExclusive(d.Name) != nil {
+			if !slices.ContainsFunc(p.m.devices.ListDevices(d.Name), stacked) &&
+				p.m.devices.TryOpenExclusive(d.Name) != nil {
 				return d.Name + hidden
 			}
 		}
@@ -192,7 +195,10 @@ func (p *wipeProcess) abortAndRestartServices(why string) {
 
 func (p *wipeProcess) checkIdentityAndDisks() string {
 	m := p.m
-	for _, id := range [][2]string{{"xname", "/etc/cray/xname"}, {"uuid", "/sys/class/dmi/id/product_uuid"}, {"boot", "/proc/sys/kernel/random/boot_id"}} {
+	for _, id := range [][2]string{
+		{"xname", "/etc/cray/xname"}, {"uuid", "/sys/class/dmi/id/product_uuid"},
+		{"boot", "/proc/sys/kernel/random/boot_id"},
+	} {
 		tag := id[0]
 		got, _ := m.readFile(id[1])
 		want := strings.Join(p.input[tag], "\n")

@@ -9,7 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Match selects the calls that a fault affects. An empty Host or Name matches all calls. Build a Match with [Op.On] or [Op.Command]: PowerSet.On("ncn-w001").After(1).Times(2).
+// Match selects the calls that a fault affects. An empty Host or Name matches all calls. Build a
+// Match with [Op.On] or [Op.Command]: PowerSet.On("ncn-w001").After(1).Times(2).
 type Match struct {
 	Op    Op
 	Host  string
@@ -60,10 +61,12 @@ func (c *Cluster) Slow(m Match, d time.Duration) { c.addFault(&fault{Match: m, s
 // Hang blocks matching calls, without effect, until their context ends.
 func (c *Cluster) Hang(m Match) { c.addFault(&fault{Match: m, hang: true}) }
 
-// LoseReply makes matching calls return an Unknown error after their effect, as if the answer were lost.
+// LoseReply makes matching calls return an Unknown error after their effect, as if the answer were
+// lost.
 func (c *Cluster) LoseReply(m Match) { c.addFault(&fault{Match: m, loseReply: true}) }
 
-// Ignore makes matching calls succeed without effect, like a BMC that drops a command, or a lost write.
+// Ignore makes matching calls succeed without effect, like a BMC that drops a command, or a lost
+// write.
 func (c *Cluster) Ignore(m Match) { c.addFault(&fault{Match: m, ignore: true}) }
 
 // DelayEffect makes matching calls succeed at once, and delays their effect by d.
@@ -102,7 +105,8 @@ func (c *Cluster) takeMatchingFault(call Call) fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, f := range c.faults {
-		if f.Op != call.Op || f.Count <= 0 || f.Host != "" && f.Host != call.Host || f.Name != "" && f.Name != call.Name {
+		if f.Op != call.Op || f.Count <= 0 || f.Host != "" && f.Host != call.Host ||
+			f.Name != "" && f.Name != call.Name {
 			continue
 		}
 		if f.Skip > 0 {
@@ -137,11 +141,12 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 	}
 }
 
-// MisreportPower makes matching reads of the power state return the opposite state. m.Op must be [PowerState].
+// MisreportPower makes matching reads of the power state return the opposite state. m.Op must be
+// [PowerState].
 func (c *Cluster) MisreportPower(m Match) { c.addFault(&fault{Match: m, lie: true}) }
 
-// misreportPowerState returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because
-// the run cannot detect the lie.
+// misreportPowerState returns the wrong power state. If a run waits for this state, the checks
+// accept the answer as an observation, because the run cannot detect the lie.
 func (m *Machine) misreportPowerState() power.State {
 	told := power.On
 	if m.power == power.On {

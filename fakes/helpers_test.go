@@ -12,7 +12,10 @@ import (
 )
 
 // fastLayout is a layout whose machines need 30 s from power-on to the end of cloud-init.
-var fastLayout = fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 3, POST: 10 * time.Second, Boot: 20 * time.Second, PowerDelay: time.Second, Pace: 1}
+var fastLayout = fakes.Layout{
+	Release: fakes.CSM12, Masters: 1, Workers: 3, POST: 10 * time.Second, Boot: 20 * time.Second,
+	PowerDelay: time.Second, Pace: 1,
+}
 
 func sendPowerAction(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
 	t.Helper()

@@ -7,7 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Operations on the Kubernetes API. Call.Host is the node, if any. Call.Name is namespace/pod, or the resource of a read.
+// Operations on the Kubernetes API. Call.Host is the node, if any. Call.Name is namespace/pod, or
+// the resource of a read.
 const (
 	KubeRead  Op = memkube.OpRead
 	KubeWatch Op = memkube.OpWatch
@@ -41,7 +42,9 @@ func (c *Cluster) initKubernetes() {
 		OnUncordon:         c.checkRunMayUncordon,
 	}
 	for _, m := range c.sortedMachines() {
-		cfg.Machines = append(cfg.Machines, memkube.Machine{Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearOutage})
+		cfg.Machines = append(cfg.Machines, memkube.Machine{
+			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearOutage,
+		})
 	}
 	c.kube = memkube.New(c.newModelEnv(), cfg)
 	c.clock.OnEarlierTimer = c.kube.WakeWatchers

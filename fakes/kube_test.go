@@ -32,8 +32,10 @@ func TestKubeConforms(t *testing.T) {
 			Node:      "ncn-w001",
 			AddPod:    func(_ context.Context, p kube.Pod) error { d.AddPod(p); return nil },
 			AddBudget: func(_ context.Context, b kube.Budget) error { d.AddBudget(b); return nil },
-			Object:    kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images"},
-			Compact:   d.CompactWatchHistory,
+			Object: kube.ObjectQuery{
+				Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
+			},
+			Compact: d.CompactWatchHistory,
 		})
 		require.Empty(t, w.Check())
 	})
@@ -57,7 +59,8 @@ func findPod(w *fakes.Cluster, namespace, name string) (kube.Pod, bool) {
 	return kube.Pod{}, false
 }
 
-// podPlacements tells on which nodes a workload's pods are, by the beginning of their names, and whether they are ready.
+// podPlacements tells on which nodes a workload's pods are, by the beginning of their names, and
+// whether they are ready.
 func podPlacements(w *fakes.Cluster, prefix string) []string {
 	var all []string
 	for _, p := range w.Kubernetes().Pods() {
@@ -99,25 +102,27 @@ func taintsOf(n kube.Node) []string {
 }
 
 func TestKubeNodes(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
-		nodes, err := w.Kube().Nodes(t.Context())
-		require.NoError(t, err)
-		got := map[string][]string{}
-		for _, n := range nodes {
-			ok, _ := n.Ready()
-			require.True(t, ok, n.Name)
-			require.Equal(t, w.Machine(n.Name).BootID(), n.BootID)
-			got[n.Name] = taintsOf(n)
-		}
-		require.Empty(t, cmp.Diff(map[string][]string{
-			"ncn-m001": {"node-role.kubernetes.io/control-plane:NoSchedule"}, "ncn-w001": {"cps-pm-node:PreferNoSchedule"}, "ncn-w002": nil,
-		}, got), "storage nodes are not in Kubernetes")
-		require.Contains(t, nodes[0].Labels, "node-role.kubernetes.io/control-plane")
-		require.Equal(t, "True", nodes[1].Labels["cps-pm-node"])
-		p, ok := findPod(w, "kube-system", "kube-apiserver-ncn-m001")
-		require.True(t, ok)
-		require.True(t, p.IsMirror())
-	})
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1},
+		func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
+			nodes, err := w.Kube().Nodes(t.Context())
+			require.NoError(t, err)
+			got := map[string][]string{}
+			for _, n := range nodes {
+				ok, _ := n.Ready()
+				require.True(t, ok, n.Name)
+				require.Equal(t, w.Machine(n.Name).BootID(), n.BootID)
+				got[n.Name] = taintsOf(n)
+			}
+			require.Empty(t, cmp.Diff(map[string][]string{
+				"ncn-m001": {"node-role.kubernetes.io/control-plane:NoSchedule"},
+				"ncn-w001": {"cps-pm-node:PreferNoSchedule"}, "ncn-w002": nil,
+			}, got), "storage nodes are not in Kubernetes")
+			require.Contains(t, nodes[0].Labels, "node-role.kubernetes.io/control-plane")
+			require.Equal(t, "True", nodes[1].Labels["cps-pm-node"])
+			p, ok := findPod(w, "kube-system", "kube-apiserver-ncn-m001")
+			require.True(t, ok)
+			require.True(t, p.IsMirror())
+		})
 }
 
 func TestKubeNodeWhoseMachineEnds(t *testing.T) {
@@ -140,8 +145,10 @@ func TestKubeNodeWhoseMachineEnds(t *testing.T) {
 		time.Sleep(5*time.Minute + 10*time.Second)
 		p, _ = findPod(w, "services", "cray-bos-etcd-0")
 		require.False(t, p.Deleting.IsZero(), "they are deleted when nobody tolerates that any more")
-		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(w, "cray-bss")), "a ReplicaSet replaces at once")
-		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"), "a StatefulSet does not, while the object is there")
+		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready", "ncn-w002 ready"},
+			sortedCopy(podPlacements(w, "cray-bss")), "a ReplicaSet replaces at once")
+		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"),
+			"a StatefulSet does not, while the object is there")
 
 		setPower(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(3*time.Second + 90*time.Second + 4*time.Minute + 11*time.Second)
@@ -153,7 +160,8 @@ func TestKubeNodeWhoseMachineEnds(t *testing.T) {
 		require.Equal(t, before.Labels, n.Labels)
 		require.Equal(t, taintsOf(before), taintsOf(n))
 		time.Sleep(15 * time.Second)
-		require.Equal(t, []string{"ready", "ready"}, podStates(podPlacements(w, "cray-bos-etcd")), "the kubelet has ended the old one, and its successor runs")
+		require.Equal(t, []string{"ready", "ready"}, podStates(podPlacements(w, "cray-bos-etcd")),
+			"the kubelet has ended the old one, and its successor runs")
 		require.Equal(t, []string{"ncn-w001 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(w, "weave-net")))
 	})
 }
@@ -179,14 +187,15 @@ func podStates(s []string) []string {
 }
 
 func TestKubeRebootRestartsPods(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		d.AddPod(kube.Pod{Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001"})
-		setPower(t, w, "ncn-w001", power.ActionCycle)
-		time.Sleep(3*time.Second + 3*time.Second + 5*time.Second + 11*time.Second)
-		require.Equal(t, []string{"ncn-w001 Running"}, podPlacements(w, "bare"), "the kubelet is up, and starts it")
-		time.Sleep(10 * time.Second)
-		require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(w, "bare"))
-	})
+	runInBubble(t, fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1},
+		func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+			d.AddPod(kube.Pod{Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001"})
+			setPower(t, w, "ncn-w001", power.ActionCycle)
+			time.Sleep(3*time.Second + 3*time.Second + 5*time.Second + 11*time.Second)
+			require.Equal(t, []string{"ncn-w001 Running"}, podPlacements(w, "bare"), "the kubelet is up, and starts it")
+			time.Sleep(10 * time.Second)
+			require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(w, "bare"))
+		})
 }
 
 func TestKubeNodeThatJoinsAnew(t *testing.T) {
@@ -199,7 +208,8 @@ func TestKubeNodeThatJoinsAnew(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.Equal(t, []string{"ncn-w001 Running", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"))
 		time.Sleep(21 * time.Second)
-		require.Equal(t, []string{"ncn-w002 Pending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"), "now its successor comes to life")
+		require.Equal(t, []string{"ncn-w002 Pending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"),
+			"now its successor comes to life")
 
 		setPower(t, w, "ncn-w001", power.ActionOn)
 		booted := 3*time.Second + 90*time.Second // from its disk
@@ -217,7 +227,8 @@ func TestKubeNodeThatJoinsAnew(t *testing.T) {
 		require.NotContains(t, n.Labels, "topology.kubernetes.io/zone")
 		require.Empty(t, n.Taints)
 		time.Sleep(10 * time.Second)
-		require.Equal(t, []string{"ncn-m001 ready", "ncn-w001 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(w, "weave-net")))
+		require.Equal(t, []string{"ncn-m001 ready", "ncn-w001 ready", "ncn-w002 ready"},
+			sortedCopy(podPlacements(w, "weave-net")))
 		_ = d
 	})
 }
@@ -269,8 +280,10 @@ func drainNode(t *testing.T, w *fakes.Cluster, name string) {
 }
 
 func TestKubeEviction(t *testing.T) {
-	const many, budget = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
-		"Cannot evict pod as it would violate the pod's disruption budget. The disruption budget p needs 8 healthy pods and has 8 currently"
+	const many, budget = "This pod has more than one PodDisruptionBudget, which the eviction subresource does " +
+		"not support.",
+		"Cannot evict pod as it would violate the pod's disruption budget. The disruption budget p needs 8 healthy " +
+			"pods and has 8 currently"
 	app := &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
 	b := func(change func(*kube.Budget)) kube.Budget {
 		b := kube.Budget{Meta: kube.Meta{Name: "p"}, Selector: app}
@@ -283,27 +296,61 @@ func TestKubeEviction(t *testing.T) {
 		change  func(*kube.Pod) // of the pod that is evicted
 		blocked string
 	}{
-		"no budget":                {},
-		"allowed":                  {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "7" })}},
-		"not allowed":              {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, blocked: budget},
-		"at most none away":        {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MaxUnavailable = "0" })}, blocked: budget},
+		"no budget": {},
+		"allowed":   {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "7" })}},
+		"not allowed": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, blocked: budget,
+		},
+		"at most none away": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MaxUnavailable = "0" })}, blocked: budget,
+		},
 		"at most 10%, rounded up":  {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MaxUnavailable = "10%" })}},
 		"at least 87%, which is 7": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "87%" })}},
-		"at least 88%, which is 8": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "88%" })}, blocked: budget},
+		"at least 88%, which is 8": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "88%" })}, blocked: budget,
+		},
 		"of other pods": {budgets: []kube.Budget{b(func(b *kube.Budget) {
 			b.MinAvailable, b.Selector = "8", &kube.Selector{MatchLabels: map[string]string{"app": "db"}}
 		})}},
 		"without selector": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.Selector = "8", nil })}},
-		"of all pods":      {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.Selector = "8", &kube.Selector{} })}, blocked: budget},
+		"of all pods": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.Selector = "8", &kube.Selector{} })},
+			blocked: budget,
+		},
 		"by expression": {budgets: []kube.Budget{b(func(b *kube.Budget) {
-			b.MinAvailable, b.Selector = "8", &kube.Selector{MatchExpressions: []kube.Requirement{{Key: "app", Operator: "In", Values: []string{"web"}}}}
+			b.MinAvailable, b.Selector = "8", &kube.Selector{
+				MatchExpressions: []kube.Requirement{{Key: "app", Operator: "In", Values: []string{"web"}}},
+			}
 		})}, blocked: budget},
-		"two":                               {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "0" }), b(func(b *kube.Budget) { b.MinAvailable, b.Name = "0", "q" })}, blocked: many},
-		"finished":                          {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) { p.Phase, p.Conditions = kube.Succeeded, notReady }},
-		"pending":                           {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) { p.Phase, p.Conditions = kube.Pending, notReady }},
-		"not ready, and the budget is met":  {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "7" })}, change: func(p *kube.Pod) { p.Conditions = notReady }},
-		"not ready, the budget is not met":  {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) { p.Conditions = notReady }, blocked: strings.Replace(budget, "has 8", "has 7", 1)},
-		"not ready, and always let go then": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.AlwaysEvictUnhealthy = "8", true })}, change: func(p *kube.Pod) { p.Conditions = notReady }},
+		"two": {
+			budgets: []kube.Budget{
+				b(func(b *kube.Budget) { b.MinAvailable = "0" }),
+				b(func(b *kube.Budget) { b.MinAvailable, b.Name = "0", "q" }),
+			}, blocked: many,
+		},
+		"finished": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
+				p.Phase, p.Conditions = kube.Succeeded, notReady
+			},
+		},
+		"pending": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
+				p.Phase, p.Conditions = kube.Pending, notReady
+			},
+		},
+		"not ready, and the budget is met": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "7" })},
+			change:  func(p *kube.Pod) { p.Conditions = notReady },
+		},
+		"not ready, the budget is not met": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })},
+			change:  func(p *kube.Pod) { p.Conditions = notReady },
+			blocked: strings.Replace(budget, "has 8", "has 7", 1),
+		},
+		"not ready, and always let go then": {
+			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.AlwaysEvictUnhealthy = "8", true })},
+			change:  func(p *kube.Pod) { p.Conditions = notReady },
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
@@ -346,7 +393,8 @@ func TestKubeDeletion(t *testing.T) {
 		require.Empty(t, podPlacements(w, "long"), "its grace period is over")
 		zero := time.Duration(0)
 		require.NoError(t, api.DeletePod(ctx, stuck.Ref(), &zero))
-		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "stuck"), "a finalizer holds it whatever the grace")
+		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "stuck"),
+			"a finalizer holds it whatever the grace")
 		d.SetFinalizers(stuck.Ref())
 		require.Empty(t, podPlacements(w, "stuck"))
 
@@ -379,7 +427,9 @@ func TestKubeScheduling(t *testing.T) {
 func TestKubePostgres(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		record := func() map[string]string {
-			o, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{Version: "v1", Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"})
+			o, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{
+				Version: "v1", Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres",
+			})
 			require.NoError(t, err)
 			var doc struct {
 				Metadata struct{ Annotations map[string]string }
@@ -430,10 +480,11 @@ func TestKubeEvictionIsNoted(t *testing.T) {
 		require.NoError(t, w.Kube().Evict(t.Context(), p.Ref(), nil))
 		done := errors.New("done")
 		var first kube.Pod
-		err = w.Kube().WatchPods(t.Context(), kube.PodQuery{Namespace: "services"}, list.Version, func(c kube.PodChange) error {
-			first = c.Pod
-			return done
-		})
+		err = w.Kube().WatchPods(t.Context(), kube.PodQuery{Namespace: "services"}, list.Version,
+			func(c kube.PodChange) error {
+				first = c.Pod
+				return done
+			})
 		require.ErrorIs(t, err, done)
 		require.Equal(t, p.UID, first.UID)
 		require.True(t, first.Deleting.IsZero())
@@ -450,12 +501,13 @@ func TestKubeWatchWakesWithTheWorld(t *testing.T) {
 		began := time.Now()
 		setPower(t, w, "ncn-w001", power.ActionOff) // nobody looks at the cluster but the watch
 		done := errors.New("done")
-		err = w.Kube().WatchPods(t.Context(), kube.PodQuery{Node: "ncn-w001"}, list.Version, func(c kube.PodChange) error {
-			if !c.Pod.Deleting.IsZero() {
-				return done
-			}
-			return nil
-		})
+		err = w.Kube().WatchPods(t.Context(), kube.PodQuery{Node: "ncn-w001"}, list.Version,
+			func(c kube.PodChange) error {
+				if !c.Pod.Deleting.IsZero() {
+					return done
+				}
+				return nil
+			})
 		require.ErrorIs(t, err, done)
 		require.Equal(t, 3*time.Second+40*time.Second+5*time.Minute, time.Since(began))
 		_ = d
@@ -469,7 +521,8 @@ func TestKubeAPIServerGoes(t *testing.T) {
 			require.NoError(t, err)
 			ended := make(chan error, 1)
 			go func() {
-				ended <- w.Kube().WatchPods(t.Context(), kube.PodQuery{}, list.Version, func(kube.PodChange) error { return nil })
+				ended <- w.Kube().WatchPods(t.Context(), kube.PodQuery{}, list.Version,
+					func(kube.PodChange) error { return nil })
 			}()
 			synctest.Wait()
 			return ended
@@ -479,7 +532,8 @@ func TestKubeAPIServerGoes(t *testing.T) {
 		require.ErrorIs(t, <-ended, lifecycle.Unavailable)
 		_, err := w.Kube().Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.ErrorIs(t, w.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil), lifecycle.Unavailable)
+		require.ErrorIs(t, w.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil),
+			lifecycle.Unavailable)
 		time.Sleep(time.Minute)
 		ended = watch()
 		d.EndWatches()
@@ -533,7 +587,9 @@ func TestKubeJudges(t *testing.T) {
 		do   func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin)
 		want string
 	}{
-		"an administrator's cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+		"an administrator's cordon undone": {func(
+			ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin,
+		) {
 			d.Cordon("ncn-w001", "ops")
 			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
 			require.NoError(t, err)
@@ -566,18 +622,24 @@ func TestKubeJudges(t *testing.T) {
 			d.AddBudget(kube.Budget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
 			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
 		}, "I8"},
-		"deleted past a budget, by a rule": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+		"deleted past a budget, by a rule": {func(
+			ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin,
+		) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
 			d.AddBudget(kube.Budget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
 			d.AllowBudgetOverride("default")
 			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
 		}, ""},
 		"a twin": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			d.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
+			d.AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+			})
 			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
 		}, "I9"},
 		"no twin: the machine is off": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			d.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
+			d.AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+			})
 			setPower(t, w, "ncn-w001", power.ActionOff)
 			time.Sleep(time.Minute)
 			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
@@ -625,7 +687,9 @@ func TestKubeOut(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		w.TakeOutOfService("ops", "a broken switch", "ncn-w001")
 		d.Cordon("ncn-w002", "noc")
-		d.ChangeNode("ncn-w003", func(n *kube.Node) { n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "run 1" })
+		d.ChangeNode("ncn-w003", func(n *kube.Node) {
+			n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "run 1"
+		})
 		d.ChangeNode("ncn-w004", func(n *kube.Node) { n.Conditions[0].Status = "False" })
 		setPower(t, w, "ncn-w005", power.ActionOff)
 		time.Sleep(5 * time.Second)
@@ -643,13 +707,21 @@ func TestKubeOut(t *testing.T) {
 
 func TestKubeSetObject(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		require.NoError(t, d.SetObject(kube.Object{JSON: []byte(`{"apiVersion":"acid.zalan.do/v1","kind":"postgresql","metadata":{"name":"x","namespace":"y","labels":{"a":"b"}},"status":{"PostgresClusterStatus":"Running"}}`)}))
-		got, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b"})
+		require.NoError(t, d.SetObject(kube.Object{
+			JSON: []byte(
+				`{"apiVersion":"acid.zalan.do/v1","kind":"postgresql","metadata":{"name":"x","namespace":"y","labels":{"a":"b"}},"status":{"PostgresClusterStatus":"Running"}}`,
+			),
+		}))
+		got, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{
+			Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b",
+		})
 		require.NoError(t, err)
 		require.Len(t, got, 1)
 		require.Contains(t, string(got[0].JSON), `"PostgresClusterStatus":"Running"`)
 		d.RemoveObjects(kube.ObjectQuery{Group: "acid.zalan.do", Resource: "postgresqls", Namespace: "y"})
-		_, err = w.Kube().Objects(t.Context(), kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Namespace: "y", Name: "x"})
+		_, err = w.Kube().Objects(t.Context(), kube.ObjectQuery{
+			Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Namespace: "y", Name: "x",
+		})
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorIs(t, d.SetObject(kube.Object{JSON: []byte(`{}`)}), lifecycle.Invalid)
 	})
@@ -681,7 +753,9 @@ func TestKubeIsDeterministic(t *testing.T) {
 }
 
 func FuzzKubeSelector(f *testing.F) {
-	for _, s := range []string{"", "a=b", "a==b,c!=d", "a in (b,c),d notin (e)", "a,!b", "a in (", ",", "=", "a b", "()"} {
+	for _, s := range []string{
+		"", "a=b", "a==b,c!=d", "a in (b,c),d notin (e)", "a,!b", "a in (", ",", "=", "a b", "()",
+	} {
 		f.Add(s)
 	}
 	w := fakes.New(fakes.Layout{Workers: 1})
@@ -694,7 +768,8 @@ func FuzzKubeSelector(f *testing.F) {
 	})
 }
 
-// Every change of an object, also the renewal of a Postgres leader, has its own version and a watch event.
+// Every change of an object, also the renewal of a Postgres leader, has its own version and a watch
+// event.
 func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		query := memkube.Query{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}

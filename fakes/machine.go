@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Machine is the hardware and operating system of one node. Its methods are safe for concurrent use.
+// Machine is the hardware and operating system of one node. Its methods are safe for concurrent
+// use.
 type Machine struct {
 	c    *Cluster
 	node lifecycle.Node
@@ -59,15 +60,18 @@ type Machine struct {
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
 	m := &Machine{c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
-	m.devices = blockdev.Set{Disks: blockdev.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) }}
+	m.devices = blockdev.Set{
+		Disks: blockdev.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) },
+	}
 	m.layOutDisks()
 	image := c.Release().initialImageForRole(n.Role)
 	m.image = image.MetalServerURL("")
 	m.generation = 1
 	m.knownHostKeys = []string{m.cachedPublicHostKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
-	params := fmt.Sprintf("console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
-		"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)
+	params := fmt.Sprintf(
+		"console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
+			"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)
 	c.bss.AddNode(n, params, image)
 	c.addCFSComponent(m)
 	c.addHSMLocks(m)
@@ -161,8 +165,8 @@ func (m *Machine) UUID() string {
 	return m.uuid
 }
 
-// ReplaceBoard gives the machine a new mainboard, with a new UUID and without a boot override. The disks, the MAC
-// addresses, the BMC's address and login, and the power state stay.
+// ReplaceBoard gives the machine a new mainboard, with a new UUID and without a boot override. The
+// disks, the MAC addresses, the BMC's address and login, and the power state stay.
 func (m *Machine) ReplaceBoard() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -170,21 +174,24 @@ func (m *Machine) ReplaceBoard() {
 	m.uuid, m.boot = stableid.UUID("dmi", m.uuid), power.Boot{Device: power.DeviceNone}
 }
 
-// ReplaceDisks replaces the machine's disks by blank ones with new WWNs and serial numbers. All files are lost, and
-// so is a master's etcd data. USB media and the OSD disks of a storage node stay. The error is Precondition while
-// the machine is on.
+// ReplaceDisks replaces the machine's disks by blank ones with new WWNs and serial numbers. All
+// files are lost, and so is a master's etcd data. USB media and the OSD disks of a storage node
+// stay. The error is Precondition while the machine is on.
 func (m *Machine) ReplaceDisks() error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
 	if m.power != power.Off {
-		return lifecycle.Errorf(lifecycle.Precondition, "fakes.ReplaceDisks", m.node.Name, "the machine is on: turn it off")
+		return lifecycle.Errorf(lifecycle.Precondition, "fakes.ReplaceDisks", m.node.Name,
+			"the machine is on: turn it off")
 	}
 	for i, old := range m.devices.Disks {
 		if old.Tran == "usb" || m.node.Role == lifecycle.Storage && i >= 2 { // the system is on the first two disks
 			continue
 		}
-		blank := &blockdev.Device{Name: old.Name, Type: old.Type, Size: old.Size, Tran: old.Tran, Model: old.Model, Transport: old.Transport}
+		blank := &blockdev.Device{
+			Name: old.Name, Type: old.Type, Size: old.Size, Tran: old.Tran, Model: old.Model, Transport: old.Transport,
+		}
 		blank.WWN, blank.Serial = stableid.DiskWWNAndSerial(m.node.Name, old.Name, old.WWN)
 		m.devices.Disks[i] = blank
 	}

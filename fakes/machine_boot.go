@@ -95,7 +95,8 @@ func (m *Machine) runInitramfs(boot int) {
 		}
 	}
 	m.devices.ErasedTables = nil
-	if !armed && !m.devices.HasInstalledOS() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
+	if !armed && !m.devices.HasInstalledOS() &&
+		strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
 		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
 	}
 	if armed || !m.devices.HasInstalledOS() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
@@ -134,8 +135,8 @@ func (m *Machine) installOS(params string) {
 	m.devices.CreateMissingLogicalVolumes(m.node.Role)
 }
 
-// survivingCephFiles returns the files on the volumes of a storage node, if these exist. cloud-init does
-// not format a volume that has the wanted label (cc_disk_setup.py, "skipping formating").
+// survivingCephFiles returns the files on the volumes of a storage node, if these exist. cloud-init
+// does not format a volume that has the wanted label (cc_disk_setup.py, "skipping formating").
 func (m *Machine) survivingCephFiles() map[string]*File {
 	if d := m.devices.FindDevice("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
 		return nil
@@ -177,7 +178,8 @@ func (m *Machine) startOS(params string) {
 		m.replaceEtcdMember()
 		m.writeCephFiles()
 		m.writeServiceFiles()
-		m.putFile("/root/.ssh/authorized_keys", fmt.Sprintf("ssh-ed25519 AAAA-of-generation-%d root\n", m.generation), 0o600)
+		m.putFile("/root/.ssh/authorized_keys", fmt.Sprintf("ssh-ed25519 AAAA-of-generation-%d root\n", m.generation),
+			0o600)
 		if m.generation == 1 {
 			m.putFile("/root/.ssh/id_rsa", "private key of "+m.node.Name+"\n", 0o600)
 			m.putFile("/root/.ssh/id_rsa.pub", "ssh-rsa AAAA root@"+m.node.Name+"\n", 0o644)
@@ -214,17 +216,21 @@ func (m *Machine) finishBoot() {
 func (m *Machine) canFetchBootImage() bool {
 	d, _ := m.c.bss.BootData(m.node.XName)
 	params := d.CommandLine()
-	onDisk := cmdline.NoWipeValue(params) == "1" && m.devices.HasInstalledOS() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
-	return m.c.hasS3ServerExcept(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
+	onDisk := cmdline.NoWipeValue(params) == "1" && m.devices.HasInstalledOS() &&
+		cmdline.Value(params, "rd.live.overlay.reset") != "1"
+	return m.c.hasS3ServerExcept(nil) && m.c.hasBootImage(d.Kernel) &&
+		(onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
 }
 
-// findDownBootDependency returns a node that is down, and from which the machine's first boot copies files
-// (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for ncn-s001.
+// findDownBootDependency returns a node that is down, and from which the machine's first boot
+// copies files (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for
+// ncn-s001.
 func (m *Machine) findDownBootDependency() *Machine {
 	global, _ := m.c.bss.BootData(bss.Global)
 	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
 	for _, name := range []string{first, "ncn-s001"} {
-		if source := m.c.machines[name]; m.node.Role != lifecycle.Storage && source != nil && source != m && !source.up {
+		if source := m.c.machines[name]; m.node.Role != lifecycle.Storage && source != nil &&
+			source != m && !source.up {
 			return source
 		}
 	}
@@ -245,7 +251,8 @@ func (m *Machine) retryUntil(ready func() bool, then func()) {
 	})
 }
 
-// The state files of cloud-init (its systemd/cloud-init-generator.tmpl and cloudinit/cmd/status.py).
+// The state files of cloud-init (its systemd/cloud-init-generator.tmpl and
+// cloudinit/cmd/status.py).
 const (
 	cloudInitDisabled = "/etc/cloud/cloud-init.disabled"
 	cloudInitEnabled  = "/run/cloud-init/enabled"
@@ -273,7 +280,8 @@ func (m *Machine) finishCloudInit() {
 		return
 	}
 	m.putFile(cloudInitDisabled, "", 0o644)
-	m.files[cloudInitDisabled].ModTime = m.c.clock.Now().Add(-time.Nanosecond) // a fake clock may stand still until the next change
+	// a fake clock may stand still until the next change
+	m.files[cloudInitDisabled].ModTime = m.c.clock.Now().Add(-time.Nanosecond)
 	m.putFile("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
 	m.putFile(cloudInitResult, "{}\n", 0o644)
 	if m.c.layout.PhoneHome {
@@ -283,7 +291,9 @@ func (m *Machine) finishCloudInit() {
 
 // phoneHome simulates a post to /phone-home of BSS, which fails for a node without an entry.
 func (m *Machine) phoneHome() {
-	said := membss.PhoneHome{ED25519: m.cachedPublicHostKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
+	said := membss.PhoneHome{
+		ED25519: m.cachedPublicHostKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn",
+	}
 	store, err := m.c.bss.PrepareHostPatch(m.node.XName, m.c.bss.PhoneHomeParams(said, m.node.XName))
 	switch {
 	case err != nil:

@@ -31,7 +31,8 @@ func (m *Machine) ProbeSignature(name string) string {
 	return m.devices.ProbeSignature(name)
 }
 
-// VolumeGroup returns the volume group of a physical volume, or "" if it is in no group. known is false if LVM cannot tell.
+// VolumeGroup returns the volume group of a physical volume, or "" if it is in no group. known is
+// false if LVM cannot tell.
 func (m *Machine) VolumeGroup(name string) (group string, known bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -41,7 +42,8 @@ func (m *Machine) VolumeGroup(name string) (group string, known bool) {
 	return strings.TrimPrefix(group, "-"), group != ""
 }
 
-// ChangeDisks calls change with the machine's disks, and stores the result. change runs under the cluster's lock, and must not call the cluster.
+// ChangeDisks calls change with the machine's disks, and stores the result. change runs under the
+// cluster's lock, and must not call the cluster.
 func (m *Machine) ChangeDisks(change func(disks []*blockdev.Device) []*blockdev.Device) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -55,8 +57,9 @@ func (m *Machine) Unmount(at string) error {
 	return m.devices.Unmount(at, m.hasPods)
 }
 
-// RunningPodIDs returns the IDs of the pods that are still running after a drain: a single pod, which represents those of DaemonSets.
-// The pod has its own mount namespace, so an unmounted disk stays in use until the pod is stopped.
+// RunningPodIDs returns the IDs of the pods that are still running after a drain: a single pod,
+// which represents those of DaemonSets. The pod has its own mount namespace, so an unmounted disk
+// stays in use until the pod is stopped.
 func (m *Machine) RunningPodIDs() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -122,8 +125,8 @@ func (m *Machine) Eject(name string) error {
 	return m.devices.Eject(name)
 }
 
-// TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL. TryOpenExclusive returns nil if the device is free, and otherwise an
-// error with the text of strerror(3).
+// TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL. TryOpenExclusive returns nil if the
+// device is free, and otherwise an error with the text of strerror(3).
 func (m *Machine) TryOpenExclusive(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -137,7 +140,8 @@ func (m *Machine) Wipefs(name string) error {
 	return m.devices.WipeSignatures(name)
 }
 
-// ForceWipefs simulates `wipefs --all --force` on a disk in use. The kernel keeps the partitions until the next boot.
+// ForceWipefs simulates `wipefs --all --force` on a disk in use. The kernel keeps the partitions
+// until the next boot.
 func (m *Machine) ForceWipefs(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -151,15 +155,16 @@ func (m *Machine) ZapPartitionTable(name string) error {
 	return m.devices.ZapPartitionTable(name)
 }
 
-// LsblkJSON returns the output of `lsblk --json --bytes --paths --output NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT`
-// (util-linux 2.38.1).
+// LsblkJSON returns the output of `lsblk --json --bytes --paths --output
+// NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT` (util-linux 2.38.1).
 func (m *Machine) LsblkJSON() []byte {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.LsblkJSON()
 }
 
-// FormatLVSOutput returns the output of `lvs --noheadings --separator ' ' --options lv_dm_path,lv_tags`.
+// FormatLVSOutput returns the output of `lvs --noheadings --separator ' ' --options
+// lv_dm_path,lv_tags`.
 func (m *Machine) FormatLVSOutput() string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

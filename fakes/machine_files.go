@@ -229,8 +229,8 @@ func (m *Machine) checkParentDir(op, name string) error {
 	return nil
 }
 
-// CreateFile simulates open(2) with O_CREAT. CreateFile makes a missing file with the given mode, and empties an existing one if
-// truncate is set. Kernel files and block devices are refused.
+// CreateFile simulates open(2) with O_CREAT. CreateFile makes a missing file with the given mode,
+// and empties an existing one if truncate is set. Kernel files and block devices are refused.
 func (m *Machine) CreateFile(name string, mode fs.FileMode, truncate bool) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -265,7 +265,9 @@ func (m *Machine) AppendToFile(name string, data []byte) error {
 	return nil
 }
 
-// PutFile writes f as name, including its time, and creates missing parent directories, like an archiver. PutFile replaces symbolic links without following them, and does not replace a directory by a file. The caller must not change f.Data afterwards.
+// PutFile writes f as name, including its time, and creates missing parent directories, like an
+// archiver. PutFile replaces symbolic links without following them, and does not replace a
+// directory by a file. The caller must not change f.Data afterwards.
 func (m *Machine) PutFile(name string, f File) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -308,8 +310,8 @@ func (m *Machine) Rename(from, to string) error {
 	return nil
 }
 
-// FilesChangedAfter returns the files and links at and under dir that were created or changed after a
-// time, as find -cnewer does.
+// FilesChangedAfter returns the files and links at and under dir that were created or changed after
+// a time, as find -cnewer does.
 func (m *Machine) FilesChangedAfter(dir string, after time.Time) []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 // pullImageCommand is the name of the command that pulls a container image.
 const pullImageCommand = "ncn.pull-image"
 
-// PulledImages returns the sorted names of the pulled container images on the machine. An installation removes all images.
+// PulledImages returns the sorted names of the pulled container images on the machine. An
+// installation removes all images.
 func (m *Machine) PulledImages() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -27,7 +28,8 @@ func (c *Cluster) FailImagePull(image string) {
 	c.refusedImages[image] = true
 }
 
-// PullImage pulls an image and returns its constant ID, "sha256:…". Errors have the text of the container runtime.
+// PullImage pulls an image and returns its constant ID, "sha256:…". Errors have the text of the
+// container runtime.
 func (m *Machine) PullImage(image string) (id string, err error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -38,9 +40,11 @@ func (m *Machine) pullImage(image string) (id string, err error) {
 	name := QualifyImage(image)
 	switch {
 	case strings.ContainsAny(image, " \t\r\n\"") || strings.HasPrefix(image, "-"):
-		return "", fmt.Errorf("rpc error: code = Unknown desc = failed to parse image reference %q: invalid reference format", image)
+		return "", fmt.Errorf(
+			"rpc error: code = Unknown desc = failed to parse image reference %q: invalid reference format", image)
 	case m.c.refusedImages[image] || m.c.refusedImages[name]:
-		return "", fmt.Errorf("rpc error: code = NotFound desc = failed to pull and unpack image %q: failed to resolve reference %q: %s: not found", name, name, name)
+		return "", fmt.Errorf("rpc error: code = NotFound desc = failed to pull and unpack image %q: failed to "+
+			"resolve reference %q: %s: not found", name, name, name)
 	}
 	if m.images == nil {
 		m.images = map[string]bool{}
@@ -54,7 +58,8 @@ func ImageID(image string) string {
 	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte("image "+QualifyImage(image))))
 }
 
-// QualifyImage returns an image's full name, like containerd: "docker.io/library/nginx:latest" for "nginx".
+// QualifyImage returns an image's full name, like containerd: "docker.io/library/nginx:latest" for
+// "nginx".
 func QualifyImage(image string) string {
 	first, rest, found := strings.Cut(image, "/")
 	switch {

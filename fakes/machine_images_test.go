@@ -16,7 +16,9 @@ func runImagePull(t *testing.T, w *fakes.Cluster, node, image string) (lifecycle
 	t.Helper()
 	n, err := w.Node(t.Context(), node)
 	require.NoError(t, err)
-	return w.Exec().Run(t.Context(), n, lifecycle.Command{Name: "ncn.pull-image", Script: "crictl pull IMAGE", Args: []string{image}})
+	return w.Exec().Run(t.Context(), n, lifecycle.Command{
+		Name: "ncn.pull-image", Script: "crictl pull IMAGE", Args: []string{image},
+	})
 }
 
 func TestContainerImages(t *testing.T) {

@@ -24,8 +24,10 @@ func (m *Machine) writeMasterFiles() {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
-	m.putFile("/etc/systemd/system/"+etcdUnit, "[Service]\nExecStart=/usr/bin/etcd --name "+m.node.Name+" --initial-cluster-state new\n", 0o644)
-	m.putFile(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
+	m.putFile("/etc/systemd/system/"+etcdUnit,
+		"[Service]\nExecStart=/usr/bin/etcd --name "+m.node.Name+" --initial-cluster-state new\n", 0o644)
+	m.putFile(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - "+
+		"--tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
 	m.writeCSMScript(csmScripts[0])
 	if m.node.Name == "ncn-m001" && m.generation == 1 {
 		m.putFile(DocsRPM, string(BuildEmptyRPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
@@ -56,7 +58,8 @@ func (m *Machine) writeCSMScript(script string) {
 	m.putFile(script, "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/"+path.Base(script)+"\n", 0o755)
 }
 
-// csmScripts are the scripts that run after an upgrade. Each writes a file of its name in /var/log/csm.
+// csmScripts are the scripts that run after an upgrade. Each writes a file of its name in
+// /var/log/csm.
 var csmScripts = []string{
 	"/srv/cray/scripts/common/apply-networking-manifests.sh",
 	"/usr/share/doc/csm/upgrade/scripts/k8s/apply-coredns-pod-affinity.sh",

@@ -9,7 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Power returns the BMCs of the cluster as one [power.Controller]. A BMC is found by its name, or else by its host.
+// Power returns the BMCs of the cluster as one [power.Controller]. A BMC is found by its name, or
+// else by its host.
 func (c *Cluster) Power() power.Controller { return hardwarePower{powerController{c}} }
 
 type powerController struct{ c *Cluster }
@@ -26,7 +27,9 @@ func (c *Cluster) machineOfBMC(b power.BMC) (*Machine, string) {
 	return nil, b.Name
 }
 
-func (f powerController) withMachine(ctx context.Context, b power.BMC, call Call, effect func(*Machine, *Call) error) error {
+func (f powerController) withMachine(
+	ctx context.Context, b power.BMC, call Call, effect func(*Machine, *Call) error,
+) error {
 	m, name := f.c.machineOfBMC(b)
 	call.Host = name
 	return f.c.runCallUnderLock(ctx, call, func(call *Call) error {
@@ -68,14 +71,16 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 	}
 	return f.withMachine(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
 		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
-			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name, "the chassis is off (completion code 0xd5)")
+			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name,
+				"the chassis is off (completion code 0xd5)")
 		}
 		f.c.clock.ScheduleAfter(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
 		return nil
 	})
 }
 
-// Reboot simulates "systemctl reboot": the call returns at once (systemctl(1)), and the system ends after [Layout.PowerDelay]. The power stays on.
+// Reboot simulates "systemctl reboot": the call returns at once (systemctl(1)), and the system ends
+// after [Layout.PowerDelay]. The power stays on.
 func (m *Machine) Reboot() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -104,7 +109,8 @@ func (m *Machine) IgnoreShutdown() {
 // systemd may take up to 90 s for each unit (DefaultTimeoutStopSec).
 const shutdownDelays = 5
 
-// powerCycleOffTime is the time that a chassis stays off in a power cycle (IPMI v2.0, section 28.3: at least a second).
+// powerCycleOffTime is the time that a chassis stays off in a power cycle (IPMI v2.0, section 28.3:
+// at least a second).
 const powerCycleOffTime = 3 * time.Second
 
 // applyPowerAction executes a power command, some time after the BMC has accepted it.
@@ -155,8 +161,9 @@ func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Bo
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Power", b.Name, "there is no boot device %q", boot.Device)
 	}
-	return f.withMachine(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)}, func(m *Machine, _ *Call) error {
-		m.boot = boot
-		return nil
-	})
+	return f.withMachine(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)},
+		func(m *Machine, _ *Call) error {
+			m.boot = boot
+			return nil
+		})
 }

@@ -14,14 +14,20 @@ type RealHardware struct {
 	Power power.Controller // the hardware's BMC
 }
 
-// ConnectHardware replaces the simulated machine by real hardware. [Cluster.Exec] and [Cluster.Power] then use the hardware, and the simulated files, disks and firmware are no longer used. The inventory, boot parameters, Kubernetes and other services stay simulated, and so do the machine's etcd member and OSDs, which run while the hardware is up. Report the state of the hardware with [Machine.ReportUp] and [Machine.ReportDown]. The faults Fail, Slow, Hang, LoseReply and Ignore apply to calls to the hardware. Call ConnectHardware before any other call.
+// ConnectHardware replaces the simulated machine by real hardware. [Cluster.Exec] and
+// [Cluster.Power] then use the hardware, and the simulated files, disks and firmware are no longer
+// used. The inventory, boot parameters, Kubernetes and other services stay simulated, and so do the
+// machine's etcd member and OSDs, which run while the hardware is up. Report the state of the
+// hardware with [Machine.ReportUp] and [Machine.ReportDown]. The faults Fail, Slow, Hang, LoseReply
+// and Ignore apply to calls to the hardware. Call ConnectHardware before any other call.
 func (m *Machine) ConnectHardware(o RealHardware) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.hardware = &o
 }
 
-// ReportUp records that the hardware has booted with the kernel command line params, and that cloud-init has finished. installed tells whether this boot installed the operating system.
+// ReportUp records that the hardware has booted with the kernel command line params, and that
+// cloud-init has finished. installed tells whether this boot installed the operating system.
 func (m *Machine) ReportUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -58,7 +64,8 @@ func (m *Machine) ReportDown() {
 	m.stopOS()
 }
 
-// machineOnRealHardware returns the machine of that name if it is connected to real hardware, and otherwise nil.
+// machineOnRealHardware returns the machine of that name if it is connected to real hardware, and
+// otherwise nil.
 func (c *Cluster) machineOnRealHardware(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,7 +82,9 @@ func (m *Machine) callHardware(ctx context.Context, call Call, do func() error) 
 	return m.c.Intercept(ctx, call, func(*Call) error { return do() })
 }
 
-func (m *Machine) runOnHardware(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (result lifecycle.Result, err error) {
+func (m *Machine) runOnHardware(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (result lifecycle.Result, err error) {
 	err = m.callHardware(ctx, Call{Op: Exec, Name: cmd.Name}, func() (err error) {
 		result, err = m.hardware.Exec.Run(ctx, node, cmd)
 		return err
@@ -134,7 +143,9 @@ func (f hardwarePower) Do(ctx context.Context, b power.BMC, a power.Action) erro
 	if m == nil {
 		return f.powerController.Do(ctx, b, a)
 	}
-	return m.callHardware(ctx, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func() error { return m.hardware.Power.Do(ctx, b, a) })
+	return m.callHardware(ctx, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func() error {
+		return m.hardware.Power.Do(ctx, b, a)
+	})
 }
 
 func (f hardwarePower) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
@@ -154,5 +165,7 @@ func (f hardwarePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot
 	if m == nil {
 		return f.powerController.SetBoot(ctx, b, boot)
 	}
-	return m.callHardware(ctx, Call{Op: PowerSetBoot, Writes: true}, func() error { return m.hardware.Power.SetBoot(ctx, b, boot) })
+	return m.callHardware(ctx, Call{Op: PowerSetBoot, Writes: true}, func() error {
+		return m.hardware.Power.SetBoot(ctx, b, boot)
+	})
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A second cluster stands in for the real hardware of one node. A reboot reaches it, and the checks apply.
+// A second cluster stands in for the real hardware of one node. A reboot reaches it, and the checks
+// apply.
 func TestRebootOfConnectedHardware(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const name = "ncn-w001"

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 )
 
-// BuildEmptyRPM returns an rpm package without files. ncn.DocsPackage accepts a file with this content.
+// BuildEmptyRPM returns an rpm package without files. ncn.DocsPackage accepts a file with this
+// content.
 func BuildEmptyRPM(name, version, release, arch string) []byte {
 	var b bytes.Buffer
 	lead := make([]byte, 96)
@@ -51,8 +52,8 @@ func (c *Cluster) LockRPMDatabase(node string, d time.Duration) {
 	c.clock.ScheduleAfter(d, func() { m.rpmLocks-- })
 }
 
-// InstalledPackage returns the name, version and architecture (NEVRA) of an installed package, and whether it is installed. Only
-// packages installed with [Machine.InstallPackage] are known.
+// InstalledPackage returns the name, version and architecture (NEVRA) of an installed package, and
+// whether it is installed. Only packages installed with [Machine.InstallPackage] are known.
 func (m *Machine) InstalledPackage(name string) (nevra string, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -71,7 +72,8 @@ func (m *Machine) InstallPackage(data []byte) error {
 
 func (m *Machine) installRPM(data []byte) error {
 	if m.rpmLocks > 0 {
-		return errors.New("can't create transaction lock on /usr/lib/sysimage/rpm/.rpm.lock (Resource temporarily unavailable)")
+		return errors.New(
+			"can't create transaction lock on /usr/lib/sysimage/rpm/.rpm.lock (Resource temporarily unavailable)")
 	}
 	p, err := rpmfile.Read(bytes.NewReader(data))
 	if err != nil {

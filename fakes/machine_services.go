@@ -36,12 +36,16 @@ func (m *Machine) writeServiceFiles() {
 		m.putFile(adminConf, kubeconfig, 0o600)
 		m.putFile(spireScript, "fake-spire-join\n", 0o755)
 		if strings.Contains(m.image, "/boot-images/") {
-			m.putFile(encryptionDir+"default.yaml", "resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
-			m.files[encryptionDir+"current.yaml"] = &File{Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.clock.Now()}
+			m.putFile(encryptionDir+"default.yaml",
+				"resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
+			m.files[encryptionDir+"current.yaml"] = &File{
+				Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.clock.Now(),
+			}
 		}
 	case lifecycle.Storage:
 		m.putFile(hostKeyFile, m.cachedPublicHostKey()+"\n", 0o644)
-		if m.c.Release() >= CSM16 && strings.Contains(m.image, "/boot-images/") { // metal-provision, node_images_ncn_metal
+		// metal-provision, node_images_ncn_metal
+		if m.c.Release() >= CSM16 && strings.Contains(m.image, "/boot-images/") {
 			m.putFile(cleanupScript, "echo 'Nothing to remove.'\nexit 1\n", 0o755)
 		}
 		m.putFile("/srv/cray/scripts/metal/generate_haproxy_cfg.sh", "echo "+haproxyBackend+"\n", 0o755)
@@ -75,7 +79,8 @@ func (m *Machine) fileContains(name, text string) bool {
 }
 
 func (m *Machine) runsS3LoadBalancer() bool {
-	return m.up && !m.disabled[haproxyUnit] && !m.disabled[keepalivedUnit] && m.fileContains(haproxyProfile, "rgw.pem") &&
+	return m.up && !m.disabled[haproxyUnit] && !m.disabled[keepalivedUnit] &&
+		m.fileContains(haproxyProfile, "rgw.pem") &&
 		m.fileContains(haproxyConf, haproxyBackend) && m.fileContains(keepalivedConf, virtualAddress)
 }
 
@@ -112,9 +117,10 @@ func (m *Machine) encryptionKeys() string {
 	return ""
 }
 
-// CanDecryptSecrets reports whether the master's API server can decrypt secrets. A test turns encryption
-// on by writing a key into /etc/cray/kubernetes/encryption/current.yaml. After a reinstallation, the
-// server needs that file back, and a restart (docs-csm, "Kubernetes kube-apiserver Failing").
+// CanDecryptSecrets reports whether the master's API server can decrypt secrets. A test turns
+// encryption on by writing a key into /etc/cray/kubernetes/encryption/current.yaml. After a
+// reinstallation, the server needs that file back, and a restart (docs-csm, "Kubernetes
+// kube-apiserver Failing").
 func (m *Machine) CanDecryptSecrets() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -147,7 +153,9 @@ func (m *Machine) hasResource(what string) bool {
 
 // runServiceScript simulates the scripts that check and set up the services of a node.
 func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
-	file := map[string]string{"ncn.admin-conf": adminConf, "ncn.public-keys": hostKeyFile, "ncn.spire-join": spireScript}[name]
+	file := map[string]string{
+		"ncn.admin-conf": adminConf, "ncn.public-keys": hostKeyFile, "ncn.spire-join": spireScript,
+	}[name]
 	data, err := m.readFile(file)
 	if file != "" && err != nil {
 		fmt.Fprintf(stderr, "%s: No such file or directory\n", file)
@@ -175,7 +183,8 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 	return nil
 }
 
-// SetServiceEnabled enables and starts a service, or stops and disables it. SetServiceEnabled does not end processes.
+// SetServiceEnabled enables and starts a service, or stops and disables it. SetServiceEnabled does
+// not end processes.
 func (m *Machine) SetServiceEnabled(unit string, on bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

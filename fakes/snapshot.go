@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// DescribeNodeState returns a description of a node's state in the cluster, without values that differ between equal runs, such as boot
-// IDs and times. Tests use Snapshot to compare the result of an interrupted run with that of an uninterrupted one.
+// DescribeNodeState returns a description of a node's state in the cluster, without values that
+// differ between equal runs, such as boot IDs and times. Tests use Snapshot to compare the result
+// of an interrupted run with that of an uninterrupted one.
 func (c *Cluster) DescribeNodeState(name string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -20,7 +21,8 @@ func (c *Cluster) DescribeNodeState(name string) string {
 	}
 	var b strings.Builder
 	e, _ := c.bss.BootData(m.node.XName)
-	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.bootFinished, m.generation, m.image, m.boot)
+	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.bootFinished,
+		m.generation, m.image, m.boot)
 	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.knownHostKeys)
 	for _, d := range m.devices.ListDevices("") {
 		fmt.Fprintf(&b, "device %s %s %s %q at %q\n", d.Name, d.Type, d.WWN, d.Signature, d.Mount)
@@ -31,7 +33,8 @@ func (c *Cluster) DescribeNodeState(name string) string {
 			stage, _, _ := strings.Cut(string(file.Data), " ")
 			file = &File{Mode: file.Mode, Data: []byte(stage)}
 		}
-		fmt.Fprintf(&b, "file %s %v %d:%d %.8x %s\n", f, file.Mode, file.UID, file.GID, sha256.Sum256(file.Data), file.Link)
+		fmt.Fprintf(&b, "file %s %v %d:%d %.8x %s\n", f, file.Mode, file.UID, file.GID,
+			sha256.Sum256(file.Data), file.Link)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.packages)) {
 		fmt.Fprintf(&b, "package %s\n", m.packages[name])

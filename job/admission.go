@@ -102,7 +102,8 @@ func (w openWork) checkConflicts(d claimSet, now time.Time) error {
 	for _, s := range w.jobs {
 		other := remainingClaims(s)
 		i := slices.IndexFunc(other.claims, func(name string) bool { return claims[name] })
-		if i >= 0 && other.id != d.id && !isRunOfJob(other.id, d.id, other.claims[i]) && startOf(other).Equal(startOf(d)) {
+		if i >= 0 && other.id != d.id && !isRunOfJob(other.id, d.id, other.claims[i]) &&
+			startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
 			return lifecycle.Conflict.Errorf("%w; wait for that job, or cancel it", locked)
 		}
@@ -138,13 +139,14 @@ func toSet(names []string) map[string]bool {
 
 // checkClaimConflicts applies the admission rule to the journal as it is now.
 func checkClaimConflicts(ctx context.Context, c lifecycle.Config, d claimSet) error {
-	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
-		open, err := readOpenJobsAndRuns(ctx, c.Journal)
-		if err == nil {
-			err = open.checkConflicts(d, c.Now())
-		}
-		return err == nil, "", err
-	})
+	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second,
+		func(ctx context.Context) (bool, string, error) {
+			open, err := readOpenJobsAndRuns(ctx, c.Journal)
+			if err == nil {
+				err = open.checkConflicts(d, c.Now())
+			}
+			return err == nil, "", err
+		})
 }
 
 const (
@@ -152,7 +154,8 @@ const (
 	admissionTimeout = 2 * time.Minute
 )
 
-// checkSameJournal refuses a kind that reads another journal than the service's. The caller has the admission lock, so the same journal refuses that lock, even behind a wrapper.
+// checkSameJournal refuses a kind that reads another journal than the service's. The caller has the
+// admission lock, so the same journal refuses that lock, even behind a wrapper.
 func (s *Service) checkSameJournal(ctx context.Context, k Kind) error {
 	if k.journal == nil || reflect.ValueOf(k.journal).Comparable() && k.journal == s.journal {
 		return nil
@@ -173,7 +176,8 @@ func errOtherJournal(k Kind) error {
 		"give job.New the journal of their site", k.name)
 }
 
-// lockAdmission admits one request at a time across all processes, so that equal requests are joined, and conflicting ones are refused at once. Safety does not depend on the lock.
+// lockAdmission admits one request at a time across all processes, so that equal requests are
+// joined, and conflicting ones are refused at once. Safety does not depend on the lock.
 func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) {
 	select {
 	case s.admitting <- struct{}{}:
@@ -195,7 +199,8 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 		return nil, err
 	}
 	return func() {
-		// An error must not make a job look as if it had been refused. The lock ends with the process.
+		// An error must not make a job look as if it had been refused. The lock ends with the
+		// process.
 		_ = s.journal.Release(context.WithoutCancel(ctx), lease)
 		<-s.admitting
 	}, nil

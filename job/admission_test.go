@@ -23,22 +23,43 @@ func TestAdmission(t *testing.T) {
 		between       func(ctx context.Context, p testProcess, id string) error
 		want          string
 	}{
-		"equal":             {first: both, second: both, want: joined},
-		"another option":    {first: both, second: flashSpec{Hosts: both.Hosts, Version: "2"}, want: refused},
-		"one host of two":   {first: both, second: newFlashSpec("w2", "w3"), want: refused},
-		"other hosts":       {first: both, second: newFlashSpec("w3"), want: admitted},
-		"one group":         {first: flashSpec{Hosts: w1, Groups: []string{"g"}}, second: flashSpec{Hosts: []string{"w2"}, Groups: []string{"g"}}, want: refused},
-		"reader first":      {first: flashSpec{Hosts: w1, ReadOnly: true}, second: both, want: admitted},
-		"reader second":     {first: both, second: flashSpec{Hosts: w1, ReadOnly: true}, want: admitted},
-		"without claims":    {first: both, second: flashSpec{Hosts: w1, NoClaims: true}, want: admitted},
-		"scheduled first":   {first: flashSpec{Hosts: w1, Start: tonight}, second: both, want: admitted},
-		"scheduled second":  {first: both, second: flashSpec{Hosts: w1, Start: tonight}, want: admitted},
-		"at the same time":  {first: flashSpec{Hosts: both.Hosts, Start: tonight}, second: flashSpec{Hosts: w1, Start: tonight}, want: refused},
-		"the time has come": {first: flashSpec{Hosts: w1, Start: tonight}, second: both, want: refused, between: func(context.Context, testProcess, string) error { time.Sleep(24 * time.Hour); return nil }},
-		"paused":            {first: both, second: newFlashSpec("w1"), want: refused, between: func(ctx context.Context, p testProcess, id string) error { return p.Pause(ctx, id, "lunch") }},
-		"held":              {first: both, second: newFlashSpec("w1"), want: admitted, between: func(ctx context.Context, p testProcess, id string) error { return p.Hold(ctx, id, "w1", "DIMM") }},
-		"canceled":          {first: both, second: both, want: admitted, between: func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "oops") }},
-		"ended":             {first: both, second: both, want: admitted, between: func(ctx context.Context, p testProcess, id string) error { return p.Drive(ctx, id) }},
+		"equal":           {first: both, second: both, want: joined},
+		"another option":  {first: both, second: flashSpec{Hosts: both.Hosts, Version: "2"}, want: refused},
+		"one host of two": {first: both, second: newFlashSpec("w2", "w3"), want: refused},
+		"other hosts":     {first: both, second: newFlashSpec("w3"), want: admitted},
+		"one group": {
+			first:  flashSpec{Hosts: w1, Groups: []string{"g"}},
+			second: flashSpec{Hosts: []string{"w2"}, Groups: []string{"g"}}, want: refused,
+		},
+		"reader first":     {first: flashSpec{Hosts: w1, ReadOnly: true}, second: both, want: admitted},
+		"reader second":    {first: both, second: flashSpec{Hosts: w1, ReadOnly: true}, want: admitted},
+		"without claims":   {first: both, second: flashSpec{Hosts: w1, NoClaims: true}, want: admitted},
+		"scheduled first":  {first: flashSpec{Hosts: w1, Start: tonight}, second: both, want: admitted},
+		"scheduled second": {first: both, second: flashSpec{Hosts: w1, Start: tonight}, want: admitted},
+		"at the same time": {
+			first: flashSpec{Hosts: both.Hosts, Start: tonight}, second: flashSpec{Hosts: w1, Start: tonight},
+			want: refused,
+		},
+		"the time has come": {
+			first: flashSpec{Hosts: w1, Start: tonight}, second: both, want: refused,
+			between: func(context.Context, testProcess, string) error { time.Sleep(24 * time.Hour); return nil },
+		},
+		"paused": {
+			first: both, second: newFlashSpec("w1"), want: refused,
+			between: func(ctx context.Context, p testProcess, id string) error { return p.Pause(ctx, id, "lunch") },
+		},
+		"held": {
+			first: both, second: newFlashSpec("w1"), want: admitted,
+			between: func(ctx context.Context, p testProcess, id string) error { return p.Hold(ctx, id, "w1", "DIMM") },
+		},
+		"canceled": {
+			first: both, second: both, want: admitted,
+			between: func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "oops") },
+		},
+		"ended": {
+			first: both, second: both, want: admitted,
+			between: func(ctx context.Context, p testProcess, id string) error { return p.Drive(ctx, id) },
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -87,7 +108,8 @@ func TestConcurrentRequestsAdmitOneJob(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 20 {
 			wg.Go(func() {
-				_, _ = s.startClient(t).Submit(t.Context(), flashSpec{Hosts: []string{"w1"}, Version: fmt.Sprint(i % 2)})
+				_, _ = s.startClient(t).Submit(t.Context(),
+					flashSpec{Hosts: []string{"w1"}, Version: fmt.Sprint(i % 2)})
 			})
 		}
 		wg.Wait()
@@ -144,7 +166,8 @@ func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 		requireLockedBy(t, rival, p.Continue(ctx, held))
 		_, err := p.Resubmit(ctx, failed)
 		requireLockedBy(t, rival, err)
-		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(p.waitForJob(t, failed)), "a refusal changes nothing")
+		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(p.waitForJob(t, failed)),
+			"a refusal changes nothing")
 	})
 }
 

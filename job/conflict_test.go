@@ -61,7 +61,8 @@ func TestResumedSingleRunIsAdmittedAgain(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		interrupted, cancel := context.WithCancel(ctx)
 		defer cancel()
-		err := job.RunPlan(interrupted, s.newPlan("a"), lifecycle.WithJournal(s.store), lifecycle.WithObserver(func(lifecycle.Event) { cancel() }))
+		err := job.RunPlan(interrupted, s.newPlan("a"), lifecycle.WithJournal(s.store),
+			lifecycle.WithObserver(func(lifecycle.Event) { cancel() }))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		id := p.mustSubmit(t, flashSpec{Hosts: []string{"a"}, Start: time.Now().Add(time.Minute)}, job.WithID("job"))
 		time.Sleep(time.Hour)
@@ -132,7 +133,9 @@ func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
 func TestScheduledJobHaltsIfARivalHasItsClaim(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		first := p.mustSubmit(t, flashSpec{Hosts: []string{"a"}, Groups: []string{"upgrading"}})
-		second := p.mustSubmit(t, flashSpec{Hosts: []string{"b"}, Groups: []string{"upgrading"}, Start: time.Now().Add(time.Second)})
+		second := p.mustSubmit(t, flashSpec{
+			Hosts: []string{"b"}, Groups: []string{"upgrading"}, Start: time.Now().Add(time.Second),
+		})
 		s.startServer(t)
 		require.ErrorContains(t, p.waitForJob(t, second).Err(), first)
 		require.NoError(t, p.waitForJob(t, first).Err())
@@ -207,7 +210,8 @@ func TestDamagedJobKeepsItsHosts(t *testing.T) {
 func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		s.broken["b"] = true
-		require.Error(t, p.Run(ctx, newFlashSpec("a", "b"), job.WithID("old"))) // b fails at once, the job 5 minutes later
+		// b fails at once, the job 5 minutes later
+		require.Error(t, p.Run(ctx, newFlashSpec("a", "b"), job.WithID("old")))
 		s.repairHosts()
 		cut := time.Now().Add(-time.Minute)
 		time.Sleep(time.Hour)
@@ -226,7 +230,8 @@ func TestRivalsOnADirectory(t *testing.T) {
 		var ok atomic.Int32
 		for i := range 6 {
 			wg.Go(func() {
-				_, err := job.New(journal.NewDir(dir), s.jobKind()).Submit(t.Context(), flashSpec{Hosts: []string{"a"}, Version: fmt.Sprint(i)})
+				_, err := job.New(journal.NewDir(dir), s.jobKind()).Submit(t.Context(),
+					flashSpec{Hosts: []string{"a"}, Version: fmt.Sprint(i)})
 				if err == nil {
 					ok.Add(1)
 				} else if lifecycle.KindOf(err) != lifecycle.Conflict {

@@ -87,7 +87,8 @@ func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
 		require.Error(t, <-ended)
 		require.NoError(t, err)
 		h := status.Hosts[0]
-		require.Equal(t, []string{"running", "boot", "boot: no DHCP"}, []string{string(h.State), h.FailedStep, h.Message})
+		require.Equal(t, []string{"running", "boot", "boot: no DHCP"},
+			[]string{string(h.State), h.FailedStep, h.Message})
 	})
 }
 
@@ -96,7 +97,8 @@ func TestServeEndsCanceledSingleRuns(t *testing.T) {
 		s := newTestSite()
 		ctx, die := context.WithTimeout(t.Context(), time.Minute)
 		defer die()
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(job.RunPlan(ctx, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
+		require.Equal(t, lifecycle.StateOpen,
+			lifecycle.StateOf(job.RunPlan(ctx, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
 		p := s.startServer(t)
 		time.Sleep(time.Hour)
 		require.NoError(t, p.Cancel(t.Context(), "single-run", "a mistake"), "the server has left the run alone")

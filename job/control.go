@@ -32,16 +32,19 @@ func (s *Service) Resume(ctx context.Context, id string) error {
 	return lifecycle.WrapOp(s.newRolloutControl(id).Resume(ctx, "resumed"), "job.Resume")
 }
 
-// Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may claim the host in the meantime.
+// Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may
+// claim the host in the meantime.
 //
-// Errors: Precondition (the host has begun; the job has ended), Invalid (the reason is empty), NotFound.
+// Errors: Precondition (the host has begun; the job has ended), Invalid (the reason is empty),
+// NotFound.
 func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
 	return lifecycle.WrapOp(s.newRolloutControl(id).Hold(ctx, host, reason), "job.Hold")
 }
 
 // Unhold lets a job start a held host.
 //
-// Errors: Conflict (another job or run has claimed the host), Precondition (the job has ended), NotFound.
+// Errors: Conflict (another job or run has claimed the host), Precondition (the job has ended),
+// NotFound.
 func (s *Service) Unhold(ctx context.Context, id, host string) error {
 	err := s.checkHostsUnclaimed(ctx, id, host)
 	if err == nil {
@@ -64,14 +67,19 @@ func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...s
 	return checkClaimConflicts(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
-// Skip removes a host from a job's work. The host must be waiting, be held, or have failed. A failed host stays as its run left it. If the job has ended, call [Service.Continue] for the remaining hosts.
+// Skip removes a host from a job's work. The host must be waiting, be held, or have failed. A
+// failed host stays as its run left it. If the job has ended, call [Service.Continue] for the
+// remaining hosts.
 //
-// Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is empty), NotFound.
+// Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is
+// empty), NotFound.
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return lifecycle.WrapOp(s.newRolloutControl(id).Skip(ctx, host, reason), "job.Skip")
 }
 
-// Cancel ends a job or a single run. No further host starts. Running hosts stop at their next safe point, and their Finally steps run. If no process drives the job, the job ends at the next [Service.Drive] or [Service.Serve].
+// Cancel ends a job or a single run. No further host starts. Running hosts stop at their next safe
+// point, and their Finally steps run. If no process drives the job, the job ends at the next
+// [Service.Drive] or [Service.Serve].
 //
 // Errors: Precondition (the job has ended), Invalid (the reason for a job is empty), NotFound.
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
@@ -112,7 +120,9 @@ func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
 	return err
 }
 
-// Retry reopens a job that failed or was canceled. Failed hosts start again, and the remaining hosts follow. The kind decides whether a failed host gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
+// Retry reopens a job that failed or was canceled. Failed hosts start again, and the remaining
+// hosts follow. The kind decides whether a failed host gets a new plan, or continues at the step
+// that failed: see [rollout.Rollout.Replan].
 //
 // Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
 func (s *Service) Retry(ctx context.Context, id string) error {
@@ -124,9 +134,12 @@ func (s *Service) Retry(ctx context.Context, id string) error {
 	}), "job.Retry")
 }
 
-// Update replaces the spec of a job that failed or was canceled, and then acts like [Service.Retry]. The new spec must have the same kind, and must keep the hosts that have begun; see also [Definition].CheckUpdate.
+// Update replaces the spec of a job that failed or was canceled, and then acts like
+// [Service.Retry]. The new spec must have the same kind, and must keep the hosts that have begun;
+// see also [Definition].CheckUpdate.
 //
-// Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host that has begun is missing), NotFound, and those of [Service.Submit].
+// Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
+// that has begun is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 	return lifecycle.WrapOp(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
 		req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
@@ -150,7 +163,9 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 }
 
 // reopenJob opens an ended job again, with the rollout that replace returns, or unchanged for nil.
-func (s *Service) reopenJob(ctx context.Context, id string, replace func(rollout.Status) (*rollout.Rollout, error)) error {
+func (s *Service) reopenJob(
+	ctx context.Context, id string, replace func(rollout.Status) (*rollout.Rollout, error),
+) error {
 	old, err := rollout.Load(ctx, s.journal, id)
 	if err != nil {
 		return err
@@ -170,7 +185,9 @@ func (s *Service) reopenJob(ctx context.Context, id string, replace func(rollout
 	}, s.runOptions()...)
 }
 
-// Continue unblocks a job: Continue retries a job that has ended, ends a pause, and releases held hosts. An open job that is not blocked stays unchanged. Call [Service.Drive] afterwards, or leave the job to [Service.Serve].
+// Continue unblocks a job: Continue retries a job that has ended, ends a pause, and releases held
+// hosts. An open job that is not blocked stays unchanged. Call [Service.Drive] afterwards, or leave
+// the job to [Service.Serve].
 //
 // Errors: Precondition (the job is done; a single run has ended), Conflict, NotFound.
 func (s *Service) Continue(ctx context.Context, id string) error {

@@ -5,8 +5,8 @@
 //	id, err := jobs.Submit(ctx, spec) // returns at once; any process that calls Serve drives the job
 //	err = jobs.Run(ctx, spec)         // or: submit the job, and drive it here
 //
-// A [Kind] turns a Spec into a [rollout.Rollout], which runs one plan for each host. Use [Define] to
-// add a kind of your own. All kinds have the same [Status] and the same controls. To drive a job
+// A [Kind] turns a Spec into a [rollout.Rollout], which runs one plan for each host. Use [Define]
+// to add a kind of your own. All kinds have the same [Status] and the same controls. To drive a job
 // means to execute it: a job has at most one driver, which is a process.
 //
 // # Admission
@@ -16,7 +16,8 @@
 //   - If an open job has an equal spec, the request joins that job. A client can therefore safely
 //     repeat a request.
 //   - If an open job has one of the claims, the request is refused: [lifecycle.Conflict], with a
-//     [lifecycle.LockedError] that names the job. A host with an open run is refused in the same way.
+//     [lifecycle.LockedError] that names the job. A host with an open run is refused in the same
+//     way.
 //   - The claim on a host ends when the job has finished with the host, or holds it. A canceled job
 //     keeps only the hosts that it has begun.
 //   - The claims of a scheduled job begin at its start time. Submit refuses such a job only if a

@@ -9,9 +9,13 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// Drive runs a job or a single run in this process until it has ended. Drive returns nil for a job that is done, and otherwise an error with a [lifecycle.StateError], as [rollout.Rollout.Run] does. For a job that has already ended, Drive returns the recorded result. A job whose remaining hosts need another process stays open: see [Status.NeedsHandover].
+// Drive runs a job or a single run in this process until it has ended. Drive returns nil for a job
+// that is done, and otherwise an error with a [lifecycle.StateError], as [rollout.Rollout.Run]
+// does. For a job that has already ended, Drive returns the recorded result. A job whose remaining
+// hosts need another process stays open: see [Status.NeedsHandover].
 //
-// Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound (the job, or its kind).
+// Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
+// (the job, or its kind).
 func (s *Service) Drive(ctx context.Context, id string) error {
 	return lifecycle.WrapOp(s.driveJobOrRun(ctx, id), "job.Drive")
 }
@@ -56,7 +60,8 @@ func (s *Service) driveSingleRun(ctx context.Context, id string) error {
 	name, _, _ := strings.Cut(run.Kind, ".")
 	kind, err := s.findKind(name)
 	if err != nil || kind.planner == nil {
-		return lifecycle.NotFound.Errorf("this program has no steps for a %s run; use the program that began it", run.Kind)
+		return lifecycle.NotFound.Errorf("this program has no steps for a %s run; use the program that began it",
+			run.Kind)
 	}
 	return ResumePlan(ctx, id, kind.planner, s.runOptions()...)
 }
@@ -70,7 +75,8 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 		return err
 	}
 	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil { // else a server would write a record at each poll
-		return lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{Run: j.Run, State: lifecycle.StateOpen, Err: err})
+		return lifecycle.KindOf(err).Errorf("%w",
+			&lifecycle.StateError{Run: j.Run, State: lifecycle.StateOpen, Err: err})
 	}
 	if kind, _ := s.findKind(j.Job.Kind); kind.journal != nil {
 		if _, err := kind.journal.Records(ctx, j.Run); errors.Is(err, lifecycle.NotFound) {
@@ -100,7 +106,9 @@ func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
 	return kind.build(j.Run, j.Job)
 }
 
-// newCancelOnlyRollout returns a rollout that can only end a canceled job. It stands in for the job's own rollout, which failed to build with cause. An open run of a host is an error, because that run needs its steps.
+// newCancelOnlyRollout returns a rollout that can only end a canceled job. It stands in for the
+// job's own rollout, which failed to build with cause. An open run of a host is an error, because
+// that run needs its steps.
 func (s *Service) newCancelOnlyRollout(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
 	var unfinished []string
 	for _, h := range statusFromRollout(j).Hosts {
@@ -117,7 +125,8 @@ func (s *Service) newCancelOnlyRollout(ctx context.Context, j rollout.Status, ca
 	}
 	if len(unfinished) > 0 {
 		return nil, lifecycle.KindOf(cause).Errorf("job %s is canceled, but its runs on %s are unfinished; "+
-			"start a program that drives jobs of the kind %q: %w", j.Run, strings.Join(unfinished, ", "), j.Job.Kind, cause)
+			"start a program that drives jobs of the kind %q: %w", j.Run, strings.Join(unfinished, ", "),
+			j.Job.Kind, cause)
 	}
 	refuse := func(context.Context, string) (*lifecycle.Plan, error) { return nil, cause }
 	return &rollout.Rollout{ID: j.Run, Plan: refuse, PollInterval: s.PollInterval}, nil

@@ -68,18 +68,19 @@ func (s *testSite) newPlan(host string) *lifecycle.Plan {
 		},
 		Do: func(ctx context.Context) error { s.withLock(func() { s.flashed[run(ctx)]++ }); return nil },
 	}
-	boot := lifecycle.Step{ID: "boot", Effect: lifecycle.Idempotent, Help: "check DHCP", Do: func(ctx context.Context) error {
-		var broken bool
-		if s.withLock(func() { broken = s.broken[host] }); broken {
-			return lifecycle.Precondition.Errorf("no DHCP")
-		}
-		select {
-		case <-time.After(5 * time.Minute):
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}}
+	boot := lifecycle.Step{ID: "boot", Effect: lifecycle.Idempotent, Help: "check DHCP",
+		Do: func(ctx context.Context) error {
+			var broken bool
+			if s.withLock(func() { broken = s.broken[host] }); broken {
+				return lifecycle.Precondition.Errorf("no DHCP")
+			}
+			select {
+			case <-time.After(5 * time.Minute):
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}}
 	tidy := lifecycle.Step{ID: "tidy", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}
 	return &lifecycle.Plan{
 		ID: "single-run", Kind: "flash.host", Target: host, Args: args,
@@ -135,7 +136,9 @@ func (s *testSite) startClient(t *testing.T) testProcess {
 	s.withLock(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })
 	c := s.store.Controller(name)
 	ctx, cancel := context.WithCancel(t.Context())
-	return testProcess{job.New(c, s.jobKind()).With(lifecycle.WithOwner(name)), name, ctx, func() { c.Kill(); cancel() }}
+	return testProcess{
+		job.New(c, s.jobKind()).With(lifecycle.WithOwner(name)), name, ctx, func() { c.Kill(); cancel() },
+	}
 }
 
 func (s *testSite) startServer(t *testing.T) testProcess {

@@ -11,9 +11,11 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// Spec describes a requested job. The journal stores a Spec as JSON, so a Spec must contain no secrets.
+// Spec describes a requested job. The journal stores a Spec as JSON, so a Spec must contain no
+// secrets.
 type Spec interface {
-	// JobKind returns the name of the spec's [Kind], such as "ncn". JobKind must work on the zero value.
+	// JobKind returns the name of the spec's [Kind], such as "ncn". JobKind must work on the zero
+	// value.
 	JobKind() string
 }
 
@@ -24,13 +26,20 @@ type Definition[S Spec, F any] struct {
 	// Resolve checks a spec against the cluster, and returns the facts. Resolve may normalize the
 	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
 	Resolve func(ctx context.Context, spec *S) (F, error)
-	// Rollout builds the job's rollout, including Plan and Planner, without I/O. The journal stores the Hosts, Policy and groups of the first call. Each process that drives the job calls Rollout again to get the functions. Return [lifecycle.NotFound] if only another process can drive the job. Required.
+	// Rollout builds the job's rollout, including Plan and Planner, without I/O. The journal stores
+	// the Hosts, Policy and groups of the first call. Each process that drives the job calls
+	// Rollout again to get the functions. Return [lifecycle.NotFound] if only another process can
+	// drive the job. Required.
 	Rollout func(id string, spec S, facts F) (*rollout.Rollout, error)
-	// Claims returns the names that the job needs exclusively. A name that is not a host of the rollout stays claimed until the job ends. Default: the hosts.
+	// Claims returns the names that the job needs exclusively. A name that is not a host of the
+	// rollout stays claimed until the job ends. Default: the hosts.
 	Claims func(spec S, facts F) []string
-	// CheckUpdate returns an error if [Service.Update] must not give the job the new spec. Runs that have begun continue with their old steps and arguments. Default: refuse once a host has begun.
+	// CheckUpdate returns an error if [Service.Update] must not give the job the new spec. Runs
+	// that have begun continue with their old steps and arguments. Default: refuse once a host has
+	// begun.
 	CheckUpdate func(old Status, spec S) error
-	// CleanUp removes files and other resources of jobs that no longer exist. The service calls CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.
+	// CleanUp removes files and other resources of jobs that no longer exist. The service calls
+	// CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.
 	CleanUp func(context.Context, *Service) error
 	// NewID returns the ID of a new job. Default: the time and a random part.
 	NewID func() string
@@ -40,11 +49,13 @@ type Definition[S Spec, F any] struct {
 	// Journal is the journal that the kind's plans read. A service with another journal refuses to
 	// submit and to drive the kind's jobs, as [lifecycle.Invalid]. Optional.
 	Journal lifecycle.Journal
-	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
+	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
+	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
 }
 
-// Kind is a type of job that a [Service] can run. Create a Kind with [Define], and pass it to [New].
+// Kind is a type of job that a [Service] can run. Create a Kind with [Define], and pass it to
+// [New].
 type Kind struct {
 	name        string
 	resolve     func(ctx context.Context, spec json.RawMessage) (rollout.Job, error)
@@ -56,7 +67,8 @@ type Kind struct {
 	journal     lifecycle.Journal
 }
 
-// Define returns the Kind for a definition. A panic in one of the definition's functions becomes an error.
+// Define returns the Kind for a definition. A panic in one of the definition's functions becomes an
+// error.
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, planner: d.Planner, journal: d.Journal}
@@ -155,7 +167,8 @@ func encodeJSON(v any) (json.RawMessage, error) {
 	return text, nil
 }
 
-// decodeStrictJSON rejects unknown fields: a program must not run a job whose options it would ignore.
+// decodeStrictJSON rejects unknown fields: a program must not run a job whose options it would
+// ignore.
 func decodeStrictJSON[T any](text json.RawMessage) (v T, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber() // the version 1.10 must not become 1.1

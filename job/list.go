@@ -30,7 +30,9 @@ func (f Filter) matchesJob(s Status) bool {
 		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
 }
 
-// List returns the jobs that match f, open or newest first. Each Status is that of [Service.Get], plus Driver. Unreadable jobs are omitted from the result and named in the error. After any other error, the result is nil.
+// List returns the jobs that match f, open or newest first. Each Status is that of [Service.Get],
+// plus Driver. Unreadable jobs are omitted from the result and named in the error. After any other
+// error, the result is nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []lifecycle.Query{{Kind: lifecycle.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {
@@ -123,7 +125,10 @@ func (s *Service) jobExists(ctx context.Context, id string) bool {
 	return err == nil && lifecycle.IsJob(run.Kind)
 }
 
-// Locate resolves a name that a user typed to a job. The name is the ID of a job or a single run, the ID of one host's run, or a host name. For a host, Locate prefers the job that is running on it, then an open job that includes it, then the last job that ran on it. The host result is empty if name is the ID of a job. An unknown name is [lifecycle.NotFound].
+// Locate resolves a name that a user typed to a job. The name is the ID of a job or a single run,
+// the ID of one host's run, or a host name. For a host, Locate prefers the job that is running on
+// it, then an open job that includes it, then the last job that ran on it. The host result is empty
+// if name is the ID of a job. An unknown name is [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
 	id, host, err = s.findJobByIDOrHost(ctx, name)
 	return id, host, lifecycle.WrapOp(err, "job.Locate")

@@ -42,7 +42,9 @@ func (s *Service) previewRollout(ctx context.Context, spec Spec) (*rollout.Rollo
 // maxPlanners is the number of hosts that a dry run plans at once.
 const maxPlanners = 8
 
-// DryRun plans each host of a spec as if the host started now, and changes nothing. The Outcome of each step is its [lifecycle.Verdict]. A host that cannot be planned is [HostRefused]; see [Status.Err]. The errors are those of [Service.Preview].
+// DryRun plans each host of a spec as if the host started now, and changes nothing. The Outcome of
+// each step is its [lifecycle.Verdict]. A host that cannot be planned is [HostRefused]; see
+// [Status.Err]. The errors are those of [Service.Preview].
 func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 	r, err := s.previewRollout(ctx, spec)
 	if err != nil {

@@ -11,9 +11,14 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// Serve drives every open job that has no other driver. Serve returns nil when ctx ends or the channel of [lifecycle.WithStop] is closed. A job that this process submits starts at once, and other jobs start within PollInterval. Several processes can serve one journal: when one dies, another takes over its jobs. Serve also ends single runs that were canceled, and ignores other single runs.
+// Serve drives every open job that has no other driver. Serve returns nil when ctx ends or the
+// channel of [lifecycle.WithStop] is closed. A job that this process submits starts at once, and
+// other jobs start within PollInterval. Several processes can serve one journal: when one dies,
+// another takes over its jobs. Serve also ends single runs that were canceled, and ignores other
+// single runs.
 //
-// A job that cannot be driven is reported to the observers, and the other jobs continue. Serve returns an error only if the journal fails permanently while no job is running.
+// A job that cannot be driven is reported to the observers, and the other jobs continue. Serve
+// returns an error only if the journal fails permanently while no job is running.
 func (s *Service) Serve(ctx context.Context) error {
 	c := s.runConfig()
 	srv := jobServer{
@@ -100,8 +105,8 @@ func (s *jobServer) findJobsToDrive(ctx context.Context) ([]lifecycle.RunSummary
 	}), err
 }
 
-// hasCancelRequest reports whether a run was asked to cancel since its last retry. After an error of the
-// journal, the next poll asks again.
+// hasCancelRequest reports whether a run was asked to cancel since its last retry. After an error
+// of the journal, the next poll asks again.
 func (s *jobServer) hasCancelRequest(ctx context.Context, run string) bool {
 	requests, _ := s.journal.Signals(ctx, run)
 	if len(requests) == 0 {

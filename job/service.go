@@ -15,13 +15,18 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Service admits, runs and reports the jobs of one journal. Create a Service with [New], and set its fields before the first call. The methods are safe for concurrent use, also by several processes.
+// Service admits, runs and reports the jobs of one journal. Create a Service with [New], and set
+// its fields before the first call. The methods are safe for concurrent use, also by several
+// processes.
 //
-// Controls such as Pause, Hold and Cancel are durable when they return. They take effect within one polling interval of the process that drives the job.
+// Controls such as Pause, Hold and Cancel are durable when they return. They take effect within one
+// polling interval of the process that drives the job.
 type Service struct {
-	// PollInterval is the polling interval of Serve and Watch. Default: [rollout.DefaultPollInterval].
+	// PollInterval is the polling interval of Serve and Watch. Default:
+	// [rollout.DefaultPollInterval].
 	PollInterval time.Duration
-	// Retention is how long Serve keeps ended jobs and runs; see [lifecycle.Prune]. Default: forever.
+	// Retention is how long Serve keeps ended jobs and runs; see [lifecycle.Prune]. Default:
+	// forever.
 	Retention time.Duration
 
 	journal   lifecycle.Journal
@@ -31,7 +36,9 @@ type Service struct {
 	admitting chan struct{} // a send takes the admission lock of this process, a receive frees it
 }
 
-// New returns a service for jobs of the given kinds. If j is nil, the service uses a journal in memory, and its jobs are lost when the process ends. The service can also show and cancel jobs of other kinds. If two kinds have the same name, the first wins.
+// New returns a service for jobs of the given kinds. If j is nil, the service uses a journal in
+// memory, and its jobs are lost when the process ends. The service can also show and cancel jobs of
+// other kinds. If two kinds have the same name, the first wins.
 func New(j lifecycle.Journal, kinds ...Kind) *Service {
 	if j == nil {
 		j = journal.NewMemory()
@@ -41,7 +48,9 @@ func New(j lifecycle.Journal, kinds ...Kind) *Service {
 	}
 }
 
-// With returns a copy of the service that applies additional options to its records and runs, such as [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop]. [lifecycle.WithJournal] is ignored.
+// With returns a copy of the service that applies additional options to its records and runs, such
+// as [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop].
+// [lifecycle.WithJournal] is ignored.
 func (s *Service) With(opts ...lifecycle.Option) *Service {
 	with := *s
 	with.options = slices.Concat(s.options, opts)
@@ -72,7 +81,8 @@ func (s *Service) findKind(name string) (Kind, error) {
 		return s.kinds[i], nil
 	}
 	if name == "" {
-		return Kind{}, lifecycle.NotFound.Errorf("this rollout has no job kind, so only the program that began it can drive it; run that program again")
+		return Kind{}, lifecycle.NotFound.Errorf(
+			"this rollout has no job kind, so only the program that began it can drive it; run that program again")
 	}
 	return Kind{}, lifecycle.NotFound.Errorf("this program is not configured for jobs of the kind %q", name)
 }
@@ -83,7 +93,10 @@ type Option func(*submitRequest)
 // WithLabels sets the labels of a new job, by which [Service.List] can filter. Default: none.
 func WithLabels(labels map[string]string) Option { return func(r *submitRequest) { r.labels = labels } }
 
-// WithID sets the ID of the job, so that a restarted program continues its job. If a job with this ID and an equal spec exists, that job is used, whatever its state. If its spec differs, the error is a [lifecycle.Conflict]. A request with an ID never joins a job with another ID. Default: a new ID.
+// WithID sets the ID of the job, so that a restarted program continues its job. If a job with this
+// ID and an equal spec exists, that job is used, whatever its state. If its spec differs, the error
+// is a [lifecycle.Conflict]. A request with an ID never joins a job with another ID. Default: a new
+// ID.
 func WithID(id string) Option { return func(r *submitRequest) { r.id = id } }
 
 type submitRequest struct {
@@ -206,7 +219,8 @@ func (s *Service) hasEqualSpec(ctx context.Context, j rollout.Job, req submitReq
 	return err == nil && bytes.Equal(j.Args, r.Job.Args)
 }
 
-// Run calls [Service.Submit] and then [Service.Drive]. While another process drives the job, Run waits for the job to end, and takes over if that process dies.
+// Run calls [Service.Submit] and then [Service.Drive]. While another process drives the job, Run
+// waits for the job to end, and takes over if that process dies.
 func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	id, err := s.Submit(ctx, spec, opts...)
 	for err == nil {

@@ -73,7 +73,9 @@ func TestSubmitRefuses(t *testing.T) {
 	_, err := s.startClient(t).Submit(t.Context(), otherSpec{})
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	jobs := job.New(s.store, s.jobKind(), other)
-	for _, spec := range []job.Spec{nil, (*flashSpec)(nil), newFlashSpec(), newFlashSpec("w1", "w1"), newFlashSpec("a/b"), otherSpec{}} {
+	for _, spec := range []job.Spec{
+		nil, (*flashSpec)(nil), newFlashSpec(), newFlashSpec("w1", "w1"), newFlashSpec("a/b"), otherSpec{},
+	} {
 		_, err := jobs.Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid, "%v", spec)
 		_, err = jobs.DryRun(t.Context(), spec)
@@ -255,7 +257,10 @@ func TestJobsKilledAnywhere(t *testing.T) {
 				require.FailNow(t, "it did not happen")
 				return ""
 			}
-			id := ask(1, func(p testProcess) error { _, err := p.Submit(ctx, newFlashSpec("w1", "w2", "w3")); return err })
+			id := ask(1, func(p testProcess) error {
+				_, err := p.Submit(ctx, newFlashSpec("w1", "w2", "w3"))
+				return err
+			})
 			require.Equal(t, lifecycle.StateFailed, viewer.waitForJob(t, id).State)
 			s.repairHosts()
 			ask(1, func(p testProcess) error { return p.Retry(ctx, id) })
@@ -381,7 +386,8 @@ func TestServePrunes(t *testing.T) {
 func TestServeActsForTheSubmitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestSite()
-		id, err := s.startClient(t).With(lifecycle.WithActor("ann"), lifecycle.WithRequestID("r7")).Submit(t.Context(), newFlashSpec("w1"))
+		id, err := s.startClient(t).With(lifecycle.WithActor("ann"), lifecycle.WithRequestID("r7")).Submit(t.Context(),
+			newFlashSpec("w1"))
 		require.NoError(t, err)
 		records, err := s.store.Records(t.Context(), s.startServer(t).waitForJob(t, id).Hosts[0].Run)
 		require.NoError(t, err)
@@ -397,7 +403,8 @@ func TestServeInterruptedReportsNothing(t *testing.T) {
 	require.NoError(t, jobs.With(lifecycle.WithObserver(func(e lifecycle.Event) { t.Error(e) })).Serve(ctx))
 }
 
-// A host that its own failed run left cordoned was taken out by nobody else: a retry begins with it.
+// A host that its own failed run left cordoned was taken out by nobody else: a retry begins with
+// it.
 func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestSite("a")
@@ -423,7 +430,9 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 		require.NoError(t, s.startClient(t).Cancel(ctx, id, "not now")) // before any host can begin
 		p := s.startServer(t)
 		p.waitForJob(t, id)
-		j := &hookedJournal{Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Retry(ctx, id)) }}
+		j := &hookedJournal{
+			Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Retry(ctx, id)) },
+		}
 		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
 		time.Sleep(24 * time.Hour)
 		require.NotContains(t, s.flashed, rollout.RunID(id, "w2")) // w1 may begin at once, w2 a second later
@@ -450,7 +459,8 @@ func TestSingleRunIsShownContinuedAndCanceled(t *testing.T) {
 			s, ctx := newTestSite(), t.Context()
 			interrupted, cancel := context.WithTimeout(ctx, time.Minute)
 			defer cancel()
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(job.RunPlan(interrupted, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
+			require.Equal(t, lifecycle.StateOpen,
+				lifecycle.StateOf(job.RunPlan(interrupted, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
 			p := s.startClient(t)
 			id, host, err := p.Locate(ctx, "w1")
 			require.NoError(t, err)
@@ -468,7 +478,8 @@ func TestSingleRunIsShownContinuedAndCanceled(t *testing.T) {
 func TestListAndLocate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, ctx := newTestSite().startClient(t), t.Context()
-		require.NoError(t, p.Run(ctx, newFlashSpec("w1", "w2"), job.WithID("a"), job.WithLabels(map[string]string{"k": "v"})))
+		require.NoError(t, p.Run(ctx, newFlashSpec("w1", "w2"), job.WithID("a"),
+			job.WithLabels(map[string]string{"k": "v"})))
 		require.NoError(t, p.Run(ctx, newFlashSpec("w2", "w3"), job.WithID("b")))
 		p.mustSubmit(t, newFlashSpec("w3", "w4"), job.WithID("c"))
 		for want, f := range map[string]job.Filter{
@@ -483,7 +494,9 @@ func TestListAndLocate(t *testing.T) {
 			}
 			require.Equal(t, want, strings.Join(ids, " "), "%+v", f)
 		}
-		for name, want := range map[string]string{"a": "a ", "a-w2": "a w2", "w1": "a w1", "w2": "b w2", "w3": "c w3", "w4": "c w4"} {
+		for name, want := range map[string]string{
+			"a": "a ", "a-w2": "a w2", "w1": "a w1", "w2": "b w2", "w3": "c w3", "w4": "c w4",
+		} {
 			id, host, err := p.Locate(ctx, name)
 			require.NoError(t, err)
 			require.Equal(t, want, id+" "+host)

@@ -18,7 +18,8 @@ func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) e
 		return lifecycle.Run(ctx, p, opts...)
 	}
 	config, wanted := lifecycle.NewConfig(opts...), claimSet{id: p.ID, claims: []string{p.Target}}
-	// Without this early check, the record of a run that is about to be refused could halt the competing job.
+	// Without this early check, the record of a run that is about to be refused could halt the
+	// competing job.
 	if err := checkClaimConflicts(ctx, config, wanted); err != nil {
 		return lifecycle.Wrap(&lifecycle.StateError{State: lifecycle.StateRefused, Err: err}, "job.RunPlan", p.Target)
 	}
@@ -32,21 +33,24 @@ func ResumePlan(ctx context.Context, id string, planner lifecycle.Planner, opts 
 	if planner == nil {
 		return lifecycle.Resume(ctx, id, nil, opts...)
 	}
-	return lifecycle.Resume(ctx, id, func(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-		records, err := config.Journal.Records(ctx, id)
-		if err != nil {
-			return nil, err
-		}
-		p, err := planner(ctx, kind, args, facts)
-		isIntent := func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent }
-		if first := records[0].Plan; err == nil && p != nil && !first.ReadOnly && !slices.ContainsFunc(records, isIntent) {
-			p = planWithConflictCheck(p, config, claimSet{id: id, claims: []string{first.Target}})
-		}
-		return p, err
-	}, opts...)
+	return lifecycle.Resume(ctx, id,
+		func(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
+			records, err := config.Journal.Records(ctx, id)
+			if err != nil {
+				return nil, err
+			}
+			p, err := planner(ctx, kind, args, facts)
+			isIntent := func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent }
+			if first := records[0].Plan; err == nil && p != nil && !first.ReadOnly &&
+				!slices.ContainsFunc(records, isIntent) {
+				p = planWithConflictCheck(p, config, claimSet{id: id, claims: []string{first.Target}})
+			}
+			return p, err
+		}, opts...)
 }
 
-// planWithConflictCheck returns a copy of p that checks for conflicts before its first step, when its own record is durable.
+// planWithConflictCheck returns a copy of p that checks for conflicts before its first step, when
+// its own record is durable.
 func planWithConflictCheck(p *lifecycle.Plan, config lifecycle.Config, wanted claimSet) *lifecycle.Plan {
 	guarded, isAdmitted := *p, false
 	guarded.Steps = slices.Clone(p.Steps)

@@ -32,10 +32,14 @@ type Status struct {
 	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
 	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
 
-	// Driver is the process that last drove an open job; the process may have died. WaitReason explains why an open job starts no further host, and is empty if the job only waits for running hosts. [Service.Describe] sets both fields, and [Service.List] sets Driver.
+	// Driver is the process that last drove an open job; the process may have died. WaitReason
+	// explains why an open job starts no further host, and is empty if the job only waits for
+	// running hosts. [Service.Describe] sets both fields, and [Service.List] sets Driver.
 	Driver     string `json:"driver,omitempty"`
 	WaitReason string `json:"waitsFor,omitempty"`
-	// NeedsHandover reports that the job can only continue in another process, because this process must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [Service.Describe] sets the field.
+	// NeedsHandover reports that the job can only continue in another process, because this process
+	// must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [Service.Describe]
+	// sets the field.
 	NeedsHandover bool `json:"needsHandover,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start
@@ -56,8 +60,8 @@ type HostStatus struct {
 	Ended     time.Time      `json:"ended,omitzero"`
 	// EarlierRuns are the IDs of the host's failed runs before Run, oldest first.
 	EarlierRuns []string `json:"earlierRuns,omitempty"`
-	// FailedStep is the first step of Run that failed, also while the host is still running its final
-	// steps. Message then has the step's error. Only [Service.Describe] sets FailedStep.
+	// FailedStep is the first step of Run that failed, also while the host is still running its
+	// final steps. Message then has the step's error. Only [Service.Describe] sets FailedStep.
 	FailedStep string `json:"failedStep,omitempty"`
 	// Steps are those of the host's run. Only [Service.Describe] and [Service.DryRun] set them.
 	Steps []lifecycle.StepStatus `json:"steps,omitempty"`
@@ -66,7 +70,8 @@ type HostStatus struct {
 // HostState is the progress of a job on one host.
 type HostState string
 
-// The states of a host. From HostDone on, the values are the final states of a run; see [lifecycle.State].
+// The states of a host. From HostDone on, the values are the final states of a run; see
+// [lifecycle.State].
 const (
 	HostWaiting    HostState = "waiting"
 	HostHeld       HostState = "held"
@@ -85,9 +90,14 @@ func (s HostState) IsFailure() bool {
 	return !slices.Contains([]HostState{HostWaiting, HostHeld, HostRunning, HostSkipped, HostDone}, s)
 }
 
-// Err returns the error of the first failed host, even if the policy tolerates the failure. If no host has failed, Err returns the reason why the job ended without being done. The error has a [lifecycle.StateError] with the state of the host or of the job. For a dry run, Err also reports the first step that would be refused. In all other cases, Err returns nil.
+// Err returns the error of the first failed host, even if the policy tolerates the failure. If no
+// host has failed, Err returns the reason why the job ended without being done. The error has a
+// [lifecycle.StateError] with the state of the host or of the job. For a dry run, Err also reports
+// the first step that would be refused. In all other cases, Err returns nil.
 func (s Status) Err() error {
-	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State.IsFailure() && h.State != HostCanceled })
+	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool {
+		return h.State.IsFailure() && h.State != HostCanceled
+	})
 	for _, h := range s.Hosts {
 		if h.State.IsFailure() && (h.State != HostCanceled || !hasCause) { // a failure can cancel other hosts
 			cause := &lifecycle.StateError{Run: s.ID, State: lifecycle.State(h.State), Err: errors.New(h.Message)}
@@ -108,7 +118,9 @@ func (s Status) Err() error {
 	if s.Canceled != "" {
 		kind = lifecycle.Canceled
 	}
-	return &lifecycle.Error{Kind: kind, Err: &lifecycle.StateError{Run: s.ID, State: s.State, Err: errors.New(s.Message)}}
+	return &lifecycle.Error{
+		Kind: kind, Err: &lifecycle.StateError{Run: s.ID, State: s.State, Err: errors.New(s.Message)},
+	}
 }
 
 func statusFromRollout(j rollout.Status) Status {
@@ -167,15 +179,19 @@ func (s *Service) getSingleRunStatus(ctx context.Context, id string) (Status, er
 	run := lifecycle.Summarize(records)
 	host := HostStatus{Name: run.Target, Run: id, State: HostRunning, Attempts: 1, Started: run.Began}
 	if run.State != lifecycle.StateOpen {
-		host.State, host.ErrorKind, host.Message, host.Ended = HostState(run.State), records[len(records)-1].Kind, run.Message, run.Updated
+		host.State, host.ErrorKind, host.Message, host.Ended = HostState(run.State), records[len(records)-1].Kind,
+			run.Message, run.Updated
 	}
 	return Status{
-		ID: id, Kind: run.Kind, State: run.State, Message: run.Message, Actor: run.Actor, Began: run.Began, Updated: run.Updated,
-		Hosts: []HostStatus{host}, isSingleRun: true,
+		ID: id, Kind: run.Kind, State: run.State, Message: run.Message, Actor: run.Actor, Began: run.Began,
+		Updated: run.Updated,
+		Hosts:   []HostStatus{host}, isSingleRun: true,
 	}, nil
 }
 
-// Describe is [Service.Get] plus the steps of each host, Driver and WaitReason. Describe reads one run for each started host, and spends at most 5 seconds asking the cluster which hosts are out of service.
+// Describe is [Service.Get] plus the steps of each host, Driver and WaitReason. Describe reads one
+// run for each started host, and spends at most 5 seconds asking the cluster which hosts are out of
+// service.
 func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
 	status, err := s.describeJob(ctx, id)
 	return status, lifecycle.WrapOp(err, "job.Describe")
@@ -267,7 +283,9 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	return nil
 }
 
-// Watch calls f with the result of [Service.Get], at once and after each change of the job, until the job has ended or f returns an error. Progress between the steps of a host does not count as a change. Temporary failures of the journal are retried until ctx ends.
+// Watch calls f with the result of [Service.Get], at once and after each change of the job, until
+// the job has ended or f returns an error. Progress between the steps of a host does not count as a
+// change. Temporary failures of the journal are retried until ctx ends.
 func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) error {
 	var last Status
 	var seen int64
@@ -296,7 +314,8 @@ func isSameJobStatus(a, b Status) bool {
 		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)
 }
 
-// Wait blocks until a job has ended, and returns its state; see [Status.Err]. Wait does not drive the job.
+// Wait blocks until a job has ended, and returns its state; see [Status.Err]. Wait does not drive
+// the job.
 func (s *Service) Wait(ctx context.Context, id string) (last Status, err error) {
 	err = s.Watch(ctx, id, func(status Status) error {
 		last = status

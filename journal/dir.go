@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Dir is a [lifecycle.Journal] of plain files in one directory, for one machine. A Dir needs no cluster, and people can read the
-// files with cat.
+// Dir is a [lifecycle.Journal] of plain files in one directory, for one machine. A Dir needs no
+// cluster, and people can read the files with cat.
 //
 //	runs/<run>.jsonl      the records, one a line: CRC-32C of the JSON in 8 hex digits, a space, the JSON
 //	requests/<run>.jsonl  the requests to the run, in the same format
@@ -32,28 +32,33 @@ import (
 //
 // A run that only reads has a target of its own here; see [lifecycle.PlanRecord.LeaseTarget].
 //
-// The kernel frees a lock when its process dies. Never remove a lock file: the file alone locks nothing.
+// The kernel frees a lock when its process dies. Never remove a lock file: the file alone locks
+// nothing.
 //
-// Every record is on disk (fsync) when Append returns. A crash can leave a last line without a newline, which was never
-// acknowledged: readers ignore that line, and the next Acquire removes it. Any other damage is an error that names the file, the
-// line (from 1) and the byte (from 0). Records may show a record whose Append has not returned yet.
+// Every record is on disk (fsync) when Append returns. A crash can leave a last line without a
+// newline, which was never acknowledged: readers ignore that line, and the next Acquire removes it.
+// Any other damage is an error that names the file, the line (from 1) and the byte (from 0).
+// Records may show a record whose Append has not returned yet.
 //
-// When the directory is removed or replaced while a Dir is in use, Append and Acquire refuse with [lifecycle.Precondition], so
-// that a run stops before its next effect. Put the directory back and resume, or restart the program to use the new directory.
+// When the directory is removed or replaced while a Dir is in use, Append and Acquire refuse with
+// [lifecycle.Precondition], so that a run stops before its next effect. Put the directory back and
+// resume, or restart the program to use the new directory.
 //
 // Only the last run of a target can be open, so Acquire reads no other run. To move a journal, use
 // [Dir.Move]. After changing runs/ by hand, stop all programs and remove index/: Find then
 // reads all runs, until the next Acquire has built the index again.
 //
-// The directory must be on a local file system, because flock and fsync are unreliable on network file systems such as NFS.
-// Records, Find, Signals and Wait write nothing, and work on a read-only directory.
+// The directory must be on a local file system, because flock and fsync are unreliable on network
+// file systems such as NFS. Records, Find, Signals and Wait write nothing, and work on a read-only
+// directory.
 // Files have mode 0600, directories 0700.
 //
-// Besides what [lifecycle.Journal] says, errors have the Kinds [lifecycle.Invalid] for names that cannot be names of files, for
-// an empty path, and for a run that belongs to another target; [lifecycle.Denied] where the file system refuses permission;
-// [lifecycle.Unavailable] where the file system fails or is full, and nothing was written; [lifecycle.Unknown] where the record
-// may or may not have been written; [lifecycle.Internal] for damage; [lifecycle.Precondition] for a record that a newer version
-// wrote.
+// Besides what [lifecycle.Journal] says, errors have the Kinds [lifecycle.Invalid] for names that
+// cannot be names of files, for an empty path, and for a run that belongs to another target;
+// [lifecycle.Denied] where the file system refuses permission; [lifecycle.Unavailable] where the
+// file system fails or is full, and nothing was written; [lifecycle.Unknown] where the record may
+// or may not have been written; [lifecycle.Internal] for damage; [lifecycle.Precondition] for a
+// record that a newer version wrote.
 //
 // A Dir is safe for concurrent use, also by several processes.
 type Dir struct {
@@ -67,8 +72,8 @@ type Dir struct {
 
 var _ lifecycle.Journal = (*Dir)(nil)
 
-// NewDir returns the journal in the directory path, and does no I/O. The first write creates missing directories. With an empty
-// path, every call is [lifecycle.Invalid].
+// NewDir returns the journal in the directory path, and does no I/O. The first write creates
+// missing directories. With an empty path, every call is [lifecycle.Invalid].
 func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{}} }
 
 // dirLease is a lease that this process holds.
@@ -149,7 +154,9 @@ func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ li
 	return l.Lease, nil
 }
 
-// prepareDirs creates the directories that a lease of target needs. prepareDirs fails if the journal's directory was replaced since the first lease: a run in the old directory would start a second time in the new one.
+// prepareDirs creates the directories that a lease of target needs. prepareDirs fails if the
+// journal's directory was replaced since the first lease: a run in the old directory would start a
+// second time in the new one.
 func (j *Dir) prepareDirs(target string) error {
 	j.mu.Lock()
 	home := j.rootDir
@@ -174,20 +181,25 @@ func (j *Dir) prepareDirs(target string) error {
 }
 
 func (j *Dir) errDirReplaced(name string) error {
-	return lifecycle.Precondition.Errorf("nothing was written: %s was removed or replaced while this program was using it: put the "+
-		"directory %s back and resume, or look at the node yourself and start this program again", name, j.path)
+	return lifecycle.Precondition.Errorf(
+		"nothing was written: %s was removed or replaced while this program was using it: put the "+
+			"directory %s back and resume, or look at the node yourself and start this program again", name, j.path)
 }
 
 // acquireTimeout limits the wait for other processes that acquire the same target at the same time.
 const acquireTimeout = time.Second
 
-// lockAcquireGate waits until no other process is acquiring the target, and locks the file "door". Only the process that has this gate tries the target's lock. So if the target's lock is taken, its holder is the driver named in the driver file, and not another attempt that is about to be refused.
+// lockAcquireGate waits until no other process is acquiring the target, and locks the file "door".
+// Only the process that has this gate tries the target's lock. So if the target's lock is taken,
+// its holder is the driver named in the driver file, and not another attempt that is about to be
+// refused.
 func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
 	name := j.targetFilePath(target, "door")
 	door, err := j.openAndLockFile(ctx, name, os.O_RDWR, acquireTimeout)
 	if errors.Is(err, errFileLocked) {
-		return nil, lifecycle.Unavailable.Errorf("nothing was started: other processes have been trying to lock the target for %v: try "+
-			"again, and if that does not help, find them with fuser %s", acquireTimeout, name)
+		return nil, lifecycle.Unavailable.Errorf(
+			"nothing was started: other processes have been trying to lock the target for %v: try "+
+				"again, and if that does not help, find them with fuser %s", acquireTimeout, name)
 	}
 	return door, j.wrapIOError("nothing was started", err)
 }
@@ -221,7 +233,8 @@ func (j *Dir) lockTarget(l *dirLease, last driverInfo) error {
 	return nil
 }
 
-// checkLastRunFinished refuses a target whose last run is unfinished, because that run may have left the target half changed.
+// checkLastRunFinished refuses a target whose last run is unfinished, because that run may have
+// left the target half changed.
 func (j *Dir) checkLastRunFinished(l *dirLease, last driverInfo) error {
 	if last.Run == "" || last.Run == l.Run {
 		return nil
@@ -236,7 +249,8 @@ func (j *Dir) checkLastRunFinished(l *dirLease, last driverInfo) error {
 	return nil
 }
 
-// openAndRepairRunFile opens the run's file for appending, removes a torn last line, and syncs the rest to disk.
+// openAndRepairRunFile opens the run's file for appending, removes a torn last line, and syncs the
+// rest to disk.
 func (j *Dir) openAndRepairRunFile(l *dirLease, last driverInfo) error {
 	name := j.runFilePath(l.Run)
 	file, err := j.fs.OpenLocked(name, os.O_RDWR|os.O_APPEND)
@@ -277,15 +291,16 @@ func (j *Dir) openAndRepairRunFile(l *dirLease, last driverInfo) error {
 // incrementEpoch gives the lease the target's next epoch, durably.
 func (j *Dir) incrementEpoch(l *dirLease, last driverInfo) error {
 	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	err := j.writeJSONAtomically(j.targetFilePath(l.Target, "driver"), driverInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
+	err := j.writeJSONAtomically(j.targetFilePath(l.Target, "driver"),
+		driverInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
 	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
 		err = j.syncDir(filepath.Join(j.path, "targets"))
 	}
 	return j.wrapIOError("nothing was started", err)
 }
 
-// writeJSONAtomically makes v the JSON of a file, durably. A new file is renamed over the old one, so that a
-// crash never leaves half a file.
+// writeJSONAtomically makes v the JSON of a file, durably. A new file is renamed over the old one,
+// so that a crash never leaves half a file.
 func (j *Dir) writeJSONAtomically(name string, v any) error {
 	err := j.writeJSON(name+".tmp", v)
 	if err == nil {
@@ -324,15 +339,20 @@ func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 		return driverInfo{}, j.wrapIOError("nothing was written", err)
 	}
 	if err := json.Unmarshal(data, &who); err != nil {
-		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name, newCorruptionError("the JSON is malformed: %v", err))
+		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
+			newCorruptionError("the JSON is malformed: %v", err))
 	}
 	if who.Target != target || lifecycle.CheckRunID(who.Run) != nil {
-		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name, newCorruptionError("it names target %q and run %q", who.Target, who.Run))
+		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
+			newCorruptionError("it names target %q and run %q", who.Target, who.Run))
 	}
 	return who, nil
 }
 
-// Append implements [lifecycle.Journal]. If the disk is full, Append removes the partial record, and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume the run.
+// Append implements [lifecycle.Journal]. If the disk is full, Append removes the partial record,
+// and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is
+// [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume
+// the run.
 func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetNameIfValid(lease.Target))
 }
@@ -377,8 +397,9 @@ func (j *Dir) withValidLease(ctx context.Context, lease lifecycle.Lease, f func(
 		return contract.LeaseLostError(lease)
 	}
 	if l.broken != nil {
-		return lifecycle.Unavailable.Errorf("nothing was written, because an earlier record of run %s may be incomplete (%v): "+
-			"check the file system of %s and resume the run", lease.Run, l.broken, j.path)
+		return lifecycle.Unavailable.Errorf(
+			"nothing was written, because an earlier record of run %s may be incomplete (%v): "+
+				"check the file system of %s and resume the run", lease.Run, l.broken, j.path)
 	}
 	if !l.file.IsStillAtPath() {
 		return j.errDirReplaced(j.runFilePath(lease.Run))
@@ -389,7 +410,8 @@ func (j *Dir) withValidLease(ctx context.Context, lease lifecycle.Lease, f func(
 	return f(l)
 }
 
-// checkLeaseNotSuperseded reads the driver file again, and so detects another driver even if somebody has removed the lock files.
+// checkLeaseNotSuperseded reads the driver file again, and so detects another driver even if
+// somebody has removed the lock files.
 func (j *Dir) checkLeaseNotSuperseded(lease lifecycle.Lease) error {
 	who, err := j.readLastDriver(lease.Target)
 	if err != nil {
@@ -406,7 +428,8 @@ func (j *Dir) writeRecordLine(l *dirLease, rec lifecycle.Record, line []byte) er
 		return j.truncatePartialRecord(l, rec, err)
 	}
 	if err := l.syncFile(); err != nil {
-		// After a failed fsync the kernel's copy of the file may differ from the disk, and a second fsync would not report that.
+		// After a failed fsync the kernel's copy of the file may differ from the disk, and a second
+		// fsync would not report that.
 		_ = l.file.Truncate(l.size)
 		return j.markLeaseBroken(l, rec, err)
 	}
@@ -441,7 +464,8 @@ func (j *Dir) markLeaseBroken(l *dirLease, rec lifecycle.Record, cause error) er
 		"which checks the node: %w", rec.Type, j.runFilePath(l.Run), cause)
 }
 
-// Release releases the target, also when ctx is canceled, so that a program that is being stopped can release its targets.
+// Release releases the target, also when ctx is canceled, so that a program that is being stopped
+// can release its targets.
 func (j *Dir) Release(_ context.Context, lease lifecycle.Lease) error {
 	j.mu.Lock()
 	l := j.held[lease.Run]
@@ -451,7 +475,8 @@ func (j *Dir) Release(_ context.Context, lease lifecycle.Lease) error {
 	}
 	delete(j.held, lease.Run)
 	j.mu.Unlock()
-	return lifecycle.Wrap(j.wrapIOError("the lock ends with this process", l.close()), "journal.Release", contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(j.wrapIOError("the lock ends with this process", l.close()), "journal.Release",
+		contract.TargetNameIfValid(lease.Target))
 }
 
 // close closes the lease's files, and the target's lock last.
@@ -496,7 +521,8 @@ func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, 
 	return recs, err
 }
 
-// readRunFile returns the records of a run. A run that never began has none. For a corrupt run, the intact records come with the error.
+// readRunFile returns the records of a run. A run that never began has none. For a corrupt run, the
+// intact records come with the error.
 func (j *Dir) readRunFile(run string) ([]lifecycle.Record, int64, error) {
 	data, err := j.readFile(j.runFilePath(run))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -593,8 +619,8 @@ func writeAll(w io.Writer, data []byte) error {
 	return err
 }
 
-// wrapIOError adds the outcome, a kind and the next thing to do to an error of the file system. Errors that have a kind, and nil, are
-// returned unchanged.
+// wrapIOError adds the outcome, a kind and the next thing to do to an error of the file system.
+// Errors that have a kind, and nil, are returned unchanged.
 func (j *Dir) wrapIOError(outcome string, err error) error {
 	var known *lifecycle.Error
 	switch {

@@ -7,11 +7,13 @@ import (
 	"os"
 )
 
-// fileSystem is the file system of a [Dir], an interface so that tests can simulate full and failing disks.
+// fileSystem is the file system of a [Dir], an interface so that tests can simulate full and
+// failing disks.
 type fileSystem interface {
 	// Open opens a file, created with mode 0600, or a directory for Sync.
 	Open(name string, flag int) (file, error)
-	// OpenLocked is Open with an exclusive lock that ends with Close or with the process, or errFileLocked.
+	// OpenLocked is Open with an exclusive lock that ends with Close or with the process, or
+	// errFileLocked.
 	OpenLocked(name string, flag int) (file, error)
 	// Mkdir makes a directory with mode 0700.
 	Mkdir(name string) error
@@ -85,8 +87,8 @@ func (f osFile) IsStillAtPath() bool {
 	return err == nil && os.SameFile(opened, found)
 }
 
-// lockedFile unlocks before it closes. A child process that is being forked still has the descriptor until it executes its
-// program, and would keep the lock that long.
+// lockedFile unlocks before it closes. A child process that is being forked still has the
+// descriptor until it executes its program, and would keep the lock that long.
 type lockedFile struct{ osFile }
 
 func (f lockedFile) Close() error {

@@ -46,7 +46,8 @@ func kindIndexFileName(h lifecycle.RunSummary) string {
 
 func runIDFromIndexFile(entry string) string { return entry[min(len(entry), len(entryTimeLayout)):] }
 
-// isIndexFileOfRun distinguishes a run's entry from a stale entry of an earlier run with the same ID. Without a readable first record, only the ID is compared.
+// isIndexFileOfRun distinguishes a run's entry from a stale entry of an earlier run with the same
+// ID. Without a readable first record, only the ID is compared.
 func isIndexFileOfRun(entry string, h lifecycle.RunSummary) bool {
 	return runIDFromIndexFile(entry) == h.Run && (h.Rev == 0 || entry == kindIndexFileName(h))
 }
@@ -142,7 +143,8 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 	return j.wrapIOError("nothing was started", err)
 }
 
-// Find implements [lifecycle.Journal]. With Open or Target, Find reads only the open runs, or those of the target. With Kind, Find stops reading at the limit.
+// Find implements [lifecycle.Journal]. With Open or Target, Find reads only the open runs, or those
+// of the target. With Kind, Find stops reading at the limit.
 func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.WrapOp(err, "journal.Find")
@@ -212,7 +214,9 @@ func (j *Dir) listKindIndex(kind string) ([]string, error) {
 }
 
 // findByKind reads runs in the order of the index, and stops at the limit.
-func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle.RunSummary) ([]lifecycle.RunSummary, error) {
+func (j *Dir) findByKind(
+	ctx context.Context, q lifecycle.Query, after lifecycle.RunSummary,
+) ([]lifecycle.RunSummary, error) {
 	entries, err := j.listKindIndex(q.Kind)
 	if err != nil {
 		return nil, err
@@ -332,8 +336,8 @@ func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
 	return j.wrapIOError("the run was kept", err)
 }
 
-// removeIndexFiles removes a run from the index, once the run cannot come back after a crash. Errors
-// are ignored, because readers skip stale entries.
+// removeIndexFiles removes a run from the index, once the run cannot come back after a crash.
+// Errors are ignored, because readers skip stale entries.
 func (j *Dir) removeIndexFiles(h lifecycle.RunSummary) {
 	if j.syncDir(filepath.Join(j.path, "runs")) != nil {
 		return

@@ -30,7 +30,8 @@ func mustFind(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.
 	return heads
 }
 
-// findAndCount returns the runs that a new process finds, and the number of run files that it opens.
+// findAndCount returns the runs that a new process finds, and the number of run files that it
+// opens.
 func findAndCount(t *testing.T, dir string, q lifecycle.Query) (ids []string, opened int) {
 	t.Helper()
 	disk := newFaultFS()
@@ -73,7 +74,9 @@ func TestDirFindReadsOnlyItsResults(t *testing.T) {
 
 // Whichever file operation fails, every query finds a run exactly when its records say so.
 func TestDirIndexSurvivesFaults(t *testing.T) {
-	records := []lifecycle.Record{newPlanRecord(host), {Type: lifecycle.RecordEnd, State: lifecycle.StateFailed}, {Type: lifecycle.RecordRetry}}
+	records := []lifecycle.Record{
+		newPlanRecord(host), {Type: lifecycle.RecordEnd, State: lifecycle.StateFailed}, {Type: lifecycle.RecordRetry},
+	}
 	for n := 1; ; n++ {
 		dir, disk := t.TempDir(), newFaultFS()
 		disk.noSync = true
@@ -115,7 +118,9 @@ func TestDirFindReportsDamage(t *testing.T) {
 			text := damage(readTestFile(t, dir, "runs/r1.jsonl"))
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte(text), 0o600))
 			for range 2 {
-				for _, q := range []lifecycle.Query{{}, {Open: true}, {Target: host}, {Kind: "test"}, {Kind: "test", Open: true}} {
+				for _, q := range []lifecycle.Query{
+					{}, {Open: true}, {Target: host}, {Kind: "test"}, {Kind: "test", Open: true},
+				} {
 					heads := mustFind(t, j, q)
 					require.Equal(t, []string{"r1"}, runIDs(heads), "%+v", q)
 					require.Equal(t, lifecycle.StateOpen, heads[0].State)
@@ -136,7 +141,8 @@ func TestDirPagesSurviveDamage(t *testing.T) {
 	dir := t.TempDir()
 	writeEndedRuns(t, dir, 4)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "old-2.jsonl"), []byte("damaged\n"), 0o600))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "index/kinds/test/20200101T000000.000000000Z-old-3"), nil, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "index/kinds/test/20200101T000000.000000000Z-old-3"), nil,
+		0o600))
 	j, q := journal.NewDir(dir), lifecycle.Query{Kind: "test", Limit: 2}
 	for _, page := range [][]string{{"old-3", "old-2"}, {"old-1", "old-0"}} {
 		require.Equal(t, page, runIDs(mustFind(t, j, q)))

@@ -17,7 +17,8 @@ import (
 // MovedFile is the file in a journal's directory that marks the journal as moved.
 const MovedFile = "moved"
 
-// MovedError is the cause of every error of a journal that was moved. Its Kind is [lifecycle.Precondition].
+// MovedError is the cause of every error of a journal that was moved. Its Kind is
+// [lifecycle.Precondition].
 type MovedError struct {
 	To   string    `json:"to"`   // as given to [Dir.Move]
 	Time time.Time `json:"time"` // time of the first attempt; identifies the move
@@ -48,21 +49,24 @@ func (j *Dir) CheckNotMoved() error {
 	return lifecycle.Precondition.Errorf("%w", &moved)
 }
 
-// Move hands the journal over to another place, so that at most one copy is in use at any time. Move
-// marks the directory as moved: from then on, Acquire and Signal refuse with a [MovedError]. Move then
-// calls transfer, which must copy the directory without [MovedFile]. It may leave out index/ too.
+// Move hands the journal over to another place, so that at most one copy is in use at any time.
+// Move marks the directory as moved: from then on, Acquire and Signal refuse with a [MovedError].
+// Move then calls transfer, which must copy the directory without [MovedFile]. It may leave out
+// index/ too.
 //
 // After an error of transfer, the mark is removed again, unless the copy may exist: the error is
 // Unknown, Timeout or Canceled, or an earlier call has set the mark. Call Move again with the same
 // place to finish. transfer then gets the same time, and must not overwrite a complete copy.
 //
-// Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was moved
-// to another place), and those of transfer.
+// Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was
+// moved to another place), and those of transfer.
 func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
 	return lifecycle.WrapOp(j.markMovedAndTransfer(ctx, to, transfer), "journal.Move")
 }
 
-func (j *Dir) markMovedAndTransfer(ctx context.Context, to string, transfer func(context.Context, time.Time) error) error {
+func (j *Dir) markMovedAndTransfer(
+	ctx context.Context, to string, transfer func(context.Context, time.Time) error,
+) error {
 	if err := cmp.Or(j.checkPathIsSet(), ctx.Err()); err != nil {
 		return err
 	}
@@ -110,7 +114,8 @@ func (j *Dir) markMovedAndTransfer(ctx context.Context, to string, transfer func
 	return err
 }
 
-// checkNoTargetLocked refuses a journal in which a program holds a target, except for the named one.
+// checkNoTargetLocked refuses a journal in which a program holds a target, except for the named
+// one.
 func (j *Dir) checkNoTargetLocked(ctx context.Context, except string) error {
 	targets, err := j.fs.ReadDir(filepath.Join(j.path, "targets"))
 	if err != nil {

@@ -42,5 +42,6 @@ func TestMovedJournalRefusesWork(t *testing.T) {
 
 	_, err = other.Acquire(ctx, "n1", "r1", "other")
 	require.ErrorAs(t, err, new(*journal.MovedError))
-	require.ErrorAs(t, other.Signal(ctx, "r1", lifecycle.Request{Action: lifecycle.ActionCancel}), new(*journal.MovedError))
+	require.ErrorAs(t, other.Signal(ctx, "r1", lifecycle.Request{Action: lifecycle.ActionCancel}),
+		new(*journal.MovedError))
 }

@@ -8,7 +8,8 @@ import (
 	"runtime"
 )
 
-// lockFile fails, because this system has no lock that reliably ends with its process. Records can still be read.
+// lockFile fails, because this system has no lock that reliably ends with its process. Records can
+// still be read.
 func lockFile(*os.File) error {
 	return fmt.Errorf("a directory journal cannot be written on %s: use a Unix system", runtime.GOOS)
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// signalTimeout limits the wait for another process that is writing a request about the same run, which usually takes milliseconds.
+// signalTimeout limits the wait for another process that is writing a request about the same run,
+// which usually takes milliseconds.
 const signalTimeout = 10 * time.Second
 
 // Signal implements [lifecycle.Journal].
@@ -54,8 +55,9 @@ func (j *Dir) lockRequestFile(ctx context.Context, run string) (file, error) {
 	name := j.requestFilePath(run)
 	file, err := j.openAndLockFile(ctx, name, os.O_RDWR|os.O_APPEND, signalTimeout)
 	if errors.Is(err, errFileLocked) {
-		return nil, lifecycle.Unavailable.Errorf("the request was not recorded: another process has been writing to %s for %v: find "+
-			"it with fuser and end it", name, signalTimeout)
+		return nil, lifecycle.Unavailable.Errorf(
+			"the request was not recorded: another process has been writing to %s for %v: find "+
+				"it with fuser and end it", name, signalTimeout)
 	}
 	return file, j.wrapIOError("the request was not recorded", err)
 }
@@ -74,7 +76,8 @@ func (j *Dir) writeRequest(file file, run string, line []byte) error {
 	}
 	if err := writeAll(file, line); err != nil {
 		if undo := file.Truncate(size); undo != nil {
-			return j.errRequestOutcomeUnknown(run, fmt.Errorf("%w, and removing the partial request failed: %w", err, undo))
+			return j.errRequestOutcomeUnknown(run,
+				fmt.Errorf("%w, and removing the partial request failed: %w", err, undo))
 		}
 		return j.wrapIOError("the request was not recorded", err)
 	}
@@ -85,7 +88,8 @@ func (j *Dir) writeRequest(file file, run string, line []byte) error {
 }
 
 func (j *Dir) errRequestOutcomeUnknown(run string, err error) error {
-	return lifecycle.Unknown.Errorf("the request may or may not be in %s: check the file system, then read that file: %w",
+	return lifecycle.Unknown.Errorf(
+		"the request may or may not be in %s: check the file system, then read that file: %w",
 		j.requestFilePath(run), err)
 }
 

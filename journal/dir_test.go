@@ -147,7 +147,8 @@ func TestDirTornFirstRecord(t *testing.T) {
 	}
 }
 
-// A damaged last record is an error, not a torn line: without the record, a one-shot step would run twice.
+// A damaged last record is an error, not a torn line: without the record, a one-shot step would run
+// twice.
 func TestDirFlippedBitInLastRecord(t *testing.T) {
 	dir := t.TempDir()
 	j, lease := beginTestRun(t, journal.OSFS(), dir)
@@ -223,20 +224,27 @@ func TestDirRefusesMalformedLines(t *testing.T) {
 		kind   lifecycle.Kind
 		says   string
 	}{
-		"rev gap":       {change(func(r *lifecycle.Record) { r.Rev = 3 }), lifecycle.Internal, "rev 3"},
-		"rev twice":     {change(func(r *lifecycle.Record) { r.Rev = 1 }), lifecycle.Internal, "rev 1"},
-		"wrong run":     {change(func(r *lifecycle.Record) { r.Run = "r2" }), lifecycle.Internal, `run "r2"`},
-		"epoch back":    {change(func(r *lifecycle.Record) { r.Epoch = 1 }), lifecycle.Internal, "two drivers"},
-		"no version":    {change(func(r *lifecycle.Record) { r.Version = 0 }), lifecycle.Internal, "format 0"},
-		"newer":         {change(func(r *lifecycle.Record) { r.Version = 2 }), lifecycle.Precondition, "written by a newer version"},
-		"newer, other":  {map[string]any{"v": 7, "run": []int{1}}, lifecycle.Precondition, "written by a newer version"},
-		"unknown field": {map[string]any{"v": 1, "run": "r1", "rev": 2, "epoch": 2, "extra": 1}, lifecycle.Internal, "extra"},
-		"no object":     {"text", lifecycle.Internal, "malformed"},
+		"rev gap":    {change(func(r *lifecycle.Record) { r.Rev = 3 }), lifecycle.Internal, "rev 3"},
+		"rev twice":  {change(func(r *lifecycle.Record) { r.Rev = 1 }), lifecycle.Internal, "rev 1"},
+		"wrong run":  {change(func(r *lifecycle.Record) { r.Run = "r2" }), lifecycle.Internal, `run "r2"`},
+		"epoch back": {change(func(r *lifecycle.Record) { r.Epoch = 1 }), lifecycle.Internal, "two drivers"},
+		"no version": {change(func(r *lifecycle.Record) { r.Version = 0 }), lifecycle.Internal, "format 0"},
+		"newer": {
+			change(func(r *lifecycle.Record) { r.Version = 2 }), lifecycle.Precondition, "written by a newer version",
+		},
+		"newer, other": {
+			map[string]any{"v": 7, "run": []int{1}}, lifecycle.Precondition, "written by a newer version",
+		},
+		"unknown field": {
+			map[string]any{"v": 1, "run": "r1", "rev": 2, "epoch": 2, "extra": 1}, lifecycle.Internal, "extra",
+		},
+		"no object": {"text", lifecycle.Internal, "malformed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			require.NoError(t, os.Mkdir(filepath.Join(dir, "runs"), 0o700))
-			data := append(mustEncodeLine(t, good), mustEncodeLine(t, tc.second)...) // the last line: a sound checksum is no torn tail
+			// the last line: a sound checksum is no torn tail
+			data := append(mustEncodeLine(t, good), mustEncodeLine(t, tc.second)...)
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), data, 0o600))
 			j := journal.NewDir(dir)
 			_, err := j.Records(t.Context(), "r1")
@@ -283,7 +291,9 @@ func TestDirAppendFailsAfterUnknownWrite(t *testing.T) {
 		"fsync":              func(f *faultConfig) { f.sync = syscall.EIO },
 		"write and truncate": func(f *faultConfig) { f.write, f.writeAt, f.truncate = syscall.ENOSPC, 20, syscall.EIO },
 		"write and fsync":    func(f *faultConfig) { f.write, f.writeAt, f.sync = syscall.ENOSPC, 20, syscall.EIO },
-		"all but newline":    func(f *faultConfig) { f.write, f.writeAt, f.truncate = syscall.EIO, size-1, syscall.EIO },
+		"all but newline": func(f *faultConfig) {
+			f.write, f.writeAt, f.truncate = syscall.EIO, size-1, syscall.EIO
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -318,7 +328,9 @@ func TestDirSyncs(t *testing.T) {
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
 	require.Empty(t, disk.unsyncedFiles())
-	for _, path := range []string{filepath.Dir(dir), dir, filepath.Join(dir, "runs"), filepath.Join(dir, "runs", "r1.jsonl")} {
+	for _, path := range []string{
+		filepath.Dir(dir), dir, filepath.Join(dir, "runs"), filepath.Join(dir, "runs", "r1.jsonl"),
+	} {
 		require.Contains(t, disk.syncs, path)
 	}
 
@@ -364,12 +376,14 @@ func TestDirNotJSON(t *testing.T) {
 	rec := newPlanRecord(host)
 	rec.Plan.Facts = json.RawMessage("{")
 	require.ErrorIs(t, j.Append(t.Context(), lease, rec), lifecycle.Invalid)
-	require.ErrorIs(t, j.Signal(t.Context(), "r1", lifecycle.Request{Time: noon.AddDate(10_000, 0, 0)}), lifecycle.Invalid)
+	require.ErrorIs(t, j.Signal(t.Context(), "r1", lifecycle.Request{Time: noon.AddDate(10_000, 0, 0)}),
+		lifecycle.Invalid)
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("x")))
 	require.Equal(t, []string{"", "x"}, recordedSteps(t, j))
 }
 
-// While another process holds the file, Signal waits no longer than the caller's deadline and its own timeout.
+// While another process holds the file, Signal waits no longer than the caller's deadline and its
+// own timeout.
 func TestDirSignalWaitIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	j, _ := beginTestRun(t, journal.OSFS(), dir)
@@ -468,10 +482,13 @@ func TestDirSuperseded(t *testing.T) {
 // Append and Acquire refuse after the directory was removed or replaced (I14).
 func TestDirReplaced(t *testing.T) {
 	for name, replace := range map[string]func(dir string) error{
-		"directory moved away":                  func(string) error { return nil },
-		"directory replaced by a copy":          func(dir string) error { return os.CopyFS(dir, os.DirFS(dir+".old")) },
-		"directory replaced by an empty one":    func(dir string) error { return os.Mkdir(dir, 0o700) },
-		"directory replaced by another journal": func(dir string) error { writeWholeRun(t, journal.NewDir(dir), host, "r0"); return nil },
+		"directory moved away":               func(string) error { return nil },
+		"directory replaced by a copy":       func(dir string) error { return os.CopyFS(dir, os.DirFS(dir+".old")) },
+		"directory replaced by an empty one": func(dir string) error { return os.Mkdir(dir, 0o700) },
+		"directory replaced by another journal": func(dir string) error {
+			writeWholeRun(t, journal.NewDir(dir), host, "r0")
+			return nil
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "journal")
@@ -487,7 +504,8 @@ func TestDirReplaced(t *testing.T) {
 			require.NoError(t, j.Release(t.Context(), lease))
 			for _, run := range []string{"r1", "r2"} {
 				_, err = j.Acquire(t.Context(), host, run, owner)
-				require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err), "a run must not begin once more: %v", err)
+				require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err),
+					"a run must not begin once more: %v", err)
 			}
 
 			require.NoError(t, os.RemoveAll(dir))
@@ -499,11 +517,13 @@ func TestDirReplaced(t *testing.T) {
 	}
 }
 
-// A damaged driver file blocks its own target, because the target's last run may be open, and no other target.
+// A damaged driver file blocks its own target, because the target's last run may be open, and no
+// other target.
 func TestDirDamagedDriverFile(t *testing.T) {
 	dir := t.TempDir()
 	j, lease := beginTestRun(t, journal.OSFS(), dir)
-	require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone}))
+	require.NoError(t, j.Append(t.Context(), lease,
+		lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone}))
 	require.NoError(t, j.Release(t.Context(), lease))
 	file := filepath.Join(dir, "targets", host, "driver")
 	for _, text := range []string{"", "{", "{}", `{"target":"ncn-w002","run":"r1"}`} {
@@ -556,7 +576,8 @@ func TestDirAcquireReadsOneRun(t *testing.T) {
 	require.NotEmpty(t, few)
 }
 
-// When any file operation fails in Prune, each run has all its records or none, and the next Prune goes on.
+// When any file operation fails in Prune, each run has all its records or none, and the next Prune
+// goes on.
 func TestDirPruneFails(t *testing.T) {
 	for n := 1; ; n++ {
 		dir := t.TempDir()
@@ -705,8 +726,12 @@ func TestDefaultOwner(t *testing.T) {
 }
 
 func FuzzJournalLines(f *testing.F) {
-	first := mustEncodeLine(f, lifecycle.Record{Version: 1, Run: "r1", Rev: 1, Epoch: 1, Time: noon, Type: lifecycle.RecordPlan})
-	second := mustEncodeLine(f, lifecycle.Record{Version: 1, Run: "r1", Rev: 2, Epoch: 3, Type: lifecycle.RecordEnd, Message: "\n<ü>"})
+	first := mustEncodeLine(f, lifecycle.Record{
+		Version: 1, Run: "r1", Rev: 1, Epoch: 1, Time: noon, Type: lifecycle.RecordPlan,
+	})
+	second := mustEncodeLine(f, lifecycle.Record{
+		Version: 1, Run: "r1", Rev: 2, Epoch: 3, Type: lifecycle.RecordEnd, Message: "\n<ü>",
+	})
 	f.Add([]byte{})
 	f.Add(first)
 	f.Add(append(bytes.Clone(first), second...))
@@ -724,12 +749,15 @@ func FuzzJournalLines(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// Readers see the records that remain after the torn line is removed, and the next record follows them.
+		// Readers see the records that remain after the torn line is removed, and the next record
+		// follows them.
 		again, whole, err := journal.ParseRecords("r1", data[:size])
 		if err != nil || whole != size || cmp.Diff(recs, again) != "" {
 			t.Fatalf("without its tail: %d of %d bytes, %v\n%s", whole, size, err, cmp.Diff(recs, again))
 		}
-		next := lifecycle.Record{Version: 1, Run: "r1", Rev: int64(len(recs)) + 1, Epoch: 1 << 62, Type: lifecycle.RecordEnd}
+		next := lifecycle.Record{
+			Version: 1, Run: "r1", Rev: int64(len(recs)) + 1, Epoch: 1 << 62, Type: lifecycle.RecordEnd,
+		}
 		if len(recs) > 0 {
 			next.Epoch = recs[len(recs)-1].Epoch
 		}
@@ -766,7 +794,8 @@ func BenchmarkDirBegin(b *testing.B) {
 					b.Fatal(err)
 				}
 				b.StopTimer()
-				_ = j.Append(b.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone})
+				_ = j.Append(b.Context(), lease,
+					lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone})
 				_ = j.Release(b.Context(), lease)
 				b.StartTimer()
 			}
@@ -787,7 +816,9 @@ func writeEndedRuns(tb testing.TB, dir string, n int) {
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
 func newPlanRecord(target string) lifecycle.Record {
-	return lifecycle.Record{Type: lifecycle.RecordPlan, Time: noon, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target}}
+	return lifecycle.Record{
+		Type: lifecycle.RecordPlan, Time: noon, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target},
+	}
 }
 
 func newIntentRecord(step string) lifecycle.Record {
@@ -810,7 +841,8 @@ func writeWholeRun(tb testing.TB, j lifecycle.Journal, target, run string) {
 	lease, err := j.Acquire(tb.Context(), target, run, owner)
 	require.NoError(tb, err)
 	require.NoError(tb, j.Append(tb.Context(), lease, newPlanRecord(target)))
-	require.NoError(tb, j.Append(tb.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: lifecycle.StateDone}))
+	require.NoError(tb, j.Append(tb.Context(), lease,
+		lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: lifecycle.StateDone}))
 	require.NoError(tb, j.Release(tb.Context(), lease))
 }
 
@@ -911,7 +943,9 @@ func (f *faultFS) OpenLocked(name string, flags int) (journal.File, error) {
 	return f.openWithFaults(name, flags|os.O_CREATE, f.FS.OpenLocked)
 }
 
-func (f *faultFS) openWithFaults(name string, flags int, open func(string, int) (journal.File, error)) (journal.File, error) {
+func (f *faultFS) openWithFaults(
+	name string, flags int, open func(string, int) (journal.File, error),
+) (journal.File, error) {
 	f.opened = append(f.opened, name)
 	if err := f.injectFault(name, flags != os.O_RDONLY); err != nil {
 		return nil, err

@@ -8,8 +8,9 @@ import (
 	"syscall"
 )
 
-// lockFile takes an exclusive lock on f without waiting. The lock belongs to the open file: a second open in this process is
-// refused like one in another process. The lock ends with the process, however the process dies.
+// lockFile takes an exclusive lock on f without waiting. The lock belongs to the open file: a
+// second open in this process is refused like one in another process. The lock ends with the
+// process, however the process dies.
 func lockFile(f *os.File) error {
 	err := callFlock(f, syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Two programs on one machine share a directory. The second program is refused, and told who drives the target.
+// Two programs on one machine share a directory. The second program is refused, and told who drives
+// the target.
 func ExampleNewDir() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "journal")

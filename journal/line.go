@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// A journal file is a sequence of lines. A line is the CRC-32C of its JSON in eight hex digits, a space, the JSON, and a newline.
-// A crash can tear the last line while it is written. Such a line lacks its newline, was never acknowledged, and is ignored. Any
-// other malformed line is damage.
+// A journal file is a sequence of lines. A line is the CRC-32C of its JSON in eight hex digits, a
+// space, the JSON, and a newline. A crash can tear the last line while it is written. Such a line
+// lacks its newline, was never acknowledged, and is ignored. Any other malformed line is damage.
 
 const checksumLen = len("00000000 ")
 
@@ -35,7 +35,8 @@ func lineChecksum(payload []byte) string {
 	return fmt.Sprintf("%08x ", crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// verifyLineChecksum returns the JSON of a line without its newline, and whether the checksum matches.
+// verifyLineChecksum returns the JSON of a line without its newline, and whether the checksum
+// matches.
 func verifyLineChecksum(line []byte) ([]byte, bool) {
 	if len(line) < checksumLen {
 		return nil, false
@@ -44,8 +45,8 @@ func verifyLineChecksum(line []byte) ([]byte, bool) {
 	return payload, string(sum) == lineChecksum(payload)
 }
 
-// parseLines calls each with the JSON of every complete line, and returns the length of these lines in bytes. The rest of data is
-// a torn line.
+// parseLines calls each with the JSON of every complete line, and returns the length of these lines
+// in bytes. The rest of data is a torn line.
 func parseLines(file string, data []byte, each func(n int64, payload []byte) error) (size int64, err error) {
 	for n := int64(1); size < int64(len(data)); n++ {
 		rest := data[size:]
@@ -66,7 +67,9 @@ func parseLines(file string, data []byte, each func(n int64, payload []byte) err
 	return size, nil
 }
 
-// hasDataAfterRecord reports whether other bytes follow a complete record in line. Such a record once had a newline, so it was acknowledged and must not be dropped. Trailing zeros do not count: a crash leaves them in place of a newline.
+// hasDataAfterRecord reports whether other bytes follow a complete record in line. Such a record
+// once had a newline, so it was acknowledged and must not be dropped. Trailing zeros do not count:
+// a crash leaves them in place of a newline.
 func hasDataAfterRecord(line []byte) bool {
 	if len(line) < checksumLen {
 		return false
@@ -91,7 +94,8 @@ func wrapWithPosition(file string, n, offset int64, err error) error {
 	return lifecycle.KindOf(err).Errorf("%s, line %d, at byte %d: %w", file, n, offset, err)
 }
 
-// decodeVersionedJSON checks the version of the JSON and decodes it into v. Unknown fields are an error.
+// decodeVersionedJSON checks the version of the JSON and decodes it into v. Unknown fields are an
+// error.
 func decodeVersionedJSON(payload []byte, v any) error {
 	var head struct {
 		Version int `json:"v"`
@@ -145,7 +149,8 @@ func encodeRecord(lease lifecycle.Lease, rev int64, rec lifecycle.Record) (lifec
 	rec.Version, rec.Run, rec.Rev, rec.Epoch = lifecycle.JournalVersion, lease.Run, rev, lease.Epoch
 	line, err := encodeChecksummedLine(rec)
 	if err != nil {
-		return rec, nil, lifecycle.Invalid.Errorf("the %s record of run %s cannot be written as JSON: %w", rec.Type, rec.Run, err)
+		return rec, nil, lifecycle.Invalid.Errorf("the %s record of run %s cannot be written as JSON: %w",
+			rec.Type, rec.Run, err)
 	}
 	return rec, line, nil
 }
@@ -181,7 +186,8 @@ func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, e
 	return reqs, size, err
 }
 
-// checkRemovable refuses to remove a run that has no records, has changed since h was read, or is open.
+// checkRemovable refuses to remove a run that has no records, has changed since h was read, or is
+// open.
 func checkRemovable(h lifecycle.RunSummary, recs []lifecycle.Record) error {
 	if len(recs) == 0 {
 		return contract.RunNotFoundError(h.Run)

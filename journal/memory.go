@@ -14,8 +14,8 @@ import (
 // program. Records are encoded and decoded as in a [Dir]. Do not change the data that a returned
 // record points to.
 //
-// Several controllers can share a Memory, as processes share a database: see [Memory.Controller]. Memory's own methods act as one
-// more controller.
+// Several controllers can share a Memory, as processes share a database: see [Memory.Controller].
+// Memory's own methods act as one more controller.
 //
 // A Memory is safe for concurrent use. The zero Memory is ready for use.
 type Memory struct {
@@ -44,7 +44,8 @@ type memTarget struct {
 	last   lifecycle.Lease
 }
 
-// Controller simulates one process that uses a [Memory]: see [Memory.Controller]. A Controller is safe for concurrent use.
+// Controller simulates one process that uses a [Memory]: see [Memory.Controller]. A Controller is
+// safe for concurrent use.
 type Controller struct {
 	store *Memory
 	owner string
@@ -59,23 +60,25 @@ var (
 // NewMemory returns an empty journal.
 func NewMemory() *Memory { return &Memory{} }
 
-// Controller returns a new simulated process that uses the journal. owner is the default owner of its leases.
+// Controller returns a new simulated process that uses the journal. owner is the default owner of
+// its leases.
 func (m *Memory) Controller(owner string) *Controller {
 	return &Controller{store: m, owner: owner}
 }
 
-// OnAppend makes every Append of every controller call f twice. If f fails before the write, the record is not written. If f
-// fails after the write, the record is there, but Append returns f's error as [lifecycle.Unknown], as when a reply is lost. f may
-// call methods of the journal and its controllers; killing the controller that appends simulates a crash at that point. nil
-// removes the hook.
+// OnAppend makes every Append of every controller call f twice. If f fails before the write, the
+// record is not written. If f fails after the write, the record is there, but Append returns f's
+// error as [lifecycle.Unknown], as when a reply is lost. f may call methods of the journal and its
+// controllers; killing the controller that appends simulates a crash at that point. nil removes the
+// hook.
 func (m *Memory) OnAppend(f func(before bool, lease lifecycle.Lease, rec lifecycle.Record) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hook = f
 }
 
-// Kill simulates the death of the process: its locks are free at once, and every later call of c fails with
-// [lifecycle.Unavailable].
+// Kill simulates the death of the process: its locks are free at once, and every later call of c
+// fails with [lifecycle.Unavailable].
 func (c *Controller) Kill() {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
@@ -83,7 +86,8 @@ func (c *Controller) Kill() {
 	c.dropLocks()
 }
 
-// ExpireLeases ends c's leases without killing c, as a long pause of the process would. The next Append of c fails with [lifecycle.Conflict].
+// ExpireLeases ends c's leases without killing c, as a long pause of the process would. The next
+// Append of c fails with [lifecycle.Conflict].
 func (c *Controller) ExpireLeases() {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
@@ -174,8 +178,8 @@ func (c *Controller) appendRecord(ctx context.Context, lease lifecycle.Lease, re
 	return nil
 }
 
-// callAppendHook calls the hook without the store's lock, so that the hook can use the journal. Before the write, callAppendHook checks the
-// lease, and completes the record for the hook.
+// callAppendHook calls the hook without the store's lock, so that the hook can use the journal.
+// Before the write, callAppendHook checks the lease, and completes the record for the hook.
 func (c *Controller) callAppendHook(before bool, lease lifecycle.Lease, rec lifecycle.Record) error {
 	m, err := c.lockStore()
 	if err != nil {
@@ -223,7 +227,8 @@ func (c *Controller) storeRecord(lease lifecycle.Lease, rec lifecycle.Record) (l
 	return rec, nil
 }
 
-// encodeNextRecord checks the lease and returns rec with its line. The caller holds the store's lock.
+// encodeNextRecord checks the lease and returns rec with its line. The caller holds the store's
+// lock.
 func (c *Controller) encodeNextRecord(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, []byte, error) {
 	if c.store.targets[lease.Target] != (memTarget{c, lease}) {
 		return rec, nil, contract.LeaseLostError(lease)

@@ -23,7 +23,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// crashFS remembers the synced content of each file, and can simulate a power failure by going back to it.
+// crashFS remembers the synced content of each file, and can simulate a power failure by going back
+// to it.
 type crashFS struct {
 	journal.FS
 	mu     sync.Mutex
@@ -129,7 +130,9 @@ func TestMutantTornTailAccepted(t *testing.T) {
 				return nil
 			}}
 		}
-		plan := &lifecycle.Plan{ID: "run-1", Kind: "test", Target: "node", Steps: []lifecycle.Step{step("a"), step("b"), step("c")}}
+		plan := &lifecycle.Plan{
+			ID: "run-1", Kind: "test", Target: "node", Steps: []lifecycle.Step{step("a"), step("b"), step("c")},
+		}
 		j := journal.NewDir(dir)
 		err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(j), lifecycle.WithStop(stop))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
@@ -140,9 +143,10 @@ func TestMutantTornTailAccepted(t *testing.T) {
 		require.NotEqual(t, text, damaged)
 		require.NoError(t, os.WriteFile(file, damaged, 0o600))
 		calls = []string{"resumed", "again"}
-		err = lifecycle.Resume(t.Context(), "run-1", func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-			return plan, nil
-		}, lifecycle.WithJournal(j))
+		err = lifecycle.Resume(t.Context(), "run-1",
+			func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+				return plan, nil
+			}, lifecycle.WithJournal(j))
 		return err == nil && !slices.Contains(calls, "c")
 	}
 	require.False(t, breached(""), "a damaged result is refused")

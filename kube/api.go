@@ -9,12 +9,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// API is the part of the Kubernetes API that this package uses. Package kube/kubeclient implements it for real clusters.
-// Implementations are safe for concurrent use.
+// API is the part of the Kubernetes API that this package uses. Package kube/kubeclient implements
+// it for real clusters. Implementations are safe for concurrent use.
 //
-// Kinds of errors: NotFound for a missing object; Conflict when the object has another UID or a newer version; Unauthenticated
-// and Denied; Invalid for requests that the server calls invalid; Unavailable when the server cannot be reached or is busy; and
-// Unknown for a write whose answer was lost.
+// Kinds of errors: NotFound for a missing object; Conflict when the object has another UID or a
+// newer version; Unauthenticated and Denied; Invalid for requests that the server calls invalid;
+// Unavailable when the server cannot be reached or is busy; and Unknown for a write whose answer
+// was lost.
 type API interface {
 	Nodes
 	Pods
@@ -28,11 +29,11 @@ type Nodes interface {
 	Node(ctx context.Context, name string) (Node, error)
 	// Nodes returns all nodes, in the order of their names.
 	Nodes(ctx context.Context) ([]Node, error)
-	// PatchNode changes a node, as [FieldManager], and returns the changed node. Conflict: the node's version is no longer
-	// p.Version.
+	// PatchNode changes a node, as [FieldManager], and returns the changed node. Conflict: the
+	// node's version is no longer p.Version.
 	PatchNode(ctx context.Context, name string, p NodePatch) (Node, error)
-	// DeleteNode removes the Node object with that name and UID. NotFound: there is no node of that name. Conflict: the node has
-	// another UID.
+	// DeleteNode removes the Node object with that name and UID. NotFound: there is no node of that
+	// name. Conflict: the node has another UID.
 	DeleteNode(ctx context.Context, name, uid string) error
 }
 
@@ -40,28 +41,32 @@ type Nodes interface {
 type Pods interface {
 	// Pods returns the current pods that match the query, and the resource version of the list.
 	Pods(ctx context.Context, q PodQuery) (PodList, error)
-	// WatchPods calls on for each change after version, in order, from one goroutine. WatchPods returns an error when ctx has
-	// ended, on's error, a [GoneError] when the server no longer knows the version, and nil when the server ends the watch. After
-	// nil, list the pods again.
+	// WatchPods calls on for each change after version, in order, from one goroutine. WatchPods
+	// returns an error when ctx has ended, on's error, a [GoneError] when the server no longer
+	// knows the version, and nil when the server ends the watch. After nil, list the pods again.
 	WatchPods(ctx context.Context, q PodQuery, version string, on func(PodChange) error) error
-	// Evict requests the eviction of the pod with that UID (pods/eviction). A nil grace means the pod's own grace period. After a
-	// nil error, the pod has yet to end. A refusal because of disruption budgets is a [BlockedError].
+	// Evict requests the eviction of the pod with that UID (pods/eviction). A nil grace means the
+	// pod's own grace period. After a nil error, the pod has yet to end. A refusal because of
+	// disruption budgets is a [BlockedError].
 	Evict(ctx context.Context, p PodRef, grace *time.Duration) error
-	// DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0 removes the object even if its
-	// containers still run.
+	// DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0
+	// removes the object even if its containers still run.
 	DeletePod(ctx context.Context, p PodRef, grace *time.Duration) error
 	// Budgets returns the disruption budgets of a namespace; "" means all namespaces.
 	Budgets(ctx context.Context, namespace string) ([]Budget, error)
 }
 
-// Objects is the part of [API] that reads all other objects: ConfigMaps, Secrets, Endpoints and custom resources.
+// Objects is the part of [API] that reads all other objects: ConfigMaps, Secrets, Endpoints and
+// custom resources.
 type Objects interface {
-	// Objects returns the objects that match the query. If the query has a Name and there is no such object, the error is
-	// NotFound. A resource that the server does not serve is NotFound too.
+	// Objects returns the objects that match the query. If the query has a Name and there is no
+	// such object, the error is NotFound. A resource that the server does not serve is NotFound
+	// too.
 	Objects(ctx context.Context, q ObjectQuery) ([]Object, error)
 }
 
-// ObjectWriter is the part of [API] that creates and deletes objects other than nodes and pods. The query names one object; its Labels are ignored.
+// ObjectWriter is the part of [API] that creates and deletes objects other than nodes and pods. The
+// query names one object; its Labels are ignored.
 type ObjectWriter interface {
 	// CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
 	CreateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
@@ -70,7 +75,8 @@ type ObjectWriter interface {
 	DeleteObject(ctx context.Context, q ObjectQuery, uid string) error
 }
 
-// Meta is the metadata of an object (Kubernetes API conventions, "Metadata"). Do not change its maps and slices.
+// Meta is the metadata of an object (Kubernetes API conventions, "Metadata"). Do not change its
+// maps and slices.
 type Meta struct {
 	Namespace   string // empty for cluster-scoped objects, such as nodes
 	Name        string
@@ -104,8 +110,9 @@ func (m Meta) ControlledBy() *Owner {
 type Node struct {
 	Meta
 	Unschedulable bool // cordoned
-	// CordonManager is the client that cordoned the node (metadata.managedFields, of spec.unschedulable). This module is
-	// [FieldManager]. "" means that the node is not cordoned, or the client is unknown.
+	// CordonManager is the client that cordoned the node (metadata.managedFields, of
+	// spec.unschedulable). This module is [FieldManager]. "" means that the node is not cordoned,
+	// or the client is unknown.
 	CordonManager  string
 	CordonedAt     time.Time // when CordonManager cordoned the node
 	Taints         []Taint
@@ -116,8 +123,8 @@ type Node struct {
 	Volumes        []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"
 }
 
-// FieldManager is the name of this module as a client of the API server (Kubernetes concepts, "Server-Side Apply", field
-// management).
+// FieldManager is the name of this module as a client of the API server (Kubernetes concepts,
+// "Server-Side Apply", field management).
 const FieldManager = "lifecycle"
 
 // Taint is a taint of a node.
@@ -145,7 +152,8 @@ func isReadyConditionTrue(conditions []Condition) (ok bool, why string) {
 
 // NodePatch is a change of a node. Fields that are nil or absent stay unchanged.
 type NodePatch struct {
-	Version       string             // expected resourceVersion; Conflict if the node has changed since. Empty means any.
+	// expected resourceVersion; Conflict if the node has changed since. Empty means any.
+	Version       string
 	Unschedulable *bool              // cordon, uncordon
 	Labels        map[string]*string // nil removes
 	Annotations   map[string]*string // nil removes
@@ -173,8 +181,8 @@ type Pod struct {
 	Claims      []string // names of its PersistentVolumeClaims
 	Containers  []Container
 	GracePeriod time.Duration // terminationGracePeriodSeconds
-	// ToleratesCordon reports whether the scheduler may bind the pod to a cordoned node (it tolerates
-	// node.kubernetes.io/unschedulable).
+	// ToleratesCordon reports whether the scheduler may bind the pod to a cordoned node (it
+	// tolerates node.kubernetes.io/unschedulable).
 	ToleratesCordon bool
 }
 
@@ -228,7 +236,8 @@ type PodChange struct {
 type Budget struct {
 	Meta
 	Selector *Selector // nil selects no pods
-	// AlwaysEvictUnhealthy permits the eviction of pods that are not ready, whatever the budget allows (unhealthyPodEvictionPolicy).
+	// AlwaysEvictUnhealthy permits the eviction of pods that are not ready, whatever the budget
+	// allows (unhealthyPodEvictionPolicy).
 	AlwaysEvictUnhealthy bool
 	Allowed              int // disruptionsAllowed
 	Healthy              int // currentHealthy
@@ -265,8 +274,9 @@ type ObjectQuery struct {
 	Labels         string
 }
 
-// BlockedError is the server's refusal to evict a pod because of disruption budgets: 429 with the cause DisruptionBudget,
-// or 500 when more than one budget covers the pod. Its kind is Precondition.
+// BlockedError is the server's refusal to evict a pod because of disruption budgets: 429 with the
+// cause DisruptionBudget, or 500 when more than one budget covers the pod. Its kind is
+// Precondition.
 type BlockedError struct {
 	Pod        PodRef
 	Message    string        // the server's message
@@ -278,7 +288,8 @@ func (e *BlockedError) Unwrap() error { return lifecycle.Precondition }
 
 func (e *BlockedError) Error() string { return "cannot evict " + e.Pod.String() + ": " + e.Message }
 
-// GoneError reports that the resource version at which a watch should start has expired (HTTP 410). List the pods again.
+// GoneError reports that the resource version at which a watch should start has expired (HTTP 410).
+// List the pods again.
 type GoneError struct{ Version string }
 
 func (e *GoneError) Error() string {

@@ -14,7 +14,8 @@ import (
 // extraGrace is added to a pod's grace period before the pod counts as a blocker.
 const extraGrace = 30 * time.Second
 
-// StuckError is the cause of a Timeout or Canceled error of [Drain]. It names the pods that were left on the node, and why.
+// StuckError is the cause of a Timeout or Canceled error of [Drain]. It names the pods that were
+// left on the node, and why.
 type StuckError struct {
 	Node     string
 	Blockers []Blocker
@@ -51,7 +52,8 @@ func (d *drainer) remainingPodsError(ctx context.Context) error {
 	return kind.Errorf("stopped before the node was empty (%w): %w", ctx.Err(), e)
 }
 
-// describeBlocker describes what a pod is waiting for, and reports whether the pod blocks the drain.
+// describeBlocker describes what a pod is waiting for, and reports whether the pod blocks the
+// drain.
 func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 	b = Blocker{Pod: t.pod.Ref(), Owner: controllerName(t.pod), Since: t.since}
 	blocked := (*BlockedError)(nil)
@@ -81,7 +83,8 @@ func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) 
 	list := toBudgetStatuses(budgetsForPod(known.list, t.pod))
 	switch {
 	case known.err != nil:
-		return fmt.Sprintf("the eviction is refused: %s (the budgets cannot be read: %v)", refusal.Message, known.err), list
+		return fmt.Sprintf("the eviction is refused: %s (the budgets cannot be read: %v)", refusal.Message,
+			known.err), list
 	case len(list) > 1:
 		return describeOverlappingBudgets(list), list
 	case len(list) == 1:
@@ -99,13 +102,16 @@ func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool)
 	case !late:
 		return fmt.Sprintf("the pod is ending, within its grace period of %v", grace), false
 	case len(t.pod.Finalizers) > 0:
-		return fmt.Sprintf("the pod's finalizers are not done (%s): find out what they wait for", strings.Join(t.pod.Finalizers, ", ")), true
+		return fmt.Sprintf("the pod's finalizers are not done (%s): find out what they wait for",
+			strings.Join(t.pod.Finalizers, ", ")), true
 	case d.notReady != "" && d.proofErr == nil:
 		return "the machine is off, and the pod is about to be removed", true
 	case d.notReady != "":
-		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has ended (%s), and %v", d.notReady, d.proofErr), true
+		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has ended (%s), and %v", d.notReady,
+			d.proofErr), true
 	}
-	return fmt.Sprintf("the pod has not ended, although its grace period of %v is over: check its containers and the node's kubelet", grace), true
+	return fmt.Sprintf("the pod has not ended, although its grace period of %v is over: check its containers and the "+
+		"node's kubelet", grace), true
 }
 
 // gracePeriodOf returns the pod's grace period.
@@ -133,7 +139,8 @@ type budgetList struct {
 	err  error
 }
 
-// retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods, and schedules as many evictions as the budgets allow now.
+// retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods, and schedules as
+// many evictions as the budgets allow now.
 func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
 	blocked := map[string][]*podEviction{}
 	for _, t := range d.order {
@@ -178,12 +185,15 @@ func clearBackoffWithinBudget(budgets []Budget, blocked []*podEviction) {
 	}
 }
 
-// scheduleForceDeleteIfOff checks whether the node's kubelet is alive when pods do not terminate. If the kubelet is dead and the machine is proven to be off, the pods are scheduled for forced deletion.
+// scheduleForceDeleteIfOff checks whether the node's kubelet is alive when pods do not terminate.
+// If the kubelet is dead and the machine is proven to be off, the pods are scheduled for forced
+// deletion.
 func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 	var ending []*podEviction
 	late := false
 	for _, t := range d.order {
-		if t.state == stateTerminating && t.terminating && t.method != methodForceDelete && time.Since(t.since) >= d.poll {
+		if t.state == stateTerminating && t.terminating && t.method != methodForceDelete &&
+			time.Since(t.since) >= d.poll {
 			ending = append(ending, t)
 			late = late || time.Since(t.since) > d.gracePeriodOf(t)+extraGrace
 		}

@@ -12,7 +12,9 @@ type BudgetStatus struct {
 	Healthy  int    `json:"healthy"`  // healthy pods
 	Desired  int    `json:"desired"`  // minimum of healthy pods
 	Expected int    `json:"expected"` // pods that the budget covers
-	// NeverAllows reports that the budget allows no disruption even when all its pods are healthy. A drain still waits, because operators such as Longhorn and CloudNativePG lift their budgets when they see the cordon.
+	// NeverAllows reports that the budget allows no disruption even when all its pods are healthy.
+	// A drain still waits, because operators such as Longhorn and CloudNativePG lift their budgets
+	// when they see the cordon.
 	NeverAllows bool `json:"never,omitempty"`
 }
 
@@ -26,13 +28,15 @@ func (b Budget) toStatus() BudgetStatus {
 // String returns the budget's numbers in words.
 func (b BudgetStatus) String() string {
 	if b.NeverAllows {
-		return fmt.Sprintf("budget %s never allows a disruption: it needs %d healthy of %d pods", b.Name, b.Desired, b.Expected)
+		return fmt.Sprintf("budget %s never allows a disruption: it needs %d healthy of %d pods", b.Name,
+			b.Desired, b.Expected)
 	}
-	return fmt.Sprintf("budget %s allows %d now: it needs %d healthy of %d pods and has %d", b.Name, b.Allowed, b.Desired, b.Expected, b.Healthy)
+	return fmt.Sprintf("budget %s allows %d now: it needs %d healthy of %d pods and has %d", b.Name, b.Allowed,
+		b.Desired, b.Expected, b.Healthy)
 }
 
-// budgetsForPod returns the budgets that the server checks before it evicts the pod. For a pod that is pending or has finished, the
-// server checks none (pods/eviction).
+// budgetsForPod returns the budgets that the server checks before it evicts the pod. For a pod that
+// is pending or has finished, the server checks none (pods/eviction).
 func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 	if pod.IsFinished() || pod.Phase == Pending {
 		return nil
@@ -46,8 +50,9 @@ func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 	return list
 }
 
-// evictionCountsAgainstBudget reports whether evicting the pod uses one of the disruptions that the budget allows. A pod that is not ready uses none
-// while enough others are ready, or if the budget's unhealthyPodEvictionPolicy is AlwaysAllow.
+// evictionCountsAgainstBudget reports whether evicting the pod uses one of the disruptions that the
+// budget allows. A pod that is not ready uses none while enough others are ready, or if the
+// budget's unhealthyPodEvictionPolicy is AlwaysAllow.
 func (b Budget) evictionCountsAgainstBudget(pod Pod) bool {
 	ready, _ := pod.Ready()
 	return ready || !b.AlwaysEvictUnhealthy && (b.Healthy < b.Desired || b.Desired == 0)
@@ -67,10 +72,12 @@ func describeOverlappingBudgets(budgets []BudgetStatus) string {
 	for _, b := range budgets {
 		names = append(names, b.Name)
 	}
-	return fmt.Sprintf("budgets %s cover the same pod, so the server refuses every eviction: change their selectors", strings.Join(names, " and "))
+	return fmt.Sprintf("budgets %s cover the same pod, so the server refuses every eviction: change their selectors",
+		strings.Join(names, " and "))
 }
 
-// describeWithAdvice describes the budget. For a budget that never allows a disruption, the text includes the remedy.
+// describeWithAdvice describes the budget. For a budget that never allows a disruption, the text
+// includes the remedy.
 func (b BudgetStatus) describeWithAdvice() string {
 	if b.NeverAllows {
 		return b.String() + "; change the budget, add replicas, or give the namespace the rule delete with a reason"

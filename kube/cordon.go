@@ -9,17 +9,19 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// cordonAnnotation records who cordoned a node: the owner, a space, and the epoch of the run's driver.
+// cordonAnnotation records who cordoned a node: the owner, a space, and the epoch of the run's
+// driver.
 const cordonAnnotation = "lifecycle.ncnkit.io/cordoned-by"
 
 // adminOwner is the owner of a cordon without our annotation.
 const adminOwner = "an administrator"
 
-// Cordon marks a node as unschedulable, and records the owner of the cordon in the annotation lifecycle.ncnkit.io/cordoned-by. If
-// somebody else has cordoned the node, Cordon changes nothing, and returns nil. Options: [WithOwner], [WithTimeout], [WithPollInterval].
+// Cordon marks a node as unschedulable, and records the owner of the cordon in the annotation
+// lifecycle.ncnkit.io/cordoned-by. If somebody else has cordoned the node, Cordon changes nothing,
+// and returns nil. Options: [WithOwner], [WithTimeout], [WithPollInterval].
 //
-// Errors: Conflict when a later driver of the same run has cordoned the node, NotFound for an unknown node, Timeout when the
-// server could not be reached, and those of the API.
+// Errors: Conflict when a later driver of the same run has cordoned the node, NotFound for an
+// unknown node, Timeout when the server could not be reached, and those of the API.
 func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Cordon"
 	if err := validateAPIAndNodeName(op, api, node); err != nil {
@@ -49,8 +51,9 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Nod
 	return now, did, err
 }
 
-// Uncordon undoes a cordon that [Cordon] made for the same owner. The cordon of anybody else is kept, and Uncordon returns nil,
-// as for a node that does not exist. Options are those of Cordon and [UncordonAnyOwner]; errors are those of Cordon.
+// Uncordon undoes a cordon that [Cordon] made for the same owner. The cordon of anybody else is
+// kept, and Uncordon returns nil, as for a node that does not exist. Options are those of Cordon
+// and [UncordonAnyOwner]; errors are those of Cordon.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Uncordon"
 	if err := validateAPIAndNodeName(op, api, node); err != nil {
@@ -86,7 +89,8 @@ type cordonMark struct {
 	epoch int64 // 0 outside a run; foreignEpoch when [Cordon] did not write the annotation
 }
 
-// foreignEpoch is the epoch of an annotation that [Cordon] did not write. The owner is then the whole text, and matches no run.
+// foreignEpoch is the epoch of an annotation that [Cordon] did not write. The owner is then the
+// whole text, and matches no run.
 const foreignEpoch = -1
 
 func (m cordonMark) String() string {
@@ -96,8 +100,8 @@ func (m cordonMark) String() string {
 	return m.owner + " " + strconv.FormatInt(m.epoch, 10)
 }
 
-// cordonMarkOf reads the annotation. A cordon by another client has no mark, even if the annotation of an earlier cordon is left:
-// kubectl uncordon does not remove the annotation.
+// cordonMarkOf reads the annotation. A cordon by another client has no mark, even if the annotation
+// of an earlier cordon is left: kubectl uncordon does not remove the annotation.
 func cordonMarkOf(n Node) (cordonMark, bool) {
 	text, ok := n.Annotations[cordonAnnotation]
 	if !ok || n.Unschedulable && n.CordonManager != "" && n.CordonManager != FieldManager {
@@ -118,7 +122,8 @@ func parseCordonMark(text string) cordonMark {
 	return cordonMark{text, foreignEpoch}
 }
 
-// CordonedBy returns the owner that [Cordon] recorded, or "" when the node is not cordoned, or was cordoned without this package.
+// CordonedBy returns the owner that [Cordon] recorded, or "" when the node is not cordoned, or was
+// cordoned without this package.
 func CordonedBy(n Node) string {
 	if m, ok := cordonMarkOf(n); ok && m.epoch != foreignEpoch && n.Unschedulable {
 		return m.owner
@@ -126,7 +131,8 @@ func CordonedBy(n Node) string {
 	return ""
 }
 
-// CordonedOutsideRun reports whether [Cordon] or [Drain] cordoned the node outside a run and without [WithOwner]. Such a cordon has the default owner.
+// CordonedOutsideRun reports whether [Cordon] or [Drain] cordoned the node outside a run and
+// without [WithOwner]. Such a cordon has the default owner.
 func CordonedOutsideRun(n Node) bool {
 	m, ok := cordonMarkOf(n)
 	return ok && n.Unschedulable && m == cordonMark{owner: defaultOwner}
@@ -148,11 +154,13 @@ func cordonOwnerName(n Node) string {
 
 func (o options) ownsCordon(m cordonMark) bool { return m.epoch != foreignEpoch && m.owner == o.owner }
 
-// isCordonedByNewerEpoch reports whether a later driver of this run wrote the mark. Outside a run there is no epoch, so the result is false.
+// isCordonedByNewerEpoch reports whether a later driver of this run wrote the mark. Outside a run
+// there is no epoch, so the result is false.
 func (o options) isCordonedByNewerEpoch(m cordonMark) bool {
 	return o.ownsCordon(m) && o.epoch > 0 && m.epoch > o.epoch
 }
 
 func (o options) newerEpochConflictError(m cordonMark) error {
-	return lifecycle.Conflict.Errorf("a later driver of %s has marked the node (epoch %d, ours is %d); nothing was changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
+	return lifecycle.Conflict.Errorf("a later driver of %s has marked the node (epoch %d, ours is %d); nothing was "+
+		"changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
 }

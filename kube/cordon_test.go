@@ -34,19 +34,30 @@ func TestCordonAndUncordon(t *testing.T) {
 		run                          bool
 		cordonErr, uncordonErr       lifecycle.Kind
 	}{
-		"free":                     {before: state{}, cordoned: state{true, "lifecycle 0"}},
-		"free, in a run":           {before: state{}, cordoned: state{true, "r-1 1"}, run: true},
-		"an administrator's":       {before: state{true, ""}, cordoned: state{true, ""}, uncordoned: state{true, ""}},
-		"another run's":            {before: state{true, "r-2 7"}, cordoned: state{true, "r-2 7"}, uncordoned: state{true, "r-2 7"}, run: true},
+		"free":               {before: state{}, cordoned: state{true, "lifecycle 0"}},
+		"free, in a run":     {before: state{}, cordoned: state{true, "r-1 1"}, run: true},
+		"an administrator's": {before: state{true, ""}, cordoned: state{true, ""}, uncordoned: state{true, ""}},
+		"another run's": {
+			before: state{true, "r-2 7"}, cordoned: state{true, "r-2 7"}, uncordoned: state{true, "r-2 7"}, run: true,
+		},
 		"ours":                     {before: state{true, "r-1 1"}, cordoned: state{true, "r-1 1"}, run: true},
 		"ours of an earlier epoch": {before: state{true, "r-1 0"}, cordoned: state{true, "r-1 1"}, run: true},
-		"ours of a later epoch": {before: state{true, "r-1 2"}, cordoned: state{true, "r-1 2"}, uncordoned: state{true, "r-1 2"}, run: true,
+		"ours of a later epoch": {before: state{true, "r-1 2"}, cordoned: state{true, "r-1 2"},
+			uncordoned: state{true, "r-1 2"}, run: true,
 			cordonErr: lifecycle.Conflict, uncordonErr: lifecycle.Conflict},
-		"a stale mark of another":    {before: state{false, "r-2 7"}, cordoned: state{true, "r-1 1"}, uncordoned: state{false, "r-2 7"}, run: true},
-		"a stale mark of ours":       {before: state{false, "r-1 0"}, cordoned: state{true, "r-1 1"}, run: true},
-		"no mark of this program":    {before: state{true, "somebody"}, cordoned: state{true, "somebody"}, uncordoned: state{true, "somebody"}},
-		"our name, without an epoch": {before: state{true, "r-1"}, cordoned: state{true, "r-1"}, uncordoned: state{true, "r-1"}, run: true},
-		"a mark without an owner":    {before: state{true, " 3"}, cordoned: state{true, " 3"}, uncordoned: state{true, " 3"}},
+		"a stale mark of another": {
+			before: state{false, "r-2 7"}, cordoned: state{true, "r-1 1"}, uncordoned: state{false, "r-2 7"}, run: true,
+		},
+		"a stale mark of ours": {before: state{false, "r-1 0"}, cordoned: state{true, "r-1 1"}, run: true},
+		"no mark of this program": {
+			before: state{true, "somebody"}, cordoned: state{true, "somebody"}, uncordoned: state{true, "somebody"},
+		},
+		"our name, without an epoch": {
+			before: state{true, "r-1"}, cordoned: state{true, "r-1"}, uncordoned: state{true, "r-1"}, run: true,
+		},
+		"a mark without an owner": {
+			before: state{true, " 3"}, cordoned: state{true, " 3"}, uncordoned: state{true, " 3"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			call := func(verb func(context.Context, kube.API, string, ...kube.Option) error) (state, int, error) {
@@ -88,7 +99,8 @@ func TestUncordonByHand(t *testing.T) {
 	assertCordoned(t, c, false)
 }
 
-// When somebody uncordons a node and cordons it again with kubectl, our annotation is left, but the cordon is theirs.
+// When somebody uncordons a node and cordons it again with kubectl, our annotation is left, but the
+// cordon is theirs.
 func TestStaleMarkDoesNotClaimForeignCordon(t *testing.T) {
 	c := newStubAPI()
 	require.NoError(t, kube.Cordon(t.Context(), c, here))
@@ -103,7 +115,9 @@ func TestStaleMarkDoesNotClaimForeignCordon(t *testing.T) {
 
 // UncordonAnyOwner undoes only cordons that this package made.
 func TestUncordonForAnyOwner(t *testing.T) {
-	for mark, want := range map[string]string{"": "", "somebody": "", " 3": "", "r-2 7": "r-2", "root@ncn-m001 pid 7 0": "root@ncn-m001 pid 7"} {
+	for mark, want := range map[string]string{
+		"": "", "somebody": "", " 3": "", "r-2 7": "r-2", "root@ncn-m001 pid 7 0": "root@ncn-m001 pid 7",
+	} {
 		c := newStubAPI()
 		n := c.nodes[here]
 		require.Empty(t, kube.CordonedBy(*n))
@@ -112,7 +126,9 @@ func TestUncordonForAnyOwner(t *testing.T) {
 			n.Annotations = map[string]string{markName: mark}
 		}
 		require.Equal(t, want, kube.CordonedBy(*n), mark)
-		require.NoError(t, runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.UncordonAnyOwner()) }))
+		require.NoError(t, runAsStep(t, func(ctx context.Context) error {
+			return kube.Uncordon(ctx, c, here, kube.UncordonAnyOwner())
+		}))
 		require.Equal(t, want == "", c.getNode(here).Unschedulable, mark)
 	}
 	c := newStubAPI()
@@ -232,7 +248,9 @@ func TestWaitReady(t *testing.T) {
 			})
 		})
 		time.AfterFunc(20*time.Second, func() { c.withLock(func() { c.before = nil }) })
-		time.AfterFunc(30*time.Second, func() { c.withLock(func() { c.nodes[here].Conditions = readyCondition("True") }) })
+		time.AfterFunc(30*time.Second, func() {
+			c.withLock(func() { c.nodes[here].Conditions = readyCondition("True") })
+		})
 		began := time.Now()
 		err := kube.WaitReady(t.Context(), c, here, kube.WithTimeout(5*time.Second))
 		require.ErrorIs(t, err, lifecycle.Timeout)

@@ -13,8 +13,8 @@ import (
 type SecretRef struct {
 	Namespace, Name string // namespace and name of the Secret
 
-	// Password and Username are keys of its data. Empty means "password" and "username", the keys of a Secret of type
-	// kubernetes.io/basic-auth.
+	// Password and Username are keys of its data. Empty means "password" and "username", the keys
+	// of a Secret of type kubernetes.io/basic-auth.
 	Password, Username string
 	// User is the user name if the Secret contains none. If User is set, Username is ignored.
 	User string
@@ -26,11 +26,13 @@ type SecretRef struct {
 //		"admin-client": {Namespace: "default", Name: "admin-client-auth", Username: "client-id", Password: "client-secret"},
 //	})
 //
-// Each call of Credential reads the Secret, so that a rotated password is used at once. The value is not trimmed: a line feed at
-// the end is part of the password. SecretCredentials is safe for concurrent use.
+// Each call of Credential reads the Secret, so that a rotated password is used at once. The value
+// is not trimmed: a line feed at the end is part of the password. SecretCredentials is safe for
+// concurrent use.
 //
-// The cluster role of package kube/kubeclient does not include the right to read Secrets, because it would apply to every Secret
-// of the cluster. Grant the right for the single Secrets, in each of their namespaces:
+// The cluster role of package kube/kubeclient does not include the right to read Secrets, because
+// it would apply to every Secret of the cluster. Grant the right for the single Secrets, in each of
+// their namespaces:
 //
 //	kind: Role
 //	apiVersion: rbac.authorization.k8s.io/v1
@@ -43,14 +45,15 @@ type SecretCredentials struct {
 
 var _ lifecycle.Credentials = (*SecretCredentials)(nil)
 
-// NewSecretCredentials returns the credentials in refs, and does no I/O. With a nil api, or a reference without namespace or
-// name, Credential returns Invalid.
+// NewSecretCredentials returns the credentials in refs, and does no I/O. With a nil api, or a
+// reference without namespace or name, Credential returns Invalid.
 func NewSecretCredentials(api Objects, refs map[string]SecretRef) *SecretCredentials {
 	return &SecretCredentials{api: api, refs: maps.Clone(refs)}
 }
 
-// Credential returns the credential of that name. Kinds: NotFound for an unknown name, a missing Secret, and a Secret without the
-// keys; Denied without the right to read the Secret; Invalid for malformed data; and those of the API.
+// Credential returns the credential of that name. Kinds: NotFound for an unknown name, a missing
+// Secret, and a Secret without the keys; Denied without the right to read the Secret; Invalid for
+// malformed data; and those of the API.
 func (s *SecretCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.readCredential(ctx, name)
 	return cred, lifecycle.WrapOp(err, "kube.SecretCredentials.Credential")
@@ -62,19 +65,25 @@ func (s *SecretCredentials) readCredential(ctx context.Context, name string) (no
 	case s.api == nil:
 		return none, lifecycle.Invalid.Errorf("the kube.Objects is nil: set one, such as kubeclient.New(…)")
 	case !ok:
-		return none, lifecycle.NotFound.Errorf("no Secret is configured for the credential %.100q: add a SecretRef", name)
+		return none, lifecycle.NotFound.Errorf("no Secret is configured for the credential %.100q: add a SecretRef",
+			name)
 	case ref.Namespace == "" || ref.Name == "":
-		return none, lifecycle.Invalid.Errorf("the reference for %.100q lacks the namespace or the name of its Secret: correct it", name)
+		return none, lifecycle.Invalid.Errorf(
+			"the reference for %.100q lacks the namespace or the name of its Secret: correct it", name)
 	}
-	list, err := s.api.Objects(ctx, ObjectQuery{Version: "v1", Resource: "secrets", Namespace: ref.Namespace, Name: ref.Name})
+	list, err := s.api.Objects(ctx, ObjectQuery{
+		Version: "v1", Resource: "secrets", Namespace: ref.Namespace, Name: ref.Name,
+	})
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, lifecycle.Denied.Errorf("reading the Secret %s/%s is not permitted; grant the right to get it, by a Role in its namespace with that resourceName: %w", ref.Namespace, ref.Name, err)
+		return none, lifecycle.Denied.Errorf("reading the Secret %s/%s is not permitted; grant the right to get it, "+
+			"by a Role in its namespace with that resourceName: %w", ref.Namespace, ref.Name, err)
 	}
 	if err != nil {
 		return none, err
 	}
 	if len(list) != 1 || list[0].Namespace != ref.Namespace || list[0].Name != ref.Name {
-		return none, lifecycle.Internal.Errorf("the API returned the wrong object, or several, for the Secret %s/%s: check for a proxy in front of the API server", ref.Namespace, ref.Name)
+		return none, lifecycle.Internal.Errorf("the API returned the wrong object, or several, for the Secret %s/%s: "+
+			"check for a proxy in front of the API server", ref.Namespace, ref.Name)
 	}
 	return ref.decodeCredential(list[0].JSON)
 }
@@ -85,7 +94,8 @@ func (r SecretRef) decodeCredential(text []byte) (none lifecycle.Credential, err
 		Data map[string]string `json:"data"`
 	}
 	if json.Unmarshal(text, &secret) != nil {
-		return none, lifecycle.Invalid.Errorf("the response for the Secret %s/%s is malformed: check for a proxy in front of the API server", r.Namespace, r.Name)
+		return none, lifecycle.Invalid.Errorf("the response for the Secret %s/%s is malformed: check for a proxy in "+
+			"front of the API server", r.Namespace, r.Name)
 	}
 	value := func(key, usual string) (string, error) {
 		if key == "" {
@@ -94,9 +104,11 @@ func (r SecretRef) decodeCredential(text []byte) (none lifecycle.Credential, err
 		plain, err := base64.StdEncoding.DecodeString(secret.Data[key])
 		switch {
 		case err != nil:
-			return "", lifecycle.Invalid.Errorf("the key %q of the Secret %s/%s is not valid base64: write the Secret again", key, r.Namespace, r.Name)
+			return "", lifecycle.Invalid.Errorf(
+				"the key %q of the Secret %s/%s is not valid base64: write the Secret again", key, r.Namespace, r.Name)
 		case len(plain) == 0:
-			return "", lifecycle.NotFound.Errorf("the Secret %s/%s has no key %q: add it, or name another key", r.Namespace, r.Name, key)
+			return "", lifecycle.NotFound.Errorf("the Secret %s/%s has no key %q: add it, or name another key",
+				r.Namespace, r.Name, key)
 		}
 		return string(plain), nil
 	}

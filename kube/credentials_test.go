@@ -28,16 +28,21 @@ func secretJSON(data map[string]string) json.RawMessage {
 		encoded[key] = base64.StdEncoding.EncodeToString([]byte(value))
 	}
 	text, _ := json.Marshal(map[string]any{
-		"apiVersion": "v1", "kind": "Secret", "metadata": map[string]string{"name": "admin-client-auth", "namespace": "default"}, "data": encoded,
+		"apiVersion": "v1", "kind": "Secret",
+		"metadata": map[string]string{"name": "admin-client-auth", "namespace": "default"}, "data": encoded,
 	})
 	return text
 }
 
-var adminClient = kube.SecretRef{Namespace: "default", Name: "admin-client-auth", Username: "client-id", Password: "client-secret"}
+var adminClient = kube.SecretRef{
+	Namespace: "default", Name: "admin-client-auth", Username: "client-id", Password: "client-secret",
+}
 
 func TestSecretCredentials(t *testing.T) {
 	meta := kube.Meta{Namespace: "default", Name: "admin-client-auth"}
-	both := map[string]string{"client-id": "admin-client", "client-secret": "canary\n", "username": "root", "password": "canary2"}
+	both := map[string]string{
+		"client-id": "admin-client", "client-secret": "canary\n", "username": "root", "password": "canary2",
+	}
 	holds := func(text string) objectsFunc {
 		return func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: meta, JSON: []byte(text)}}, nil
@@ -58,27 +63,70 @@ func TestSecretCredentials(t *testing.T) {
 		secret string
 	}{
 		{name: "as they are", api: holds(good), ref: adminClient, user: "admin-client", secret: "canary\n"},
-		{name: "the usual keys", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "admin-client-auth"}, user: "root", secret: "canary2"},
-		{name: "a name of its own", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "admin-client-auth", User: "me", Username: "absent"}, user: "me", secret: "canary2"},
-		{name: "no such password", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "admin-client-auth", Password: "absent"}, kind: lifecycle.NotFound},
-		{name: "no such user", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "admin-client-auth", Username: "absent"}, kind: lifecycle.NotFound},
-		{name: "an empty password", api: holds(string(secretJSON(map[string]string{"username": "canary", "password": ""}))), ref: kube.SecretRef{Namespace: "default", Name: "admin-client-auth"}, kind: lifecycle.NotFound},
-		{name: "no data", api: holds(`{"kind":"Secret","stringData":{"client-id":"canary"}}`), ref: adminClient, kind: lifecycle.NotFound},
-		{name: "not base64", api: holds(`{"data":{"client-id":"canary-!","client-secret":"canary"}}`), ref: adminClient, kind: lifecycle.Invalid},
-		{name: "a number", api: holds(`{"data":{"client-id":7777,"client-secret":"canary"}}`), ref: adminClient, kind: lifecycle.Invalid},
+		{
+			name: "the usual keys", api: holds(good),
+			ref: kube.SecretRef{Namespace: "default", Name: "admin-client-auth"}, user: "root", secret: "canary2",
+		},
+		{
+			name: "a name of its own", api: holds(good), ref: kube.SecretRef{
+				Namespace: "default", Name: "admin-client-auth", User: "me", Username: "absent",
+			}, user: "me", secret: "canary2",
+		},
+		{
+			name: "no such password", api: holds(good), ref: kube.SecretRef{
+				Namespace: "default", Name: "admin-client-auth", Password: "absent",
+			}, kind: lifecycle.NotFound,
+		},
+		{
+			name: "no such user", api: holds(good), ref: kube.SecretRef{
+				Namespace: "default", Name: "admin-client-auth", Username: "absent",
+			}, kind: lifecycle.NotFound,
+		},
+		{
+			name: "an empty password",
+			api:  holds(string(secretJSON(map[string]string{"username": "canary", "password": ""}))),
+			ref:  kube.SecretRef{Namespace: "default", Name: "admin-client-auth"}, kind: lifecycle.NotFound,
+		},
+		{
+			name: "no data", api: holds(`{"kind":"Secret","stringData":{"client-id":"canary"}}`), ref: adminClient,
+			kind: lifecycle.NotFound,
+		},
+		{
+			name: "not base64", api: holds(`{"data":{"client-id":"canary-!","client-secret":"canary"}}`),
+			ref: adminClient, kind: lifecycle.Invalid,
+		},
+		{
+			name: "a number", api: holds(`{"data":{"client-id":7777,"client-secret":"canary"}}`), ref: adminClient,
+			kind: lifecycle.Invalid,
+		},
 		{name: "a list", api: holds(`{"data":["canary"]}`), ref: adminClient, kind: lifecycle.Invalid},
 		{name: "no JSON", api: holds(`canary`), ref: adminClient, kind: lifecycle.Invalid},
 		{name: "not there", api: fails(lifecycle.NotFound), ref: adminClient, kind: lifecycle.NotFound},
 		{name: "not for us", api: fails(lifecycle.Denied), ref: adminClient, kind: lifecycle.Denied},
 		{name: "away", api: fails(lifecycle.Unavailable), ref: adminClient, kind: lifecycle.Unavailable},
-		{name: "nothing", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }), ref: adminClient, kind: lifecycle.Internal},
-		{name: "another", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "other"}, kind: lifecycle.Internal},
-		{name: "one of another namespace", api: holds(good), ref: kube.SecretRef{Namespace: "other", Name: "admin-client-auth"}, kind: lifecycle.Internal},
+		{
+			name: "nothing", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }),
+			ref: adminClient, kind: lifecycle.Internal,
+		},
+		{
+			name: "another", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "other"},
+			kind: lifecycle.Internal,
+		},
+		{
+			name: "one of another namespace", api: holds(good),
+			ref: kube.SecretRef{Namespace: "other", Name: "admin-client-auth"}, kind: lifecycle.Internal,
+		},
 		{name: "two", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: meta, JSON: []byte(good)}, {Meta: meta, JSON: []byte(good)}}, nil
 		}), ref: adminClient, kind: lifecycle.Internal},
-		{name: "no name: not all of them", api: holds(good), ref: kube.SecretRef{Namespace: "default"}, kind: lifecycle.Invalid},
-		{name: "no namespace", api: holds(good), ref: kube.SecretRef{Name: "admin-client-auth"}, kind: lifecycle.Invalid},
+		{
+			name: "no name: not all of them", api: holds(good), ref: kube.SecretRef{Namespace: "default"},
+			kind: lifecycle.Invalid,
+		},
+		{
+			name: "no namespace", api: holds(good), ref: kube.SecretRef{Name: "admin-client-auth"},
+			kind: lifecycle.Invalid,
+		},
 		{name: "no API", ref: adminClient, kind: lifecycle.Invalid},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -105,7 +153,9 @@ func TestSecretCredentials(t *testing.T) {
 	require.Empty(t, asked)
 	_, err = creds.Credential(t.Context(), "admin-client")
 	require.NoError(t, err)
-	require.Empty(t, cmp.Diff([]kube.ObjectQuery{{Version: "v1", Resource: "secrets", Namespace: "default", Name: "admin-client-auth"}}, asked))
+	require.Empty(t, cmp.Diff([]kube.ObjectQuery{
+		{Version: "v1", Resource: "secrets", Namespace: "default", Name: "admin-client-auth"},
+	}, asked))
 }
 
 // For any answer of the API, Credential returns an error, or a password from the answer.
@@ -130,7 +180,9 @@ func FuzzSecretCredentials(f *testing.F) {
 
 func ExampleNewSecretCredentials() {
 	world := fakes.New(fakes.Layout{Masters: 1})
-	_ = world.Kubernetes().SetObject(kube.Object{JSON: secretJSON(map[string]string{"client-id": "admin-client", "client-secret": "s3cr3t"})})
+	_ = world.Kubernetes().SetObject(kube.Object{
+		JSON: secretJSON(map[string]string{"client-id": "admin-client", "client-secret": "s3cr3t"}),
+	})
 	creds := kube.NewSecretCredentials(world.Kube(), map[string]kube.SecretRef{"admin-client": adminClient})
 	cred, err := creds.Credential(context.Background(), "admin-client")
 	fmt.Println(cred.Username, cred.Password, err)

@@ -1,5 +1,6 @@
-// Package kube takes nodes out of service in a Kubernetes cluster, and returns them: cordon, drain and uncordon. For a node that
-// is rebuilt, the package removes the Node object, and restores its labels, annotations and taints when the node registers again.
+// Package kube takes nodes out of service in a Kubernetes cluster, and returns them: cordon, drain
+// and uncordon. For a node that is rebuilt, the package removes the Node object, and restores its
+// labels, annotations and taints when the node registers again.
 //
 //	api := kubeclient.New(clientset) // or the fake of package fakes
 //
@@ -28,11 +29,12 @@
 //	without a controller                 refused, unless its namespace has the rule delete
 //	any other                            evicted
 //
-// Some pods tolerate a cordon. When a controller has started such a pod on the node since the cordon, the pod stays, because it
-// would only be started again.
+// Some pods tolerate a cordon. When a controller has started such a pod on the node since the
+// cordon, the pod stays, because it would only be started again.
 //
-// When a pod is refused, the drain does not begin, and nothing is changed. When such a pod appears during the drain, for example
-// from kubectl debug, it blocks the drain until it has finished or somebody has deleted it.
+// When a pod is refused, the drain does not begin, and nothing is changed. When such a pod appears
+// during the drain, for example from kubectl debug, it blocks the drain until it has finished or
+// somebody has deleted it.
 //
 // # How a drain handles responses to evictions
 //
@@ -46,26 +48,32 @@
 //	response lost (Unknown)             check a live list; retry if it shows no effect
 //	Denied, Unauthenticated, Invalid    fail the drain
 //
-// A pod that has not ended 30 seconds after its grace period is reported as a blocker, with the reason, such as its finalizers or
-// a node that is not ready. Pod objects are removed by force in one case only: the pod is terminating, the node is not ready, and
-// [WithPowerOffProof] proves that its machine is off. Without proof, the containers might still be running, and a StatefulSet would start
-// a duplicate. With [SkipStrandedPods], the drain leaves such pods behind instead of waiting.
+// A pod that has not ended 30 seconds after its grace period is reported as a blocker, with the
+// reason, such as its finalizers or a node that is not ready. Pod objects are removed by force in
+// one case only: the pod is terminating, the node is not ready, and [WithPowerOffProof] proves that
+// its machine is off. Without proof, the containers might still be running, and a StatefulSet would
+// start a duplicate. With [SkipStrandedPods], the drain leaves such pods behind instead of waiting.
 //
-// A drain uses one goroutine besides its caller's, and one for each running eviction; see [Limiter].
+// A drain uses one goroutine besides its caller's, and one for each running eviction; see
+// [Limiter].
 //
 // # Cordon ownership
 //
-// [Cordon] and [Drain] record the owner of a cordon in the annotation lifecycle.ncnkit.io/cordoned-by: the run, or the owner of
-// [WithOwner]. Only an [Uncordon] by the same owner undoes the cordon. A node that was cordoned before stays cordoned after a
-// drain. An older driver of the same run is refused (Conflict). The annotation is ignored if somebody has since cordoned the node
-// with kubectl, which the server records in metadata.managedFields: their cordon is kept.
+// [Cordon] and [Drain] record the owner of a cordon in the annotation
+// lifecycle.ncnkit.io/cordoned-by: the run, or the owner of [WithOwner]. Only an [Uncordon] by the
+// same owner undoes the cordon. A node that was cordoned before stays cordoned after a drain. An
+// older driver of the same run is refused (Conflict). The annotation is ignored if somebody has
+// since cordoned the node with kubectl, which the server records in metadata.managedFields: their
+// cordon is kept.
 //
 // # Overview
 //
 // [AttachedVolumes] tells whether a drained node still holds volumes, and [LastHeartbeat] whether
 // its kubelet reports. [TryLock] excludes other processes that maintain the same cluster.
 //
-// [SnapshotNode], [RemoveNode], [AwaitAndRestoreNode] and [HasRejoined] are for nodes that are rebuilt. [WaitReady] waits for a node, and
-// [NewOutageLister] lists the cordoned and unready nodes for a rollout. [API] is the interface to the cluster: package kube/kubeclient implements it for real clusters, package
-// fakes in memory, and package kube/kubetest tests implementations. All functions are safe for concurrent use.
+// [SnapshotNode], [RemoveNode], [AwaitAndRestoreNode] and [HasRejoined] are for nodes that are
+// rebuilt. [WaitReady] waits for a node, and [NewOutageLister] lists the cordoned and unready nodes
+// for a rollout. [API] is the interface to the cluster: package kube/kubeclient implements it for
+// real clusters, package fakes in memory, and package kube/kubetest tests implementations. All
+// functions are safe for concurrent use.
 package kube

@@ -9,24 +9,26 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Limiter is an optional second interface of an [API]. It limits the evictions that all drains of one process have running at the
-// same time. Each eviction sends to the channel before it starts, and receives when it ends; the channel's capacity is the limit.
-// A nil channel means no limit.
+// Limiter is an optional second interface of an [API]. It limits the evictions that all drains of
+// one process have running at the same time. Each eviction sends to the channel before it starts,
+// and receives when it ends; the channel's capacity is the limit. A nil channel means no limit.
 type Limiter interface {
 	EvictionSemaphore() chan struct{}
 }
 
-// Drain cordons a node, evicts its pods, and waits until they are gone. The package documentation lists what happens to which
-// pod. After success the node stays cordoned. After a failure, Drain uncordons the node if this call cordoned it; to keep it
-// cordoned, call [Cordon] before.
+// Drain cordons a node, evicts its pods, and waits until they are gone. The package documentation
+// lists what happens to which pod. After success the node stays cordoned. After a failure, Drain
+// uncordons the node if this call cordoned it; to keep it cordoned, call [Cordon] before.
 //
-// Drain sends many evictions at once, each for one pod by its UID. A pod counts as gone only when a watch or a live list confirms
-// it. A refused eviction is retried as soon as its budget allows one, and at least every 5 polling intervals. While the server
-// cannot be reached, Drain waits. If the Node is deleted during the drain, Drain continues until the pods are gone.
+// Drain sends many evictions at once, each for one pod by its UID. A pod counts as gone only when a
+// watch or a live list confirms it. A refused eviction is retried as soon as its budget allows one,
+// and at least every 5 polling intervals. While the server cannot be reached, Drain waits. If the
+// Node is deleted during the drain, Drain continues until the pods are gone.
 //
-// Options: all. Errors: Invalid for an invalid policy; Precondition when the policy refuses a pod, and nothing was changed, or
-// when somebody uncordoned the node during the drain; NotFound for an unknown node; Conflict when a later driver of the run has
-// cordoned the node; Denied and Unauthenticated, at once; Timeout and Canceled with a [*StuckError] that names the pods that are
+// Options: all. Errors: Invalid for an invalid policy; Precondition when the policy refuses a pod,
+// and nothing was changed, or when somebody uncordoned the node during the drain; NotFound for an
+// unknown node; Conflict when a later driver of the run has cordoned the node; Denied and
+// Unauthenticated, at once; Timeout and Canceled with a [*StuckError] that names the pods that are
 // left, and why.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Drain"
@@ -106,7 +108,8 @@ func (d *drainer) run(ctx context.Context) error {
 	return err
 }
 
-// checkPodsAndCordon classifies the node's pods, and cordons the node unless the policy refuses a pod. It returns the resource version of the pod list.
+// checkPodsAndCordon classifies the node's pods, and cordons the node unless the policy refuses a
+// pod. It returns the resource version of the pod list.
 func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err error) {
 	list, err := retryRead(ctx, d.options, d.listPods)
 	if err != nil {
@@ -138,7 +141,8 @@ func (d *drainer) rollbackCordon(ctx context.Context, cause error) error {
 	return cause
 }
 
-// evictUntilEmpty sends evictions and handles their results and pod changes until the node is empty.
+// evictUntilEmpty sends evictions and handles their results and pod changes until the node is
+// empty.
 func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 	ticker := time.NewTicker(d.poll)
 	defer ticker.Stop()
@@ -176,8 +180,9 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 	}
 }
 
-// handlePendingEvent handles one pending event, if there is any, before anything is sent. So the drain never acts on outdated state, and does
-// not depend on the random order in which select chooses.
+// handlePendingEvent handles one pending event, if there is any, before anything is sent. So the
+// drain never acts on outdated state, and does not depend on the random order in which select
+// chooses.
 func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time) (heard bool, err error) {
 	select {
 	case r := <-d.results:
@@ -204,7 +209,8 @@ func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time)
 	}
 }
 
-// nextPodToEvict returns the next pod to evict and the semaphore to acquire for it, or nil if no eviction may start now.
+// nextPodToEvict returns the next pod to evict and the semaphore to acquire for it, or nil if no
+// eviction may start now.
 func (d *drainer) nextPodToEvict() (*podEviction, chan struct{}) {
 	if d.inFlight >= d.workers {
 		return nil, nil
@@ -220,5 +226,7 @@ func (d *drainer) nextPodToEvict() (*podEviction, chan struct{}) {
 
 // hasPendingWork reports whether any pods or calls in flight remain.
 func (d *drainer) hasPendingWork() bool {
-	return d.inFlight > 0 || slices.ContainsFunc(d.order, func(t *podEviction) bool { return t.state != stateMaybeGone })
+	return d.inFlight > 0 || slices.ContainsFunc(d.order, func(t *podEviction) bool {
+		return t.state != stateMaybeGone
+	})
 }

@@ -60,7 +60,8 @@ func assertStuckError(t *testing.T, err error, kind lifecycle.Kind) *kube.StuckE
 
 func TestDrainEmptiesTheNode(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
-		c := newStubAPI().addPods(newWebPods(140)...).addPods(newTestPod("shop/web-900", "ReplicaSet/web", moveToOtherNode))
+		c := newStubAPI().addPods(newWebPods(140)...).addPods(
+			newTestPod("shop/web-900", "ReplicaSet/web", moveToOtherNode))
 		c.latency = 100 * time.Millisecond
 		began := time.Now()
 		require.NoError(t, kube.Drain(t.Context(), c, here))
@@ -68,8 +69,11 @@ func TestDrainEmptiesTheNode(t *testing.T) {
 		assertCordoned(t, c, true)
 		require.Equal(t, "lifecycle 0", c.getNode(here).Annotations[markName])
 		require.Equal(t, 100, c.most, "evictions at once")
-		require.Equal(t, 1200*time.Millisecond, time.Since(began), "two rounds of evictions, and the end of the last pod")
-		for verb, want := range map[string]int{"pods": 2, "watch": 1, "node": 2, "patch": 1, "evict": 140, "delete": 0, "budgets": 0} {
+		require.Equal(t, 1200*time.Millisecond, time.Since(began),
+			"two rounds of evictions, and the end of the last pod")
+		for verb, want := range map[string]int{
+			"pods": 2, "watch": 1, "node": 2, "patch": 1, "evict": 140, "delete": 0, "budgets": 0,
+		} {
 			require.Equal(t, want, c.countCalls(verb), verb)
 		}
 	})
@@ -87,29 +91,33 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 		opt  kube.Option
 		want kube.DrainBehavior
 	}{
-		"replica":                     {newTestPod("shop/a", "ReplicaSet/a"), nil, evict},
-		"replica of a stateful set":   {newTestPod("shop/a", "StatefulSet/a"), nil, evict},
-		"daemon":                      {newTestPod("shop/a", "DaemonSet/a"), nil, skip},
-		"daemon with local data":      {newTestPod("shop/a", "DaemonSet/a", addEmptyDirs), nil, skip},
-		"finished daemon":             {newTestPod("shop/a", "DaemonSet/a", markSucceeded), nil, evict},
-		"other group's daemon":        {newTestPod("shop/a", "DaemonSet/a", setKruiseOwner), nil, evict},
-		"mirror":                      {newTestPod("shop/a", "", markMirrorPod), nil, skip},
-		"mirror with local data":      {newTestPod("shop/a", "", markMirrorPod, addEmptyDirs), nil, skip},
-		"local data":                  {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), nil, refuse},
-		"local data allowed":          {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), local, evict},
-		"local data, delete rule":     {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), rule(kube.Delete), refuse},
-		"local data finished":         {newTestPod("shop/a", "Job/a", addEmptyDirs, markSucceeded), nil, evict},
-		"unmanaged":                   {newTestPod("shop/a", ""), nil, refuse},
-		"unmanaged, local allowed":    {newTestPod("shop/a", "", addEmptyDirs), local, refuse},
-		"unmanaged finished":          {newTestPod("shop/a", "", markSucceeded), nil, evict},
-		"unmanaged, acknowledged":     {newTestPod("shop/a", ""), rule(kube.Delete), evict},
-		"unmanaged, other namespace":  {newTestPod("db/a", ""), rule(kube.Delete), refuse},
-		"skipped namespace":           {newTestPod("shop/a", ""), rule(kube.Skip), skip},
-		"other than the skipped":      {newTestPod("db/a", "ReplicaSet/a"), rule(kube.Skip), evict},
-		"default rule":                {newTestPod("db/a", ""), kube.WithPolicy(kube.Policy{Default: kube.Rule{Action: kube.Skip}}), skip},
-		"deleted already":             {newTestPod("shop/a", "ReplicaSet/a", markDeleting), nil, wait},
-		"deleted already, unmanaged":  {newTestPod("shop/a", "", markDeleting, addEmptyDirs), nil, wait},
-		"owner that does not control": {newTestPod("shop/a", "ReplicaSet/a", func(p *kube.Pod) { p.Owners[0].Controller = false }), nil, refuse},
+		"replica":                    {newTestPod("shop/a", "ReplicaSet/a"), nil, evict},
+		"replica of a stateful set":  {newTestPod("shop/a", "StatefulSet/a"), nil, evict},
+		"daemon":                     {newTestPod("shop/a", "DaemonSet/a"), nil, skip},
+		"daemon with local data":     {newTestPod("shop/a", "DaemonSet/a", addEmptyDirs), nil, skip},
+		"finished daemon":            {newTestPod("shop/a", "DaemonSet/a", markSucceeded), nil, evict},
+		"other group's daemon":       {newTestPod("shop/a", "DaemonSet/a", setKruiseOwner), nil, evict},
+		"mirror":                     {newTestPod("shop/a", "", markMirrorPod), nil, skip},
+		"mirror with local data":     {newTestPod("shop/a", "", markMirrorPod, addEmptyDirs), nil, skip},
+		"local data":                 {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), nil, refuse},
+		"local data allowed":         {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), local, evict},
+		"local data, delete rule":    {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), rule(kube.Delete), refuse},
+		"local data finished":        {newTestPod("shop/a", "Job/a", addEmptyDirs, markSucceeded), nil, evict},
+		"unmanaged":                  {newTestPod("shop/a", ""), nil, refuse},
+		"unmanaged, local allowed":   {newTestPod("shop/a", "", addEmptyDirs), local, refuse},
+		"unmanaged finished":         {newTestPod("shop/a", "", markSucceeded), nil, evict},
+		"unmanaged, acknowledged":    {newTestPod("shop/a", ""), rule(kube.Delete), evict},
+		"unmanaged, other namespace": {newTestPod("db/a", ""), rule(kube.Delete), refuse},
+		"skipped namespace":          {newTestPod("shop/a", ""), rule(kube.Skip), skip},
+		"other than the skipped":     {newTestPod("db/a", "ReplicaSet/a"), rule(kube.Skip), evict},
+		"default rule": {
+			newTestPod("db/a", ""), kube.WithPolicy(kube.Policy{Default: kube.Rule{Action: kube.Skip}}), skip,
+		},
+		"deleted already":            {newTestPod("shop/a", "ReplicaSet/a", markDeleting), nil, wait},
+		"deleted already, unmanaged": {newTestPod("shop/a", "", markDeleting, addEmptyDirs), nil, wait},
+		"owner that does not control": {
+			newTestPod("shop/a", "ReplicaSet/a", func(p *kube.Pod) { p.Owners[0].Controller = false }), nil, refuse,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
@@ -123,7 +131,9 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 				require.Len(t, p.Pods, 1)
 				require.Equal(t, row.want, p.Pods[0].Action)
 				if row.want == wait {
-					time.AfterFunc(time.Second, func() { c.withLock(func() { c.removePod(c.pods[row.pod.Ref().String()]) }) })
+					time.AfterFunc(time.Second, func() {
+						c.withLock(func() { c.removePod(c.pods[row.pod.Ref().String()]) })
+					})
 				}
 				err = kube.Drain(t.Context(), c, here, opts...)
 				require.Equal(t, row.want == refuse, errors.Is(err, lifecycle.Precondition), "%v", err)
@@ -138,13 +148,16 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 }
 
 func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
-	c := newStubAPI().addPods(newWebPods(3)...).addPods(newTestPod("shop/lone", ""), newTestPod("shop/cache", "ReplicaSet/cache", addEmptyDirs), newTestPod("shop/both", "", addEmptyDirs))
+	c := newStubAPI().addPods(newWebPods(3)...).addPods(newTestPod("shop/lone", ""),
+		newTestPod("shop/cache", "ReplicaSet/cache", addEmptyDirs), newTestPod("shop/both", "", addEmptyDirs))
 	err := kube.Drain(t.Context(), c, here)
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	for _, want := range []string{
 		"ncn-w001", "nothing was changed", "shop/lone: it has no controller", "the rule delete",
-		"shop/cache (ReplicaSet/cache): the data of its emptyDir volumes (cache, tmp) would be lost", "policy's emptyDir",
-		"shop/both: the data of its emptyDir volumes (cache, tmp) would be lost: allow that with the policy's emptyDir; and it has no controller",
+		"shop/cache (ReplicaSet/cache): the data of its emptyDir volumes (cache, tmp) would be lost",
+		"policy's emptyDir",
+		"shop/both: the data of its emptyDir volumes (cache, tmp) would be lost: allow that with the policy's " +
+			"emptyDir; and it has no controller",
 	} {
 		require.ErrorContains(t, err, want)
 	}
@@ -176,27 +189,33 @@ func TestInvalidBeforeAnyEffect(t *testing.T) {
 	require.ErrorIs(t, kube.Drain(t.Context(), newStubAPI("other"), here), lifecycle.NotFound)
 }
 
-// A blocker is named within one polling interval, and at the deadline, and the node is uncordoned (I11).
+// A blocker is named within one polling interval, and at the deadline, and the node is uncordoned
+// (I11).
 func TestBudgetThatNeverAllows(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
-		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db", moveToOtherNode))
+		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"),
+			newTestPod("shop/db-1", "StatefulSet/db", moveToOtherNode))
 		c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 2, 2, 2)}
 		began := time.Now()
 		var named time.Duration
-		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(5*time.Minute), kube.WithProgress(func(p kube.Progress) {
-			if named == 0 && len(p.Blockers) == 1 && len(p.Blockers[0].Budgets) == 1 {
-				named = time.Since(began)
-			}
-		}))
+		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(5*time.Minute),
+			kube.WithProgress(func(p kube.Progress) {
+				if named == 0 && len(p.Blockers) == 1 && len(p.Blockers[0].Budgets) == 1 {
+					named = time.Since(began)
+				}
+			}))
 		require.Equal(t, 2*time.Second, named)
 		s := assertStuckError(t, err, lifecycle.Timeout)
 		want := []kube.Blocker{{
-			Pod: kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"}, Owner: "StatefulSet/db", Since: began,
-			Reason:  "budget db never allows a disruption: it needs 2 healthy of 2 pods; change the budget, add replicas, or give the namespace the rule delete with a reason",
+			Pod:   kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"},
+			Owner: "StatefulSet/db", Since: began,
+			Reason: "budget db never allows a disruption: it needs 2 healthy of 2 pods; change the budget, add " +
+				"replicas, or give the namespace the rule delete with a reason",
 			Budgets: []kube.BudgetStatus{{Name: "db", Healthy: 2, Desired: 2, Expected: 2, NeverAllows: true}},
 		}}
 		require.Empty(t, cmp.Diff(want, s.Blockers))
-		require.ErrorContains(t, err, "shop/db-0 (StatefulSet/db): budget db never allows a disruption: it needs 2 healthy of 2 pods")
+		require.ErrorContains(t, err,
+			"shop/db-0 (StatefulSet/db): budget db never allows a disruption: it needs 2 healthy of 2 pods")
 		require.ErrorContains(t, err, "for 5m0s")
 		require.Equal(t, 5*time.Minute, time.Since(began))
 		assertCordoned(t, c, false)
@@ -242,7 +261,8 @@ func TestTwoBudgetsOverOnePod(t *testing.T) {
 		c.budgets = []kube.Budget{newTestBudget("one", "web", 5, 9, 4, 9), newTestBudget("two", "web", 5, 9, 4, 9)}
 		s := assertStuckError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
 		require.Len(t, s.Blockers, 2)
-		require.Equal(t, "budgets one and two cover the same pod, so the server refuses every eviction: change their selectors", s.Blockers[0].Reason)
+		require.Equal(t, "budgets one and two cover the same pod, so the server refuses every eviction: change "+
+			"their selectors", s.Blockers[0].Reason)
 		require.Len(t, s.Blockers[0].Budgets, 2)
 		assertCordoned(t, c, false)
 	})
@@ -250,7 +270,8 @@ func TestTwoBudgetsOverOnePod(t *testing.T) {
 
 func TestDeleteRule(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
-		c := newStubAPI().addPods(newWebPods(2)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("kept/db-0", "StatefulSet/db"))
+		c := newStubAPI().addPods(newWebPods(2)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"),
+			newTestPod("kept/db-0", "StatefulSet/db"))
 		c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
 		require.NoError(t, kube.Drain(t.Context(), c, here, withNamespaceRules(map[string]kube.Rule{
 			"shop": {Action: kube.Delete, Reason: "CHG-4711"}, "kept": {Action: kube.Skip},
@@ -329,7 +350,8 @@ func TestFencedDriverStops(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
 		c.before = func(verb, _ string) error {
 			if verb == "evict" {
-				return lifecycle.Errorf(lifecycle.Conflict, "lifecycle.CheckLease", here, "another driver has taken run r over")
+				return lifecycle.Errorf(lifecycle.Conflict, "lifecycle.CheckLease", here,
+					"another driver has taken run r over")
 			}
 			return nil
 		}
@@ -355,21 +377,27 @@ func TestServerUnavailableDuringDrain(t *testing.T) {
 		time.AfterFunc(2*time.Minute, func() { c.withLock(func() { c.before = nil }) })
 		began := time.Now()
 		var texts []string
-		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithProgress(func(p kube.Progress) { texts = append(texts, p.String()) })))
+		require.NoError(t, kube.Drain(t.Context(), c, here,
+			kube.WithProgress(func(p kube.Progress) { texts = append(texts, p.String()) })))
 		require.Empty(t, c.remainingPodNames())
 		require.Less(t, time.Since(began), 2*time.Minute+20*time.Second)
-		require.True(t, slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(s, "connection refused") }), "%q", texts)
+		require.True(t, slices.ContainsFunc(texts, func(s string) bool {
+			return strings.Contains(s, "connection refused")
+		}), "%q", texts)
 		assertCordoned(t, c, true)
 	})
 }
 
-// The drain copes with a server that was restored from a backup: gone pods reappear, and versions repeat.
+// The drain copes with a server that was restored from a backup: gone pods reappear, and versions
+// repeat.
 func TestServerWithAnOlderState(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(20)...)
 		c.latency = 100 * time.Millisecond
 		then, version := map[string]*kube.Pod{}, 0
-		time.AfterFunc(50*time.Millisecond, func() { c.withLock(func() { then, version = maps.Clone(c.pods), c.version }) })
+		time.AfterFunc(50*time.Millisecond, func() {
+			c.withLock(func() { then, version = maps.Clone(c.pods), c.version })
+		})
 		time.AfterFunc(1150*time.Millisecond, func() {
 			c.withLock(func() { c.pods, c.version, c.history = then, version, nil })
 			c.closeWatches()
@@ -497,13 +525,15 @@ func TestFinalizer(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", addFinalizer))
 		var why []string
-		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(3*time.Minute), kube.WithPowerOffProof(alwaysPoweredOff), kube.WithProgress(func(p kube.Progress) {
-			for _, b := range p.Blockers {
-				why = append(why, b.Reason)
-			}
-		}))
+		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(3*time.Minute),
+			kube.WithPowerOffProof(alwaysPoweredOff), kube.WithProgress(func(p kube.Progress) {
+				for _, b := range p.Blockers {
+					why = append(why, b.Reason)
+				}
+			}))
 		s := assertStuckError(t, err, lifecycle.Timeout)
-		require.Equal(t, "the pod's finalizers are not done (example.com/volume): find out what they wait for", s.Blockers[0].Reason)
+		require.Equal(t, "the pod's finalizers are not done (example.com/volume): find out what they wait for",
+			s.Blockers[0].Reason)
 		require.Contains(t, why, s.Blockers[0].Reason, "it is told before the deadline too")
 		require.Empty(t, c.zero, "the node is ready")
 		assertCordoned(t, c, false)
@@ -512,7 +542,8 @@ func TestFinalizer(t *testing.T) {
 
 func alwaysPoweredOff(context.Context) (bool, error) { return true, nil }
 
-// No pod object is removed while its containers may run, because a StatefulSet would start a duplicate.
+// No pod object is removed while its containers may run, because a StatefulSet would start a
+// duplicate.
 func TestDrainStartsNoDuplicatePods(t *testing.T) {
 	for name, row := range map[string]struct {
 		proof   func(context.Context) (bool, error)
@@ -521,9 +552,15 @@ func TestDrainStartsNoDuplicatePods(t *testing.T) {
 		removed bool
 		why     string
 	}{
-		"no proof":           {nil, "Unknown", false, false, "the machine is not proven to be off"},
-		"not off":            {func(context.Context) (bool, error) { return false, nil }, "Unknown", false, false, "the machine is not off"},
-		"proof fails":        {func(context.Context) (bool, error) { return true, errors.New("BMC is mute") }, "False", false, false, "BMC is mute"},
+		"no proof": {nil, "Unknown", false, false, "the machine is not proven to be off"},
+		"not off": {
+			func(context.Context) (bool, error) { return false, nil }, "Unknown", false, false,
+			"the machine is not off",
+		},
+		"proof fails": {
+			func(context.Context) (bool, error) { return true, errors.New("BMC is mute") }, "False", false, false,
+			"BMC is mute",
+		},
 		"ready":              {alwaysPoweredOff, "True", false, false, "check its containers"},
 		"proven, Unknown":    {alwaysPoweredOff, "Unknown", false, true, ""},
 		"proven, False":      {alwaysPoweredOff, "False", false, true, ""},
@@ -533,7 +570,8 @@ func TestDrainStartsNoDuplicatePods(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
-				c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db", markDeleting))
+				c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"),
+					newTestPod("shop/db-1", "StatefulSet/db", markDeleting))
 				c.dead = true
 				time.AfterFunc(time.Second, func() {
 					c.withLock(func() {
@@ -568,10 +606,11 @@ func TestPowerOffProofIsCheckedOncePerPoll(t *testing.T) {
 		c.dead = true
 		c.nodes[here].Conditions = readyCondition("Unknown")
 		asked := 0
-		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute), kube.WithPowerOffProof(func(context.Context) (bool, error) {
-			asked++
-			return false, nil
-		}))
+		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute),
+			kube.WithPowerOffProof(func(context.Context) (bool, error) {
+				asked++
+				return false, nil
+			}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.LessOrEqual(t, asked, 30)
 		require.GreaterOrEqual(t, asked, 20)
@@ -692,7 +731,8 @@ func TestDebugPodIsReportedAsBlocker(t *testing.T) {
 		began := time.Now()
 		var named time.Duration
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithProgress(func(p kube.Progress) {
-			if named == 0 && strings.Contains(p.String(), "default/node-debugger, since 00:00:05 UTC: it has no controller") {
+			if named == 0 && strings.Contains(p.String(),
+				"default/node-debugger, since 00:00:05 UTC: it has no controller") {
 				named = time.Since(began)
 			}
 		})))
@@ -719,15 +759,16 @@ func TestDaemonThatFailsMeanwhile(t *testing.T) {
 	})
 }
 
-// Pods that tolerate a cordon are evicted once. When their controller starts them again on the node, they are kept, and the node
-// still counts as drained.
+// Pods that tolerate a cordon are evicted once. When their controller starts them again on the
+// node, they are kept, and the node still counts as drained.
 func TestPodThatToleratesTheCordon(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI()
 		operator := func(i int) kube.Pod {
-			return newTestPod(fmt.Sprintf("net/operator-%d", i), "ReplicaSet/operator", addEmptyDirs, func(p *kube.Pod) {
-				p.ToleratesCordon, p.Created = true, time.Now()
-			})
+			return newTestPod(fmt.Sprintf("net/operator-%d", i), "ReplicaSet/operator", addEmptyDirs,
+				func(p *kube.Pod) {
+					p.ToleratesCordon, p.Created = true, time.Now()
+				})
 		}
 		c.addPods(newWebPods(3)...).addPods(operator(0))
 		c.onEvict = func(p *kube.Pod) bool {
@@ -805,7 +846,8 @@ func TestThousandNodes(t *testing.T) {
 			require.Empty(t, c.remainingPodNames())
 		}
 		t.Logf("at most %d goroutines for %d drains", peak-before, nodes)
-		require.LessOrEqual(t, peak-before, 2*nodes+3*slots, "one for the drain, one for its watch, the slots, and the toy's timers")
+		require.LessOrEqual(t, peak-before, 2*nodes+3*slots,
+			"one for the drain, one for its watch, the slots, and the toy's timers")
 		require.GreaterOrEqual(t, peak-before, 2*nodes)
 		require.Empty(t, shared, "slots that were not given back")
 	})
@@ -840,7 +882,8 @@ func TestDrainProgress(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(3)...).addPods(newTestPod("shop/agent", "DaemonSet/agent"))
 		c.ends = 3 * time.Second
 		var seen []kube.Progress
-		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithProgress(func(p kube.Progress) { seen = append(seen, p) })))
+		require.NoError(t, kube.Drain(t.Context(), c, here,
+			kube.WithProgress(func(p kube.Progress) { seen = append(seen, p) })))
 		require.Empty(t, cmp.Diff([]kube.Progress{
 			{Node: here, Total: 3},
 			{Node: here, Total: 3, Evicting: 3},
@@ -857,7 +900,9 @@ func TestDrainInRunOwnsCordon(t *testing.T) {
 		time.AfterFunc(20*time.Second, func() { c.withLock(func() { c.budgets[0].Allowed = 2 }) })
 		var details []string
 		p := &lifecycle.Plan{ID: "r-1", Kind: "test", Target: here, Steps: []lifecycle.Step{{
-			ID: "drain", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error { return kube.Drain(ctx, c, here) },
+			ID: "drain", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
+				return kube.Drain(ctx, c, here)
+			},
 		}}}
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
@@ -866,8 +911,10 @@ func TestDrainInRunOwnsCordon(t *testing.T) {
 		})))
 		require.Equal(t, "r-1 1", c.getNode(here).Annotations[markName])
 		require.Contains(t, details, "ncn-w001 to be empty: 0 of 2 pods are gone, 0 are still ending; "+
-			"shop/web-000 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 pods and has 2; "+
-			"shop/web-001 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 pods and has 2")
+			"shop/web-000 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 "+
+			"pods and has 2; "+
+			"shop/web-001 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 "+
+			"pods and has 2")
 		require.LessOrEqual(t, len(details), 11, "at most one per poll")
 	})
 }
@@ -886,14 +933,17 @@ func TestUncordonedDuringTheDrain(t *testing.T) {
 	})
 }
 
-// The drain fails when the Node was deleted and has registered again, because the new Node is not cordoned.
+// The drain fails when the Node was deleted and has registered again, because the new Node is not
+// cordoned.
 func TestRegisteredAnewDuringTheDrain(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(3)...)
 		c.latency = 10 * time.Second
 		time.AfterFunc(5*time.Second, func() {
 			c.withLock(func() {
-				c.nodes[here] = &kube.Node{Meta: kube.Meta{Name: here, UID: "later", Version: "1"}, Conditions: readyCondition("True")}
+				c.nodes[here] = &kube.Node{
+					Meta: kube.Meta{Name: here, UID: "later", Version: "1"}, Conditions: readyCondition("True"),
+				}
 			})
 		})
 		err := kube.Drain(t.Context(), c, here)
@@ -903,7 +953,8 @@ func TestRegisteredAnewDuringTheDrain(t *testing.T) {
 	})
 }
 
-// An old proof that the machine is off is refused, because somebody may have turned the machine on since.
+// An old proof that the machine is off is refused, because somebody may have turned the machine on
+// since.
 func TestStalePowerOffProofIsRefused(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", markDeleting))
@@ -914,10 +965,11 @@ func TestStalePowerOffProofIsRefused(t *testing.T) {
 		off := true
 		time.AfterFunc(15*time.Second, func() { c.withLock(func() { off = false }) })
 		time.AfterFunc(25*time.Second, func() { <-c.slots })
-		err := kube.Drain(t.Context(), limitedAPI{c}, here, kube.WithTimeout(2*time.Minute), kube.WithPowerOffProof(func(context.Context) (is bool, err error) {
-			c.withLock(func() { is = off })
-			return is, nil
-		}))
+		err := kube.Drain(t.Context(), limitedAPI{c}, here, kube.WithTimeout(2*time.Minute),
+			kube.WithPowerOffProof(func(context.Context) (is bool, err error) {
+				c.withLock(func() { is = off })
+				return is, nil
+			}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.Empty(t, c.zero)
 	})

@@ -53,7 +53,8 @@ type evictionResult struct {
 	panicked error // ends the drain
 }
 
-// maxFalseGone limits how often an answer may report a pod as gone that a later live list still contains.
+// maxFalseGone limits how often an answer may report a pod as gone that a later live list still
+// contains.
 const maxFalseGone = 3
 
 // trackPod records the current state of a pod. A new pod is classified first.
@@ -81,14 +82,17 @@ func (d *drainer) trackPod(p Pod) {
 	d.pods[p.UID], d.order, d.total = t, append(d.order, t), d.total+1
 }
 
-// applyPodChange records a change. A waiting pod is tried again at once, because the change may have removed the obstacle.
+// applyPodChange records a change. A waiting pod is tried again at once, because the change may
+// have removed the obstacle.
 func (t *podEviction) applyPodChange(p Pod) {
 	changed := t.pod.Version != p.Version
 	t.pod = p
-	t.terminating = t.terminating && !p.Deleting.IsZero() // a server that was restored from a backup may not know of the deletion
+	// a server that was restored from a backup may not know of the deletion
+	t.terminating = t.terminating && !p.Deleting.IsZero()
 	if !p.Deleting.IsZero() && !t.terminating {
 		t.terminating, t.since = true, time.Now()
-		if !t.requested && t.state != stateInFlight && p.Deleting.Before(t.since) { // somebody else deleted the pod, by the server's clock
+		// somebody else deleted the pod, by the server's clock
+		if !t.requested && t.state != stateInFlight && p.Deleting.Before(t.since) {
 			t.since = p.Deleting
 		}
 		if t.state == stateWaiting || t.state == stateRefused {
@@ -135,8 +139,9 @@ func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
 	}()
 }
 
-// forceDeletePod deletes the object of a pod whose machine is off. Waiting for the slot may have taken long, and somebody may have turned
-// the machine on: a proof that is older than one polling interval is refused.
+// forceDeletePod deletes the object of a pod whose machine is off. Waiting for the slot may have
+// taken long, and somebody may have turned the machine on: a proof that is older than one polling
+// interval is refused.
 func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, proven time.Time) error {
 	if time.Since(proven) > d.poll {
 		return errStaleProof

@@ -14,7 +14,8 @@ import (
 // newExampleCluster is an API server with a worker and a few pods.
 func newExampleCluster() *stubAPI {
 	c := newStubAPI("ncn-w001", "ncn-w002").addPods(
-		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/web-1", "ReplicaSet/web"), newTestPod("kube-system/agent", "DaemonSet/agent"),
+		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/web-1", "ReplicaSet/web"),
+		newTestPod("kube-system/agent", "DaemonSet/agent"),
 	)
 	c.ends = time.Millisecond
 	return c
@@ -33,7 +34,8 @@ func ExampleDrain() {
 func ExampleStuckError() {
 	api := newExampleCluster()
 	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
-	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithTimeout(time.Second), kube.WithPollInterval(10*time.Millisecond))
+	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithTimeout(time.Second),
+		kube.WithPollInterval(10*time.Millisecond))
 	stuck := (*kube.StuckError)(nil)
 	if errors.As(err, &stuck) {
 		for _, b := range stuck.Blockers {

@@ -21,7 +21,9 @@ const (
 	BehaviorRefuse DrainBehavior = "refuse" // the drain does not begin
 )
 
-// classifyPod returns the drain behavior for a pod, and the reason. The order is that of kubectl's filters, with two exceptions: pods in a namespace that the policy skips, and pods that are already being deleted, are never refused.
+// classifyPod returns the drain behavior for a pod, and the reason. The order is that of kubectl's
+// filters, with two exceptions: pods in a namespace that the policy skips, and pods that are
+// already being deleted, are never refused.
 func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	rule := p.ruleForNamespace(pod.Namespace)
 	switch {
@@ -46,16 +48,19 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 func (p Policy) evictionRefusalReason(pod Pod) string {
 	var why []string
 	if len(pod.EmptyDirs) > 0 && !p.EmptyDir {
-		why = append(why, fmt.Sprintf("the data of its emptyDir volumes (%s) would be lost: allow that with the policy's emptyDir", strings.Join(pod.EmptyDirs, ", ")))
+		why = append(why, fmt.Sprintf("the data of its emptyDir volumes (%s) would be lost: allow that with the "+
+			"policy's emptyDir", strings.Join(pod.EmptyDirs, ", ")))
 	}
 	if pod.ControlledBy() == nil && p.ruleForNamespace(pod.Namespace).Action != Delete {
-		why = append(why, fmt.Sprintf("it has no controller that would make it again: delete it yourself, or give namespace %s the rule delete with a reason", pod.Namespace))
+		why = append(why, fmt.Sprintf("it has no controller that would make it again: delete it yourself, or give "+
+			"namespace %s the rule delete with a reason", pod.Namespace))
 	}
 	return strings.Join(why, "; and ")
 }
 
-// wouldReturnAfterEviction reports whether the pod would come back after every eviction: its controller started it after the cordon, which the
-// pod tolerates. The server's times are whole seconds.
+// wouldReturnAfterEviction reports whether the pod would come back after every eviction: its
+// controller started it after the cordon, which the pod tolerates. The server's times are whole
+// seconds.
 func wouldReturnAfterEviction(pod Pod, on Node) bool {
 	if !on.Unschedulable || pod.ControlledBy() == nil {
 		return false
@@ -63,7 +68,8 @@ func wouldReturnAfterEviction(pod Pod, on Node) bool {
 	return isDaemonSetPod(pod) || pod.ToleratesCordon && !on.CordonedAt.IsZero() && !pod.Created.Before(on.CordonedAt)
 }
 
-// shouldSkipStrandedPod reports whether [SkipStrandedPods] applies to the pod. The zero Node is a deleted one.
+// shouldSkipStrandedPod reports whether [SkipStrandedPods] applies to the pod. The zero Node is a
+// deleted one.
 func (o options) shouldSkipStrandedPod(pod Pod, on Node) bool {
 	grace := pod.GracePeriod
 	if g := o.policy.gracePeriodOverride(); g != nil {
@@ -72,7 +78,9 @@ func (o options) shouldSkipStrandedPod(pod Pod, on Node) bool {
 	if !o.skipStranded || pod.Deleting.IsZero() || time.Since(pod.Deleting) <= grace {
 		return false
 	}
-	return !slices.ContainsFunc(on.Conditions, func(c Condition) bool { return c.Type == "Ready" && c.Status != "Unknown" })
+	return !slices.ContainsFunc(on.Conditions, func(c Condition) bool {
+		return c.Type == "Ready" && c.Status != "Unknown"
+	})
 }
 
 // isDaemonSetPod reports whether a DaemonSet of group apps/v1 controls the pod, as kubectl does.
@@ -100,7 +108,8 @@ func refusedPodsError(pods []PodForecast) error {
 	for _, f := range pods {
 		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
 	}
-	return lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods), strings.Join(text, "; "))
+	return lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods),
+		strings.Join(text, "; "))
 }
 
 func formatPodAndOwner(pod PodRef, owner string) string {

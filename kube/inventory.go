@@ -10,8 +10,8 @@ import (
 // Inventory is a [lifecycle.Inventory] of the nodes that Kubernetes knows, under their full names.
 // Every call asks the API server, and returns its errors.
 //
-// A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address for
-// SSH is [Node.Address].
+// A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address
+// for SSH is [Node.Address].
 type Inventory struct {
 	API Nodes
 	// Overrides replaces Role, Addr, BMC or XName of the node with that name. Empty fields, and
@@ -67,8 +67,8 @@ func (n Node) IsControlPlane() bool {
 	return current || before124 || n.HasEtcdRole()
 }
 
-// HasEtcdRole reports whether the node has the label node-role.kubernetes.io/etcd, which k3s and RKE2
-// give to each member of etcd (docs.k3s.io/installation/server-roles).
+// HasEtcdRole reports whether the node has the label node-role.kubernetes.io/etcd, which k3s and
+// RKE2 give to each member of etcd (docs.k3s.io/installation/server-roles).
 func (n Node) HasEtcdRole() bool {
 	_, ok := n.Labels["node-role.kubernetes.io/etcd"]
 	return ok

@@ -131,7 +131,9 @@ type leaseSpec struct {
 }
 
 func leaseQuery(namespace, name string) ObjectQuery {
-	return ObjectQuery{Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: namespace, Name: name}
+	return ObjectQuery{
+		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: namespace, Name: name,
+	}
 }
 
 func readLease(ctx context.Context, api Objects, namespace, name string) (Meta, leaseSpec, error) {

@@ -102,9 +102,11 @@ func TestAttachedVolumesIgnoresPodsThatStay(t *testing.T) {
 		}
 		for name, node := range map[string]string{"agent": here, "db": here, "far": "ncn-w002"} {
 			set(`{"apiVersion":"v1","kind":"PersistentVolume","metadata":{"name":%[1]q},
-				"spec":{"claimRef":{"namespace":%[1]q,"name":"data"},"csi":{"driver":"rbd","volumeHandle":%[1]q}}}`, name)
+				"spec":{"claimRef":{"namespace":%[1]q,"name":"data"},"csi":{"driver":"rbd","volumeHandle":%[1]q}}}`,
+				name)
 			set(`{"apiVersion":"storage.k8s.io/v1","kind":"VolumeAttachment","metadata":{"name":"csi-%[1]s"},
-				"spec":{"nodeName":%[2]q,"source":{"persistentVolumeName":%[1]q}},"status":{"attached":true}}`, name, node)
+				"spec":{"nodeName":%[2]q,"source":{"persistentVolumeName":%[1]q}},"status":{"attached":true}}`, name,
+				node)
 			k.ChangeNode(node, func(n *kube.Node) { n.Volumes = append(n.Volumes, "kubernetes.io/csi/rbd^"+name) })
 		}
 		claim := func(p *kube.Pod) { p.Claims = []string{"data"} }
@@ -116,7 +118,8 @@ func TestAttachedVolumesIgnoresPodsThatStay(t *testing.T) {
 			return names
 		}
 		require.Equal(t, []string{"db"}, attached())
-		require.Empty(t, attached(kube.WithPolicy(kube.Policy{Namespaces: map[string]kube.Rule{"db": {Action: kube.Skip}}})))
+		require.Empty(t,
+			attached(kube.WithPolicy(kube.Policy{Namespaces: map[string]kube.Rule{"db": {Action: kube.Skip}}})))
 		k.StopKubelet(here)
 		time.Sleep(time.Hour)
 		require.Empty(t, attached(kube.SkipStrandedPods()))

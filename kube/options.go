@@ -17,7 +17,8 @@ const (
 	defaultOwner   = "lifecycle"
 )
 
-// Option changes how a function of this package works. The documentation of each function lists its options.
+// Option changes how a function of this package works. The documentation of each function lists its
+// options.
 type Option func(*options)
 
 type options struct {
@@ -42,7 +43,8 @@ func applyOptions(opts []Option) options {
 	return o
 }
 
-// newOptions applies opts to the defaults. Inside a run, the default owner is the run, and the epoch is its driver's.
+// newOptions applies opts to the defaults. Inside a run, the default owner is the run, and the
+// epoch is its driver's.
 func newOptions(ctx context.Context, opts []Option, timeout time.Duration) options {
 	o := applyOptions(opts)
 	owner := defaultOwner
@@ -56,12 +58,13 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 	return o
 }
 
-// WithPolicy sets the policy for the pods of the node. The default is the zero [Policy]: pods are evicted, and pods that would
-// lose data are refused.
+// WithPolicy sets the policy for the pods of the node. The default is the zero [Policy]: pods are
+// evicted, and pods that would lose data are refused.
 func WithPolicy(p Policy) Option { return func(o *options) { o.policy = p } }
 
-// WithTimeout sets the deadline of the whole call. Default: 15 minutes for [Drain], [AwaitAndRestoreNode] and [WaitReady], one minute for the
-// others. Values of 0 or less are ignored.
+// WithTimeout sets the deadline of the whole call. Default: 15 minutes for [Drain],
+// [AwaitAndRestoreNode] and [WaitReady], one minute for the others. Values of 0 or less are
+// ignored.
 func WithTimeout(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
@@ -70,8 +73,8 @@ func WithTimeout(d time.Duration) Option {
 	}
 }
 
-// WithPollInterval sets the polling interval for state that has no watch, and for progress reports. Default: 2 seconds. Values of 0
-// or less are ignored.
+// WithPollInterval sets the polling interval for state that has no watch, and for progress reports.
+// Default: 2 seconds. Values of 0 or less are ignored.
 func WithPollInterval(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
@@ -80,8 +83,8 @@ func WithPollInterval(d time.Duration) Option {
 	}
 }
 
-// WithMaxParallelEvictions sets how many evictions of one [Drain] run at once. Default: 100; a real server needs about 100 ms for each. Values
-// of 0 or less are ignored.
+// WithMaxParallelEvictions sets how many evictions of one [Drain] run at once. Default: 100; a real
+// server needs about 100 ms for each. Values of 0 or less are ignored.
 func WithMaxParallelEvictions(n int) Option {
 	return func(o *options) {
 		if n > 0 {
@@ -90,7 +93,8 @@ func WithMaxParallelEvictions(n int) Option {
 	}
 }
 
-// WithOwner sets the owner of a cordon. Default: the run that ctx belongs to, or "lifecycle" outside a run.
+// WithOwner sets the owner of a cordon. Default: the run that ctx belongs to, or "lifecycle"
+// outside a run.
 func WithOwner(owner string) Option {
 	return func(o *options) {
 		if owner != "" {
@@ -99,11 +103,15 @@ func WithOwner(owner string) Option {
 	}
 }
 
-// WithProgress calls f with the progress of a [Drain]: at the beginning, after changes, at most once per polling interval, and at
-// the end. f is called in the caller's goroutine, and must not block for long.
+// WithProgress calls f with the progress of a [Drain]: at the beginning, after changes, at most
+// once per polling interval, and at the end. f is called in the caller's goroutine, and must not
+// block for long.
 func WithProgress(f func(Progress)) Option { return func(o *options) { o.progress = f } }
 
-// WithPowerOffProof sets a function that reports whether the machine is proven to be off, for example by its BMC. Two actions require that off returns true: [Drain] force-deletes terminating pods from a node that is not ready, and [RemoveNode] removes a node that still has StatefulSet pods. off is called at most once per polling interval, and must return within 30 seconds.
+// WithPowerOffProof sets a function that reports whether the machine is proven to be off, for
+// example by its BMC. Two actions require that off returns true: [Drain] force-deletes terminating
+// pods from a node that is not ready, and [RemoveNode] removes a node that still has StatefulSet
+// pods. off is called at most once per polling interval, and must return within 30 seconds.
 func WithPowerOffProof(off func(context.Context) (bool, error)) Option {
 	return func(o *options) { o.proof = off }
 }
@@ -114,7 +122,9 @@ func WithPowerOffProof(off func(context.Context) (bool, error)) Option {
 // gone). The pod's object is kept, because its containers may still run. Default: wait.
 func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true } }
 
-// UncordonAnyOwner makes [Uncordon] undo a cordon that [Cordon] recorded for any owner. Use UncordonAnyOwner when an operator requests the uncordon. A cordon without a recorded owner belongs to an administrator, and is kept.
+// UncordonAnyOwner makes [Uncordon] undo a cordon that [Cordon] recorded for any owner. Use
+// UncordonAnyOwner when an operator requests the uncordon. A cordon without a recorded owner
+// belongs to an administrator, and is kept.
 func UncordonAnyOwner() Option { return func(o *options) { o.anyOwner = true } }
 
 // validateAPIAndNodeName rejects a nil API and a node name that is not a DNS subdomain.
@@ -123,7 +133,8 @@ func validateAPIAndNodeName(op string, api any, node string) error {
 		return lifecycle.Errorf(lifecycle.Invalid, op, node, "the kube.API is nil: set one, such as kubeclient.New(…)")
 	}
 	if lifecycle.CheckName(node) != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not the name of a node: want a DNS name such as ncn-w001", node)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"%q is not the name of a node: want a DNS name such as ncn-w001", node)
 	}
 	return nil
 }

@@ -7,10 +7,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Policy configures how a drain treats pods. The zero Policy is the safe default: pods are evicted, and a pod that would lose data or not be recreated is refused.
+// Policy configures how a drain treats pods. The zero Policy is the safe default: pods are evicted,
+// and a pod that would lose data or not be recreated is refused.
 type Policy struct {
-	// GraceSeconds replaces the pods' own terminationGracePeriodSeconds. The minimum is 1: with 0, the pod object would be
-	// removed while its containers still run.
+	// GraceSeconds replaces the pods' own terminationGracePeriodSeconds. The minimum is 1: with 0,
+	// the pod object would be removed while its containers still run.
 	GraceSeconds *int64 `json:"graceSeconds,omitempty"`
 	// EmptyDir permits the eviction of pods with emptyDir volumes, whose data is lost.
 	EmptyDir   bool            `json:"emptyDir,omitempty"`
@@ -30,12 +31,13 @@ type Action string
 
 // The actions of a [Rule].
 const (
-	// Wait evicts the pods, and waits while an eviction is blocked. Pods without a controller are refused.
+	// Wait evicts the pods, and waits while an eviction is blocked. Pods without a controller are
+	// refused.
 	Wait Action = ""
 	// Skip leaves the pods where they are.
 	Skip Action = "skip"
-	// Delete evicts the pods, and deletes those that a disruption budget blocks. Pods without a controller, which are not started
-	// again, are evicted too.
+	// Delete evicts the pods, and deletes those that a disruption budget blocks. Pods without a
+	// controller, which are not started again, are evicted too.
 	Delete Action = "delete"
 )
 
@@ -56,12 +58,14 @@ func (p Policy) gracePeriodOverride() *time.Duration {
 	return &d
 }
 
-// Check returns an Invalid error if the policy has an unknown action, the action Delete without a Reason, or a grace period below one second.
+// Check returns an Invalid error if the policy has an unknown action, the action Delete without a
+// Reason, or a grace period below one second.
 func (p Policy) Check() error {
 	const op = "kube.Policy"
 	if p.GraceSeconds != nil && *p.GraceSeconds < 1 {
 		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"graceSeconds is %d: want 1 or more (a grace period of 0 frees a pod's name while its containers still run)", *p.GraceSeconds)
+			"graceSeconds is %d: want 1 or more (a grace period of 0 frees a pod's name while its "+
+				"containers still run)", *p.GraceSeconds)
 	}
 	if err := p.Default.validate("the default rule"); err != nil {
 		return lifecycle.WrapOp(err, op)
@@ -77,7 +81,8 @@ func (p Policy) Check() error {
 func (r Rule) validate(whose string) error {
 	switch {
 	case r.Action == Delete && r.Reason == "":
-		return fmt.Errorf("%s deletes pods in spite of their disruption budgets: set reason: %w", whose, lifecycle.Invalid)
+		return fmt.Errorf("%s deletes pods in spite of their disruption budgets: set reason: %w", whose,
+			lifecycle.Invalid)
 	case r.Action != Wait && r.Action != Skip && r.Action != Delete:
 		return fmt.Errorf("%s has the action %q: want none, skip or delete: %w", whose, r.Action, lifecycle.Invalid)
 	}

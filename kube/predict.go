@@ -19,11 +19,12 @@ type Prediction struct {
 
 // PodForecast describes what a drain would do with one pod.
 type PodForecast struct {
-	Pod         PodRef         `json:"pod"`
-	Owner       string         `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
-	Action      DrainBehavior  `json:"action"`
-	Reason      string         `json:"why,omitempty"`
-	Blocked     bool           `json:"blocked,omitempty"`   // the budgets do not allow evicting this pod along with the node's other pods
+	Pod    PodRef        `json:"pod"`
+	Owner  string        `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
+	Action DrainBehavior `json:"action"`
+	Reason string        `json:"why,omitempty"`
+	// the budgets do not allow evicting this pod along with the node's other pods
+	Blocked     bool           `json:"blocked,omitempty"`
 	Budgets     []BudgetStatus `json:"budgets,omitempty"`   // the budgets that cover the pod
 	LocalData   []string       `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
 	WouldReturn bool           `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
@@ -53,7 +54,8 @@ func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
 	return slices.DeleteFunc(slices.Clone(p.Pods), func(x PodForecast) bool { return !f(x) })
 }
 
-// RefusalError returns the error with which [Drain] would refuse the node now, of kind Precondition, or nil.
+// RefusalError returns the error with which [Drain] would refuse the node now, of kind
+// Precondition, or nil.
 func (p *Prediction) RefusalError() error {
 	if list := p.RefusedPods(); len(list) > 0 {
 		return lifecycle.Wrap(refusedPodsError(list), "kube.PredictDrain", p.Node)
@@ -61,15 +63,16 @@ func (p *Prediction) RefusalError() error {
 	return nil
 }
 
-// PredictDrain tells what [Drain] would do with each pod of a node: which pods would be refused, which would have to wait for their
-// disruption budgets, and which would lose local data. PredictDrain only reads. Options: [WithPolicy], [WithTimeout], [WithPollInterval],
+// PredictDrain tells what [Drain] would do with each pod of a node: which pods would be refused,
+// which would have to wait for their disruption budgets, and which would lose local data.
+// PredictDrain only reads. Options: [WithPolicy], [WithTimeout], [WithPollInterval],
 // [SkipStrandedPods].
 //
-// A budget is reported as blocking when it currently allows fewer disruptions than it covers pods on this node. The drain may
-// still succeed, once the first pods run elsewhere.
+// A budget is reported as blocking when it currently allows fewer disruptions than it covers pods
+// on this node. The drain may still succeed, once the first pods run elsewhere.
 //
-// Errors: Invalid for an invalid policy, NotFound for an unknown node, Timeout when the server could not be reached, and those of
-// the API.
+// Errors: Invalid for an invalid policy, NotFound for an unknown node, Timeout when the server
+// could not be reached, and those of the API.
 func PredictDrain(ctx context.Context, api API, node string, opts ...Option) (*Prediction, error) {
 	const op = "kube.PredictDrain"
 	if err := validateAPIAndNodeName(op, api, node); err != nil {
@@ -90,7 +93,9 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	if err != nil {
 		return nil, err
 	}
-	list, err := retryRead(ctx, o, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
+	list, err := retryRead(ctx, o, func(ctx context.Context) (PodList, error) {
+		return api.Pods(ctx, PodQuery{Node: node})
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +113,8 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 		if f.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
 			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
 		}
-		if f.WouldReturn = f.Action != BehaviorSkip && wouldReturnAfterEviction(pod, n); f.WouldReturn && f.Reason == "" {
+		if f.WouldReturn = f.Action != BehaviorSkip && wouldReturnAfterEviction(pod, n); f.WouldReturn &&
+			f.Reason == "" {
 			f.Reason = "the pod tolerates the cordon, and would come back"
 		}
 		if f.Action != BehaviorSkip && !pod.IsFinished() {

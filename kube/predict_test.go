@@ -17,7 +17,8 @@ func markNotReady(p *kube.Pod) { p.Conditions = readyCondition("False") }
 func TestPredict(t *testing.T) {
 	local := newTestPod("shop/cache-1", "ReplicaSet/cache", addEmptyDirs)
 	c := newStubAPI().addPods(
-		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db"), newTestPod("shop/db-2", "StatefulSet/db", moveToOtherNode),
+		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db"),
+		newTestPod("shop/db-2", "StatefulSet/db", moveToOtherNode),
 		newTestPod("agents/agent", "DaemonSet/agent"), local, newTestPod("shop/lone", ""),
 	)
 	c.budgets = []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("other", "x", 0, 1, 1, 1)}
@@ -27,15 +28,32 @@ func TestPredict(t *testing.T) {
 	require.NoError(t, err)
 	db := []kube.BudgetStatus{{Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
 	ref := func(name string) kube.PodRef { return newTestPod(name, "").Ref() }
-	why := "2 pods of this node are covered by one budget: budget db allows 1 now: it needs 2 healthy of 3 pods and has 3"
+	why := "2 pods of this node are covered by one budget: budget db allows 1 now: it needs 2 healthy of 3 " +
+		"pods and has 3"
 	require.Empty(t, cmp.Diff(&kube.Prediction{
 		Node: here, Cordoned: true, CordonedBy: "r-9",
 		Pods: []kube.PodForecast{
-			{Pod: ref("agents/agent"), Owner: "DaemonSet/agent", Action: kube.BehaviorSkip, Reason: "it belongs to a DaemonSet, whose pods run on cordoned nodes too"},
-			{Pod: ref("shop/cache-1"), Owner: "ReplicaSet/cache", Action: kube.BehaviorEvict, LocalData: []string{"cache", "tmp"}},
-			{Pod: ref("shop/db-0"), Owner: "StatefulSet/db", Action: kube.BehaviorEvict, Reason: why, Blocked: true, Budgets: db},
-			{Pod: ref("shop/db-1"), Owner: "StatefulSet/db", Action: kube.BehaviorEvict, Reason: why, Blocked: true, Budgets: db},
-			{Pod: ref("shop/lone"), Action: kube.BehaviorRefuse, Reason: "it has no controller that would make it again: delete it yourself, or give namespace shop the rule delete with a reason"},
+			{
+				Pod: ref("agents/agent"), Owner: "DaemonSet/agent", Action: kube.BehaviorSkip,
+				Reason: "it belongs to a DaemonSet, whose pods run on cordoned nodes too",
+			},
+			{
+				Pod: ref("shop/cache-1"), Owner: "ReplicaSet/cache", Action: kube.BehaviorEvict,
+				LocalData: []string{"cache", "tmp"},
+			},
+			{
+				Pod: ref("shop/db-0"), Owner: "StatefulSet/db", Action: kube.BehaviorEvict, Reason: why,
+				Blocked: true, Budgets: db,
+			},
+			{
+				Pod: ref("shop/db-1"), Owner: "StatefulSet/db", Action: kube.BehaviorEvict, Reason: why,
+				Blocked: true, Budgets: db,
+			},
+			{
+				Pod: ref("shop/lone"), Action: kube.BehaviorRefuse,
+				Reason: "it has no controller that would make it again: delete it yourself, or give namespace shop " +
+					"the rule delete with a reason",
+			},
 		},
 	}, got))
 	require.Empty(t, cmp.Diff([]string{"node ncn-w001", "pods ncn-w001", "budgets shop"}, c.calls))
@@ -65,25 +83,53 @@ func TestPredictBudgets(t *testing.T) {
 		action  kube.DrainBehavior
 		never   bool
 	}{
-		"none":                     {nil, nil, nil, false, kube.BehaviorEvict, false},
-		"allowed":                  {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), nil, false, kube.BehaviorEvict, false},
-		"not now":                  {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, true, kube.BehaviorEvict, false},
-		"never":                    {nil, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, true, kube.BehaviorEvict, true},
-		"other pods":               {nil, one(newTestBudget("db", "web", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false},
-		"other namespace":          {nil, one(elsewhereNS), nil, false, kube.BehaviorEvict, false},
-		"selects nothing":          {nil, one(nothing), nil, false, kube.BehaviorEvict, false},
-		"selects everything":       {nil, one(all), nil, true, kube.BehaviorEvict, false},
-		"not begun":                {pending, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false},
-		"finished":                 {markSucceeded, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false},
-		"sick, others are well":    {markNotReady, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, false, kube.BehaviorEvict, false},
-		"sick, others are not":     {markNotReady, one(newTestBudget("db", "db", 0, 1, 2, 3)), nil, true, kube.BehaviorEvict, false},
-		"sick, always allowed":     {markNotReady, one(always), nil, false, kube.BehaviorEvict, false},
-		"well, sick ones may":      {nil, one(always), nil, true, kube.BehaviorEvict, false},
-		"two":                      {nil, []kube.Budget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true, kube.BehaviorEvict, false},
-		"blocked, to be deleted":   {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), rule, false, kube.BehaviorDelete, false},
-		"allowed, need not be":     {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), rule, false, kube.BehaviorEvict, false},
-		"terminating already":      {markDeleting, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorWait, false},
-		"two of which one matches": {nil, []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false, kube.BehaviorEvict, false},
+		"none": {nil, nil, nil, false, kube.BehaviorEvict, false},
+		"allowed": {
+			nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), nil, false, kube.BehaviorEvict, false,
+		},
+		"not now": {
+			nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, true, kube.BehaviorEvict, false,
+		},
+		"never": {
+			nil, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, true, kube.BehaviorEvict, true,
+		},
+		"other pods": {
+			nil, one(newTestBudget("db", "web", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false,
+		},
+		"other namespace":    {nil, one(elsewhereNS), nil, false, kube.BehaviorEvict, false},
+		"selects nothing":    {nil, one(nothing), nil, false, kube.BehaviorEvict, false},
+		"selects everything": {nil, one(all), nil, true, kube.BehaviorEvict, false},
+		"not begun": {
+			pending, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false,
+		},
+		"finished": {
+			markSucceeded, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false,
+		},
+		"sick, others are well": {
+			markNotReady, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, false, kube.BehaviorEvict, false,
+		},
+		"sick, others are not": {
+			markNotReady, one(newTestBudget("db", "db", 0, 1, 2, 3)), nil, true, kube.BehaviorEvict, false,
+		},
+		"sick, always allowed": {markNotReady, one(always), nil, false, kube.BehaviorEvict, false},
+		"well, sick ones may":  {nil, one(always), nil, true, kube.BehaviorEvict, false},
+		"two": {
+			nil, []kube.Budget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true,
+			kube.BehaviorEvict, false,
+		},
+		"blocked, to be deleted": {
+			nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), rule, false, kube.BehaviorDelete, false,
+		},
+		"allowed, need not be": {
+			nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), rule, false, kube.BehaviorEvict, false,
+		},
+		"terminating already": {
+			markDeleting, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorWait, false,
+		},
+		"two of which one matches": {
+			nil, []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false,
+			kube.BehaviorEvict, false,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newTestPod("shop/db-0", "StatefulSet/db")

@@ -31,8 +31,8 @@ type Blocker struct {
 // String returns the pod, its owner and the reason.
 func (b Blocker) String() string { return formatPodAndOwner(b.Pod, b.Owner) + ": " + b.Reason }
 
-// String returns the progress as one line with the first blockers. The line contains start times instead of durations, so that it
-// changes only when the progress does.
+// String returns the progress as one line with the first blockers. The line contains start times
+// instead of durations, so that it changes only when the progress does.
 func (p Progress) String() string {
 	const shown = 3
 	text := []string{fmt.Sprintf("%d of %d pods are gone, %d are still ending", p.Gone, p.Total, p.Evicting)}
@@ -41,7 +41,8 @@ func (p Progress) String() string {
 			text = append(text, fmt.Sprintf("and %d more", len(p.Blockers)-shown))
 			break
 		}
-		text = append(text, fmt.Sprintf("%s, since %s: %s", formatPodAndOwner(b.Pod, b.Owner), b.Since.UTC().Format("15:04:05 UTC"), b.Reason))
+		text = append(text, fmt.Sprintf("%s, since %s: %s", formatPodAndOwner(b.Pod, b.Owner),
+			b.Since.UTC().Format("15:04:05 UTC"), b.Reason))
 	}
 	return strings.Join(text, "; ")
 }

@@ -6,10 +6,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// WaitReady waits until the node exists and its kubelet reports it as ready. Options: [WithTimeout], [WithPollInterval].
+// WaitReady waits until the node exists and its kubelet reports it as ready. Options:
+// [WithTimeout], [WithPollInterval].
 //
-// After a machine was turned off, its node still counts as ready for about 40 seconds, until the control plane misses the
-// kubelet. After a reboot, compare the node's BootID as well.
+// After a machine was turned off, its node still counts as ready for about 40 seconds, until the
+// control plane misses the kubelet. After a reboot, compare the node's BootID as well.
 //
 // Errors: Timeout with the last observation, and those of the API.
 func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) error {

@@ -10,7 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// HasRejoined reports whether the node has registered again, is ready, and has everything that [AwaitAndRestoreNode] restores from m. If not, why gives the reason. If m has a UID, the new Node must have a different one.
+// HasRejoined reports whether the node has registered again, is ready, and has everything that
+// [AwaitAndRestoreNode] restores from m. If not, why gives the reason. If m has a UID, the new Node
+// must have a different one.
 func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why string, err error) {
 	const op = "kube.HasRejoined"
 	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
@@ -27,9 +29,15 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 	return ok, why, nil
 }
 
-// AwaitAndRestoreNode waits until the node has registered again, restores the snapshot m, and waits until the node is ready. Options: [WithTimeout], [WithPollInterval].
+// AwaitAndRestoreNode waits until the node has registered again, restores the snapshot m, and waits
+// until the node is ready. Options: [WithTimeout], [WithPollInterval].
 //
-// AwaitAndRestoreNode restores missing labels and taints, and another owner's cordon, as soon as the node registers, so that no pod starts on a node that should not run it. Missing annotations are restored once the node is ready. AwaitAndRestoreNode does not restore taints that the control plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own labels, annotations and taints.
+// AwaitAndRestoreNode restores missing labels and taints, and another owner's cordon, as soon as
+// the node registers, so that no pod starts on a node that should not run it. Missing annotations
+// are restored once the node is ready. AwaitAndRestoreNode does not restore taints that the control
+// plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which
+// network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own
+// labels, annotations and taints.
 //
 // If m has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
 //
@@ -60,7 +68,8 @@ func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...O
 	return lifecycle.Wrap(err, op, m.Node)
 }
 
-// restoreNodeMetadata patches the new Node. It retries for at most callTimeout, so that the caller can report the problem.
+// restoreNodeMetadata patches the new Node. It retries for at most callTimeout, so that the caller
+// can report the problem.
 func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o options) (Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -76,7 +85,8 @@ func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o optio
 	})
 }
 
-const reasonOldNodeExists = "the old Node is still there; remove it (kube.RemoveNode), so that the machine registers again"
+const reasonOldNodeExists = "the old Node is still there; remove it (kube.RemoveNode), so that the machine " +
+	"registers again"
 
 // findRejoinedNode returns the newly registered Node, or the reason why there is none.
 func findRejoinedNode(ctx context.Context, api Nodes, m NodeSnapshot) (n Node, why string, err error) {
@@ -92,7 +102,8 @@ func findRejoinedNode(ctx context.Context, api Nodes, m NodeSnapshot) (n Node, w
 	return n, "", nil
 }
 
-// buildRestorePatch returns the patch that restores what n lacks, and the names of the missing items.
+// buildRestorePatch returns the patch that restores what n lacks, and the names of the missing
+// items.
 func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	p := &NodePatch{}
 	var names []string
@@ -131,11 +142,12 @@ func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	return p, names
 }
 
-// restorableAnnotations returns the annotations to restore: all but those in which agents of the node, such as networks and volumes,
-// record the state of the old installation.
+// restorableAnnotations returns the annotations to restore: all but those in which agents of the
+// node, such as networks and volumes, record the state of the old installation.
 func (m NodeSnapshot) restorableAnnotations() map[string]string {
 	theirs := []string{
-		"node.alpha.kubernetes.io/", "volumes.kubernetes.io/", "csi.volume.kubernetes.io/", "kubeadm.alpha.kubernetes.io/",
+		"node.alpha.kubernetes.io/", "volumes.kubernetes.io/", "csi.volume.kubernetes.io/",
+		"kubeadm.alpha.kubernetes.io/",
 		"flannel.alpha.coreos.com/", "projectcalico.org/", "network.cilium.io/", "io.cilium.network.", "k8s.ovn.org/",
 	}
 	own := maps.Clone(m.Annotations)
@@ -157,5 +169,6 @@ func (m NodeSnapshot) missingTaints(n Node) []Taint {
 }
 
 func isSystemManagedTaint(t Taint) bool {
-	return strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/")
+	return strings.HasPrefix(t.Key, "node.kubernetes.io/") ||
+		strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/")
 }

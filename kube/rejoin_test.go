@@ -17,11 +17,15 @@ import (
 func newAPIWithLabeledNode() *stubAPI {
 	c := newStubAPI()
 	n := c.nodes[here]
-	n.Labels = map[string]string{"kubernetes.io/hostname": here, "iuf": "true", "kubernetes.io/os": "linux", "node-role.kubernetes.io/worker": ""}
+	n.Labels = map[string]string{
+		"kubernetes.io/hostname": here, "iuf": "true", "kubernetes.io/os": "linux",
+		"node-role.kubernetes.io/worker": "",
+	}
 	n.Annotations = map[string]string{"owner": "team-a", "csi": "old"}
 	n.Taints = []kube.Taint{
 		{Key: "dedicated", Value: "db", Effect: "NoSchedule"}, {Key: "dedicated", Value: "db", Effect: "NoExecute"},
-		{Key: "node.kubernetes.io/unschedulable", Effect: "NoSchedule"}, {Key: "node.cloudprovider.kubernetes.io/uninitialized", Effect: "NoSchedule"},
+		{Key: "node.kubernetes.io/unschedulable", Effect: "NoSchedule"},
+		{Key: "node.cloudprovider.kubernetes.io/uninitialized", Effect: "NoSchedule"},
 	}
 	return c
 }
@@ -35,7 +39,10 @@ func registerNode(c *stubAPI, status string) {
 				Labels:      map[string]string{"kubernetes.io/hostname": here, "kubernetes.io/os": "flatcar"},
 				Annotations: map[string]string{"csi": "new"},
 			},
-			Taints:     []kube.Taint{{Key: "node.kubernetes.io/not-ready", Effect: "NoExecute"}, {Key: "dedicated", Value: "web", Effect: "NoExecute"}},
+			Taints: []kube.Taint{
+				{Key: "node.kubernetes.io/not-ready", Effect: "NoExecute"},
+				{Key: "dedicated", Value: "web", Effect: "NoExecute"},
+			},
 			Conditions: readyCondition(status), BootID: "boot-2",
 		}
 	})
@@ -74,11 +81,13 @@ func TestRemoveAndRejoin(t *testing.T) {
 		require.Equal(t, 2, c.countCalls("patch"), "annotations when it is ready")
 		n := c.getNode(here)
 		require.Empty(t, cmp.Diff(map[string]string{
-			"kubernetes.io/hostname": here, "kubernetes.io/os": "flatcar", "iuf": "true", "node-role.kubernetes.io/worker": "",
+			"kubernetes.io/hostname": here, "kubernetes.io/os": "flatcar", "iuf": "true",
+			"node-role.kubernetes.io/worker": "",
 		}, n.Labels))
 		require.Empty(t, cmp.Diff(map[string]string{"owner": "team-a", "csi": "new"}, n.Annotations))
 		require.Empty(t, cmp.Diff([]kube.Taint{
-			{Key: "node.kubernetes.io/not-ready", Effect: "NoExecute"}, {Key: "dedicated", Value: "web", Effect: "NoExecute"},
+			{Key: "node.kubernetes.io/not-ready", Effect: "NoExecute"},
+			{Key: "dedicated", Value: "web", Effect: "NoExecute"},
 			{Key: "dedicated", Value: "db", Effect: "NoSchedule"},
 		}, n.Taints))
 		ok, why, err = kube.HasRejoined(t.Context(), c, m)
@@ -101,7 +110,8 @@ func TestHasRejoined(t *testing.T) {
 	}
 	require.Contains(t, look(), "the old Node is still there")
 	registerNode(c, "True")
-	require.Equal(t, "the new Node lacks what the old one had: label iuf, label node-role.kubernetes.io/worker, annotation owner, taint dedicated:NoSchedule", look())
+	require.Equal(t, "the new Node lacks what the old one had: label iuf, label node-role.kubernetes.io/worker, "+
+		"annotation owner, taint dedicated:NoSchedule", look())
 	require.NoError(t, kube.AwaitAndRestoreNode(t.Context(), c, m))
 	c.nodes[here].Conditions = readyCondition("False")
 	require.Contains(t, look(), "Ready is False")
@@ -158,11 +168,15 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 		proof func(context.Context) (bool, error)
 		want  string // part of the error
 	}{
-		"a replica":              {newTestPod("shop/a", "ReplicaSet/a"), nil, ""},
-		"bound elsewhere":        {newTestPod("shop/a-0", "StatefulSet/a", moveToOtherNode), nil, ""},
-		"finished":               {newTestPod("shop/a-0", "StatefulSet/a", markSucceeded), nil, ""},
-		"it runs":                {newTestPod("shop/a-0", "StatefulSet/a"), nil, "duplicates of shop/a-0 (StatefulSet/a) would be started"},
-		"it ends":                {newTestPod("shop/a-0", "StatefulSet/a", markDeleting), nil, "the machine is not proven to be off"},
+		"a replica":       {newTestPod("shop/a", "ReplicaSet/a"), nil, ""},
+		"bound elsewhere": {newTestPod("shop/a-0", "StatefulSet/a", moveToOtherNode), nil, ""},
+		"finished":        {newTestPod("shop/a-0", "StatefulSet/a", markSucceeded), nil, ""},
+		"it runs": {
+			newTestPod("shop/a-0", "StatefulSet/a"), nil, "duplicates of shop/a-0 (StatefulSet/a) would be started",
+		},
+		"it ends": {
+			newTestPod("shop/a-0", "StatefulSet/a", markDeleting), nil, "the machine is not proven to be off",
+		},
 		"it runs, machine is on": {newTestPod("shop/a-0", "StatefulSet/a"), no, "the machine is not off"},
 		"nobody knows":           {newTestPod("shop/a-0", "StatefulSet/a"), mute, "BMC is mute"},
 		"proven to be off":       {newTestPod("shop/a-0", "StatefulSet/a"), alwaysPoweredOff, ""},

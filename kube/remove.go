@@ -9,22 +9,24 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// RemoveNode deletes the Node object from which m was read. If that Node is gone already, or has registered again with another UID,
-// RemoveNode does nothing, and returns nil. Options: [WithPowerOffProof], [WithTimeout], [WithPollInterval].
+// RemoveNode deletes the Node object from which m was read. If that Node is gone already, or has
+// registered again with another UID, RemoveNode does nothing, and returns nil. Options:
+// [WithPowerOffProof], [WithTimeout], [WithPollInterval].
 //
-// When a Node is deleted, the control plane removes its pods, and starts those of StatefulSets elsewhere. Pods that still run on
-// the machine would then have duplicates. While such pods are bound to the node, RemoveNode refuses (Precondition), unless the
-// machine is proven to be off.
+// When a Node is deleted, the control plane removes its pods, and starts those of StatefulSets
+// elsewhere. Pods that still run on the machine would then have duplicates. While such pods are
+// bound to the node, RemoveNode refuses (Precondition), unless the machine is proven to be off.
 //
-// Errors: Invalid for an empty m, Timeout when the server could not be reached or the proof was not available, and those of the
-// API.
+// Errors: Invalid for an empty m, Timeout when the server could not be reached or the proof was not
+// available, and those of the API.
 func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	const op = "kube.RemoveNode"
 	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
 		return err
 	}
 	if m.UID == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, op, m.Node, "the node snapshot has no UID: pass the result of kube.SnapshotNode")
+		return lifecycle.Errorf(lifecycle.Invalid, op, m.Node,
+			"the node snapshot has no UID: pass the result of kube.SnapshotNode")
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
@@ -32,7 +34,8 @@ func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) er
 	return lifecycle.Wrap(deleteNodeWithRetry(ctx, api, m, o), op, m.Node)
 }
 
-// deleteNodeWithRetry reads the node before each request, so that a request whose answer was lost is not repeated needlessly.
+// deleteNodeWithRetry reads the node before each request, so that a request whose answer was lost
+// is not repeated needlessly.
 func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options) error {
 	const maxConflicts = 10
 	var last error
@@ -51,7 +54,8 @@ func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options
 		switch k := lifecycle.KindOf(err); {
 		case err == nil || k == lifecycle.NotFound:
 			return nil
-		case k == lifecycle.Conflict && tries < maxConflicts: // the node has a different UID: the next read confirms that
+		case k == lifecycle.Conflict && tries < maxConflicts:
+			// the node has a different UID: the next read confirms that
 		case ctx.Err() == nil && k != lifecycle.Unknown && !lifecycle.KindOf(err).Temporary():
 			return err
 		}
@@ -63,9 +67,12 @@ func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options
 	}
 }
 
-// checkNoStatefulSetPods returns an error while the node has pods that a StatefulSet would duplicate elsewhere, unless the machine is proven to be off.
+// checkNoStatefulSetPods returns an error while the node has pods that a StatefulSet would
+// duplicate elsewhere, unless the machine is proven to be off.
 func checkNoStatefulSetPods(ctx context.Context, api Pods, node string, o options) error {
-	list, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
+	list, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) {
+		return api.Pods(ctx, PodQuery{Node: node})
+	})
 	if err != nil {
 		return err
 	}
@@ -86,7 +93,8 @@ func checkNoStatefulSetPods(ctx context.Context, api Pods, node string, o option
 	if lifecycle.KindOf(why).Temporary() {
 		kind = lifecycle.Unavailable
 	}
-	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or turn the machine off and prove it (WithPowerOffProof)",
+	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or turn the "+
+		"machine off and prove it (WithPowerOffProof)",
 		strings.Join(pods, ", "), why)
 }
 

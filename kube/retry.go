@@ -39,7 +39,8 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 	}
 }
 
-// isAuthOrInvalidError reports whether a retry would fail again, because only a person can remove the cause.
+// isAuthOrInvalidError reports whether a retry would fail again, because only a person can remove
+// the cause.
 func isAuthOrInvalidError(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.Unauthenticated, lifecycle.Invalid:
@@ -64,7 +65,8 @@ func sleepContext(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// lastErrorBeforeCancel returns the last error from the server: err, unless ctx has ended, which may be the cause of err.
+// lastErrorBeforeCancel returns the last error from the server: err, unless ctx has ended, which
+// may be the cause of err.
 func lastErrorBeforeCancel(ctx context.Context, last, err error) error {
 	if ctx.Err() != nil && last != nil {
 		return last
@@ -77,8 +79,12 @@ func contextEndedError(ctx context.Context, last error) error {
 	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last answer: %w", ctx.Err(), last)
 }
 
-// patchNodeWithRetry reads the node, calls f for a patch, and applies the patch. After a Conflict or a lost response, patchNodeWithRetry starts again. f returns nil when nothing is left to change.
-func patchNodeWithRetry(ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error)) (Node, error) {
+// patchNodeWithRetry reads the node, calls f for a patch, and applies the patch. After a Conflict
+// or a lost response, patchNodeWithRetry starts again. f returns nil when nothing is left to
+// change.
+func patchNodeWithRetry(
+	ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error),
+) (Node, error) {
 	const maxConflicts = 10
 	conflicts := 0
 	var last error

@@ -2,8 +2,8 @@ package kube
 
 import "slices"
 
-// Matches reports whether the selector matches these labels. A nil Selector matches nothing, an empty Selector everything
-// (policy/v1, "selector"). An unknown operator matches nothing.
+// Matches reports whether the selector matches these labels. A nil Selector matches nothing, an
+// empty Selector everything (policy/v1, "selector"). An unknown operator matches nothing.
 func (s *Selector) Matches(labels map[string]string) bool {
 	if s == nil {
 		return false

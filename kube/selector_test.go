@@ -24,7 +24,8 @@ func TestSelector(t *testing.T) {
 	both := expr("zone", "In", "a", "b")
 	both.MatchLabels = map[string]string{"app": "web"}
 	two := expr("app", "In", "db")
-	two.MatchExpressions = append(two.MatchExpressions, kube.Requirement{Key: "zone", Operator: "NotIn", Values: []string{"a"}})
+	two.MatchExpressions = append(two.MatchExpressions,
+		kube.Requirement{Key: "zone", Operator: "NotIn", Values: []string{"a"}})
 	for name, row := range map[string]struct {
 		s    *kube.Selector
 		want bool
@@ -59,7 +60,8 @@ func TestSelector(t *testing.T) {
 	require.True(t, expr("x", "NotIn", "y").Matches(nil))
 }
 
-// An expression and its opposite never agree, and a label is the same as an expression with one value.
+// An expression and its opposite never agree, and a label is the same as an expression with one
+// value.
 func FuzzSelector(f *testing.F) {
 	f.Add("app", "db,web", "app", "db")
 	f.Add("", "", "", "")
@@ -67,19 +69,25 @@ func FuzzSelector(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key, values, haveKey, haveValue string) {
 		have := map[string]string{haveKey: haveValue}
 		match := func(op string, values ...string) bool {
-			return (&kube.Selector{MatchExpressions: []kube.Requirement{{Key: key, Operator: op, Values: values}}}).Matches(have)
+			return (&kube.Selector{
+				MatchExpressions: []kube.Requirement{{Key: key, Operator: op, Values: values}},
+			}).Matches(have)
 		}
 		list := strings.Split(values, ",")
 		require.NotEqual(t, match("In", list...), match("NotIn", list...))
 		require.NotEqual(t, match("Exists"), match("DoesNotExist"))
 		require.True(t, !match("In", list...) || match("Exists"), "In needs the label")
-		require.Equal(t, match("In", list[0]), (&kube.Selector{MatchLabels: map[string]string{key: list[0]}}).Matches(have))
+		require.Equal(t, match("In", list[0]),
+			(&kube.Selector{MatchLabels: map[string]string{key: list[0]}}).Matches(have))
 	})
 }
 
 // Any cordon has an owner, and only an annotation in our format names one of ours.
 func FuzzMark(f *testing.F) {
-	for _, s := range []string{"", " ", "r-1 3", "root@ncn-m001 pid 7 3", "lifecycle", "lifecycle 0", "lifecycle -1", "lifecycle -0", "lifecycle +1", "lifecycle 007", "lifecycle 99999999999999999999", "lifecycle  0"} {
+	for _, s := range []string{
+		"", " ", "r-1 3", "root@ncn-m001 pid 7 3", "lifecycle", "lifecycle 0", "lifecycle -1", "lifecycle -0",
+		"lifecycle +1", "lifecycle 007", "lifecycle 99999999999999999999", "lifecycle  0",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -8,7 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// NodeSnapshot is the part of a Node that [AwaitAndRestoreNode] restores after the node was removed and has registered again. A NodeSnapshot can be stored in the facts of a plan. Do not change its maps and slices.
+// NodeSnapshot is the part of a Node that [AwaitAndRestoreNode] restores after the node was removed
+// and has registered again. A NodeSnapshot can be stored in the facts of a plan. Do not change its
+// maps and slices.
 type NodeSnapshot struct {
 	Node        string            `json:"node"`
 	UID         string            `json:"uid"`
@@ -16,13 +18,17 @@ type NodeSnapshot struct {
 	Labels      map[string]string `json:"labels,omitempty"`
 	Annotations map[string]string `json:"annotations,omitempty"` // without the annotation of [Cordon]
 	Taints      []Taint           `json:"taints,omitempty"`
-	Cordoned    bool              `json:"cordoned,omitempty"`   // by somebody other than the caller
-	CordonedBy  string            `json:"cordonedBy,omitempty"` // annotation of that cordon; empty for an administrator's cordon
+	Cordoned    bool              `json:"cordoned,omitempty"` // by somebody other than the caller
+	// annotation of that cordon; empty for an administrator's cordon
+	CordonedBy string `json:"cordonedBy,omitempty"`
 }
 
-// SnapshotNode reads the node data that [RemoveNode] and [AwaitAndRestoreNode] need. Call SnapshotNode before cordoning the node, or pass the cordon's owner with [WithOwner]. Other options: [WithTimeout], [WithPollInterval].
+// SnapshotNode reads the node data that [RemoveNode] and [AwaitAndRestoreNode] need. Call
+// SnapshotNode before cordoning the node, or pass the cordon's owner with [WithOwner]. Other
+// options: [WithTimeout], [WithPollInterval].
 //
-// Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of the API.
+// Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of
+// the API.
 func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (NodeSnapshot, error) {
 	const op = "kube.SnapshotNode"
 	if err := validateAPIAndNodeName(op, api, node); err != nil {
@@ -53,7 +59,8 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 	return m
 }
 
-// SameLabelsAndTaints reports whether [AwaitAndRestoreNode] would restore the same labels and taints for both.
+// SameLabelsAndTaints reports whether [AwaitAndRestoreNode] would restore the same labels and
+// taints for both.
 func (m NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
 	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), isSystemManagedTaint) }
 	return maps.Equal(m.Labels, other.Labels) && slices.Equal(own(m.Taints), own(other.Taints))

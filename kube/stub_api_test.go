@@ -22,7 +22,8 @@ const (
 	markName = "lifecycle.ncnkit.io/cordoned-by"
 )
 
-// stubAPI is a small API server for the tests of this package, with one kubelet per node. Pods end some time after their eviction.
+// stubAPI is a small API server for the tests of this package, with one kubelet per node. Pods end
+// some time after their eviction.
 type stubAPI struct {
 	kube.ObjectWriter // not used
 
@@ -59,9 +60,15 @@ func newStubAPI(nodes ...string) *stubAPI {
 	if len(nodes) == 0 {
 		nodes = []string{here}
 	}
-	c := &stubAPI{nodes: map[string]*kube.Node{}, pods: map[string]*kube.Pod{}, wake: make(chan struct{}), cut: make(chan struct{}), ends: time.Second}
+	c := &stubAPI{
+		nodes: map[string]*kube.Node{}, pods: map[string]*kube.Pod{}, wake: make(chan struct{}),
+		cut: make(chan struct{}), ends: time.Second,
+	}
 	for _, n := range nodes {
-		c.nodes[n] = &kube.Node{Meta: kube.Meta{Name: n, UID: "uid-" + n, Version: "1"}, Conditions: readyCondition("True"), BootID: "boot-1"}
+		c.nodes[n] = &kube.Node{
+			Meta: kube.Meta{Name: n, UID: "uid-" + n, Version: "1"}, Conditions: readyCondition("True"),
+			BootID: "boot-1",
+		}
 	}
 	return c
 }
@@ -74,7 +81,10 @@ func readyCondition(status string) []kube.Condition {
 func newTestPod(name, owner string, more ...func(*kube.Pod)) kube.Pod {
 	ns, short, _ := strings.Cut(name, "/")
 	p := kube.Pod{
-		Meta: kube.Meta{Namespace: ns, Name: short, UID: "uid-" + name, Labels: map[string]string{"app": strings.TrimRight(short, "-0123456789")}},
+		Meta: kube.Meta{
+			Namespace: ns, Name: short, UID: "uid-" + name,
+			Labels: map[string]string{"app": strings.TrimRight(short, "-0123456789")},
+		},
 		Node: here, Phase: kube.Running, Conditions: readyCondition("True"), GracePeriod: 30 * time.Second,
 	}
 	if kind, of, ok := strings.Cut(owner, "/"); ok {

@@ -54,7 +54,9 @@ func attachedVolumes(ctx context.Context, api API, node string, o options) ([]st
 	for _, name := range n.Volumes {
 		attached[name] = true
 	}
-	pods, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
+	pods, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) {
+		return api.Pods(ctx, PodQuery{Node: node})
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +94,8 @@ func readVolumeAttachments(ctx context.Context, api Objects, node string) (map[s
 func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {
-		if fate, _ := o.policy.classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) || o.shouldSkipStrandedPod(p, on) {
+		if fate, _ := o.policy.classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) ||
+			o.shouldSkipStrandedPod(p, on) {
 			for _, name := range p.Claims {
 				claims[claimRef{p.Namespace, name}] = true
 			}

@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// relistInterval is the maximum time between two live lists. A drain learns of changes from a watch. It makes a live list when the watch
-// has ended, when an answer was lost, when no pods seem to be left, and regularly, because a dead connection may go unnoticed.
+// relistInterval is the maximum time between two live lists. A drain learns of changes from a
+// watch. It makes a live list when the watch has ended, when an answer was lost, when no pods seem
+// to be left, and regularly, because a dead connection may go unnoticed.
 const relistInterval = time.Minute
 
 // podWatch is a running watch of the node's pods. The channels of a nil podWatch never deliver.
@@ -55,7 +56,8 @@ func (d *drainer) startPodWatch(ctx context.Context, version string) *podWatch {
 	return w
 }
 
-// stopPodWatch ends the watch and waits for its goroutine, so that no older change arrives after the next list.
+// stopPodWatch ends the watch and waits for its goroutine, so that no older change arrives after
+// the next list.
 func (d *drainer) stopPodWatch() {
 	if d.watch == nil {
 		return
@@ -76,7 +78,8 @@ func (d *drainer) handlePodChange(c PodChange) {
 	d.trackPod(c.Pod)
 }
 
-// handleWatchEnd schedules a live list after the watch has ended, with a growing delay when several watches have failed.
+// handleWatchEnd schedules a live list after the watch has ended, with a growing delay when several
+// watches have failed.
 func (d *drainer) handleWatchEnd(ctx context.Context, err error) error {
 	lived := d.watch.gotEvent || time.Since(d.watch.began) >= 5*d.poll
 	d.stopPodWatch()
@@ -137,8 +140,8 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	return false, nil
 }
 
-// checkStillCordoned returns an error if somebody uncordoned the node, because new pods would then replace the evicted ones. A deleted
-// Node gets no new pods.
+// checkStillCordoned returns an error if somebody uncordoned the node, because new pods would then
+// replace the evicted ones. A deleted Node gets no new pods.
 func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
 	n, found, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
@@ -155,7 +158,8 @@ func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
 	return false, lifecycle.Precondition.Errorf("%s during the drain: find out why, and drain the node again", why)
 }
 
-// reconcilePodList applies a live list: pods that the list lacks are gone, and pods that should be terminating but are not are evicted again.
+// reconcilePodList applies a live list: pods that the list lacks are gone, and pods that should be
+// terminating but are not are evicted again.
 func (d *drainer) reconcilePodList(pods []Pod) {
 	here := map[string]bool{}
 	for _, p := range pods {
@@ -176,7 +180,8 @@ func (d *drainer) reconcilePodList(pods []Pod) {
 		switch {
 		case t.state == stateMaybeGone && t.terminating:
 			t.state, t.method = stateTerminating, methodEvict
-		case t.state == stateMaybeGone, t.state == stateTerminating && !t.terminating: // reported as gone, or accepted without effect
+		case t.state == stateMaybeGone, t.state == stateTerminating && !t.terminating:
+			// reported as gone, or accepted without effect
 			t.state, t.nextAttempt = stateWaiting, time.Now().Add(d.retryDelay(t.tries))
 		}
 	}

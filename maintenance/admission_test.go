@@ -30,36 +30,41 @@ func TestOneAdmissionRule(t *testing.T) {
 	specs := map[string]job.Spec{
 		"job":     ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker},
 		"upgrade": ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.Worker, Image: image},
-		"REST":    ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 1}},
+		"REST": ncn.Spec{
+			Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 1},
+		},
 		"session": maintenance.Session{
-			Hosts: hosts, State: maintenance.StateWaiting, StartAt: maintenance.Time{Time: time.Unix(1, 0)}, Workflow: "default",
-			Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}},
+			Hosts: hosts, State: maintenance.StateWaiting, StartAt: maintenance.Time{Time: time.Unix(1, 0)},
+			Workflow: "default",
+			Actions:  []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}},
 		},
 	}
 	for first := range specs {
 		t.Run(first, func(t *testing.T) {
-			runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
-				id, err := newJobs(s.Site()).Submit(ctx, specs[first])
-				require.NoError(t, err)
-				for second, spec := range specs {
-					other, err := newJobs(s.Site()).Submit(ctx, spec)
-					if second == first {
-						require.NoError(t, err)
-						require.Equal(t, id, other)
-					} else {
-						require.ErrorIs(t, err, lifecycle.Conflict, second)
+			runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3},
+				func(ctx context.Context, t *testing.T, s *testCluster) {
+					id, err := newJobs(s.Site()).Submit(ctx, specs[first])
+					require.NoError(t, err)
+					for second, spec := range specs {
+						other, err := newJobs(s.Site()).Submit(ctx, spec)
+						if second == first {
+							require.NoError(t, err)
+							require.Equal(t, id, other)
+						} else {
+							require.ErrorIs(t, err, lifecycle.Conflict, second)
+						}
 					}
-				}
-				require.ErrorIs(t, ncn.Rebuild(ctx, s.Site().Host(hosts[0]), ncn.Worker), lifecycle.Conflict)
-				require.NoError(t, newJobs(s.Site()).Drive(ctx, id))
-				require.Equal(t, 2, s.Machine(hosts[0]).Generation())
-			})
+					require.ErrorIs(t, ncn.Rebuild(ctx, s.Site().Host(hosts[0]), ncn.Worker), lifecycle.Conflict)
+					require.NoError(t, newJobs(s.Site()).Drive(ctx, id))
+					require.Equal(t, 2, s.Machine(hosts[0]).Generation())
+				})
 		})
 	}
 }
 
-// A canceled rebuild leaves an erased node cordoned, and here also off. After a reboot, a new rebuild
-// takes that cordon over, and returns the node to service. A rolling reboot waits for the uncordon.
+// A canceled rebuild leaves an erased node cordoned, and here also off. After a reboot, a new
+// rebuild takes that cordon over, and returns the node to service. A rolling reboot waits for the
+// uncordon.
 func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		jobs, hosts, rolling := newJobs(s.Site()), []string{"ncn-w001"}, rollout.Policy{MaxConcurrent: 1}
@@ -93,8 +98,12 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 
 func TestSessionThatCannotRunIsRefused(t *testing.T) {
 	site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2}).Site()
-	for _, workflow := range []ncn.Spec{{Op: ncn.OpReboot, Policy: rollout.Policy{Canary: 1}}, {Op: ncn.OpRebuild, Role: ncn.Worker}} {
-		jobs := job.New(nil, maintenance.Kind(maintenance.Config{Site: site, Workflows: map[string]ncn.Spec{"own": workflow}}))
+	for _, workflow := range []ncn.Spec{
+		{Op: ncn.OpReboot, Policy: rollout.Policy{Canary: 1}}, {Op: ncn.OpRebuild, Role: ncn.Worker},
+	} {
+		jobs := job.New(nil, maintenance.Kind(maintenance.Config{
+			Site: site, Workflows: map[string]ncn.Spec{"own": workflow},
+		}))
 		session := mustParseSession(t, twoHosts)
 		session.Workflow, session.Hosts, session.Actions = "own", []string{"ncn-w001", "ncn-m002"}, nil
 		_, err := jobs.Submit(t.Context(), session)

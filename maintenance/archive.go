@@ -24,10 +24,11 @@ const maxProgramBytes = 256 << 20 // bytes of each program
 
 // allowsArchivePlugin reports whether the session may supply the named plug-in in a pinned archive.
 func (c Config) allowsArchivePlugin(m Session, plugin string) bool {
-	return c.ArchivePlugins && lifecycle.CheckName(plugin) == nil && slices.ContainsFunc(m.Download, func(text string) bool {
-		d, err := parseDownload(text)
-		return err == nil && d.isPinnedArchive()
-	})
+	return c.ArchivePlugins && lifecycle.CheckName(plugin) == nil &&
+		slices.ContainsFunc(m.Download, func(text string) bool {
+			d, err := parseDownload(text)
+			return err == nil && d.isPinnedArchive()
+		})
 }
 
 func (d download) isPinnedArchive() bool {
@@ -50,7 +51,8 @@ func (t sessionRun) unpackPlugins() error {
 			continue
 		}
 		if err := t.extractPluginFromArchives(a.Plugin); err != nil {
-			return lifecycle.KindOf(err).Errorf("cannot extract the plug-in %s from the session's archives: %w", a.Plugin, err)
+			return lifecycle.KindOf(err).Errorf("cannot extract the plug-in %s from the session's archives: %w",
+				a.Plugin, err)
 		}
 	}
 	return nil
@@ -62,7 +64,8 @@ func (t sessionRun) extractPluginFromArchives(name string) error {
 		if err != nil || !d.isPinnedArchive() {
 			continue
 		}
-		switch err := extractExecutable(filepath.Join(t.sessionDir(t.ID), d.name), name, filepath.Join(t.sessionDir(t.ID), programsDir)); {
+		switch err := extractExecutable(filepath.Join(t.sessionDir(t.ID), d.name), name,
+			filepath.Join(t.sessionDir(t.ID), programsDir)); {
 		case err == nil:
 			return nil
 		case !errors.Is(err, fs.ErrNotExist):
@@ -72,7 +75,8 @@ func (t sessionRun) extractPluginFromArchives(name string) error {
 	return lifecycle.NotFound.Errorf("no archive with a pinned SHA-256 has an executable file of that name")
 }
 
-// extractExecutable atomically writes the named executable file, from any directory of the archive, into a directory.
+// extractExecutable atomically writes the named executable file, from any directory of the archive,
+// into a directory.
 func extractExecutable(archive, name, into string) error {
 	f, err := os.Open(archive)
 	if err != nil {
@@ -105,7 +109,8 @@ func writeExecutableAtomically(from io.Reader, file string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	f, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)), renameio.WithStaticPermissions(0o700))
+	f, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)),
+		renameio.WithStaticPermissions(0o700))
 	if err != nil {
 		return err
 	}

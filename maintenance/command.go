@@ -39,8 +39,8 @@ const (
 // host records each attempt in /var/lib/lifecycle/maintenance, which must survive a restart. A
 // resumed run reads that record: only a retry of the job runs the script again. The outcomes:
 //
-//   - Status 0 is a success. A shell script that calls reboot, shutdown or `systemctl reboot` by these
-//     names has that status also if the restart ends the script.
+//   - Status 0 is a success. A shell script that calls reboot, shutdown or `systemctl reboot` by
+//     these names has that status also if the restart ends the script.
 //   - Another status, or a failed check, is [lifecycle.Internal].
 //   - Without a status, as after a crash or any other restart, the check decides. Without a check
 //     the error is [lifecycle.Unknown].
@@ -120,8 +120,9 @@ func (c scriptAction) run(ctx context.Context) error {
 		return c.verifyScriptSucceeded(ctx, before)
 	}
 	_, runErr := c.Host.Exec(ctx, lifecycle.Command{
-		Name: "maintenance." + c.Action.Plugin, Script: "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(c.script))) + "\n" + runScript,
-		Args: c.args, Stdin: strings.NewReader("\n" + c.attemptRecordDir(before.number+1) + "\n"),
+		Name:   "maintenance." + c.Action.Plugin,
+		Script: "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(c.script))) + "\n" + runScript,
+		Args:   c.args, Stdin: strings.NewReader("\n" + c.attemptRecordDir(before.number+1) + "\n"),
 	})
 	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
 		return runErr // nothing was run
@@ -135,36 +136,42 @@ func (c scriptAction) run(ctx context.Context) error {
 	case runErr != nil:
 		return runErr
 	}
-	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true}) // status 0, but the record is lost
+	// status 0, but the record is lost
+	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
 }
 
-// waitForScriptExit waits until the plug-in is not running on the host, and returns the last attempt. A restarting host may refuse logins and kill commands.
+// waitForScriptExit waits until the plug-in is not running on the host, and returns the last
+// attempt. A restarting host may refuse logins and kill commands.
 func (c scriptAction) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
 	read := lifecycle.Command{
-		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginRecordsDir(), url.PathEscape(c.Session)}, ReadOnly: true,
+		Name: "maintenance-status", Script: statusScript,
+		Args: []string{c.pluginRecordsDir(), url.PathEscape(c.Session)}, ReadOnly: true,
 	}
-	err = lifecycle.Wait(ctx, "the result of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
-		out, err := c.Host.Exec(ctx, read)
-		switch {
-		case errors.Is(err, lifecycle.Unknown):
-			return false, "the connection was lost", nil
-		case err != nil && mayRestart:
-			return false, "", lifecycle.Unavailable.Errorf("the host may be restarting: %w", err)
-		case err != nil:
-			return false, "", err
-		}
-		var running bool
-		head, output, _ := strings.Cut(string(out.Stdout), "\n")
-		if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
-			return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head, c.pluginRecordsDir())
-		}
-		a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
-		return !running, "the script still runs", nil
-	})
+	err = lifecycle.Wait(ctx, "the result of "+c.Action.Plugin, pollInterval, actionTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			out, err := c.Host.Exec(ctx, read)
+			switch {
+			case errors.Is(err, lifecycle.Unknown):
+				return false, "the connection was lost", nil
+			case err != nil && mayRestart:
+				return false, "", lifecycle.Unavailable.Errorf("the host may be restarting: %w", err)
+			case err != nil:
+				return false, "", err
+			}
+			var running bool
+			head, output, _ := strings.Cut(string(out.Stdout), "\n")
+			if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
+				return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head,
+					c.pluginRecordsDir())
+			}
+			a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
+			return !running, "the script still runs", nil
+		})
 	return a, err
 }
 
-// verifyScriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's message.
+// verifyScriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's
+// message.
 func (c scriptAction) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
 	if a.wasSignaled() || a.status == noStatus || a.status == 0 && c.check != "" {
 		if err := c.Host.WaitUntilUp(ctx); err != nil {
@@ -189,7 +196,8 @@ func (c scriptAction) verifyScriptSucceeded(ctx context.Context, a scriptAttempt
 	}
 	switch {
 	case a.status == noStatus && c.check == "":
-		return fail(lifecycle.Unknown, ", and has no check: look at the host before you continue, which runs the script again")
+		return fail(lifecycle.Unknown,
+			", and has no check: look at the host before you continue, which runs the script again")
 	case a.status != noStatus && a.status != 0:
 		return fail(lifecycle.Internal, "")
 	case c.check != "":
@@ -202,24 +210,28 @@ func (c scriptAction) verifyScriptSucceeded(ctx context.Context, a scriptAttempt
 	return nil
 }
 
-// waitUntilCheckPasses returns an error unless the check passes. After a restart, the check is retried.
+// waitUntilCheckPasses returns an error unless the check passes. After a restart, the check is
+// retried.
 func (c scriptAction) waitUntilCheckPasses(ctx context.Context, restarted bool) error {
 	began := time.Now()
-	return lifecycle.Wait(ctx, "the check of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
-		passed, why, err := c.runCheckScript(ctx)
-		if err == nil && !passed && (!restarted || time.Since(began) > checkTimeout) {
-			err = lifecycle.Internal.Errorf("%s", why)
-		}
-		return passed, why, err
-	})
+	return lifecycle.Wait(ctx, "the check of "+c.Action.Plugin, pollInterval, actionTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			passed, why, err := c.runCheckScript(ctx)
+			if err == nil && !passed && (!restarted || time.Since(began) > checkTimeout) {
+				err = lifecycle.Internal.Errorf("%s", why)
+			}
+			return passed, why, err
+		})
 }
 
 func (c scriptAction) runCheckScript(ctx context.Context) (passed bool, why string, err error) {
 	out, err := c.Host.Exec(ctx, lifecycle.Command{
-		Name: "maintenance." + c.Action.Plugin + ".check", Script: wrapForShebang(c.check), Args: c.args, ReadOnly: true,
+		Name: "maintenance." + c.Action.Plugin + ".check", Script: wrapForShebang(c.check), Args: c.args,
+		ReadOnly: true,
 	})
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status <= statusNotFound {
-		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status, quoteOutputTail(append(out.Stdout, out.Stderr...))), nil
+		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status,
+			quoteOutputTail(append(out.Stdout, out.Stderr...))), nil
 	}
 	return err == nil, "", err
 }
@@ -248,8 +260,9 @@ func wrapForShebang(script string) string {
 	return "exec " + interpreter + " /dev/fd/3 3<<'END_OF_LIFECYCLE_PLUGIN'\n" + script + "\nEND_OF_LIFECYCLE_PLUGIN\n"
 }
 
-// restartTraps wraps the commands that restart a host. Once the script has called one, the signal of
-// the shutdown is its regular end. Before that, the signal means that somebody interrupted the script.
+// restartTraps wraps the commands that restart a host. Once the script has called one, the signal
+// of the shutdown is its regular end. Before that, the signal means that somebody interrupted the
+// script.
 const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboot "$@"); }; ` +
 	`shutdown() { trap 'exit 0' HUP TERM; (unset -f shutdown; shutdown "$@"); }; ` +
 	`systemctl() { case " $* " in *" reboot "*) trap 'exit 0' HUP TERM ;; esac; (unset -f systemctl; systemctl "$@"); }; `

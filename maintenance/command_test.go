@@ -26,8 +26,8 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// localShellRunner runs the commands of plug-ins on this machine, with their records and the boot ID in dir.
-// As with sshd, a command goes on when its client is gone.
+// localShellRunner runs the commands of plug-ins on this machine, with their records and the boot
+// ID in dir. As with sshd, a command goes on when its client is gone.
 type localShellRunner struct {
 	lifecycle.Runner // for other commands
 	dir              string
@@ -43,7 +43,9 @@ func newLocalShellRunner(t *testing.T, others lifecycle.Runner) *localShellRunne
 	return s
 }
 
-func (s *localShellRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (s *localShellRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if !strings.HasPrefix(cmd.Name, "maintenance") {
 		return s.Runner.Run(ctx, node, cmd)
 	}
@@ -71,7 +73,9 @@ func (s *localShellRunner) Run(ctx context.Context, node lifecycle.Node, cmd lif
 		return lifecycle.Result{}, lifecycle.Unknown.Errorf("the connection ended: %w", ctx.Err())
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		err = &lifecycle.Error{Kind: lifecycle.Internal, Err: &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode()}}
+		err = &lifecycle.Error{
+			Kind: lifecycle.Internal, Err: &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode()},
+		}
 	}
 	return lifecycle.Result{Stdout: stdout.Bytes()}, err
 }
@@ -98,12 +102,14 @@ func TestCommandOutcomes(t *testing.T) {
 		"failure, check passes": {"exit 3", "test -e runs", lifecycle.StateFailed},
 		"check fails":           {"", "false", lifecycle.StateFailed},
 		"reboot returns":        {restart, "grep -q x runs", lifecycle.StateDone},
-		"reboot kills":          {"echo 'kill -TERM 0' >reboot; chmod +x reboot; PATH=.; " + restart + "reboot", "", lifecycle.StateDone},
-		"another reboot kills":  {restart + "kill -TERM 0", "", lifecycle.StateUnknown},
-		"killed, no reboot":     {"kill -TERM 0", "", lifecycle.StateFailed},
-		"crash":                 {restart + "kill -KILL 0", "", lifecycle.StateUnknown},
-		"crash, check passes":   {restart + "kill -KILL 0", "#!/bin/bash\n[[ -e runs ]]", lifecycle.StateDone},
-		"crash, check fails":    {restart + "kill -KILL 0", "false", lifecycle.StateFailed},
+		"reboot kills": {
+			"echo 'kill -TERM 0' >reboot; chmod +x reboot; PATH=.; " + restart + "reboot", "", lifecycle.StateDone,
+		},
+		"another reboot kills": {restart + "kill -TERM 0", "", lifecycle.StateUnknown},
+		"killed, no reboot":    {"kill -TERM 0", "", lifecycle.StateFailed},
+		"crash":                {restart + "kill -KILL 0", "", lifecycle.StateUnknown},
+		"crash, check passes":  {restart + "kill -KILL 0", "#!/bin/bash\n[[ -e runs ]]", lifecycle.StateDone},
+		"crash, check fails":   {restart + "kill -KILL 0", "false", lifecycle.StateFailed},
 	} {
 		for _, interrupted := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", interrupted ", interrupted), func(t *testing.T) {
@@ -113,7 +119,8 @@ func TestCommandOutcomes(t *testing.T) {
 					site.Exec = sh
 					script := "#!/bin/bash\nprintf x >>runs; cat; cat <<<\"it's stderr\" >&2; " + tt.end
 					plan, planner := planFromPlugin(t, maintenance.Command(script, tt.check), maintenance.Task{
-						Host: site.Host("ncn-w001"), Action: maintenance.Action{Metadata: map[string]any{"v": `$(id) \n`}},
+						Host:   site.Host("ncn-w001"),
+						Action: maintenance.Action{Metadata: map[string]any{"v": `$(id) \n`}},
 					})
 					j := journal.NewMemory()
 					ctx, interrupt := context.WithCancel(t.Context())
@@ -177,7 +184,8 @@ func TestRetryRunsAFailedCommandAgain(t *testing.T) {
 		fmt.Fprintln(stderr, "the file is missing")
 		return &lifecycle.ExitError{Status: 2}
 	})
-	plan, planner := planFromPlugin(t, maintenance.Command("flash", ""), maintenance.Task{Host: w.Site().Host("ncn-w001")})
+	plan, planner := planFromPlugin(t, maintenance.Command("flash", ""),
+		maintenance.Task{Host: w.Site().Host("ncn-w001")})
 	j := lifecycle.WithJournal(w.Journal())
 	require.ErrorContains(t, lifecycle.Run(t.Context(), plan, j), "the file is missing")
 	require.NoError(t, lifecycle.Retry(t.Context(), "r1", planner, j))

@@ -23,7 +23,8 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// Source fetches the content of a URL. bootsrv.URLSource implements Source for a list of allowed hosts.
+// Source fetches the content of a URL. bootsrv.URLSource implements Source for a list of allowed
+// hosts.
 type Source interface {
 	// Copy writes the content to w, and fails if the content exceeds limit bytes.
 	Copy(ctx context.Context, url string, w io.Writer, limit int64) error
@@ -72,7 +73,8 @@ func parseDownload(text string) (d download, err error) {
 
 func (c Config) validateDownloadURLs(list []string) error {
 	if len(list) > 0 && (c.Source == nil || c.DownloadDir == "") {
-		return lifecycle.Invalid.Errorf("this program does not support downloads; configure a folder and a source for them")
+		return lifecycle.Invalid.Errorf(
+			"this program does not support downloads; configure a folder and a source for them")
 	}
 	seen := map[string]bool{}
 	for _, text := range list {
@@ -88,7 +90,8 @@ func (c Config) validateDownloadURLs(list []string) error {
 	return nil
 }
 
-// sessionDirPrefix begins the names of the sessions' directories. Nothing else in Config.DownloadDir is touched.
+// sessionDirPrefix begins the names of the sessions' directories. Nothing else in
+// Config.DownloadDir is touched.
 const sessionDirPrefix = "maintenance-"
 
 func (c Config) sessionDir(session string) string {
@@ -99,7 +102,8 @@ const downloadStepID = "download"
 
 func (t sessionRun) downloadStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: downloadStepID, Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch what the session downloads",
+		ID: downloadStepID, Effect: lifecycle.Idempotent, Timeout: downloadTimeout,
+		Summary: "fetch what the session downloads",
 		Do: func(ctx context.Context) error {
 			sums, err := t.fetchAllDownloads(ctx, func(d download) (string, error) { return d.sha256, nil })
 			lifecycle.SetStepMessage(ctx, sums)
@@ -115,7 +119,8 @@ type downloadState struct {
 	isComplete bool
 }
 
-// fetchAllDownloads fetches the missing files, and returns all checksums as "name#sha256=hex", separated by spaces. wantSum returns the SHA-256 that a file must have, or "" for any.
+// fetchAllDownloads fetches the missing files, and returns all checksums as "name#sha256=hex",
+// separated by spaces. wantSum returns the SHA-256 that a file must have, or "" for any.
 func (t sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download) (string, error)) (string, error) {
 	var sums []string
 	for _, text := range t.Session.Download {
@@ -136,7 +141,8 @@ func (t sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download
 
 func (d download) checksumEntryPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
 
-// wrapStepToFetchDownloads makes a step fetch missing downloads first, because another controller may have run the download step.
+// wrapStepToFetchDownloads makes a step fetch missing downloads first, because another controller
+// may have run the download step.
 func (t sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 	timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
 	wrap := func(f func(context.Context) error) func(context.Context) error {
@@ -165,7 +171,8 @@ func (t sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// fetchMissingDownloads fetches the files that this process lacks, and requires the checksums that the download step recorded.
+// fetchMissingDownloads fetches the files that this process lacks, and requires the checksums that
+// the download step recorded.
 func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	select {
 	case t.local.fetching <- struct{}{}:
@@ -187,7 +194,8 @@ func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 			}
 		}
 		if d.sha256 == "" {
-			return "", lifecycle.Precondition.Errorf("Site.Journal has no SHA-256 of the first download; pin it in the URL")
+			return "", lifecycle.Precondition.Errorf(
+				"Site.Journal has no SHA-256 of the first download; pin it in the URL")
 		}
 		return d.sha256, nil
 	})

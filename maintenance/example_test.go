@@ -29,8 +29,11 @@ func ExampleKind() {
 		Site: site, Plugins: map[string]maintenance.Plugin{"license": license},
 	}))
 	err := jobs.Run(context.Background(), maintenance.Session{
-		Hosts: []string{"ncn-w001", "ncn-w002"}, State: "MAINTENANCE", StartAt: maintenance.Time{Time: time.Now()}, Workflow: "default",
-		Actions: []maintenance.Action{{Plugin: "license", Type: maintenance.ActionHost, Metadata: map[string]any{"edition": "2027"}}},
+		Hosts: []string{"ncn-w001", "ncn-w002"}, State: "MAINTENANCE", StartAt: maintenance.Time{Time: time.Now()},
+		Workflow: "default",
+		Actions: []maintenance.Action{
+			{Plugin: "license", Type: maintenance.ActionHost, Metadata: map[string]any{"edition": "2027"}},
+		},
 	})
 	fmt.Println(err)
 	// Output:

@@ -20,9 +20,13 @@ import (
 
 // runSession runs a session of width 1 with all the plug-ins, and returns the largest number of
 // machines that were down at once, during the session or right after it.
-func runSession(t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[string]maintenance.Plugin, hosts ...string) (mostDown int, err error) {
+func runSession(
+	t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[string]maintenance.Plugin, hosts ...string,
+) (mostDown int, err error) {
 	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}))
-	m := maintenance.Session{Hosts: hosts, State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()}}
+	m := maintenance.Session{
+		Hosts: hosts, State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()},
+	}
 	for name := range plugins {
 		m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.ActionHost})
 	}
@@ -48,7 +52,9 @@ func pluginFromFunc(do func(ctx context.Context, host string) error) maintenance
 }
 
 func onNineNodes(t *testing.T, test func(*testing.T, *fakes.Cluster)) {
-	synctest.Test(t, func(t *testing.T) { test(t, fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})) })
+	synctest.Test(t, func(t *testing.T) {
+		test(t, fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3}))
+	})
 }
 
 func TestSessionWaitsForAHostThatItsPluginRestarted(t *testing.T) {
@@ -56,7 +62,8 @@ func TestSessionWaitsForAHostThatItsPluginRestarted(t *testing.T) {
 		cycle := pluginFromFunc(func(ctx context.Context, host string) error {
 			return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(host).BMC()})
 		})
-		down, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": cycle}, "ncn-w001", "ncn-w002", "ncn-w003")
+		down, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": cycle}, "ncn-w001",
+			"ncn-w002", "ncn-w003")
 		require.NoError(t, err)
 		require.Equal(t, 1, down)
 	})
@@ -69,11 +76,12 @@ func TestSessionWaitsForAHostThatItsPluginRestarts(t *testing.T) {
 			plugins, boots := map[string]maintenance.Plugin{}, map[string]bool{}
 			for _, name := range []string{"bios", "firmware"} {
 				plugins[name] = maintenance.Command("flash && systemctl reboot", "")
-				w.HandleCommand("maintenance."+name, func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
-					boots[m.BootID()] = true
-					m.Reboot()
-					return nil
-				})
+				w.HandleCommand("maintenance."+name,
+					func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
+						boots[m.BootID()] = true
+						m.Reboot()
+						return nil
+					})
 			}
 			down, err := runSession(t, w, w.Site(), plugins, hosts...)
 			require.NoError(t, err)
@@ -136,7 +144,8 @@ func TestSessionRefusesOperationsWithoutGates(t *testing.T) {
 			for _, change := range []string{`{"workflow": "op"}`, `{"actions": [{"plugin": "op", "type": "host"}]}`} {
 				session := mustParseSession(t, twoHosts)
 				require.NoError(t, session.Merge([]byte(change)))
-				if _, err := m.jobs().Preview(ctx, session); op == ncn.OpMaintain || op == ncn.OpReboot || op == ncn.OpRebuild {
+				if _, err := m.jobs().Preview(ctx, session); op == ncn.OpMaintain || op == ncn.OpReboot ||
+					op == ncn.OpRebuild {
 					require.NoError(t, err, op)
 				} else {
 					require.ErrorIs(t, err, lifecycle.Invalid, op)
@@ -158,7 +167,8 @@ func TestSessionOfWidthTwoOnMasters(t *testing.T) {
 func TestPluginNamesDoNotSteerTheGates(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		nothing := pluginFromFunc(func(context.Context, string) error { return nil })
-		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"lock": nothing, "patch": nothing}, "ncn-w001")
+		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"lock": nothing, "patch": nothing},
+			"ncn-w001")
 		require.NoError(t, err)
 	})
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// A session fails, is continued, and its process dies before or after any of its durable writes: another process takes over, each
-// action runs once on a drained host, and no host stays cordoned.
+// A session fails, is continued, and its process dies before or after any of its durable writes:
+// another process takes over, each action runs once on a drained host, and no host stays cordoned.
 func TestKilledAnywhere(t *testing.T) {
 	scene := func(kill int, before bool) (writes int) {
 		runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
@@ -66,7 +66,8 @@ func TestKilledAnywhere(t *testing.T) {
 				require.Fail(t, "it did not happen")
 			}
 			session := mustParseSession(t, twoHosts)
-			session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.ActionHost})
+			session.Actions = append(session.Actions,
+				maintenance.Action{Plugin: "reboot", Type: maintenance.ActionHost})
 			var all []job.Status
 			ask(func(m *sessionService) error { _, err := m.jobs().Submit(ctx, session); return err }, func() bool {
 				var err error
@@ -85,7 +86,8 @@ func TestKilledAnywhere(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, "MAINTENANCE_DONE", state, "killed at %d, before: %v: %s", kill, before, d.Message)
 			s.assertNoHostCordoned(t)
-			require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w002", "finalize"}, slices.Concat(did, s.clearFailures()),
+			require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w002", "finalize"},
+				slices.Concat(did, s.clearFailures()),
 				"killed at %d, before: %v", kill, before)
 		})
 		return writes
@@ -111,7 +113,8 @@ func canceledContext() context.Context {
 
 var hosts = flag.Int("hosts", 100, "how many hosts the large session has")
 
-// A session over many hosts, fifty at a time. 1,000 take some 10 seconds of one core, most of them in the cluster that is simulated.
+// A session over many hosts, fifty at a time. 1,000 take some 10 seconds of one core, most of them
+// in the cluster that is simulated.
 func TestLargeSession(t *testing.T) {
 	began := time.Now()
 	runInSynctest(t, fakes.Layout{Workers: *hosts}, func(ctx context.Context, t *testing.T, s *testCluster) {

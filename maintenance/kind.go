@@ -15,14 +15,24 @@ type Config struct {
 	Site *ncn.Site
 	// Plugins are the actions that a session can name.
 	Plugins map[string]Plugin
-	// Workflows are the workflows that a session can name besides "default", which is [ncn.OpMaintain]. Each is a spec without hosts, whose Op is maintain, reboot or rebuild. A host's actions run after the drain, and before the reboot or the wipe.
+	// Workflows are the workflows that a session can name besides "default", which is
+	// [ncn.OpMaintain]. Each is a spec without hosts, whose Op is maintain, reboot or rebuild. A
+	// host's actions run after the drain, and before the reboot or the wipe.
 	Workflows map[string]ncn.Spec
-	// MaxConcurrent is the number of hosts that are maintained at once. Hosts that others took out of service count too. A session with several masters always takes one host at a time. Default: 1.
+	// MaxConcurrent is the number of hosts that are maintained at once. Hosts that others took out
+	// of service count too. A session with several masters always takes one host at a time.
+	// Default: 1.
 	MaxConcurrent int
-	// Source fetches each session's downloads into a subdirectory of DownloadDir. The subdirectory is removed after the session is deleted or pruned. A process that takes over a session fetches the files again, and requires the checksums recorded in Site.Journal. Default: downloads are refused.
+	// Source fetches each session's downloads into a subdirectory of DownloadDir. The subdirectory
+	// is removed after the session is deleted or pruned. A process that takes over a session
+	// fetches the files again, and requires the checksums recorded in Site.Journal. Default:
+	// downloads are refused.
 	Source      Source
 	DownloadDir string
-	// ArchivePlugins lets a session supply plug-ins that are not in Plugins. Such a plug-in is an executable file of that name in a download that ends in .tar.gz and is pinned by its SHA-256. Everyone who may create sessions can then run programs on the controller, as [Program] does. Default: false.
+	// ArchivePlugins lets a session supply plug-ins that are not in Plugins. Such a plug-in is an
+	// executable file of that name in a download that ends in .tar.gz and is pinned by its SHA-256.
+	// Everyone who may create sessions can then run programs on the controller, as [Program] does.
+	// Default: false.
 	ArchivePlugins bool
 }
 
@@ -35,16 +45,20 @@ type sessionFacts struct {
 
 // Kind returns the kind of job whose spec is a [Session]. The IDs of its jobs are UUIDs.
 //
-// An invalid session is refused as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound]. Once a host or an action has begun, [job.Service.Update] can change the hosts and the metadata, but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
+// An invalid session is refused as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound].
+// Once a host or an action has begun, [job.Service.Update] can change the hosts and the metadata,
+// but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
 //
-// When a failed session is continued, each host resumes at the step that failed. Only a host whose rebuild has failed gets a new plan. An action that has succeeded on a host is never repeated.
+// When a failed session is continued, each host resumes at the step that failed. Only a host whose
+// rebuild has failed gets a new plan. An action that has succeeded on a host is never repeated.
 func Kind(c Config) job.Kind {
 	var journal lifecycle.Journal
 	if c.Site != nil {
 		journal = c.Site.Journal
 	}
 	return job.Define(job.Definition[Session, sessionFacts]{
-		Resolve: c.resolveSession, Rollout: c.buildRollout, CheckUpdate: checkSessionUpdateAllowed, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
+		Resolve: c.resolveSession, Rollout: c.buildRollout, CheckUpdate: checkSessionUpdateAllowed,
+		CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
 		Journal: journal,
 	})
 }
@@ -116,14 +130,16 @@ func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts,
 	m.Hosts = nil
 	for _, n := range nodes {
 		if spec.Role != "" && spec.Role != ncn.AnyRole && spec.Role != ncn.Role(n.Role) {
-			return f, lifecycle.Invalid.Errorf("%s is a %s, and the session's %s is for the role %s", n.Name, n.Role, spec.Op, spec.Role)
+			return f, lifecycle.Invalid.Errorf("%s is a %s, and the session's %s is for the role %s", n.Name, n.Role,
+				spec.Op, spec.Role)
 		}
 		if m.Hosts = append(m.Hosts, n.Name); n.Role == lifecycle.Master {
 			f.Masters++
 		}
 	}
 	if !reflect.ValueOf(spec.Policy).IsZero() {
-		return f, lifecycle.Invalid.Errorf("the session's %s has a policy; leave it out, and set MaxConcurrent", spec.Op)
+		return f, lifecycle.Invalid.Errorf("the session's %s has a policy; leave it out, and set MaxConcurrent",
+			spec.Op)
 	}
 	spec.Hosts = m.Hosts
 	return f, spec.Check()

@@ -23,11 +23,17 @@ func TestMutants(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				m, runs := s.newSessionService(ctx, s.Journal()), 0
 				m.Plugins["count"] = maintenance.Plugin{Steps: func(maintenance.Task) ([]lifecycle.Step, error) {
-					return []lifecycle.Step{{ID: "count", Effect: lifecycle.Idempotent, Do: func(context.Context) error { runs++; return nil }}}, nil
+					return []lifecycle.Step{
+						{
+							ID: "count", Effect: lifecycle.Idempotent,
+							Do: func(context.Context) error { runs++; return nil },
+						},
+					}, nil
 				}}
 				session := mustParseSession(t, twoHosts)
 				session.Hosts = []string{"ncn-w001"}
-				session.Actions = append(session.Actions, maintenance.Action{Plugin: "count", Type: maintenance.ActionHost})
+				session.Actions = append(session.Actions,
+					maintenance.Action{Plugin: "count", Type: maintenance.ActionHost})
 				s.broken["os_upgrade ncn-w001"] = true
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)

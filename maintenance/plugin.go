@@ -13,9 +13,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Plugin supplies the steps of an action, which become part of the host's run. A step must not call an operation of package ncn, because the run has already locked the host: use [Operation] instead.
+// Plugin supplies the steps of an action, which become part of the host's run. A step must not call
+// an operation of package ncn, because the run has already locked the host: use [Operation]
+// instead.
 type Plugin struct {
-	// Steps builds the steps of one action, without I/O, and must build the same steps when the session is continued. Begin their IDs with Task.Action.Plugin, so that they differ from those of other plug-ins. In the run, each ID has the prefix "action-".
+	// Steps builds the steps of one action, without I/O, and must build the same steps when the
+	// session is continued. Begin their IDs with Task.Action.Plugin, so that they differ from those
+	// of other plug-ins. In the run, each ID has the prefix "action-".
 	Steps func(t Task) ([]lifecycle.Step, error)
 
 	operation *ncn.Spec
@@ -34,7 +38,10 @@ type Task struct {
 // actionTimeout limits an action on a host. Firmware updates can take long.
 const actionTimeout = time.Hour
 
-// Operation returns a plug-in that reboots or rebuilds the host. The spec must have no hosts, and the Op [ncn.OpReboot] or [ncn.OpRebuild]. The operation replaces the workflow: actions whose plug-in names sort earlier run before the reboot or the wipe, and the others afterwards. A session can have one such plug-in.
+// Operation returns a plug-in that reboots or rebuilds the host. The spec must have no hosts, and
+// the Op [ncn.OpReboot] or [ncn.OpRebuild]. The operation replaces the workflow: actions whose
+// plug-in names sort earlier run before the reboot or the wipe, and the others afterwards. A
+// session can have one such plug-in.
 func Operation(spec ncn.Spec) Plugin { return Plugin{operation: &spec, onHost: true} }
 
 // formatKeyValueLines returns the entries of a map as key=value, sorted by key.
@@ -84,9 +91,13 @@ type programInput struct {
 }
 
 func (t Task) encodeProgramInput(do string) ([]byte, error) {
-	text, err := json.Marshal(programInput{Do: do, Key: t.idempotencyKey(), Session: t.Session, Host: t.Host.Name, Action: t.Action, Metadata: t.Metadata, Folder: t.DownloadDir})
+	text, err := json.Marshal(programInput{
+		Do: do, Key: t.idempotencyKey(), Session: t.Session, Host: t.Host.Name, Action: t.Action, Metadata: t.Metadata,
+		Folder: t.DownloadDir,
+	})
 	if err != nil {
-		return nil, lifecycle.WrapHost(lifecycle.Invalid.Errorf("the metadata cannot be written as JSON: %w", err), t.Host.Name)
+		return nil, lifecycle.WrapHost(lifecycle.Invalid.Errorf("the metadata cannot be written as JSON: %w", err),
+			t.Host.Name)
 	}
 	return text, nil
 }

@@ -29,14 +29,19 @@ import (
 )
 
 // runPluginSteps runs the steps of a plug-in, as a session does.
-func runPluginSteps(t *testing.T, p maintenance.Plugin, host ncn.Host, metadata map[string]any) (lifecycle.Status, error) {
+func runPluginSteps(
+	t *testing.T, p maintenance.Plugin, host ncn.Host, metadata map[string]any,
+) (lifecycle.Status, error) {
 	t.Helper()
-	steps, err := p.Steps(maintenance.Task{Session: "s1", Host: host, Action: maintenance.Action{Plugin: "firmware", Type: "host", Metadata: metadata}})
+	steps, err := p.Steps(maintenance.Task{
+		Session: "s1", Host: host, Action: maintenance.Action{Plugin: "firmware", Type: "host", Metadata: metadata},
+	})
 	if err != nil {
 		return lifecycle.Status{}, err
 	}
 	j := journal.NewMemory()
-	err = lifecycle.Run(t.Context(), &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: steps}, lifecycle.WithJournal(j))
+	err = lifecycle.Run(t.Context(), &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: steps},
+		lifecycle.WithJournal(j))
 	status, lost := lifecycle.StatusOf(t.Context(), j, "r1")
 	require.NoError(t, lost)
 	return status, err
@@ -47,19 +52,22 @@ func TestCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		var runs []string
-		w.HandleCommand("maintenance.firmware", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-			runs = append(runs, args...)
-			return nil
-		})
-		w.HandleCommand("maintenance.firmware.check", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-			if slices.Equal(runs, args) {
+		w.HandleCommand("maintenance.firmware",
+			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+				runs = append(runs, args...)
 				return nil
-			}
-			return &lifecycle.ExitError{Status: 1}
-		})
+			})
+		w.HandleCommand("maintenance.firmware.check",
+			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+				if slices.Equal(runs, args) {
+					return nil
+				}
+				return &lifecycle.ExitError{Status: 1}
+			})
 		p := maintenance.Command("install", "look")
 		for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
-			status, err := runPluginSteps(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1.2 $(reboot)", "slots": []int{1, 2}})
+			status, err := runPluginSteps(t, p, w.Site().Host("ncn-w001"),
+				map[string]any{"version": "1.2 $(reboot)", "slots": []int{1, 2}})
 			require.NoError(t, err)
 			require.Equal(t, want, status.Steps[0].Outcome)
 			require.Equal(t, []string{"slots=[1,2]", "version=1.2 $(reboot)"}, runs)
@@ -73,14 +81,20 @@ func TestCommand(t *testing.T) {
 func TestNumbersInMetadata(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		var got []string
-		s.HandleCommand("maintenance.os_upgrade", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-			got = args
-			return nil
-		})
+		s.HandleCommand("maintenance.os_upgrade",
+			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+				got = args
+				return nil
+			})
 		m := s.newSessionService(ctx, s.Journal())
 		m.Plugins["os_upgrade"] = maintenance.Command("install", "")
 		session := mustParseSession(t, twoHosts)
-		require.NoError(t, session.Merge([]byte(`{"actions": [{"plugin": "os_upgrade", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}]}`)))
+		require.NoError(t,
+			session.Merge(
+				[]byte(
+					`{"actions": [{"plugin": "os_upgrade", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}]}`,
+				),
+			))
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
@@ -110,7 +124,8 @@ func TestProgram(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// A program ends with the process that runs it, and so do the program's children: the next process may run the program again.
+// A program ends with the process that runs it, and so do the program's children: the next process
+// may run the program again.
 func TestProgramOfAKilledProcess(t *testing.T) {
 	const variable = "LIFECYCLE_TEST_PROGRAM"
 	host := fakes.New(fakes.Layout{Workers: 1}).Site().Host("ncn-w001")
@@ -150,7 +165,8 @@ func TestPinnedDownload(t *testing.T) {
 		const url = "https://example.org/sw.tar.gz"
 		good := sha256.Sum256([]byte(url))
 		for pin, want := range map[string]string{
-			hex.EncodeToString(good[:]): "MAINTENANCE_DONE", hex.EncodeToString(bytes.Repeat([]byte{1}, 32)): "MAINTENANCE_FAILED",
+			hex.EncodeToString(good[:]):                     "MAINTENANCE_DONE",
+			hex.EncodeToString(bytes.Repeat([]byte{1}, 32)): "MAINTENANCE_FAILED",
 		} {
 			session := mustParseSession(t, twoHosts)
 			session.Download = []string{url + "#sha256=" + pin}
@@ -162,7 +178,10 @@ func TestPinnedDownload(t *testing.T) {
 			require.Equal(t, want == "MAINTENANCE_DONE", len(files) == 1)
 			require.Equal(t, want == "MAINTENANCE_DONE", len(s.clearFailures()) == 3)
 		}
-		for _, bad := range []string{"sw.tar.gz", "https://example.org/", "https://me:secret@example.org/a", "https://example.org/a#sha256=12", "file:///etc/shadow"} {
+		for _, bad := range []string{
+			"sw.tar.gz", "https://example.org/", "https://me:secret@example.org/a", "https://example.org/a#sha256=12",
+			"file:///etc/shadow",
+		} {
 			session := mustParseSession(t, twoHosts)
 			session.Download = []string{bad}
 			_, err := m.jobs().Submit(ctx, session)
@@ -193,9 +212,11 @@ func (p fixedSource) Copy(_ context.Context, _ string, w io.Writer, _ int64) err
 	return err
 }
 
-// A session brings its plug-in in a pinned archive, where the service allows that. Nothing else in an archive is run.
+// A session brings its plug-in in a pinned archive, where the service allows that. Nothing else in
+// an archive is run.
 func TestPluginFromAnArchive(t *testing.T) {
-	const program = "#!/bin/sh\nread request\ncase $request in *'\"do\":\"check\"'*) echo '{\"done\": false}' ;; *) echo \"$request\" >>\"$0.ran\" ;; esac\n"
+	const program = "#!/bin/sh\nread request\ncase $request in *'\"do\":\"check\"'*) echo '{\"done\": false}' ;; *) " +
+		"echo \"$request\" >>\"$0.ran\" ;; esac\n"
 	for name, tt := range map[string]struct {
 		file          string
 		allow, pin    bool
@@ -227,7 +248,8 @@ func TestPluginFromAnArchive(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, tt.want, waitForSession(t, m, id))
 				ran, _ := os.ReadFile(filepath.Join(m.DownloadDir, "maintenance-"+id, ".plugins", "flash.ran"))
-				require.Equal(t, tt.want == "MAINTENANCE_DONE", bytes.Count(ran, []byte("\n")) == 1 && bytes.Contains(ran, []byte(`"host":"ncn-w001"`)), "%s", ran)
+				require.Equal(t, tt.want == "MAINTENANCE_DONE",
+					bytes.Count(ran, []byte("\n")) == 1 && bytes.Contains(ran, []byte(`"host":"ncn-w001"`)), "%s", ran)
 				s.assertNoHostCordoned(t)
 			})
 		})
@@ -246,8 +268,12 @@ func TestPluginNamedLikeAStep(t *testing.T) {
 			for _, workflow := range []string{"default", "rebuild"} {
 				session := mustParseSession(t, twoHosts)
 				session.Workflow, session.Hosts = workflow, []string{"ncn-w001"}
-				session.Actions = []maintenance.Action{{Plugin: name, Type: maintenance.ActionPre}, {Plugin: name, Type: maintenance.ActionHost}}
-				session.Download = []string{fmt.Sprintf("https://example.org/plugins1.tar.gz#sha256=%x", sha256.Sum256(content))}
+				session.Actions = []maintenance.Action{
+					{Plugin: name, Type: maintenance.ActionPre}, {Plugin: name, Type: maintenance.ActionHost},
+				}
+				session.Download = []string{
+					fmt.Sprintf("https://example.org/plugins1.tar.gz#sha256=%x", sha256.Sum256(content)),
+				}
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
 				require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id), "%s in %s", name, workflow)

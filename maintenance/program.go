@@ -14,15 +14,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Program returns a plug-in that runs a program here, on the controller, with these arguments. The program reads a JSON object on
-// standard input:
+// Program returns a plug-in that runs a program here, on the controller, with these arguments. The
+// program reads a JSON object on standard input:
 //
 //	{"do": "run", "key": "…", "session_id": "…", "host": "ncn-w001", "folder": "/var/lib/sessions/…",
 //	 "action": {"plugin": "…", "type": "host", "metadata": {…}}, "metadata": {…}}
 //
-// Asked to "run", the program does its work, and ends with status 0 or an explanation on standard error. Asked to "check", it
-// changes nothing and prints {"done": true} when the work is done already: then the program is not run (again). A program that cannot
-// tell always prints {"done": false}, and is run again after an interruption. The key is the same for each attempt.
+// Asked to "run", the program does its work, and ends with status 0 or an explanation on standard
+// error. Asked to "check", it changes nothing and prints {"done": true} when the work is done
+// already: then the program is not run (again). A program that cannot tell always prints {"done":
+// false}, and is run again after an interruption. The key is the same for each attempt.
 //
 // The program is killed when this process dies, loses the run's lease, or cannot confirm the lease
 // for 10 seconds, because another controller may then run the program again.
@@ -52,8 +53,9 @@ func Program(path string, args ...string) Plugin {
 			}
 			var answer struct{ Done *bool }
 			if err := json.Unmarshal(out, &answer); err != nil || answer.Done == nil {
-				return false, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Program", `%s was asked to check, and printed %s: want {"done": true} or `+
-					`{"done": false}`, path, quoteOutputTail(out))
+				return false, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Program",
+					`%s was asked to check, and printed %s: want {"done": true} or `+
+						`{"done": false}`, path, quoteOutputTail(out))
 			}
 			return *answer.Done, nil
 		}
@@ -61,8 +63,8 @@ func Program(path string, args ...string) Plugin {
 	}}
 }
 
-// cancelOnLeaseLoss returns a context that ends when a check of the run's lease fails. The lease is checked
-// once a second, until stop is called.
+// cancelOnLeaseLoss returns a context that ends when a check of the run's lease fails. The lease is
+// checked once a second, until stop is called.
 func cancelOnLeaseLoss(parent context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	var watcher sync.WaitGroup
@@ -81,14 +83,16 @@ func cancelOnLeaseLoss(parent context.Context) (ctx context.Context, stop func()
 	return ctx, func() { cancel(nil); watcher.Wait() }
 }
 
-// runProgram runs a program to completion. An interrupted program is killed, and may have had its effect.
+// runProgram runs a program to completion. An interrupted program is killed, and may have had its
+// effect.
 func runProgram(ctx context.Context, input []byte, path string, args []string) ([]byte, error) {
 	for busy := 0; ; busy++ {
 		out, err := runProgramOnce(ctx, input, path, args)
 		if !errors.Is(err, syscall.ETXTBSY) || busy == 100 {
 			return out, err
 		}
-		time.Sleep(20 * time.Millisecond) // a child that was just forked still has the unpacked file open, until its own exec
+		// a child that was just forked still has the unpacked file open, until its own exec
+		time.Sleep(20 * time.Millisecond)
 	}
 }
 
@@ -106,18 +110,22 @@ func runProgramOnce(ctx context.Context, input []byte, path string, args []strin
 	case err == nil:
 		return stdout.kept, nil
 	case ctx.Err() != nil:
-		return nil, lifecycle.OpErrorf(lifecycle.Unknown, "maintenance.Program", "%s was killed before it ended: %w", path, context.Cause(ctx))
+		return nil, lifecycle.OpErrorf(lifecycle.Unknown, "maintenance.Program", "%s was killed before it ended: %w",
+			path, context.Cause(ctx))
 	case errors.As(err, &exit):
-		return nil, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Program", "%s ended with %s: %s", path, exit, quoteOutputTail(stderr.kept))
+		return nil, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Program", "%s ended with %s: %s", path, exit,
+			quoteOutputTail(stderr.kept))
 	}
 	return nil, lifecycle.OpErrorf(lifecycle.Invalid, "maintenance.Program", "%s cannot be run: %w", path, err)
 }
 
-// killGroupScript reads the ID of a process group, and kills the group if its input ends without a second line.
+// killGroupScript reads the ID of a process group, and kills the group if its input ends without a
+// second line.
 const killGroupScript = `read -r group && { read -r ended || kill -9 "-$group"; }`
 
-// runKillingOnParentDeath runs a program that has a process group of its own. If this process dies, a shell kills the group: otherwise, the next
-// process could run the program a second time beside the first.
+// runKillingOnParentDeath runs a program that has a process group of its own. If this process dies,
+// a shell kills the group: otherwise, the next process could run the program a second time beside
+// the first.
 func runKillingOnParentDeath(ctx context.Context, cmd *exec.Cmd) error {
 	watcher := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", killGroupScript)
 	watcher.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it

@@ -46,7 +46,8 @@ func (t sessionRun) skipIfDoneEarlier(steps []lifecycle.Step) []lifecycle.Step {
 	return steps
 }
 
-// findRunWhereStepSucceeded returns the earlier run of the current host in which a step has succeeded, or "".
+// findRunWhereStepSucceeded returns the earlier run of the current host in which a step has
+// succeeded, or "".
 func (t sessionRun) findRunWhereStepSucceeded(ctx context.Context, step string) (string, error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	if e.Run == "" || lifecycle.InDryRun(ctx) || e.Run == rollout.RunID(t.ID, e.Target) {
@@ -61,7 +62,9 @@ func (t sessionRun) findRunWhereStepSucceeded(ctx context.Context, step string) 
 		if err != nil {
 			return "", err
 		}
-		if slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == step && stepSucceeded(s) }) {
+		if slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool {
+			return s.ID == step && stepSucceeded(s)
+		}) {
 			return id, nil
 		}
 		earlier = append(earlier, id)

@@ -27,7 +27,8 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 			"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
 		}
 		m := maintenance.Session{
-			Hosts: []string{"ncn-w001"}, State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()},
+			Hosts: []string{"ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
+			StartAt: maintenance.Time{Time: time.Now()},
 		}
 		for name := range plugins {
 			m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.ActionHost})

@@ -18,8 +18,12 @@ func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rol
 	}
 	t := sessionRun{c, id, m, &downloadState{fetching: make(chan struct{}, 1)}}
 	r := &rollout.Rollout{
-		Hosts: t.rolloutHosts(), Group: t.actionTypeOf, Plan: t.planRolloutHost, Planner: t.restorePlan, PollInterval: c.Site.PollInterval,
-		Policy: rollout.Policy{MaxConcurrent: c.MaxConcurrent, Serial: true, After: map[string][]string{ActionPost: {ActionHost}}, NotBefore: m.StartAt.Time},
+		Hosts: t.rolloutHosts(), Group: t.actionTypeOf, Plan: t.planRolloutHost, Planner: t.restorePlan,
+		PollInterval: c.Site.PollInterval,
+		Policy: rollout.Policy{
+			MaxConcurrent: c.MaxConcurrent, Serial: true, After: map[string][]string{ActionPost: {ActionHost}},
+			NotBefore: m.StartAt.Time,
+		},
 	}
 	if f.Masters > 1 {
 		r.Policy.MaxConcurrent = 1
@@ -33,12 +37,15 @@ func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rol
 		}
 	}
 	if c.Site.Kube != nil {
-		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) { return c.Site.UnavailableNodesFor(ctx, spec.Op) }
+		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
+			return c.Site.UnavailableNodesFor(ctx, spec.Op)
+		}
 	}
 	return r, nil
 }
 
-// checkSessionSupported returns an error if this program lacks a plug-in, workflow or source that the session needs.
+// checkSessionSupported returns an error if this program lacks a plug-in, workflow or source that
+// the session needs.
 func (c Config) checkSessionSupported(m Session) error {
 	for _, a := range m.Actions {
 		if _, known := c.Plugins[a.Plugin]; !known && !c.allowsArchivePlugin(m, a.Plugin) {
@@ -54,7 +61,8 @@ func (c Config) checkSessionSupported(m Session) error {
 	return nil
 }
 
-// sessionRun is the rollout of a session. Its hosts are the pre actions, the hosts of the session, and the post actions.
+// sessionRun is the rollout of a session. Its hosts are the pre actions, the hosts of the session,
+// and the post actions.
 type sessionRun struct {
 	Config
 	ID      string
@@ -62,7 +70,8 @@ type sessionRun struct {
 	local   *downloadState
 }
 
-// prePostPseudoHost returns the host name under which the rollout runs the pre or post actions. The session's ID makes the name unique.
+// prePostPseudoHost returns the host name under which the rollout runs the pre or post actions. The
+// session's ID makes the name unique.
 func (t sessionRun) prePostPseudoHost(kind string) string { return kind + "." + t.ID }
 
 func (t sessionRun) rolloutHosts() []string {
@@ -96,8 +105,11 @@ func (t sessionRun) planRolloutHost(ctx context.Context, host string) (*lifecycl
 // actionsKind is the plan kind of pre and post actions. The plan's Args are the action type.
 const actionsKind = "maintenance.actions"
 
-// restorePlan restores the plan of a run that was interrupted, or that failed and is continued. The session's metadata may have changed.
-func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
+// restorePlan restores the plan of a run that was interrupted, or that failed and is continued. The
+// session's metadata may have changed.
+func (t sessionRun) restorePlan(
+	ctx context.Context, kind string, args, facts json.RawMessage,
+) (*lifecycle.Plan, error) {
 	if kind != actionsKind {
 		p, err := ncn.Planner(t.Site)(ctx, kind, args, facts)
 		if err != nil {
@@ -107,7 +119,8 @@ func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts js
 	}
 	var which string
 	if err := json.Unmarshal(args, &which); err != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Make", "the record of the run is damaged: %w", err)
+		return nil, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Make",
+			"the record of the run is damaged: %w", err)
 	}
 	return t.planPreOrPostActions(which)
 }
@@ -129,11 +142,13 @@ func (t sessionRun) planPreOrPostActions(kind string) (*lifecycle.Plan, error) {
 	return p, nil
 }
 
-// actionSteps returns the steps of an action whose plug-in is not an operation. The prefix of their IDs separates them from the steps of package ncn, which looks up some steps by ID.
+// actionSteps returns the steps of an action whose plug-in is not an operation. The prefix of their
+// IDs separates them from the steps of package ncn, which looks up some steps by ID.
 func (t sessionRun) actionSteps(a Action, host ncn.Host) ([]lifecycle.Step, error) {
 	p, known := t.findPlugin(a.Plugin)
 	if !known || p.Steps == nil {
-		return nil, lifecycle.Invalid.Errorf("this program has no plug-in %q; add it, and continue the session", a.Plugin)
+		return nil, lifecycle.Invalid.Errorf("this program has no plug-in %q; add it, and continue the session",
+			a.Plugin)
 	}
 	task := Task{Session: t.ID, Host: host, Action: a, Metadata: t.Session.Metadata}
 	if len(t.Session.Download) > 0 {
@@ -150,7 +165,9 @@ func (t sessionRun) actionSteps(a Action, host ncn.Host) ([]lifecycle.Step, erro
 	return steps, err
 }
 
-// planOperationWithActions plans the session's operation for a host, and inserts the actions. The run has the kind and the facts of that operation, because package ncn reads them at the host's next rebuild.
+// planOperationWithActions plans the session's operation for a host, and inserts the actions. The
+// run has the kind and the facts of that operation, because package ncn reads them at the host's
+// next rebuild.
 func (t sessionRun) planOperationWithActions(ctx context.Context, name string) (*lifecycle.Plan, error) {
 	spec, _ := t.hostOperationForSession(t.Session)
 	spec.Hosts = []string{name}
@@ -169,8 +186,8 @@ const (
 	uncordonStep    = "uncordon"
 )
 
-// insertActionSteps puts the host's actions between the gates of a plan: those before the operation's own
-// plug-in right after "safe-to-stop", and the others right before "wait-healthy".
+// insertActionSteps puts the host's actions between the gates of a plan: those before the
+// operation's own plug-in right after "safe-to-stop", and the others right before "wait-healthy".
 func (t sessionRun) insertActionSteps(p *lifecycle.Plan) error {
 	if indexOfStep(p, safeToStopStep) < 0 || indexOfStep(p, waitHealthyStep) < 0 {
 		return lifecycle.Precondition.Errorf("the host is off, wiped or armed; return it to service first")
@@ -211,8 +228,8 @@ func (t sessionRun) insertActionSteps(p *lifecycle.Plan) error {
 	return nil
 }
 
-// keepCordonIfOutcomeUnknown keeps the host cordoned after an action with an unknown outcome, which may
-// still be running.
+// keepCordonIfOutcomeUnknown keeps the host cordoned after an action with an unknown outcome, which
+// may still be running.
 func keepCordonIfOutcomeUnknown(p *lifecycle.Plan, actions []lifecycle.Step) {
 	at := slices.IndexFunc(p.Finally, func(s lifecycle.Step) bool { return s.ID == uncordonStep })
 	if at < 0 {
@@ -237,7 +254,8 @@ func waitForHostUpStep(host ncn.Host, plugin string) lifecycle.Step {
 	}
 }
 
-// prependDrainAndSafetyCheck repeats the drain and the safety gate of p right before each effect: the run may have been interrupted, or its operation may have returned the host to service.
+// prependDrainAndSafetyCheck repeats the drain and the safety gate of p right before each effect:
+// the run may have been interrupted, or its operation may have returned the host to service.
 func prependDrainAndSafetyCheck(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
 	guards := slices.DeleteFunc(slices.Clone(p.Steps), func(s lifecycle.Step) bool {
 		return s.ID != drainStep && s.ID != safeToStopStep

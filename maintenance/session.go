@@ -17,24 +17,27 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Session is the spec of a maintenance job, and the body of Fenix's POST /v1/maintenance/. The journal stores the Session, so it must contain no secrets.
+// Session is the spec of a maintenance job, and the body of Fenix's POST /v1/maintenance/. The
+// journal stores the Session, so it must contain no secrets.
 type Session struct {
-	// Hosts are maintained in this order. An empty list means all workers of the inventory; nil is refused. The inventory must know each host by exactly the given name, including any domain.
+	// Hosts are maintained in this order. An empty list means all workers of the inventory; nil is
+	// refused. The inventory must know each host by exactly the given name, including any domain.
 	Hosts    []string       `json:"hosts"`
 	State    string         `json:"state"`          // must be "MAINTENANCE"
 	StartAt  Time           `json:"maintenance_at"` // when the session begins; a time in the past means at once
 	Workflow string         `json:"workflow"`       // "default", or one of [Config.Workflows]
 	Metadata map[string]any `json:"metadata"`       // for the plug-ins, which get numbers as json.Number
-	// Download lists URLs of files that are fetched before the first action. A fragment pins the content: "#sha256=" and 64
-	// hexadecimal digits.
+	// Download lists URLs of files that are fetched before the first action. A fragment pins the
+	// content: "#sha256=" and 64 hexadecimal digits.
 	Download []string `json:"download"`
 	Actions  []Action `json:"actions"`
 }
 
 // Action runs one plug-in.
 type Action struct {
-	Plugin   string         `json:"plugin"` // a name in [Config.Plugins], or of a program in an archive: see [Config.ArchivePlugins]
-	Type     string         `json:"type"`   // [ActionPre], [ActionHost] or [ActionPost]
+	// a name in [Config.Plugins], or of a program in an archive: see [Config.ArchivePlugins]
+	Plugin   string         `json:"plugin"`
+	Type     string         `json:"type"` // [ActionPre], [ActionHost] or [ActionPost]
 	Metadata map[string]any `json:"metadata,omitempty"`
 }
 
@@ -63,7 +66,8 @@ func (t *Time) UnmarshalJSON(text []byte) error {
 	return lifecycle.Invalid.Errorf("invalid time %.40q: want 2018-02-28 06:06:03 (UTC) or RFC 3339", s)
 }
 
-// Merge replaces the fields that a JSON object has, and keeps the others. Unknown fields are [lifecycle.Invalid].
+// Merge replaces the fields that a JSON object has, and keeps the others. Unknown fields are
+// [lifecycle.Invalid].
 func (s *Session) Merge(body []byte) error {
 	const op = "maintenance.Session.Merge"
 	var change map[string]json.RawMessage
@@ -115,7 +119,8 @@ func (s Session) Redacted() Session {
 	return s
 }
 
-// newNumberDecoder returns a decoder that keeps numbers as they are written: the version 1.10 must not become 1.1.
+// newNumberDecoder returns a decoder that keeps numbers as they are written: the version 1.10 must
+// not become 1.1.
 func newNumberDecoder(text []byte) *json.Decoder {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
@@ -172,8 +177,8 @@ func (c Config) checkSession(m Session) error {
 	return cmp.Or(c.checkSingleHostOperation(m), c.validateDownloadURLs(m.Download))
 }
 
-// checkSingleHostOperation requires that one operation takes each host out of service, and returns it. All
-// actions run inside that operation, between its gates.
+// checkSingleHostOperation requires that one operation takes each host out of service, and returns
+// it. All actions run inside that operation, between its gates.
 func (c Config) checkSingleHostOperation(m Session) error {
 	spec, plugin := c.hostOperationForSession(m)
 	if !slices.Contains([]ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild}, spec.Op) {
@@ -181,7 +186,8 @@ func (c Config) checkSingleHostOperation(m Session) error {
 			cmp.Or(plugin, m.Workflow), spec.Op)
 	}
 	if workflow, ok := c.Workflows[m.Workflow]; ok && plugin != "" && workflow.Op != ncn.OpMaintain {
-		return lifecycle.Invalid.Errorf("both the workflow %s and the plug-in %s restart the host; name one", m.Workflow, plugin)
+		return lifecycle.Invalid.Errorf("both the workflow %s and the plug-in %s restart the host; name one",
+			m.Workflow, plugin)
 	}
 	for _, a := range m.Actions {
 		if c.Plugins[a.Plugin].operation != nil && a.Plugin != plugin {
@@ -191,8 +197,8 @@ func (c Config) checkSingleHostOperation(m Session) error {
 	return nil
 }
 
-// hostOperationForSession returns the operation on which the run of each host is built, and the plug-in that
-// names it, or "" for the workflow's.
+// hostOperationForSession returns the operation on which the run of each host is built, and the
+// plug-in that names it, or "" for the workflow's.
 func (c Config) hostOperationForSession(m Session) (spec ncn.Spec, plugin string) {
 	for _, a := range m.actionsOfType(ActionHost) {
 		if op := c.Plugins[a.Plugin].operation; op != nil {
@@ -209,7 +215,9 @@ func (c Config) hostOperationForSession(m Session) (spec ncn.Spec, plugin string
 func (c Config) resolveNodesOrAllWorkers(ctx context.Context, names []string) ([]lifecycle.Node, error) {
 	if len(names) == 0 {
 		nodes, err := c.Site.Inventory.Nodes(ctx)
-		nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool { return n.Role != lifecycle.Worker })
+		nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
+			return n.Role != lifecycle.Worker
+		})
 		if err == nil && len(nodes) == 0 {
 			err = lifecycle.Precondition.Errorf("the inventory has no workers; name the hosts")
 		}
@@ -223,7 +231,8 @@ func (c Config) resolveNodesOrAllWorkers(ctx context.Context, names []string) ([
 		case err != nil:
 			return nil, err
 		case n.Role == lifecycle.Storage:
-			return nil, lifecycle.Invalid.Errorf("%s is a storage node, which cannot be drained; name workers and masters", n.Name)
+			return nil, lifecycle.Invalid.Errorf(
+				"%s is a storage node, which cannot be drained; name workers and masters", n.Name)
 		case twice:
 			return nil, lifecycle.Invalid.Errorf("%s and %s are the same host; name it once", other, name)
 		}
@@ -233,10 +242,12 @@ func (c Config) resolveNodesOrAllWorkers(ctx context.Context, names []string) ([
 	return nodes, nil
 }
 
-// findNode looks up a host. Only the inventory decides which names refer to a host: a host of another cluster can have the same first label as one of ours.
+// findNode looks up a host. Only the inventory decides which names refer to a host: a host of
+// another cluster can have the same first label as one of ours.
 func (c Config) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
 	if lifecycle.CheckName(name) != nil {
-		return lifecycle.Node{}, lifecycle.Invalid.Errorf("%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
+		return lifecycle.Node{}, lifecycle.Invalid.Errorf(
+			"%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
 	}
 	return c.Site.Inventory.Node(ctx, name)
 }

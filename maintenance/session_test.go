@@ -71,7 +71,8 @@ func (s *testCluster) clearFailures() []string {
 	return did
 }
 
-// recordingPlugin is a plug-in that must not be run twice on a host, nor on a host that is in service.
+// recordingPlugin is a plug-in that must not be run twice on a host, nor on a host that is in
+// service.
 func (s *testCluster) recordingPlugin() maintenance.Plugin {
 	return maintenance.Plugin{Steps: func(t maintenance.Task) ([]lifecycle.Step, error) {
 		name := strings.TrimSpace(t.Action.Plugin + " " + t.Host.Name)
@@ -86,7 +87,8 @@ func (s *testCluster) recordingPlugin() maintenance.Plugin {
 				if t.Host.Name != "" {
 					n, err := s.Kube().Node(ctx, t.Host.Name)
 					if e, _ := lifecycle.ExecutionFrom(ctx); err != nil || kube.CordonedBy(n) != e.Run {
-						return lifecycle.Errorf(lifecycle.Internal, "note", t.Host.Name, "the host is in service: %v", err)
+						return lifecycle.Errorf(lifecycle.Internal, "note", t.Host.Name,
+							"the host is in service: %v", err)
 					}
 				}
 				s.mu.Lock()
@@ -115,11 +117,14 @@ type sessionService struct {
 }
 
 // newSessionService returns a process that serves sessions, from its first call until ctx ends.
-func (s *testCluster) newSessionService(ctx context.Context, j lifecycle.Journal, opts ...lifecycle.Option) *sessionService {
+func (s *testCluster) newSessionService(
+	ctx context.Context, j lifecycle.Journal, opts ...lifecycle.Option,
+) *sessionService {
 	site := s.Site()
 	site.Journal, site.Inventory = j, fqdnInventory{site.Inventory}
 	m := &sessionService{Config: maintenance.Config{Site: site, Plugins: map[string]maintenance.Plugin{
-		"prepare": s.recordingPlugin(), "esw_upgrade": s.recordingPlugin(), "os_upgrade": s.recordingPlugin(), "finalize": s.recordingPlugin(), "update_fw": s.recordingPlugin(),
+		"prepare": s.recordingPlugin(), "esw_upgrade": s.recordingPlugin(), "os_upgrade": s.recordingPlugin(),
+		"finalize": s.recordingPlugin(), "update_fw": s.recordingPlugin(),
 		"reboot":  maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
 		"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
 	}}}
@@ -184,12 +189,14 @@ func runInSynctest(t *testing.T, layout fakes.Layout, f func(ctx context.Context
 	})
 }
 
-// The documentation's own session fails on its second host, is continued, and ends. Each action runs once, on a drained host.
+// The documentation's own session fails on its second host, is continued, and ends. Each action
+// runs once, on a drained host.
 func TestDocumentedSession(t *testing.T) {
 	var layout fakes.Layout
 	for i := range 3 {
-		layout.Nodes = append(layout.Nodes, lifecycle.Node{Name: fmt.Sprintf("overcloud-novacompute-%d", i+1), Role: lifecycle.Worker,
-			XName: fmt.Sprintf("x3000c0s%db0n0", i+1), BMC: fmt.Sprintf("bmc%d", i+1)})
+		layout.Nodes = append(layout.Nodes,
+			lifecycle.Node{Name: fmt.Sprintf("overcloud-novacompute-%d", i+1), Role: lifecycle.Worker,
+				XName: fmt.Sprintf("x3000c0s%db0n0", i+1), BMC: fmt.Sprintf("bmc%d", i+1)})
 	}
 	runInSynctest(t, layout, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
@@ -210,7 +217,10 @@ func TestDocumentedSession(t *testing.T) {
 		require.Contains(t, d.Message, "no power")
 		require.Equal(t, "overcloud-novacompute-2", d.Hosts[2].Name)
 		require.Contains(t, d.Hosts[2].Message, "no power")
-		require.Equal(t, []string{"prepare", "esw_upgrade overcloud-novacompute-1", "os_upgrade overcloud-novacompute-1", "esw_upgrade overcloud-novacompute-2"}, s.clearFailures())
+		require.Equal(t, []string{
+			"prepare", "esw_upgrade overcloud-novacompute-1", "os_upgrade overcloud-novacompute-1",
+			"esw_upgrade overcloud-novacompute-2",
+		}, s.clearFailures())
 		fetched, err := os.ReadFile(filepath.Join(m.DownloadDir, "maintenance-"+id, "ESW1.tar.gz"))
 		require.NoError(t, err)
 		require.Equal(t, "https://my.sw.upgrades.com/ESW1.tar.gz", string(fetched))
@@ -218,7 +228,10 @@ func TestDocumentedSession(t *testing.T) {
 		require.NoError(t, m.jobs().Retry(ctx, id))
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 		s.assertNoHostCordoned(t)
-		require.Equal(t, []string{"os_upgrade overcloud-novacompute-2", "esw_upgrade overcloud-novacompute-3", "os_upgrade overcloud-novacompute-3", "finalize"}, s.clearFailures())
+		require.Equal(t, []string{
+			"os_upgrade overcloud-novacompute-2", "esw_upgrade overcloud-novacompute-3",
+			"os_upgrade overcloud-novacompute-3", "finalize",
+		}, s.clearFailures())
 
 		ids, err := m.jobs().List(ctx, job.Filter{})
 		require.NoError(t, err)
@@ -267,7 +280,8 @@ func TestDeleteWhileItRuns(t *testing.T) {
 	})
 }
 
-// A request that is repeated after a lost answer does not maintain a host twice. Sessions for other times are independent.
+// A request that is repeated after a lost answer does not maintain a host twice. Sessions for other
+// times are independent.
 func TestSecondSessionForTheSameTime(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
@@ -344,7 +358,8 @@ func TestHostOfAnotherRun(t *testing.T) {
 	})
 }
 
-// With room for several hosts, the others go on, and the post actions wait until the host that is out was maintained, too.
+// With room for several hosts, the others go on, and the post actions wait until the host that is
+// out was maintained, too.
 func TestPostActionsWaitForAllHosts(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 4}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
@@ -357,14 +372,16 @@ func TestPostActionsWaitForAllHosts(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "START_MAINTENANCE", maintenance.StateOf(d), d.Message)
 		require.Contains(t, d.WaitReason, "ncn-w002 (cordoned by")
-		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w003", "os_upgrade ncn-w004"}, s.clearFailures())
+		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w003", "os_upgrade ncn-w004"},
+			s.clearFailures())
 		s.ReturnToService("ncn-w002")
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 		require.Equal(t, []string{"os_upgrade ncn-w002", "finalize"}, s.clearFailures())
 	})
 }
 
-// A host that an earlier attempt of the session left cordoned does not keep the session waiting, and is not named as a reason.
+// A host that an earlier attempt of the session left cordoned does not keep the session waiting,
+// and is not named as a reason.
 func TestOwnCordonIsNoReasonToWait(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
@@ -387,7 +404,10 @@ func TestRebootAndRebuildArePartOfHostRun(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				m := s.newSessionService(ctx, s.Journal())
 				session := mustParseSession(t, twoHosts)
-				session.Actions = []maintenance.Action{{Plugin: verb, Type: maintenance.ActionHost}, {Plugin: "esw_upgrade", Type: maintenance.ActionHost}, {Plugin: "update_fw", Type: maintenance.ActionHost}}
+				session.Actions = []maintenance.Action{
+					{Plugin: verb, Type: maintenance.ActionHost}, {Plugin: "esw_upgrade", Type: maintenance.ActionHost},
+					{Plugin: "update_fw", Type: maintenance.ActionHost},
+				}
 				boot := s.Machine("ncn-w002").BootID()
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
@@ -397,7 +417,9 @@ func TestRebootAndRebuildArePartOfHostRun(t *testing.T) {
 				require.Equal(t, "MAINTENANCE_DONE", state, d.Message)
 				require.NotEqual(t, boot, s.Machine("ncn-w002").BootID())
 				require.Equal(t, generation, s.Machine("ncn-w002").Generation())
-				require.Equal(t, []string{"esw_upgrade ncn-w001", "update_fw ncn-w001", "esw_upgrade ncn-w002", "update_fw ncn-w002"}, s.clearFailures())
+				require.Equal(t, []string{
+					"esw_upgrade ncn-w001", "update_fw ncn-w001", "esw_upgrade ncn-w002", "update_fw ncn-w002",
+				}, s.clearFailures())
 				s.assertNoHostCordoned(t)
 			})
 		})
@@ -428,7 +450,8 @@ func TestUpdate(t *testing.T) {
 	})
 }
 
-// A failed session cannot continue with a host that another session has: the host would be maintained twice.
+// A failed session cannot continue with a host that another session has: the host would be
+// maintained twice.
 func TestUpdateWithAHostOfAnotherSession(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
@@ -503,7 +526,8 @@ func FuzzMerge(f *testing.F) {
 	f.Add([]byte(`{"maintenance_at": "9999-12-31T23:59:59-12:00", "metadata": {"a": [null]}}`))
 	c := fakes.New(fakes.Layout{Workers: 2})
 	jobs := job.New(c.Journal(), maintenance.Kind(maintenance.Config{
-		Site: c.Site(), Source: echoSource{}, DownloadDir: f.TempDir(), Plugins: map[string]maintenance.Plugin{"prepare": {}},
+		Site: c.Site(), Source: echoSource{}, DownloadDir: f.TempDir(),
+		Plugins: map[string]maintenance.Plugin{"prepare": {}},
 	}))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := mustParseSession(t, twoHosts)
@@ -522,7 +546,8 @@ func FuzzMerge(f *testing.F) {
 	})
 }
 
-// A process that lacks a session's plug-in, workflow or source leaves the session to one that has them.
+// A process that lacks a session's plug-in, workflow or source leaves the session to one that has
+// them.
 func TestSessionOfAnotherProgram(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		owner := s.newSessionService(ctx, s.Journal())
@@ -532,10 +557,15 @@ func TestSessionOfAnotherProgram(t *testing.T) {
 			"plug-in": func(m *maintenance.Session) {
 				m.Actions = []maintenance.Action{{Plugin: "os_upgrade", Type: maintenance.ActionHost}}
 			},
-			"workflow":  func(m *maintenance.Session) { m.Workflow = "gentle" },
-			"downloads": func(m *maintenance.Session) { m.Download = []string{"https://my.sw.upgrades.com/SW1.tar.gz"} },
+			"workflow": func(m *maintenance.Session) { m.Workflow = "gentle" },
+			"downloads": func(m *maintenance.Session) {
+				m.Download = []string{"https://my.sw.upgrades.com/SW1.tar.gz"}
+			},
 		} {
-			session := mustParseSession(t, `{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-02-28 06:06:03", "workflow": "default", "actions": []}`)
+			session := mustParseSession(
+				t,
+				`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-02-28 06:06:03", "workflow": "default", "actions": []}`,
+			)
 			change(&session)
 			id, err := owner.jobs().Submit(ctx, session)
 			require.NoError(t, err)

@@ -37,15 +37,17 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				var read []string
 				flash := maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
-					return []lifecycle.Step{{ID: "flash", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-						content, err := os.ReadFile(filepath.Join(task.DownloadDir, "firmware"))
-						read = append(read, string(content))
-						return err
-					}}}, nil
+					return []lifecycle.Step{{ID: "flash", Effect: lifecycle.Idempotent,
+						Do: func(context.Context) error {
+							content, err := os.ReadFile(filepath.Join(task.DownloadDir, "firmware"))
+							read = append(read, string(content))
+							return err
+						}}}, nil
 				}}
 				newController := func(content string) *job.Service {
 					return job.New(s.Journal(), maintenance.Kind(maintenance.Config{
-						Site: s.Site(), Plugins: map[string]maintenance.Plugin{"flash": flash}, Source: fixedSource(content), DownloadDir: t.TempDir(),
+						Site: s.Site(), Plugins: map[string]maintenance.Plugin{"flash": flash},
+						Source: fixedSource(content), DownloadDir: t.TempDir(),
 					}))
 				}
 				session := mustParseSession(t, twoHosts)
@@ -89,12 +91,14 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 			t.Run(fmt.Sprint(action, " in pause ", pause), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w, runs := fakes.NewCluster(t, fakes.Layout{Workers: 1}), 0
-					w.HandleCommand("maintenance.firmware", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-						runs++
-						return nil
-					})
+					w.HandleCommand("maintenance.firmware",
+						func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+							runs++
+							return nil
+						})
 					site, first := w.Site(), w.Journal().Controller("first")
-					plan, planner := planFromPlugin(t, maintenance.Command("flash", ""), maintenance.Task{Host: site.Host("ncn-w001")})
+					plan, planner := planFromPlugin(t, maintenance.Command("flash", ""),
+						maintenance.Task{Host: site.Host("ncn-w001")})
 					nodes, passed := site.Exec, 0
 					pass := func() {
 						if passed++; passed != pause+1 {
@@ -106,11 +110,12 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 						require.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 						require.Equal(t, wantRuns, runs, "by the successor")
 					}
-					site.Exec = runnerFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-						pass()
-						defer pass()
-						return nodes.Run(ctx, n, c)
-					})
+					site.Exec = runnerFunc(
+						func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+							pass()
+							defer pass()
+							return nodes.Run(ctx, n, c)
+						})
 					err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(first))
 					require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 					require.Equal(t, wantRuns, runs)

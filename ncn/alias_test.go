@@ -34,11 +34,12 @@ func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
 		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		var second error
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventStep && e.Step == "wipe" {
-				second = ncn.Wipe(t.Context(), site.Host("ncn-w001-nmn"), ncn.Worker)
-			}
-		})))
+		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+			lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventStep && e.Step == "wipe" {
+					second = ncn.Wipe(t.Context(), site.Host("ncn-w001-nmn"), ncn.Worker)
+				}
+			})))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, second, &held)
 		require.Equal(t, p.ID, held.Run)
@@ -50,10 +51,11 @@ func TestPlanHasTheInventorysName(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		site := siteWithAliases(w)
 		var hooked string
-		p, err := site.Host("ncn-w001-nmn").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Before("drain", func(host string) []lifecycle.Step {
-			hooked = host
-			return nil
-		}))
+		p, err := site.Host("ncn-w001-nmn").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
+			ncn.Before("drain", func(host string) []lifecycle.Step {
+				hooked = host
+				return nil
+			}))
 		require.NoError(t, err)
 		require.Equal(t, "ncn-w001", p.Target)
 		require.Equal(t, "ncn-w001", hooked)
@@ -84,7 +86,8 @@ func TestRolloutRefusesAliases(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site := siteWithAliases(w)
 		r := rollout.Rollout{
-			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"}, Policy: rollout.Policy{MaxConcurrent: 1, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}},
+			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"},
+			Policy: rollout.Policy{MaxConcurrent: 1, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}},
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				return site.Host(h).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			},

@@ -17,14 +17,18 @@ func encryptSecrets(t *testing.T, w *fakes.Cluster, link string) (masters []stri
 	masters = []string{"ncn-m001", "ncn-m002", "ncn-m003"}
 	w.RegisterSecret("dGVzdA==")
 	for _, m := range masters {
-		require.NoError(t, w.Machine(m).PutFile(encryptionDir+"d857.yaml", fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}))
-		require.NoError(t, w.Machine(m).PutFile(encryptionDir+"current.yaml", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: link}))
+		require.NoError(t, w.Machine(m).PutFile(encryptionDir+"d857.yaml",
+			fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}))
+		require.NoError(t, w.Machine(m).PutFile(encryptionDir+"current.yaml",
+			fakes.File{Mode: fs.ModeSymlink | 0o777, Link: link}))
 	}
 	return masters
 }
 
 func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
-	for name, link := range map[string]string{"relative link": "d857.yaml", "absolute link": encryptionDir + "d857.yaml"} {
+	for name, link := range map[string]string{
+		"relative link": "d857.yaml", "absolute link": encryptionDir + "d857.yaml",
+	} {
 		withAllRoles(t, name, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			masters := encryptSecrets(t, w, link)
 			require.NoError(t, ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", unnamedImage)))

@@ -21,13 +21,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// fileContents maps the paths of files on a node to their content, or to the target of a symbolic link.
+// fileContents maps the paths of files on a node to their content, or to the target of a symbolic
+// link.
 type fileContents map[string]string
 
-// writeNodeFiles writes files on a node, and removes all other files that a backup of any role would include.
+// writeNodeFiles writes files on a node, and removes all other files that a backup of any role
+// would include.
 func writeNodeFiles(t *testing.T, m *fakes.Machine, all fileContents) {
 	t.Helper()
-	for _, dir := range []string{"/root/.ssh", "/root/.config", "/var/log/cray", "/etc/sysconfig", "/etc/ceph", "/var/lib/ceph"} {
+	for _, dir := range []string{
+		"/root/.ssh", "/root/.config", "/var/log/cray", "/etc/sysconfig", "/etc/ceph", "/var/lib/ceph",
+	} {
 		for _, name := range slices.Backward(m.ListPathsUnder(dir)) {
 			require.NoError(t, m.Remove(name))
 		}
@@ -66,24 +70,27 @@ func readNodeFiles(t *testing.T, m *fakes.Machine, all fileContents) fileContent
 	return got
 }
 
-// The files of a node of each role are restored unchanged; missing optional files are listed; missing required files refuse the
-// backup by its name.
+// The files of a node of each role are restored unchanged; missing optional files are listed;
+// missing required files refuse the backup by its name.
 func TestBackupContents(t *testing.T) {
 	sat := fileContents{
-		"root/.config/sat/sat.toml": "[general]\n", "root/.config/sat/tokens/api.json": "{}", "root/.config/sat/s3_access_key": "a",
+		"root/.config/sat/sat.toml": "[general]\n", "root/.config/sat/tokens/api.json": "{}",
+		"root/.config/sat/s3_access_key": "a",
 		"root/.config/sat/s3_secret_key": "s", "var/log/cray/sat/sat.log": "sat bootsys\n",
 		"etc/cray/kubernetes/encryption/default.yaml": "identity",
 	}
 	satPaths := []string{
 		"etc/cray/kubernetes/encryption",
-		"root/.config/sat/s3_access_key", "root/.config/sat/s3_secret_key", "root/.config/sat/sat.toml", "root/.config/sat/tokens",
+		"root/.config/sat/s3_access_key", "root/.config/sat/s3_secret_key", "root/.config/sat/sat.toml",
+		"root/.config/sat/tokens",
 		"var/log/cray/sat/sat.log",
 	}
 	lan := fileContents{"etc/sysconfig/network/ifcfg-lan0": "BOOTPROTO='static'\n"}
 	ceph := fileContents{
 		"etc/ceph/ceph.conf": "[global]\n", "etc/ceph/ceph.client.admin.keyring": "[client.admin]\n",
-		"var/lib/ceph/fsid/osd.0/keyring": "[osd.0]\n", "var/lib/ceph/fsid/osd.0/block": "-> /dev/ceph-block-0/osd-block-0",
-		"var/lib/ceph/fsid/config": "-> /etc/ceph/ceph.conf", "var/lib/ceph/fsid/home": "-> ../fsid/osd.0",
+		"var/lib/ceph/fsid/osd.0/keyring": "[osd.0]\n",
+		"var/lib/ceph/fsid/osd.0/block":   "-> /dev/ceph-block-0/osd-block-0",
+		"var/lib/ceph/fsid/config":        "-> /etc/ceph/ceph.conf", "var/lib/ceph/fsid/home": "-> ../fsid/osd.0",
 	}
 	for name, c := range map[string]struct {
 		node   string
@@ -92,19 +99,44 @@ func TestBackupContents(t *testing.T) {
 		absent []string
 		says   string // why there is no backup
 	}{
-		"master":                           {node: "ncn-m002", files: sat, other: lan},
-		"master, before the first sat":     {node: "ncn-m002", absent: satPaths, other: fileContents{"root/.ssh/id_rsa": "k"}},
-		"master, some of it":               {node: "ncn-m002", files: fileContents{"root/.config/sat/sat.toml": "t"}, absent: slices.DeleteFunc(slices.Clone(satPaths), func(p string) bool { return path.Base(p) == "sat.toml" })},
-		"ncn-m001":                         {node: "ncn-m001", files: mergeFiles(sat, lan)},
-		"ncn-m001, only its link":          {node: "ncn-m001", files: lan, absent: satPaths},
-		"ncn-m001, without its link":       {node: "ncn-m001", files: sat, says: `the required path "etc/sysconfig/network/ifcfg-lan0" does not exist on the node`},
-		"worker":                           {node: "ncn-w001", files: fileContents{"root/.ssh/id_ed25519": "k", "root/.ssh/authorized_keys": "ops"}, other: sat},
-		"worker, without keys":             {node: "ncn-w001", other: sat, says: `the required path "root/.ssh" does not exist on the node`},
-		"storage":                          {node: "ncn-s001", files: ceph, other: sat},
-		"storage, without its state":       {node: "ncn-s001", files: fileContents{"etc/ceph/ceph.conf": "c"}, says: `the required path "var/lib/ceph" does not exist on the node`},
-		"storage, without its keys":        {node: "ncn-s001", files: fileContents{"var/lib/ceph/x": "x"}, says: `the required path "etc/ceph" does not exist on the node`},
-		"storage, with a link out of it":   {node: "ncn-s001", files: mergeFiles(ceph, fileContents{"var/lib/ceph/x": "-> /root/.ssh/id_rsa"}), says: "backup.AllowLinksTo"},
-		"worker, with a link like storage": {node: "ncn-w001", files: fileContents{"root/.ssh/config": "-> /etc/ceph/ceph.conf"}, says: "backup.AllowLinksTo"},
+		"master": {node: "ncn-m002", files: sat, other: lan},
+		"master, before the first sat": {
+			node: "ncn-m002", absent: satPaths, other: fileContents{"root/.ssh/id_rsa": "k"},
+		},
+		"master, some of it": {
+			node: "ncn-m002", files: fileContents{"root/.config/sat/sat.toml": "t"}, absent: slices.DeleteFunc(
+				slices.Clone(satPaths), func(p string) bool { return path.Base(p) == "sat.toml" }),
+		},
+		"ncn-m001":                {node: "ncn-m001", files: mergeFiles(sat, lan)},
+		"ncn-m001, only its link": {node: "ncn-m001", files: lan, absent: satPaths},
+		"ncn-m001, without its link": {
+			node: "ncn-m001", files: sat,
+			says: `the required path "etc/sysconfig/network/ifcfg-lan0" does not exist on the node`,
+		},
+		"worker": {
+			node: "ncn-w001", files: fileContents{"root/.ssh/id_ed25519": "k", "root/.ssh/authorized_keys": "ops"},
+			other: sat,
+		},
+		"worker, without keys": {
+			node: "ncn-w001", other: sat, says: `the required path "root/.ssh" does not exist on the node`,
+		},
+		"storage": {node: "ncn-s001", files: ceph, other: sat},
+		"storage, without its state": {
+			node: "ncn-s001", files: fileContents{"etc/ceph/ceph.conf": "c"},
+			says: `the required path "var/lib/ceph" does not exist on the node`,
+		},
+		"storage, without its keys": {
+			node: "ncn-s001", files: fileContents{"var/lib/ceph/x": "x"},
+			says: `the required path "etc/ceph" does not exist on the node`,
+		},
+		"storage, with a link out of it": {
+			node: "ncn-s001", files: mergeFiles(ceph, fileContents{"var/lib/ceph/x": "-> /root/.ssh/id_rsa"}),
+			says: "backup.AllowLinksTo",
+		},
+		"worker, with a link like storage": {
+			node: "ncn-w001", files: fileContents{"root/.ssh/config": "-> /etc/ceph/ceph.conf"},
+			says: "backup.AllowLinksTo",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -152,8 +184,8 @@ func mergeFiles(all ...fileContents) fileContents {
 	return sum
 }
 
-// The caller's own paths are backed up too, in any spelling; an invalid path, or the whole node, is refused before anything is
-// done.
+// The caller's own paths are backed up too, in any spelling; an invalid path, or the whole node, is
+// refused before anything is done.
 func TestBackupPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
@@ -165,7 +197,8 @@ func TestBackupPaths(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Invalid, "%q", bad)
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
-		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Paths("/opt/site/", "/root/.ssh"), ncn.Paths("srv/b", "nothing")))
+		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Paths("/opt/site/", "/root/.ssh"),
+			ncn.Paths("srv/b", "nothing")))
 		latest, err := backup.Latest(t.Context(), site.Backups, "ncn-w001")
 		require.NoError(t, err)
 		kept, err := backup.Verify(t.Context(), site.Backups, latest.Prefix)
@@ -184,8 +217,8 @@ func TestBackupPaths(t *testing.T) {
 	})
 }
 
-// BackupOptions apply when a backup is made, verified before the wipe, and restored: or else a rebuild would come to the end of
-// the wipe and then not put the files back.
+// BackupOptions apply when a backup is made, verified before the wipe, and restored: or else a
+// rebuild would come to the end of the wipe and then not put the files back.
 func TestSiteBackupOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
@@ -221,8 +254,9 @@ func (k privateKeyCredentials) Credential(context.Context, string) (lifecycle.Cr
 	return lifecycle.Credential{Password: lifecycle.NewSecret(k.key)}, nil
 }
 
-// Encrypted backups: with the private key a rebuild is as any other. Without it nothing is erased, unless the site accepts
-// that; and then a restore refuses, and never takes the files that it cannot see for files that are in place.
+// Encrypted backups: with the private key a rebuild is as any other. Without it nothing is erased,
+// unless the site accepts that; and then a restore refuses, and never takes the files that it
+// cannot see for files that are in place.
 func TestSealedBackups(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
@@ -256,14 +290,16 @@ func TestSealedBackups(t *testing.T) {
 	})
 }
 
-// Other programs that read backups need BackupOptionsOf: the backup of a storage node contains links to its disks, for example.
+// Other programs that read backups need BackupOptionsOf: the backup of a storage node contains
+// links to its disks, for example.
 func ExampleSite_BackupOptionsOf() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Release: fakes.CSM12, Storage: 1})
 	site := withShortWaits(w.Site())
 	site.BackupOptions = []backup.Option{backup.AllowSetID("opt/site")}
 	_ = w.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
-	_ = w.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
+	_ = w.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block",
+		fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
 	if err := ncn.Backup(ctx, site.Host("ncn-s001")); err != nil {
 		fmt.Println(err)
 		return
@@ -298,7 +334,9 @@ type failingTarRunner struct {
 	words string
 }
 
-func (r failingTarRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r failingTarRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if cmd.Name != "ncn.backup" {
 		return r.Runner.Run(ctx, node, cmd)
 	}

@@ -29,8 +29,10 @@ func (s backupSelector) selectRestoreSource(ctx context.Context, choice string, 
 	switch {
 	case choice == NoFiles && !s.mayRestoreNothing():
 		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
-	case choice != CurrentFiles && choice != NoFiles && (erases || !s.files.OnNode) && s.backupLacksCephFiles(ctx, choice):
-		return lifecycle.Precondition.Errorf("%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
+	case choice != CurrentFiles && choice != NoFiles && (erases || !s.files.OnNode) &&
+		s.backupLacksCephFiles(ctx, choice):
+		return lifecycle.Precondition.Errorf(
+			"%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
 	case choice == NoFiles, slices.Contains(s.files.BackupPrefixes(), choice):
 		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
 			_, err = backup.Verify(ctx, s.backups.Store, choice, s.backups.Options...)
@@ -44,24 +46,28 @@ func (s backupSelector) selectRestoreSource(ctx context.Context, choice string, 
 	}
 	// Only a running Ceph shows that the files of a storage node are complete.
 	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || s.inspected.Wiped == "" && s.inspected.Ceph != "")
-	isSpent := f.ReplacesRun != "" && slices.Contains(s.files.Last.Runs, f.ReplacesRun) // the choice referred to the system that was erased since
+	// the choice referred to the system that was erased since
+	isSpent := f.ReplacesRun != "" && slices.Contains(s.files.Last.Runs, f.ReplacesRun)
 	switch {
 	case s.files.Ambiguity != "" && choice == CurrentFiles && canKeep && !isSpent:
 		f.Source, f.SourceIsChosen = CurrentFiles, true
 	case s.files.Ambiguity == "", !erases && !s.files.Overwrites:
 		f.Source = s.files.Source
 	default:
-		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, s.files.Ambiguity, s.listCandidates(ctx, canKeep)})
+		return lifecycle.Precondition.Errorf("%w",
+			&BackupChoiceError{f.Node.Name, s.files.Ambiguity, s.listCandidates(ctx, canKeep)})
 	}
 	return nil
 }
 
-// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's files, which stay on its volumes unless a wipe or an armed boot erases the volumes.
+// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's
+// files, which stay on its volumes unless a wipe or an armed boot erases the volumes.
 func (s backupSelector) mayRestoreNothing() bool {
 	return s.facts.Node.Role != lifecycle.Storage || s.facts.Unreachable && !s.destroysOSDs
 }
 
-// backupLacksCephFiles reports whether the node is a storage node, and the backup has only a part of its files.
+// backupLacksCephFiles reports whether the node is a storage node, and the backup has only a part
+// of its files.
 func (s backupSelector) backupLacksCephFiles(ctx context.Context, prefix string) bool {
 	return s.facts.Node.Role == lifecycle.Storage && s.backups.LacksRequiredPaths(ctx, prefix)
 }
@@ -70,7 +76,9 @@ func (s backupSelector) listCandidates(ctx context.Context, canKeep bool) (all [
 	if canKeep {
 		all = append(all, CurrentFiles)
 	}
-	prefixes := slices.DeleteFunc(s.files.BackupPrefixes(), func(prefix string) bool { return s.backupLacksCephFiles(ctx, prefix) })
+	prefixes := slices.DeleteFunc(s.files.BackupPrefixes(), func(prefix string) bool {
+		return s.backupLacksCephFiles(ctx, prefix)
+	})
 	if i := slices.Index(prefixes, s.files.Source); i > 0 {
 		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
 	}

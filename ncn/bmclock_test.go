@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// A node whose BMC is locked is neither drained nor erased: it could not be turned off and on afterwards.
+// A node whose BMC is locked is neither drained nor erased: it could not be turned off and on
+// afterwards.
 func TestLockedBMC(t *testing.T) {
 	guarded := func(w *fakes.Cluster) *ncn.Site {
 		site := w.Site()
@@ -39,7 +40,9 @@ func TestLockedBMC(t *testing.T) {
 	})
 	t.Run("after the plan", func(t *testing.T) {
 		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-			err := planAndRunRebuild(t.Context(), w, guarded(w), func() { w.LockBMC("ncn-w001", "alice", "firmware update") })
+			err := planAndRunRebuild(t.Context(), w, guarded(w), func() {
+				w.LockBMC("ncn-w001", "alice", "firmware update")
+			})
 			untouched(t, w, k, err)
 		})
 	})
@@ -59,7 +62,8 @@ func TestLockedBMC(t *testing.T) {
 	})
 }
 
-// A node whose BMC cannot be used is neither drained nor erased: it could not be turned off and on afterwards.
+// A node whose BMC cannot be used is neither drained nor erased: it could not be turned off and on
+// afterwards.
 func TestUnusableBMC(t *testing.T) {
 	const node = "ncn-w001"
 	for name, c := range map[string]struct {
@@ -67,10 +71,23 @@ func TestUnusableBMC(t *testing.T) {
 		kind  lifecycle.Kind
 		says  string
 	}{
-		"it does not let us in":     {func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node), lifecycle.Unauthenticated) }, lifecycle.Unauthenticated, "BMC"},
-		"it has no boot override":   {func(w *fakes.Cluster) { w.Fail(fakes.PowerBoot.On(node), lifecycle.Invalid) }, lifecycle.Invalid, "BMC"},
-		"it is of another machine":  {func(w *fakes.Cluster) { w.MisreportPower(fakes.PowerState.On(node).Times(10_000)) }, lifecycle.Precondition, "reports that the machine is off"},
-		"nobody answers at all now": {func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node).Times(10_000), lifecycle.Unavailable) }, lifecycle.Unavailable, "BMC"},
+		"it does not let us in": {
+			func(w *fakes.Cluster) {
+				w.Fail(fakes.PowerState.On(node), lifecycle.Unauthenticated)
+			}, lifecycle.Unauthenticated, "BMC",
+		},
+		"it has no boot override": {
+			func(w *fakes.Cluster) { w.Fail(fakes.PowerBoot.On(node), lifecycle.Invalid) }, lifecycle.Invalid, "BMC",
+		},
+		"it is of another machine": {
+			func(w *fakes.Cluster) { w.MisreportPower(fakes.PowerState.On(node).Times(10_000)) },
+			lifecycle.Precondition, "reports that the machine is off",
+		},
+		"nobody answers at all now": {
+			func(w *fakes.Cluster) {
+				w.Fail(fakes.PowerState.On(node).Times(10_000), lifecycle.Unavailable)
+			}, lifecycle.Unavailable, "BMC",
+		},
 	} {
 		untouched := func(t *testing.T, w *fakes.Cluster, k memkube.Admin, err error) {
 			require.ErrorContains(t, err, c.says)

@@ -92,7 +92,9 @@ func TestNothingIsErasedThatCannotReturn(t *testing.T) {
 }
 
 func TestBMCIsCheckedAgainBeforeTheErasing(t *testing.T) {
-	for node, role := range map[string]ncn.Role{"ncn-w002": ncn.Worker, "ncn-m003": ncn.Master, "ncn-s002": ncn.Storage} {
+	for node, role := range map[string]ncn.Role{
+		"ncn-w002": ncn.Worker, "ncn-m003": ncn.Master, "ncn-s002": ncn.Storage,
+	} {
 		withAllRoles(t, node, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			w.Fail(fakes.PowerSetBoot.On(node).After(2).Times(1000), lifecycle.Denied)
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), role), lifecycle.Denied)
@@ -110,7 +112,9 @@ func TestCanReturn(t *testing.T) {
 	})
 	withAllRoles(t, "unknown images", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.RemoveBootImage("boot-images/" + unnamedImage)
-		for _, image := range []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.1100"), ncn.Image("boot-images", unnamedImage)} {
+		for _, image := range []ncn.Option{
+			ncn.Image("ncn-images/k8s", "0.1.1100"), ncn.Image("boot-images", unnamedImage),
+		} {
 			require.ErrorIs(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001"), image), lifecycle.Precondition)
 			_, err := s.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, image)
 			require.ErrorIs(t, err, lifecycle.Precondition)
@@ -211,7 +215,8 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
 			w.OnCall(nil, nil)
 			if then == "cancel" {
-				require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(s), "test", lifecycle.WithJournal(w.Journal())))
+				require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(s), "test",
+					lifecycle.WithJournal(w.Journal())))
 			} else {
 				removeFirstImages(w)
 				require.ErrorIs(t, s.Resume(t.Context(), p.ID), lifecycle.Precondition)
@@ -224,7 +229,8 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 func TestComputeImageIsRefused(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.AddBootImage("boot-images/"+unnamedImage, "compute-csm-1.5-6.1.86-x86_64")
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Worker, ncn.Image("boot-images", unnamedImage)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Worker, ncn.Image("boot-images", unnamedImage)),
+			lifecycle.Precondition)
 		requireNotErased(t, w, node)
 	}, aWorker)
 }

@@ -7,12 +7,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Configuration names the CFS configuration that the node gets with its image. The node is disabled in CFS until its boot, so that CFS does not apply the configuration to the old system. Default: the node keeps its configuration.
+// Configuration names the CFS configuration that the node gets with its image. The node is disabled
+// in CFS until its boot, so that CFS does not apply the configuration to the old system. Default:
+// the node keeps its configuration.
 func Configuration(name string) Option {
 	return optionFunc(func(o *options) { o.spec.Configuration = name })
 }
 
-// StorageConfiguration names the CFS configuration of storage nodes in an [Upgrade]. Default: the value of [Configuration].
+// StorageConfiguration names the CFS configuration of storage nodes in an [Upgrade]. Default: the
+// value of [Configuration].
 func StorageConfiguration(name string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageConfiguration = name })
 }
@@ -35,7 +38,8 @@ func (p *planner) checkCFSConfigurationExists(ctx context.Context) error {
 	return err
 }
 
-// setCFSConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml. A node that already runs its new system will not boot again, so CFS configures it immediately.
+// setCFSConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml. A node that already
+// runs its new system will not boot again, so CFS configures it immediately.
 func (p *planner) setCFSConfigurationStep() lifecycle.Step {
 	node, name := p.facts.Node, p.spec.Configuration
 	atOnce, when := p.facts.Finishes || p.facts.UpToDate, " after its boot"

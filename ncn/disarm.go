@@ -7,8 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// A run whose program has died keeps its node until somebody continues or cancels it. The node may be
-// armed meanwhile, so a disarm works all the same. A run that is being driven still refuses a disarm.
+// A run whose program has died keeps its node until somebody continues or cancels it. The node may
+// be armed meanwhile, so a disarm works all the same. A run that is being driven still refuses a
+// disarm.
 
 // findOpenRun returns the open run that has locked a node, or "".
 func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
@@ -25,7 +26,9 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 	return heads[i].Run, err
 }
 
-// withOpenRunLease calls f while holding the lease of the node's open run, so that no program can continue the run. If a program is driving the run, the error is a Conflict with a [lifecycle.LockedError].
+// withOpenRunLease calls f while holding the lease of the node's open run, so that no program can
+// continue the run. If a program is driving the run, the error is a Conflict with a
+// [lifecycle.LockedError].
 func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(context.Context) error) error {
 	lease, err := s.Journal.Acquire(ctx, node, run, lifecycle.DefaultOwner())
 	if err != nil {
@@ -57,7 +60,8 @@ func (r *factReader) findInterruptedRun(ctx context.Context) (err error) {
 	return r.site.checkNoActiveRun(ctx, []string{node})
 }
 
-// useSeparateDisarmLock gives a disarm plan a separate lock. Each of its steps takes the node's lock only while it runs.
+// useSeparateDisarmLock gives a disarm plan a separate lock. Each of its steps takes the node's
+// lock only while it runs.
 func (p *planner) useSeparateDisarmLock(plan *lifecycle.Plan) {
 	if p.facts.HeldBy == "" || isNil(p.site.Journal) {
 		return

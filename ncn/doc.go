@@ -1,7 +1,8 @@
-// Package ncn backs up, drains, wipes, reboots, rebuilds and validates the management nodes of a cluster (NCNs, non-compute
-// nodes).
+// Package ncn backs up, drains, wipes, reboots, rebuilds and validates the management nodes of a
+// cluster (NCNs, non-compute nodes).
 //
-// Each operation, called a verb, takes a host of a site. A verb checks the state first, and returns when its result is verified:
+// Each operation, called a verb, takes a host of a site. A verb checks the state first, and returns
+// when its result is verified:
 //
 //	err := ncn.PreRebuild(ctx, site.Host("ncn-w001"))
 //	err = ncn.Backup(ctx, site.Host("ncn-w001"))
@@ -15,43 +16,49 @@
 //	err = ncn.Validate(ctx, site.Host("ncn-w001"))
 //	err = ncn.PostUpgrade(ctx, site.Host("ncn-m001"))  // once, when all nodes run the new image
 //
-// [Rebuild] does all of these except the last. A verb is short for a [Spec] of one node. A Spec is data, and can be planned, or run
-// on many nodes as a job:
+// [Rebuild] does all of these except the last. A verb is short for a [Spec] of one node. A Spec is
+// data, and can be planned, or run on many nodes as a job:
 //
 //	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
 //	plans, err := site.Plan(ctx, spec)                           // the steps; nothing is changed
 //	forecast, err := site.Preflight(ctx, spec)                   // disks, images, refusals; nothing is changed
 //	err = job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)   // under spec.Policy; outlives this program
 //
-// [Site.Resume] continues an interrupted verb, and [Site.NodeStates] tells what failed runs have left undone.
+// [Site.Resume] continues an interrupted verb, and [Site.NodeStates] tells what failed runs have
+// left undone.
 //
-// A storage node needs only [SetBootParameters], [Wipe], [Reboot], [Restore], [PostRebuild] and [Validate], in this order.
+// A storage node needs only [SetBootParameters], [Wipe], [Reboot], [Restore], [PostRebuild] and
+// [Validate], in this order.
 //
 // [Upgrade] rebuilds all nodes of a cluster with new images, in the order that their roles require.
 //
-// [Before] and [After] insert the caller's own steps, and [Site.BeforeNode] its commands. [CheckPrerequisites] tells
-// what a CSM site lacks, [Waive] lets a run pass a health check, and [Site.Timeouts] limits the waits.
+// [Before] and [After] insert the caller's own steps, and [Site.BeforeNode] its commands.
+// [CheckPrerequisites] tells what a CSM site lacks, [Waive] lets a run pass a health check, and
+// [Site.Timeouts] limits the waits.
 //
-// [Scripts] returns all programs that run on nodes. They are constant, and read their arguments from standard input.
+// [Scripts] returns all programs that run on nodes. They are constant, and read their arguments
+// from standard input.
 //
 // # Where the steps are
 //
-// worker.go, master.go and storage.go list the steps of each role, top to bottom, and restart.go those of reboots. The steps
-// themselves are in the packages beneath internal: disk, boot, ceph, controlplane, kubenode, files, goss, docs and gate.
-// extend.go adds the steps that depend on the site, with those of package platform.
+// worker.go, master.go and storage.go list the steps of each role, top to bottom, and restart.go
+// those of reboots. The steps themselves are in the packages beneath internal: disk, boot, ceph,
+// controlplane, kubenode, files, goss, docs and gate. extend.go adds the steps that depend on the
+// site, with those of package platform.
 //
 // # Gates
 //
-// Every verb that takes a node down asks [MayGoDown] at planning, and again right before the effect,
-// unless [Force] is given. At a site with BSS, a verb that erases or restarts a node asks [CanReturn]
-// too. Planning refuses for blockers that need a person. The run waits for the others: for another
-// worker, Ceph's health, disruption budgets, and volumes. [Rebuild], [Reboot], [Maintain] and the
-// post-rebuild verbs wait for [IsBack], and leave a node cordoned that is not back. A later run of
-// the verb undoes that cordon, and so does [Uncordon], unless the node is wiped.
+// Every verb that takes a node down asks [MayGoDown] at planning, and again right before the
+// effect, unless [Force] is given. At a site with BSS, a verb that erases or restarts a node asks
+// [CanReturn] too. Planning refuses for blockers that need a person. The run waits for the others:
+// for another worker, Ceph's health, disruption budgets, and volumes. [Rebuild], [Reboot],
+// [Maintain] and the post-rebuild verbs wait for [IsBack], and leave a node cordoned that is not
+// back. A later run of the verb undoes that cordon, and so does [Uncordon], unless the node is
+// wiped.
 //
-// A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it ends,
-// also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with different
-// journals exclude each other too.
+// A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it
+// ends, also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with
+// different journals exclude each other too.
 //
 // Without BSS, [Drain], [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
 // Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
@@ -59,44 +66,50 @@
 //
 // # Kubernetes
 //
-// A rebuild drains the worker once another worker can take its pods. If a pod must not be evicted, the plan is refused. If a
-// disruption budget blocks a pod, the drain waits, and names the pod. The Node object is removed while the node is off, and its
-// labels, annotations and taints are restored when the node has registered again. Only the run's own cordon is undone. A node
-// that was erased and has not got its files back when its run ends stays cordoned, so that it gets no new pods. If it cannot be
-// cordoned because it is not registered, the run needs a person.
+// A rebuild drains the worker once another worker can take its pods. If a pod must not be evicted,
+// the plan is refused. If a disruption budget blocks a pod, the drain waits, and names the pod. The
+// Node object is removed while the node is off, and its labels, annotations and taints are restored
+// when the node has registered again. Only the run's own cordon is undone. A node that was erased
+// and has not got its files back when its run ends stays cordoned, so that it gets no new pods. If
+// it cannot be cordoned because it is not registered, the run needs a person.
 //
 // # Masters
 //
-// Only one master is out of service at a time, counting those that others took out. A rebuild removes the node from etcd right
-// before its disks are erased, after all checks, and adds it as a new member right before the node is turned on. In between, no
-// other master may fail; the plan shows that. The first master would create a new cluster at its first boot, so another master is
+// Only one master is out of service at a time, counting those that others took out. A rebuild
+// removes the node from etcd right before its disks are erased, after all checks, and adds it as a
+// new member right before the node is turned on. In between, no other master may fail; the plan
+// shows that. The first master would create a new cluster at its first boot, so another master is
 // promoted first. If the wipe is refused, the node joins etcd again without its old data.
 //
 // # Storage nodes
 //
-// A storage node is never armed, because an armed boot would destroy its OSDs. Instead, the wipe removes only as much of the
-// node's own installation as the next image requires. Ceph must be healthy apart from the node, and able to do without the node, and is stopped on the
-// node before the backup. Afterwards the node is added to Ceph again, and its daemons are deployed. While one storage node is
-// out, a second one is refused.
+// A storage node is never armed, because an armed boot would destroy its OSDs. Instead, the wipe
+// removes only as much of the node's own installation as the next image requires. Ceph must be
+// healthy apart from the node, and able to do without the node, and is stopped on the node before
+// the backup. Afterwards the node is added to Ceph again, and its daemons are deployed. While one
+// storage node is out, a second one is refused.
 //
-// [DestroyOSDs] permits a rebuild to destroy the OSDs, when Ceph has moved their data to other nodes. Only then is a storage node
-// armed, while it is off.
+// [DestroyOSDs] permits a rebuild to destroy the OSDs, when Ceph has moved their data to other
+// nodes. Only then is a storage node armed, while it is off.
 //
 // # Recovery
 //
-// [Rebuild] begins at any state of a node, with any journal. A mark on the node and the manifest of its
-// newest backup tell where its files are, and the manifest has its labels, taints and earlier image. See
-// [Unreachable], [Rollback], [BackupChoiceError], and docs/recovery.md.
+// [Rebuild] begins at any state of a node, with any journal. A mark on the node and the manifest of
+// its newest backup tell where its files are, and the manifest has its labels, taints and earlier
+// image. See [Unreachable], [Rollback], [BackupChoiceError], and docs/recovery.md.
 //
 // # Safety
 //
-// Nothing is erased unless the host key, the xname and the DMI UUID of the machine, read in one connection, agree with the plan.
-// The disks are selected by WWN or serial number when the plan is made. Right before the erasing, they are selected again, and
-// both selections must be equal. The node itself erases only if its list of disks is then still byte for byte the checked one.
-// Busy, foreign and unknown disks refuse the wipe, and so do mounts that are not of the node's own installation; there is no way
-// to force it. Only [Unreachable] and [AllowErase] let an armed boot erase disks that nobody has listed. Each wipe leaves a token on the node, so that a second execution on the same boot does nothing.
+// Nothing is erased unless the host key, the xname and the DMI UUID of the machine, read in one
+// connection, agree with the plan. The disks are selected by WWN or serial number when the plan is
+// made. Right before the erasing, they are selected again, and both selections must be equal. The
+// node itself erases only if its list of disks is then still byte for byte the checked one. Busy,
+// foreign and unknown disks refuse the wipe, and so do mounts that are not of the node's own
+// installation; there is no way to force it. Only [Unreachable] and [AllowErase] let an armed boot
+// erase disks that nobody has listed. Each wipe leaves a token on the node, so that a second
+// execution on the same boot does nothing.
 //
-// A node with metal.no-wipe=0, or without metal.no-wipe, is armed: it erases itself at its next boot. A rebuild sets
-// metal.no-wipe to 1 as soon as the node is back, and again at the end, however the rebuild ends. So does the end of a reboot that has
-// turned an armed node on.
+// A node with metal.no-wipe=0, or without metal.no-wipe, is armed: it erases itself at its next
+// boot. A rebuild sets metal.no-wipe to 1 as soon as the node is back, and again at the end,
+// however the rebuild ends. So does the end of a reboot that has turned an armed node on.
 package ncn

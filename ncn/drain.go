@@ -30,7 +30,8 @@ func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
 	return time.Duration(d.Seconds) * time.Second
 }
 
-// PredictDrain reports what a drain would do with each pod of the node, and which pods would block the drain now. PredictDrain changes nothing. Options: [WithDrain], and a [Role].
+// PredictDrain reports what a drain would do with each pod of the node, and which pods would block
+// the drain now. PredictDrain changes nothing. Options: [WithDrain], and a [Role].
 func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction, error) {
 	p, err := predictDrain(ctx, h, newOptions(opts))
 	return p, wrapRefusal(err, "ncn.PredictDrain", h.Name)

@@ -33,7 +33,8 @@ func kubeNode(t *testing.T, k memkube.Admin, name string) kube.Node {
 	return n
 }
 
-// addBlockingBudget adds a disruption budget that allows no eviction of the StatefulSet pods on the node.
+// addBlockingBudget adds a disruption budget that allows no eviction of the StatefulSet pods on the
+// node.
 func addBlockingBudget(k memkube.Admin, node string) {
 	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 1, On: []string{node}})
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "user", Name: "db-never"}, MaxUnavailable: "0",
@@ -72,7 +73,8 @@ func TestUnavailableNodesIncludeRemovedNodes(t *testing.T) {
 	})
 }
 
-// The blocking pod is reported within one poll, and named in the error at the deadline. The node is then uncordoned.
+// The blocking pod is reported within one poll, and named in the error at the deadline. The node is
+// then uncordoned.
 func TestDrainBlocked(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
@@ -81,11 +83,13 @@ func TestDrainBlocked(t *testing.T) {
 		var told time.Duration
 		site := w.Site()
 		site.Observer = func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventWait && told == 0 && containsAll(e.Detail, "user/db-0", "db-never", "StatefulSet/db") {
+			if e.Type == lifecycle.EventWait && told == 0 &&
+				containsAll(e.Detail, "user/db-0", "db-never", "StatefulSet/db") {
 				told = time.Since(began)
 			}
 		}
-		err := ncn.Drain(t.Context(), site.Host("ncn-w001"), ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}))
+		err := ncn.Drain(t.Context(), site.Host("ncn-w001"),
+			ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
@@ -118,7 +122,8 @@ func TestRolloutErrorHasTheCause(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
 		drain := &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}
-		err := newJobService(w.Site()).Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
+		err := newJobService(w.Site()).Run(t.Context(),
+			ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
 		require.Equal(t, "ncn-w001", stuck.Node)
@@ -147,7 +152,8 @@ func TestCancelWhileWaitingForCapacity(t *testing.T) {
 		}()
 		time.Sleep(5 * time.Minute)
 		asked := time.Now()
-		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now", lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now",
+			lifecycle.WithJournal(w.Journal())))
 		err = <-ended
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 		require.LessOrEqual(t, time.Since(asked), 10*time.Second)
@@ -168,10 +174,14 @@ func TestDrainRefused(t *testing.T) {
 			k.AddPod(kube.Pod{Meta: kube.Meta{Namespace: "user", Name: "bare"}, Node: "ncn-w001"})
 		}, "ncn-w001", ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}}, lifecycle.Precondition, "user/bare"},
 		"local data": {func(_ *fakes.Cluster, k memkube.Admin) {
-			k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "user", Name: "cache", Replicas: 1, EmptyDirs: []string{"scratch"}, On: []string{"ncn-w001"}})
+			k.AddWorkload(memkube.Workload{
+				Kind: "Deployment", Namespace: "user", Name: "cache", Replicas: 1, EmptyDirs: []string{"scratch"},
+				On: []string{"ncn-w001"},
+			})
 		}, "ncn-w001", ncn.DrainArgs{}, lifecycle.Precondition, "scratch"},
 		"a policy that deletes without saying why": {nil, "ncn-w001",
-			ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Delete}}}, lifecycle.Invalid, "set reason"},
+			ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Delete}}}, lifecycle.Invalid,
+			"set reason"},
 		"a negative deadline": {nil, "ncn-w001", ncn.DrainArgs{Seconds: -1}, lifecycle.Invalid, "-1"},
 		"a storage node":      {nil, "ncn-s001", ncn.DrainArgs{}, lifecycle.Precondition, "storage"},
 		"an unknown node":     {nil, "ncn-w009", ncn.DrainArgs{}, lifecycle.NotFound, "ncn-w009"},
@@ -194,15 +204,17 @@ func TestDrainRefused(t *testing.T) {
 	}
 }
 
-// A rule that says why is the acknowledgement: then pods go past their budgets, and the reason is in the journal.
+// A rule that says why is the acknowledgement: then pods go past their budgets, and the reason is
+// in the journal.
 func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
 		k.AllowBudgetOverride("user")
 		because := "CHG-4711: the owner of user/db agreed"
-		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"), ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{
-			EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Reason: because}},
-		}})))
+		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"),
+			ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{
+				EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Reason: because}},
+			}})))
 		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
 		records, err := w.Journal().Records(t.Context(), runs[0].Run)
@@ -211,8 +223,8 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 	})
 }
 
-// An administrator's cordon survives the verbs, and a rebuild in which the Node is made anew; so do labels that no kubelet
-// sets.
+// An administrator's cordon survives the verbs, and a rebuild in which the Node is made anew; so do
+// labels that no kubelet sets.
 func TestAdministratorsCordonStays(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		k.Cordon("ncn-w001", "ops")
@@ -235,7 +247,8 @@ func TestAdministratorsCordonStays(t *testing.T) {
 	})
 }
 
-// The cordon of a run that is not known to be over is not taken away under it: who asks is told what to do with the run.
+// The cordon of a run that is not known to be over is not taken away under it: who asks is told
+// what to do with the run.
 func TestCordonOfAnOpenRunStays(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), "ncn-w001", kube.WithOwner("r-7")))
@@ -246,7 +259,8 @@ func TestCordonOfAnOpenRunStays(t *testing.T) {
 	})
 }
 
-// A program that calls kube.Drain outside a run leaves a cordon that belongs to no run: Uncordon removes it.
+// A program that calls kube.Drain outside a run leaves a cordon that belongs to no run: Uncordon
+// removes it.
 func TestUncordonAfterADrainOutsideARun(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		require.NoError(t, kube.Drain(t.Context(), w.Kube(), "ncn-w001", kube.WithPolicy(kube.Policy{EmptyDir: true})))
@@ -256,7 +270,8 @@ func TestUncordonAfterADrainOutsideARun(t *testing.T) {
 	})
 }
 
-// A cordon that an administrator made after the plan would be lost with the Node: the rebuild ends before anything is erased.
+// A cordon that an administrator made after the plan would be lost with the Node: the rebuild ends
+// before anything is erased.
 func TestCordonAfterThePlan(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
@@ -287,15 +302,19 @@ func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
 	})
 }
 
-// A rebuild that fails before anything is erased leaves the node in service; one that fails in the middle does not put a
-// node that is half erased back.
+// A rebuild that fails before anything is erased leaves the node in service; one that fails in the
+// middle does not put a node that is half erased back.
 func TestFailedRebuildAndTheCordon(t *testing.T) {
 	for name, tt := range map[string]struct {
 		fault    func(*fakes.Cluster)
 		kind     lifecycle.Kind
 		cordoned bool
 	}{
-		"before the wipe": {func(w *fakes.Cluster) { w.Fail(fakes.Exec.Command("ncn.wipe-start"), lifecycle.Denied) }, lifecycle.Denied, false},
+		"before the wipe": {
+			func(w *fakes.Cluster) {
+				w.Fail(fakes.Exec.Command("ncn.wipe-start"), lifecycle.Denied)
+			}, lifecycle.Denied, false,
+		},
 		"the node refuses the wipe": {func(w *fakes.Cluster) {
 			w.OnCall(func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
@@ -321,11 +340,18 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 	}
 }
 
-// The scheduler puts a pod that tolerates cordons back onto the node, which is the emptiest. That holds no rebuild up.
+// The scheduler puts a pod that tolerates cordons back onto the node, which is the emptiest. That
+// holds no rebuild up.
 func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "user", Name: "operator", Replicas: 1, On: []string{"ncn-w001"}, ToleratesCordon: true})
-		k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60, On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30)})
+		k.AddWorkload(memkube.Workload{
+			Kind: "Deployment", Namespace: "user", Name: "operator", Replicas: 1, On: []string{"ncn-w001"},
+			ToleratesCordon: true,
+		})
+		k.AddWorkload(memkube.Workload{
+			Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60,
+			On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30),
+		})
 		time.Sleep(time.Minute)
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
@@ -358,8 +384,8 @@ func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
 	})
 }
 
-// Two workers of two, drained at once, would wait for each other for ever. A worker that comes too late is refused: while the other is
-// away, Nexus has no other place.
+// Two workers of two, drained at once, would wait for each other for ever. A worker that comes too
+// late is refused: while the other is away, Nexus has no other place.
 func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
@@ -419,13 +445,16 @@ func TestRebuildWaitsForServices(t *testing.T) {
 			for _, p := range k.Pods() {
 				if p.Labels["application"] == "spilo" {
 					k.ChangePod(p.Ref(), func(p *kube.Pod) {
-						p.Annotations = map[string]string{"status": `{"state":"running","role":"replica","xlog_location":1,"timeline":1}`}
+						p.Annotations = map[string]string{
+							"status": `{"state":"running","role":"replica","xlog_location":1,"timeline":1}`,
+						}
 					})
 				}
 			}
 		}, "leader"},
 		"a configuration that failed": {func(w *fakes.Cluster, _ memkube.Admin) {
-			w.SetCFSComponent(w.Machine("ncn-w001").XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
+			w.SetCFSComponent(w.Machine("ncn-w001").XName(),
+				services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
 		}, "3"},
 	} {
 		t.Run(name, func(t *testing.T) {

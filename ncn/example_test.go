@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Plan the rebuild of a worker, print its steps, and run it. With fakes in place of a cluster this is a unit test.
+// Plan the rebuild of a worker, print its steps, and run it. With fakes in place of a cluster this
+// is a unit test.
 func ExampleRebuild() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Workers: 1})
@@ -72,7 +73,9 @@ func ExampleKind() {
 	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 3}).Site())
 	jobs := job.New(site.Journal, ncn.Kind(site))
 
-	spec := ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{MaxConcurrent: 2}}
+	spec := ncn.Spec{
+		Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{MaxConcurrent: 2},
+	}
 	fmt.Println(jobs.Run(ctx, spec))
 	spec.DestroyOSDs = true
 	fmt.Println(jobs.Run(ctx, spec))
@@ -112,12 +115,14 @@ func ExampleWipe() {
 	// ncn-m001: refused, nothing was changed: the node has the role master in the inventory, not worker: use that role, or another node
 }
 
-// A validation reports the failed tests. Failed suites are retried for the time that WithValidation sets.
+// A validation reports the failed tests. Failed suites are retried for the time that WithValidation
+// sets.
 func ExampleValidate() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Workers: 1})
 	w.FailGossTest("ncn-w001", "bgp-neighbor")
-	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Once: true}),
+	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"),
+		ncn.WithValidation(ncn.ValidateArgs{Once: true}),
 		ncn.WithReport(func(r *ncn.Report) {
 			for _, test := range r.Failed() {
 				fmt.Println(test.Title)
@@ -163,7 +168,8 @@ func ExampleBefore() {
 	// <nil>
 }
 
-// newFastCluster returns a cluster whose machines boot at once. Tests should use testing/synctest and real durations instead.
+// newFastCluster returns a cluster whose machines boot at once. Tests should use testing/synctest
+// and real durations instead.
 func newFastCluster(l fakes.Layout) *fakes.Cluster {
 	l.POST, l.Boot, l.Erase, l.PowerDelay = time.Millisecond, time.Millisecond, time.Millisecond, time.Millisecond
 	return fakes.New(l)

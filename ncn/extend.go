@@ -9,7 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
 
-// addSiteSpecificSteps extends a procedure with the parts that depend on the site: the steps of detected features, CFS, the site's own commands, waivers, and the wait for services that are down.
+// addSiteSpecificSteps extends a procedure with the parts that depend on the site: the steps of
+// detected features, CFS, the site's own commands, waivers, and the wait for services that are
+// down.
 func (p *planner) addSiteSpecificSteps(proc procedure) procedure {
 	op, write := p.spec.Op, proc.runbook
 	hasOutage := !p.facts.UpToDate || p.facts.hasOnlyPostBootSteps(op)
@@ -52,12 +54,15 @@ func (p *planner) addSiteSpecificSteps(proc procedure) procedure {
 	return proc
 }
 
-// takesCSMNodeDown reports whether the plan takes a node of a CSM site out of service, and returns it.
+// takesCSMNodeDown reports whether the plan takes a node of a CSM site out of service, and returns
+// it.
 func (f Facts) takesCSMNodeDown(op Op) bool {
 	return op == OpRebuild || op == OpReboot && !f.NoBSS && f.isInService()
 }
 
-// hasOnlyPostBootSteps reports whether the node has booted since the job's failed run began, so that only the steps after the boot are left. Unlike a rebuild, a reboot leaves no mark that those steps were done.
+// hasOnlyPostBootSteps reports whether the node has booted since the job's failed run began, so
+// that only the steps after the boot are left. Unlike a rebuild, a reboot leaves no mark that those
+// steps were done.
 func (f Facts) hasOnlyPostBootSteps(op Op) bool { return f.Finishes || f.UpToDate && op == OpReboot }
 
 func (p *planner) addPlatformSteps(r *runbook) {
@@ -105,8 +110,8 @@ func (p *planner) addCFSConfigurationStep(r *runbook) {
 	r.insertBefore([]string{"power-on", "configured", "docs", "validate", "wait-healthy"}, p.setCFSConfigurationStep())
 }
 
-// addSiteCommandSteps puts the site's last command before the step "finish", so that a node counts as
-// unfinished until all commands have succeeded.
+// addSiteCommandSteps puts the site's last command before the step "finish", so that a node counts
+// as unfinished until all commands have succeeded.
 func (p *planner) addSiteCommandSteps(r *runbook) {
 	if !r.hasStep("wait-healthy") {
 		return

@@ -26,7 +26,8 @@ func runOnEachRoleOfCSM16(t *testing.T, test func(*testing.T, *nodeFixture)) {
 	}
 }
 
-// addCommands gives the site one command before and one after each node. The result lists their runs.
+// addCommands gives the site one command before and one after each node. The result lists their
+// runs.
 func (p *nodeFixture) addCommands() (before, after *[]string) {
 	first, before := siteCommand(p.Cluster, "first")
 	last, after := siteCommand(p.Cluster, "last")
@@ -119,7 +120,8 @@ func TestFinishingSetsAMissedConfiguration(t *testing.T) {
 	runOnEachRoleOfCSM16(t, func(t *testing.T, p *nodeFixture) {
 		p.AddCFSConfiguration(nextConfiguration)
 		jobs, id := p.failJobAt("restore", ncn.Spec{Op: ncn.OpRebuild, Configuration: nextConfiguration})
-		p.SetCFSComponent(p.machine.XName(), services.Component{Enabled: true, Desired: "old", Status: services.FullyConfigured})
+		p.SetCFSComponent(p.machine.XName(),
+			services.Component{Enabled: true, Desired: "old", Status: services.FullyConfigured})
 		require.NoError(t, p.continueJob(jobs, id))
 		p.requireConfigured(nextConfiguration)
 		require.Equal(t, 2, p.machine.Generation())
@@ -139,7 +141,9 @@ func TestUpToDateNodeGetsTheConfigurationAndNoCommands(t *testing.T) {
 }
 
 func TestWorkerThatServesNobodyNeedsNoOtherTargets(t *testing.T) {
-	for name, takeOut := range map[string]func(*nodeFixture){"dead": (*nodeFixture).crashNode, "half built": (*nodeFixture).reinstallWithoutRestore} {
+	for name, takeOut := range map[string]func(*nodeFixture){
+		"dead": (*nodeFixture).crashNode, "half built": (*nodeFixture).reinstallWithoutRestore,
+	} {
 		t.Run(name, func(t *testing.T) {
 			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 				p.mustRunVerbs(ncn.Backup)
@@ -151,7 +155,8 @@ func TestWorkerThatServesNobodyNeedsNoOtherTargets(t *testing.T) {
 				has := func(id string) bool {
 					return slices.ContainsFunc(plan.Steps, func(s lifecycle.Step) bool { return s.ID == id })
 				}
-				require.Equal(t, []bool{false, false, true}, []bool{has("worker-prechecks"), has("other-servers"), has("iscsi-target")})
+				require.Equal(t, []bool{false, false, true},
+					[]bool{has("worker-prechecks"), has("other-servers"), has("iscsi-target")})
 			})
 		})
 	}

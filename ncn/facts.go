@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// Facts are read from a node when a plan is made, and never again during its run, because the answers could change. The journal
-// keeps them as JSON.
+// Facts are read from a node when a plan is made, and never again during its run, because the
+// answers could change. The journal keeps them as JSON.
 type Facts struct {
 	Node    lifecycle.Node `json:"node"`
 	Planned time.Time      `json:"planned"`
@@ -32,15 +32,18 @@ type Facts struct {
 
 	HostKey *HostKeyChange `json:"hostKey,omitempty"` // nil if the node must keep its host key
 
-	// The disks: WipeTargets are erased while the node runs, System disks at its next boot, and Kept disks hold OSDs.
+	// The disks: WipeTargets are erased while the node runs, System disks at its next boot, and
+	// Kept disks hold OSDs.
 	disk.Selection
 	restartState
 
 	recoveryState
 
-	Kube               kube.NodeSnapshot    `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
-	CordonedByRun      string               `json:"leftBy,omitempty"`     // the ended run that left the node cordoned
-	OptionalTransports []string             `json:"optional,omitempty"`   // optional transports of the site that the plan uses
+	// the node in Kubernetes; zero if it is not there
+	Kube          kube.NodeSnapshot `json:"kube,omitzero"`
+	CordonedByRun string            `json:"leftBy,omitempty"` // the ended run that left the node cordoned
+	// optional transports of the site that the plan uses
+	OptionalTransports []string             `json:"optional,omitempty"`
 	Images             []string             `json:"images,omitempty"`     // images that the other workers must have
 	Projections        services.Projections `json:"projections,omitzero"` // whether the node projected content (CPS)
 
@@ -62,11 +65,11 @@ type Facts struct {
 }
 
 type (
-	// Disk is a disk of a node: ID ("wwn-…", or "serial-…" without a WWN), which stays when devices are
-	// renumbered, Size in bytes, Model, and Name, the kernel's name at the time.
+	// Disk is a disk of a node: ID ("wwn-…", or "serial-…" without a WWN), which stays when devices
+	// are renumbered, Size in bytes, Model, and Name, the kernel's name at the time.
 	Disk = disk.Disk
-	// Member is a master's member of etcd: its Peer URL and hexadecimal ID, and the number of further
-	// members that could fail at planning (Tolerance) and until the node is back (Lowest).
+	// Member is a master's member of etcd: its Peer URL and hexadecimal ID, and the number of
+	// further members that could fail at planning (Tolerance) and until the node is back (Lowest).
 	Member = controlplane.Member
 	// OSDs are the OSDs of a node in the Ceph cluster FSID: All, and those that have data (In).
 	OSDs = ceph.OSDs
@@ -74,8 +77,8 @@ type (
 	Features = platform.Facts
 	// DocsFile is a documentation package: Name, NEVRA and SHA256.
 	DocsFile = docs.File
-	// HostKeyChange permits a new host key: its Source (a [HostKeySource]), the fingerprint of the Old
-	// key, and the DMI UUID that the machine must report.
+	// HostKeyChange permits a new host key: its Source (a [HostKeySource]), the fingerprint of the
+	// Old key, and the DMI UUID that the machine must report.
 	HostKeyChange = boot.HostKeyChange
 )
 
@@ -99,8 +102,9 @@ type recoveryState struct {
 
 	Unreachable bool `json:"unreachable,omitempty"` // the node is rebuilt by its BMC alone
 	Alive       bool `json:"alive,omitempty"`       // see [UnreachableError]
-	Finishes    bool `json:"finishes,omitempty"`    // an earlier run of the job installed the node, so the plan only finishes the rebuild
-	HalfBuilt   bool `json:"halfBuilt,omitempty"`   // an earlier rebuild has wiped the node, and is not complete
+	// an earlier run of the job installed the node, so the plan only finishes the rebuild
+	Finishes  bool `json:"finishes,omitempty"`
+	HalfBuilt bool `json:"halfBuilt,omitempty"` // an earlier rebuild has wiped the node, and is not complete
 
 	RollsBack     bool       `json:"rollsBack,omitempty"`
 	RollbackImage *bss.Image `json:"rollbackImage,omitempty"`
@@ -133,8 +137,8 @@ func (f Facts) disksErasedAtBoot() []Disk {
 }
 
 // nextImage returns the expected metal.server on the command line of the rebooted node, without
-// scheme, host and signature, which the boot script service adds. Empty means unknown. wanted is the
-// image of the spec, or nil.
+// scheme, host and signature, which the boot script service adds. Empty means unknown. wanted is
+// the image of the spec, or nil.
 func (f Facts) nextImage(wanted *bss.Image) string {
 	switch {
 	case wanted != nil:
@@ -145,12 +149,14 @@ func (f Facts) nextImage(wanted *bss.Image) string {
 	return ""
 }
 
-// installsSystem reports whether the node's next boot installs a new system. Any other boot that would install a system is refused.
+// installsSystem reports whether the node's next boot installs a new system. Any other boot that
+// would install a system is refused.
 func (f Facts) installsSystem(op Op) bool {
 	return op.Erases() || f.Armed || f.AwaitsInstall
 }
 
-// usesOptionalTransport reports whether the plan uses an optional transport, which the site had at planning.
+// usesOptionalTransport reports whether the plan uses an optional transport, which the site had at
+// planning.
 func (f Facts) usesOptionalTransport(field string) bool {
 	return slices.Contains(f.OptionalTransports, field)
 }

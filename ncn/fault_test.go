@@ -37,23 +37,43 @@ func countCalls(w *fakes.Cluster, op fakes.Op, detail string) int {
 func TestRebuildRecoversFromFaults(t *testing.T) {
 	const node = "ncn-w001"
 	for name, arm := range map[string]func(*fakes.Cluster){
-		"the BMC accepts off and ignores it":       func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node)) },
-		"the BMC accepts on and ignores it":        func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).After(1)) },
-		"the BMC obeys half a minute later":        func(w *fakes.Cluster) { w.DelayEffect(fakes.PowerSet.On(node), 30*time.Second) },
-		"the answer to off is lost":                func(w *fakes.Cluster) { w.LoseReply(fakes.PowerSet.On(node)) },
-		"the answer to on is lost":                 func(w *fakes.Cluster) { w.LoseReply(fakes.PowerSet.On(node).After(1)) },
-		"the BMC is busy":                          func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node).After(2), lifecycle.Unavailable) },
-		"the boot device does not stick at first":  func(w *fakes.Cluster) { w.Ignore(fakes.PowerSetBoot.On(node).After(triedOverrides)) },
-		"BSS loses the write of the image":         func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node)) },
-		"BSS loses the arming":                     func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).After(1)) },
-		"BSS loses the disarming":                  func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).After(2)) },
-		"the answer of BSS is lost":                func(w *fakes.Cluster) { w.LoseReply(fakes.BSSPatch.On(node)) },
-		"BSS answers from before the write":        func(w *fakes.Cluster) { w.ServeStale(fakes.BSSGet.On(node).After(6)) },
-		"the connection is cut as the wipe starts": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.wipe-start")) },
+		"the BMC accepts off and ignores it": func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node)) },
+		"the BMC accepts on and ignores it": func(w *fakes.Cluster) {
+			w.Ignore(fakes.PowerSet.On(node).After(1))
+		},
+		"the BMC obeys half a minute later": func(w *fakes.Cluster) {
+			w.DelayEffect(fakes.PowerSet.On(node), 30*time.Second)
+		},
+		"the answer to off is lost": func(w *fakes.Cluster) { w.LoseReply(fakes.PowerSet.On(node)) },
+		"the answer to on is lost": func(w *fakes.Cluster) {
+			w.LoseReply(fakes.PowerSet.On(node).After(1))
+		},
+		"the BMC is busy": func(w *fakes.Cluster) {
+			w.Fail(fakes.PowerState.On(node).After(2), lifecycle.Unavailable)
+		},
+		"the boot device does not stick at first": func(w *fakes.Cluster) {
+			w.Ignore(fakes.PowerSetBoot.On(node).After(triedOverrides))
+		},
+		"BSS loses the write of the image": func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node)) },
+		"BSS loses the arming": func(w *fakes.Cluster) {
+			w.Ignore(fakes.BSSPatch.On(node).After(1))
+		},
+		"BSS loses the disarming": func(w *fakes.Cluster) {
+			w.Ignore(fakes.BSSPatch.On(node).After(2))
+		},
+		"the answer of BSS is lost": func(w *fakes.Cluster) { w.LoseReply(fakes.BSSPatch.On(node)) },
+		"BSS answers from before the write": func(w *fakes.Cluster) {
+			w.ServeStale(fakes.BSSGet.On(node).After(6))
+		},
+		"the connection is cut as the wipe starts": func(w *fakes.Cluster) {
+			w.LoseReply(fakes.Exec.Command("ncn.wipe-start"))
+		},
 		"the node is not reached during the wipe": func(w *fakes.Cluster) {
 			w.Fail(fakes.Exec.Command("ncn.wipe-status").After(1).Times(2), lifecycle.Unavailable)
 		},
-		"the connection is cut during the restore": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.restore")) },
+		"the connection is cut during the restore": func(w *fakes.Cluster) {
+			w.LoseReply(fakes.Exec.Command("ncn.restore"))
+		},
 		"the node does not let us in right after its boot": func(w *fakes.Cluster) {
 			failFirstBootInspections(w, func() error { return lifecycle.Unauthenticated })
 		},
@@ -94,8 +114,9 @@ func TestFatalFaultsLeaveNoNodeArmed(t *testing.T) {
 			kind: lifecycle.Timeout, state: lifecycle.StateFailed, says: "power-off",
 		},
 		"the node never fetches its boot script": {
-			arm:  func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).After(1).Times(100)) },
-			kind: lifecycle.Timeout, state: lifecycle.StateNeedsHuman, says: "keep it out of service", // it is not registered
+			arm: func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).After(1).Times(100)) },
+			// it is not registered
+			kind: lifecycle.Timeout, state: lifecycle.StateNeedsHuman, says: "keep it out of service",
 		},
 		"BSS undoes every write": {
 			arm:  func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).Times(100)) },
@@ -126,8 +147,8 @@ func TestFatalFaultsLeaveNoNodeArmed(t *testing.T) {
 	}
 }
 
-// The connection drops in the middle of a wipe, and the controller dies: the erasing goes on, the resumed run finds its
-// result, and nothing is erased twice (I5, I9).
+// The connection drops in the middle of a wipe, and the controller dies: the erasing goes on, the
+// resumed run finds its result, and nothing is erased twice (I5, I9).
 func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
@@ -148,13 +169,15 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		require.NotEmpty(t, w.Machine("ncn-w001").ProbeSignature("/dev/sdc"), "not erased yet")
 		began := time.Now()
-		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(w.Journal().Controller("second"))))
+		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site),
+			lifecycle.WithJournal(w.Journal().Controller("second"))))
 		require.Greater(t, time.Since(began), 5*time.Minute, "it waited for the erasing to end")
 		require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 	})
 }
 
-// A journal that cannot be written stops the run where it is: the step is not begun, and the run can be resumed.
+// A journal that cannot be written stops the run where it is: the step is not begun, and the run
+// can be resumed.
 func TestJournalFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -173,27 +196,31 @@ func TestJournalFull(t *testing.T) {
 		require.ErrorContains(t, err, "can be resumed")
 		require.Zero(t, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 		full = false
-		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site),
+			lifecycle.WithJournal(w.Journal())))
 	})
 }
 
-// A run that is stopped at a safe point stays open and armed nodes stay owned; canceled, it disarms.
+// A run that is stopped at a safe point stays open and armed nodes stay owned; canceled, it
+// disarms.
 func TestStopThenCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()
 		site.NewID = func() string { return "run-1" }
 		stop := make(chan struct{})
-		err := planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventResult && e.Step == "arm" {
-				close(stop)
-			}
-		}))
+		err := planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithStop(stop),
+			lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventResult && e.Step == "arm" {
+					close(stop)
+				}
+			}))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check())
 
-		err = lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "changed our minds", lifecycle.WithJournal(w.Journal()), lifecycle.WithActor("ops"))
+		err = lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "changed our minds",
+			lifecycle.WithJournal(w.Journal()), lifecycle.WithActor("ops"))
 		require.NoError(t, err)
 		require.False(t, isArmed(t, w, "ncn-w001"))
 		status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
@@ -203,8 +230,9 @@ func TestStopThenCancel(t *testing.T) {
 	})
 }
 
-// A driver that was paused past its lease does nothing more when it wakes. Before it commands a BMC or the boot script
-// service it reads the journal once more; the node itself refuses its wipe (I5, I6).
+// A driver that was paused past its lease does nothing more when it wakes. Before it commands a BMC
+// or the boot script service it reads the journal once more; the node itself refuses its wipe (I5,
+// I6).
 func TestDriverThatWakesTooLate(t *testing.T) {
 	for name, pause := range map[string]func(w *fakes.Cluster, takeOver func() error){
 		"after the intent to power off":     pauseAfterIntent("power-off"),
@@ -239,7 +267,8 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 	}
 }
 
-// The successor cancels the run, and returns the node to service. Then the old driver's wipe arrives.
+// The successor cancels the run, and returns the node to service. Then the old driver's wipe
+// arrives.
 func TestWipeThatArrivesAfterACancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
@@ -249,7 +278,8 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 		inService := ""
 		pauseInWipe(w, func() error {
 			first.ExpireLeases()
-			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs", lifecycle.WithJournal(second)))
+			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs",
+				lifecycle.WithJournal(second)))
 			inService = w.Machine("ncn-w001").ProbeSignature("/dev/sdc")
 			return nil
 		})

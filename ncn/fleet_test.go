@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A fleet, ten at a time, with a loop and a semaphore: 500 workers, or 50 under the race detector, which has enough to see
-// with them. What takes the cluster hours takes seconds here.
+// A fleet, ten at a time, with a loop and a semaphore: 500 workers, or 50 under the race detector,
+// which has enough to see with them. What takes the cluster hours takes seconds here.
 func TestFleet(t *testing.T) {
 	const width = 10
 	size := workers
@@ -35,7 +35,8 @@ func TestFleet(t *testing.T) {
 			slots <- struct{}{}
 			wg.Go(func() {
 				defer func() { <-slots }()
-				p, err := site.Host(fmt.Sprintf("ncn-w%03d", i+1)).Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+				p, err := site.Host(fmt.Sprintf("ncn-w%03d", i+1)).Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
+					ncn.Image("ncn-images/k8s", "0.1.110"))
 				if err == nil {
 					err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 				}

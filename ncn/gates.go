@@ -13,8 +13,8 @@ import (
 )
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
-// other nodes of its role, etcd and Ceph must be able to spare the node, and a drain must be able to
-// evict its pods. Option: [WithDrain].
+// other nodes of its role, etcd and Ceph must be able to spare the node, and a drain must be able
+// to evict its pods. Option: [WithDrain].
 //
 // Errors: Precondition (names the blocker), Invalid, NotFound, Unavailable.
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
@@ -34,8 +34,8 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 //
 //   - The image exists, and fits the node's role.
 //   - The BMC is not locked, accepts the login, and has a boot override.
-//   - BSS, DHCP, TFTP and the S3 address are up, and the S3 address stays up without the node. So are
-//     iPXE, Nexus, SLS, the database of CFS and the operator of Postgres.
+//   - BSS, DHCP, TFTP and the S3 address are up, and the S3 address stays up without the node. So
+//     are iPXE, Nexus, SLS, the database of CFS and the operator of Postgres.
 //   - For a master or worker, the nodes from which its first boot copies files are up: the first
 //     master, ncn-s001, and for an image in boot-images also ncn-m002.
 //
@@ -87,10 +87,11 @@ func IsBack(ctx context.Context, h Host) error {
 func (h Host) WaitUntilUp(ctx context.Context) error {
 	node, err := h.resolveNode(ctx)
 	if err != nil && lifecycle.KindOf(err).Temporary() { // the inventory may run on the node
-		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.bootTimeout(), func(ctx context.Context) (bool, string, error) {
-			node, err = h.resolveNode(ctx)
-			return err == nil, "", err
-		})
+		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.bootTimeout(),
+			func(ctx context.Context) (bool, string, error) {
+				node, err = h.resolveNode(ctx)
+				return err == nil, "", err
+			})
 	}
 	if err == nil {
 		err = newFencedSite(h.site).newSafetyGates(nil).WaitNodeStablyUp(ctx, node, h.site.Timeouts.bootTimeout())
@@ -117,7 +118,8 @@ func (h Host) resolveGatesAndNode(ctx context.Context, drain *DrainArgs) (gate.C
 	return newFencedSite(h.site).newSafetyGates(drain), node, nil
 }
 
-// transportsNeededByGates returns the transports that the gates need. At a site with BSS, etcd runs outside Kubernetes.
+// transportsNeededByGates returns the transports that the gates need. At a site with BSS, etcd runs
+// outside Kubernetes.
 func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 	if role == lifecycle.Master && !isNil(s.BSS) {
 		return []string{viaExec, viaKube, viaEtcd}
@@ -128,9 +130,12 @@ func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 // newSafetyGates returns the gates of a fenced site. drain may be nil.
 func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
-		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(), MinUptime: 6 * s.settleTime(),
-		Drain: []kube.Option{kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods()},
-		Ceph:  s.newCephClient().HostStatus, HasEnded: s.hasRunEnded, Timeouts: s.Timeouts.stepTimeouts(),
+		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(),
+		MinUptime: 6 * s.settleTime(),
+		Drain: []kube.Option{
+			kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods(),
+		},
+		Ceph: s.newCephClient().HostStatus, HasEnded: s.hasRunEnded, Timeouts: s.Timeouts.stepTimeouts(),
 	}
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
@@ -144,7 +149,8 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 	if s.HealthCommand != "" && !s.isWaived(waiveHealthCommand) {
 		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
 			out, err := machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
-				return s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, ReadOnly: true})
+				return s.Exec.Run(ctx, node,
+					lifecycle.Command{Name: "site.health", Script: s.HealthCommand, ReadOnly: true})
 			})
 			if err != nil && len(out.Stdout) > 0 {
 				return fmt.Errorf("%s: %w", printable.SanitizeLine(string(out.Stdout), 500), err)

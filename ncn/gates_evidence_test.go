@@ -26,7 +26,8 @@ func (f execFunc) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command
 	return f(ctx, n, c)
 }
 
-// newStaticInventory returns an inventory without xnames. change may rename a node, or drop it with "".
+// newStaticInventory returns an inventory without xnames. change may rename a node, or drop it with
+// "".
 func newStaticInventory(w *fakes.Cluster, change func(name string) string) (inventory lifecycle.StaticInventory) {
 	all, _ := w.Nodes(context.Background())
 	for _, n := range all {
@@ -54,12 +55,13 @@ func TestGateRefusesAMachineOfAnotherNode(t *testing.T) {
 		forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, _ string) {
 			s := plainSite(w)
 			s.Inventory = newStaticInventory(w, func(n string) string { return strings.Replace(n, aWorker, name, 1) })
-			s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-				if n.Name == name {
-					n.Name = machine
-				}
-				return w.Exec().Run(ctx, n, c)
-			})
+			s.Exec = execFunc(
+				func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+					if n.Name == name {
+						n.Name = machine
+					}
+					return w.Exec().Run(ctx, n, c)
+				})
 			requireNothingChanged(t, w, ncn.Reboot(t.Context(), s.Host(name)))
 		}, name)
 	}
@@ -123,15 +125,16 @@ func TestProbesHaveADeadline(t *testing.T) {
 			forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 				calls := map[string]int{}
 				s.HealthCommand = "nvidia-smi"
-				s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-					if calls[c.Name]++; hangs(n.Name, c.Name, calls[c.Name]) {
-						<-ctx.Done()
-					}
-					if c.Name == "site.health" {
-						return lifecycle.Result{}, ctx.Err()
-					}
-					return w.Exec().Run(ctx, n, c)
-				})
+				s.Exec = execFunc(
+					func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+						if calls[c.Name]++; hangs(n.Name, c.Name, calls[c.Name]) {
+							<-ctx.Done()
+						}
+						if c.Name == "site.health" {
+							return lifecycle.Result{}, ctx.Err()
+						}
+						return w.Exec().Run(ctx, n, c)
+					})
 				require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
 			}, aWorker)
 		})
@@ -192,9 +195,12 @@ func TestBudgetProtectsPodsThatTolerateTheCordon(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run, boot := stopVerbAfter(t, "drain", ncn.Reboot, s.Host(node)), w.Machine(node).BootID()
 		w.Kubernetes().AddWorkload(memkube.Workload{
-			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node, node}, ToleratesCordon: true,
+			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node, node},
+			ToleratesCordon: true,
 		})
-		w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: "web"}, Selector: &kube.Selector{}, MinAvailable: "1"})
+		w.Kubernetes().AddBudget(kube.Budget{
+			Meta: kube.Meta{Namespace: "shop", Name: "web"}, Selector: &kube.Selector{}, MinAvailable: "1",
+		})
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Timeout)
 		require.Equal(t, boot, w.Machine(node).BootID())
 	}, aWorker)
@@ -202,9 +208,13 @@ func TestBudgetProtectsPodsThatTolerateTheCordon(t *testing.T) {
 
 func TestOverlappingBudgetsAreRefusedAtPlanning(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		w.Kubernetes().AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node}})
+		w.Kubernetes().AddWorkload(memkube.Workload{
+			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node},
+		})
 		for _, name := range []string{"a", "b"} {
-			w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: name}, Selector: &kube.Selector{}, MinAvailable: "1"})
+			w.Kubernetes().AddBudget(kube.Budget{
+				Meta: kube.Meta{Namespace: "shop", Name: name}, Selector: &kube.Selector{}, MinAvailable: "1",
+			})
 		}
 		requireNothingChanged(t, w, ncn.Reboot(t.Context(), s.Host(node)))
 	}, aWorker)
@@ -238,8 +248,11 @@ func TestRebootOutlivesOneLostReadOfBSS(t *testing.T) {
 
 func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		lost := lifecycle.Step{ID: "flash", Effect: lifecycle.OneShot, Do: func(context.Context) error { return lifecycle.Unknown }}
-		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain, ncn.After("safe-to-stop", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
+		lost := lifecycle.Step{
+			ID: "flash", Effect: lifecycle.OneShot, Do: func(context.Context) error { return lifecycle.Unknown },
+		}
+		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain,
+			ncn.After("safe-to-stop", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
 		require.NoError(t, err)
 		plan.Finally = nil // as a maintenance session keeps the cordon
 		require.Equal(t, lifecycle.StateUnknown, lifecycle.StateOf(s.Run(t.Context(), plan)))
@@ -253,7 +266,8 @@ func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
 func TestNodeThatBootedFromDiskGetsNoForeignKernel(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		m := w.Machine(node)
-		require.NoError(t, power.SetBoot(t.Context(), w.Power(), power.BMC{Host: m.BMC()}, power.Boot{Device: power.Disk, EFI: true}))
+		require.NoError(t, power.SetBoot(t.Context(), w.Power(), power.BMC{Host: m.BMC()},
+			power.Boot{Device: power.Disk, EFI: true}))
 		m.Reboot()
 		time.Sleep(time.Hour)
 		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("ncn-images/k8s", "0.1.110")))

@@ -47,11 +47,12 @@ func armByHand(t *testing.T, w *fakes.Cluster, node string) {
 func stopVerbAfter(t *testing.T, step string, verb verb, h ncn.Host, opts ...ncn.Option) (run string) {
 	t.Helper()
 	stop := make(chan struct{})
-	err := verb(t.Context(), h, append(opts, ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
-		if run = e.Run; e.Type == lifecycle.EventResult && e.Step == step {
-			close(stop)
-		}
-	})))...)
+	err := verb(t.Context(), h,
+		append(opts, ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
+			if run = e.Run; e.Type == lifecycle.EventResult && e.Step == step {
+				close(stop)
+			}
+		})))...)
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	return run
 }
@@ -97,7 +98,9 @@ func measureMinimum(w *fakes.Cluster, measure func() int, f func()) int {
 type verb = func(context.Context, ncn.Host, ...ncn.Option) error
 
 func runRebootJob(ctx context.Context, site *ncn.Site, width int, hosts ...string) error {
-	return newJobService(site).Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{MaxConcurrent: width}})
+	return newJobService(site).Run(ctx, ncn.Spec{
+		Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{MaxConcurrent: width},
+	})
 }
 
 func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
@@ -168,7 +171,10 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 			other := w.Site()
 			other.Journal = journal.NewMemory()
 			var first, second error
-			require.Zero(t, measureMinimum(w, func() int { masters, ceph := w.FailureTolerance(); return min(masters, ceph) }, func() {
+			require.Zero(t, measureMinimum(w, func() int {
+				masters, ceph := w.FailureTolerance()
+				return min(masters, ceph)
+			}, func() {
 				var both sync.WaitGroup
 				both.Go(func() { first = ncn.Reboot(t.Context(), s.Host(node)) })
 				time.Sleep(delay)
@@ -270,7 +276,9 @@ func TestRebuildWaitsForVolumes(t *testing.T) {
 				"spec": {"attacher": "rbd.csi.ceph.com", "nodeName": "ncn-w002", "source": {"persistentVolumeName": "pv-1"}}}`)}))
 			detached := time.Now().Add(after)
 			defer time.AfterFunc(after, func() {
-				w.Kubernetes().RemoveObjects(kube.ObjectQuery{Group: "storage.k8s.io", Version: "v1", Resource: "volumeattachments"})
+				w.Kubernetes().RemoveObjects(kube.ObjectQuery{
+					Group: "storage.k8s.io", Version: "v1", Resource: "volumeattachments",
+				})
 			}).Stop()
 			if err := ncn.Rebuild(t.Context(), s.Host(node), ncn.Worker); after == time.Hour {
 				require.ErrorIs(t, err, lifecycle.Timeout)
@@ -288,16 +296,21 @@ func TestRebuildWaitsForVolumes(t *testing.T) {
 }
 
 func TestUnhealthyNodeStaysCordoned(t *testing.T) {
-	for op, verb := range map[ncn.Op]verb{ncn.OpReboot: ncn.Reboot, ncn.OpMaintain: ncn.Maintain, ncn.OpRebuild: ncn.Rebuild} {
+	for op, verb := range map[ncn.Op]verb{
+		ncn.OpReboot: ncn.Reboot, ncn.OpMaintain: ncn.Maintain, ncn.OpRebuild: ncn.Rebuild,
+	} {
 		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			fault := errors.New("a GPU is missing")
 			s.HealthCommand = "nvidia-smi"
 			require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Invalid, "not installed")
-			w.HandleCommand("site.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return fault })
+			w.HandleCommand("site.health",
+				func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return fault })
 			require.ErrorIs(t, verb(t.Context(), s.Host(node), roleByName(node)), lifecycle.Timeout)
 			require.True(t, isCordoned(w, node))
 			fault = nil
-			again := ncn.Spec{Op: op, Hosts: []string{node}, Role: roleByName(node), Policy: rollout.Policy{MaxConcurrent: 1}}
+			again := ncn.Spec{
+				Op: op, Hosts: []string{node}, Role: roleByName(node), Policy: rollout.Policy{MaxConcurrent: 1},
+			}
 			require.NoError(t, newJobService(s).Run(t.Context(), again))
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster)
@@ -348,7 +361,8 @@ func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
 			other := w.Site()
 			other.Journal = journal.NewMemory()
-			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.AllowErase())))
+			require.Equal(t, lifecycle.StateRefused,
+				lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.AllowErase())))
 			require.NoError(t, s.Resume(t.Context(), run))
 		}, aMaster)
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// goss04 has the form of what goss v0.4.10 prints (facts/testbed, section 7), with fields that do not matter here.
+// goss04 has the form of what goss v0.4.10 prints (facts/testbed, section 7), with fields that do
+// not matter here.
 const goss04 = `{"results":[
  {"successful":true,"skipped":false,"resource-id":"k8s_nodes","resource-type":"Command","property":"exit-status","title":"Kubernetes: nodes are ready","meta":{"desc":"x","sev":0},
   "result":0,"err":null,"matcher-result":{"actual":0,"expected":[0],"message":"to equal"},"start-time":"2026-11-20T10:00:01.5Z","end-time":"2026-11-20T10:00:02Z","duration":500000000,
@@ -39,25 +40,43 @@ func TestParseGoss(t *testing.T) {
 		want ncn.Answer
 	}{
 		"version 0.4": {goss04, ncn.Answer{Started: start, Tests: []ncn.Test{
-			{Title: "Kubernetes: nodes are ready", Resource: "Command: k8s_nodes: exit-status", Passed: true, Duration: 500 * time.Millisecond},
-			{Title: "Command: clock: exit-status", Resource: "Command: clock: exit-status", Message: "Command: clock: exit-status: Expected 1 to equal 0", Duration: 7},
+			{
+				Title: "Kubernetes: nodes are ready", Resource: "Command: k8s_nodes: exit-status", Passed: true,
+				Duration: 500 * time.Millisecond,
+			},
+			{
+				Title: "Command: clock: exit-status", Resource: "Command: clock: exit-status",
+				Message: "Command: clock: exit-status: Expected 1 to equal 0", Duration: 7,
+			},
 			{Title: "clock", Resource: "Command: clock: stdout", Skipped: true},
 		}}},
-		"version 0.3": {goss03, ncn.Answer{Tests: []ncn.Test{{Title: "A", Resource: "Command: a: exit-status", Passed: true, Duration: 12}}}},
-		"an error in a test that says it passed": {gossOutputWithOneTest(`{"successful":true,"result":0,"resource-id":"a","err":"no such file"}`, 0),
+		"version 0.3": {
+			goss03, ncn.Answer{
+				Tests: []ncn.Test{{Title: "A", Resource: "Command: a: exit-status", Passed: true, Duration: 12}},
+			},
+		},
+		"an error in a test that says it passed": {gossOutputWithOneTest(
+			`{"successful":true,"result":0,"resource-id":"a","err":"no such file"}`, 0),
 			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "no such file"}}}},
-		"an error that is an object": {gossOutputWithOneTest(`{"successful":true,"result":0,"resource-id":"a","err":{}}`, 0),
+		"an error that is an object": {gossOutputWithOneTest(
+			`{"successful":true,"result":0,"resource-id":"a","err":{}}`, 0),
 			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
-		"successful, with the result of a failure": {gossOutputWithOneTest(`{"successful":true,"result":1,"resource-id":"a"}`, 1),
+		"successful, with the result of a failure": {gossOutputWithOneTest(
+			`{"successful":true,"result":1,"resource-id":"a"}`, 1),
 			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
-		"failed, and said to be skipped": {gossOutputWithOneTest(`{"successful":false,"skipped":true,"result":1,"resource-id":"a"}`, 1),
+		"failed, and said to be skipped": {gossOutputWithOneTest(
+			`{"successful":false,"skipped":true,"result":1,"resource-id":"a"}`, 1),
 			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
 		"a result that is not known": {gossOutputWithOneTest(`{"successful":true,"result":7,"resource-id":"a"}`, 0),
 			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
-		"terminal escapes, and a time before time": {gossOutputWithOneTest(`{"successful":false,"result":1,"title":"\u001b[31mred\u0007\r\n","start-time":"1970-01-01T00:00:00Z","duration":-5,"matcher-result":{"message":"m"}}`, 1),
+		"terminal escapes, and a time before time": {gossOutputWithOneTest(
+			`{"successful":false,"result":1,"title":"\u001b[31mred\u0007\r\n","start-time":"1970-01-01T00:00:00Z","duration":-5,"matcher-result":{"message":"m"}}`, 1),
 			ncn.Answer{Tests: []ncn.Test{{Title: "[31mred", Message: "m"}}}},
-		"very long": {gossOutputWithOneTest(`{"successful":false,"result":1,"title":"`+long+`","summary-line":"`+long+`"}`, 1),
-			ncn.Answer{Tests: []ncn.Test{{Title: strings.Repeat("é", 98) + "…", Message: strings.Repeat("é", 248) + "…"}}}},
+		"very long": {gossOutputWithOneTest(
+			`{"successful":false,"result":1,"title":"`+long+`","summary-line":"`+long+`"}`, 1),
+			ncn.Answer{
+				Tests: []ncn.Test{{Title: strings.Repeat("é", 98) + "…", Message: strings.Repeat("é", 248) + "…"}},
+			}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := ncn.ParseGoss([]byte(c.text))
@@ -71,23 +90,32 @@ func TestParseGoss(t *testing.T) {
 func TestParseGossRefuses(t *testing.T) {
 	const passed = `{"successful":true,"result":0}`
 	for name, c := range map[string]struct{ text, says string }{
-		"nothing":                   {"", "no JSON"},
-		"a page":                    {"<html>", "no JSON"},
-		"a list":                    {"[]", "no JSON"},
-		"null":                      {"null", "no summary"},
-		"an object":                 {"{}", "no summary"},
-		"cut":                       {goss04[:len(goss04)-10], "no JSON"},
-		"two":                       {goss04 + goss04, "no JSON"},
-		"no summary":                {`{"results":[` + passed + `]}`, "no summary"},
-		"no counts":                 {`{"results":[` + passed + `],"summary":{}}`, "no summary"},
-		"fewer than counted":        {`{"results":[` + passed + `],"summary":{"test-count":2,"failed-count":0}}`, "counts 2 tests, and it has 1"},
+		"nothing":    {"", "no JSON"},
+		"a page":     {"<html>", "no JSON"},
+		"a list":     {"[]", "no JSON"},
+		"null":       {"null", "no summary"},
+		"an object":  {"{}", "no summary"},
+		"cut":        {goss04[:len(goss04)-10], "no JSON"},
+		"two":        {goss04 + goss04, "no JSON"},
+		"no summary": {`{"results":[` + passed + `]}`, "no summary"},
+		"no counts":  {`{"results":[` + passed + `],"summary":{}}`, "no summary"},
+		"fewer than counted": {
+			`{"results":[` + passed + `],"summary":{"test-count":2,"failed-count":0}}`, "counts 2 tests, and it has 1",
+		},
 		"a failure that is missing": {gossOutputWithOneTest(passed, 1), "counts 1 failed tests, and it has 0"},
 		"no word on success":        {gossOutputWithOneTest(`{"result":0}`, 0), "whether it was successful"},
-		"no test":                   {`{"results":[],"summary":{"test-count":0,"failed-count":0}}`, "none of the suite's 0 tests"},
-		"all skipped":               {gossOutputWithOneTest(`{"successful":true,"skipped":true,"result":2}`, 0), "none of the suite's 1 tests"},
-		"numbers that are none":     {gossOutputWithOneTest(`{"successful":true,"result":"0"}`, 0), "no JSON"},
-		"too large":                 {goss03 + strings.Repeat(" ", 8<<20), "more than"},
-		"too many":                  {`{"results":[` + strings.Repeat(passed+",", 10_000) + passed + `],"summary":{"test-count":10001,"failed-count":0}}`, "10001 tests"},
+		"no test": {
+			`{"results":[],"summary":{"test-count":0,"failed-count":0}}`, "none of the suite's 0 tests",
+		},
+		"all skipped": {
+			gossOutputWithOneTest(`{"successful":true,"skipped":true,"result":2}`, 0), "none of the suite's 1 tests",
+		},
+		"numbers that are none": {gossOutputWithOneTest(`{"successful":true,"result":"0"}`, 0), "no JSON"},
+		"too large":             {goss03 + strings.Repeat(" ", 8<<20), "more than"},
+		"too many": {
+			`{"results":[` + strings.Repeat(passed+",",
+				10_000) + passed + `],"summary":{"test-count":10001,"failed-count":0}}`, "10001 tests",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := ncn.ParseGoss([]byte(c.text))
@@ -98,9 +126,13 @@ func TestParseGossRefuses(t *testing.T) {
 	}
 }
 
-// FuzzParseGoss: whatever is parsed, an answer has a test that was run, and its texts are bounded lines.
+// FuzzParseGoss: whatever is parsed, an answer has a test that was run, and its texts are bounded
+// lines.
 func FuzzParseGoss(f *testing.F) {
-	for _, text := range []string{goss04, goss03, "{}", "null", gossOutputWithOneTest(`{"successful":false,"err":{}}`, 1), gossOutputWithOneTest(`{"successful":true,"duration":1e400}`, 0)} {
+	for _, text := range []string{
+		goss04, goss03, "{}", "null", gossOutputWithOneTest(`{"successful":false,"err":{}}`, 1),
+		gossOutputWithOneTest(`{"successful":true,"duration":1e400}`, 0),
+	} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

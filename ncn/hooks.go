@@ -9,12 +9,14 @@ import (
 )
 
 // Before inserts the caller's own steps right before the step with that ID, such as "drain". Steps
-// of several options at the same place keep the order of the options. docs/architecture.md lists the steps of
-// a rebuild.
+// of several options at the same place keep the order of the options. docs/architecture.md lists
+// the steps of a rebuild.
 //
-// A plan without that step is refused. [Kind] and [Upgrade] insert the steps into each plan that has the step, and refuse only an ID that no operation has.
+// A plan without that step is refused. [Kind] and [Upgrade] insert the steps into each plan that
+// has the step, and refuse only an ID that no operation has.
 //
-// The steps are built with the plan, and again when its run is resumed: give the same option to [Site.Resume] or [Planner]. A run whose steps differ is not resumed.
+// The steps are built with the plan, and again when its run is resumed: give the same option to
+// [Site.Resume] or [Planner]. A run whose steps differ is not resumed.
 func Before(step string, steps func(host string) []lifecycle.Step) Option {
 	return stepInsertion{step: step, steps: steps}
 }

@@ -35,18 +35,21 @@ func planStepIDs(p *lifecycle.Plan) []string {
 	return list
 }
 
-// Hooks stand right before the drain and right after the key pods, in the order in which they were given, and a resumed run
-// has them where they were.
+// Hooks stand right before the drain and right after the key pods, in the order in which they were
+// given, and a resumed run has them where they were.
 func TestHooks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()
 		var done []string
 		opts := []ncn.Option{
-			ncn.Before("drain", newRecordingHook(&done, "b1", "b2")), ncn.After("key-pods", newRecordingHook(&done, "a1", "a2")),
-			ncn.Before("drain", newRecordingHook(&done, "b3")), ncn.After("key-pods", newRecordingHook(&done, "a3")), ncn.After("key-pods", nil),
+			ncn.Before("drain", newRecordingHook(&done, "b1", "b2")),
+			ncn.After("key-pods", newRecordingHook(&done, "a1", "a2")),
+			ncn.Before("drain", newRecordingHook(&done, "b3")), ncn.After("key-pods", newRecordingHook(&done, "a3")),
+			ncn.After("key-pods", nil),
 		}
-		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker, ncn.DocsPackage(writeDocsPackage(t)))...)
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild,
+			append(opts, ncn.Worker, ncn.DocsPackage(writeDocsPackage(t)))...)
 		require.NoError(t, err)
 		all := planStepIDs(p)
 		drain, pods := slices.Index(all, "drain"), slices.Index(all, "key-pods")
@@ -66,17 +69,27 @@ func TestHooks(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Conflict, "without the hooks it is another plan")
 		require.ErrorContains(t, err, "b1")
 
-		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site, opts...), lifecycle.WithJournal(w.Journal())))
-		require.Equal(t, []string{"b1 ncn-w001", "b2 ncn-w001", "b3 ncn-w001", "a1 ncn-w001", "a2 ncn-w001", "a3 ncn-w001"}, done)
+		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site, opts...),
+			lifecycle.WithJournal(w.Journal())))
+		require.Equal(t, []string{
+			"b1 ncn-w001", "b2 ncn-w001", "b3 ncn-w001", "a1 ncn-w001", "a2 ncn-w001", "a3 ncn-w001",
+		}, done)
 	})
 }
 
-// A hook that fails before the drain leaves the node as it was; a plan without the place refuses it.
+// A hook that fails before the drain leaves the node as it was; a plan without the place refuses
+// it.
 func TestHookThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		broken := ncn.Before("drain", func(string) []lifecycle.Step {
-			return []lifecycle.Step{{ID: "jobs", Effect: lifecycle.Read, Do: func(context.Context) error { return errors.New("a job runs") }}}
+			return []lifecycle.Step{
+				{
+					ID: "jobs", Effect: lifecycle.Read, Do: func(context.Context) error {
+						return errors.New("a job runs")
+					},
+				},
+			}
 		})
 		before := w.Machine("ncn-w001").BootID()
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, broken)
@@ -90,11 +103,14 @@ func TestHookThatFails(t *testing.T) {
 	})
 }
 
-// A partition of the system's disk that is somebody else's refuses the rebuild: the armed boot would erase it.
+// A partition of the system's disk that is somebody else's refuses the rebuild: the armed boot
+// would erase it.
 func TestForeignPartitionOfASystemDisk(t *testing.T) {
 	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 	w.Machine("ncn-w001").ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device {
-		d[0].Children = append(d[0].Children, &blockdev.Device{Name: "/dev/sda9", Type: "part", Size: 1 << 38, Signature: "ceph_bluestore"})
+		d[0].Children = append(d[0].Children, &blockdev.Device{
+			Name: "/dev/sda9", Type: "part", Size: 1 << 38, Signature: "ceph_bluestore",
+		})
 		return d
 	})
 	_, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
@@ -102,7 +118,8 @@ func TestForeignPartitionOfASystemDisk(t *testing.T) {
 	require.ErrorContains(t, err, "ceph_bluestore")
 }
 
-// A rebuild that failed between the erasing and the power-off was disarmed: its retry does not take the node down.
+// A rebuild that failed between the erasing and the power-off was disarmed: its retry does not take
+// the node down.
 func TestRetryOfADisarmedRebuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})

@@ -21,8 +21,8 @@ const (
 	// HostKeyFirstBoot (the default) accepts the key of the machine that answers at the node's
 	// address. It needs nothing from the site.
 	HostKeyFirstBoot HostKeySource = boot.HostKeyFirstBoot
-	// HostKeyAnnounced accepts only a key that the node has posted to /phone-home of BSS. The images
-	// of CSM 1.2 to 1.6 post nothing: the site must add a command to runcmd.
+	// HostKeyAnnounced accepts only a key that the node has posted to /phone-home of BSS. The
+	// images of CSM 1.2 to 1.6 post nothing: the site must add a command to runcmd.
 	HostKeyAnnounced HostKeySource = boot.HostKeyAnnounced
 	// HostKeyCA accepts only a certificate of a host CA that Site.Exec trusts, and stores no key.
 	HostKeyCA HostKeySource = boot.HostKeyCA
@@ -38,8 +38,8 @@ func (s HostKeySource) Check() error {
 		s, HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA)
 }
 
-// planHostKeyChange permits a new host key if the plan leads to a new installation. It refuses a plan whose
-// new host key could not be accepted.
+// planHostKeyChange permits a new host key if the plan leads to a new installation. It refuses a
+// plan whose new host key could not be accepted.
 func (r *factReader) planHostKeyChange(ctx context.Context) error {
 	if !r.facts.installsSystem(r.spec.Op) || r.facts.Finishes {
 		return nil

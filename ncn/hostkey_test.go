@@ -76,7 +76,8 @@ func (s *hostKeyFixture) forgeInspectLine(line string) {
 // mismatchKey makes the known key differ from the machine's.
 func (s *hostKeyFixture) mismatchKey() {
 	other := []string{s.Machine("ncn-m001").PublicHostKey()}
-	require.NoError(s.t, s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(s.t.Context(), lifecycle.Node{Name: s.host.Name}, other))
+	require.NoError(s.t, s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(s.t.Context(),
+		lifecycle.Node{Name: s.host.Name}, other))
 }
 
 func (s *hostKeyFixture) beforeStep(step string, f func()) {
@@ -132,7 +133,9 @@ func TestRebootWithoutPhoneHome(t *testing.T) {
 }
 
 func TestRebuildWithoutPhoneHome(t *testing.T) {
-	for node, role := range map[string]ncn.Role{"ncn-w002": ncn.Worker, "ncn-m002": ncn.Master, "ncn-s002": ncn.Storage} {
+	for node, role := range map[string]ncn.Role{
+		"ncn-w002": ncn.Worker, "ncn-m002": ncn.Master, "ncn-s002": ncn.Storage,
+	} {
 		runHostKeyTest(t, node, node, false, func(t *testing.T, s *hostKeyFixture) {
 			old := s.hostKeyFingerprint()
 			require.NoError(t, ncn.Rebuild(t.Context(), s.host, role))
@@ -161,11 +164,15 @@ func TestImpostorGetsOnlyTheInspection(t *testing.T) {
 		appear func(s *hostKeyFixture, oldBoot string)
 		want   lifecycle.Kind
 	}{
-		"another node":  {func(s *hostKeyFixture, _ string) { s.Misroute("ncn-w002", "ncn-w003") }, lifecycle.Precondition},
+		"another node": {
+			func(s *hostKeyFixture, _ string) { s.Misroute("ncn-w002", "ncn-w003") }, lifecycle.Precondition,
+		},
 		"another xname": {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("xname x1") }, lifecycle.Precondition},
 		"another UUID":  {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid 1") }, lifecycle.Precondition},
 		"no UUID":       {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid") }, lifecycle.Precondition},
-		"old boot":      {func(s *hostKeyFixture, boot string) { s.forgeInspectLine("boot " + boot) }, lifecycle.Timeout},
+		"old boot": {
+			func(s *hostKeyFixture, boot string) { s.forgeInspectLine("boot " + boot) }, lifecycle.Timeout,
+		},
 		"revoked key": {func(s *hostKeyFixture, _ string) {
 			s.forge = func(*lifecycle.Result) error { return lifecycle.Denied }
 		}, lifecycle.Denied},
@@ -207,7 +214,8 @@ func TestNewHostKey(t *testing.T) {
 			return nil
 		}
 		s.beforeStep("boot-script", func() {
-			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(), lifecycle.Request{Action: lifecycle.ActionCancel}))
+			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(),
+				lifecycle.Request{Action: lifecycle.ActionCancel}))
 		})
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 		require.Equal(t, []string{s.machine.PublicHostKey()}, s.stored)
@@ -267,16 +275,17 @@ func TestStrictHostKeySources(t *testing.T) {
 	for source, want := range map[ncn.HostKeySource]lifecycle.Kind{
 		ncn.HostKeyAnnounced: lifecycle.Precondition, ncn.HostKeyCA: lifecycle.Precondition, "typo": lifecycle.Invalid,
 	} {
-		runHostKeyTest(t, string(source)+" is checked before the erasing", node, false, func(t *testing.T, s *hostKeyFixture) {
-			s.site.HostKeys = source
-			require.NoError(t, ncn.Drain(t.Context(), s.host))
-			for _, verb := range []verb{ncn.Rebuild, ncn.Wipe} {
-				err := verb(t.Context(), s.host, ncn.Worker)
-				require.ErrorIs(t, err, want)
-				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-			}
-			require.NoError(t, ncn.Uncordon(t.Context(), s.host))
-		})
+		runHostKeyTest(t, string(source)+" is checked before the erasing", node, false,
+			func(t *testing.T, s *hostKeyFixture) {
+				s.site.HostKeys = source
+				require.NoError(t, ncn.Drain(t.Context(), s.host))
+				for _, verb := range []verb{ncn.Rebuild, ncn.Wipe} {
+					err := verb(t.Context(), s.host, ncn.Worker)
+					require.ErrorIs(t, err, want)
+					require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
+				}
+				require.NoError(t, ncn.Uncordon(t.Context(), s.host))
+			})
 	}
 	runHostKeyTest(t, "announced", node, true, func(t *testing.T, s *hostKeyFixture) {
 		old := s.hostKeyFingerprint()
@@ -294,7 +303,8 @@ func TestStrictHostKeySources(t *testing.T) {
 		require.Empty(t, s.stored)
 
 		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.PublicHostKey()}))
-		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)), "the announcement is stale")
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)),
+			"the announcement is stale")
 	})
 	runHostKeyTest(t, "certified", node, false, func(t *testing.T, s *hostKeyFixture) {
 		s.site.HostKeys, s.signed = ncn.HostKeyCA, 2

@@ -28,20 +28,25 @@ func runOnStorageNode(t *testing.T, name string, test func(*testing.T, *fakes.Cl
 	})
 }
 
-// cancelVerbAfter cancels a verb after a step, and returns the run when the node has had time to boot.
-func cancelVerbAfter(t *testing.T, w *fakes.Cluster, step string, op ncn.Op, h ncn.Host, opts ...ncn.Option) (run string, err error) {
+// cancelVerbAfter cancels a verb after a step, and returns the run when the node has had time to
+// boot.
+func cancelVerbAfter(
+	t *testing.T, w *fakes.Cluster, step string, op ncn.Op, h ncn.Host, opts ...ncn.Option,
+) (run string, err error) {
 	p, err := h.Plan(t.Context(), op, opts...)
 	require.NoError(t, err)
 	err = w.Site().Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
-			require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Time: time.Now()}))
+			require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
+				lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Time: time.Now()}))
 		}
 	}))
 	time.Sleep(time.Hour)
 	return p.ID, err
 }
 
-// requireFileSurvivesReinstall changes a file, and requires that the new installation has the change.
+// requireFileSurvivesReinstall changes a file, and requires that the new installation has the
+// change.
 func requireFileSurvivesReinstall(t *testing.T, m *fakes.Machine, name string, reinstall func()) {
 	require.Equal(t, 1, m.Generation())
 	require.NoError(t, m.WriteFile(name, fakes.File{Data: []byte("newer"), Mode: 0o600}))
@@ -67,7 +72,9 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 				require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), m.XName()))
 				_, err := cancelVerbAfter(t, w, "power-on", ncn.OpReboot, h, ncn.AllowErase())
 				require.Error(t, err)
-				requireFileSurvivesReinstall(t, m, "/root/.ssh/id_rsa", func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker)) })
+				requireFileSurvivesReinstall(t, m, "/root/.ssh/id_rsa", func() {
+					require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker))
+				})
 			})
 		})
 	}
@@ -75,13 +82,17 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 		_, err := cancelVerbAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, ncn.DestroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
-		require.NoError(t, w.Machine(h.Name).WriteFile(monitorKeyring, fakes.File{Data: []byte("changed"), Mode: 0o600}))
+		require.NoError(t, w.Machine(h.Name).WriteFile(monitorKeyring,
+			fakes.File{Data: []byte("changed"), Mode: 0o600}))
 		require.ErrorContains(t, ncn.Restore(t.Context(), h), "Ceph runs")
-		requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Storage)) })
+		requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
+			require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Storage))
+		})
 	})
 }
 
-// I4: a restore can bring back the file that identifies the old installation. The node still lacks its other files.
+// I4: a restore can bring back the file that identifies the old installation. The node still lacks
+// its other files.
 func TestRebuildAfterHalfARestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const key = "/root/.ssh/id_rsa"
@@ -95,7 +106,8 @@ func TestRebuildAfterHalfARestore(t *testing.T) {
 			require.NoError(t, m.Remove(key))
 			return lifecycle.Denied.Errorf("the restore was killed")
 		})
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Worker, ncn.Paths("/etc/cray")), "the restore was killed")
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Worker, ncn.Paths("/etc/cray")),
+			"the restore was killed")
 		w.OnCall(nil, nil)
 		require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker))
 		data, err := m.ReadFile(key)
@@ -104,7 +116,8 @@ func TestRebuildAfterHalfARestore(t *testing.T) {
 	})
 }
 
-// I4: Ceph changes its files until the wipe stops it, so the wipe makes the backup, with the paths of the backup before.
+// I4: Ceph changes its files until the wipe stops it, so the wipe makes the backup, with the paths
+// of the backup before.
 func TestWipeBacksUpAStorageNode(t *testing.T) {
 	for _, name := range []string{monitorKeyring, "/etc/hostname"} {
 		runOnStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
@@ -134,7 +147,8 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 		var run *lifecycle.StateError
 		require.ErrorAs(t, ncn.Reboot(t.Context(), h), &run)
 		w.OnCall(nil, nil)
-		require.ErrorContains(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())), "booted its old system")
+		require.ErrorContains(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()),
+			lifecycle.WithJournal(w.Journal())), "booted its old system")
 		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()), "booted its old system")
 	})
 }
@@ -154,7 +168,8 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 		run := stopStorageRebuildAfter(t, w, "wipe")
 		w.Machine(h.Name).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			small := *disks[3]
-			small.Name, small.WWN, small.Size, small.Children, small.Signature = "/dev/sdi", "0x5000c500a1b2c3d4", disks[0].Size/2, nil, "xfs"
+			small.Name, small.WWN, small.Size, small.Children, small.Signature = "/dev/sdi", "0x5000c500a1b2c3d4",
+				disks[0].Size/2, nil, "xfs"
 			return append(disks, &small)
 		})
 		require.ErrorContains(t, w.Site().Resume(t.Context(), run), "/dev/sdi")
@@ -170,7 +185,8 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 	})
 }
 
-// A canceled upgrade takes the overlay reset back. Both ways to finish the upgrade must set the reset again.
+// A canceled upgrade takes the overlay reset back. Both ways to finish the upgrade must set the
+// reset again.
 func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 	for _, step := range []string{"wipe", "overlay-reset"} {
 		runOnStorageNode(t, "by verbs after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
@@ -192,9 +208,11 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
 				run, _ := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				before := len(w.Calls())
-				require.NoError(t, lifecycle.Retry(t.Context(), run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())))
+				require.NoError(t, lifecycle.Retry(t.Context(), run, ncn.Planner(w.Site()),
+					lifecycle.WithJournal(w.Journal())))
 				for _, c := range w.Calls()[before:] {
-					require.False(t, step == "restore" && c.By.Step == "overlay-reset", "the reset is set for a node that has its files again")
+					require.False(t, step == "restore" && c.By.Step == "overlay-reset",
+						"the reset is set for a node that has its files again")
 				}
 			})
 		})

@@ -16,22 +16,23 @@ import (
 //	jobs := job.New(site.Journal, ncn.Kind(site))
 //	err := jobs.Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts})
 //
-// The service must have the site's journal. Observers and the actor are those of [job.Service.With]. The
-// options [Before], [After] and [WithReport] apply to every job; other options refuse each job.
+// The service must have the site's journal. Observers and the actor are those of
+// [job.Service.With]. The options [Before], [After] and [WithReport] apply to every job; other
+// options refuse each job.
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
-// validates. Only one master or storage node can be out of service, so these nodes run one at a time. A
-// rebuild of several roles takes them in the order of [Upgrade].
+// validates. Only one master or storage node can be out of service, so these nodes run one at a
+// time. A rebuild of several roles takes them in the order of [Upgrade].
 //
 // When a job is continued, a node that failed or was canceled gets a new plan and a new run. If the
 // node was rebuilt or rebooted meanwhile, runs the right image and has no [Problem], that plan only
 // validates the node. A job that would take down the node of this program does all other nodes, and
 // stays open for a program on another node: see [Site.CheckNotLocal].
 //
-// A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of [Site.UnavailableNodesFor] as
-// unavailable, and waits for a node that somebody else has cordoned. A job of one node without a
-// policy does not, and so behaves like the verb. After each wave of a job that takes nodes down and
-// returns them, the finished nodes must pass [IsBack].
+// A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of
+// [Site.UnavailableNodesFor] as unavailable, and waits for a node that somebody else has cordoned.
+// A job of one node without a policy does not, and so behaves like the verb. After each wave of a
+// job that takes nodes down and returns them, the finished nodes must pass [IsBack].
 func Kind(site *Site, opts ...Option) job.Kind { return newJobKind(site, newOptions(opts)) }
 
 func newJobKind(site *Site, o options) job.Kind {
@@ -59,7 +60,9 @@ func newJobKind(site *Site, o options) job.Kind {
 			if err := cmp.Or(site.requireTransports(viaInventory), o.rejectAllButHooks()); err != nil {
 				return nil, err
 			}
-			return batch{site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id, inJob: true}.newRollout(), nil
+			return batch{
+				site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id, inJob: true,
+			}.newRollout(), nil
 		},
 		Claims: func(spec Spec, facts jobFacts) []string {
 			if spec.Op.isDisarmOrUncordon() {
@@ -119,7 +122,8 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, e
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
 		return batch{}, err
 	}
-	if err := cmp.Or(checkDrainPolicyApplies(spec, nodes), site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...)); err != nil {
+	if err := cmp.Or(checkDrainPolicyApplies(spec, nodes),
+		site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...)); err != nil {
 		return batch{}, err
 	}
 	b := batch{site: site, spec: spec, hooks: h}
@@ -145,13 +149,16 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, e
 
 // checkDrainPolicyApplies refuses a drain policy that none of the nodes uses.
 func checkDrainPolicyApplies(spec Spec, nodes []lifecycle.Node) error {
-	if spec.Drain != nil && !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role != lifecycle.Storage }) {
+	if spec.Drain != nil && !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
+		return n.Role != lifecycle.Storage
+	}) {
 		return lifecycle.Invalid.Errorf("storage nodes have no pods; leave drain out")
 	}
 	return nil
 }
 
-// withInventoryNames replaces the aliases in a spec by inventory names. nodes corresponds to spec.Hosts.
+// withInventoryNames replaces the aliases in a spec by inventory names. nodes corresponds to
+// spec.Hosts.
 func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 	given, expected := spec.Hosts, spec.ExpectedDisks
 	spec.Hosts, spec.ExpectedDisks = nil, map[string][]string{}
@@ -176,8 +183,10 @@ func (b batch) checkNodeFitsJob(node, first lifecycle.Node) error {
 	}
 	switch {
 	case op == OpUpgrade:
-	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" && node.Role != lifecycle.Worker:
-		return lifecycle.Invalid.Errorf("maxConcurrent is %d, but only one %s at a time can be out of service: set it to 1",
+	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" &&
+		node.Role != lifecycle.Worker:
+		return lifecycle.Invalid.Errorf(
+			"maxConcurrent is %d, but only one %s at a time can be out of service: set it to 1",
 			b.spec.Policy.MaxConcurrent, node.Role)
 	case b.spec.Image != nil && isStorage != (first.Role == lifecycle.Storage):
 		return lifecycle.Invalid.Errorf("the node is a %s node, and cannot boot the image of the %s node %s; "+
@@ -193,7 +202,8 @@ var cabinetPattern = regexp.MustCompile(`^x\d+`)
 // cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
-// planMember builds the plan of one member. It returns the facts that it has read, even after a refusal. earlier lists the job's failed runs on the member.
+// planMember builds the plan of one member. It returns the facts that it has read, even after a
+// refusal. earlier lists the job's failed runs on the member.
 func (b batch) planMember(ctx context.Context, m batchMember, earlier ...string) (*lifecycle.Plan, Facts, error) {
 	id := b.site.newRunID
 	if b.job != "" {
@@ -241,14 +251,17 @@ func (b batch) newRollout() *rollout.Rollout {
 		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, PollInterval: b.site.PollInterval,
 		Group:  func(host string) string { return byHost[host].Group },
 		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
-		Replan: plan, Planner: b.site.newResumePlanner(options{hooks: b.hooks}), Required: posts, CheckDriver: b.checkNotLocal,
+		Replan: plan, Planner: b.site.newResumePlanner(options{hooks: b.hooks}), Required: posts,
+		CheckDriver: b.checkNotLocal,
 	}
 	if op == OpUpgrade {
 		r.Policy = policyWithUpgradeOrder(r.Policy)
 	}
 	// Other operations expect their nodes to be cordoned or off, and would wait for them forever.
 	if (op.takesOutAndReturnsNode() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
-		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) { return b.site.UnavailableNodesFor(ctx, op) }
+		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
+			return b.site.UnavailableNodesFor(ctx, op)
+		}
 	}
 	if b.checksHealthBetweenWaves() {
 		r.Health = b.newWaveHealthCheck(byHost)
@@ -261,7 +274,8 @@ func (b batch) checksHealthBetweenWaves() bool {
 	return hasWaves && (b.spec.Op.takesOutAndReturnsNode() || b.spec.Op == OpPowerCycle)
 }
 
-// newWaveHealthCheck returns the check between two waves: all nodes that finished since the last successful check must pass [IsBack].
+// newWaveHealthCheck returns the check between two waves: all nodes that finished since the last
+// successful check must pass [IsBack].
 func (b batch) newWaveHealthCheck(byHost map[string]batchMember) func(context.Context) error {
 	passed := map[string]bool{}
 	return func(ctx context.Context) error {

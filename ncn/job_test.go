@@ -37,7 +37,8 @@ func TestJobs(t *testing.T) {
 			Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
 		})
 		require.NoError(t, err)
-		_, err = newJobService(siteWithAliases(w)).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w003", "ncn-w002-nmn"}})
+		_, err = newJobService(siteWithAliases(w)).Submit(ctx,
+			ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w003", "ncn-w002-nmn"}})
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held, "another job claims ncn-w002")
 		require.Equal(t, id, held.Run)
@@ -80,23 +81,39 @@ func TestJobRefused(t *testing.T) {
 		spec ncn.Spec
 		want lifecycle.Kind
 	}{
-		"two masters at a time": {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: master, Policy: rollout.Policy{MaxConcurrent: 2}}, lifecycle.Invalid},
-		"no role":               {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker}, lifecycle.Invalid},
-		"another role":          {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: master, Role: ncn.Worker}, lifecycle.Precondition},
-		"unknown node":          {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w009"}}, lifecycle.NotFound},
-		"unknown operation":     {nil, ncn.Spec{Op: "format", Hosts: worker}, lifecycle.Invalid},
-		"drain of storage":      {nil, ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-s001"}}, lifecycle.Precondition},
-		"empty image":           {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker, Image: &bss.Image{}}, lifecycle.Invalid},
+		"two masters at a time": {
+			nil, ncn.Spec{Op: ncn.OpReboot, Hosts: master, Policy: rollout.Policy{MaxConcurrent: 2}}, lifecycle.Invalid,
+		},
+		"no role": {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker}, lifecycle.Invalid},
+		"another role": {
+			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: master, Role: ncn.Worker}, lifecycle.Precondition,
+		},
+		"unknown node":      {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w009"}}, lifecycle.NotFound},
+		"unknown operation": {nil, ncn.Spec{Op: "format", Hosts: worker}, lifecycle.Invalid},
+		"drain of storage":  {nil, ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-s001"}}, lifecycle.Precondition},
+		"empty image": {
+			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker, Image: &bss.Image{}}, lifecycle.Invalid,
+		},
 		"one image for two classes": {
-			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-s001"}, Role: ncn.AnyRole, Image: image}, lifecycle.Invalid,
+			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-s001"}, Role: ncn.AnyRole, Image: image},
+			lifecycle.Invalid,
 		},
 		"disks of another node": {
-			nil, ncn.Spec{Op: ncn.OpWipe, Hosts: worker, Role: ncn.Worker, ExpectedDisks: map[string][]string{"ncn-w002": {}}}, lifecycle.Invalid,
+			nil, ncn.Spec{
+				Op: ncn.OpWipe, Hosts: worker, Role: ncn.Worker, ExpectedDisks: map[string][]string{"ncn-w002": {}},
+			}, lifecycle.Invalid,
 		},
-		"rebuild without BSS": {newJobService(noBSS), ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker}, lifecycle.Invalid},
+		"rebuild without BSS": {
+			newJobService(noBSS), ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker}, lifecycle.Invalid,
+		},
 		"upgrade without BSS": {newJobService(noBSS), upgradeSpec(worker...), lifecycle.Invalid},
-		"image for the kind":  {newJobService(w.Site(), newImages[0]), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
-		"unknown step":        {newJobService(w.Site(), ncn.Before("drian", nil)), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
+		"image for the kind": {
+			newJobService(w.Site(), newImages[0]), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid,
+		},
+		"unknown step": {
+			newJobService(w.Site(), ncn.Before("drian", nil)), ncn.Spec{Op: ncn.OpReboot, Hosts: worker},
+			lifecycle.Invalid,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := cmp.Or(c.jobs, newJobService(w.Site())).Submit(t.Context(), c.spec)
@@ -122,7 +139,8 @@ func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
 		armByHand(t, w, "ncn-w001")
 		require.NoError(t, ncn.Disarm(ctx, site.Host("ncn-w001")), "a repair claims nothing")
 		require.False(t, isArmed(t, w, "ncn-w001"))
-		require.NoError(t, newJobService(site).Run(ctx, ncn.Spec{Op: ncn.OpUncordon, Hosts: []string{"ncn-w001", "ncn-w002"}}))
+		require.NoError(t, newJobService(site).Run(ctx,
+			ncn.Spec{Op: ncn.OpUncordon, Hosts: []string{"ncn-w001", "ncn-w002"}}))
 		require.NoError(t, newJobService(site).Drive(ctx, id))
 		require.NoError(t, ncn.Backup(ctx, site.Host("ncn-w001")))
 	})

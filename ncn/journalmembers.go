@@ -19,7 +19,8 @@ type etcdJournal interface {
 	Members(ctx context.Context) ([]etcd.Member, error)
 }
 
-// checkNotJournalEtcdHost refuses to take down a member of the journal's own etcd. If a second member failed meanwhile, the run could not record the steps that restore the quorum.
+// checkNotJournalEtcdHost refuses to take down a member of the journal's own etcd. If a second
+// member failed meanwhile, the run could not record the steps that restore the quorum.
 func (s *Site) checkNotJournalEtcdHost(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
 	journal, isEtcd := s.Journal.(etcdJournal)
 	if !isEtcd || !op.takesNodeOutOfService() || op == OpDrain {
@@ -37,15 +38,18 @@ func (s *Site) checkNotJournalEtcdHost(ctx context.Context, op Op, nodes ...life
 	for _, node := range nodes {
 		if node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members) ||
 			slices.ContainsFunc(resolveNamesAndIPs(ctx, node.Name, node.Addr), isMemberHost) {
-			return lifecycle.WrapHost(lifecycle.Precondition.Errorf("the journal's own etcd has a member on this node, "+
-				"so a run could not finish after a second failure; keep the journal in an etcd outside the managed nodes, "+
-				"or stop the other controllers and run this operation with a journal directory"), node.Name)
+			return lifecycle.WrapHost(
+				lifecycle.Precondition.Errorf("the journal's own etcd has a member on this node, "+
+					"so a run could not finish after a second failure; keep the journal in an etcd outside the "+
+					"managed nodes, "+
+					"or stop the other controllers and run this operation with a journal directory"), node.Name)
 		}
 	}
 	return nil
 }
 
-// sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that does not answer cannot be the journal's cluster, which has just answered.
+// sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that does
+// not answer cannot be the journal's cluster, which has just answered.
 func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Member) bool {
 	if isNil(cluster) {
 		return false
@@ -66,8 +70,9 @@ func etcdMemberAddresses(ctx context.Context, m etcd.Member) []string {
 	return resolveNamesAndIPs(ctx, m.Name, addrs...)
 }
 
-// resolveNamesAndIPs returns the short names and the IP addresses of a machine. Each of addrs is "host",
-// "host:port", or "" for name. Loopback addresses are left out, because every machine has them.
+// resolveNamesAndIPs returns the short names and the IP addresses of a machine. Each of addrs is
+// "host", "host:port", or "" for name. Loopback addresses are left out, because every machine has
+// them.
 func resolveNamesAndIPs(ctx context.Context, name string, addrs ...string) []string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -45,8 +45,12 @@ func TestMemberOfTheJournalsEtcdIsNotTakenDown(t *testing.T) {
 	}{
 		"the masters' etcd": {etcd.Member{ID: masters[0].ID, Name: "a", Peer: elsewhere}, "ncn-m002", "ncn-w001"},
 		"by name":           {etcd.Member{Name: "NCN-W002.nmn", Peer: elsewhere}, "ncn-w002", "ncn-m002"},
-		"by peer URL":       {etcd.Member{Name: "a", Peer: elsewhere + ",https://192.0.2.2:2380"}, "ncn-w002", "ncn-w001"},
-		"by client URL":     {etcd.Member{Name: "a", Peer: loopback, Client: "https://192.0.2.2"}, "ncn-w002", "ncn-w001"},
+		"by peer URL": {
+			etcd.Member{Name: "a", Peer: elsewhere + ",https://192.0.2.2:2380"}, "ncn-w002", "ncn-w001",
+		},
+		"by client URL": {
+			etcd.Member{Name: "a", Peer: loopback, Client: "https://192.0.2.2"}, "ncn-w002", "ncn-w001",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			site.Journal = journalInEtcd{Journal: memory, member: tt.member}

@@ -16,8 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// crashInjector ends a controller at one of the points at which a process can die: before or after a durable write, before or
-// after a call into the world (after means that the effect has happened, and the answer was lost).
+// crashInjector ends a controller at one of the points at which a process can die: before or after
+// a durable write, before or after a call into the world (after means that the effect has happened,
+// and the answer was lost).
 type crashInjector struct {
 	at     int // which point; 0 is never
 	seen   int
@@ -65,8 +66,11 @@ func (k *crashInjector) installHooks(w *fakes.Cluster) {
 	})
 }
 
-// rebuildKilledAt kills a rebuild at the given point, resumes it, and returns the injector and the final state.
-func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option) (k *crashInjector, end string, breaches []fakes.Violation) {
+// rebuildKilledAt kills a rebuild at the given point, resumes it, and returns the injector and the
+// final state.
+func rebuildKilledAt(
+	t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option,
+) (k *crashInjector, end string, breaches []fakes.Violation) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(layout)
 		site := w.Site()
@@ -114,8 +118,8 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 	return k, end, breaches
 }
 
-// Killed before or after every durable write and every call into the world, and resumed, a rebuild ends where the one
-// that was not killed ends, and erases at most once (I5, I12).
+// Killed before or after every durable write and every call into the world, and resumed, a rebuild
+// ends where the one that was not killed ends, and erases at most once (I5, I12).
 func TestKillEnumeration(t *testing.T) {
 	testEveryKillPoint(t, 27, fakes.Layout{Release: fakes.CSM12, Workers: 2}, "ncn-w001", ncn.Worker)
 }
@@ -132,7 +136,8 @@ func TestKillEnumerationOfAStorageNode(t *testing.T) {
 
 // The same holds when the OSDs are destroyed: their data are on other nodes by then.
 func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
-	testEveryKillPoint(t, 26, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage, ncn.DestroyOSDs())
+	testEveryKillPoint(t, 26, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage,
+		ncn.DestroyOSDs())
 }
 
 // killStride returns the distance between the kill points that are tested. The stride is odd, so
@@ -153,7 +158,8 @@ func testEveryKillPoint(t *testing.T, steps int, layout fakes.Layout, host strin
 		k, got, breaches := rebuildKilledAt(t, layout, host, role, at, opts...)
 		require.Empty(t, breaches, "killed %s", k.where)
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Fatalf("killed at point %d, %s: the end differs from the unkilled run's (-want +got):\n%s", at, k.where, diff)
+			t.Fatalf("killed at point %d, %s: the end differs from the unkilled run's (-want +got):\n%s", at,
+				k.where, diff)
 		}
 	}
 	t.Logf("killed at %d of %d points of %d steps, and resumed", (points+killStride()-1)/killStride(), points, steps)

@@ -81,14 +81,19 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 		op     ncn.Op
 		breaks func(w *fakes.Cluster, s *ncn.Site)
 	}{
-		"ceph-health":     {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { w.ReportCephCrash() }},
-		"configuration":   {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, s *ncn.Site) { failConfiguration(w, s, "ncn-w002") }},
-		"test:clock-skew": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, _ *ncn.Site) { w.FailGossTest("ncn-w002", "clock-skew") }},
+		"ceph-health": {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { w.ReportCephCrash() }},
+		"configuration": {
+			"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, s *ncn.Site) { failConfiguration(w, s, "ncn-w002") },
+		},
+		"test:clock-skew": {
+			"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, _ *ncn.Site) { w.FailGossTest("ncn-w002", "clock-skew") },
+		},
 		"nexus-images": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
 			w.FailImagePull("registry.local/csm-docker/busybox:1.34")
 		}},
 		"postgres": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
-			require.NoError(t, w.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",
+			require.NoError(t, w.Kubernetes().SetObject(
+				kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",
 				"kind": "postgresql", "metadata": {"namespace": "services", "name": "lost"}, "spec": {"numberOfInstances": 3}}`)}))
 		}},
 		"health-command": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, s *ncn.Site) {
@@ -122,8 +127,11 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 func TestSafetyChecksCannotBeWaived(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		h := s.Host("ncn-s002")
-		for _, check := range []string{"identify", "wipe", "wait-capacity", "safe-to-stop", "etcd-pods", "backup", "test:", ""} {
-			require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive(check, "haste")), lifecycle.Invalid, check)
+		for _, check := range []string{
+			"identify", "wipe", "wait-capacity", "safe-to-stop", "etcd-pods", "backup", "test:", "",
+		} {
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive(check, "haste")),
+				lifecycle.Invalid, check)
 		}
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", " ")), lifecycle.Invalid)
 
@@ -183,7 +191,9 @@ func TestSiteCommandsSurroundTheOutage(t *testing.T) {
 			return nil
 		})
 		s.BeforeNode = []ncn.NodeCommand{{Name: "note", Script: "true"}}
-		s.AfterNode = []ncn.NodeCommand{{Name: "note", Script: "true", On: "ncn-m001", Roles: []lifecycle.Role{lifecycle.Worker}}}
+		s.AfterNode = []ncn.NodeCommand{
+			{Name: "note", Script: "true", On: "ncn-m001", Roles: []lifecycle.Role{lifecycle.Worker}},
+		}
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker))
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-s002")))
 		require.Equal(t, []string{"ncn-w002 ncn-w002 1", "ncn-m001 ncn-w002 2", "ncn-s002 ncn-s002 1"}, seen)

@@ -21,8 +21,8 @@ func (e *SelfTargetError) Error() string {
 // could not finish. The error is a Precondition with a [SelfTargetError]. node is a name of the
 // inventory; domains are ignored. CheckNotLocal does no I/O.
 //
-// A verb is refused with this error, and so is each change of a run that is resumed on its own node.
-// A job does its other nodes first, and then stops open with this error.
+// A verb is refused with this error, and so is each change of a run that is resumed on its own
+// node. A job does its other nodes first, and then stops open with this error.
 func (s *Site) CheckNotLocal(op Op, node string) error {
 	if !op.takesOutAndReturnsNode() && !op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
 		return nil
@@ -38,7 +38,8 @@ func (s *Site) CheckNotLocal(op Op, node string) error {
 	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
 }
 
-// checkNotLocalNode refuses the node that this program runs on. A job may plan that node, for forecasts and dry runs.
+// checkNotLocalNode refuses the node that this program runs on. A job may plan that node, for
+// forecasts and dry runs.
 func (r *factReader) checkNotLocalNode(context.Context) error {
 	if r.inJob {
 		return nil
@@ -51,8 +52,8 @@ type jumpRunner interface {
 	JumpHostBootIDs(ctx context.Context) []string
 }
 
-// checkNotJumpHost refuses to erase a jump host, because no node could be reached afterwards. Boot IDs
-// are compared, because a jump host has another name and address on the site's network.
+// checkNotJumpHost refuses to erase a jump host, because no node could be reached afterwards. Boot
+// IDs are compared, because a jump host has another name and address on the site's network.
 func checkNotJumpHost(ctx context.Context, exec lifecycle.Runner, bootID string) error {
 	runner, jumps := exec.(jumpRunner)
 	if jumps && bootID != "" && slices.Contains(runner.JumpHostBootIDs(ctx), bootID) {
@@ -62,7 +63,8 @@ func checkNotJumpHost(ctx context.Context, exec lifecycle.Runner, bootID string)
 	return ctx.Err()
 }
 
-// blockChangesToLocalNode makes every mutating step of a plan for the local node fail. The plan may have been made on another node. Its Finally steps still run, for example to disarm the node.
+// blockChangesToLocalNode makes every mutating step of a plan for the local node fail. The plan may
+// have been made on another node. Its Finally steps still run, for example to disarm the node.
 func (p *planner) blockChangesToLocalNode(plan *lifecycle.Plan) {
 	refusal := p.site.CheckNotLocal(p.spec.Op, plan.Target)
 	if refusal == nil {

@@ -14,8 +14,8 @@ import (
 // m001 is the only node with a link to the site's network.
 const m001 = files.M001
 
-// masterProcedure returns the procedures of masters. Restarts are in restart.go, and procedures that
-// several roles share in procedure.go.
+// masterProcedure returns the procedures of masters. Restarts are in restart.go, and procedures
+// that several roles share in procedure.go.
 func (p *planner) masterProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:
@@ -23,10 +23,14 @@ func (p *planner) masterProcedure() procedure {
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
 			optional: []string{viaChecks},
 			reads:    r.factReadsForRebuild(r.readKubeNode, r.skipIfAlreadyInstalled(r.readEtcdMember)),
-			runbook:  selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild, masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
+			runbook: selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild,
+				masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
-		return procedure{needs: []string{viaExec, viaBSS, viaKube}, runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPreRebuild)}
+		return procedure{
+			needs:   []string{viaExec, viaBSS, viaKube},
+			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPreRebuild),
+		}
 	case OpDrain:
 		return procedure{
 			needs:   p.site.transportsNeededByGates(lifecycle.Master),
@@ -52,7 +56,9 @@ func (p *planner) masterProcedure() procedure {
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostRebuildKube),
 		}
 	case OpPostUpgrade:
-		return procedure{needs: []string{viaExec}, runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostUpgrade)}
+		return procedure{
+			needs: []string{viaExec}, runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostUpgrade),
+		}
 	}
 	return procedure{}
 }
@@ -70,9 +76,12 @@ func (p *planner) newMasterRunbooks() masterRunbooks {
 	s, f, n := p.site, p.facts, p.newNodeComponents()
 	return masterRunbooks{
 		node: n,
-		etcd: controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd},
+		etcd: controlplane.Etcd{
+			Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd,
+		},
 		first: controlplane.FirstMaster{
-			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, CheckInService: n.outage.Cluster.CheckMasterInService,
+			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine,
+			CheckInService: n.outage.Cluster.CheckMasterInService,
 			InstallDocs: func(ctx context.Context, on machine.Machine) error {
 				return n.docs.EnsureInstalled(ctx, s.Inventory, on)
 			},
@@ -89,10 +98,13 @@ func (m masterRunbooks) planRebuild() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	isErasable := step.ChainChecks(m.first.CheckNotFirstMaster, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
 		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
-	mayLeave := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, isErasable) // leaving makes the node's data worthless
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, m.etcd.CheckMemberRemoved, isErasable)
+	// leaving makes the node's data worthless
+	mayLeave := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, isErasable)
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun,
+		m.etcd.CheckMemberRemoved, isErasable)
 	mayBoot := step.ChainChecks(step.SkipRestInDryRun, m.first.CheckNotFirstMaster)
-	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.params.CheckDiskWipeArmed, mayBoot, n.disks.CheckNoDiskAdded,
+	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.params.CheckDiskWipeArmed, mayBoot,
+		n.disks.CheckNoDiskAdded,
 		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
 	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
@@ -127,10 +139,12 @@ func (m masterRunbooks) planRebuild() (r runbook) {
 	return r
 }
 
-// planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
+// planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm,
+// Add_Remove_Replace_NCNs).
 func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, m.first.CheckNotFirstMaster, n.checkSaved)
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun,
+		m.first.CheckNotFirstMaster, n.checkSaved)
 	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out.
@@ -143,7 +157,8 @@ func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	r.addSteps(n.drain.CordonAndEvictStep(n.returnGate.CanReinstall))
 	r.addSteps(outage.WaitMayGoDownStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned, outage.RecheckMayGoDown))
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
+		outage.RecheckMayGoDown))
 	r.addSteps(m.etcd.LeaveStep(step.ChainChecks(mayErase, n.bmc.CheckOff)))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 
@@ -219,8 +234,10 @@ func (m masterRunbooks) planPrepareEtcd() (r runbook) {
 
 func (m masterRunbooks) planWipe() (r runbook) {
 	n := m.node
-	isPrepared := step.ChainChecks(m.etcd.CheckMemberRemoved, m.first.CheckNotFirstMaster) // the node stays armed, and anyone may boot it
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+	// the node stays armed, and anyone may boot it
+	isPrepared := step.ChainChecks(m.etcd.CheckMemberRemoved, m.first.CheckNotFirstMaster)
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, isPrepared, n.machine.CheckSameBoot,
+		n.disks.CheckDisksUnchanged,
 		n.outage.RecheckMayGoDown, step.SkipRestInDryRun, n.checkSaved)
 	r.addPlanningChecks(isPrepared, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
@@ -248,8 +265,8 @@ func (m masterRunbooks) planPostRebuildKube() (r runbook) {
 	return r
 }
 
-// planPostUpgrade runs CSM's scripts. The documentation package has them in a folder for the release, or
-// since CSM 1.3 in a common folder.
+// planPostUpgrade runs CSM's scripts. The documentation package has them in a folder for the
+// release, or since CSM 1.3 in a common folder.
 func (m masterRunbooks) planPostUpgrade() (r runbook) {
 	inDocs := func(script string) []string {
 		const folder = "/usr/share/doc/csm/upgrade/"

@@ -57,7 +57,8 @@ func TestRebuildMasters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		for _, host := range []string{"ncn-m002", "ncn-m001", "ncn-m003"} {
-			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(host), ncn.Master, ncn.Image("ncn-images/k8s", "0.1.110")))
+			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(host), ncn.Master,
+				ncn.Image("ncn-images/k8s", "0.1.110")))
 			require.Equal(t, 2, w.Machine(host).Generation())
 			require.False(t, isArmed(t, w, host))
 			requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
@@ -138,11 +139,22 @@ func TestRequiredMastersAreNotTakenDown(t *testing.T) {
 		before func(t *testing.T, w *fakes.Cluster)
 		says   string
 	}{
-		"reboot the armed first master": {"ncn-m001", func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h, ncn.AllowErase()) },
+		"reboot the armed first master": {"ncn-m001", func(ctx context.Context, h ncn.Host) error {
+			return ncn.Reboot(ctx, h, ncn.AllowErase())
+		},
 			func(t *testing.T, w *fakes.Cluster) { armByHand(t, w, "ncn-m001") }, "the node is the first master"},
-		"reboot while one is off":   {"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003"},
-		"rebuild while one is off":  {"ncn-m002", rebuild, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003"},
-		"rebuild without a kubelet": {"ncn-m002", rebuild, func(_ *testing.T, w *fakes.Cluster) { w.Kubernetes().StopKubelet("ncn-m003"); time.Sleep(time.Minute) }, "ncn-m003 is not in service"},
+		"reboot while one is off": {
+			"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003",
+		},
+		"rebuild while one is off": {
+			"ncn-m002", rebuild, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003",
+		},
+		"rebuild without a kubelet": {
+			"ncn-m002", rebuild, func(_ *testing.T, w *fakes.Cluster) {
+				w.Kubernetes().StopKubelet("ncn-m003")
+				time.Sleep(time.Minute)
+			}, "ncn-m003 is not in service",
+		},
 		"rebuild while one is prepared": {"ncn-m002", rebuild, func(t *testing.T, w *fakes.Cluster) {
 			require.NoError(t, ncn.PrepareEtcd(t.Context(), w.Site().Host("ncn-m003")))
 		}, "has not started"},
@@ -184,8 +196,8 @@ func TestRebootOfAMaster(t *testing.T) {
 	})
 }
 
-// A master that goes off after the plan was made, and which Kubernetes believes to be ready for 40 s, is seen before the
-// power-off.
+// A master that goes off after the plan was made, and which Kubernetes believes to be ready for 40
+// s, is seen before the power-off.
 func TestRebootRechecksMasters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
@@ -200,7 +212,8 @@ func TestRebootRechecksMasters(t *testing.T) {
 	})
 }
 
-// Two rebuilds of masters that begin at once: the second waits or is refused, and etcd keeps its quorum.
+// Two rebuilds of masters that begin at once: the second waits or is refused, and etcd keeps its
+// quorum.
 func TestTwoMastersAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
@@ -221,7 +234,8 @@ func TestTwoMastersAtOnce(t *testing.T) {
 	})
 }
 
-// A master is not rebuilt while another one is being turned off for its reboot, which cordons nothing.
+// A master is not rebuilt while another one is being turned off for its reboot, which cordons
+// nothing.
 func TestRebootOfAMasterAndRebuildOfAnother(t *testing.T) {
 	for _, slow := range []time.Duration{5 * time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
@@ -268,7 +282,8 @@ func TestPromotionSparesAMasterThatIsRebooted(t *testing.T) {
 	})
 }
 
-// I1: a reboot whose checks begin while its master is being promoted, and end afterwards, is refused.
+// I1: a reboot whose checks begin while its master is being promoted, and end afterwards, is
+// refused.
 func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
@@ -302,7 +317,8 @@ func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
 	})
 }
 
-// I1: a master does not leave etcd for [ncn.PrepareEtcd] while another one is being prepared or turned off.
+// I1: a master does not leave etcd for [ncn.PrepareEtcd] while another one is being prepared or
+// turned off.
 func TestPrepareEtcdWhileAnotherMasterIsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
@@ -349,7 +365,8 @@ func (j unreadableRunJournal) Records(ctx context.Context, run string) ([]lifecy
 	return j.Memory.Records(ctx, run)
 }
 
-// A run that cannot be read may be that of another master: its state is unknown, and not "ended" (I1, I9).
+// A run that cannot be read may be that of another master: its state is unknown, and not "ended"
+// (I1, I9).
 func TestRebootRefusedWhileAnotherRunIsUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
@@ -369,7 +386,9 @@ func TestMasterThatRefusesItsWipeJoinsAgain(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.EtcdChange && c.Name == "remove" {
-				w.Machine("ncn-m002").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { return appendExtraDisk(disks) })
+				w.Machine("ncn-m002").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+					return appendExtraDisk(disks)
+				})
 			}
 			return nil
 		})
@@ -382,17 +401,19 @@ func TestMasterThatRefusesItsWipeJoinsAgain(t *testing.T) {
 	})
 }
 
-// The USB stick that CSM was installed from is unmounted and ejected. On a worker a stick of these names is nobody's business.
+// The USB stick that CSM was installed from is unmounted and ejected. On a worker a stick of these
+// names is nobody's business.
 func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 	for node, left := range map[string]int64{"ncn-m002": 0, "ncn-w001": 1 << 34} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2})
 			m := w.Machine(node)
 			m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Serial: "STICK", Size: 1 << 34, Children: []*blockdev.Device{
-					{Name: "/dev/sdd1", Type: "part", Signature: "vfat", Mount: "/mnt/livecd"},
-					{Name: "/dev/sdd2", Type: "part", Signature: "ext4", Label: "PITDATA", Mount: "/mnt/pitdata"},
-				}})
+				return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Serial: "STICK",
+					Size: 1 << 34, Children: []*blockdev.Device{
+						{Name: "/dev/sdd1", Type: "part", Signature: "vfat", Mount: "/mnt/livecd"},
+						{Name: "/dev/sdd2", Type: "part", Signature: "ext4", Label: "PITDATA", Mount: "/mnt/pitdata"},
+					}})
 			})
 			n, err := w.Node(t.Context(), node)
 			require.NoError(t, err)
@@ -402,7 +423,8 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 	}
 }
 
-// A wipe that stops before its first write leaves the master as it was: it joins again, and may have pods.
+// A wipe that stops before its first write leaves the master as it was: it joins again, and may
+// have pods.
 func TestMasterWhoseDiskIsHeldJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
@@ -425,17 +447,21 @@ func TestInvariantsDetectLossOfRequiredMasters(t *testing.T) {
 		want string
 	}{
 		"the first master": {[]string{"ncn-m001"}, "I1 broken: ncn-m001 is turned off, which is the first master"},
-		"a second one":     {[]string{"ncn-m002", "ncn-m003"}, "I1 broken: the master ncn-m003 is turned off, and etcd loses its quorum: ncn-m002 is out"},
+		"a second one": {
+			[]string{"ncn-m002", "ncn-m003"},
+			"I1 broken: the master ncn-m003 is turned off, and etcd loses its quorum: ncn-m002 is out",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.New(fakes.Layout{Masters: 3})
 				armByHand(t, w, "ncn-m001")
 				for _, node := range c.off {
-					p := &lifecycle.Plan{ID: "off-" + node, Kind: "test", Target: node, Steps: []lifecycle.Step{{ID: "off", Effect: lifecycle.Idempotent,
-						Do: func(ctx context.Context) error {
-							return power.TurnOff(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
-						}}}}
+					p := &lifecycle.Plan{ID: "off-" + node, Kind: "test", Target: node,
+						Steps: []lifecycle.Step{{ID: "off", Effect: lifecycle.Idempotent,
+							Do: func(ctx context.Context) error {
+								return power.TurnOff(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
+							}}}}
 					require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 				}
 				breaches := w.Check()
@@ -446,7 +472,8 @@ func TestInvariantsDetectLossOfRequiredMasters(t *testing.T) {
 	}
 }
 
-// A master whose etcd stops after the plan was made, while its kubelet runs, is seen before the power-off.
+// A master whose etcd stops after the plan was made, while its kubelet runs, is seen before the
+// power-off.
 func TestRebootRechecksEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)

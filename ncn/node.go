@@ -18,7 +18,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// nodeComponents holds the components that the runbooks of all roles use. Each component has only its own transports and facts. A runbook must not use a component whose transports its procedure does not require.
+// nodeComponents holds the components that the runbooks of all roles use. Each component has only
+// its own transports and facts. A runbook must not use a component whose transports its procedure
+// does not require.
 type nodeComponents struct {
 	state      recoveryState
 	machine    machine.Machine
@@ -45,10 +47,12 @@ func (p *planner) newNodeComponents() nodeComponents {
 	m, reinstalls, installs := f.newMachine(s), p.spec.Op == OpRebuild, f.installsSystem(p.spec.Op)
 	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.bootTimeout())
 	n := nodeComponents{
-		state:    f.recoveryState,
-		machine:  m,
-		outage:   gate.NewOutage(s.newSafetyGates(p.spec.Drain), f.Node, bootTimeout),
-		kube:     kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun, HasEnded: s.hasRunEnded},
+		state:   f.recoveryState,
+		machine: m,
+		outage:  gate.NewOutage(s.newSafetyGates(p.spec.Drain), f.Node, bootTimeout),
+		kube: kubenode.Node{
+			API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun, HasEnded: s.hasRunEnded,
+		},
 		services: p.newKubeServices(),
 		files:    p.newBackup(),
 		disks:    disk.Wiper{Machine: m, Selection: f.Selection},
@@ -61,7 +65,8 @@ func (p *planner) newNodeComponents() nodeComponents {
 		n.docs.ReadSaved = n.files.ReadFile
 	}
 	n.backupBeforeErasing = n.files.BackupStep(p.checkBackupStateUnchanged, p.checkLabelsUnchanged)
-	n.checkSaved, n.kube.MayRemove = step.ChainChecks(n.files.CheckReadableAndCurrent, p.checkLabelsUnchanged), p.checkLabelsUnchanged
+	n.checkSaved, n.kube.MayRemove = step.ChainChecks(n.files.CheckReadableAndCurrent, p.checkLabelsUnchanged),
+		p.checkLabelsUnchanged
 	if f.Finishes {
 		n.kube.Snapshot.UID = "" // the plan removes no Node
 	}
@@ -100,8 +105,9 @@ func (p *planner) newNodeComponents() nodeComponents {
 func (p *planner) newKubeServices() kubenode.Services {
 	return kubenode.Services{
 		API: p.site.Kube, Machine: p.facts.newMachine(p.site), Inventory: p.site.Inventory,
-		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.usesOptionalTransport(viaCFS), UsesCPS: p.facts.usesOptionalTransport(viaCPS),
-		Images: p.facts.Images, Projections: p.facts.Projections, IsHalfBuilt: p.facts.HalfBuilt,
+		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.usesOptionalTransport(viaCFS),
+		UsesCPS: p.facts.usesOptionalTransport(viaCPS),
+		Images:  p.facts.Images, Projections: p.facts.Projections, IsHalfBuilt: p.facts.HalfBuilt,
 		WaivesPostgres: p.site.isWaived(waivePostgres), WaivesCFS: p.site.isWaived(waiveConfiguration),
 	}
 }
@@ -124,7 +130,8 @@ func (p *planner) newBackup() files.Backup {
 func (p *planner) newBootParams() boot.Params {
 	f := p.facts
 	params := boot.Params{
-		Machine: p.facts.newMachine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, MayArm: p.spec.Op == OpRebuild && !f.Finishes,
+		Machine: p.facts.newMachine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData,
+		MayArm:  p.spec.Op == OpRebuild && !f.Finishes,
 		Running: boot.System{Wiped: f.Wiped, LiveDir: f.LiveDir, RunningImage: f.RunningImage},
 	}
 	if !f.NoBSS {
@@ -140,7 +147,8 @@ func (p *planner) newGossValidator() *goss.Validator {
 	args := cmp.Or(p.spec.Validate, &ValidateArgs{})
 	return &goss.Validator{
 		Machine: p.facts.newMachine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
-		Suites: args.Suites, RetryWindow: args.retryWindow(p.site.Timeouts.Validation), Report: p.hooks.report, Kube: p.site.Kube,
+		Suites: args.Suites, RetryWindow: args.retryWindow(p.site.Timeouts.Validation), Report: p.hooks.report,
+		Kube:   p.site.Kube,
 		Waiver: func(title string) string { return p.spec.Waive[waiveTest+title] },
 	}
 }

@@ -66,7 +66,9 @@ func (r *factReader) selectSiteCommands(ctx context.Context) error {
 	return cmp.Or(badBefore, badAfter)
 }
 
-func validCommandNamesForRole(ctx context.Context, s *Site, commands []NodeCommand, role lifecycle.Role) (names []string, err error) {
+func validCommandNamesForRole(
+	ctx context.Context, s *Site, commands []NodeCommand, role lifecycle.Role,
+) (names []string, err error) {
 	for _, c := range commands {
 		if err := c.Check(); err != nil {
 			return nil, err
@@ -87,7 +89,8 @@ func validCommandNamesForRole(ctx context.Context, s *Site, commands []NodeComma
 	return names, nil
 }
 
-// checkCommandHostsReachable refuses to take a node out of service while a host that must run a command afterwards does not answer.
+// checkCommandHostsReachable refuses to take a node out of service while a host that must run a
+// command afterwards does not answer.
 func checkCommandHostsReachable(ctx context.Context, s *Site, f Facts) error {
 	if f.Boot == "" || f.HalfBuilt { // never delay the repair of a broken node
 		return nil
@@ -113,7 +116,9 @@ func (p *planner) siteCommandSteps(when string, names []string, commands []NodeC
 	node := p.facts.Node
 	for _, name := range names {
 		var c NodeCommand
-		at := slices.IndexFunc(commands, func(c NodeCommand) bool { return c.Name == name && c.appliesToRole(node.Role) })
+		at := slices.IndexFunc(commands, func(c NodeCommand) bool {
+			return c.Name == name && c.appliesToRole(node.Role)
+		})
 		if at >= 0 {
 			c = commands[at]
 		}
@@ -134,7 +139,8 @@ func (p *planner) siteCommandSteps(when string, names []string, commands []NodeC
 					return nil
 				}
 				_, err = p.site.newMachine(on).RunWithLeaseCheck(ctx, lifecycle.Command{
-					Name: "site." + c.Name, Script: "IFS= read -r NODE\nexport NODE\n" + c.Script, Args: []string{node.Name},
+					Name: "site." + c.Name, Script: "IFS= read -r NODE\nexport NODE\n" + c.Script,
+					Args: []string{node.Name},
 				})
 				return err
 			},

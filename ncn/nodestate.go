@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// NodeState is the current state of a node. A field is empty if the site lacks the transport for it, or if that source is listed in Errors.
+// NodeState is the current state of a node. A field is empty if the site lacks the transport for
+// it, or if that source is listed in Errors.
 type NodeState struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`
@@ -32,9 +33,11 @@ type NodeState struct {
 	// LastRun is the newest run of this package that locked the node.
 	LastRun      string          `json:"lastRun,omitempty"`
 	LastRunState lifecycle.State `json:"lastRunState,omitempty"`
-	// Problems lists the work that runs have left undone, in the order of the repairs. While LastRun is open, continue or cancel that run instead.
+	// Problems lists the work that runs have left undone, in the order of the repairs. While
+	// LastRun is open, continue or cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
-	// Errors tells why a source did not answer: "power", "bss", "node", "kubernetes", "backups" or "journal".
+	// Errors tells why a source did not answer: "power", "bss", "node", "kubernetes", "backups" or
+	// "journal".
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
@@ -131,7 +134,8 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObserva
 	ask("bss", s.requireTransports(viaBSS) == nil && node.XName != "", func(ctx context.Context) error {
 		e, err := s.BSS.Get(ctx, node.XName)
 		if err == nil {
-			o.state.Armed, o.state.NextImage, o.resetsOverlay = bss.IsDiskWipeArmed(e), boot.ImageFromCmdline(e.Params), boot.ResetsOverlay(e.Params)
+			o.state.Armed, o.state.NextImage, o.resetsOverlay = bss.IsDiskWipeArmed(e), boot.ImageFromCmdline(e.Params),
+				boot.ResetsOverlay(e.Params)
 		}
 		return err
 	})
@@ -143,7 +147,9 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObserva
 		return err
 	})
 	ask("backups", s.requireTransports(viaBackups) == nil, func(ctx context.Context) error {
-		state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.LocateNodeFiles(ctx, o.id)
+		state, err := files.Backup{
+			Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node),
+		}.LocateNodeFiles(ctx, o.id)
 		if err == nil {
 			o.files = state
 		}
@@ -151,7 +157,9 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObserva
 	})
 	ask("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
 		heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node.Name})
-		if i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return !h.ReadOnly && opOfKind(h.Kind) != "" }); i >= 0 {
+		if i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool {
+			return !h.ReadOnly && opOfKind(h.Kind) != ""
+		}); i >= 0 {
 			o.state.LastRun, o.state.LastRunState = heads[i].Run, heads[i].State
 		}
 		return err
@@ -166,11 +174,17 @@ func (o nodeObservation) listProblems() []Problem {
 		rebuild.Backup = o.files.Source
 	}
 	wasAsked := o.state.Errors["node"] != "" || o.state.Power == power.Off
-	isHalfBuilt := o.isMissing && len(o.files.Last.Runs) > 0 || slices.Contains(o.files.Last.Runs, o.state.CordonedBy) ||
+	isHalfBuilt := o.isMissing && len(o.files.Last.Runs) > 0 ||
+		slices.Contains(o.files.Last.Runs, o.state.CordonedBy) ||
 		o.state.Armed || o.resetsOverlay
 	switch isWiped := o.id.Wiped != "" && o.id.Ceph == ""; {
 	case isWiped && (isStorage || o.state.Armed):
-		return []Problem{{Description: "its disks are erased, and its next boot installs it", Repair: OpReboot, Backup: o.files.Source}}
+		return []Problem{
+			{
+				Description: "its disks are erased, and its next boot installs it", Repair: OpReboot,
+				Backup: o.files.Source,
+			},
+		}
 	case isWiped:
 		rebuild.Description = "its disks are erased, and it is not armed for an installation"
 		return []Problem{rebuild}
@@ -189,7 +203,9 @@ func (o nodeObservation) listProblems() []Problem {
 	}
 	add(o.state.Armed, "it is armed: its next boot erases its disks", OpDisarm)
 	if answers && !o.files.OnNode {
-		all = append(all, Problem{Description: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source})
+		all = append(all, Problem{
+			Description: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source,
+		})
 	}
 	isUnfinished := answers && o.files.IsRebuildUnfinished()
 	add(o.resetsOverlay, "its next boot empties its file systems", OpPostRebuild)

@@ -37,14 +37,16 @@ func TestNodeStatesOfAHealthyCluster(t *testing.T) {
 	})
 }
 
-// Wherever a rebuild was canceled, the repairs that NodeStates names return the node with its files.
+// Wherever a rebuild was canceled, the repairs that NodeStates names return the node with its
+// files.
 func TestNodeStatesNameTheRepairs(t *testing.T) {
 	verbs := map[ncn.Op]verb{
 		ncn.OpRebuild: ncn.Rebuild, ncn.OpReboot: ncn.Reboot, ncn.OpRestore: ncn.Restore, ncn.OpUncordon: ncn.Uncordon,
 		ncn.OpPostRebuild: ncn.PostRebuild, ncn.OpPostRebuildKube: ncn.PostRebuildKube, ncn.OpPowerOn: ncn.PowerOn,
 	}
 	for _, c := range []struct{ host, step string }{
-		{"ncn-w001", "wipe"}, {"ncn-w001", "power-off"}, {"ncn-w001", "remove"}, {"ncn-w001", "boot"}, {"ncn-w001", "rejoin"},
+		{"ncn-w001", "wipe"}, {"ncn-w001", "power-off"}, {"ncn-w001", "remove"}, {"ncn-w001", "boot"},
+		{"ncn-w001", "rejoin"},
 		{"ncn-s001", "wipe"}, {"ncn-s001", "boot"}, {"ncn-s001", "restore"},
 	} {
 		t.Run(c.host+" "+c.step, func(t *testing.T) {

@@ -53,7 +53,10 @@ func opTable() []opInfo {
 		{OpMaintain, "take nodes out of service, and return them", "drain bootTimeoutSeconds waive"},
 		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},
 		{OpRestore, "put the files of a backup back", "backup"},
-		{OpWipe, "back up and erase drained nodes, so that the next boot installs them", "paths backup drain expectedDisks waive"},
+		{
+			OpWipe, "back up and erase drained nodes, so that the next boot installs them",
+			"paths backup drain expectedDisks waive",
+		},
 		{OpDrain, "cordon nodes, and evict their pods", "drain"},
 		{OpUncordon, "undo the cordon that an ended run has left", ""},
 		{OpDisarm, "set metal.no-wipe=1, so that nodes keep their disks at their next boot", ""},
@@ -132,12 +135,14 @@ func (o Op) Rebuilds() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpRollback)
 
 func (o Op) isRebootOrMaintain() bool { return o.isOneOf(OpReboot, OpMaintain) }
 
-// isRestartOrPowerOp reports whether the operation is a reboot, a maintenance or a power operation. Its procedure depends on the node's power and boot state.
+// isRestartOrPowerOp reports whether the operation is a reboot, a maintenance or a power operation.
+// Its procedure depends on the node's power and boot state.
 func (o Op) isRestartOrPowerOp() bool {
 	return o.isRebootOrMaintain() || o.isOneOf(OpPowerOn, OpPowerOff, OpPowerCycle)
 }
 
-// isDisarmOrUncordon reports whether the operation cleans up after other runs, and so claims no node.
+// isDisarmOrUncordon reports whether the operation cleans up after other runs, and so claims no
+// node.
 func (o Op) isDisarmOrUncordon() bool { return o.isOneOf(OpDisarm, OpUncordon) }
 
 func (o Op) isOneOf(ops ...Op) bool { return slices.Contains(ops, o) }

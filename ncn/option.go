@@ -34,7 +34,8 @@ func newOptions(opts []Option) options {
 	return all
 }
 
-// rejectAllButHooks refuses all options except hooks, for a call that already has its Spec and starts no run.
+// rejectAllButHooks refuses all options except hooks, for a call that already has its Spec and
+// starts no run.
 func (o options) rejectAllButHooks() error {
 	if !reflect.ValueOf(o.spec).IsZero() || len(o.run) > 0 {
 		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and WithReport")
@@ -42,7 +43,8 @@ func (o options) rejectAllButHooks() error {
 	return nil
 }
 
-// rejectAllButOption refuses all options except the named one. unset clears that option's field of Spec.
+// rejectAllButOption refuses all options except the named one. unset clears that option's field of
+// Spec.
 func (o options) rejectAllButOption(option string, unset func(*Spec)) error {
 	if unset(&o.spec); !reflect.ValueOf(o).IsZero() {
 		return lifecycle.Invalid.Errorf("this call takes only the option %s", option)
@@ -91,21 +93,21 @@ func Paths(paths ...string) Option {
 	return optionFunc(func(o *options) { o.spec.Paths = append(o.spec.Paths, paths...) })
 }
 
-// DestroyOSDs permits [Rebuild] to destroy the OSDs of a storage node. Ceph moves their data to other
-// nodes first, which takes hours, and is refused when the other nodes cannot hold the data with all
-// copies. Only then is the node armed, right before it is turned on. Until then the OSDs return to
-// service when the run fails. At the end Ceph must have made new OSDs on the node: a service of its
-// orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
+// DestroyOSDs permits [Rebuild] to destroy the OSDs of a storage node. Ceph moves their data to
+// other nodes first, which takes hours, and is refused when the other nodes cannot hold the data
+// with all copies. Only then is the node armed, right before it is turned on. Until then the OSDs
+// return to service when the run fails. At the end Ceph must have made new OSDs on the node: a
+// service of its orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
 func DestroyOSDs() Option { return optionFunc(func(o *options) { o.spec.DestroyOSDs = true }) }
 
 // Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase a node that does not answer, or
-// whose host key is unknown. The node gets the files of its last backup, and loses later changes. Its
-// disks cannot be listed, so the armed boot of a master or worker erases all disks except USB disks.
-// A node that does answer is backed up as usual.
+// whose host key is unknown. The node gets the files of its last backup, and loses later changes.
+// Its disks cannot be listed, so the armed boot of a master or worker erases all disks except USB
+// disks. A node that does answer is backed up as usual.
 func Unreachable() Option { return optionFunc(func(o *options) { o.spec.Unreachable = true }) }
 
-// FromBackup names the files that a node gets: the prefix of a backup in the store, [CurrentFiles] or
-// [NoFiles]. Default: the node's newest files; see [Restore].
+// FromBackup names the files that a node gets: the prefix of a backup in the store, [CurrentFiles]
+// or [NoFiles]. Default: the node's newest files; see [Restore].
 func FromBackup(prefix string) Option { return optionFunc(func(o *options) { o.spec.Backup = prefix }) }
 
 // AllowErase permits [Reboot] to boot an armed master or worker that shows no recorded wipe, and so
@@ -130,8 +132,8 @@ func WithDrain(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec
 // /root/docs-csm-latest.noarch.rpm from a master that has that file.
 func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.spec.Docs = path }) }
 
-// WithValidation configures a validation. A [Rebuild] ends with a validation if the site has Checks, or
-// if this option is given.
+// WithValidation configures a validation. A [Rebuild] ends with a validation if the site has
+// Checks, or if this option is given.
 func WithValidation(v ValidateArgs) Option {
 	return optionFunc(func(o *options) { o.spec.Validate = &v })
 }
@@ -142,8 +144,8 @@ func WithBootTimeout(d time.Duration) Option {
 	return optionFunc(func(o *options) { o.spec.BootTimeoutSeconds = int((d + time.Second - 1) / time.Second) })
 }
 
-// WithReport calls f with the result of a validation, whether the tests passed or not. For a resumed
-// run, give the option again.
+// WithReport calls f with the result of a validation, whether the tests passed or not. For a
+// resumed run, give the option again.
 func WithReport(f func(*Report)) Option {
 	return optionFunc(func(o *options) { o.hooks.report = append(o.hooks.report, f) })
 }

@@ -47,23 +47,39 @@ func TestDestroyOSDs(t *testing.T) {
 func TestDestroyOSDsRefuses(t *testing.T) {
 	disk := func(change func(*blockdev.Device)) func(*testing.T, *fakes.Cluster) {
 		return func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { change(disks[3]); return disks })
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				change(disks[3])
+				return disks
+			})
 		}
 	}
 	for name, c := range map[string]struct {
 		spoil func(*testing.T, *fakes.Cluster)
 		says  string
 	}{
-		"too few nodes":             {func(_ *testing.T, w *fakes.Cluster) { w.RunCeph("osd", "out", "6", "7") }, "the pool data has 3 copies on as many nodes, and 2 other nodes"},
-		"an OSD of another cluster": {disk(func(d *blockdev.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }), "is not an OSD of this Ceph cluster"},
-		"a file system":             {disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "xfs" }), `carries "xfs"`},
-		"volumes that do not show":  {disk(func(d *blockdev.Device) { d.Children, d.Owner = nil, "ceph-1" }), "not active"},
-		"an OSD without a disk":     {disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD"},
+		"too few nodes": {
+			func(_ *testing.T, w *fakes.Cluster) { w.RunCeph("osd", "out", "6", "7") },
+			"the pool data has 3 copies on as many nodes, and 2 other nodes",
+		},
+		"an OSD of another cluster": {
+			disk(func(d *blockdev.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }),
+			"is not an OSD of this Ceph cluster",
+		},
+		"a file system": {
+			disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "xfs" }), `carries "xfs"`,
+		},
+		"volumes that do not show": {
+			disk(func(d *blockdev.Device) { d.Children, d.Owner = nil, "ceph-1" }), "not active",
+		},
+		"an OSD without a disk": {
+			disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD",
+		},
 		"an OSD of another node": {func(_ *testing.T, w *fakes.Cluster) {
 			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				moved := *disks[3]
 				volume := *moved.Children[0]
-				volume.Name, volume.Tags = "/dev/mapper/ceph--2-osd", strings.Replace(volume.Tags, "osd_id=1", "osd_id=2", 1)
+				volume.Name, volume.Tags = "/dev/mapper/ceph--2-osd",
+					strings.Replace(volume.Tags, "osd_id=1", "osd_id=2", 1)
 				moved.Name, moved.WWN, moved.Children = "/dev/sdi", "0x5000c500a1b2c3d4", []*blockdev.Device{&volume}
 				return append(disks, &moved)
 			})
@@ -84,13 +100,17 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
-		require.ErrorIs(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), lifecycle.Invalid)
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.DestroyOSDs()), lifecycle.Invalid)
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), "cannot spare")
+		require.ErrorIs(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+			lifecycle.Invalid)
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.DestroyOSDs()),
+			lifecycle.Invalid)
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+			"cannot spare")
 	})
 }
 
-// A run that fails before the boot that destroys the OSDs gives them back to Ceph, and leaves the node disarmed.
+// A run that fails before the boot that destroys the OSDs gives them back to Ceph, and leaves the
+// node disarmed.
 func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 	for _, step := range []string{"backup", "boot-device", "power-off"} {
 		t.Run(step, func(t *testing.T) {
@@ -113,7 +133,8 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 	}
 }
 
-// I1: another storage node fails while Ceph moves the data, which takes hours. Ceph keeps its quorum.
+// I1: another storage node fails while Ceph moves the data, which takes hours. Ceph keeps its
+// quorum.
 func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 5})
@@ -143,7 +164,8 @@ func TestCancelDuringTheMove(t *testing.T) {
 		go func() { ended <- site.Run(t.Context(), p) }()
 		time.Sleep(time.Hour)
 		asked := time.Now()
-		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now", lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now",
+			lifecycle.WithJournal(w.Journal())))
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(<-ended))
 		require.LessOrEqual(t, time.Since(asked), time.Minute)
 		dump, _, _ := w.RunCeph("osd", "dump")
@@ -151,7 +173,8 @@ func TestCancelDuringTheMove(t *testing.T) {
 	})
 }
 
-// I3: a node that somebody else turned off may have other disks now, which an armed boot would erase.
+// I3: a node that somebody else turned off may have other disks now, which an armed boot would
+// erase.
 func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
@@ -171,7 +194,8 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 		require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s001")))
 		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), `/dev/sdz carries "xfs"`)
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+			`/dev/sdz carries "xfs"`)
 	})
 }
 
@@ -191,7 +215,8 @@ func TestRetryOfDestroyOSDs(t *testing.T) {
 	})
 }
 
-// A run that is killed while Ceph makes the new OSDs, and resumed, does not delete what they have on the node.
+// A run that is killed while Ceph makes the new OSDs, and resumed, does not delete what they have
+// on the node.
 func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
@@ -213,15 +238,20 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 			return nil
 		})
 		require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
-		stop := lifecycle.Command{Name: "ncn.ceph-service", Script: ncn.Scripts()["ncn.ceph-service"], Args: []string{"disable"}} // not all daemons run yet
+		// not all daemons run yet
+		stop := lifecycle.Command{
+			Name: "ncn.ceph-service", Script: ncn.Scripts()["ncn.ceph-service"], Args: []string{"disable"},
+		}
 		_, err = w.Exec().Run(t.Context(), lifecycle.Node{Name: "ncn-s001"}, stop)
 		require.NoError(t, err)
-		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(w.Site()),
+			lifecycle.WithJournal(w.Journal())))
 		require.True(t, returned)
 	})
 }
 
-// peeringCephRunner gives the answer of Ceph while a node's OSDs are down and placement groups are peering, a few times.
+// peeringCephRunner gives the answer of Ceph while a node's OSDs are down and placement groups are
+// peering, a few times.
 type peeringCephRunner struct {
 	lifecycle.Runner
 	lifecycle.HostKeyKeeper
@@ -229,16 +259,22 @@ type peeringCephRunner struct {
 	times   *int
 }
 
-func (r peeringCephRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r peeringCephRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	*r.stopped = *r.stopped || cmd.Name == "ncn.ceph-service"
 	if cmd.Name == "ncn.ceph-empty" && *r.stopped && *r.times < 3 {
 		*r.times++
-		return lifecycle.Result{Stdout: []byte("Error EAGAIN: OSD(s) 0,1 have no reported stats, and not all PGs are active+clean; we cannot draw any conclusions.\n")}, nil
+		return lifecycle.Result{
+			Stdout: []byte("Error EAGAIN: OSD(s) 0,1 have no reported stats, and not all PGs are active+clean; we " +
+				"cannot draw any conclusions.\n"),
+		}, nil
 	}
 	return r.Runner.Run(ctx, node, cmd)
 }
 
-// Ceph cannot always tell at once whether stopped OSDs are empty. That does not end a rebuild whose data took hours to move.
+// Ceph cannot always tell at once whether stopped OSDs are empty. That does not end a rebuild whose
+// data took hours to move.
 func TestDestroyOSDsRechecksCeph(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
@@ -255,7 +291,9 @@ type silentCephRunner struct {
 	lifecycle.HostKeyKeeper
 }
 
-func (r silentCephRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r silentCephRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.ceph-empty" {
 		return lifecycle.Result{Stdout: []byte("\n")}, nil
 	}
@@ -268,7 +306,8 @@ func TestDestroyOSDsNeedsAnAnswer(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site := w.Site()
 		site.Exec = silentCephRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper)}
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), "without a message")
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+			"without a message")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 	})
 }

@@ -12,11 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing. Show
-// a plan to a person, check it with [lifecycle.DryRun], or run it with [Site.Run]. A plan describes
-// the cluster as it is now: to work on several nodes, submit the spec as a job; see [Kind].
+// Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing.
+// Show a plan to a person, check it with [lifecycle.DryRun], or run it with [Site.Run]. A plan
+// describes the cluster as it is now: to work on several nodes, submit the spec as a job; see
+// [Kind].
 //
-// The only options are [Before], [After] and [WithReport]. A Policy is refused, because plans have none.
+// The only options are [Before], [After] and [WithReport]. A Policy is refused, because plans have
+// none.
 //
 // Errors: Invalid, NotFound, and those of the operation's verb, for the first node that is refused.
 func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycle.Plan, error) {
@@ -43,15 +45,17 @@ func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycl
 	return plans, nil
 }
 
-// Planner returns a planner that rebuilds the steps of this package's plans from the journal, for [lifecycle.Resume]. Give the options [Before], [After] and [WithReport] of the original plan; the planner refuses other options. The planner reads nothing from the node or the site's services.
+// Planner returns a planner that rebuilds the steps of this package's plans from the journal, for
+// [lifecycle.Resume]. Give the options [Before], [After] and [WithReport] of the original plan; the
+// planner refuses other options. The planner reads nothing from the node or the site's services.
 func Planner(site *Site, opts ...Option) lifecycle.Planner {
 	return site.newResumePlanner(newOptions(opts))
 }
 
 const planTimeout = 10 * time.Minute
 
-// planner makes the plan of one node: it reads the facts (read.go), and hands them to the runbook of
-// the node's role (worker.go, master.go, storage.go, restart.go).
+// planner makes the plan of one node: it reads the facts (read.go), and hands them to the runbook
+// of the node's role (worker.go, master.go, storage.go, restart.go).
 type planner struct {
 	site   *Site // with fenced transports
 	spec   Spec
@@ -126,7 +130,9 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 		return nil, err
 	}
 	p.facts.Planned, p.facts.Plan = p.site.currentTime(), id
-	p.facts.OptionalTransports = slices.DeleteFunc(proc.optional, func(field string) bool { return p.site.requireTransports(field) != nil })
+	p.facts.OptionalTransports = slices.DeleteFunc(proc.optional, func(field string) bool {
+		return p.site.requireTransports(field) != nil
+	})
 	if err := step.ChainChecks(proc.reads...)(ctx); err != nil {
 		return nil, err
 	}

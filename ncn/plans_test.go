@@ -86,8 +86,9 @@ func planVariants() []planVariant {
 	newImage, allowErase := with(ncn.Image("boot-images", unnamedImage)), with(ncn.AllowErase())
 	const restarts = "reboot maintain power-on power-off power-cycle"
 	return []planVariant{
-		{"in service", "rebuild backup wipe drain uncordon disarm validate pre-rebuild post-rebuild post-rebuild-kube " +
-			"etcd-prepare post-upgrade " + restarts, with()},
+		{"in service",
+			"rebuild backup wipe drain uncordon disarm validate pre-rebuild post-rebuild post-rebuild-kube " +
+				"etcd-prepare post-upgrade " + restarts, with()},
 		{"backed up", "restore", backUp},
 		{"image in boot-images", "rebuild boot-parameters", newImage},
 		{"documentation", "rebuild post-rebuild", docs},

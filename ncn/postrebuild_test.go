@@ -56,7 +56,8 @@ func TestPostRebuild(t *testing.T) {
 	})
 }
 
-// A configuration run holds rpm's lock: rpm is tried again, at most 13 times, and whoever waits sees why (CASMTRIAGE-7122).
+// A configuration run holds rpm's lock: rpm is tried again, at most 13 times, and whoever waits
+// sees why (CASMTRIAGE-7122).
 func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 	for name, c := range map[string]struct {
 		held  time.Duration
@@ -78,7 +79,8 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 					return nil
 				}, nil)
 				var seen []string
-				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(writeDocsPackage(t)), recordWaits(&seen))
+				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(writeDocsPackage(t)),
+					recordWaits(&seen))
 				require.Equal(t, c.tries, tries)
 				require.NotEmpty(t, seen)
 				require.Contains(t, seen[0], "try 1 of 13")
@@ -102,13 +104,16 @@ func TestPostRebuildFaults(t *testing.T) {
 			w.Fail(fakes.Exec.Command("ncn.docs").Times(3), lifecycle.Unavailable)
 			w.Fail(fakes.Exec.Command("ncn.docs-status").After(1).Times(2), lifecycle.Unavailable)
 		},
-		"the connection ends before it arrived": func(w *fakes.Cluster) { w.Fail(fakes.Exec.Command("ncn.docs"), lifecycle.Unknown) },
+		"the connection ends before it arrived": func(w *fakes.Cluster) {
+			w.Fail(fakes.Exec.Command("ncn.docs"), lifecycle.Unknown)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				arm(w)
-				require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(writeDocsPackage(t))))
+				require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"),
+					ncn.DocsPackage(writeDocsPackage(t))))
 				_, ok := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 				require.True(t, ok)
 			})
@@ -148,8 +153,8 @@ func TestPostRebuildRefuses(t *testing.T) {
 	}
 }
 
-// The package of the plan is the one that is installed: another in its place refuses, and what arrives otherwise than it was
-// sent is not installed.
+// The package of the plan is the one that is installed: another in its place refuses, and what
+// arrives otherwise than it was sent is not installed.
 func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -168,7 +173,8 @@ func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 		node, err := w.Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 		_, err = w.Exec().Run(t.Context(), node, lifecycle.Command{Name: "ncn.docs", Script: ncn.Scripts()["ncn.docs"],
-			Args: []string{"docs-csm", "docs-csm-1.5.12-1.noarch", strings.Repeat("0", 64)}, Stdin: strings.NewReader("another")})
+			Args:  []string{"docs-csm", "docs-csm-1.5.12-1.noarch", strings.Repeat("0", 64)},
+			Stdin: strings.NewReader("another")})
 		var exit *lifecycle.ExitError
 		require.ErrorAs(t, err, &exit)
 		require.Equal(t, 65, exit.Status)

@@ -16,7 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// postUpgradeSteps stands for all nodes that boot one kind of image: the storage nodes, or the masters and workers. Its methods return the steps of a post-upgrade, which runs on one of these nodes.
+// postUpgradeSteps stands for all nodes that boot one kind of image: the storage nodes, or the
+// masters and workers. Its methods return the steps of a post-upgrade, which runs on one of these
+// nodes.
 type postUpgradeSteps struct {
 	machine machine.Machine
 	site    *Site
@@ -47,7 +49,8 @@ func (c postUpgradeSteps) checkNodesRunSameImage(ctx context.Context) error {
 		image, err := boot.RunningImage(ctx, c.machine.Peer(n))
 		if err == nil && image == "" {
 			err = lifecycle.Precondition.Errorf(
-				"the image of %s is unknown, because it booted from its disk; drain it, power it off, and reboot it", n.Name)
+				"the image of %s is unknown, because it booted from its disk; drain it, power it off, and reboot it",
+				n.Name)
 		}
 		if err != nil {
 			return err
@@ -75,7 +78,8 @@ type roleImage struct {
 	path string
 }
 
-// shareBaseImage reports whether each role has one image, and all are made from the same base image.
+// shareBaseImage reports whether each role has one image, and all are made from the same base
+// image.
 func (c nodesByImage) shareBaseImage(ctx context.Context, site *Site) (bool, error) {
 	roles, paths, bases := map[lifecycle.Role]bool{}, map[string]bool{}, map[string]bool{}
 	for key := range c {
@@ -98,7 +102,8 @@ func (c nodesByImage) shareBaseImage(ctx context.Context, site *Site) (bool, err
 func (c postUpgradeSteps) scriptStep(id, summary, help string, paths ...string) lifecycle.Step {
 	const scriptTimeout = 2 * time.Hour // applying the networking manifests is slow
 	return lifecycle.Step{
-		ID: id, Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + scriptTimeout, Summary: summary, Help: help,
+		ID: id, Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + scriptTimeout,
+		Summary: summary, Help: help,
 		Do: func(ctx context.Context) error {
 			return c.runScriptUnderNodeLock(ctx, "ncn.csm-script", machine.PrefixWithCount(paths)...)
 		},
@@ -107,15 +112,18 @@ func (c postUpgradeSteps) scriptStep(id, summary, help string, paths ...string) 
 
 func (c postUpgradeSteps) deployCephMonitoringStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "monitoring", Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + step.SettleTimeout, Summary: "deploy node-exporter and alertmanager",
-		Help: "Run ceph orch ls.",
+		ID: "monitoring", Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + step.SettleTimeout,
+		Summary: "deploy node-exporter and alertmanager",
+		Help:    "Run ceph orch ls.",
 		Do: func(ctx context.Context) error {
 			return c.runScriptUnderNodeLock(ctx, "ncn.ceph-monitoring")
 		},
 	}
 }
 
-// runScriptUnderNodeLock runs a script while holding the node's lock, so that no other run can take the node down. The target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the node.
+// runScriptUnderNodeLock runs a script while holding the node's lock, so that no other run can take
+// the node down. The target of a run that [Upgrade] starts is the post-upgrade, so the run itself
+// does not lock the node.
 func (c postUpgradeSteps) runScriptUnderNodeLock(ctx context.Context, name string, args ...string) error {
 	node := c.machine.Node.Name
 	e, _ := lifecycle.ExecutionFrom(ctx)
@@ -123,14 +131,15 @@ func (c postUpgradeSteps) runScriptUnderNodeLock(ctx context.Context, name strin
 		return c.machine.RunScript(ctx, name, args...)
 	}
 	var lease lifecycle.Lease
-	err := lifecycle.Wait(ctx, "the other run on "+node, c.machine.PollInterval(), step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
-		var err error
-		lease, err = c.site.Journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
-		if errors.As(err, new(*lifecycle.LockedError)) {
-			return false, err.Error(), lifecycle.SafePoint(ctx)
-		}
-		return err == nil, "", err
-	})
+	err := lifecycle.Wait(ctx, "the other run on "+node, c.machine.PollInterval(), step.CapacityTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			var err error
+			lease, err = c.site.Journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
+			if errors.As(err, new(*lifecycle.LockedError)) {
+				return false, err.Error(), lifecycle.SafePoint(ctx)
+			}
+			return err == nil, "", err
+		})
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,9 @@ func TestPostUpgrade(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 2})
 		s001 := w.Machine("ncn-s001").XName()
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
-			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/update_ca_certs.py", "/srv/cray/storage-ceph-cloudinit.sh", "true"})
+			return bss.SetUserData(e, "runcmd", []any{
+				"/srv/cray/update_ca_certs.py", "/srv/cray/storage-ceph-cloudinit.sh", "true",
+			})
 		}))
 		for range 2 { // a second time changes nothing more
 			require.NoError(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m001")))
@@ -28,11 +30,14 @@ func TestPostUpgrade(t *testing.T) {
 		require.Len(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
 		require.Equal(t, []string{"node-exporter", "alertmanager"}, w.CephServices())
 		commands, _ := bss.GetUserData(getBSSEntry(t, w, s001), "runcmd")
-		require.Equal(t, []any{"/srv/cray/update_ca_certs.py", "/srv/cray/scripts/common/pre-load-images.sh", "true"}, commands)
+		require.Equal(t, []any{
+			"/srv/cray/update_ca_certs.py", "/srv/cray/scripts/common/pre-load-images.sh", "true",
+		}, commands)
 	})
 }
 
-// diskBootRunner runs commands on nodes that booted from their disks, as after a power failure of the site: their command lines name no image.
+// diskBootRunner runs commands on nodes that booted from their disks, as after a power failure of
+// the site: their command lines name no image.
 type diskBootRunner struct{ lifecycle.Runner }
 
 func (r diskBootRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
@@ -54,7 +59,8 @@ func TestPostUpgradeRefusesUnknownImages(t *testing.T) {
 func TestPostUpgradeRefusesDifferentImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
-		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110")))
+		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker,
+			ncn.Image("ncn-images/k8s", "0.1.110")))
 		err := ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.1.110 on ncn-w001; upgrade the others first")

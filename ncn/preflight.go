@@ -13,7 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 )
 
-// Forecast predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set for operations that take masters or storage nodes out of service and return them; Etcd only at a site with Etcd and BSS.
+// Forecast predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set for operations
+// that take masters or storage nodes out of service and return them; Etcd only at a site with Etcd
+// and BSS.
 type Forecast struct {
 	Op    Op             `json:"op"`
 	Nodes []NodeForecast `json:"nodes"` // in the order of their runs
@@ -21,13 +23,16 @@ type Forecast struct {
 	Ceph  *Tolerance     `json:"ceph,omitempty"`
 }
 
-// Tolerance is the minimum number of further masters or storage nodes that may fail: now, and at the worst moment of a job. A negative number means that the quorum is lost, or that data is unavailable.
+// Tolerance is the minimum number of further masters or storage nodes that may fail: now, and at
+// the worst moment of a job. A negative number means that the quorum is lost, or that data is
+// unavailable.
 type Tolerance struct {
 	Now   int `json:"now"`
 	Worst int `json:"worst"`
 }
 
-// NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are empty. A node that is refused has the values that were read before the refusal.
+// NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are
+// empty. A node that is refused has the values that were read before the refusal.
 type NodeForecast struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`
@@ -47,11 +52,13 @@ type NodeForecast struct {
 	UpToDate bool `json:"upToDate,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
-	// Unreachable reports that the node does not answer, so its disks are erased without being listed.
+	// Unreachable reports that the node does not answer, so its disks are erased without being
+	// listed.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Alive reports that an unreachable node seems to work: see [UnreachableError].
 	Alive bool `json:"alive,omitempty"`
-	// Backup is the existing backup that the plan restores. It is empty if the plan restores a new backup. See [FromBackup].
+	// Backup is the existing backup that the plan restores. It is empty if the plan restores a new
+	// backup. See [FromBackup].
 	Backup string `json:"backup,omitempty"`
 
 	// Err is the reason why the node would be refused. Refused is its cause, as text.
@@ -88,7 +95,9 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 	}
 	b.inJob = true
 	nodes := slices.DeleteFunc(b.members, func(m batchMember) bool { return m.Post })
-	f := &Forecast{Op: spec.Op, Nodes: mapParallel(nodes, func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) })}
+	f := &Forecast{
+		Op: spec.Op, Nodes: mapParallel(nodes, func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) }),
+	}
 	if !spec.Op.takesOutAndReturnsNode() {
 		return f, nil
 	}
@@ -99,7 +108,8 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 		byRole[m.Role] = append(byRole[m.Role], m.Host)
 	}
 	err = fillKubeVersions(ctx, s.Kube, f.Nodes)
-	if masters := byRole[lifecycle.Master]; err == nil && masters != nil && s.requireTransports(viaEtcd, viaBSS) == nil {
+	if masters := byRole[lifecycle.Master]; err == nil && masters != nil &&
+		s.requireTransports(viaEtcd, viaBSS) == nil {
 		f.Etcd, err = etcdFailureTolerance(ctx, s, masters)
 	}
 	if hosts := byRole[lifecycle.Storage]; err == nil && hosts != nil {
@@ -178,14 +188,16 @@ func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) e
 }
 
 func etcdFailureTolerance(ctx context.Context, s *Site, masters []string) (*Tolerance, error) {
-	now, worst, err := controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory}.FailureTolerance(ctx, masters)
+	now, worst, err := controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory}.FailureTolerance(ctx,
+		masters)
 	if err != nil {
 		return nil, err
 	}
 	return &Tolerance{now, worst}, nil
 }
 
-// cephFailureTolerance asks Ceph whether it can do without each of the nodes. While one node is out, Ceph may need all others.
+// cephFailureTolerance asks Ceph whether it can do without each of the nodes. While one node is
+// out, Ceph may need all others.
 func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Tolerance, error) {
 	type answer struct {
 		okToStop bool

@@ -13,7 +13,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// CheckPrerequisites returns nil if the CSM site meets the prerequisites for an upgrade of the node, apart from the gates, and changes nothing. The error names each missing prerequisite and its remedy. Plans make the same checks; docs/csm.md lists them. Options: those of [Rebuild] that set a field of [Spec].
+// CheckPrerequisites returns nil if the CSM site meets the prerequisites for an upgrade of the
+// node, apart from the gates, and changes nothing. The error names each missing prerequisite and
+// its remedy. Plans make the same checks; docs/csm.md lists them. Options: those of [Rebuild] that
+// set a field of [Spec].
 //
 // Errors: Precondition, Invalid (also for a site without BSS), NotFound, Unavailable.
 func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
@@ -45,12 +48,14 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
 		return silent
 	}
-	p.facts.HalfBuilt, r.isServingUnreachable = silent != nil || r.inspected.Wiped != "", silent != nil && r.isNodeInService(ctx)
+	p.facts.HalfBuilt, r.isServingUnreachable = silent != nil ||
+		r.inspected.Wiped != "", silent != nil && r.isNodeInService(ctx)
 	return step.ChainChecks(r.readDocsPackage, r.readBootParams, r.selectSiteCommands, p.detectPlatformFeatures,
 		p.checkPlatformPrerequisites, p.checkCFSConfigurationExists)(ctx)
 }
 
-// checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a later role. A half-rebuilt node is exempt.
+// checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a
+// later role. A half-rebuilt node is exempt.
 func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f Facts) error {
 	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOutOfService {
 		return nil

@@ -59,30 +59,37 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 		option              ncn.Option
 		setUp               setUp
 	}{
-		"hold label": {node: "ncn-w002", names: "iuf-prevent-rollout", setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["iuf-prevent-rollout"] = "true" })
-		}},
-		"DVS module": {node: "ncn-w002", names: "DVS", waiver: "dvs", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.EnableDVSProjection(workers...)
-			require.NoError(t, w.Machine("ncn-w003").Remove("/sys/module/dvs"))
-		}},
-		"CPS pod": {node: "ncn-w002", names: "CPS", waiver: "dvs", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.EnableDVSProjection("ncn-w001", "ncn-w002")
-			putFile(t, w, "ncn-w003", "/sys/module/dvs/version", "")
-		}},
-		"iSCSI targets": {node: "ncn-w002", names: "sbps-marshal", waiver: "iscsi-targets", setUp: func(_ *testing.T, w *fakes.Cluster, s *ncn.Site) {
-			w.EnableISCSIProjection(workers...)
-			renew, _ := siteCommand(w, "iscsi-sessions")
-			s.AfterNode = []ncn.NodeCommand{renew}
-			w.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
-		}},
-		"iSCSI sessions": {node: "ncn-w002", names: "iscsi_post_rollout.sh", waiver: "iscsi-sessions", setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.EnableISCSIProjection(workers...)
-		}},
-		"Hook object": {node: "ncn-w002", names: "unmount-lustre", waiver: "hooks", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			require.NoError(t, w.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{"apiVersion": "cray-nls.hpe.com/v1",
+		"hold label": {node: "ncn-w002", names: "iuf-prevent-rollout",
+			setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				w.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["iuf-prevent-rollout"] = "true" })
+			}},
+		"DVS module": {node: "ncn-w002", names: "DVS", waiver: "dvs",
+			setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				w.EnableDVSProjection(workers...)
+				require.NoError(t, w.Machine("ncn-w003").Remove("/sys/module/dvs"))
+			}},
+		"CPS pod": {node: "ncn-w002", names: "CPS", waiver: "dvs",
+			setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				w.EnableDVSProjection("ncn-w001", "ncn-w002")
+				putFile(t, w, "ncn-w003", "/sys/module/dvs/version", "")
+			}},
+		"iSCSI targets": {node: "ncn-w002", names: "sbps-marshal", waiver: "iscsi-targets",
+			setUp: func(_ *testing.T, w *fakes.Cluster, s *ncn.Site) {
+				w.EnableISCSIProjection(workers...)
+				renew, _ := siteCommand(w, "iscsi-sessions")
+				s.AfterNode = []ncn.NodeCommand{renew}
+				w.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
+			}},
+		"iSCSI sessions": {node: "ncn-w002", names: "iscsi_post_rollout.sh", waiver: "iscsi-sessions",
+			setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				w.EnableISCSIProjection(workers...)
+			}},
+		"Hook object": {node: "ncn-w002", names: "unmount-lustre", waiver: "hooks",
+			setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				require.NoError(t, w.Kubernetes().SetObject(
+					kube.Object{JSON: json.RawMessage(`{"apiVersion": "cray-nls.hpe.com/v1",
 				"kind": "Hook", "metadata": {"namespace": "argo", "name": "unmount-lustre", "labels": {"before-each": "true"}}}`)}))
-		}},
+			}},
 		"prerequisites.sh": {
 			node: "ncn-w002", names: "prerequisites.sh", waiver: "release-upgrade",
 			release: fakes.CSM14, option: ncn.Image("boot-images", imageOfCSM15),
@@ -97,13 +104,16 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 				putFile(t, w, "ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/prereqs.done", "")
 			},
 		},
-		"cleanup.sh": {node: "ncn-w002", names: "cleanup.sh", waiver: "release-upgrade", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-w002").XName(), func(e *bss.Entry) error {
-				return bss.SetUserData(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
-			}))
-		}},
+		"cleanup.sh": {node: "ncn-w002", names: "cleanup.sh", waiver: "release-upgrade",
+			setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-w002").XName(),
+					func(e *bss.Entry) error {
+						return bss.SetUserData(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
+					}))
+			}},
 		"etcd operator": {
-			node: "ncn-m002", names: "EtcdCluster", release: fakes.CSM14, option: ncn.Image("boot-images", imageOfCSM15),
+			node: "ncn-m002", names: "EtcdCluster", release: fakes.CSM14,
+			option: ncn.Image("boot-images", imageOfCSM15),
 			setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
 				putFile(t, w, "ncn-m001", "/etc/cray/upgrade/csm/csm-1.5.2/prereqs.done", "")
 			},
@@ -111,14 +121,17 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 		"docs-csm": {node: "ncn-m001", names: "docs-csm", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
 			require.NoError(t, w.Machine("ncn-m001").Remove(fakes.DocsRPM))
 		}},
-		"Spire's script": {node: "ncn-s002", names: "fix-spire-on-storage.sh", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			for _, master := range []string{"ncn-m001", "ncn-m002", "ncn-m003"} {
-				require.NoError(t, w.Machine(master).Remove("/opt/cray/platform-utils/spire/fix-spire-on-storage.sh"))
-			}
-		}},
-		"Ceph's images": {node: "ncn-s002", names: "localhost:5000/ceph/ceph", setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.RunCeph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
-		}},
+		"Spire's script": {node: "ncn-s002", names: "fix-spire-on-storage.sh",
+			setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				for _, master := range []string{"ncn-m001", "ncn-m002", "ncn-m003"} {
+					require.NoError(t, w.Machine(master).Remove(
+						"/opt/cray/platform-utils/spire/fix-spire-on-storage.sh"))
+				}
+			}},
+		"Ceph's images": {node: "ncn-s002", names: "localhost:5000/ceph/ceph",
+			setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
+				w.RunCeph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
+			}},
 		"configuration": {node: "ncn-m002", names: "management-25.3", option: ncn.Configuration("management-25.3")},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -132,7 +145,8 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 				before := w.Calls()
 				_, dryRun := h.Plan(t.Context(), ncn.OpRebuild, role, c.option)
 				for _, err := range []error{
-					ncn.CheckPrerequisites(t.Context(), h, c.option), dryRun, ncn.Rebuild(t.Context(), h, role, c.option),
+					ncn.CheckPrerequisites(t.Context(), h, c.option), dryRun,
+					ncn.Rebuild(t.Context(), h, role, c.option),
 				} {
 					require.ErrorIs(t, err, lifecycle.Precondition)
 					require.ErrorContains(t, err, c.names)
@@ -179,7 +193,8 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 					require.NoError(t, err)
 					require.Equal(t, "management-25.3 configured", c.Desired+" "+string(c.Status), m.Name())
 				}
-				require.Contains(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), "/var/log/csm/upgrade_control_plane.sh")
+				require.Contains(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"),
+					"/var/log/csm/upgrade_control_plane.sh")
 			})
 		})
 	}
@@ -194,7 +209,9 @@ func TestUpgradeWithoutDocsDoesNotStopAtTheLastMaster(t *testing.T) {
 }
 
 func TestPromotionInstallsTheDocs(t *testing.T) {
-	for name, option := range map[string]ncn.Option{"named package": ncn.DocsPackage(writeDocsPackage(t)), "package of ncn-m001": nil} {
+	for name, option := range map[string]ncn.Option{
+		"named package": ncn.DocsPackage(writeDocsPackage(t)), "package of ncn-m001": nil,
+	} {
 		t.Run(name, func(t *testing.T) {
 			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				if option != nil {
@@ -214,7 +231,8 @@ func TestUpgradeRefusesAnUnusedImage(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		k8s, ceph := fakes.CSM16.NextImages()
 		for _, host := range []string{"ncn-s001", "ncn-w001"} {
-			err := ncn.Upgrade(t.Context(), s, []string{host}, ncn.Image(k8s.Path, k8s.Version), ncn.StorageImage(ceph.Path, ceph.Version))
+			err := ncn.Upgrade(t.Context(), s, []string{host}, ncn.Image(k8s.Path, k8s.Version),
+				ncn.StorageImage(ceph.Path, ceph.Version))
 			require.ErrorIs(t, err, lifecycle.Invalid)
 		}
 		require.Empty(t, w.Calls())
@@ -267,14 +285,17 @@ func TestFailedPrechecksKeepAWorkerInService(t *testing.T) {
 
 func TestWorkerIsNotErasedWithoutTheServicesOfItsBoot(t *testing.T) {
 	for service, workload := range map[string]memkube.Workload{
-		"nexus":           {Namespace: "nexus", Labels: map[string]string{"app": "nexus"}},
-		"cms-ipxe":        {Namespace: "services", Labels: map[string]string{"app.kubernetes.io/instance": "cms-ipxe"}},
-		"cray-cfs-api-db": {Namespace: "services", Labels: map[string]string{"app.kubernetes.io/name": "cray-cfs-api-db"}},
+		"nexus":    {Namespace: "nexus", Labels: map[string]string{"app": "nexus"}},
+		"cms-ipxe": {Namespace: "services", Labels: map[string]string{"app.kubernetes.io/instance": "cms-ipxe"}},
+		"cray-cfs-api-db": {
+			Namespace: "services", Labels: map[string]string{"app.kubernetes.io/name": "cray-cfs-api-db"},
+		},
 	} {
 		t.Run(service, func(t *testing.T) {
 			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				pod := w.Kubernetes().AddPod(kube.Pod{
-					Meta: kube.Meta{Namespace: workload.Namespace, Name: service, Labels: workload.Labels}, Node: "ncn-w001",
+					Meta: kube.Meta{Namespace: workload.Namespace, Name: service, Labels: workload.Labels},
+					Node: "ncn-w001",
 				})
 				time.Sleep(time.Minute)
 				require.NoError(t, ncn.CanReturn(t.Context(), s.Host("ncn-w002")))

@@ -29,7 +29,8 @@ func (r *runbook) addPlanningChecks(checks ...step.Check) { r.checks = append(r.
 func (r *runbook) addSteps(steps ...lifecycle.Step)       { r.steps = append(r.steps, steps...) }
 func (r *runbook) addFinally(steps ...lifecycle.Step)     { r.finally = append(r.finally, steps...) }
 
-// lazyRunbook delays building the components of a node until the runbook is needed, which is after the facts were read.
+// lazyRunbook delays building the components of a node until the runbook is needed, which is after
+// the facts were read.
 func lazyRunbook[T any](parts func() T, write func(T) runbook) func() runbook {
 	return func() runbook { return write(parts()) }
 }
@@ -89,7 +90,9 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planRestore),
 		}
 	case op == OpSetBootParameters:
-		return procedure{needs: []string{viaBSS}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planSetBootParameters)}
+		return procedure{
+			needs: []string{viaBSS}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planSetBootParameters),
+		}
 	case op == OpDisarm:
 		return procedure{
 			needs:   []string{viaBSS},
@@ -109,7 +112,9 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuild),
 		}
 	case op == OpUncordon && inKube:
-		return procedure{needs: []string{viaKube}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon)}
+		return procedure{
+			needs: []string{viaKube}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon),
+		}
 	}
 	return procedure{}
 }
@@ -117,19 +122,24 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 // factReadsForRebuild returns the reads of a rebuild, with those of the node's role in the middle.
 func (r *factReader) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{
-		r.checkNotLocalNode, r.readDocsPackage, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootParams, r.detectAlreadyInstalled,
+		r.checkNotLocalNode, r.readDocsPackage, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootParams,
+		r.detectAlreadyInstalled,
 		r.skipIfAlreadyInstalled(r.selectDisksToWipe),
 	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange})
 }
 
 // factReadsForWipe is factReadsForRebuild for a wipe.
 func (r *factReader) factReadsForWipe(ofRole ...step.Check) []step.Check {
-	return slices.Concat([]step.Check{r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams},
+	return slices.Concat([]step.Check{
+		r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams,
+	},
 		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange})
 }
 
 // selectRebuildRunbook selects the runbook of a rebuild by the state of the node.
-func selectRebuildRunbook[T any](p *planner, parts func() T, answers, unreachable, finish func(T) runbook) func() runbook {
+func selectRebuildRunbook[T any](
+	p *planner, parts func() T, answers, unreachable, finish func(T) runbook,
+) func() runbook {
 	return func() runbook {
 		switch {
 		case p.facts.Unreachable:
@@ -141,7 +151,8 @@ func selectRebuildRunbook[T any](p *planner, parts func() T, answers, unreachabl
 	}
 }
 
-// skipDryRunChecksAfter skips, in a dry run, the checks of all steps after the given one, because the node answers only after that step.
+// skipDryRunChecksAfter skips, in a dry run, the checks of all steps after the given one, because
+// the node answers only after that step.
 func (r runbook) skipDryRunChecksAfter(id string) runbook {
 	later := r.steps[slices.Index(stepIDs(r.steps), id)+1:]
 	for _, steps := range [][]lifecycle.Step{later, r.finally} {

@@ -36,7 +36,8 @@ type factReader struct {
 
 func (r *factReader) newMachine() machine.Machine { return r.facts.newMachine(r.site) }
 
-// checkPoweredOn refuses a node that its BMC reports as off. The check passes if the BMC does not answer.
+// checkPoweredOn refuses a node that its BMC reports as off. The check passes if the BMC does not
+// answer.
 func (r *factReader) checkPoweredOn(ctx context.Context) error {
 	if r.site.Power == nil {
 		return nil
@@ -68,7 +69,8 @@ func (r *factReader) readIdentity(ctx context.Context) error {
 	return nil
 }
 
-// readRestartState reads the state and identity of a node before a restart. The node need not answer if it has a BMC.
+// readRestartState reads the state and identity of a node before a restart. The node need not
+// answer if it has a BMC.
 func (r *factReader) readRestartState(ctx context.Context) error {
 	f, op := r.facts, r.spec.Op
 	if err := r.site.requireTransports(viaExec); err != nil {
@@ -132,7 +134,9 @@ func (r *factReader) readEtcdMember(ctx context.Context) (err error) {
 }
 
 func (r *factReader) newEtcd() controlplane.Etcd {
-	return controlplane.Etcd{Cluster: r.site.Etcd, BSS: r.site.BSS, Inventory: r.site.Inventory, Machine: r.newMachine()}
+	return controlplane.Etcd{
+		Cluster: r.site.Etcd, BSS: r.site.BSS, Inventory: r.site.Inventory, Machine: r.newMachine(),
+	}
 }
 
 // readKubeNode reads the node's state in Kubernetes. The node may be missing, if an earlier rebuild
@@ -154,7 +158,8 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	by := kube.CordonedBy(n)
 	ended := r.site.kindOfEndedRun(ctx, by)
 	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
-	// A new installation does not inherit the cordon of a run, not even from the record of a backup.
+	// A new installation does not inherit the cordon of a run, not even from the record of a
+	// backup.
 	isVoid := kube.CordonedInRun(n) && (f.installsSystem(r.spec.Op) || r.spec.Op == OpBackup)
 	if isVoid || isLeft && (!r.spec.Op.isRebootOrMaintain() || opOfKind(ended).isRebootOrMaintain()) {
 		f.Kube.Cordoned, f.Kube.CordonedBy, f.CordonedByRun = false, "", by
@@ -163,7 +168,8 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	return nil
 }
 
-// readNexusImagesAndProjections reads which images and projections the other workers must take over.
+// readNexusImagesAndProjections reads which images and projections the other workers must take
+// over.
 func (r *factReader) readNexusImagesAndProjections(ctx context.Context) (err error) {
 	if r.facts.Images, err = services.NexusImages(ctx, r.site.Kube); err != nil {
 		return err
@@ -178,7 +184,8 @@ func (r *factReader) readCPSProjections(ctx context.Context) (err error) {
 	}
 	f.Projections, err = services.ReadProjections(ctx, r.site.CPS, f.Node.Name)
 	isLost := r.isKubeLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""
-	f.Projections.WasProjector, r.hasReadCPS = f.Projections.WasProjector || isLost && r.files.Last.WasProjector, err == nil
+	f.Projections.WasProjector, r.hasReadCPS = f.Projections.WasProjector ||
+		isLost && r.files.Last.WasProjector, err == nil
 	return err
 }
 
@@ -205,10 +212,12 @@ func (r *factReader) checkMayBootArmed(ctx context.Context) error {
 			return err
 		}
 	}
-	if bss.IsDiskWipeArmed(bss.Entry{Params: r.facts.Previous.Params}) && r.inspected.Wiped == "" && !r.spec.AllowErase {
-		return lifecycle.Precondition.Errorf("metal.no-wipe is not 1, so that this boot would erase the node's disks, " +
-			"and the node shows no wipe; to keep them, disarm it (operation disarm); " +
-			"if it was wiped and does not answer since, allow the erasing (allowErase)")
+	if bss.IsDiskWipeArmed(bss.Entry{Params: r.facts.Previous.Params}) && r.inspected.Wiped == "" &&
+		!r.spec.AllowErase {
+		return lifecycle.Precondition.Errorf(
+			"metal.no-wipe is not 1, so that this boot would erase the node's disks, " +
+				"and the node shows no wipe; to keep them, disarm it (operation disarm); " +
+				"if it was wiped and does not answer since, allow the erasing (allowErase)")
 	}
 	return nil
 }
@@ -230,7 +239,8 @@ func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if r.spec.Op == OpReboot && id.Ceph != "" {
-		return lifecycle.Precondition.Errorf("Ceph runs on a system that was wiped, and may not survive a boot; rebuild the node")
+		return lifecycle.Precondition.Errorf(
+			"Ceph runs on a system that was wiped, and may not survive a boot; rebuild the node")
 	}
 	devices, _, err := disk.ListBlockDevices(ctx, r.newMachine())
 	next := f.nextImage(r.spec.Image)

@@ -14,7 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// A rebuild that is canceled while the node boots leaves one that can be reached: its new host key is kept.
+// A rebuild that is canceled while the node boots leaves one that can be reached: its new host key
+// is kept.
 func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 	for _, step := range []string{"power-on", "boot-script", "boot"} {
 		t.Run(step, func(t *testing.T) {
@@ -23,13 +24,16 @@ func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 				site := w.Site()
 				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
-				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
-					if e.Type == lifecycle.EventStep && e.Step == step {
-						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
-					}
-				}))
+				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+					lifecycle.WithObserver(func(e lifecycle.Event) {
+						if e.Type == lifecycle.EventStep && e.Step == step {
+							require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
+								lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
+						}
+					}))
 				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
-				require.Equal(t, step != "power-on", w.Machine("ncn-w001").Generation() == 2, "disarmed before it fetched its boot script, it keeps its system")
+				require.Equal(t, step != "power-on", w.Machine("ncn-w001").Generation() == 2,
+					"disarmed before it fetched its boot script, it keeps its system")
 				require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 			})
 		})
@@ -74,7 +78,8 @@ func TestCanceledRebuildThatNobodyDrove(t *testing.T) {
 	})
 }
 
-// A boot between the plan and the power-off is not the planned one: the node that then goes off again is turned on again.
+// A boot between the plan and the power-off is not the planned one: the node that then goes off
+// again is turned on again.
 func TestUnplannedBootIsNotThePlannedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -101,7 +106,8 @@ func TestUnplannedBootIsNotThePlannedOne(t *testing.T) {
 	})
 }
 
-// A node that did not answer when its reboot was planned, and does later, has to show another boot than before.
+// A node that did not answer when its reboot was planned, and does later, has to show another boot
+// than before.
 func TestRebootThroughAnotherBMCIsNoticedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 2}) // whose checks are not asked: a machine is turned off that has no run
@@ -127,11 +133,14 @@ func TestRebootAfterAWipeDisarms(t *testing.T) {
 	})
 }
 
-// A node that is neither armed nor wiped keeps its system, also when another image is set: only the kernel would be the new one.
+// A node that is neither armed nor wiped keeps its system, also when another image is set: only the
+// kernel would be the new one.
 func TestRebootRefusesAnotherImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Storage: 2})
-		for node, image := range map[string]ncn.Option{"ncn-w001": ncn.Image("ncn-images/k8s", "0.1.110"), "ncn-s001": ncn.Image("ncn-images/ceph", "0.1.110")} {
+		for node, image := range map[string]ncn.Option{
+			"ncn-w001": ncn.Image("ncn-images/k8s", "0.1.110"), "ncn-s001": ncn.Image("ncn-images/ceph", "0.1.110"),
+		} {
 			host := w.Site().Host(node)
 			require.NoError(t, ncn.SetBootParameters(t.Context(), host, image))
 			err := ncn.Reboot(t.Context(), host)
@@ -141,7 +150,8 @@ func TestRebootRefusesAnotherImage(t *testing.T) {
 	})
 }
 
-// I7: so does a reboot that is canceled once the node was turned on. Before that, the node stays as Wipe has left it.
+// I7: so does a reboot that is canceled once the node was turned on. Before that, the node stays as
+// Wipe has left it.
 func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 	for step, on := range map[string]bool{"boot-device": false, "power-on": true, "boot-script": true, "boot": true} {
 		t.Run(step, func(t *testing.T) {
@@ -151,11 +161,13 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 				require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
 				p, err := host.Plan(t.Context(), ncn.OpReboot)
 				require.NoError(t, err)
-				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
-					if e.Type == lifecycle.EventStep && e.Step == step {
-						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
-					}
-				}))
+				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+					lifecycle.WithObserver(func(e lifecycle.Event) {
+						if e.Type == lifecycle.EventStep && e.Step == step {
+							require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
+								lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
+						}
+					}))
 				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 				require.Equal(t, !on, isArmed(t, w, "ncn-w001"))
 			})

@@ -17,11 +17,13 @@ func TestRebuild(t *testing.T) {
 		site := w.Site()
 		m := w.Machine("ncn-w002")
 		before := m.BootID()
-		p, err := site.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+		p, err := site.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
+			ncn.Image("ncn-images/k8s", "0.1.110"))
 		require.NoError(t, err)
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
-			t.Log(e.Time.Format("15:04:05"), e.Type, e.Index, e.Total, e.Step, e.Outcome, e.State, e.Detail)
-		})))
+		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+			lifecycle.WithObserver(func(e lifecycle.Event) {
+				t.Log(e.Time.Format("15:04:05"), e.Type, e.Index, e.Total, e.Step, e.Outcome, e.State, e.Detail)
+			})))
 		require.Equal(t, 2, m.Generation())
 		require.NotEqual(t, before, m.BootID())
 	})

@@ -36,8 +36,9 @@ const (
 // UnreachableError refuses the rebuild of a node that does not answer, without [Unreachable].
 type UnreachableError struct {
 	Node string
-	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or that the
-	// node may be in service. The fault may then be this program's: repair the access instead.
+	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or
+	// that the node may be in service. The fault may then be this program's: repair the access
+	// instead.
 	Alive bool
 	Err   error // error of the attempt to inspect the node
 }
@@ -47,7 +48,8 @@ func (e *UnreachableError) Error() string {
 	if e.Alive {
 		advice = "the node seems to be alive: repair the access to it"
 	}
-	return fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes", e.Err, advice)
+	return fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes",
+		e.Err, advice)
 }
 
 // Unwrap returns Err.
@@ -77,9 +79,9 @@ func (e *BackupChoiceError) Error() string {
 // Unwrap returns the kind.
 func (e *BackupChoiceError) Unwrap() error { return lifecycle.Precondition }
 
-// FindBackup returns the prefix of the newest backup that has a node's files. Later backups may lack
-// them: those of a node that was installed and not restored, or did not answer. FindBackup needs only
-// Site.Backups, and so also works for a node that is gone.
+// FindBackup returns the prefix of the newest backup that has a node's files. Later backups may
+// lack them: those of a node that was installed and not restored, or did not answer. FindBackup
+// needs only Site.Backups, and so also works for a node that is gone.
 //
 // Errors: NotFound, Invalid, and those of the store.
 func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
@@ -90,7 +92,8 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 	state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.
 		LocateNodeFiles(ctx, machine.Identity{})
 	if err == nil && (state.Ambiguity != "" || state.Source == NoFiles) {
-		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one", cmp.Or(state.Ambiguity, "the node was rebuilt without files"))
+		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one",
+			cmp.Or(state.Ambiguity, "the node was rebuilt without files"))
 	}
 	if err != nil {
 		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
@@ -106,12 +109,14 @@ func (r *factReader) newBackup() files.Backup {
 	}
 }
 
-// extraBackupPaths returns the paths to back up that the request and the site add to those of the role.
+// extraBackupPaths returns the paths to back up that the request and the site add to those of the
+// role.
 func (s Spec) extraBackupPaths(site *Site, node lifecycle.Node) []string {
 	return slices.Concat(s.Paths, site.BackupPaths[node.Role])
 }
 
-// readBackupState finds out where the node's files are. At a site without a store, they are on the node.
+// readBackupState finds out where the node's files are. At a site without a store, they are on the
+// node.
 func (r *factReader) readBackupState(ctx context.Context) (err error) {
 	if err := checkBackupPaths(r.spec.extraBackupPaths(r.site, r.facts.Node)); err != nil {
 		return err
@@ -163,7 +168,10 @@ func (r *factReader) isNodeInService(ctx context.Context) bool {
 	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
-// isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new installation, and the node was neither restored nor backed up since. The job's permission to erase the node then still applies. An SSH server that refuses the login must belong to the new installation.
+// isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new
+// installation, and the node was neither restored nor backed up since. The job's permission to
+// erase the node then still applies. An SSH server that refuses the login must belong to the new
+// installation.
 func (r *factReader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (bool, error) {
 	if r.facts.ReplacesRun == "" {
 		return false, nil
@@ -193,17 +201,21 @@ func (r *factReader) selectRollbackImage(context.Context) error {
 	}
 	to := r.files.Last.Rollback
 	if to == nil {
-		return lifecycle.Precondition.Errorf("no backup of the node names an earlier image; rebuild it with the image that you want")
+		return lifecycle.Precondition.Errorf(
+			"no backup of the node names an earlier image; rebuild it with the image that you want")
 	}
-	if r.facts.RunningImage == boot.ImagePathFromURL(to.MetalServerURL("")) && !r.facts.HalfBuilt && r.facts.ReplacesRun == "" {
-		return lifecycle.Precondition.Errorf("the node runs its earlier image %s:%s already; to install it again, rebuild the node",
+	if r.facts.RunningImage == boot.ImagePathFromURL(to.MetalServerURL("")) && !r.facts.HalfBuilt &&
+		r.facts.ReplacesRun == "" {
+		return lifecycle.Precondition.Errorf(
+			"the node runs its earlier image %s:%s already; to install it again, rebuild the node",
 			to.Path, to.Version)
 	}
 	r.spec.Image, r.facts.RollbackImage = to, to
 	return to.Check()
 }
 
-// detectAlreadyInstalled sets Facts.Finishes if the job's earlier attempt has installed the node, so that this plan only needs to finish the rebuild.
+// detectAlreadyInstalled sets Facts.Finishes if the job's earlier attempt has installed the node,
+// so that this plan only needs to finish the rebuild.
 func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
@@ -230,7 +242,8 @@ func (r *factReader) skipIfAlreadyInstalled(read func(context.Context) error) fu
 	}
 }
 
-// planBackup plans a backup that is not followed by a wipe. Such a backup is never refused because the source of the node's files is ambiguous.
+// planBackup plans a backup that is not followed by a wipe. Such a backup is never refused because
+// the source of the node's files is ambiguous.
 func (r *factReader) planBackup(ctx context.Context) (err error) {
 	if !r.files.OnNode {
 		r.files, err = r.newBackup().DetectSourceAmbiguity(ctx, r.files)
@@ -244,7 +257,8 @@ func (r *factReader) planBackup(ctx context.Context) (err error) {
 	default:
 		r.updateBackupRecord(r.files.Source)
 	}
-	if len(r.spec.Paths) > 0 && r.files.OnNode { // explicit paths replace the earlier ones, so that a path can be dropped
+	// explicit paths replace the earlier ones, so that a path can be dropped
+	if len(r.spec.Paths) > 0 && r.files.OnNode {
 		r.facts.Record.Paths = r.spec.extraBackupPaths(r.site, r.facts.Node)
 	}
 	return err
@@ -273,13 +287,16 @@ func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice stri
 	if f.CordonedByRun != "" {
 		f.Record.Runs = append(f.Record.Runs, f.CordonedByRun)
 	}
-	if next := parseImage(f.nextImage(r.spec.Image)); !f.RollsBack && next != nil && f.Record.Image != nil && *next != *f.Record.Image {
+	if next := parseImage(f.nextImage(r.spec.Image)); !f.RollsBack && next != nil && f.Record.Image != nil &&
+		*next != *f.Record.Image {
 		f.Record.Rollback = f.Record.Image
 	}
 	return nil
 }
 
-// planBackupBeforeErasingBoot plans a backup if a reboot erases a node that answers, because the node's files may have changed since its wipe. The wipe of a storage node has removed its files, so only new files count there.
+// planBackupBeforeErasingBoot plans a backup if a reboot erases a node that answers, because the
+// node's files may have changed since its wipe. The wipe of a storage node has removed its files,
+// so only new files count there.
 func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 	f := r.facts
 	if !f.installsSystem(OpReboot) || r.site.Backups == nil {
@@ -301,7 +318,8 @@ func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 		f.Source, f.SourceIsChosen = f.Backup, f.Record.Source == ""
 		return err
 	}
-	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.NewestBackupPrefix() && r.files.Ambiguity == "" {
+	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.NewestBackupPrefix() &&
+		r.files.Ambiguity == "" {
 		return r.planBackupAndRestoreSource(ctx, source) // keep the source that the wipe selected
 	}
 	return r.planBackupAndRestoreSource(ctx, "")
@@ -333,7 +351,8 @@ func (r *factReader) setBackupPrefix() {
 	f.Newest, f.LacksFiles = r.files.NewestBackupPrefix(), !r.files.OnNode
 }
 
-// updateBackupRecord sets Facts.Record to the last record, updated with the facts that planning has read.
+// updateBackupRecord sets Facts.Record to the last record, updated with the facts that planning has
+// read.
 func (r *factReader) updateBackupRecord(source string) {
 	f, id, record := r.facts, r.inspected, r.files.Last
 	record.Source = source
@@ -366,7 +385,8 @@ func (r *factReader) updateBackupRecord(source string) {
 	f.Record = record
 }
 
-// parseImage parses a path that [boot.ImageFromCmdline] returns. The result is nil if the path names no image.
+// parseImage parses a path that [boot.ImageFromCmdline] returns. The result is nil if the path
+// names no image.
 func parseImage(root string) *bss.Image {
 	dir, version := path.Split(strings.TrimSuffix(strings.TrimSuffix(root, "/"), "/rootfs"))
 	if image := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); image.Check() == nil {
@@ -375,8 +395,8 @@ func parseImage(root string) *bss.Image {
 	return nil
 }
 
-// mergeLostLabelsAndTaints adds the labels and taints of the last record, if a rebuild has removed the Node
-// and has not restored them.
+// mergeLostLabelsAndTaints adds the labels and taints of the last record, if a rebuild has removed
+// the Node and has not restored them.
 func (r *factReader) mergeLostLabelsAndTaints() {
 	now, had := &r.facts.Kube, r.files.Last.Kube
 	r.hasReadKube = true
@@ -402,7 +422,8 @@ func mergeMaps(older, newer map[string]string) map[string]string {
 	return all
 }
 
-// tryReadKubeAndCPS reads the node's state in Kubernetes and CPS, for the record of a backup. A backup must also work while the cluster is down: the record then keeps the earlier values.
+// tryReadKubeAndCPS reads the node's state in Kubernetes and CPS, for the record of a backup. A
+// backup must also work while the cluster is down: the record then keeps the earlier values.
 func (r *factReader) tryReadKubeAndCPS(ctx context.Context) error {
 	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && callWithTimeout(ctx, r.readKubeNode) == nil {
 		_ = callWithTimeout(ctx, r.readCPSProjections)
@@ -410,7 +431,8 @@ func (r *factReader) tryReadKubeAndCPS(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// readKubeStateToRestore reads the labels, taints and projections that an installed node must get back.
+// readKubeStateToRestore reads the labels, taints and projections that an installed node must get
+// back.
 func (r *factReader) readKubeStateToRestore(ctx context.Context) error {
 	if err := cmp.Or(r.readBackupState(ctx), r.readKubeNode(ctx)); err != nil {
 		return err
@@ -420,7 +442,8 @@ func (r *factReader) readKubeStateToRestore(ctx context.Context) error {
 	return nil
 }
 
-// checkBackupStateUnchanged refuses the backup of a plan whose view of the node's files is out of date.
+// checkBackupStateUnchanged refuses the backup of a plan whose view of the node's files is out of
+// date.
 func (p *planner) checkBackupStateUnchanged(ctx context.Context) error {
 	f := p.facts
 	now := factReader{site: p.site, spec: &p.spec, facts: &f}
@@ -435,8 +458,10 @@ func (p *planner) checkBackupStateUnchanged(ctx context.Context) error {
 	if err == nil && isChecked {
 		now.files, err = now.newBackup().DetectSourceAmbiguity(ctx, now.files)
 	}
-	if err == nil && (now.files.NewestBackupPrefix() != f.Newest || now.files.OnNode == f.LacksFiles || isChecked && now.files.Ambiguity != "") {
-		err = lifecycle.Precondition.Errorf("the node's files or backups have changed since the plan was made; make a new plan")
+	if err == nil && (now.files.NewestBackupPrefix() != f.Newest || now.files.OnNode == f.LacksFiles ||
+		isChecked && now.files.Ambiguity != "") {
+		err = lifecycle.Precondition.Errorf(
+			"the node's files or backups have changed since the plan was made; make a new plan")
 	}
 	return err
 }
@@ -448,8 +473,10 @@ func (p *planner) checkLabelsUnchanged(ctx context.Context) error {
 		return nil
 	}
 	now := factReader{site: p.site, spec: &p.spec, facts: &f, files: files.State{Last: f.Record}}
-	if err := now.readKubeNode(ctx); err != nil || f.Kube.UID != p.facts.Kube.UID || f.Kube.SameLabelsAndTaints(p.facts.Kube) {
+	if err := now.readKubeNode(ctx); err != nil || f.Kube.UID != p.facts.Kube.UID ||
+		f.Kube.SameLabelsAndTaints(p.facts.Kube) {
 		return err
 	}
-	return lifecycle.Precondition.Errorf("the node's labels or taints have changed since the plan was made; make a new plan")
+	return lifecycle.Precondition.Errorf(
+		"the node's labels or taints have changed since the plan was made; make a new plan")
 }

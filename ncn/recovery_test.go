@@ -84,11 +84,13 @@ func (p *nodeFixture) mustRunVerbs(verbs ...verb) {
 }
 
 func (p *nodeFixture) cancelRebuildAfter(step string, opts ...ncn.Option) {
-	_, err := cancelVerbAfter(p.t, p.Cluster, step, ncn.OpRebuild, p.site.Host(p.name), append(opts, roleByName(p.name))...)
+	_, err := cancelVerbAfter(p.t, p.Cluster, step, ncn.OpRebuild, p.site.Host(p.name),
+		append(opts, roleByName(p.name))...)
 	require.Error(p.t, err)
 }
 
-// reinstallWithoutRestore erases and boots the node with the separate verbs, and does not restore it.
+// reinstallWithoutRestore erases and boots the node with the separate verbs, and does not restore
+// it.
 func (p *nodeFixture) reinstallWithoutRestore() {
 	p.t.Helper()
 	if !p.isStorage() {
@@ -110,7 +112,8 @@ func (p *nodeFixture) replaceDisks() {
 // backedUpPath returns a file that the node's backups include.
 func (p *nodeFixture) backedUpPath() string {
 	return map[ncn.Role]string{
-		ncn.Worker: "/root/.ssh/id_rsa", ncn.Master: "/root/.config/sat/sat.toml", ncn.Storage: "/etc/ceph/ceph.client.admin.keyring",
+		ncn.Worker: "/root/.ssh/id_rsa", ncn.Master: "/root/.config/sat/sat.toml",
+		ncn.Storage: "/etc/ceph/ceph.client.admin.keyring",
 	}[roleByName(p.name)]
 }
 
@@ -279,7 +282,8 @@ func TestBackToTheOldImageWhenTheNewOneDoesNotComeUp(t *testing.T) {
 		require.NoError(t, p.runVerb(ncn.Rollback, ncn.Unreachable()))
 		p.requireInService("mine")
 		require.Contains(t, p.runningImage(), goodImageID)
-		require.ErrorIs(t, p.requireRefused(ncn.Rollback), lifecycle.Precondition, "it does not return to the bad image")
+		require.ErrorIs(t, p.requireRefused(ncn.Rollback), lifecycle.Precondition,
+			"it does not return to the bad image")
 	})
 }
 
@@ -465,7 +469,8 @@ func TestCancelEndsTheWaitsForABoot(t *testing.T) {
 		p.site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventStep && (e.Step == "boot" || e.Step == "final-host-key") {
 				booting = cmp.Or(booting, time.Now())
-				require.NoError(t, p.Journal().Signal(t.Context(), e.Run, lifecycle.Request{Action: lifecycle.ActionCancel}))
+				require.NoError(t, p.Journal().Signal(t.Context(), e.Run,
+					lifecycle.Request{Action: lifecycle.ActionCancel}))
 			}
 		}
 		require.ErrorIs(t, p.runVerb(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Canceled)
@@ -557,7 +562,8 @@ func TestUpgradeReinstallsANodeThatHasOnlyBootedTheNewImage(t *testing.T) {
 		p.mustRunVerbs(ncn.Rebuild)
 		require.NoError(t, p.runVerb(ncn.SetBootParameters, goodImage()))
 		p.crashNode()
-		require.NoError(t, power.SetBoot(t.Context(), p.Power(), bmcOfNode(p.Cluster, p.name), power.Boot{Device: power.PXE, EFI: true}))
+		require.NoError(t, power.SetBoot(t.Context(), p.Power(), bmcOfNode(p.Cluster, p.name),
+			power.Boot{Device: power.PXE, EFI: true}))
 		turnOn(t, p.Cluster, p.name)
 		time.Sleep(time.Hour)
 		require.Contains(t, p.runningImage(), goodImageID)

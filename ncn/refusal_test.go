@@ -15,7 +15,9 @@ import (
 )
 
 // planAndRunRebuild plans the rebuild of ncn-w001, calls between, and runs the plan.
-func planAndRunRebuild(ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option) error {
+func planAndRunRebuild(
+	ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option,
+) error {
 	p, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 	if err != nil {
 		return err
@@ -31,7 +33,9 @@ func changeDisks(c *fakes.Cluster, change func([]*blockdev.Device) []*blockdev.D
 }
 
 func appendExtraDisk(disks []*blockdev.Device) []*blockdev.Device {
-	return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4"})
+	return append(disks, &blockdev.Device{
+		Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4",
+	})
 }
 
 // Each refusal comes before any change, and names the reason and the next step.
@@ -93,7 +97,11 @@ func TestRefusals(t *testing.T) {
 		},
 		"a disk on a storage network": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device { d = appendExtraDisk(d); d[3].Tran = "fc"; return d })()
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device {
+					d = appendExtraDisk(d)
+					d[3].Tran = "fc"
+					return d
+				})()
 			},
 			kind: lifecycle.Precondition, says: []string{"/dev/sdd", "fc", "other machines"},
 		},
@@ -102,7 +110,9 @@ func TestRefusals(t *testing.T) {
 				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device {
 					d = appendExtraDisk(d)
 					d[3].Signature = "LVM2_member"
-					d[3].Children = []*blockdev.Device{{Name: "/dev/mapper/customer--data-home", Type: "lvm", Signature: "xfs"}}
+					d[3].Children = []*blockdev.Device{
+						{Name: "/dev/mapper/customer--data-home", Type: "lvm", Signature: "xfs"},
+					}
 					return d
 				})()
 			},
@@ -117,8 +127,10 @@ func TestRefusals(t *testing.T) {
 			kind:   lifecycle.Precondition, says: []string{"/dev/sdd", "unknown volume group"},
 		},
 		"a stopped array of another machine": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("linux_raid_member", "ncn-s003:ROOT"))() },
-			kind:   lifecycle.Precondition, says: []string{"/dev/sdd", "not running", "ncn-s003:ROOT"},
+			before: func(w *fakes.Cluster, _ *ncn.Site) {
+				changeDisks(w, sign("linux_raid_member", "ncn-s003:ROOT"))()
+			},
+			kind: lifecycle.Precondition, says: []string{"/dev/sdd", "not running", "ncn-s003:ROOT"},
 		},
 		"a stopped array without a name": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("linux_raid_member"))() },
@@ -150,7 +162,10 @@ func TestRefusals(t *testing.T) {
 		},
 		"a disk without an identity": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device { d[2].WWN, d[2].Serial = "", ""; return d })()
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device {
+					d[2].WWN, d[2].Serial = "", ""
+					return d
+				})()
 			},
 			kind: lifecycle.Precondition, says: []string{"WWN", "serial"},
 		},
@@ -281,7 +296,8 @@ func TestSecondDriverIsRefused(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first), lifecycle.WithOwner("first")))
+		require.NoError(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first),
+			lifecycle.WithOwner("first")))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, other, &held)
 		require.Equal(t, "first", held.Owner)

@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// rebuildCanceledAfter runs a rebuild that is canceled when the step is done. Without a step, the restore fails.
+// rebuildCanceledAfter runs a rebuild that is canceled when the step is done. Without a step, the
+// restore fails.
 func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role ncn.Role, step string) error {
 	t.Helper()
 	site := w.Site()
@@ -26,7 +27,8 @@ func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role ncn.
 	}
 	err = site.Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
-			_ = w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: time.Now()})
+			_ = w.Journal().Signal(t.Context(), p.ID,
+				lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: time.Now()})
 		}
 	}))
 	require.Error(t, err)
@@ -34,7 +36,8 @@ func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role ncn.
 	return err
 }
 
-// A rebuild that follows one that did not restore the files restores them from the first backup: a new one would lack them.
+// A rebuild that follows one that did not restore the files restores them from the first backup: a
+// new one would lack them.
 func TestSecondRebuildRestoresTheFirstBackup(t *testing.T) {
 	const keys, lan = "/root/.ssh/id_rsa", "/etc/sysconfig/network/ifcfg-lan0"
 	for _, c := range []struct {
@@ -81,7 +84,8 @@ func summaryOf(p *lifecycle.Plan, step string) string {
 	return ""
 }
 
-// The summary names the older backup. If it is gone, the rebuild is refused until the caller chooses.
+// The summary names the older backup. If it is gone, the rebuild is refused until the caller
+// chooses.
 func TestRebuildRefusesWhenTheOnlyFilesAreUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 2})
@@ -114,7 +118,8 @@ func TestRestoreIgnoresABackupOfAnErasedNode(t *testing.T) {
 	})
 }
 
-// A wipe of a node that had lost its files already does not make the next rebuild believe that the node has them.
+// A wipe of a node that had lost its files already does not make the next rebuild believe that the
+// node has them.
 func TestRebuildAfterAWipeOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 2})
@@ -127,7 +132,8 @@ func TestRebuildAfterAWipeOfAnErasedNode(t *testing.T) {
 	})
 }
 
-// A clock that was ahead while a run erased the node does not make that run count as the latest: the next backup has the newer files.
+// A clock that was ahead while a run erased the node does not make that run count as the latest:
+// the next backup has the newer files.
 func TestRebuildAfterAClockWasAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = "/root/.ssh/id_rsa"
@@ -160,7 +166,8 @@ func TestRestoreIgnoresABackupFromTheFuture(t *testing.T) {
 	})
 }
 
-// A reboot that [ncn.AllowErase] permitted has erased the files too: neither a rebuild nor a restore takes a later backup for theirs.
+// A reboot that [ncn.AllowErase] permitted has erased the files too: neither a rebuild nor a
+// restore takes a later backup for theirs.
 func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 	for name, verb := range map[string]verb{"rebuild": ncn.Rebuild, "restore": ncn.Restore} {
 		t.Run(name, func(t *testing.T) {
@@ -181,7 +188,8 @@ func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 	}
 }
 
-// A node that was erased and not restored gets no pods, however its run ended; or the run needs a person.
+// A node that was erased and not restored gets no pods, however its run ended; or the run needs a
+// person.
 func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 	const out = "keep it out of service, or rebuild it"
 	cordoned := func(t *testing.T, w *fakes.Cluster) {
@@ -236,17 +244,20 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 				}
 				return nil
 			})
-			require.Error(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker, ncn.RunWith(lifecycle.WithJournal(first))))
+			require.Error(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker,
+				ncn.RunWith(lifecycle.WithJournal(first))))
 			w.OnCall(nil, nil)
 			time.Sleep(time.Second)
-			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "no time", lifecycle.WithJournal(w.Journal().Controller("second"))))
+			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "no time",
+				lifecycle.WithJournal(w.Journal().Controller("second"))))
 			time.Sleep(2 * time.Hour)
 			cordoned(t, w)
 		})
 	})
 }
 
-// A node that was erased and turned off boots its old system if somebody turns it on: its newer files are backed up.
+// A node that was erased and turned off boots its old system if somebody turns it on: its newer
+// files are backed up.
 func TestRebuildOfANodeThatKeptItsSystemMakesANewBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 2})

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// restartProcedure returns the procedures of all roles that restart a node without erasing it first.
-// They depend on the state that readRestartState has found.
+// restartProcedure returns the procedures of all roles that restart a node without erasing it
+// first. They depend on the state that readRestartState has found.
 func (p *planner) restartProcedure() procedure {
 	f, op, r := p.facts, p.spec.Op, p.reader
 	proc := procedure{needs: []string{viaExec}, reads: []step.Check{r.checkNotLocalNode}}
@@ -29,13 +29,15 @@ func (p *planner) restartProcedure() procedure {
 		proc.reads = append(proc.reads, r.readKubeNode)
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
-		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipedStorage, r.planBackupBeforeErasingBoot, r.planHostKeyChange)
+		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipedStorage,
+			r.planBackupBeforeErasingBoot, r.planHostKeyChange)
 	}
 	switch {
 	case op == OpMaintain:
 		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planMaintain)
 	case op == OpReboot && isTakenOut:
-		proc.optional, proc.runbook = []string{viaCFS}, lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootInService)
+		proc.optional, proc.runbook = []string{viaCFS},
+			lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootInService)
 	case op == OpReboot:
 		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootOutOfService)
 	case op == OpPowerOn:
@@ -93,7 +95,8 @@ func (s restartRunbooks) planMaintain() (r runbook) {
 	return r
 }
 
-// planRebootInService drains the node first. A node without a BMC always gets this runbook, whatever its state.
+// planRebootInService drains the node first. A node without a BMC always gets this runbook,
+// whatever its state.
 func (s restartRunbooks) planRebootInService() (r runbook) {
 	n, outage := s.node, s.outageGate()
 	canReturn := n.returnGate.CanBoot
@@ -138,7 +141,8 @@ func (s restartRunbooks) planRebootInService() (r runbook) {
 	return r
 }
 
-// planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new system.
+// planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new
+// system.
 func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
 	canReturn := step.ChainChecks(n.bmc.CheckNotLocked, n.returnGate.CanBoot)
@@ -188,7 +192,8 @@ func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	return r
 }
 
-// addFailedRebootRecoverySteps finishes the work of a failed reboot, which has drained the node and left it off.
+// addFailedRebootRecoverySteps finishes the work of a failed reboot, which has drained the node and
+// left it off.
 func (s restartRunbooks) addFailedRebootRecoverySteps(r *runbook) {
 	if !s.followsFailure {
 		return
@@ -212,7 +217,8 @@ func (s restartRunbooks) planPowerOff() (r runbook) {
 		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.checkWasOnAtPlanning))
 		return r
 	}
-	r.addPlanningChecks(n.outage.MayGoDown, n.bmc.CheckNotLocked) // refuse temporary blockers too: the operator expects an immediate answer
+	// refuse temporary blockers too: the operator expects an immediate answer
+	r.addPlanningChecks(n.outage.MayGoDown, n.bmc.CheckNotLocked)
 	s.addSafetyGateAndLock(&r)
 	r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, n.outage.RecheckMayGoDown))
 	s.addFinalUnlock(&r)
@@ -288,7 +294,8 @@ func (s restartRunbooks) addFinalUnlock(r *runbook) {
 	}
 }
 
-// powerOffStep shuts the system down cleanly, unless the power-off is forced, or the node is wiped or armed.
+// powerOffStep shuts the system down cleanly, unless the power-off is forced, or the node is wiped
+// or armed.
 func (s restartRunbooks) powerOffStep(before ...step.Check) lifecycle.Step {
 	if s.force == "" && !s.state.Wiped && !s.state.Armed {
 		return s.node.restart.ShutdownStep(before...)
@@ -300,7 +307,8 @@ func (s restartRunbooks) powerOffStep(before ...step.Check) lifecycle.Step {
 	return off
 }
 
-// checkWasOnAtPlanning refuses to turn off a node that was off at planning and has been turned on since, because such a plan has no gate.
+// checkWasOnAtPlanning refuses to turn off a node that was off at planning and has been turned on
+// since, because such a plan has no gate.
 func (s restartRunbooks) checkWasOnAtPlanning(context.Context) error {
 	if s.state.Off {
 		return lifecycle.Precondition.Errorf("the node was off at planning, and is on now; make a new plan")
@@ -322,7 +330,8 @@ func (s restartRunbooks) checkCordoned(ctx context.Context) error {
 	return s.node.drain.CheckCordoned(ctx)
 }
 
-// skipUnlessTurnedOn skips a Finally step of a reboot that has not tried to turn the node on. Such a node stays as [Wipe] has left it.
+// skipUnlessTurnedOn skips a Finally step of a reboot that has not tried to turn the node on. Such
+// a node stays as [Wipe] has left it.
 func skipUnlessTurnedOn(s lifecycle.Step) lifecycle.Step {
 	done := s.Done
 	s.Done = func(ctx context.Context) (bool, error) {

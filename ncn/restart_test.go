@@ -137,7 +137,8 @@ func TestKilledRebootBootsOnce(t *testing.T) {
 	}
 }
 
-// installerBootRunner simulates a node on the boot that the installer started (docs-csm, background/ncn_kernel.md).
+// installerBootRunner simulates a node on the boot that the installer started (docs-csm,
+// background/ncn_kernel.md).
 type installerBootRunner struct {
 	lifecycle.Runner
 	boot string
@@ -146,7 +147,8 @@ type installerBootRunner struct {
 func (r installerBootRunner) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 	out, err := r.Runner.Run(ctx, n, c)
 	if bytes.Contains(out.Stdout, []byte(r.boot)) {
-		out.Stdout = regexp.MustCompile(`metal\.server=\S+`).ReplaceAll(out.Stdout, []byte("metal.server=http://pit/"+n.Name))
+		out.Stdout = regexp.MustCompile(`metal\.server=\S+`).ReplaceAll(out.Stdout,
+			[]byte("metal.server=http://pit/"+n.Name))
 	}
 	return out, err
 }
@@ -188,7 +190,8 @@ func TestPlainSiteSeesAStoppedEtcd(t *testing.T) {
 
 func TestRebootRefusesAFailedConfiguration(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		w.SetCFSComponent(w.Machine(node).XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x"})
+		w.SetCFSComponent(w.Machine(node).XName(),
+			services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x"})
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.Empty(t, w.Calls())
 	}, aMaster)

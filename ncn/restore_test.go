@@ -17,8 +17,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A restore that broke off can leave files with all of their content that are not as they were: tar sets the modes of
-// directories last, and has empty files in place of links until then. The next restore does not take that for done.
+// A restore that broke off can leave files with all of their content that are not as they were: tar
+// sets the modes of directories last, and has empty files in place of links until then. The next
+// restore does not take that for done.
 func TestRestoreRepairsAllFiles(t *testing.T) {
 	const osd = "/var/lib/ceph/osd"
 	for name, tt := range map[string]struct {
@@ -38,8 +39,12 @@ func TestRestoreRepairsAllFiles(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Storage: 1})
 				host, m := w.Site().Host("ncn-s001"), w.Machine("ncn-s001")
-				writeNodeFiles(t, m, fileContents{"etc/ceph/ceph.conf": "[global]\n", osd[1:] + "/keyring": "k", osd[1:] + "/block": "-> /dev/ceph/osd"})
-				require.NoError(t, m.PutFile(osd, fakes.File{Mode: fs.ModeDir | 0o750, UID: 167, GID: 167, ModTime: time.Now()}))
+				writeNodeFiles(t, m, fileContents{
+					"etc/ceph/ceph.conf": "[global]\n", osd[1:] + "/keyring": "k",
+					osd[1:] + "/block": "-> /dev/ceph/osd",
+				})
+				require.NoError(t, m.PutFile(osd,
+					fakes.File{Mode: fs.ModeDir | 0o750, UID: 167, GID: 167, ModTime: time.Now()}))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				m.SetServiceEnabled("ceph.target", false)
 				was, err := m.Lstat(tt.path)
@@ -68,7 +73,9 @@ func TestRestoreReportsChanges(t *testing.T) {
 				told = append(told, e.Detail)
 			}
 		}
-		writeNodeFiles(t, m, fileContents{"root/.ssh/a": "a", "root/.ssh/b": "b", "root/.ssh/c": "c", "root/.ssh/d": "-> a"})
+		writeNodeFiles(t, m, fileContents{
+			"root/.ssh/a": "a", "root/.ssh/b": "b", "root/.ssh/c": "c", "root/.ssh/d": "-> a",
+		})
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
 		require.Empty(t, told)

@@ -10,7 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// removeOldBackups applies [Site.Retention] after a backup with the node's files was verified. The backup of a node that was never restored causes no removal, even if the caller has chosen its files.
+// removeOldBackups applies [Site.Retention] after a backup with the node's files was verified. The
+// backup of a node that was never restored causes no removal, even if the caller has chosen its
+// files.
 func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
 	if s.Retention == nil || f.Record.Source != f.Backup || f.LacksFiles {
 		return nil
@@ -21,7 +23,8 @@ func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
 	})
 	latest, err := backup.Latest(ctx, s.Backups, node.Name)
 	if err == nil && latest.Prefix == f.Backup { // a newer record may name an older backup
-		_, err = backup.ApplyRetentionPolicy(ctx, s.Backups, node.Name, keep, append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))...)
+		_, err = backup.ApplyRetentionPolicy(ctx, s.Backups, node.Name, keep,
+			append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))...)
 	}
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// An administrator takes 7 of 10 nodes out in the middle of a rollout of rebuilds: nothing is started any more within one
-// poll, and all goes on when they return.
+// An administrator takes 7 of 10 nodes out in the middle of a rollout of rebuilds: nothing is
+// started any more within one poll, and all goes on when they return.
 func TestRolloutWaitsForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 10})
@@ -31,7 +31,8 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		var mu sync.Mutex
 		begun := map[string]time.Time{}
 		r := rollout.Rollout{
-			ID: "r1", Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}}, Hosts: hosts, Unavailable: w.UnavailableNodes, PollInterval: poll,
+			ID: "r1", Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}},
+			Hosts: hosts, Unavailable: w.UnavailableNodes, PollInterval: poll,
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				mu.Lock()
 				begun[h] = time.Now()
@@ -49,13 +50,15 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 			w.ReturnToService(hosts...)
 		})
 		var why []string
-		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventWait && e.Target == "rollout-r1" {
-				why = append(why, e.Detail)
-			}
-		})))
+		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal()),
+			lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventWait && e.Target == "rollout-r1" {
+					why = append(why, e.Detail)
+				}
+			})))
 		for h, at := range begun {
-			require.False(t, at.After(took.Add(poll)) && at.Before(returned), "%s was started at %v, between %v and %v", h, at, took, returned)
+			require.False(t, at.After(took.Add(poll)) && at.Before(returned), "%s was started at %v, between %v and %v",
+				h, at, took, returned)
 			require.Equal(t, 2, w.Machine(h).Generation(), h)
 		}
 		require.Len(t, begun, 10)

@@ -19,8 +19,8 @@ func (s *Site) Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Opt
 }
 
 // Resume continues an interrupted single run. The run's ID is in the error, and in Site.Journal.
-// Give the options [Before], [After] and [WithReport] of the first call again. The only other option
-// is [RunWith].
+// Give the options [Before], [After] and [WithReport] of the first call again. The only other
+// option is [RunWith].
 func (s *Site) Resume(ctx context.Context, run string, opts ...Option) error {
 	o := newOptions(opts)
 	runOptions := append(s.runOptions(), o.run...)
@@ -57,7 +57,8 @@ func (h Host) planOp(ctx context.Context, op Op, o options) (*lifecycle.Plan, er
 	return newPlanner(h.site, o.spec, o.hooks).buildPlan(ctx, h.Name, h.site.newRunID())
 }
 
-// runOp plans an operation, and runs the plan. verb is the name of the calling function, for errors.
+// runOp plans an operation, and runs the plan. verb is the name of the calling function, for
+// errors.
 func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) error {
 	o := newOptions(opts)
 	p, err := h.planOp(ctx, op, o)

@@ -18,7 +18,8 @@ type serviceWatch struct {
 	facts Facts
 }
 
-// makeStepsAwaitServices makes the steps wait for a service that is down, once the node is erased. A run that ended at that point would leave the node without a system.
+// makeStepsAwaitServices makes the steps wait for a service that is down, once the node is erased.
+// A run that ended at that point would leave the node without a system.
 func (w serviceWatch) makeStepsAwaitServices(r runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
@@ -27,7 +28,8 @@ func (w serviceWatch) makeStepsAwaitServices(r runbook) {
 	}
 }
 
-// newStepRecoverFunc returns the Recover function of one step. A short outage can end before the probes see it, so a step that got no answer is retried once even if all services answer.
+// newStepRecoverFunc returns the Recover function of one step. A short outage can end before the
+// probes see it, so a step that got no answer is retried once even if all services answer.
 func (w serviceWatch) newStepRecoverFunc() func(context.Context, error) (bool, error) {
 	var wasRepeated atomic.Bool
 	return func(ctx context.Context, cause error) (bool, error) {
@@ -42,22 +44,26 @@ func (w serviceWatch) newStepRecoverFunc() func(context.Context, error) (bool, e
 }
 
 func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
-	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "arm") || step.WasAttempted(ctx, "overlay-reset")
+	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "arm") ||
+		step.WasAttempted(ctx, "overlay-reset")
 }
 
-// awaitServices waits until all services answer again, and reports whether they do. A cancel ends the wait; a Finally step needs a second cancel.
+// awaitServices waits until all services answer again, and reports whether they do. A cancel ends
+// the wait; a Finally step needs a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outageTimeout()
-	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout, func(ctx context.Context) (bool, string, error) {
-		if err := lifecycle.SafePoint(ctx); err != nil {
-			return false, "", err
-		}
-		return true, "", w.probeServices(ctx)
-	})
+	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout,
+		func(ctx context.Context) (bool, string, error) {
+			if err := lifecycle.SafePoint(ctx); err != nil {
+				return false, "", err
+			}
+			return true, "", w.probeServices(ctx)
+		})
 	return err == nil, err
 }
 
-// probeServices returns Unavailable for the first service of the site that does not answer. The node and its BMC are not probed: their faults need an operator.
+// probeServices returns Unavailable for the first service of the site that does not answer. The
+// node and its BMC are not probed: their faults need an operator.
 func (w serviceWatch) probeServices(ctx context.Context) error {
 	s, node := w.site, w.facts.Node
 	bmc, hasBMC := boot.BMC{Power: s.Power, Machine: s.newMachine(node)}, s.Power != nil && node.BMC != ""
@@ -69,9 +75,20 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		{"BSS", s.BSS != nil, func(ctx context.Context) (any, error) { return s.BSS.Get(ctx, bss.Global) }},
 		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
-		{"etcd", node.Role == lifecycle.Master && s.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
-		{"CFS", w.facts.usesOptionalTransport(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
-		{"CPS", w.facts.usesOptionalTransport(viaCPS), func(ctx context.Context) (any, error) { return s.CPS.Projectors(ctx) }},
+		{
+			"etcd", node.Role == lifecycle.Master && s.Etcd != nil,
+			func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) },
+		},
+		{
+			"CFS", w.facts.usesOptionalTransport(viaCFS), func(ctx context.Context) (any, error) {
+				return s.CFS.Component(ctx, node.XName)
+			},
+		},
+		{
+			"CPS", w.facts.usesOptionalTransport(viaCPS), func(ctx context.Context) (any, error) {
+				return s.CPS.Projectors(ctx)
+			},
+		},
 		{"HSM", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckNotLocked(ctx) }},
 		{"the source of the BMC's password", hasBMC && s.Credentials != nil, func(ctx context.Context) (any, error) {
 			return s.Credentials.Credential(ctx, "bmc/"+bmc.Address().String())

@@ -24,8 +24,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Site is one cluster, with the transports to reach it. Set the transports that the program needs. A verb that needs a missing
-// transport returns Invalid before any change, and names the transport. A Site is safe for concurrent use once it is built.
+// Site is one cluster, with the transports to reach it. Set the transports that the program needs.
+// A verb that needs a missing transport returns Invalid before any change, and names the transport.
+// A Site is safe for concurrent use once it is built.
 type Site struct {
 	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
@@ -35,40 +36,51 @@ type Site struct {
 	Etcd      etcd.Cluster        // the bare-metal etcd cluster of the masters
 	Backups   backup.Store        // stores the files of nodes
 
-	// BackupPaths lists, by role, additional files and directories for every backup of a node, like [Paths]. A resumed run keeps the paths of its plan, and a backup keeps the paths of the previous backup.
+	// BackupPaths lists, by role, additional files and directories for every backup of a node, like
+	// [Paths]. A resumed run keeps the paths of its plan, and a backup keeps the paths of the
+	// previous backup.
 	BackupPaths map[lifecycle.Role][]string
 
-	// BackupOptions are this site's options for making, verifying and restoring backups, in addition to those of the roles: for
-	// example to accept set-ID files ([backup.AllowSetID]) or larger archives. With [backup.AcceptSealed], an encrypted backup
-	// without its key is noticed only by the restore, after the wipe. [Site.BackupOptionsOf] returns all options for a node.
+	// BackupOptions are this site's options for making, verifying and restoring backups, in
+	// addition to those of the roles: for example to accept set-ID files ([backup.AllowSetID]) or
+	// larger archives. With [backup.AcceptSealed], an encrypted backup without its key is noticed
+	// only by the restore, after the wipe. [Site.BackupOptionsOf] returns all options for a node.
 	BackupOptions []backup.Option
 
-	// Retention selects the backups of a node that stay after a step has made and verified a new one: see
-	// [backup.ApplyRetentionPolicy]. The new backup always stays. Nothing is removed unless the new backup has the
-	// node's files: not while a node was installed and never restored. A failed removal fails the step.
-	// Snapshots of etcd are never removed. Default: all backups stay.
+	// Retention selects the backups of a node that stay after a step has made and verified a new
+	// one: see [backup.ApplyRetentionPolicy]. The new backup always stays. Nothing is removed
+	// unless the new backup has the node's files: not while a node was installed and never
+	// restored. A failed removal fails the step. Snapshots of etcd are never removed. Default: all
+	// backups stay.
 	Retention *backup.RetentionPolicy
 
-	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A resumed
-	// run keeps the source of its plan.
+	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A
+	// resumed run keeps the source of its plan.
 	HostKeys HostKeySource
 
-	// CFS configures nodes, and CPS projects content from them. Leave a missing service nil: plans then have no steps for it.
+	// CFS configures nodes, and CPS projects content from them. Leave a missing service nil: plans
+	// then have no steps for it.
 	CFS services.Configuration
 	CPS services.Projection
 
-	// IMS looks up the images in boot-images. Without IMS, a plan that erases a node for such an image is refused.
+	// IMS looks up the images in boot-images. Without IMS, a plan that erases a node for such an
+	// image is refused.
 	IMS Images
 
-	// Checks runs tests on nodes. If Checks is nil, a rebuild ends with a validation only if [WithValidation] is given, and
-	// [Validate] runs only suites over SSH.
+	// Checks runs tests on nodes. If Checks is nil, a rebuild ends with a validation only if
+	// [WithValidation] is given, and [Validate] runs only suites over SSH.
 	Checks Checks
 
-	// HealthCommand is a shell command that runs on a node as the last part of [IsBack], until it ends
-	// with status 0, within 2 minutes. The command must change nothing. Its name for fakes is "site.health". Default: none.
+	// HealthCommand is a shell command that runs on a node as the last part of [IsBack], until it
+	// ends with status 0, within 2 minutes. The command must change nothing. Its name for fakes is
+	// "site.health". Default: none.
 	HealthCommand string
 
-	// BeforeNode lists the site's own commands that run after the checks, before a rebuild, a reboot or a maintenance takes a node out of service. AfterNode lists the commands that run when the node is back, also in [PostRebuild] and [PostRebuildKube]. A failed command fails the run, but only HealthCommand keeps a node cordoned. The commands run in order. Default: none.
+	// BeforeNode lists the site's own commands that run after the checks, before a rebuild, a
+	// reboot or a maintenance takes a node out of service. AfterNode lists the commands that run
+	// when the node is back, also in [PostRebuild] and [PostRebuildKube]. A failed command fails
+	// the run, but only HealthCommand keeps a node cordoned. The commands run in order. Default:
+	// none.
 	BeforeNode, AfterNode []NodeCommand
 
 	// Timeouts limit the waits of runs.
@@ -77,21 +89,27 @@ type Site struct {
 	// Credentials contains secrets for the verbs: see [SwitchAdmin]. nil is allowed.
 	Credentials lifecycle.Credentials
 
-	// Journal records the runs of the verbs, so that [Site.Resume] can continue an interrupted run. With nil, nothing is
-	// recorded, no run can be resumed, and nothing keeps two runs from working on one node.
+	// Journal records the runs of the verbs, so that [Site.Resume] can continue an interrupted run.
+	// With nil, nothing is recorded, no run can be resumed, and nothing keeps two runs from working
+	// on one node.
 	Journal lifecycle.Journal
 	// Observer receives the events of every run. nil is allowed.
 	Observer lifecycle.Observer
 	// Actor names the person or program on whose behalf the verbs act, for the records.
 	Actor string
 
-	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set LocalNode if the host name differs from the node's name, as in a container. Default: the host name.
+	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set
+	// LocalNode if the host name differs from the node's name, as in a container. Default: the host
+	// name.
 	LocalNode string
 
-	// SettleTime is the time that a machine needs to change its state. A node stays off for this time, and counts as back only after it has stayed up for 6 times as long. Default: 5 s. PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
+	// SettleTime is the time that a machine needs to change its state. A node stays off for this
+	// time, and counts as back only after it has stayed up for 6 times as long. Default: 5 s.
+	// PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
 	SettleTime, PollInterval time.Duration
 
-	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock. Default: time.Now.
+	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock.
+	// Default: time.Now.
 	NewID func() string
 	Now   func() time.Time
 
@@ -104,15 +122,16 @@ type Images interface {
 	ImageName(ctx context.Context, id string) (string, error)
 }
 
-// BackupOptionsOf returns the options with which this package makes, verifies and restores the backups of a node: those of its
-// role, and [Site.BackupOptions]. Use them for [backup.Verify], [backup.Extract] and [backup.ApplyRetentionPolicy] too. If the inventory no
-// longer has the node, set the known fields: without a role, archives of every role are accepted.
+// BackupOptionsOf returns the options with which this package makes, verifies and restores the
+// backups of a node: those of its role, and [Site.BackupOptions]. Use them for [backup.Verify],
+// [backup.Extract] and [backup.ApplyRetentionPolicy] too. If the inventory no longer has the node,
+// set the known fields: without a role, archives of every role are accepted.
 func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
 	return slices.Concat(files.BackupOptionsForRole(node), s.BackupOptions)
 }
 
-// Scripts returns all programs that this package runs on nodes, by the names of their commands, for audits, and for servers that
-// permit only known commands.
+// Scripts returns all programs that this package runs on nodes, by the names of their commands, for
+// audits, and for servers that permit only known commands.
 func Scripts() map[string]string {
 	all := machine.Scripts()
 	all["ncn.pull-image"] = services.PullImageScript()
@@ -125,7 +144,8 @@ type Host struct {
 	site *Site
 }
 
-// Host returns the node of that name. Host does no I/O: the verbs refuse a name that the inventory does not know.
+// Host returns the node of that name. Host does no I/O: the verbs refuse a name that the inventory
+// does not know.
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 
 // Exec runs a command on the node. Command.Name identifies the command to fakes and in audits.
@@ -143,8 +163,9 @@ func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result
 	return out, lifecycle.Wrap(err, op, node.Name)
 }
 
-// Hosts returns the named nodes in the given order, with their names in the inventory. An empty list is Invalid, and never means
-// all nodes. Duplicates are Invalid too, also under two names of the same node. An unknown name is NotFound.
+// Hosts returns the named nodes in the given order, with their names in the inventory. An empty
+// list is Invalid, and never means all nodes. Duplicates are Invalid too, also under two names of
+// the same node. An unknown name is NotFound.
 func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 	nodes, err := s.findNodes(ctx, names)
 	var hosts []Host
@@ -210,7 +231,8 @@ const (
 	viaChecks    = "Checks"
 )
 
-// requireTransports returns Invalid if one of these fields of the site is nil, and names all missing ones.
+// requireTransports returns Invalid if one of these fields of the site is nil, and names all
+// missing ones.
 func (s *Site) requireTransports(fields ...string) error {
 	if s == nil {
 		return lifecycle.Invalid.Errorf("the site is nil")
@@ -231,7 +253,8 @@ func (s *Site) requireTransports(fields ...string) error {
 	return nil
 }
 
-// findNode returns the node with a name or alias. Callers then use only the inventory's name, for the lock, the backup and the Node in Kubernetes.
+// findNode returns the node with a name or alias. Callers then use only the inventory's name, for
+// the lock, the backup and the Node in Kubernetes.
 func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
 	if err := lifecycle.CheckName(name); err != nil {
 		return lifecycle.Node{}, err
@@ -240,7 +263,8 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 	return node, lifecycle.Wrap(err, "lifecycle.Inventory", name)
 }
 
-// UnavailableNodes returns the masters and workers that are cordoned, not ready or not in Kubernetes, for [rollout.Rollout.Unavailable].
+// UnavailableNodes returns the masters and workers that are cordoned, not ready or not in
+// Kubernetes, for [rollout.Rollout.Unavailable].
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	const op = "ncn.UnavailableNodes"
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
@@ -273,8 +297,9 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	return out, nil
 }
 
-// UnavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails may leave its node cordoned. If
-// the operation repairs such a node, its outage has no owner, so that the rollout may start the node.
+// UnavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails
+// may leave its node cordoned. If the operation repairs such a node, its outage has no owner, so
+// that the rollout may start the node.
 func (s *Site) UnavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 	out, err := s.UnavailableNodes(ctx)
 	for i, o := range out {
@@ -307,18 +332,23 @@ func (s *Site) newRunID() string {
 	return randid.New(s.currentTime())
 }
 
-// newFencedSite returns a copy of the site whose transports check the run's lease before each write (I6). A field that holds a nil pointer becomes nil.
+// newFencedSite returns a copy of the site whose transports check the run's lease before each write
+// (I6). A field that holds a nil pointer becomes nil.
 func newFencedSite(s *Site) *Site {
 	f := *s
-	f.Exec, f.CFS, f.IMS = wrapTransportIfSet(f.Exec, nil), wrapTransportIfSet(f.CFS, nil), wrapTransportIfSet(f.IMS, nil)
+	f.Exec, f.CFS, f.IMS = wrapTransportIfSet(f.Exec, nil), wrapTransportIfSet(f.CFS, nil),
+		wrapTransportIfSet(f.IMS, nil)
 	f.Checks, f.Credentials = wrapTransportIfSet(f.Checks, nil), wrapTransportIfSet(f.Credentials, nil)
-	f.BSS, f.Power, f.Backups = wrapTransportIfSet(f.BSS, fence.BSSWithLeaseCheck), wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck), wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
-	f.Kube, f.Etcd, f.CPS = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck), wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck), wrapTransportIfSet(f.CPS, fence.CPSWithLeaseCheck)
+	f.BSS, f.Power, f.Backups = wrapTransportIfSet(f.BSS, fence.BSSWithLeaseCheck),
+		wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck), wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
+	f.Kube, f.Etcd, f.CPS = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck),
+		wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck), wrapTransportIfSet(f.CPS, fence.CPSWithLeaseCheck)
 	f.SettleTime = max(f.SettleTime, 0)
 	return &f
 }
 
-// wrapTransportIfSet returns nil for a missing transport. Otherwise it applies wrapper, which may be nil.
+// wrapTransportIfSet returns nil for a missing transport. Otherwise it applies wrapper, which may
+// be nil.
 func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
 	switch {
 	case isNil(transport):
@@ -330,7 +360,9 @@ func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
 }
 
 func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
-	return machine.Machine{Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts()}
+	return machine.Machine{
+		Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts(),
+	}
 }
 
 func (s *Site) newCephClient() ceph.Client {

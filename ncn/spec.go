@@ -15,11 +15,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept in
-// the journal and sent over HTTP. The Args of each run are the Spec of its node.
+// Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept
+// in the journal and sent over HTTP. The Args of each run are the Spec of its node.
 //
-// A field that Op does not use is refused: see [Op.UsesField]. Most fields have an [Option] for the verbs,
-// which describes them in full.
+// A field that Op does not use is refused: see [Op.UsesField]. Most fields have an [Option] for the
+// verbs, which describes them in full.
 type Spec struct {
 	Op Op `json:"op"`
 	// Hosts are names or aliases of nodes. An empty list is Invalid, and never means all nodes.
@@ -27,17 +27,18 @@ type Spec struct {
 	// Role is the role that every host must have. Operations that erase require it: see [AnyRole].
 	Role Role `json:"role,omitempty"`
 
-	// Image is the image that the nodes boot; in an upgrade, that of masters and workers. Default: the
-	// image that each node is set to boot.
+	// Image is the image that the nodes boot; in an upgrade, that of masters and workers. Default:
+	// the image that each node is set to boot.
 	Image *bss.Image `json:"image,omitempty"`
 	// WorkerImage is the image of workers in an upgrade. Default: Image.
 	WorkerImage *bss.Image `json:"workerImage,omitempty"`
 	// StorageImage is the image of storage nodes in an upgrade.
 	StorageImage *bss.Image `json:"storageImage,omitempty"`
-	// Configuration is the CFS configuration that the nodes get with their images. Default: each node
-	// keeps its configuration.
+	// Configuration is the CFS configuration that the nodes get with their images. Default: each
+	// node keeps its configuration.
 	Configuration string `json:"configuration,omitempty"`
-	// StorageConfiguration is the configuration of storage nodes in an upgrade. Default: Configuration.
+	// StorageConfiguration is the configuration of storage nodes in an upgrade. Default:
+	// Configuration.
 	StorageConfiguration string `json:"storageConfiguration,omitempty"`
 	// GlobalData are values for the meta-data of Global in BSS, by dotted key.
 	GlobalData map[string]any `json:"globalData,omitempty"`
@@ -45,8 +46,8 @@ type Spec struct {
 	Paths []string `json:"paths,omitempty"`
 	// DestroyOSDs permits the rebuild of a storage node to destroy its OSDs.
 	DestroyOSDs bool `json:"destroyOSDs,omitempty"`
-	// Backup names the files that the node gets: the prefix of a backup, [CurrentFiles] or [NoFiles].
-	// Default: the node's newest files.
+	// Backup names the files that the node gets: the prefix of a backup, [CurrentFiles] or
+	// [NoFiles]. Default: the node's newest files.
 	Backup string `json:"backup,omitempty"`
 	// Unreachable permits the rebuild of nodes that do not answer, from their last backups.
 	Unreachable bool `json:"unreachable,omitempty"`
@@ -54,7 +55,8 @@ type Spec struct {
 	AllowErase bool `json:"allowErase,omitempty"`
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph.
 	Force string `json:"force,omitempty"`
-	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down. Default: evict all pods within 15 minutes, and delete their emptyDir data.
+	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
+	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
 	Drain *DrainArgs `json:"drain,omitempty"`
 	// Docs is the path of an rpm package with documentation, on the machine that drives the runs.
 	Docs string `json:"docs,omitempty"`
@@ -89,7 +91,8 @@ func (s Spec) Check() error {
 			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", s.Op, name)
 		}
 	}
-	return cmp.Or(checkHostsNonEmptyUnique(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.validate(), s.Waive.validate(),
+	return cmp.Or(checkHostsNonEmptyUnique(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.validate(),
+		s.Waive.validate(),
 		s.checkPolicy())
 }
 
@@ -160,8 +163,9 @@ func (s Spec) checkImages() error {
 func (s Spec) checkPolicy() error {
 	p := s.Policy
 	if s.Op == OpUpgrade && (p.Serial || len(p.After) > 0 || p.MaxPerGroup != 0 || len(p.MaxByGroup) > 0) {
-		return lifecycle.Invalid.Errorf("an upgrade has its own order; leave serial, after, maxPerGroup and maxByGroup " +
-			"out of the policy, and set maxConcurrent")
+		return lifecycle.Invalid.Errorf(
+			"an upgrade has its own order; leave serial, after, maxPerGroup and maxByGroup " +
+				"out of the policy, and set maxConcurrent")
 	}
 	return p.Check()
 }
@@ -220,8 +224,10 @@ func (s Spec) checkExpectedDisks(f Facts) error {
 	if f.ReplacesRun != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
 		return nil // the job has erased the node already, and one of its plans could not list the disks
 	}
-	if erased := diskIDs(f.WipeTargets, f.disksErasedAtBoot()); len(s.ExpectedDisks) > 0 && !slices.Equal(erased, expected) {
-		return lifecycle.Precondition.Errorf("the plan would erase the disks %v, but %v were confirmed; look at a new plan",
+	if erased := diskIDs(f.WipeTargets, f.disksErasedAtBoot()); len(s.ExpectedDisks) > 0 &&
+		!slices.Equal(erased, expected) {
+		return lifecycle.Precondition.Errorf(
+			"the plan would erase the disks %v, but %v were confirmed; look at a new plan",
 			erased, expected)
 	}
 	return nil

@@ -39,7 +39,8 @@ func TestPlanNeverExecutes(t *testing.T) {
 	})
 }
 
-// Each field of a spec is refused, unless the operation is listed for it. A listed field reaches the run.
+// Each field of a spec is refused, unless the operation is listed for it. A listed field reaches
+// the run.
 func TestOptionsAreAppliedOrRefused(t *testing.T) {
 	const rebuilds = "rebuild upgrade rollback "
 	fields := map[string]struct{ value, ops string }{
@@ -59,8 +60,11 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"validate":             {`{"once":true}`, rebuilds + "validate"},
 		"bootTimeoutSeconds":   {`60`, rebuilds + "reboot maintain post-rebuild post-rebuild-kube"},
 		"configuration":        {`"management-25.3"`, rebuilds + "boot-parameters"},
-		"waive":                {`{"postgres":"ticket 7"}`, rebuilds + "reboot maintain wipe validate pre-rebuild post-rebuild post-rebuild-kube"},
-		"expectedDisks":        {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
+		"waive": {
+			`{"postgres":"ticket 7"}`,
+			rebuilds + "reboot maintain wipe validate pre-rebuild post-rebuild post-rebuild-kube",
+		},
+		"expectedDisks": {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
 	}
 	require.Equal(t, reflect.TypeFor[ncn.Spec]().NumField(), len(fields)+len([]string{"op", "hosts", "role", "policy"}))
 	for _, op := range ncn.Ops() {
@@ -93,10 +97,11 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 			"Role in Site.Plan":       second(site.Plan(ctx, reboot, ncn.Master)),
 			"Policy in Site.Plan":     second(site.Plan(ctx, later)),
 			"RunWith in Kind":         newJobService(site, run).Run(ctx, reboot),
-			"Image in Planner":        second(ncn.Planner(site, newImages[0])(ctx, "ncn.reboot", []byte("{}"), []byte("{}"))),
-			"Image in MayGoDown":      ncn.MayGoDown(ctx, worker, newImages[0]),
-			"Image in PredictDrain":   second(ncn.PredictDrain(ctx, worker, newImages[0])),
-			"Force in CanReturn":      ncn.CanReturn(ctx, worker, ncn.Force("fire")),
+			"Image in Planner": second(
+				ncn.Planner(site, newImages[0])(ctx, "ncn.reboot", []byte("{}"), []byte("{}"))),
+			"Image in MayGoDown":    ncn.MayGoDown(ctx, worker, newImages[0]),
+			"Image in PredictDrain": second(ncn.PredictDrain(ctx, worker, newImages[0])),
+			"Force in CanReturn":    ncn.CanReturn(ctx, worker, ncn.Force("fire")),
 		} {
 			require.ErrorIs(t, err, lifecycle.Invalid, name)
 		}

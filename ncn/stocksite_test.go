@@ -24,7 +24,8 @@ func addRoleImages(w *fakes.Cluster) {
 }
 
 func hasUpgradedControlPlane(w *fakes.Cluster) bool {
-	return slices.Contains(w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), "/var/log/csm/upgrade_control_plane.sh")
+	return slices.Contains(w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"),
+		"/var/log/csm/upgrade_control_plane.sh")
 }
 
 func TestUpgradeWithAnImageForEachRole(t *testing.T) {

@@ -10,16 +10,18 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// storageProcedure returns the procedures of storage nodes. Restarts are in restart.go, and procedures
-// that several roles share in procedure.go.
+// storageProcedure returns the procedures of storage nodes. Restarts are in restart.go, and
+// procedures that several roles share in procedure.go.
 func (p *planner) storageProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaChecks},
-			reads:    r.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy), r.checkImageFitsWipedStorage),
-			runbook:  selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild, storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
+			reads: r.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy),
+				r.checkImageFitsWipedStorage),
+			runbook: selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild,
+				storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
 		}
 	case OpWipe:
 		return procedure{
@@ -40,7 +42,10 @@ func (p *planner) storageProcedure() procedure {
 			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
 		}
 	case OpPostUpgrade:
-		return procedure{needs: []string{viaExec, viaBSS}, runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostUpgrade)}
+		return procedure{
+			needs:   []string{viaExec, viaBSS},
+			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostUpgrade),
+		}
 	}
 	return procedure{}
 }
@@ -80,7 +85,8 @@ func (s storageRunbooks) checkInstallKeepsOSDs(ctx context.Context) error {
 // checkSafeToErase makes the last checks before the node's own installation is erased.
 func (s storageRunbooks) checkSafeToErase(ctx context.Context) error {
 	n := s.node
-	return step.ChainChecks(step.SkipRestInDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+	return step.ChainChecks(step.SkipRestInDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot,
+		n.disks.CheckDisksUnchanged,
 		n.files.CheckReadableAndCurrent, n.outage.RecheckMayGoDown)(ctx)
 }
 
@@ -91,8 +97,8 @@ func (s storageRunbooks) waitCephCanSpareStep() lifecycle.Step {
 	return ready
 }
 
-// resetOverlaySteps make the next boot reinstall the system. An image in ncn-images needs no step: it
-// installs itself on disks without partition tables.
+// resetOverlaySteps make the next boot reinstall the system. An image in ncn-images needs no step:
+// it installs itself on disks without partition tables.
 func (s storageRunbooks) resetOverlaySteps(before ...step.Check) []lifecycle.Step {
 	if s.node.disks.ErasesTables {
 		return nil
@@ -100,7 +106,8 @@ func (s storageRunbooks) resetOverlaySteps(before ...step.Check) []lifecycle.Ste
 	return []lifecycle.Step{s.node.params.SetOverlayResetStep(s.liveDir, before...)}
 }
 
-// wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left nothing to erase.
+// wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left
+// nothing to erase.
 func (s storageRunbooks) wipeStep(before step.Check) lifecycle.Step {
 	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
 		wipe := noOpStep("wipe", "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
@@ -116,7 +123,8 @@ func (s storageRunbooks) osdDestroyer() ceph.OSDDestroyer {
 
 func (s storageRunbooks) armToDestroyOSDsStep() lifecycle.Step {
 	arm := s.node.armWhileOffStep(s.osdDestroyer().CheckSafeToDestroy, s.node.files.Verify)
-	arm.Summary = "set metal.no-wipe=0: " + s.node.machine.Node.Name + " destroys " + s.ceph.Destroyed.String() + " at its next boot"
+	arm.Summary = "set metal.no-wipe=0: " + s.node.machine.Node.Name + " destroys " + s.ceph.Destroyed.String() +
+		" at its next boot"
 	return arm
 }
 
@@ -156,7 +164,8 @@ func (s storageRunbooks) planRebuild() (r runbook) {
 		r.addSteps(n.params.SetImageAndGlobalsStep())
 		r.addSteps(s.resetOverlaySteps()...)
 		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
-		r.addSteps(n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, n.disks.CheckNoDiskAdded, n.outage.RecheckMayGoDown,
+		r.addSteps(n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, n.disks.CheckNoDiskAdded,
+			n.outage.RecheckMayGoDown,
 			step.SkipRestInDryRun, n.files.CheckReadableAndCurrent))
 	}
 
@@ -169,11 +178,12 @@ func (s storageRunbooks) planRebuild() (r runbook) {
 	return r
 }
 
-// planRebuildUnreachable resets the overlay of the system, and leaves the OSDs alone. Only a plan that
-// destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
+// planRebuildUnreachable resets the overlay of the system, and leaves the OSDs alone. Only a plan
+// that destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
 func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.SkipRestInDryRun, n.files.CheckReadableAndCurrent)
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.SkipRestInDryRun,
+		n.files.CheckReadableAndCurrent)
 	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out of Ceph.
@@ -203,7 +213,8 @@ func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 	r.addSteps(n.restart.WaitBootScriptFetchStep())
 	waits := n.restart.WaitForBootSteps()
 	if !destroysOSDs {
-		waits[0].Help += " If its system disks are new, rebuild it with destroyOSDs: only an armed boot partitions them."
+		waits[0].Help += " If its system disks are new, rebuild it with destroyOSDs: only an armed boot " +
+			"partitions them."
 	}
 	r.addSteps(waits...)
 	s.addCephReturnSteps(&r)

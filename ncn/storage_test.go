@@ -29,7 +29,8 @@ func listOSDs(w *fakes.Cluster) []string {
 	return []string{m.ProbeSignature("/dev/sdg"), m.ProbeSignature("/dev/sdh")}
 }
 
-// A storage node gets a new system of either generation of images, and keeps its OSDs; it is never armed.
+// A storage node gets a new system of either generation of images, and keeps its OSDs; it is never
+// armed.
 func TestRebuildStorage(t *testing.T) {
 	for name, image := range map[string]ncn.Option{
 		"CSM 1.2": ncn.Image("ncn-images/ceph", "0.1.110"),
@@ -39,7 +40,8 @@ func TestRebuildStorage(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newThreeStorageCluster(t)
 				before := listOSDs(w)
-				state, err := w.Machine("ncn-s001").ReadFile("/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/osd.0/keyring")
+				state, err := w.Machine("ncn-s001").ReadFile(
+					"/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/osd.0/keyring")
 				require.NoError(t, err)
 				w.OnCall(nil, func(c fakes.Call) error {
 					if strings.Contains(c.Detail, "metal.no-wipe=0") {
@@ -52,7 +54,8 @@ func TestRebuildStorage(t *testing.T) {
 				require.Equal(t, 2, w.Machine("ncn-s001").Generation())
 				require.Equal(t, before, listOSDs(w))
 				require.Equal(t, "HEALTH_OK\n", cephHealth(w))
-				now, err := w.Machine("ncn-s001").ReadFile("/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/osd.0/keyring")
+				now, err := w.Machine("ncn-s001").ReadFile(
+					"/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/osd.0/keyring")
 				require.NoError(t, err)
 				require.Equal(t, state, now)
 				require.NotContains(t, getBSSEntry(t, w, w.Machine("ncn-s001").XName()).Params, "overlay.reset")
@@ -69,7 +72,8 @@ func TestVerbsOfAStorageNode(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.False(t, isArmed(t, w, "ncn-s002"))
-		require.ErrorContains(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage), "Ceph cannot do without")
+		require.ErrorContains(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage),
+			"Ceph cannot do without")
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
@@ -80,7 +84,8 @@ func TestVerbsOfAStorageNode(t *testing.T) {
 	})
 }
 
-// A restore does not replace the database of a monitor that runs: the monitor could not start again.
+// A restore does not replace the database of a monitor that runs: the monitor could not start
+// again.
 func TestRestoreIsRefusedWhileCephRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keyring = "/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/mon.ncn-s002/keyring"
@@ -122,7 +127,10 @@ func TestStorageRefusals(t *testing.T) {
 		"a first boot that makes a new cluster": {edit("ncn-s001", func(e *bss.Entry) error {
 			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/storage-ceph-cloudinit.sh"})
 		}), "storage-ceph-cloudinit.sh"},
-		"a site that erases OSDs": {edit(bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "yes") }), "wipe-ceph-osds"},
+		"a site that erases OSDs": {
+			edit(bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "yes") }),
+			"wipe-ceph-osds",
+		},
 		"an image of an unknown generation": {func(t *testing.T, w *fakes.Cluster) {
 			w.AddBootImage("other-images/ceph/1", "")
 			edit("ncn-s001", func(e *bss.Entry) error {
@@ -133,7 +141,10 @@ func TestStorageRefusals(t *testing.T) {
 			})(t, w)
 		}, `the generation of the image "other-images/ceph/1" is unknown`},
 		"an OSD disk as small as the system's": {func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { disks[2].Size = disks[0].Size; return disks })
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				disks[2].Size = disks[0].Size
+				return disks
+			})
 		}, "not larger"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -154,18 +165,21 @@ func TestStorageRefusals(t *testing.T) {
 		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Image("elsewhere/ceph", "1"))
 		require.ErrorContains(t, err, "not an image path")
 		turnOff(t, w, "ncn-s003")
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage), "host ncn-s003 (root=default) (2 osds) is down")
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage),
+			"host ncn-s003 (root=default) (2 osds) is down")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 	})
 }
 
-// After a wipe, the first boot installs a new system. Another reboot must not do so again: it would erase the restored files.
+// After a wipe, the first boot installs a new system. Another reboot must not do so again: it would
+// erase the restored files.
 func TestSecondRebootAfterAWipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s001")
 		require.NoError(t, ncn.Backup(t.Context(), h))
-		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("boot-images", "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee")))
+		require.NoError(t, ncn.SetBootParameters(t.Context(), h,
+			ncn.Image("boot-images", "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee")))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
@@ -191,7 +205,8 @@ func requireNoCall(t *testing.T, w *fakes.Cluster, name string) {
 	require.Zero(t, countCalls(w, fakes.Exec, name), name)
 }
 
-// I7: neither a wipe before nor ncn.AllowErase permits the boot of a storage node that would erase its OSDs.
+// I7: neither a wipe before nor ncn.AllowErase permits the boot of a storage node that would erase
+// its OSDs.
 func TestRebootOfAnArmedStorageNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
@@ -204,7 +219,8 @@ func TestRebootOfAnArmedStorageNode(t *testing.T) {
 	})
 }
 
-// One storage node is out at a time, also when two runs begin together, and for verbs that do not look at the other's run.
+// One storage node is out at a time, also when two runs begin together, and for verbs that do not
+// look at the other's run.
 func TestOneStorageNodeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
@@ -256,7 +272,8 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 	})
 }
 
-// Storage nodes are rebooted one after the other, although Ceph needs minutes to recover after each.
+// Storage nodes are rebooted one after the other, although Ceph needs minutes to recover after
+// each.
 func TestRebootStorageNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
@@ -272,7 +289,8 @@ func TestRebootStorageNodes(t *testing.T) {
 	})
 }
 
-// A wipe that is refused after Ceph was stopped starts it again; a retry does not erase behind its back.
+// A wipe that is refused after Ceph was stopped starts it again; a retry does not erase behind its
+// back.
 func TestRefusedWipeOfAStorageNode(t *testing.T) {
 	for name, verb := range map[string]verb{"wipe": ncn.Wipe, "rebuild": ncn.Rebuild} {
 		t.Run(name, func(t *testing.T) {
@@ -298,14 +316,16 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 				turnOff(t, w, "ncn-s003")
 				var run *lifecycle.StateError
 				require.ErrorAs(t, err, &run)
-				require.Error(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())))
+				require.Error(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()),
+					lifecycle.WithJournal(w.Journal())))
 				requireNoCall(t, w, "ncn.wipe-start")
 			})
 		})
 	}
 }
 
-// I1: another storage node fails while the run is stopped. Ceph keeps its quorum, because the resumed run does not stop the second monitor.
+// I1: another storage node fails while the run is stopped. Ceph keeps its quorum, because the
+// resumed run does not stop the second monitor.
 func TestStorageNodeFailsBeforeResume(t *testing.T) {
 	for _, after := range []string{"ceph-ready", "ceph-noout"} {
 		t.Run(after, func(t *testing.T) {
@@ -335,14 +355,16 @@ func newStorageQuorumCheck(t *testing.T, w *fakes.Cluster) func(fakes.Call) erro
 	}
 }
 
-// stopStorageRebuildAfter begins to rebuild ncn-s001, stops the run after a step, and returns the run.
+// stopStorageRebuildAfter begins to rebuild ncn-s001, stops the run after a step, and returns the
+// run.
 func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts ...ncn.Option) (run string) {
 	stop := make(chan struct{})
-	opts = append(opts, ncn.Storage, ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
-		if e.Type == lifecycle.EventResult && e.Step == step {
-			close(stop)
-		}
-	})))
+	opts = append(opts, ncn.Storage,
+		ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventResult && e.Step == step {
+				close(stop)
+			}
+		})))
 	var open *lifecycle.StateError
 	require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), opts...), &open)
 	require.Equal(t, lifecycle.StateOpen, open.State)
@@ -352,7 +374,9 @@ func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts .
 // A storage node that has a monitor and no OSDs gets its monitor back.
 func TestRebuildStorageWithoutOSDs(t *testing.T) {
 	for _, host := range []string{"ncn-s001", "ncn-s004"} { // the latter has no monitor either
-		for name, opts := range map[string][]ncn.Option{"keep": {ncn.Storage}, "destroy": {ncn.Storage, ncn.DestroyOSDs()}} {
+		for name, opts := range map[string][]ncn.Option{
+			"keep": {ncn.Storage}, "destroy": {ncn.Storage, ncn.DestroyOSDs()},
+		} {
 			t.Run(host+" "+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w := newFourStorageCluster(t)
@@ -397,7 +421,8 @@ func TestImageMustFitTheWipe(t *testing.T) {
 		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s001")
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
-		require.ErrorContains(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)), "partition tables")
+		require.ErrorContains(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)),
+			"partition tables")
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
 			return bss.SetImage(e, lifecycle.Storage, later)
 		}))
@@ -419,7 +444,8 @@ func TestImageMustFitTheWipe(t *testing.T) {
 	})
 }
 
-// The first boot after a wipe must not make a new Ceph cluster, also when the boot parameters change after the wipe.
+// The first boot after a wipe must not make a new Ceph cluster, also when the boot parameters
+// change after the wipe.
 func TestFirstBootKeepsTheCluster(t *testing.T) {
 	const script = "storage-ceph-cloudinit.sh"
 	spoil := func(t *testing.T, w *fakes.Cluster) {
@@ -440,7 +466,8 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 			require.ErrorContains(t, w.Site().Resume(t.Context(), run), script)
 		},
 		"the rebuild's own global data": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.GlobalData(map[string]any{"wipe-ceph-osds": "yes"})), "wipe-ceph-osds")
+			require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Storage,
+				ncn.GlobalData(map[string]any{"wipe-ceph-osds": "yes"})), "wipe-ceph-osds")
 			requireNoCall(t, w, "ncn.wipe-start")
 		},
 	} {
@@ -458,8 +485,10 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 func TestImageOfAnotherRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2, Storage: 3})
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/k8s", "0.1.110")), "is not for a")
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/ceph", "0.1.110")), "is not for a")
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage,
+			ncn.Image("ncn-images/k8s", "0.1.110")), "is not for a")
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker,
+			ncn.Image("ncn-images/ceph", "0.1.110")), "is not for a")
 		requireNoCall(t, w, "ncn.wipe-start")
 	})
 }

@@ -21,7 +21,8 @@ func TestStorageNodeGetsItsServicesBack(t *testing.T) {
 	withAllRoles(t, "nodes boot after all are rebuilt", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.RegisterSecret("kubernetes-admin")
 		for _, node := range []string{"ncn-s001", "ncn-s002", "ncn-s003", "ncn-s004"} {
-			require.NoError(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Storage, ncn.Image("boot-images", unnamedImage)))
+			require.NoError(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Storage,
+				ncn.Image("boot-images", unnamedImage)))
 			requireServices(t, w.Machine(node))
 		}
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-w001"), ncn.Worker))

@@ -7,10 +7,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Timeouts limit the waits of a site. Values of 0 or less select the default. A limit in a [Spec] overrides the site's limit. A resumed run has the limits of the site that resumes it.
+// Timeouts limit the waits of a site. Values of 0 or less select the default. A limit in a [Spec]
+// overrides the site's limit. A resumed run has the limits of the site that resumes it.
 type Timeouts struct {
-	// Boot limits each wait for a node that boots: until it has fetched its boot script, is up, and is
-	// back. Default: 30 minutes.
+	// Boot limits each wait for a node that boots: until it has fetched its boot script, is up, and
+	// is back. Default: 30 minutes.
 	Boot time.Duration
 	// Drain limits the eviction of a node's pods. Default: 15 minutes.
 	Drain time.Duration

@@ -9,7 +9,8 @@ import (
 // CephTolerance returns 1 if Ceph can do without any one further storage node, and else 0.
 // CephTolerance changes nothing, and runs one command for each storage node.
 //
-// Errors: NotFound (the site has no storage node), Invalid, and those of the inventory and the nodes.
+// Errors: NotFound (the site has no storage node), Invalid, and those of the inventory and the
+// nodes.
 func CephTolerance(ctx context.Context, site *Site) (int, error) {
 	const op = "ncn.CephTolerance"
 	if err := site.requireTransports(viaInventory, viaExec); err != nil {

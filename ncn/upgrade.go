@@ -25,9 +25,9 @@ const (
 //   - ncn-m001, then [PostKubernetes].
 //
 // Nodes of one role keep the order of hosts. [Image] names the image of masters and workers,
-// [WorkerImage] another one for workers, and [StorageImage] that of storage nodes. Default: the image
-// that each node is set to boot. A node that this package has installed with its image, and that has
-// no [Problem], is only validated.
+// [WorkerImage] another one for workers, and [StorageImage] that of storage nodes. Default: the
+// image that each node is set to boot. A node that this package has installed with its image, and
+// that has no [Problem], is only validated.
 //
 // A post-upgrade waits while a node of its class is held or out. If a node of its class still runs
 // another image at that time, or does not answer, the post-upgrade is left out: the other hosts go
@@ -35,15 +35,16 @@ const (
 // nodes has no post-upgrade while others run another image; the upgrade of the last node has it.
 // The images of masters and workers count as one if their names in IMS show the same base image.
 //
-// Upgrade is a rollout of images with checked prerequisites ([CheckPrerequisites]), and not CSM's release
-// upgrade: it upgrades no charts, no Ceph, and no minor version of Kubernetes beyond the image's.
+// Upgrade is a rollout of images with checked prerequisites ([CheckPrerequisites]), and not CSM's
+// release upgrade: it upgrades no charts, no Ceph, and no minor version of Kubernetes beyond the
+// image's.
 //
 // Upgrade takes one node at a time. To take several workers at once, submit a [Spec] with OpUpgrade
 // and a Policy: see [Kind]. Called again after an interruption, Upgrade continues the open job.
 //
 // Errors: Invalid (no host, one image of two, an unused image), NotFound, Precondition with a
-// [SelfTargetError] (this program runs on the last host, and the job stays open), Conflict (another job
-// claims a host), Unavailable, and those of [Rebuild].
+// [SelfTargetError] (this program runs on the last host, and the job stays open), Conflict (another
+// job claims a host), Unavailable, and those of [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
 	if err := site.requireTransports(viaInventory); err != nil {
 		return wrapRefusal(err, "ncn.Upgrade", "")
@@ -51,7 +52,8 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 	o := newOptions(opts)
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpUpgrade, hosts, cmp.Or(o.spec.Role, AnyRole)
 	if asked := lifecycle.NewConfig(o.run...).Journal; asked != lifecycle.NewConfig().Journal {
-		return wrapRefusal(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"), "ncn.Upgrade", "")
+		return wrapRefusal(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"),
+			"ncn.Upgrade", "")
 	}
 	jobs := job.New(site.Journal, newJobKind(site, options{hooks: o.hooks}))
 	jobs.PollInterval = site.PollInterval
@@ -65,7 +67,8 @@ const (
 	workerGroup  = "workers"
 )
 
-// policyWithUpgradeOrder adds the order of an upgrade to the caller's policy. The caller's concurrency limit applies to the workers.
+// policyWithUpgradeOrder adds the order of an upgrade to the caller's policy. The caller's
+// concurrency limit applies to the workers.
 func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
 	p.Serial, p.MaxPerGroup, p.MaxByGroup = true, 1, map[string]int{workerGroup: max(1, p.MaxConcurrent)}
 	p.After = map[string][]string{PostStorage: {storageGroup}, PostKubernetes: {masterGroup, workerGroup, m001}}
@@ -103,7 +106,8 @@ func orderUpgradeHosts(ctx context.Context, site *Site, spec Spec, nodes []lifec
 		groups[m001], groups[PostKubernetes]), nil
 }
 
-// checkImagesCoverRoles refuses an upgrade that has images for only some of its nodes, or an unused image.
+// checkImagesCoverRoles refuses an upgrade that has images for only some of its nodes, or an unused
+// image.
 func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	has := map[lifecycle.Role]bool{}
 	for _, n := range nodes {
@@ -115,7 +119,8 @@ func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	case usesImage && s.Image == nil:
 		return lifecycle.Invalid.Errorf("masters or workers would keep their image: give an image for them too (image)")
 	case has[lifecycle.Storage] && s.StorageImage == nil:
-		return lifecycle.Invalid.Errorf("storage nodes would keep their image: give an image for them too (storageImage)")
+		return lifecycle.Invalid.Errorf(
+			"storage nodes would keep their image: give an image for them too (storageImage)")
 	case !usesImage && s.Image != nil:
 		return lifecycle.Invalid.Errorf("no node gets the image of masters and workers: leave it out (image)")
 	case !has[lifecycle.Worker] && s.WorkerImage != nil:
@@ -147,7 +152,8 @@ func isSameImageClass(a, b lifecycle.Role) bool {
 	return (a == lifecycle.Storage) == (b == lifecycle.Storage)
 }
 
-// leavesClassOnOneImage reports whether all nodes of the role's class may run one image after the upgrade.
+// leavesClassOnOneImage reports whether all nodes of the role's class may run one image after the
+// upgrade.
 func leavesClassOnOneImage(ctx context.Context, site *Site, spec Spec, role lifecycle.Role) (bool, error) {
 	all, err := site.Inventory.Nodes(ctx)
 	if err != nil {
@@ -176,7 +182,8 @@ func leavesClassOnOneImage(ctx context.Context, site *Site, spec Spec, role life
 		}
 		images[roleImage{n.Role, image}] = nil
 	}
-	// If the caller gave two images on purpose, keep the post-upgrade, so that its run reports the mismatch.
+	// If the caller gave two images on purpose, keep the post-upgrade, so that its run reports the
+	// mismatch.
 	if !upgraded || isWhole && spec.WorkerImage != nil {
 		return upgraded, nil
 	}

@@ -24,11 +24,14 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-var nineNodes = []string{"ncn-m001", "ncn-m002", "ncn-m003", "ncn-w001", "ncn-w002", "ncn-w003", "ncn-s001", "ncn-s002", "ncn-s003"}
+var nineNodes = []string{
+	"ncn-m001", "ncn-m002", "ncn-m003", "ncn-w001", "ncn-w002", "ncn-w003", "ncn-s001", "ncn-s002", "ncn-s003",
+}
 
 func upgradeSpec(hosts ...string) ncn.Spec {
 	spec := ncn.Spec{
-		Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+		Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole,
+		Image:        &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
 		StorageImage: &bss.Image{Path: "ncn-images/ceph", Version: "0.1.113"},
 	}
 	if !slices.ContainsFunc(hosts, func(host string) bool { return roleByName(host) == ncn.Storage }) {
@@ -64,10 +67,12 @@ func requireUpgraded(t *testing.T, w *fakes.Cluster) {
 	require.Len(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
 }
 
-// A post-upgrade waits for a node that is held or cordoned, and is left out when a node was skipped.
-// The job is then not done, until that node is upgraded and the job is continued.
+// A post-upgrade waits for a node that is held or cordoned, and is left out when a node was
+// skipped. The job is then not done, until that node is upgraded and the job is continued.
 func TestUpgradeWithANodeSetAside(t *testing.T) {
-	for _, c := range []struct{ host, how string }{{"ncn-w002", "hold"}, {"ncn-s002", "hold"}, {"ncn-w002", "cordon"}, {"ncn-w002", "skip"}} {
+	for _, c := range []struct{ host, how string }{
+		{"ncn-w002", "hold"}, {"ncn-s002", "hold"}, {"ncn-w002", "cordon"}, {"ncn-w002", "skip"},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 			jobs, spec := newJobService(w.Site()), upgradeSpec(nineNodes...)
@@ -104,7 +109,9 @@ func TestUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		s001 := w.Machine("ncn-s001").XName() // BSS still has what the installation of the cluster needed
-		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "yes") }))
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error {
+			return bss.SetMetaData(e, "wipe-ceph-osds", "yes")
+		}))
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
 			return bss.SetUserData(e, "runcmd", []any{"true", "/srv/cray/scripts/common/storage-ceph-cloudinit.sh"})
 		}))
@@ -134,7 +141,8 @@ func TestUpgrade(t *testing.T) {
 	})
 }
 
-// I6: while a post-upgrade changes a node, no other run can take that node out. The post-upgrade waits for a run that has the node.
+// I6: while a post-upgrade changes a node, no other run can take that node out. The post-upgrade
+// waits for a run that has the node.
 func TestPostUpgradeLocksItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3})
@@ -188,9 +196,17 @@ func TestUpgradeRefused(t *testing.T) {
 		"unknown host":          {[]string{"ncn-w009"}, newImages, lifecycle.NotFound, "ncn-w009"},
 		"storage without image": {[]string{"ncn-m002", "ncn-s001"}, newImages[:1], lifecycle.Invalid, "(storageImage)"},
 		"masters without image": {[]string{"ncn-m002", "ncn-s001"}, newImages[1:], lifecycle.Invalid, "(image)"},
-		"image without version": {[]string{"ncn-m002"}, []ncn.Option{ncn.Image("ncn-images/k8s", "")}, lifecycle.Invalid, "version"},
-		"another role":          {[]string{"ncn-m002"}, []ncn.Option{ncn.Worker}, lifecycle.Precondition, "ncn-m002: the node has the role master"},
-		"OSDs of a master":      {[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.DestroyOSDs()}, newImages...), lifecycle.Invalid, "only the rebuild of a storage node"},
+		"image without version": {
+			[]string{"ncn-m002"}, []ncn.Option{ncn.Image("ncn-images/k8s", "")}, lifecycle.Invalid, "version",
+		},
+		"another role": {
+			[]string{"ncn-m002"}, []ncn.Option{ncn.Worker}, lifecycle.Precondition,
+			"ncn-m002: the node has the role master",
+		},
+		"OSDs of a master": {
+			[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.DestroyOSDs()}, newImages...), lifecycle.Invalid,
+			"only the rebuild of a storage node",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := ncn.Upgrade(context.Background(), w.Site(), c.hosts, c.opts...)
@@ -207,7 +223,8 @@ func TestUpgradeRefused(t *testing.T) {
 	require.ErrorIs(t, spec.Check(), lifecycle.Invalid, "an upgrade has its own groups")
 }
 
-// The forecast tells the versions, how many masters and storage nodes may fail, and which nodes would be refused.
+// The forecast tells the versions, how many masters and storage nodes may fail, and which nodes
+// would be refused.
 func TestPreflight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
@@ -218,15 +235,18 @@ func TestPreflight(t *testing.T) {
 		require.Len(t, f.Nodes, 9)
 		storage, master := f.Nodes[0], f.Nodes[3]
 		require.Equal(t, ncn.NodeForecast{
-			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(), RunningImage: bootedImage(t, w, "ncn-s001"),
-			NextImage: "ncn-images/ceph/0.1.113", ErasesAtBoot: storage.ErasesAtBoot, KeptDisks: storage.KeptDisks,
+			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(),
+			RunningImage: bootedImage(t, w, "ncn-s001"),
+			NextImage:    "ncn-images/ceph/0.1.113", ErasesAtBoot: storage.ErasesAtBoot, KeptDisks: storage.KeptDisks,
 		}, storage)
 		require.Len(t, storage.ErasesAtBoot, 2)
 		require.NotEmpty(t, storage.KeptDisks)
 		require.Equal(t, ncn.NodeForecast{
-			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.32.9", APIServer: "v1.32.9",
-			RunningImage: bootedImage(t, w, "ncn-m002"), NextImage: "ncn-images/k8s/0.1.110", Erases: master.Erases, ErasesAtBoot: master.ErasesAtBoot,
-			Drains: true,
+			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.32.9",
+			APIServer:    "v1.32.9",
+			RunningImage: bootedImage(t, w, "ncn-m002"), NextImage: "ncn-images/k8s/0.1.110", Erases: master.Erases,
+			ErasesAtBoot: master.ErasesAtBoot,
+			Drains:       true,
 		}, master)
 		require.Len(t, master.Erases, 1)
 		require.Len(t, master.ErasesAtBoot, 2)
@@ -291,12 +311,16 @@ func upgradeKilledAt(t *testing.T, at int) (k *crashInjector, end string) {
 	return k, end
 }
 
-// Steps of the caller's own stand in the rebuild of every node that has their place; a place that no node has is refused at once.
+// Steps of the caller's own stand in the rebuild of every node that has their place; a place that
+// no node has is refused at once.
 func TestUpgradeWithSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 2, Storage: 3})
 		var done []string
-		own := []ncn.Option{ncn.Before("drain", newRecordingHook(&done, "own")), ncn.After("ceph-return", newRecordingHook(&done, "ceph"))}
+		own := []ncn.Option{
+			ncn.Before("drain", newRecordingHook(&done, "own")),
+			ncn.After("ceph-return", newRecordingHook(&done, "ceph")),
+		}
 		hosts := []string{"ncn-w001", "ncn-s001"}
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts, append(own, newImages...)...))
 		require.Equal(t, []string{"ceph ncn-s001", "own ncn-w001"}, done)

@@ -10,7 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// isNodeWorkDone reports whether the job's work on a node is already done, by this job or by other means. earlier lists the job's failed runs on the node. The plan of such a node only verifies its health, so that an upgraded node is not erased again because it is briefly not ready.
+// isNodeWorkDone reports whether the job's work on a node is already done, by this job or by other
+// means. earlier lists the job's failed runs on the node. The plan of such a node only verifies its
+// health, so that an upgraded node is not erased again because it is briefly not ready.
 func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier []string) (bool, error) {
 	op := b.spec.Op
 	if op != OpUpgrade && (len(earlier) == 0 || !op.isOneOf(OpRebuild, OpReboot)) {
@@ -28,11 +30,13 @@ func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier []string
 	if wanted != nil && boot.ImageFromCmdline(now.CmdLine) != boot.ImagePathFromURL(wanted.MetalServerURL("")) {
 		return false, nil
 	}
-	if op != OpReboot && now.Mark.Image != boot.ImageFromCmdline(now.CmdLine) { // the node may run a new kernel on the old system
+	// the node may run a new kernel on the old system
+	if op != OpReboot && now.Mark.Image != boot.ImageFromCmdline(now.CmdLine) {
 		return false, nil
 	}
 	if op != OpUpgrade {
-		// The node already had the right image, so only a new installation or a new boot proves that the work is done.
+		// The node already had the right image, so only a new installation or a new boot proves
+		// that the work is done.
 		first, err := b.site.loadRunFacts(ctx, earlier[0])
 		was, is := first.Installed, now.Installed
 		if op == OpReboot {
@@ -53,7 +57,8 @@ func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier []string
 			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
 		}
 	}
-	return len(state.Problems) == 0 && (op == OpReboot || state.RunningImage != "" && state.RunningImage == state.NextImage), nil
+	return len(state.Problems) == 0 &&
+		(op == OpReboot || state.RunningImage != "" && state.RunningImage == state.NextImage), nil
 }
 
 // loadRunFacts returns the facts of a run in Site.Journal, and zero facts if there is no such run.
@@ -71,11 +76,14 @@ func (s *Site) loadRunFacts(ctx context.Context, run string) (f Facts, err error
 	return f, err
 }
 
-// verifyOnlyProcedure verifies a node on which the job's work is done. The procedure also applies the
-// parts of the spec that need no new system.
+// verifyOnlyProcedure verifies a node on which the job's work is done. The procedure also applies
+// the parts of the spec that need no new system.
 func (p *planner) verifyOnlyProcedure() procedure {
-	proc := procedure{needs: p.site.transportsNeededByGates(p.facts.Node.Role), reads: []step.Check{p.reader.readDocsPackage}}
-	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may have ended before CFS configured the node
+	proc := procedure{
+		needs: p.site.transportsNeededByGates(p.facts.Node.Role), reads: []step.Check{p.reader.readDocsPackage},
+	}
+	// the failed run may have ended before CFS configured the node
+	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Storage {
 		proc.optional = []string{viaCFS}
 	}
 	if p.spec.Op == OpRebuild {

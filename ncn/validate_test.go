@@ -73,7 +73,8 @@ func TestValidateWaitsForATest(t *testing.T) {
 				require.Equal(t, 10*time.Minute+30*time.Second, time.Since(start), "asked every 30 s")
 				require.True(t, report.Passed())
 				require.NotEmpty(t, seen)
-				require.Contains(t, strings.Join(seen, "\n"), title+": Command: "+title+": exit-status: Expected 1 to equal 0")
+				require.Contains(t, strings.Join(seen, "\n"),
+					title+": Command: "+title+": exit-status: Expected 1 to equal 0")
 				asked := map[string]int{}
 				for _, s := range report.Suites {
 					asked[s.Name] = s.Requests
@@ -90,7 +91,8 @@ func TestValidateWaitsForATest(t *testing.T) {
 	}
 }
 
-// A test that goes on failing ends the validation when its window does, in an error that says which, and has the report.
+// A test that goes on failing ends the validation when its window does, in an error that says
+// which, and has the report.
 func TestValidateGivesUp(t *testing.T) {
 	for name, c := range map[string]struct {
 		opts []ncn.Option
@@ -107,12 +109,14 @@ func TestValidateGivesUp(t *testing.T) {
 				w.FailGossTest("ncn-w001", "clock-skew") // one of both suites
 				start := time.Now()
 				var told *ncn.Report
-				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), append(c.opts, ncn.WithReport(func(r *ncn.Report) { told = r }))...)
+				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
+					append(c.opts, ncn.WithReport(func(r *ncn.Report) { told = r }))...)
 				require.Equal(t, c.took, time.Since(start))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 				require.ErrorContains(t, err, "3 of 11 tests failed")
-				require.ErrorContains(t, err, "ncn-upgrade-tests-worker: clock-skew: Command: clock-skew: exit-status: Expected 1 to equal 0")
+				require.ErrorContains(t, err,
+					"ncn-upgrade-tests-worker: clock-skew: Command: clock-skew: exit-status: Expected 1 to equal 0")
 				var v *ncn.ValidationError
 				require.ErrorAs(t, err, &v)
 				require.Equal(t, c.took, v.RetriedFor)
@@ -123,14 +127,17 @@ func TestValidateGivesUp(t *testing.T) {
 				for _, test := range report.Failed() {
 					titles = append(titles, test.Title)
 				}
-				require.Equal(t, []string{"ncn-healthcheck-worker: clock-skew", "ncn-healthcheck-worker: disk-space", "ncn-upgrade-tests-worker: clock-skew"}, titles)
+				require.Equal(t, []string{
+					"ncn-healthcheck-worker: clock-skew", "ncn-healthcheck-worker: disk-space",
+					"ncn-upgrade-tests-worker: clock-skew",
+				}, titles)
 			})
 		})
 	}
 }
 
-// An answer from before the question does not count, whether its tests passed or failed: `goss serve --cache 0s` keeps its
-// answers for ever (facts/testbed, section 7).
+// An answer from before the question does not count, whether its tests passed or failed: `goss
+// serve --cache 0s` keeps its answers for ever (facts/testbed, section 7).
 func TestValidateNoticesCachedAnswers(t *testing.T) {
 	const suite = "ncn-healthcheck-worker"
 	for name, prepare := range map[string]func(*testing.T, *fakes.Cluster){
@@ -184,14 +191,16 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 			time.Sleep(time.Second)
 			w.ServeStale(fakes.GossRead.On("ncn-w001"))
 			began := time.Now()
-			_, err = validateWithReport(t.Context(), w.Site().Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Once: true}))
+			_, err = validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
+				ncn.WithValidation(ncn.ValidateArgs{Once: true}))
 			require.NoError(t, err, "goss keeps its answers for 5 s")
 			require.LessOrEqual(t, time.Since(began), 6*time.Second)
 		})
 	})
 }
 
-// A node's clock that was ahead is set back while the node is validated. What its tests say from then on is not old.
+// A node's clock that was ahead is set back while the node is validated. What its tests say from
+// then on is not old.
 func TestValidateWhileTheClockIsSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -223,12 +232,18 @@ func (c clockAheadChecks) Check(ctx context.Context, node lifecycle.Node, suite 
 // A validation retries while services are starting, and after lost answers.
 func TestValidateRecoversFromFaults(t *testing.T) {
 	for name, arm := range map[string]func(*fakes.Cluster){
-		"the servers are not up yet": func(w *fakes.Cluster) { w.Fail(fakes.GossRead.On("ncn-w001").Times(5), lifecycle.Unavailable) },
-		"a server hangs":             func(w *fakes.Cluster) { w.Hang(fakes.GossRead.On("ncn-w001")) },
-		"the connection is cut":      func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.validate")) },
-		"the node is not reached":    func(w *fakes.Cluster) { w.Fail(fakes.Exec.Command("ncn.validate").Times(3), lifecycle.Unavailable) },
-		"the session hangs":          func(w *fakes.Cluster) { w.Hang(fakes.Exec.Command("ncn.validate")) },
-		"a suite takes its time":     func(w *fakes.Cluster) { w.Slow(fakes.Exec.Command("ncn.validate"), 10*time.Minute) },
+		"the servers are not up yet": func(w *fakes.Cluster) {
+			w.Fail(fakes.GossRead.On("ncn-w001").Times(5), lifecycle.Unavailable)
+		},
+		"a server hangs":        func(w *fakes.Cluster) { w.Hang(fakes.GossRead.On("ncn-w001")) },
+		"the connection is cut": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.validate")) },
+		"the node is not reached": func(w *fakes.Cluster) {
+			w.Fail(fakes.Exec.Command("ncn.validate").Times(3), lifecycle.Unavailable)
+		},
+		"the session hangs": func(w *fakes.Cluster) { w.Hang(fakes.Exec.Command("ncn.validate")) },
+		"a suite takes its time": func(w *fakes.Cluster) {
+			w.Slow(fakes.Exec.Command("ncn.validate"), 10*time.Minute)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -261,10 +276,13 @@ type lateSuiteRunner struct {
 	until time.Time
 }
 
-func (n lateSuiteRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (n lateSuiteRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if time.Now().Before(n.until) {
-		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w", &lifecycle.ExitError{Command: cmd.Name, Status: 69,
-			Stderr: "/opt/cray/tests/install/ncn/suites/ncn-upgrade-tests-worker.yaml is not there\n"})
+		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w",
+			&lifecycle.ExitError{Command: cmd.Name, Status: 69,
+				Stderr: "/opt/cray/tests/install/ncn/suites/ncn-upgrade-tests-worker.yaml is not there\n"})
 	}
 	return n.Runner.Run(ctx, node, cmd)
 }
@@ -279,26 +297,66 @@ func TestValidateErrors(t *testing.T) {
 		kind lifecycle.Kind
 		says string
 	}{
-		"a suite that is not served": {nil, []ncn.Option{named("ncn-healthcheck-master")}, lifecycle.NotFound, "serves no suite"},
-		"a name with a path":         {nil, []ncn.Option{named("../../etc")}, lifecycle.Invalid, "is not the name of a suite"},
-		"an option for a name":       {nil, []ncn.Option{named("-g")}, lifecycle.Invalid, "is not the name of a suite"},
-		"an empty name":              {nil, []ncn.Option{named("")}, lifecycle.Invalid, "is not the name of a suite"},
-		"a name twice":               {nil, []ncn.Option{named("ncn-smoke-tests", "ncn-smoke-tests")}, lifecycle.Invalid, "named twice"},
-		"a time before now":          {nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: -1})}, lifecycle.Invalid, "positive"},
-		"once, for a minute":         {nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: 60, Once: true})}, lifecycle.Invalid, "or once"},
-		"no transport":               {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks, s.Exec = nil, nil }, nil, lifecycle.Invalid, "Site.Checks and Site.Exec are nil"},
-		"no transport to a suite":    {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = nil }, []ncn.Option{named("ncn-smoke-tests")}, lifecycle.Invalid, "Site.Checks is nil"},
-		"no way to an upgrade suite": {func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, []ncn.Option{named("ncn-upgrade-tests-worker")}, lifecycle.Invalid, "Site.Exec is nil"},
-		"another host key":           {func(w *fakes.Cluster, _ *ncn.Site) { w.Fail(fakes.Exec.Command("ncn.validate"), lifecycle.Denied) }, nil, lifecycle.Denied, "host key"},
-		"a server that lies":         {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedOutputChecks("hello") }, nil, lifecycle.Internal, "not the answer of goss"},
+		"a suite that is not served": {
+			nil, []ncn.Option{named("ncn-healthcheck-master")}, lifecycle.NotFound, "serves no suite",
+		},
+		"a name with a path": {
+			nil, []ncn.Option{named("../../etc")}, lifecycle.Invalid, "is not the name of a suite",
+		},
+		"an option for a name": {nil, []ncn.Option{named("-g")}, lifecycle.Invalid, "is not the name of a suite"},
+		"an empty name":        {nil, []ncn.Option{named("")}, lifecycle.Invalid, "is not the name of a suite"},
+		"a name twice": {
+			nil, []ncn.Option{named("ncn-smoke-tests", "ncn-smoke-tests")}, lifecycle.Invalid, "named twice",
+		},
+		"a time before now": {
+			nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: -1})}, lifecycle.Invalid, "positive",
+		},
+		"once, for a minute": {
+			nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: 60, Once: true})},
+			lifecycle.Invalid, "or once",
+		},
+		"no transport": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks, s.Exec = nil, nil }, nil, lifecycle.Invalid,
+			"Site.Checks and Site.Exec are nil",
+		},
+		"no transport to a suite": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = nil }, []ncn.Option{named("ncn-smoke-tests")},
+			lifecycle.Invalid, "Site.Checks is nil",
+		},
+		"no way to an upgrade suite": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, []ncn.Option{named("ncn-upgrade-tests-worker")},
+			lifecycle.Invalid, "Site.Exec is nil",
+		},
+		"another host key": {
+			func(w *fakes.Cluster, _ *ncn.Site) {
+				w.Fail(fakes.Exec.Command("ncn.validate"), lifecycle.Denied)
+			}, nil, lifecycle.Denied, "host key",
+		},
+		"a server that lies": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedOutputChecks("hello") }, nil, lifecycle.Internal,
+			"not the answer of goss",
+		},
 		"a suite without tests": {func(_ *fakes.Cluster, s *ncn.Site) {
 			s.Checks = fixedOutputChecks(`{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
 		}, nil, lifecycle.Internal, "none of the suite's 0 tests"},
-		"a source of checks that tells of no test": {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedResultChecks{} }, nil, lifecycle.Internal, "none of the suite's 0 tests"},
-		"a source of checks that ran none": {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedResultChecks{{Title: "a", Skipped: true}} }, nil, lifecycle.Internal,
+		"a source of checks that tells of no test": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedResultChecks{} }, nil, lifecycle.Internal,
+			"none of the suite's 0 tests",
+		},
+		"a source of checks that ran none": {func(_ *fakes.Cluster, s *ncn.Site) {
+			s.Checks = fixedResultChecks{{Title: "a", Skipped: true}}
+		}, nil, lifecycle.Internal,
 			"none of the suite's 1 tests"},
-		"the vault is closed for good": {func(_ *fakes.Cluster, s *ncn.Site) { s.Credentials = fakeCredentials{err: lifecycle.Denied} }, nil, lifecycle.Denied, "denied"},
-		"a password of two lines":      {func(_ *fakes.Cluster, s *ncn.Site) { s.Credentials = fakeCredentials{password: "a\nb"} }, nil, lifecycle.Invalid, "newline"},
+		"the vault is closed for good": {
+			func(_ *fakes.Cluster, s *ncn.Site) {
+				s.Credentials = fakeCredentials{err: lifecycle.Denied}
+			}, nil, lifecycle.Denied, "denied",
+		},
+		"a password of two lines": {
+			func(_ *fakes.Cluster, s *ncn.Site) {
+				s.Credentials = fakeCredentials{password: "a\nb"}
+			}, nil, lifecycle.Invalid, "newline",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -321,7 +379,8 @@ func TestValidateErrors(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		report, err := validateWithReport(ctx, w.Site().Host(node))
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "the caller's end is not the node's fault: %v", err)
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err),
+			"the caller's end is not the node's fault: %v", err)
 		require.NotErrorAs(t, err, new(*ncn.ValidationError))
 		require.Len(t, report.Failed(), 1)
 	})
@@ -387,14 +446,17 @@ type recordingRunner struct {
 	fails bool
 }
 
-func (l recordingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (l recordingRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if cmd.Name != "ncn.validate" {
 		return l.Runner.Run(ctx, node, cmd)
 	}
 	fmt.Fprintln(l.heard, cmd.Name, cmd.Script, cmd.Args)
 	switch {
 	case l.fails:
-		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w", &lifecycle.ExitError{Command: cmd.Name, Status: 2, Stderr: l.says})
+		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w",
+			&lifecycle.ExitError{Command: cmd.Name, Status: 2, Stderr: l.says})
 	case l.says != "":
 		return lifecycle.Result{Stdout: []byte(l.says), Stderr: []byte(l.says)}, nil
 	}
@@ -403,7 +465,8 @@ func (l recordingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifec
 	return l.Runner.Run(ctx, node, cmd)
 }
 
-// The password of the switches reaches the test that wants it, and nothing else: no argument, no report, no error (I13).
+// The password of the switches reaches the test that wants it, and nothing else: no argument, no
+// report, no error (I13).
 func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 	const password = `can"ary pass`
 	synctest.Test(t, func(t *testing.T) {
@@ -426,7 +489,10 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 
 		quoted, _ := json.Marshal("login with " + password + " failed")
 		for _, l := range []recordingRunner{
-			{says: fmt.Sprintf(`{"results":[{"successful":false,"result":1,"title":%[1]s,"resource-id":%[1]s,"summary-line":%[1]s}],"summary":{"test-count":1,"failed-count":1}}`, quoted)},
+			{
+				says: fmt.Sprintf(
+					`{"results":[{"successful":false,"result":1,"title":%[1]s,"resource-id":%[1]s,"summary-line":%[1]s}],"summary":{"test-count":1,"failed-count":1}}`, quoted),
+			},
 			{says: "panic: " + password},
 			{says: "panic: " + password, fails: true},
 		} {
@@ -449,25 +515,35 @@ func TestPasswordQuotedByGoss(t *testing.T) {
 			w.RegisterSecret(password)
 			site := w.Site()
 			site.Credentials = fakeCredentials{password: password}
-			line, _ := json.Marshal(fmt.Sprintf("Command: bgp: stdout: patterns not found: [%q]", "login with "+password+" failed"))
+			line, _ := json.Marshal(fmt.Sprintf("Command: bgp: stdout: patterns not found: [%q]",
+				"login with "+password+" failed"))
 			site.Exec = recordingRunner{Runner: w.Exec(), heard: &strings.Builder{}, says: fmt.Sprintf(
-				`{"results":[{"successful":false,"result":1,"title":"t","resource-id":"r","summary-line":%s}],"summary":{"test-count":1,"failed-count":1}}`, line)}
-			_, err := validateWithReport(t.Context(), site.Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}))
+				`{"results":[{"successful":false,"result":1,"title":"t","resource-id":"r","summary-line":%s}],"summary":{"test-count":1,"failed-count":1}}`,
+				line,
+			)}
+			_, err := validateWithReport(t.Context(), site.Host("ncn-w001"),
+				ncn.WithValidation(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}))
 			require.ErrorContains(t, err, "login with [redacted] failed")
 		})
 	}
 }
 
-// A rebuild ends with a validation where the site has health checks, or when it is asked for one; else it is as it was.
+// A rebuild ends with a validation where the site has health checks, or when it is asked for one;
+// else it is as it was.
 func TestRebuildValidates(t *testing.T) {
 	for name, c := range map[string]struct {
 		checks bool
 		opts   []ncn.Option
 		want   string // of the last step's summary
 	}{
-		"with checks":            {true, nil, "run the tests of ncn-w001 until they pass: ncn-healthcheck-worker, ncn-upgrade-tests-worker"},
-		"without":                {false, nil, "wait until the key pods of ncn-w001 have started"},
-		"without, but asked for": {false, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{})}, "run the tests of ncn-w001 until they pass: ncn-upgrade-tests-worker"},
+		"with checks": {
+			true, nil, "run the tests of ncn-w001 until they pass: ncn-healthcheck-worker, ncn-upgrade-tests-worker",
+		},
+		"without": {false, nil, "wait until the key pods of ncn-w001 have started"},
+		"without, but asked for": {
+			false, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{})},
+			"run the tests of ncn-w001 until they pass: ncn-upgrade-tests-worker",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -494,7 +570,8 @@ func TestRebuildValidates(t *testing.T) {
 	}
 }
 
-// A rebuild whose node fails its tests is not done, and says why; the node is in service and disarmed.
+// A rebuild whose node fails its tests is not done, and says why; the node is in service and
+// disarmed.
 func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -509,7 +586,8 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	})
 }
 
-// A rebuild that is canceled while its node fails its tests ends within minutes, and not after the hour in which tests are repeated.
+// A rebuild that is canceled while its node fails its tests ends within minutes, and not after the
+// hour in which tests are repeated.
 func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -518,7 +596,8 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.GossRead && asked.IsZero() {
 				asked = time.Now()
-				return w.Journal().Signal(t.Context(), c.By.Run, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: asked})
+				return w.Journal().Signal(t.Context(), c.By.Run,
+					lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: asked})
 			}
 			return nil
 		}, nil)
@@ -530,7 +609,8 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 
 // validateWithReport validates a node, and returns the report even after an error.
 func validateWithReport(ctx context.Context, h ncn.Host, opts ...ncn.Option) (report *ncn.Report, err error) {
-	err = ncn.Validate(ctx, h, append(opts[:len(opts):len(opts)], ncn.WithReport(func(r *ncn.Report) { report = r }))...)
+	err = ncn.Validate(ctx, h,
+		append(opts[:len(opts):len(opts)], ncn.WithReport(func(r *ncn.Report) { report = r }))...)
 	return report, err
 }
 

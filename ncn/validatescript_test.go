@@ -15,15 +15,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The script of the upgrade suites under this machine's own shell: goss gets the arguments of CSM's documentation, the
-// password only in its environment and only when there is one, and its status 1 is no failure.
+// The script of the upgrade suites under this machine's own shell: goss gets the arguments of CSM's
+// documentation, the password only in its environment and only when there is one, and its status 1
+// is no failure.
 func TestValidateScript(t *testing.T) {
 	dir := t.TempDir()
 	base := filepath.Join(dir, "tests")
 	suite := filepath.Join(base, "suites", "ncn-upgrade-tests-worker.yaml")
 	require.NoError(t, os.MkdirAll(filepath.Dir(suite), 0o700))
 	require.NoError(t, os.WriteFile(suite, nil, 0o600))
-	fake := "#!/bin/sh\nprintf '%s\\n' \"$@\" \"$GOSS_BASE\" \"$TARGET_NCN\" \"${SW_ADMIN_PASSWORD-unset}\"\nexit \"$(cat " + dir + "/status)\"\n"
+	fake := "#!/bin/sh\nprintf '%s\\n' \"$@\" \"$GOSS_BASE\" \"$TARGET_NCN\" \"${SW_ADMIN_PASSWORD-unset}\"\n" +
+		"exit \"$(cat " + dir + "/status)\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "goss"), []byte(fake), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "hostname"), []byte("#!/bin/sh\necho ncn-w001\n"), 0o700))
 	script := strings.ReplaceAll(ncn.Scripts()["ncn.validate"], "/opt/cray/tests/install/ncn", base)
@@ -43,7 +45,10 @@ func TestValidateScript(t *testing.T) {
 		return stdout.String(), 0
 	}
 	usual := dir + ":/usr/bin:/bin"
-	args := strings.Join([]string{"-g", suite, "--vars=" + base + "/vars/variables-ncn.yaml", "validate", "--format", "json", base, "ncn-w001", ""}, "\n")
+	args := strings.Join([]string{
+		"-g", suite, "--vars=" + base + "/vars/variables-ncn.yaml", "validate", "--format", "json", base,
+		"ncn-w001", "",
+	}, "\n")
 	for _, tt := range []struct {
 		name, stdin, goss, path, want string
 		status                        int
@@ -51,7 +56,10 @@ func TestValidateScript(t *testing.T) {
 		{"passes", "ncn-upgrade-tests-worker\n\n", "0", usual, args + "unset\n", 0},
 		{"tests fail", "ncn-upgrade-tests-worker\n\n", "1", usual, args + "unset\n", 0},
 		{"no line for a password", "ncn-upgrade-tests-worker\n", "0", usual, args + "unset\n", 0},
-		{"a password", "ncn-upgrade-tests-worker\n a'b\"$HOME `id` \\ \n", "0", usual, args + " a'b\"$HOME `id` \\ \n", 0},
+		{
+			"a password", "ncn-upgrade-tests-worker\n a'b\"$HOME `id` \\ \n", "0", usual,
+			args + " a'b\"$HOME `id` \\ \n", 0,
+		},
 		{"goss fails", "ncn-upgrade-tests-worker\n\n", "2", usual, args + "unset\n", 2},
 		{"goss is not installed", "ncn-upgrade-tests-worker\n\n", "0", "/nowhere", "", 69},
 		{"the suite is not installed", "ncn-upgrade-tests-master\n\n", "0", usual, "", 69},

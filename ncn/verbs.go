@@ -4,21 +4,24 @@ import (
 	"context"
 )
 
-// Rebuild reinstalls a node. The cluster's services are prepared to do without the node. The node is backed up, drained, erased,
-// and booted from the network. Then it is disarmed, returned to Kubernetes with its labels and taints, and its files are
-// restored. Rebuild installs the documentation that [DocsPackage] names, and the node's tests must pass ([Validate]) where the
+// Rebuild reinstalls a node. The cluster's services are prepared to do without the node. The node
+// is backed up, drained, erased, and booted from the network. Then it is disarmed, returned to
+// Kubernetes with its labels and taints, and its files are restored. Rebuild installs the
+// documentation that [DocsPackage] names, and the node's tests must pass ([Validate]) where the
 // site has Checks.
 //
-// The Node object is removed only while the node is proven to be off, because a running kubelet could cause duplicate pods of a
-// StatefulSet. Labels, annotations, taints and an administrator's cordon are restored as they were at planning.
+// The Node object is removed only while the node is proven to be off, because a running kubelet
+// could cause duplicate pods of a StatefulSet. Labels, annotations, taints and an administrator's
+// cordon are restored as they were at planning.
 //
-// A master is removed from etcd right before its disks are erased, and added again right before it is turned on.
+// A master is removed from etcd right before its disks are erased, and added again right before it
+// is turned on.
 //
-// Rebuild begins at any state of the node, with any journal: the node and its backups tell where its
-// files are. A node that answers is always backed up right before the erasing. If the node was
+// Rebuild begins at any state of the node, with any journal: the node and its backups tell where
+// its files are. A node that answers is always backed up right before the erasing. If the node was
 // installed and never restored, it gets the files of the backup from before that installation. If
-// that is in doubt, Rebuild refuses with a [BackupChoiceError]; see [FromBackup]. A node that does not
-// answer is refused with an [UnreachableError]; see [Unreachable].
+// that is in doubt, Rebuild refuses with a [BackupChoiceError]; see [FromBackup]. A node that does
+// not answer is refused with an [UnreachableError]; see [Unreachable].
 //
 // A storage node gets a new system and keeps its OSDs (see [Wipe]), unless [DestroyOSDs] is given.
 //
@@ -29,50 +32,54 @@ func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Rebuild", OpRebuild, opts)
 }
 
-// Rollback is [Rebuild] with the image that the node ran before a rebuild last changed its image. The
-// node's backups name that image. If the new system never came up, add [Unreachable]. A second
+// Rollback is [Rebuild] with the image that the node ran before a rebuild last changed its image.
+// The node's backups name that image. If the new system never came up, add [Unreachable]. A second
 // Rollback does not return to the new image: it is refused once the node runs the earlier one.
 //
-// The option [Role] is required. Errors: Precondition (no earlier image is known), and those of Rebuild.
+// The option [Role] is required. Errors: Precondition (no earlier image is known), and those of
+// Rebuild.
 func Rollback(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Rollback", OpRollback, opts)
 }
 
 // Reboot restarts a node. A node in service is taken out and returned as by [Maintain]: the cluster
 // must be able to spare the node, its Postgres leaders move away, and its pods are evicted. Its BMC
-// then asks the system to shut down, cuts the power after 5 minutes if the cluster can still spare the
-// node, and turns the node on.
-// Reboot returns when the node is back on a new boot, configured by CFS, healthy by [Site.Checks], and uncordoned. A
-// node that is not back stays cordoned. Source: docs-csm, operations/node_management/Reboot_NCNs.md.
+// then asks the system to shut down, cuts the power after 5 minutes if the cluster can still spare
+// the node, and turns the node on.
+// Reboot returns when the node is back on a new boot, configured by CFS, healthy by [Site.Checks],
+// and uncordoned. A node that is not back stays cordoned. Source: docs-csm,
+// operations/node_management/Reboot_NCNs.md.
 //
-// With Site.BSS and a BMC, the node boots once from the network, or from disk if it did so last time.
-// Otherwise it boots by its own boot order.
-// Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that hangs.
+// With Site.BSS and a BMC, the node boots once from the network, or from disk if it did so last
+// time. Otherwise it boots by its own boot order.
+// Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that
+// hangs.
 //
-// A node that is wiped or off is only set to boot from the network, and turned off and on. Reboot then
-// waits until the node is up, and changes no cordon. An armed node is not drained, and is refused while
-// it has evictable pods.
+// A node that is wiped or off is only set to boot from the network, and turned off and on. Reboot
+// then waits until the node is up, and changes no cordon. An armed node is not drained, and is
+// refused while it has evictable pods.
 //
-// An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an armed node without a recorded
-// [Wipe], unless [AllowErase] permits the reboot. An armed storage node is always refused, because its boot would destroy its OSDs. So is a
-// node that was armed after the reboot was planned.
+// An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an
+// armed node without a recorded [Wipe], unless [AllowErase] permits the reboot. An armed storage
+// node is always refused, because its boot would destroy its OSDs. So is a node that was armed
+// after the reboot was planned.
 //
-// A node that is set to boot another image is refused, unless this boot installs the image: otherwise the new kernel would start with the
-// old system. Call [Rebuild] instead.
+// A node that is set to boot another image is refused, unless this boot installs the image:
+// otherwise the new kernel would start with the old system. Call [Rebuild] instead.
 //
 // An armed node that answers is backed up first, if the site has Backups.
 //
 // The first reboot of a storage node after a [Wipe] installs the new system. Any other node with
-// rd.live.overlay.reset is refused, because it would lose its files: [PostRebuild] removes the parameter.
-// So is a node with a new rd.live.dir, or with a failed configuration in CFS.
+// rd.live.overlay.reset is refused, because it would lose its files: [PostRebuild] removes the
+// parameter. So is a node with a new rd.live.dir, or with a failed configuration in CFS.
 //
 // The first master is refused only if it is armed: its new installation would create a new cluster.
 //
-// The node must keep its host key, unless the boot installs a system: see [HostKeySource]. If such a
-// boot is canceled after the power-on, Reboot still waits for the node, to store the new key.
+// The node must keep its host key, unless the boot installs a system: see [HostKeySource]. If such
+// a boot is canceled after the power-on, Reboot still waits for the node, to store the new key.
 //
-// Errors: Invalid, NotFound, Precondition (the node is armed; another machine answers; another image was booted; the master is
-// needed), Timeout (names the condition), Unavailable.
+// Errors: Invalid, NotFound, Precondition (the node is armed; another machine answers; another
+// image was booted; the master is needed), Timeout (names the condition), Unavailable.
 func Reboot(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Reboot", OpReboot, opts)
 }
@@ -82,8 +89,8 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // also asks the gate again before each action.
 //
 // Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the
-// node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is not
-// back stays cordoned. The node that this program runs on is refused.
+// node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is
+// not back stays cordoned. The node that this program runs on is refused.
 // Options: [WithDrain], [WithBootTimeout].
 //
 // Errors: Precondition (see [MayGoDown]; a restart would erase the node), Timeout (names the
@@ -92,97 +99,113 @@ func Maintain(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Maintain", OpMaintain, opts)
 }
 
-// PreRebuild makes sure that the cluster's services can do without a worker: the other workers have Nexus's images, the pods of
-// every etcd run, every Postgres is healthy, and the worker's own configuration is settled.
+// PreRebuild makes sure that the cluster's services can do without a worker: the other workers have
+// Nexus's images, the pods of every etcd run, every Postgres is healthy, and the worker's own
+// configuration is settled.
 //
-// If a master is the first master of the cluster, another one is promoted. A storage node is refused (Precondition).
+// If a master is the first master of the cluster, another one is promoted. A storage node is
+// refused (Precondition).
 //
-// Errors: Precondition, Timeout (names the condition that does not hold), NotFound (a missing config map), Denied, Unavailable.
+// Errors: Precondition, Timeout (names the condition that does not hold), NotFound (a missing
+// config map), Denied, Unavailable.
 func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PreRebuild", OpPreRebuild, opts)
 }
 
-// Backup copies a node's irreplaceable files into the site's store, and verifies the archive by reading it back. The files depend
-// on the role; [Paths] adds others:
+// Backup copies a node's irreplaceable files into the site's store, and verifies the archive by
+// reading it back. The files depend on the role; [Paths] adds others:
 //
-//   - master: what the SAT command keeps in root/.config/sat (sat.toml, tokens, the keys to S3) and its log,
-//     var/log/cray/sat/sat.log; the keys of Kubernetes secrets in etc/cray/kubernetes/encryption.
+//   - master: what the SAT command keeps in root/.config/sat (sat.toml, tokens, the keys to S3) and
+//     its log, var/log/cray/sat/sat.log; the keys of Kubernetes secrets in
+//     etc/cray/kubernetes/encryption.
 //     A node that has none of it has an empty backup. Of ncn-m001 also
 //     etc/sysconfig/network/ifcfg-lan0, its way out of the cluster, which must be there;
 //   - worker: root/.ssh, which must be there;
-//   - storage: etc/ceph and var/lib/ceph, which must be there. Symbolic links from them may lead to /dev.
+//   - storage: etc/ceph and var/lib/ceph, which must be there. Symbolic links from them may lead to
+//     /dev.
 //
-// Later backups keep the [Paths] of earlier ones, until a Backup names other paths. The manifest also
-// records the node's labels, taints, content projection and image, for a later rebuild.
+// Later backups keep the [Paths] of earlier ones, until a Backup names other paths. The manifest
+// also records the node's labels, taints, content projection and image, for a later rebuild.
 //
-// Missing files are listed in the manifest; only the required ones are an error. [Site.BackupOptions] changes which archives are
-// accepted. Extended attributes, ACLs and sockets are not saved.
+// Missing files are listed in the manifest; only the required ones are an error.
+// [Site.BackupOptions] changes which archives are accepted. Extended attributes, ACLs and sockets
+// are not saved.
 //
-// Errors: Invalid, NotFound (unknown node), Precondition (another machine answers; a required file is missing; the archive could
-// not be restored, or was damaged in the store), Denied, Unavailable.
+// Errors: Invalid, NotFound (unknown node), Precondition (another machine answers; a required file
+// is missing; the archive could not be restored, or was damaged in the store), Denied, Unavailable.
 func Backup(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Backup", OpBackup, opts)
 }
 
-// Drain evicts the pods of a worker or master, and leaves the node cordoned. While Drain waits, it reports the pods that block
-// the node. At the deadline, it returns an error that names the remaining pods, and uncordons the node. A cordon by somebody else
-// is kept. [kube.Drain] documents which pods are evicted.
+// Drain evicts the pods of a worker or master, and leaves the node cordoned. While Drain waits, it
+// reports the pods that block the node. At the deadline, it returns an error that names the
+// remaining pods, and uncordons the node. A cordon by somebody else is kept. [kube.Drain] documents
+// which pods are evicted.
 //
-// A node that is not in Kubernetes counts as drained. A master is drained only while every other master is in service, and if
-// etcd keeps its quorum without it.
+// A node that is not in Kubernetes counts as drained. A master is drained only while every other
+// master is in service, and if etcd keeps its quorum without it.
 //
-// Errors: Invalid (the role, the policy), Precondition (a pod may not be evicted: named, nothing changed), Timeout (wraps a
-// [kube.StuckError]), Denied, Unavailable.
+// Errors: Invalid (the role, the policy), Precondition (a pod may not be evicted: named, nothing
+// changed), Timeout (wraps a [kube.StuckError]), Denied, Unavailable.
 func Drain(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Drain", OpDrain, opts)
 }
 
-// Uncordon returns a node to service that this module has cordoned and left so, for example after [Drain], or after [kube.Drain]
-// outside a run. An administrator's cordon is a Precondition error: ask that person to uncordon the node. So is the cordon of a run
-// that has not ended, or that Site.Journal does not have. With Site.Exec, the node must pass [IsBack].
+// Uncordon returns a node to service that this module has cordoned and left so, for example after
+// [Drain], or after [kube.Drain] outside a run. An administrator's cordon is a Precondition error:
+// ask that person to uncordon the node. So is the cordon of a run that has not ended, or that
+// Site.Journal does not have. With Site.Exec, the node must pass [IsBack].
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Uncordon", OpUncordon, opts)
 }
 
-// PrepareEtcd prepares a master to join etcd again at its next boot: a snapshot is saved, the node's member is removed, etcd is
-// stopped on the node, and a new member is added, which starts at the next boot. Until then, etcd has no redundancy. [Rebuild]
-// does the same, in two parts: right before the erasing, and right before the node is turned on.
+// PrepareEtcd prepares a master to join etcd again at its next boot: a snapshot is saved, the
+// node's member is removed, etcd is stopped on the node, and a new member is added, which starts at
+// the next boot. Until then, etcd has no redundancy. [Rebuild] does the same, in two parts: right
+// before the erasing, and right before the node is turned on.
 //
 // For a worker there is nothing to do.
 //
-// Errors: Precondition (the node is a storage node; another master or member needs repair), Conflict, Unavailable, Unknown.
+// Errors: Precondition (the node is a storage node; another master or member needs repair),
+// Conflict, Unavailable, Unknown.
 func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PrepareEtcd", OpPrepareEtcd, opts)
 }
 
-// Wipe makes a [Backup], erases a node's disks and arms the node (metal.no-wipe=0), so that the node erases itself at its next boot: the disks of
-// the running system cannot be erased while it runs. Wipe leaves the node armed: whoever boots the node then erases it.
+// Wipe makes a [Backup], erases a node's disks and arms the node (metal.no-wipe=0), so that the
+// node erases itself at its next boot: the disks of the running system cannot be erased while it
+// runs. Wipe leaves the node armed: whoever boots the node then erases it.
 //
-// A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot spare.
-// Nothing is erased unless the node passes [CanReturn].
+// A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot
+// spare. Nothing is erased unless the node passes [CanReturn].
 //
-// The disks are selected by WWN or serial number when Wipe begins, and compared again right before the erasing. A disk that is
-// busy or unreadable, is mounted where the node's own installation has no mount, or has content that may not belong to that
-// installation, refuses the whole wipe before anything is written. There is no way to force a wipe. After the services have been
-// stopped, and before the first disk is erased, the kernel is asked whether any disk is still in use.
+// The disks are selected by WWN or serial number when Wipe begins, and compared again right before
+// the erasing. A disk that is busy or unreadable, is mounted where the node's own installation has
+// no mount, or has content that may not belong to that installation, refuses the whole wipe before
+// anything is written. There is no way to force a wipe. After the services have been stopped, and
+// before the first disk is erased, the kernel is asked whether any disk is still in use.
 //
-// If the wipe stops before erasing, mounts and services are restored; if that fails, the error tells what to do. A master must
-// have left etcd, and must not be the first master: call [PrepareEtcd] and [PreRebuild] first. The USB stick that CSM was
-// installed from is ejected, if the master has it mounted.
+// If the wipe stops before erasing, mounts and services are restored; if that fails, the error
+// tells what to do. A master must have left etcd, and must not be the first master: call
+// [PrepareEtcd] and [PreRebuild] first. The USB stick that CSM was installed from is ejected, if
+// the master has it mounted.
 //
-// A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the node before the backup,
-// and removes only as much of its own installation as the next boot requires. Ceph must
-// be healthy apart from the node. [Reboot], [Restore] and [PostRebuild] bring the node back to Ceph.
+// A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the
+// node before the backup, and removes only as much of its own installation as the next boot
+// requires. Ceph must be healthy apart from the node. [Reboot], [Restore] and [PostRebuild] bring
+// the node back to Ceph.
 //
-// To go from an image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe: the later images need the partition
-// tables, which a wipe for the earlier ones erases. The other order is refused.
+// To go from an image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe:
+// the later images need the partition tables, which a wipe for the earlier ones erases. The other
+// order is refused.
 //
-// The erasing runs on the node as a separate process, so that a broken connection neither stops it nor loses its result. A second
-// wipe of the same run on the same boot does nothing.
+// The erasing runs on the node as a separate process, so that a broken connection neither stops it
+// nor loses its result. A second wipe of the same run on the same boot does nothing.
 //
-// Errors: Invalid, NotFound, Precondition (wrong role, wrong machine, a disk refuses; nothing was changed), Denied, Unavailable,
-// Internal (the erasing stopped; the error names the place and the erased disks), Unknown (the erasing began, and its result is
-// not known, for example because the node was rebooted; or another machine answers now: find the right machine by its console).
+// Errors: Invalid, NotFound, Precondition (wrong role, wrong machine, a disk refuses; nothing was
+// changed), Denied, Unavailable, Internal (the erasing stopped; the error names the place and the
+// erased disks), Unknown (the erasing began, and its result is not known, for example because the
+// node was rebooted; or another machine answers now: find the right machine by its console).
 func Wipe(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Wipe", OpWipe, opts)
 }
@@ -192,91 +215,99 @@ func Disarm(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Disarm", OpDisarm, opts)
 }
 
-// SetBootParameters sets the image that a node boots next, with [Image], and values for all nodes, with [GlobalData]. One of the
-// two options is required. Every write is read back.
+// SetBootParameters sets the image that a node boots next, with [Image], and values for all nodes,
+// with [GlobalData]. One of the two options is required. Every write is read back.
 //
-// Errors: Invalid, NotFound, Precondition (the image does not fit the [Wipe] of a storage node), Conflict (another program keeps
-// overwriting the change), Unavailable.
+// Errors: Invalid, NotFound, Precondition (the image does not fit the [Wipe] of a storage node),
+// Conflict (another program keeps overwriting the change), Unavailable.
 func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.SetBootParameters", OpSetBootParameters, opts)
 }
 
-// Restore restores a node's files from the latest backup that has them, or from the one that [FromBackup] names.
-// A backup of a node that was installed and never restored lacks them. If somebody has changed files on
-// such a node that Restore would replace, Restore refuses with a [BackupChoiceError]. Changed regular files
-// are copied to a new backup before they are replaced. The whole archive is verified before anything is
-// sent to the node. Files are unpacked next to their places, and renamed when all have arrived, so that after
-// an interruption each file is either the old one or that of the backup. Afterwards the content, mode, owner and link targets on
-// the node are compared with the backup. An event reports the numbers of added and replaced files. Existing directories keep
-// their times.
+// Restore restores a node's files from the latest backup that has them, or from the one that
+// [FromBackup] names. A backup of a node that was installed and never restored lacks them. If
+// somebody has changed files on such a node that Restore would replace, Restore refuses with a
+// [BackupChoiceError]. Changed regular files are copied to a new backup before they are replaced.
+// The whole archive is verified before anything is sent to the node. Files are unpacked next to
+// their places, and renamed when all have arrived, so that after an interruption each file is
+// either the old one or that of the backup. Afterwards the content, mode, owner and link targets on
+// the node are compared with the backup. An event reports the numbers of added and replaced files.
+// Existing directories keep their times.
 //
 // If a master has encryption keys and its API server cannot read secrets, the server is restarted,
 // and Restore waits up to 10 minutes until the server can.
 //
-// A storage node is refused between its [Wipe] and its boot, and while Ceph runs on it: its monitor could not start again after its database was replaced.
+// A storage node is refused between its [Wipe] and its boot, and while Ceph runs on it: its monitor
+// could not start again after its database was replaced.
 //
-// Errors: Invalid, NotFound (unknown node or backup), Precondition (another machine answers; Ceph runs; the backup is damaged, or
-// has a file where the node has a directory; nothing was changed), Denied, Unavailable, and Unknown or Conflict after an
-// interruption: then call Restore again.
+// Errors: Invalid, NotFound (unknown node or backup), Precondition (another machine answers; Ceph
+// runs; the backup is damaged, or has a file where the node has a directory; nothing was changed),
+// Denied, Unavailable, and Unknown or Conflict after an interruption: then call Restore again.
 func Restore(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Restore", OpRestore, opts)
 }
 
-// PostRebuild finishes the rebuild of a node of any role: it installs the documentation package of [DocsPackage], if any, and
-// disarms the node (metal.no-wipe=1). Work that is done is not repeated.
+// PostRebuild finishes the rebuild of a node of any role: it installs the documentation package of
+// [DocsPackage], if any, and disarms the node (metal.no-wipe=1). Work that is done is not repeated.
 //
-// A storage node is also added to Ceph again, and its daemons are deployed. The node gets haproxy and
-// keepalived, which serve the S3 address, and joins Spire. The first three get a master's admin.conf.
+// A storage node is also added to Ceph again, and its daemons are deployed. The node gets haproxy
+// and keepalived, which serve the S3 address, and joins Spire. The first three get a master's
+// admin.conf.
 //
 // rpm is retried 12 times, 5 s apart, because the configuration service may hold its lock.
 //
-// Errors: Invalid (no such file, or no rpm package), NotFound, Precondition (the file has changed since planning), Conflict
-// (another program keeps overwriting metal.no-wipe), Unavailable, and Timeout when rpm failed every time.
+// Errors: Invalid (no such file, or no rpm package), NotFound, Precondition (the file has changed
+// since planning), Conflict (another program keeps overwriting metal.no-wipe), Unavailable, and
+// Timeout when rpm failed every time.
 func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostRebuild", OpPostRebuild, opts)
 }
 
-// PostRebuildKube returns a rebuilt worker to service in Kubernetes. The function waits until the node is ready, restores its
-// labels and taints and its content projection, waits for its configuration and its key pods, and undoes the cordon that [Drain]
-// left, if the run of that drain has ended. For a master, it waits until the node is ready, restores its labels and taints, sets
+// PostRebuildKube returns a rebuilt worker to service in Kubernetes. The function waits until the
+// node is ready, restores its labels and taints and its content projection, waits for its
+// configuration and its key pods, and undoes the cordon that [Drain] left, if the run of that drain
+// has ended. For a master, it waits until the node is ready, restores its labels and taints, sets
 // the API server to accept Istio's tokens again, and undoes the cordon.
 //
-// A master's API server is restarted if it cannot read secrets. The cordon stays until [IsBack] holds.
+// A master's API server is restarted if it cannot read secrets. The cordon stays until [IsBack]
+// holds.
 //
 // The earlier state comes from the node's latest backup. Without one, nothing is restored.
 //
-// Errors: Precondition (the wrong role), NotFound (the node is not in Kubernetes), Timeout (names the condition that does not
-// hold), Denied, Unavailable.
+// Errors: Precondition (the wrong role), NotFound (the node is not in Kubernetes), Timeout (names
+// the condition that does not hold), Denied, Unavailable.
 func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
 }
 
-// Validate runs the test suites for a node's role, and changes nothing. Suites that fail are retried every Site.PollInterval, or every 30
-// s, for up to an hour, or the time of [WithValidation]. [WithReport] receives the result of each test.
+// Validate runs the test suites for a node's role, and changes nothing. Suites that fail are
+// retried every Site.PollInterval, or every 30 s, for up to an hour, or the time of
+// [WithValidation]. [WithReport] receives the result of each test.
 //
 // Validate does not lock the node: it neither blocks nor waits for a run that changes the node.
 //
 // Cached answers from before the request do not count, because they may be from before a reboot.
 //
-// Suites over SSH run as installed on the node. Tests of the switches receive the password [SwitchAdmin] from Site.Credentials on
-// standard input.
+// Suites over SSH run as installed on the node. Tests of the switches receive the password
+// [SwitchAdmin] from Site.Credentials on standard input.
 //
-// Errors: Timeout (wraps a [ValidationError]: tests fail, answers are stale, or there is no answer), Invalid (no transport for a
-// suite; a malformed name), NotFound (the node has no such suite), Internal (the answer is not from goss, or no test was run),
-// Denied.
+// Errors: Timeout (wraps a [ValidationError]: tests fail, answers are stale, or there is no
+// answer), Invalid (no transport for a suite; a malformed name), NotFound (the node has no such
+// suite), Internal (the answer is not from goss, or no test was run), Denied.
 func Validate(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Validate", OpValidate, opts)
 }
 
-// PostUpgrade finishes an upgrade, once for the cluster, when all nodes of a class run the new image. Called for any master,
-// PostUpgrade applies the networking manifests, spreads the pods of CoreDNS, and upgrades the control plane of Kubernetes, with
-// CSM's own scripts. Called for any storage node, PostUpgrade deploys Ceph's node-exporter and alertmanager, and sets BSS so that
+// PostUpgrade finishes an upgrade, once for the cluster, when all nodes of a class run the new
+// image. Called for any master, PostUpgrade applies the networking manifests, spreads the pods of
+// CoreDNS, and upgrades the control plane of Kubernetes, with CSM's own scripts. Called for any
+// storage node, PostUpgrade deploys Ceph's node-exporter and alertmanager, and sets BSS so that
 // rebuilt storage nodes load Ceph's images.
 //
 // Each step can be repeated. PostUpgrade refuses while nodes of the class run different images.
 //
-// Errors: Precondition (the node is a worker; different images; a script is not installed), Internal (a script failed), Timeout,
-// Unavailable.
+// Errors: Precondition (the node is a worker; different images; a script is not installed),
+// Internal (a script failed), Timeout, Unavailable.
 func PostUpgrade(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostUpgrade", OpPostUpgrade, opts)
 }
@@ -289,9 +320,9 @@ func PowerOn(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PowerOn", OpPowerOn, opts)
 }
 
-// PowerOff shuts a node down, and cuts its power if it is still on after 5 minutes. PowerOff refuses
-// a node that has evictable pods (call [Drain] first), or that the cluster cannot spare, unless
-// [Force] is given. Errors are those of [PowerOn].
+// PowerOff shuts a node down, and cuts its power if it is still on after 5 minutes. PowerOff
+// refuses a node that has evictable pods (call [Drain] first), or that the cluster cannot spare,
+// unless [Force] is given. Errors are those of [PowerOn].
 func PowerOff(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PowerOff", OpPowerOff, opts)
 }

@@ -47,7 +47,8 @@ func TestVerbs(t *testing.T) {
 
 		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
 		require.Empty(t, m.ProbeSignature("/dev/sdc"))
-		require.Equal(t, "gpt", m.ProbeSignature("/dev/sda"), "the disks of the running system are left to the armed boot")
+		require.Equal(t, "gpt", m.ProbeSignature("/dev/sda"),
+			"the disks of the running system are left to the armed boot")
 		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check(), "a wipe by itself answers for the node's being armed")
 
@@ -109,17 +110,19 @@ func TestRebootKeepsADisarmedNode(t *testing.T) {
 	})
 }
 
-// A boot that would erase a node whose disks no wipe has chosen is refused: the parameter may only have been lost (I3, I7).
+// A boot that would erase a node whose disks no wipe has chosen is refused: the parameter may only
+// have been lost (I3, I7).
 func TestRebootOfAnArmedNode(t *testing.T) {
 	for name, spoil := range map[string]func(t *testing.T, w *fakes.Cluster){
 		"armed": func(t *testing.T, w *fakes.Cluster) {
 			require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
 		},
 		"without the parameter": func(t *testing.T, w *fakes.Cluster) {
-			require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-w001").XName(), func(e *bss.Entry) error {
-				e.Params = strings.Replace(e.Params, " metal.no-wipe=1", "", 1)
-				return nil
-			}))
+			require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-w001").XName(),
+				func(e *bss.Entry) error {
+					e.Params = strings.Replace(e.Params, " metal.no-wipe=1", "", 1)
+					return nil
+				}))
 		},
 	} {
 		for _, off := range []bool{false, true} {
@@ -148,7 +151,8 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 	}
 }
 
-// I7: a node that somebody arms after the reboot was planned is not turned off, or not turned on again, and keeps its disks.
+// I7: a node that somebody arms after the reboot was planned is not turned off, or not turned on
+// again, and keeps its disks.
 func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -192,7 +196,8 @@ func (c swappedBMCs) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) err
 	return c.Controller.SetBoot(ctx, c.other, b)
 }
 
-// A BMC that turns another machine off is found out by the node's answering still, and the other machine is turned on again.
+// A BMC that turns another machine off is found out by the node's answering still, and the other
+// machine is turned on again.
 func TestBMCOfAnotherMachine(t *testing.T) {
 	for name, run := range map[string]func(context.Context, *fakes.Cluster, *ncn.Site) error{
 		"reboot": func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
@@ -204,7 +209,8 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.New(fakes.Layout{Workers: 3}) // whose checks are not asked: a machine is turned off that has no run
+				// whose checks are not asked: a machine is turned off that has no run
+				w := fakes.New(fakes.Layout{Workers: 3})
 				site := w.Site()
 				n, err := w.Node(t.Context(), "ncn-w002")
 				require.NoError(t, err)
@@ -229,9 +235,10 @@ func TestWrongImageIsNoticed(t *testing.T) {
 		w.AddBootImage("ncn-images/k8s/0.9.9", "")
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "off" { // somebody else changes the image while the node is off
-				return bss.Update(context.Background(), w.BSS(), w.Machine("ncn-w001").XName(), func(e *bss.Entry) error {
-					return bss.SetImage(e, lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "0.9.9"})
-				})
+				return bss.Update(context.Background(), w.BSS(), w.Machine("ncn-w001").XName(),
+					func(e *bss.Entry) error {
+						return bss.SetImage(e, lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "0.9.9"})
+					})
 			}
 			return nil
 		})
@@ -262,10 +269,15 @@ func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 func TestGlobalData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		require.NoError(t, w.BSS().Put(t.Context(), bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"keep": "me"}}}))
-		err := ncn.SetBootParameters(t.Context(), w.Site().Host("ncn-w001"), ncn.GlobalData(map[string]any{"kubernetes-weave-mtu": "1376", "spire.domain": "shasta"}))
+		require.NoError(t, w.BSS().Put(t.Context(), bss.Entry{
+			Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"keep": "me"}},
+		}))
+		err := ncn.SetBootParameters(t.Context(), w.Site().Host("ncn-w001"),
+			ncn.GlobalData(map[string]any{"kubernetes-weave-mtu": "1376", "spire.domain": "shasta"}))
 		require.NoError(t, err)
-		want := map[string]any{"keep": "me", "kubernetes-weave-mtu": "1376", "spire": map[string]any{"domain": "shasta"}}
+		want := map[string]any{
+			"keep": "me", "kubernetes-weave-mtu": "1376", "spire": map[string]any{"domain": "shasta"},
+		}
 		if diff := cmp.Diff(want, getBSSEntry(t, w, bss.Global).CloudInit.MetaData); diff != "" {
 			t.Errorf("Global's meta-data (-want +got):\n%s", diff)
 		}
@@ -277,7 +289,8 @@ func TestDryRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.RestrictWritesTo()
-		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
+			ncn.Image("ncn-images/k8s", "0.1.110"))
 		require.NoError(t, err)
 		forecast, err := lifecycle.DryRun(t.Context(), p)
 		require.NoError(t, err)
@@ -298,7 +311,8 @@ func TestDryRun(t *testing.T) {
 	})
 }
 
-// A user's own step is part of the plan, and of the plan that is made again when the run is resumed.
+// A user's own step is part of the plan, and of the plan that is made again when the run is
+// resumed.
 func TestWithCustomStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -314,18 +328,20 @@ func TestWithCustomStep(t *testing.T) {
 		stop := make(chan struct{})
 		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, flash)
 		require.NoError(t, err)
-		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventResult && e.Step == "wipe" {
-				close(stop)
-			}
-		}))
+		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithStop(stop),
+			lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventResult && e.Step == "wipe" {
+					close(stop)
+				}
+			}))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 
 		err = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		require.ErrorContains(t, err, `"flash"`, "the first difference is named")
 
-		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site, flash), lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site, flash),
+			lifecycle.WithJournal(w.Journal())))
 		require.Equal(t, 1, flashed)
 	})
 }
@@ -334,7 +350,8 @@ func TestWithCustomStep(t *testing.T) {
 func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1}) // fails the test when I14 is broken
-		w.HandleCommand("firmware", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })
+		w.HandleCommand("firmware",
+			func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })
 		host := w.Site().Host("ncn-w001")
 		look := lifecycle.Command{Name: "firmware", Script: "nic-firmware --show", ReadOnly: true}
 		flash := ncn.After("restore", func(string) []lifecycle.Step {
@@ -348,7 +365,8 @@ func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 	})
 }
 
-// The backup's secrets and the like never get into the journal (I13): what is there is checked for every registered value.
+// The backup's secrets and the like never get into the journal (I13): what is there is checked for
+// every registered value.
 func TestNoSecretInTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})

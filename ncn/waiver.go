@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 )
 
-// Waivers have, by the name of a health check, the reason for going on without that check. The journal
-// keeps them with the request and its actor. The names are:
+// Waivers have, by the name of a health check, the reason for going on without that check. The
+// journal keeps them with the request and its actor. The names are:
 //
 //	ceph-health       Ceph may have warnings; it must still be able to do without the node
 //	configuration     the state of the node in CFS, before and after the boot

@@ -16,16 +16,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// addTwoDisks gives ncn-w001 two more disks to erase. In the order of their IDs they are /dev/sdc, /dev/sdd, /dev/sde, or
-// begin with the other two.
+// addTwoDisks gives ncn-w001 two more disks to erase. In the order of their IDs they are /dev/sdc,
+// /dev/sdd, /dev/sde, or begin with the other two.
 func addTwoDisks(w *fakes.Cluster) {
 	changeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
 		return append(disks,
-			&blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"},
-			&blockdev.Device{Name: "/dev/sde", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d5", Signature: "gpt", Children: []*blockdev.Device{
-				{Name: "/dev/sde1", Type: "part", Size: 1 << 30, Signature: "ext4", Label: "CRAYS3CACHE"},
-				{Name: "/dev/sde2", Type: "part", Size: 1 << 30},
-			}})
+			&blockdev.Device{
+				Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4", Signature: "xfs",
+				Label: "CONLIB",
+			},
+			&blockdev.Device{Name: "/dev/sde", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d5",
+				Signature: "gpt", Children: []*blockdev.Device{
+					{Name: "/dev/sde1", Type: "part", Size: 1 << 30, Signature: "ext4", Label: "CRAYS3CACHE"},
+					{Name: "/dev/sde2", Type: "part", Size: 1 << 30},
+				}})
 	})()
 }
 
@@ -38,10 +42,12 @@ func signaturesOf(w *fakes.Cluster) map[string]string {
 	return all
 }
 
-// A disk, or a partition, that something holds without showing in any list stops the wipe before a byte of any disk is
-// erased, whichever it is; and the node is not armed.
+// A disk, or a partition, that something holds without showing in any list stops the wipe before a
+// byte of any disk is erased, whichever it is; and the node is not armed.
 func TestWipeStopsAtAHeldDisk(t *testing.T) {
-	for held, said := range map[string]string{"/dev/sdc": "/dev/sdc3", "/dev/sdd": "/dev/sdd", "/dev/sde": "/dev/sde2", "/dev/sde1": "/dev/sde1"} {
+	for held, said := range map[string]string{
+		"/dev/sdc": "/dev/sdc3", "/dev/sdd": "/dev/sdd", "/dev/sde": "/dev/sde2", "/dev/sde1": "/dev/sde1",
+	} {
 		t.Run(held, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
@@ -75,8 +81,9 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 	}
 }
 
-// A disk that is taken while another is being erased ends the rebuild there. It says which disks are erased, and the node stays
-// as it is: cordoned, not armed, and running, so that nobody boots what is left of its system.
+// A disk that is taken while another is being erased ends the rebuild there. It says which disks
+// are erased, and the node stays as it is: cordoned, not armed, and running, so that nobody boots
+// what is left of its system.
 func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: time.Minute})
@@ -123,12 +130,22 @@ func TestWipeLVMOnArray(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		changeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
-			array := &blockdev.Device{Name: "/dev/md1", Type: "raid1", Size: 1 << 40, Signature: "LVM2_member", Owner: "metalvg1", Children: []*blockdev.Device{
-				{Name: "/dev/mapper/metalvg1-K8SLET", Type: "lvm", Size: 1 << 30, Signature: "xfs", Mount: "/var/lib/kubelet"},
-			}}
+			array := &blockdev.Device{Name: "/dev/md1", Type: "raid1", Size: 1 << 40, Signature: "LVM2_member",
+				Owner: "metalvg1", Children: []*blockdev.Device{
+					{
+						Name: "/dev/mapper/metalvg1-K8SLET", Type: "lvm", Size: 1 << 30, Signature: "xfs",
+						Mount: "/var/lib/kubelet",
+					},
+				}}
 			disks[2].Children = []*blockdev.Device{
-				{Name: "/dev/sdc1", Type: "part", Size: 1 << 40, Signature: "linux_raid_member", Children: []*blockdev.Device{array}},
-				{Name: "/dev/sdc2", Type: "part", Size: 1 << 40, Signature: "linux_raid_member", Children: []*blockdev.Device{array}},
+				{
+					Name: "/dev/sdc1", Type: "part", Size: 1 << 40, Signature: "linux_raid_member",
+					Children: []*blockdev.Device{array},
+				},
+				{
+					Name: "/dev/sdc2", Type: "part", Size: 1 << 40, Signature: "linux_raid_member",
+					Children: []*blockdev.Device{array},
+				},
 			}
 			return disks
 		})()
@@ -138,7 +155,8 @@ func TestWipeLVMOnArray(t *testing.T) {
 	})
 }
 
-// The last node of its role is refused before anything is changed, and so is a node whose role is not named.
+// The last node of its role is refused before anything is changed, and so is a node whose role is
+// not named.
 func TestWipeRefusesTheLastNode(t *testing.T) {
 	for _, c := range []struct {
 		node, says string
@@ -176,8 +194,9 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 	}
 }
 
-// A machine that is another one than the plan's, from some moment of its wipe on, ends the run at once: it is not polled
-// until the wipe's half hour is over. What became of the erasing is not known, and is not learnt from that machine (I2, I9).
+// A machine that is another one than the plan's, from some moment of its wipe on, ends the run at
+// once: it is not polled until the wipe's half hour is over. What became of the erasing is not
+// known, and is not learnt from that machine (I2, I9).
 func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(t *testing.T, w *fakes.Cluster)
@@ -229,7 +248,8 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 	}
 }
 
-// Another machine that answers right before the wipe refuses it, and the run knows that nothing was erased.
+// Another machine that answers right before the wipe refuses it, and the run knows that nothing was
+// erased.
 func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -248,7 +268,8 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 	})
 }
 
-// The wipe goes on when another machine answers only for a moment, for example because an address moves.
+// The wipe goes on when another machine answers only for a moment, for example because an address
+// moves.
 func TestWipeSurvivesBriefAnswerOfAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
@@ -270,7 +291,8 @@ func TestWipeSurvivesBriefAnswerOfAnotherMachine(t *testing.T) {
 	})
 }
 
-// As TestWipeSurvivesBriefAnswerOfAnotherMachine, with another machine that has host keys of its own, as every machine has.
+// As TestWipeSurvivesBriefAnswerOfAnotherMachine, with another machine that has host keys of its
+// own, as every machine has.
 func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
@@ -287,15 +309,17 @@ func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 	})
 }
 
-// truncatingRunner is a Runner whose connection ends when that many lines of what a wipe reads have arrived: the node takes the end of its
-// input for that of the list.
+// truncatingRunner is a Runner whose connection ends when that many lines of what a wipe reads have
+// arrived: the node takes the end of its input for that of the list.
 type truncatingRunner struct {
 	lifecycle.Runner
 	after int
 	whole bool // no line was left
 }
 
-func (r *truncatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r *truncatingRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.wipe-start" {
 		text, err := io.ReadAll(cmd.Stdin)
 		if err != nil {

@@ -4,8 +4,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// workerProcedure returns the procedures of workers. Restarts are in restart.go, and procedures that
-// several roles share in procedure.go.
+// workerProcedure returns the procedures of workers. Restarts are in restart.go, and procedures
+// that several roles share in procedure.go.
 func (p *planner) workerProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:
@@ -13,7 +13,8 @@ func (p *planner) workerProcedure() procedure {
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaCFS, viaCPS, viaChecks},
 			reads:    r.factReadsForRebuild(r.readKubeNode, r.readNexusImagesAndProjections),
-			runbook:  selectRebuildRunbook(p, p.newWorkerRunbooks, workerRunbooks.planRebuild, workerRunbooks.planRebuildUnreachable, workerRunbooks.planFinishRebuild),
+			runbook: selectRebuildRunbook(p, p.newWorkerRunbooks, workerRunbooks.planRebuild,
+				workerRunbooks.planRebuildUnreachable, workerRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
 		return procedure{
@@ -86,7 +87,8 @@ func (w workerRunbooks) planRebuild() (r runbook) {
 	return r
 }
 
-// planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
+// planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm,
+// Add_Remove_Replace_NCNs).
 func (w workerRunbooks) planRebuildUnreachable() (r runbook) {
 	n, outage := w.node, w.node.drain.Outage
 	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, n.checkSaved)
@@ -98,7 +100,8 @@ func (w workerRunbooks) planRebuildUnreachable() (r runbook) {
 	r.addSteps(n.drain.CordonAndEvictStep(n.returnGate.CanReinstall))
 	r.addSteps(outage.WaitMayGoDownStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned, outage.RecheckMayGoDown))
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
+		outage.RecheckMayGoDown))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 
 	// Install the new system.
@@ -153,7 +156,8 @@ func (w workerRunbooks) planPrepareEtcd() (r runbook) {
 
 func (w workerRunbooks) planWipe() (r runbook) {
 	n := w.node
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged, n.outage.RecheckMayGoDown,
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+		n.outage.RecheckMayGoDown,
 		step.SkipRestInDryRun, n.checkSaved)
 	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 

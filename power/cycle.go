@@ -7,20 +7,23 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Cycle turns a machine off and on again, and verifies both states. Between them the machine stays off for a few seconds. A
-// machine that is off already is turned on.
+// Cycle turns a machine off and on again, and verifies both states. Between them the machine stays
+// off for a few seconds. A machine that is off already is turned on.
 //
-// Canceling ctx ends Cycle only until the machine's state is known. After that, Cycle runs to its end within the deadline of each
-// wait ([WithTimeout]), so that a canceled caller does not leave the machine off. If the process dies in between, the machine may
-// be off: call Cycle again, or [TurnOn].
+// Canceling ctx ends Cycle only until the machine's state is known. After that, Cycle runs to its
+// end within the deadline of each wait ([WithTimeout]), so that a canceled caller does not leave
+// the machine off. If the process dies in between, the machine may be off: call Cycle again, or
+// [TurnOn].
 //
-// Errors are those of [TurnOff] and [TurnOn]. A nil error means that the machine was off and is on. To verify that the operating
-// system has restarted, compare its boot ID.
+// Errors are those of [TurnOff] and [TurnOn]. A nil error means that the machine was off and is on.
+// To verify that the operating system has restarted, compare its boot ID.
 //
-// With [WithNativeCycle], Cycle sends the BMC's own cycle command instead, exactly once, and succeeds when the BMC has reported the
-// machine off and then on. Canceling ctx then ends Cycle at any time. Some machines are off too briefly to be noticed: then, and
-// when the command was lost on the way, the error is of kind Unknown, and nothing is sent again. When the BMC refuses the
-// command, nothing has happened (Invalid, Precondition, Unavailable). Prefer the default wherever both work.
+// With [WithNativeCycle], Cycle sends the BMC's own cycle command instead, exactly once, and
+// succeeds when the BMC has reported the machine off and then on. Canceling ctx then ends Cycle at
+// any time. Some machines are off too briefly to be noticed: then, and when the command was lost on
+// the way, the error is of kind Unknown, and nothing is sent again. When the BMC refuses the
+// command, nothing has happened (Invalid, Precondition, Unavailable). Prefer the default wherever
+// both work.
 func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	const op = "power.Cycle"
 	if err := validateArgs(op, ctl, bmc); err != nil {
@@ -52,8 +55,11 @@ func cycleWithBMCCommand(ctx context.Context, op string, ctl Controller, bmc BMC
 	return waitForTargetState(ctx, op, ctl, bmc, o, On)
 }
 
-// sendOnceAndConfirm sends a command that must not be repeated, and waits for the state that proves its effect.
-func sendOnceAndConfirm(ctx context.Context, op string, ctl Controller, bmc BMC, o options, a Action, proof State) error {
+// sendOnceAndConfirm sends a command that must not be repeated, and waits for the state that proves
+// its effect.
+func sendOnceAndConfirm(
+	ctx context.Context, op string, ctl Controller, bmc BMC, o options, a Action, proof State,
+) error {
 	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		err := ctl.Do(call, bmc, a)
@@ -78,7 +84,8 @@ func sendOnceAndConfirm(ctx context.Context, op string, ctl Controller, bmc BMC,
 	})
 }
 
-// newUnconfirmedError returns the error for a command that was sent but whose effect was not observed.
+// newUnconfirmedError returns the error for a command that was sent but whose effect was not
+// observed.
 func newUnconfirmedError(op string, bmc BMC, a Action, sent, watched error) error {
 	how, cause := "was accepted", watched
 	if e := (*lifecycle.Error)(nil); errors.As(watched, &e) && e.Op == op {
@@ -88,7 +95,8 @@ func newUnconfirmedError(op string, bmc BMC, a Action, sent, watched error) erro
 		how, cause = "was sent and not answered", sent
 	}
 	return lifecycle.Errorf(lifecycle.Unknown, op, bmc.String(),
-		"the %s command %s, and its effect was not observed; it is not sent again: compare the machine's boot ID, then decide: %w",
+		"the %s command %s, and its effect was not observed; it is not sent again: compare the machine's boot ID, "+
+			"then decide: %w",
 		a, how, cause)
 }
 

@@ -41,7 +41,8 @@ func ExampleTurnOff() {
 
 func ExampleCycle() {
 	ctl := &powertest.Machine{Initial: power.On}
-	err := power.Cycle(context.Background(), ctl, power.BMC{Host: "10.1.0.7"}, power.WithPollInterval(20*time.Millisecond, time.Second),
+	err := power.Cycle(context.Background(), ctl, power.BMC{Host: "10.1.0.7"},
+		power.WithPollInterval(20*time.Millisecond, time.Second),
 		power.WithSettleTime(10*time.Millisecond))
 	fmt.Println(err, ctl.RecordedActions())
 	// Output: <nil> [off on]
@@ -65,7 +66,9 @@ func ExampleSetBoot() {
 
 func ExampleGuard() {
 	// csm.NewLocks asks the Hardware State Manager; this site has everything locked.
-	var locks power.Locks = fixedLocks(power.Lock{Locked: true, Remedy: "cray hsm locks unlock create --component-ids x3000c0s7b0"})
+	var locks power.Locks = fixedLocks(power.Lock{
+		Locked: true, Remedy: "cray hsm locks unlock create --component-ids x3000c0s7b0",
+	})
 	ctl := &powertest.Machine{Initial: power.On}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 

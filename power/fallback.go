@@ -35,10 +35,11 @@ func (a Attempt) String() string {
 	return fmt.Sprintf("%s: %s not served by %s: %v", a.BMC, a.Op, a.Controller, a.Err)
 }
 
-// Chain is a [Controller] that tries several others. Make one with [Fallback]. A Chain is safe for concurrent use; set Observer
-// before the first call.
+// Chain is a [Controller] that tries several others. Make one with [Fallback]. A Chain is safe for
+// concurrent use; set Observer before the first call.
 type Chain struct {
-	// Observer, if not nil, receives every attempt. It runs in the caller's goroutine and must not block.
+	// Observer, if not nil, receives every attempt. It runs in the caller's goroutine and must not
+	// block.
 	Observer func(Attempt)
 
 	controllers []Controller
@@ -64,21 +65,25 @@ var _ Controller = (*Chain)(nil)
 //
 //	ctl := power.Fallback(redfish.New(…), ipmi.New(…))
 //
-// The next Controller is tried when one does not support the operation (Invalid), cannot reach the BMC (Unavailable) or is not
-// authenticated (Unauthenticated). Any other refusal is final: Precondition, Conflict, Denied and NotFound. An untrusted
-// certificate is Denied, so that an attacker cannot force the use of a weaker protocol.
+// The next Controller is tried when one does not support the operation (Invalid), cannot reach the
+// BMC (Unavailable) or is not authenticated (Unauthenticated). Any other refusal is final:
+// Precondition, Conflict, Denied and NotFound. An untrusted certificate is Denied, so that an
+// attacker cannot force the use of a weaker protocol.
 //
-// When the outcome of a command is Unknown, the state is read first. If the command took effect, the call succeeds. If not, and
-// the command is safe to repeat (on, off, a boot override), the next Controller is tried; else the error is Unknown. Each attempt
-// has an equal share of the time until the context's deadline.
+// When the outcome of a command is Unknown, the state is read first. If the command took effect,
+// the call succeeds. If not, and the command is safe to repeat (on, off, a boot override), the next
+// Controller is tried; else the error is Unknown. Each attempt has an equal share of the time until
+// the context's deadline.
 //
-// For each BMC and operation, the next call starts with the Controller that succeeded last, for up to ten minutes. A boot
-// override is read through the Controller that wrote it. When the same override is written again within a minute, as [SetBoot]
-// does when the BMC did not keep it, the next Controller is tried first.
+// For each BMC and operation, the next call starts with the Controller that succeeded last, for up
+// to ten minutes. A boot override is read through the Controller that wrote it. When the same
+// override is written again within a minute, as [SetBoot] does when the BMC did not keep it, the
+// next Controller is tried first.
 //
-// An error names every attempt, and wraps each attempt's error. Its kind is the first of these that applies: Unknown, if the
-// outcome of any attempt is; the kind of the final refusal; Unavailable, if a retry may help; Unauthenticated or Invalid. Without
-// a Controller, or with a nil one, every call is Invalid.
+// An error names every attempt, and wraps each attempt's error. Its kind is the first of these that
+// applies: Unknown, if the outcome of any attempt is; the kind of the final refusal; Unavailable,
+// if a retry may help; Unauthenticated or Invalid. Without a Controller, or with a nil one, every
+// call is Invalid.
 func Fallback(controllers ...Controller) *Chain {
 	c := &Chain{controllers: slices.Clone(controllers), preferences: make(map[operationKey]preference)}
 	count := map[string]int{}
@@ -117,7 +122,8 @@ func (c *Chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error
 	return kept, err
 }
 
-// CheckWritePermitted implements [Permitter], and asks the Controllers in the order in which a write would try them.
+// CheckWritePermitted implements [Permitter], and asks the Controllers in the order in which a
+// write would try them.
 func (c *Chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
 	if err = c.validate("power.CheckWritePermitted", bmc); err != nil {
 		return err
@@ -174,9 +180,11 @@ func toWriteOutcome(reached bool, err error) writeOutcome {
 	return outcomeNotApplied
 }
 
-// tryControllers calls the controllers one by one. For a write, found checks whether the write took effect; for a read, found is nil.
+// tryControllers calls the controllers one by one. For a write, found checks whether the write took
+// effect; for a read, found is nil.
 func (c *Chain) tryControllers(
-	ctx context.Context, op, what string, bmc BMC, call func(context.Context, Controller) error, found func(context.Context) writeOutcome,
+	ctx context.Context, op, what string, bmc BMC, call func(context.Context, Controller) error,
+	found func(context.Context) writeOutcome,
 ) error {
 	if err := c.validate(op, bmc); err != nil {
 		return err
@@ -218,7 +226,8 @@ func (c *Chain) tryControllers(
 
 func (c *Chain) validate(op string, bmc BMC) error {
 	if len(c.controllers) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the power.Chain has no Controller: make it with power.Fallback(…)")
+		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
+			"the power.Chain has no Controller: make it with power.Fallback(…)")
 	}
 	for i, ctl := range c.controllers {
 		if ctl == nil {
@@ -288,7 +297,8 @@ func combinedErrorKind(attempts []Attempt, write bool) lifecycle.Kind {
 	return lifecycle.Invalid
 }
 
-// newOperationKey returns the key of an operation in Chain.preferences. Reading and writing a boot override share a key.
+// newOperationKey returns the key of an operation in Chain.preferences. Reading and writing a boot
+// override share a key.
 func newOperationKey(bmc BMC, what string) operationKey {
 	if what == "SetBoot" {
 		what = "Boot"
@@ -296,7 +306,8 @@ func newOperationKey(bmc BMC, what string) operationKey {
 	return operationKey{bmc.Name, bmc.Host, what}
 }
 
-// controllerOrder lists the controllers for an operation: first the one that succeeded last, then the others.
+// controllerOrder lists the controllers for an operation: first the one that succeeded last, then
+// the others.
 func (c *Chain) controllerOrder(bmc BMC, what string) []int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -313,7 +324,8 @@ func (c *Chain) controllerOrder(bmc BMC, what string) []int {
 	return all
 }
 
-// switchControllerOnBootRewrite starts with the next controller when the same override is written again soon.
+// switchControllerOnBootRewrite starts with the next controller when the same override is written
+// again soon.
 func (c *Chain) switchControllerOnBootRewrite(bmc BMC, b Boot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -326,9 +338,9 @@ func (c *Chain) switchControllerOnBootRewrite(bmc BMC, b Boot) {
 	c.preferences[k] = last
 }
 
-// rememberWorkingController records which controller succeeded, with the time of its first success in a row, so that the preferred controller is
-// tried again even if calls are frequent. For a boot override the time is that of the last write, so that the same controller
-// reads the override back.
+// rememberWorkingController records which controller succeeded, with the time of its first success
+// in a row, so that the preferred controller is tried again even if calls are frequent. For a boot
+// override the time is that of the last write, so that the same controller reads the override back.
 func (c *Chain) rememberWorkingController(bmc BMC, what string, index int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

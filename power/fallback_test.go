@@ -55,7 +55,9 @@ func (s *hookedController) State(ctx context.Context, bmc power.BMC) (state powe
 }
 
 func (s *hookedController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	return s.callWithHook(ctx, powertest.Call{Op: powertest.Do, Action: a}, func() error { return s.Machine.Do(ctx, bmc, a) })
+	return s.callWithHook(ctx, powertest.Call{Op: powertest.Do, Action: a}, func() error {
+		return s.Machine.Do(ctx, bmc, a)
+	})
 }
 
 func (s *hookedController) BootOverride(ctx context.Context, bmc power.BMC) (b power.Boot, err error) {
@@ -67,14 +69,18 @@ func (s *hookedController) BootOverride(ctx context.Context, bmc power.BMC) (b p
 }
 
 func (s *hookedController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	return s.callWithHook(ctx, powertest.Call{Op: powertest.SetBoot, Boot: b}, func() error { return s.Machine.SetBoot(ctx, bmc, b) })
+	return s.callWithHook(ctx, powertest.Call{Op: powertest.SetBoot, Boot: b}, func() error {
+		return s.Machine.SetBoot(ctx, bmc, b)
+	})
 }
 
 func newChainFixture(m *powertest.Machine, first, second hook) *chainFixture {
 	p := &chainFixture{machine: m}
-	p.chain = power.Fallback(&hookedController{m, first, map[powertest.Op]int{}}, &hookedController{m, second, map[powertest.Op]int{}})
+	p.chain = power.Fallback(&hookedController{m, first, map[powertest.Op]int{}},
+		&hookedController{m, second, map[powertest.Op]int{}})
 	p.chain.Observer = func(a power.Attempt) {
-		p.said = append(p.said, fmt.Sprintf("%s by %s: %s", a.Op, a.Controller[len("power_test.hookedController "):], lifecycle.KindOf(a.Err)))
+		p.said = append(p.said, fmt.Sprintf("%s by %s: %s", a.Op, a.Controller[len("power_test.hookedController "):],
+			lifecycle.KindOf(a.Err)))
 	}
 	return p
 }
@@ -109,26 +115,82 @@ func TestFallback(t *testing.T) {
 		sent          []power.Action
 	}{
 		{name: "the first serves", do: off, said: []string{"off by 1: "}, sent: actionList(power.ActionOff)},
-		{name: "not implemented", first: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, said: []string{"off by 1: invalid", "off by 2: "}, sent: actionList(power.ActionOff)},
-		{name: "unreachable", first: failAlways(false, lifecycle.Unavailable, powertest.State), do: state, said: []string{"State by 1: unavailable", "State by 2: "}},
-		{name: "not let in", first: failAlways(false, lifecycle.Unauthenticated, powertest.Do), do: off, said: []string{"off by 1: unauthenticated", "off by 2: "}, sent: actionList(power.ActionOff)},
-		{name: "locked: the word stands", first: failAlways(false, lifecycle.Conflict, powertest.Do), do: off, kind: lifecycle.Conflict, said: []string{"off by 1: conflict"}},
-		{name: "certificate not trusted: nobody is driven to a weaker protocol", first: failAlways(false, lifecycle.Denied, powertest.Do), do: off, kind: lifecycle.Denied, said: []string{"off by 1: denied"}},
-		{name: "precondition: the word stands", first: failAlways(false, lifecycle.Precondition, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Precondition, said: []string{"reset by 1: precondition"}},
-		{name: "unknown, and it happened", first: failAlways(true, lifecycle.Unknown, powertest.Do), do: off, said: []string{"off by 1: outcome unknown", "State by 1: "}, sent: actionList(power.ActionOff)},
-		{name: "unknown, and it did not happen", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off, said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: "}, sent: actionList(power.ActionOff)},
-		{name: "unknown, and the second cannot", first: failAlways(false, lifecycle.Unknown, powertest.Do), second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Unknown,
+		{
+			name: "not implemented", first: failAlways(false, lifecycle.Invalid, powertest.Do), do: off,
+			said: []string{"off by 1: invalid", "off by 2: "}, sent: actionList(power.ActionOff),
+		},
+		{
+			name: "unreachable", first: failAlways(false, lifecycle.Unavailable, powertest.State), do: state,
+			said: []string{"State by 1: unavailable", "State by 2: "},
+		},
+		{
+			name: "not let in", first: failAlways(false, lifecycle.Unauthenticated, powertest.Do), do: off,
+			said: []string{"off by 1: unauthenticated", "off by 2: "}, sent: actionList(power.ActionOff),
+		},
+		{
+			name: "locked: the word stands", first: failAlways(false, lifecycle.Conflict, powertest.Do), do: off,
+			kind: lifecycle.Conflict, said: []string{"off by 1: conflict"},
+		},
+		{
+			name: "certificate not trusted: nobody is driven to a weaker protocol", first: failAlways(false,
+				lifecycle.Denied, powertest.Do), do: off, kind: lifecycle.Denied, said: []string{"off by 1: denied"},
+		},
+		{
+			name: "precondition: the word stands", first: failAlways(false, lifecycle.Precondition, powertest.Do),
+			do: do(power.ActionReset), kind: lifecycle.Precondition, said: []string{"reset by 1: precondition"},
+		},
+		{
+			name: "unknown, and it happened", first: failAlways(true, lifecycle.Unknown, powertest.Do), do: off,
+			said: []string{"off by 1: outcome unknown", "State by 1: "}, sent: actionList(power.ActionOff),
+		},
+		{
+			name: "unknown, and it did not happen", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off,
+			said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: "},
+			sent: actionList(power.ActionOff),
+		},
+		{name: "unknown, and the second cannot", first: failAlways(false, lifecycle.Unknown, powertest.Do),
+			second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Unknown,
 			said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: invalid"}},
-		{name: "unknown, and nobody can look", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off, kind: lifecycle.Unknown,
+		{name: "unknown, and nobody can look", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off,
+			kind: lifecycle.Unknown,
 			said: []string{"off by 1: outcome unknown", "State by 1: unavailable", "State by 2: unavailable"}},
-		{name: "a reset of which nobody knows is not sent again", first: failAlways(true, lifecycle.Unknown, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Unknown, said: []string{"reset by 1: outcome unknown"}, sent: actionList(power.ActionReset)},
-		{name: "nor a cycle", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionCycle), kind: lifecycle.Unknown, said: []string{"cycle by 1: outcome unknown"}},
-		{name: "nor a request to the operating system", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionSoftOff), kind: lifecycle.Unknown, said: []string{"soft-off by 1: outcome unknown"}},
-		{name: "an error that promises nothing is taken for the worst", first: failAlways(false, lifecycle.Internal, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Unknown, said: []string{"reset by 1: internal"}},
-		{name: "boot override unknown, and it is there", first: failAlways(true, lifecycle.Unknown, powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: "}},
-		{name: "boot override unknown, and it is not", first: failAlways(false, lifecycle.Unknown, powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: ", "SetBoot by 2: "}},
-		{name: "both unreachable: again may help", first: failAlways(false, lifecycle.Unavailable, powertest.State), second: failAlways(false, lifecycle.Unauthenticated, powertest.State), do: state, kind: lifecycle.Unavailable, said: []string{"State by 1: unavailable", "State by 2: unauthenticated"}},
-		{name: "neither implements it", first: failAlways(false, lifecycle.Invalid, powertest.Do), second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Invalid, said: []string{"off by 1: invalid", "off by 2: invalid"}},
+		{
+			name:  "a reset of which nobody knows is not sent again",
+			first: failAlways(true, lifecycle.Unknown, powertest.Do), do: do(power.ActionReset),
+			kind: lifecycle.Unknown, said: []string{"reset by 1: outcome unknown"}, sent: actionList(power.ActionReset),
+		},
+		{
+			name: "nor a cycle", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionCycle),
+			kind: lifecycle.Unknown, said: []string{"cycle by 1: outcome unknown"},
+		},
+		{
+			name: "nor a request to the operating system", first: failAlways(false, lifecycle.Unknown, powertest.Do),
+			do: do(power.ActionSoftOff), kind: lifecycle.Unknown, said: []string{"soft-off by 1: outcome unknown"},
+		},
+		{
+			name:  "an error that promises nothing is taken for the worst",
+			first: failAlways(false, lifecycle.Internal, powertest.Do), do: do(power.ActionReset),
+			kind: lifecycle.Unknown, said: []string{"reset by 1: internal"},
+		},
+		{
+			name: "boot override unknown, and it is there", first: failAlways(true, lifecycle.Unknown,
+				powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: "},
+		},
+		{
+			name:  "boot override unknown, and it is not",
+			first: failAlways(false, lifecycle.Unknown, powertest.SetBoot), do: setBoot,
+			said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: ", "SetBoot by 2: "},
+		},
+		{
+			name: "both unreachable: again may help", first: failAlways(false, lifecycle.Unavailable, powertest.State),
+			second: failAlways(false, lifecycle.Unauthenticated, powertest.State), do: state,
+			kind: lifecycle.Unavailable, said: []string{"State by 1: unavailable", "State by 2: unauthenticated"},
+		},
+		{
+			name: "neither implements it", first: failAlways(false, lifecycle.Invalid, powertest.Do),
+			second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Invalid,
+			said: []string{"off by 1: invalid", "off by 2: invalid"},
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			first, second := tt.first, tt.second
@@ -162,16 +224,20 @@ func combineHooks(a, b hook) hook {
 
 // The error has the details of each attempt.
 func TestFallbackError(t *testing.T) {
-	p := newChainFixture(newMachineOn(), failAlways(false, lifecycle.Unavailable, powertest.State), failAlways(false, lifecycle.Unauthenticated, powertest.State))
+	p := newChainFixture(newMachineOn(), failAlways(false, lifecycle.Unavailable, powertest.State),
+		failAlways(false, lifecycle.Unauthenticated, powertest.State))
 	_, err := p.chain.State(t.Context(), node)
-	require.EqualError(t, err, "x3000c0s7b0: power_test.hookedController 1: unavailable of State; power_test.hookedController 2: unauthenticated of State")
+	require.EqualError(t, err,
+		"x3000c0s7b0: power_test.hookedController 1: unavailable of State; power_test.hookedController 2: "+
+			"unauthenticated of State")
 	var all *multierror.Error
 	require.ErrorAs(t, err, &all)
 	require.Len(t, all.Errors, 2)
 	require.ErrorIs(t, err, lifecycle.Unauthenticated, "each attempt is a cause")
 }
 
-// The controller that succeeded is tried first for ten minutes. A boot override is read through the controller that wrote it.
+// The controller that succeeded is tried first for ten minutes. A boot override is read through the
+// controller that wrote it.
 func TestFallbackPrefersLastWorkingController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := true
@@ -197,7 +263,8 @@ func TestFallbackPrefersLastWorkingController(t *testing.T) {
 		time.Sleep(time.Minute)
 		p.said = nil
 		ask()
-		require.Equal(t, []string{"State by 1: "}, p.said, "the preferred one has another chance, though the other was asked all the time")
+		require.Equal(t, []string{"State by 1: "}, p.said,
+			"the preferred one has another chance, though the other was asked all the time")
 
 		down, p.said = true, nil
 		require.NoError(t, power.SetBoot(t.Context(), p.chain, node, power.Boot{Device: power.PXE}))

@@ -11,10 +11,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// lockTimeout limits the query for a lock, so that enough of a call's time is left for the command itself.
+// lockTimeout limits the query for a lock, so that enough of a call's time is left for the command
+// itself.
 const lockTimeout = 10 * time.Second
 
-// Lock is the lock or reservation that a site keeps for a BMC or its machine. The zero Lock means unlocked.
+// Lock is the lock or reservation that a site keeps for a BMC or its machine. The zero Lock means
+// unlocked.
 type Lock struct {
 	Locked         bool // nobody may change the power state
 	Reserved       bool // somebody has reserved the machine
@@ -34,7 +36,10 @@ func (l Lock) String() string {
 	for _, part := range []struct {
 		is   bool
 		text string
-	}{{l.Locked, "locked"}, {l.Reserved && l.OwnReservation, "reserved by us"}, {l.Reserved && !l.OwnReservation, "reserved"}, {l.Disabled, "closed to reservations"}} {
+	}{
+		{l.Locked, "locked"}, {l.Reserved && l.OwnReservation, "reserved by us"},
+		{l.Reserved && !l.OwnReservation, "reserved"}, {l.Disabled, "closed to reservations"},
+	} {
 		if part.is {
 			what = append(what, part.text)
 		}
@@ -58,15 +63,16 @@ func (l Lock) String() string {
 	return s
 }
 
-// Locks looks up the locks of BMCs. Implementations are safe for concurrent use, and do not cache. Package ncn/csm has an
-// implementation for the Hardware State Manager.
+// Locks looks up the locks of BMCs. Implementations are safe for concurrent use, and do not cache.
+// Package ncn/csm has an implementation for the Hardware State Manager.
 type Locks interface {
-	// LookupLock returns the lock of the BMC and of the machine behind it, whichever is stricter. NotFound means that the site does
-	// not know this BMC; the BMC may still be in use.
+	// LookupLock returns the lock of the BMC and of the machine behind it, whichever is stricter.
+	// NotFound means that the site does not know this BMC; the BMC may still be in use.
 	LookupLock(ctx context.Context, bmc BMC) (Lock, error)
 }
 
-// Override describes a write that a [Guard] permits only because of an option, although the BMC is locked or its lock is unknown.
+// Override describes a write that a [Guard] permits only because of an option, although the BMC is
+// locked or its lock is unknown.
 type Override struct {
 	BMC     BMC
 	Write   string // "off", "boot from pxe, UEFI, next boot only"
@@ -79,57 +85,66 @@ type GuardOption func(*lockCheckingController)
 
 // AllowLocked permits writes to all locked BMCs, for a reason that must not be empty.
 //
-// Use AllowLocked at sites that keep all management nodes locked, as CSM advises, to protect them from other tools. Elsewhere a
-// person may have locked the node on purpose: unlock the node, or work under a reservation. Writes to BMCs that others have
-// reserved, or with disabled reservations, are refused all the same.
+// Use AllowLocked at sites that keep all management nodes locked, as CSM advises, to protect them
+// from other tools. Elsewhere a person may have locked the node on purpose: unlock the node, or
+// work under a reservation. Writes to BMCs that others have reserved, or with disabled
+// reservations, are refused all the same.
 func AllowLocked(because string) GuardOption {
 	return func(g *lockCheckingController) {
 		g.allowLockedReason, g.err = because, cmp.Or(g.err, requireReason("AllowLocked", because))
 	}
 }
 
-// AllowUnasked permits writes while the source of the locks cannot be reached or is too slow, for a reason that must not be
-// empty. Use AllowUnasked when the cluster's services are down because of the nodes that are to be repaired. When the source
-// refuses the query or sends an invalid answer, writes are still refused.
+// AllowUnasked permits writes while the source of the locks cannot be reached or is too slow, for a
+// reason that must not be empty. Use AllowUnasked when the cluster's services are down because of
+// the nodes that are to be repaired. When the source refuses the query or sends an invalid answer,
+// writes are still refused.
 func AllowUnasked(because string) GuardOption {
 	return func(g *lockCheckingController) {
 		g.allowUnaskedReason, g.err = because, cmp.Or(g.err, requireReason("AllowUnasked", because))
 	}
 }
 
-// AllowUnlisted permits writes to the named BMCs if the source of the locks does not know them, for a reason that must not be
-// empty. In CSM, the BMC of ncn-m001 is often unknown, because it is on the site's own network.
+// AllowUnlisted permits writes to the named BMCs if the source of the locks does not know them, for
+// a reason that must not be empty. In CSM, the BMC of ncn-m001 is often unknown, because it is on
+// the site's own network.
 func AllowUnlisted(because string, names ...string) GuardOption {
 	names = slices.Clone(names)
 	return func(g *lockCheckingController) {
-		g.allowUnlistedReason, g.unlistedNames, g.err = because, names, cmp.Or(g.err, requireReason("AllowUnlisted", because))
+		g.allowUnlistedReason, g.unlistedNames, g.err = because, names,
+			cmp.Or(g.err, requireReason("AllowUnlisted", because))
 		if len(names) == 0 {
-			g.err = cmp.Or(g.err, lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard", "AllowUnlisted names no BMC: name the BMCs that may be unknown"))
+			g.err = cmp.Or(g.err, lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard",
+				"AllowUnlisted names no BMC: name the BMCs that may be unknown"))
 		}
 	}
 }
 
 func requireReason(option, because string) error {
 	if strings.TrimSpace(because) == "" {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard", "the reason of %s is empty: state why the override is needed", option)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard",
+			"the reason of %s is empty: state why the override is needed", option)
 	}
 	return nil
 }
 
-// OnOverride calls record before each write that only an Allow option permits. When record returns an error, the write is refused
-// as Unavailable. record is called in the goroutine of the write.
+// OnOverride calls record before each write that only an Allow option permits. When record returns
+// an error, the write is refused as Unavailable. record is called in the goroutine of the write.
 func OnOverride(record func(ctx context.Context, o Override) error) GuardOption {
 	return func(g *lockCheckingController) { g.record = record }
 }
 
-// Permitter is an optional second interface of a [Controller] that can refuse writes, such as that of [Guard].
+// Permitter is an optional second interface of a [Controller] that can refuse writes, such as that
+// of [Guard].
 type Permitter interface {
-	// CheckWritePermitted returns the error with which a write to bmc would be refused now, or nil. Nothing is sent to the BMC.
+	// CheckWritePermitted returns the error with which a write to bmc would be refused now, or nil.
+	// Nothing is sent to the BMC.
 	CheckWritePermitted(ctx context.Context, bmc BMC) error
 }
 
-// CheckWritePermitted returns the error with which ctl would refuse a write to bmc now. Call it before draining or erasing a node
-// that must be restarted afterwards. A ctl that is no [Permitter] permits every write. Errors are those of [Guard].
+// CheckWritePermitted returns the error with which ctl would refuse a write to bmc now. Call it
+// before draining or erasing a node that must be restarted afterwards. A ctl that is no [Permitter]
+// permits every write. Errors are those of [Guard].
 func CheckWritePermitted(ctx context.Context, ctl Controller, bmc BMC) error {
 	if p, ok := ctl.(Permitter); ok {
 		return p.CheckWritePermitted(ctx, bmc)
@@ -137,8 +152,9 @@ func CheckWritePermitted(ctx context.Context, ctl Controller, bmc BMC) error {
 	return nil
 }
 
-// Guard returns a Controller that respects locks. Before every write (Do, SetBoot), Guard looks up the BMC's lock, and refuses
-// writes to locked BMCs. Reads need no lookup. The Controller is safe for concurrent use.
+// Guard returns a Controller that respects locks. Before every write (Do, SetBoot), Guard looks up
+// the BMC's lock, and refuses writes to locked BMCs. Reads need no lookup. The Controller is safe
+// for concurrent use.
 //
 //	what locks say                          a write
 //	nothing against it                      passes
@@ -150,9 +166,10 @@ func CheckWritePermitted(ctx context.Context, ctl Controller, bmc BMC) error {
 //	cannot be asked, or not in 10 s         Unavailable, unless AllowUnasked
 //	Unauthenticated, Denied, Invalid, …     the same
 //
-// A refused write was not sent to the BMC. The functions of this package return a Conflict at once, and retry until their
-// deadline while the lookup is Unavailable. A lock that is set between the lookup and the command is not noticed. A nil ctl or
-// locks, and an option without a reason, are Invalid.
+// A refused write was not sent to the BMC. The functions of this package return a Conflict at once,
+// and retry until their deadline while the lookup is Unavailable. A lock that is set between the
+// lookup and the command is not noticed. A nil ctl or locks, and an option without a reason, are
+// Invalid.
 func Guard(ctl Controller, locks Locks, opts ...GuardOption) Controller {
 	g := &lockCheckingController{ctl: ctl, locks: locks}
 	for _, opt := range opts {
@@ -208,7 +225,8 @@ func (g *lockCheckingController) validate(bmc BMC) error {
 		return err
 	}
 	if g.locks == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, guardOp, bmc.String(), "the power.Locks is nil: set one, such as csm.NewLocks(…), or leave the Guard out")
+		return lifecycle.Errorf(lifecycle.Invalid, guardOp, bmc.String(),
+			"the power.Locks is nil: set one, such as csm.NewLocks(…), or leave the Guard out")
 	}
 	return g.err
 }
@@ -221,21 +239,26 @@ func (g *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BM
 	return err
 }
 
-// authorizeWrite returns an error if a write is refused. The error's kind tells the caller that nothing was sent.
+// authorizeWrite returns an error if a write is refused. The error's kind tells the caller that
+// nothing was sent.
 func (g *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
 	against, because, err := g.lookUpAndCheckLock(ctx, bmc, write)
 	if err != nil || against == "" || g.record == nil {
 		return err
 	}
 	if err := g.record(ctx, Override{BMC: bmc, Write: write, Refusal: against, Reason: because}); err != nil {
-		return lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(), "%q was not sent, because the override (%s) could not be recorded: %w",
+		return lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(),
+			"%q was not sent, because the override (%s) could not be recorded: %w",
 			write, against, err)
 	}
 	return nil
 }
 
-// lookUpAndCheckLock looks up the lock. For a permitted write it returns the overridden objection and the reason, if any; else the refusal.
-func (g *lockCheckingController) lookUpAndCheckLock(ctx context.Context, bmc BMC, write string) (against, because string, err error) {
+// lookUpAndCheckLock looks up the lock. For a permitted write it returns the overridden objection
+// and the reason, if any; else the refusal.
+func (g *lockCheckingController) lookUpAndCheckLock(
+	ctx context.Context, bmc BMC, write string,
+) (against, because string, err error) {
 	if err := g.validate(bmc); err != nil {
 		return "", "", err
 	}
@@ -243,7 +266,8 @@ func (g *lockCheckingController) lookUpAndCheckLock(ctx context.Context, bmc BMC
 	lock, err := g.locks.LookupLock(asked, bmc)
 	cancel()
 	if ended := ctx.Err(); ended != nil {
-		return "", "", lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(), "%q was not sent: stopped while its lock was looked up: %w", write, ended)
+		return "", "", lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(),
+			"%q was not sent: stopped while its lock was looked up: %w", write, ended)
 	}
 	if err != nil {
 		return g.allowOrRefuseUnknownLock(bmc, write, err)
@@ -252,7 +276,9 @@ func (g *lockCheckingController) lookUpAndCheckLock(ctx context.Context, bmc BMC
 }
 
 // checkLockAllowsWrite decides about a write after the lock was looked up.
-func (g *lockCheckingController) checkLockAllowsWrite(bmc BMC, write string, lock Lock) (against, because string, err error) {
+func (g *lockCheckingController) checkLockAllowsWrite(
+	bmc BMC, write string, lock Lock,
+) (against, because string, err error) {
 	free := func(how string) string {
 		if lock.Remedy != "" {
 			return how + " (" + lock.Remedy + ")"
@@ -270,15 +296,19 @@ func (g *lockCheckingController) checkLockAllowsWrite(bmc BMC, write string, loc
 	case lock.Locked && g.allowLockedReason != "":
 		return lock.String(), g.allowLockedReason, nil
 	case lock.Locked:
-		advice = free("have it unlocked") + ", or work under a reservation of your own; a site that keeps all its nodes locked can use power.AllowLocked"
+		advice = free("have it unlocked") + ", or work under a reservation of your own; a site that keeps all its " +
+			"nodes locked can use power.AllowLocked"
 	default:
 		return "", "", nil
 	}
-	return "", "", lifecycle.Errorf(lifecycle.Conflict, guardOp, bmc.String(), "the BMC is %s, so %q was not sent: %s", lock, write, advice)
+	return "", "", lifecycle.Errorf(lifecycle.Conflict, guardOp, bmc.String(), "the BMC is %s, so %q was not sent: %s",
+		lock, write, advice)
 }
 
 // allowOrRefuseUnknownLock decides about a write after the lookup of the lock failed.
-func (g *lockCheckingController) allowOrRefuseUnknownLock(bmc BMC, write string, cause error) (against, because string, err error) {
+func (g *lockCheckingController) allowOrRefuseUnknownLock(
+	bmc BMC, write string, cause error,
+) (against, because string, err error) {
 	kind, advice := lifecycle.KindOf(cause), "make sure that the lock can be looked up"
 	switch {
 	case kind == lifecycle.NotFound && g.allowUnlistedReason != "" && slices.Contains(g.unlistedNames, bmc.String()):
@@ -294,5 +324,6 @@ func (g *lockCheckingController) allowOrRefuseUnknownLock(bmc BMC, write string,
 	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable
 	}
-	return "", "", lifecycle.Errorf(kind, guardOp, bmc.String(), "the BMC's lock is unknown, so %q was not sent; %s: %w", write, advice, cause)
+	return "", "", lifecycle.Errorf(kind, guardOp, bmc.String(),
+		"the BMC's lock is unknown, so %q was not sent; %s: %w", write, advice, cause)
 }

@@ -47,7 +47,8 @@ func TestGuard(t *testing.T) {
 	locked := power.Lock{Locked: true, By: "alice", Reason: "firmware", Remedy: "cray unlock it"}
 	theirs := power.Lock{Locked: true, Reserved: true, Since: noon, Until: noon.Add(time.Hour)}
 	closed := power.Lock{Disabled: true}
-	by, without, unlisted := power.AllowLocked("policy"), power.AllowUnasked("HSM is down"), power.AllowUnlisted("site network", "x3000c0s7b0")
+	by, without, unlisted := power.AllowLocked("policy"), power.AllowUnasked("HSM is down"),
+		power.AllowUnlisted("site network", "x3000c0s7b0")
 	for _, tt := range []struct {
 		name    string
 		locks   power.Locks
@@ -58,53 +59,129 @@ func TestGuard(t *testing.T) {
 		because string
 	}{
 		{name: "free", locks: fixedLocks(power.Lock{})},
-		{name: "free, with every option", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{by, without, unlisted}},
+		{
+			name: "free, with every option", locks: fixedLocks(power.Lock{}),
+			opts: []power.GuardOption{by, without, unlisted},
+		},
 		{name: "locked", locks: fixedLocks(locked), kind: lifecycle.Conflict, message: []string{
-			`x3000c0s7b0: the BMC is locked by alice (firmware), so "`, `" was not sent: have it unlocked (cray unlock it)`, "reservation of your own", "power.AllowLocked"}},
-		{name: "locked, without a remedy", locks: fixedLocks(power.Lock{Locked: true}), kind: lifecycle.Conflict, message: []string{"have it unlocked, or"}},
-		{name: "locked, allowed", locks: fixedLocks(locked), opts: []power.GuardOption{by}, against: "locked by alice (firmware)", because: "policy"},
-		{name: "locked, other things allowed", locks: fixedLocks(locked), opts: []power.GuardOption{without, unlisted}, kind: lifecycle.Conflict},
+			`x3000c0s7b0: the BMC is locked by alice (firmware), so "`,
+			`" was not sent: have it unlocked (cray unlock it)`, "reservation of your own", "power.AllowLocked"}},
+		{
+			name: "locked, without a remedy", locks: fixedLocks(power.Lock{Locked: true}), kind: lifecycle.Conflict,
+			message: []string{"have it unlocked, or"},
+		},
+		{
+			name: "locked, allowed", locks: fixedLocks(locked), opts: []power.GuardOption{by},
+			against: "locked by alice (firmware)", because: "policy",
+		},
+		{
+			name: "locked, other things allowed", locks: fixedLocks(locked),
+			opts: []power.GuardOption{without, unlisted}, kind: lifecycle.Conflict,
+		},
 		{name: "reserved by somebody", locks: fixedLocks(theirs), kind: lifecycle.Conflict,
-			message: []string{"the BMC is locked, reserved since 2026-11-20T12:00:00Z until 2026-11-20T13:00:00Z", "wait for the end of that work"}},
-		{name: "reserved by somebody, locks allowed", locks: fixedLocks(theirs), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
+			message: []string{
+				"the BMC is locked, reserved since 2026-11-20T12:00:00Z until 2026-11-20T13:00:00Z",
+				"wait for the end of that work",
+			}},
+		{
+			name: "reserved by somebody, locks allowed", locks: fixedLocks(theirs),
+			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict,
+		},
 		{name: "reserved by us", locks: fixedLocks(power.Lock{Reserved: true, OwnReservation: true})},
-		{name: "locked, and reserved by us", locks: fixedLocks(power.Lock{Locked: true, Reserved: true, OwnReservation: true})},
-		{name: "ours without a reservation is nothing", locks: fixedLocks(power.Lock{Locked: true, OwnReservation: true}), kind: lifecycle.Conflict},
-		{name: "closed", locks: fixedLocks(closed), kind: lifecycle.Conflict, message: []string{"the BMC is closed to reservations", "find out why"}},
-		{name: "closed, locks allowed", locks: fixedLocks(power.Lock{Locked: true, Disabled: true}), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
+		{
+			name:  "locked, and reserved by us",
+			locks: fixedLocks(power.Lock{Locked: true, Reserved: true, OwnReservation: true}),
+		},
+		{
+			name:  "ours without a reservation is nothing",
+			locks: fixedLocks(power.Lock{Locked: true, OwnReservation: true}), kind: lifecycle.Conflict,
+		},
+		{
+			name: "closed", locks: fixedLocks(closed), kind: lifecycle.Conflict,
+			message: []string{"the BMC is closed to reservations", "find out why"},
+		},
+		{
+			name: "closed, locks allowed", locks: fixedLocks(power.Lock{Locked: true, Disabled: true}),
+			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict,
+		},
 
-		{name: "unknown", locks: failingLocks(lifecycle.NotFound), kind: lifecycle.NotFound, message: []string{"AllowUnlisted", "the books say nothing"}},
+		{
+			name: "unknown", locks: failingLocks(lifecycle.NotFound), kind: lifecycle.NotFound,
+			message: []string{"AllowUnlisted", "the books say nothing"},
+		},
 		{name: "unknown, named", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{unlisted},
 			against: "the lock is unknown: the books say nothing", because: "site network"},
-		{name: "unknown, another named", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{by, without, power.AllowUnlisted("x", "x3000c0s7b1")}, kind: lifecycle.NotFound},
-		{name: "not there", locks: failingLocks(lifecycle.Unavailable), kind: lifecycle.Unavailable, message: []string{"AllowUnasked", "the books say nothing"}},
+		{
+			name: "unknown, another named", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{
+				by, without, power.AllowUnlisted("x", "x3000c0s7b1"),
+			}, kind: lifecycle.NotFound,
+		},
+		{
+			name: "not there", locks: failingLocks(lifecycle.Unavailable), kind: lifecycle.Unavailable,
+			message: []string{"AllowUnasked", "the books say nothing"},
+		},
 		{name: "not there, allowed", locks: failingLocks(lifecycle.Unavailable), opts: []power.GuardOption{without},
 			against: "the lock cannot be looked up: the books say nothing", because: "HSM is down"},
-		{name: "not there, other things allowed", locks: failingLocks(lifecycle.Unavailable), opts: []power.GuardOption{by, unlisted}, kind: lifecycle.Unavailable},
+		{
+			name: "not there, other things allowed", locks: failingLocks(lifecycle.Unavailable),
+			opts: []power.GuardOption{by, unlisted}, kind: lifecycle.Unavailable,
+		},
 		{name: "too slow", locks: failingLocks(lifecycle.Timeout), kind: lifecycle.Unavailable},
 		{name: "too slow, allowed", locks: failingLocks(lifecycle.Timeout), opts: []power.GuardOption{without},
 			against: "the lock cannot be looked up: the books say nothing", because: "HSM is down"},
-		{name: "refuses us", locks: failingLocks(lifecycle.Denied), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Denied},
-		{name: "does not know us", locks: failingLocks(lifecycle.Unauthenticated), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unauthenticated},
-		{name: "nonsense", locks: failingLocks(lifecycle.Invalid), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Invalid},
-		{name: "nonsense of no kind", locks: failingLocks(lifecycle.Internal), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
-		{name: "an unknown outcome is not one of the command", locks: failingLocks(lifecycle.Unknown), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
-		{name: "canceled by itself", locks: failingLocks(lifecycle.Canceled), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
+		{
+			name: "refuses us", locks: failingLocks(lifecycle.Denied), opts: []power.GuardOption{by, without, unlisted},
+			kind: lifecycle.Denied,
+		},
+		{
+			name: "does not know us", locks: failingLocks(lifecycle.Unauthenticated),
+			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unauthenticated,
+		},
+		{
+			name: "nonsense", locks: failingLocks(lifecycle.Invalid), opts: []power.GuardOption{by, without, unlisted},
+			kind: lifecycle.Invalid,
+		},
+		{
+			name: "nonsense of no kind", locks: failingLocks(lifecycle.Internal),
+			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable,
+		},
+		{
+			name: "an unknown outcome is not one of the command", locks: failingLocks(lifecycle.Unknown),
+			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable,
+		},
+		{
+			name: "canceled by itself", locks: failingLocks(lifecycle.Canceled),
+			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable,
+		},
 
 		{name: "no locks", kind: lifecycle.Invalid, message: []string{"power.Locks"}},
-		{name: "no reason", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowLocked(" ")}, kind: lifecycle.Invalid, message: []string{"the reason of AllowLocked is empty"}},
-		{name: "no reason for going without", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowUnasked("")}, kind: lifecycle.Invalid},
-		{name: "no reason for the unlisted", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowUnlisted("", "x")}, kind: lifecycle.Invalid},
-		{name: "none unlisted is not all", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{power.AllowUnlisted("because")}, kind: lifecycle.Invalid, message: []string{"names no BMC"}},
+		{
+			name: "no reason", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowLocked(" ")},
+			kind: lifecycle.Invalid, message: []string{"the reason of AllowLocked is empty"},
+		},
+		{
+			name: "no reason for going without", locks: fixedLocks(power.Lock{}),
+			opts: []power.GuardOption{power.AllowUnasked("")}, kind: lifecycle.Invalid,
+		},
+		{
+			name: "no reason for the unlisted", locks: fixedLocks(power.Lock{}),
+			opts: []power.GuardOption{power.AllowUnlisted("", "x")}, kind: lifecycle.Invalid,
+		},
+		{
+			name: "none unlisted is not all", locks: failingLocks(lifecycle.NotFound),
+			opts: []power.GuardOption{power.AllowUnlisted("because")}, kind: lifecycle.Invalid,
+			message: []string{"names no BMC"},
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			machine := newMachineOn()
 			var seen []power.Override
-			ctl := power.Guard(machine, tt.locks, append(tt.opts, power.OnOverride(func(_ context.Context, o power.Override) error {
-				require.Len(t, machine.Calls(), len(seen), "it is told before anything is sent")
-				seen = append(seen, o)
-				return nil
-			}))...)
+			ctl := power.Guard(machine, tt.locks,
+				append(tt.opts, power.OnOverride(func(_ context.Context, o power.Override) error {
+					require.Len(t, machine.Calls(), len(seen), "it is told before anything is sent")
+					seen = append(seen, o)
+					return nil
+				}))...)
 			refused := 0
 			for name, err := range tryAllWrites(t, ctl) {
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%s: %v", name, err)
@@ -148,13 +225,16 @@ func TestGuardReads(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, machine.Calls(), 2)
 
-	for name, bad := range map[string]power.Controller{"no controller": power.Guard(nil, fixedLocks(power.Lock{})), "no locks": power.Guard(machine, nil)} {
+	for name, bad := range map[string]power.Controller{
+		"no controller": power.Guard(nil, fixedLocks(power.Lock{})), "no locks": power.Guard(machine, nil),
+	} {
 		_, err = bad.State(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 		_, err = bad.BootOverride(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 	}
-	require.ErrorIs(t, power.Guard(nil, fixedLocks(power.Lock{})).Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
+	require.ErrorIs(t, power.Guard(nil, fixedLocks(power.Lock{})).Do(t.Context(), node, power.ActionOn),
+		lifecycle.Invalid)
 	require.Len(t, machine.Calls(), 2)
 }
 
@@ -171,8 +251,8 @@ func TestGuardRefusesUnrecordedOverride(t *testing.T) {
 	require.Empty(t, machine.Calls())
 }
 
-// A source of locks that hangs leaves time for the command. When the caller's context ends during the lookup, the error tells
-// that nothing was sent.
+// A source of locks that hangs leaves time for the command. When the caller's context ends during
+// the lookup, the error tells that nothing was sent.
 func TestGuardHangs(t *testing.T) {
 	hangs := locksFunc(func(ctx context.Context, _ power.BMC) (power.Lock, error) {
 		<-ctx.Done()
@@ -186,7 +266,8 @@ func TestGuardHangs(t *testing.T) {
 		require.Equal(t, 10*time.Second, time.Since(start))
 
 		start = time.Now()
-		require.NoError(t, power.Guard(machine, hangs, power.AllowUnasked("it hangs")).Do(t.Context(), node, power.ActionReset))
+		require.NoError(t, power.Guard(machine, hangs, power.AllowUnasked("it hangs")).Do(t.Context(), node,
+			power.ActionReset))
 		require.Equal(t, 10*time.Second, time.Since(start))
 		require.Len(t, machine.Calls(), 1)
 
@@ -199,7 +280,8 @@ func TestGuardHangs(t *testing.T) {
 	})
 }
 
-// The functions of package power fail at once for a locked BMC, and retry while the source of the locks is unavailable.
+// The functions of package power fail at once for a locked BMC, and retry while the source of the
+// locks is unavailable.
 func TestVerbsBehindAGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		machine := newMachineOn()
@@ -233,7 +315,8 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "commands sent: 0")
 		require.ErrorContains(t, err, "AllowUnasked")
-		err = power.Cycle(t.Context(), power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)), node, power.WithNativeCycle())
+		err = power.Cycle(t.Context(), power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)), node,
+			power.WithNativeCycle())
 		require.ErrorIs(t, err, lifecycle.Unavailable, "not Unknown: nothing was sent")
 	})
 }

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Defaults of the options. The retry interval must be longer than a BMC needs to show the effect of a command.
+// Defaults of the options. The retry interval must be longer than a BMC needs to show the effect of
+// a command.
 const (
 	defaultTimeout       = 2 * time.Minute
 	defaultInitialPoll   = time.Second
@@ -42,8 +43,9 @@ const (
 
 func newOptions(opts []Option) options {
 	o := options{
-		timeout: defaultTimeout, initialPoll: defaultInitialPoll, maxPoll: defaultMaxPoll, settleTime: defaultSettleTime,
-		progress: func(string, string) {},
+		timeout: defaultTimeout, initialPoll: defaultInitialPoll, maxPoll: defaultMaxPoll,
+		settleTime: defaultSettleTime,
+		progress:   func(string, string) {},
 	}
 	for _, opt := range opts {
 		opt(&o)
@@ -59,10 +61,12 @@ func (o options) retryIntervalOr(def time.Duration) time.Duration {
 	return def
 }
 
-// WithTimeout sets the deadline of each wait for a state (a cycle has two: for off, and for on). The default is 2 minutes.
+// WithTimeout sets the deadline of each wait for a state (a cycle has two: for off, and for on).
+// The default is 2 minutes.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
-// WithPollInterval sets the polling interval, which starts at first after each command and grows to longest. The defaults are 1 and 5 seconds. If first is 0 or less, the option is ignored.
+// WithPollInterval sets the polling interval, which starts at first after each command and grows to
+// longest. The defaults are 1 and 5 seconds. If first is 0 or less, the option is ignored.
 func WithPollInterval(first, longest time.Duration) Option {
 	return func(o *options) {
 		if first > 0 {
@@ -71,33 +75,38 @@ func WithPollInterval(first, longest time.Duration) Option {
 	}
 }
 
-// WithRetryInterval sets how long to wait for the effect of an accepted command before the command is sent again. The default is 20
-// seconds, and 5 seconds for the boot override. Only on, off and the boot override are ever repeated.
+// WithRetryInterval sets how long to wait for the effect of an accepted command before the command
+// is sent again. The default is 20 seconds, and 5 seconds for the boot override. Only on, off and
+// the boot override are ever repeated.
 func WithRetryInterval(d time.Duration) Option { return func(o *options) { o.retryInterval = d } }
 
-// WithSettleTime sets how long [Cycle] leaves a machine off. [TurnOff] watches the machine for twice that time. The default is 5
-// seconds.
+// WithSettleTime sets how long [Cycle] leaves a machine off. [TurnOff] watches the machine for
+// twice that time. The default is 5 seconds.
 func WithSettleTime(d time.Duration) Option { return func(o *options) { o.settleTime = d } }
 
-// WithNativeCycle makes [Cycle] use the BMC's own cycle command, sent exactly once: see [Cycle] for the drawbacks.
+// WithNativeCycle makes [Cycle] use the BMC's own cycle command, sent exactly once: see [Cycle] for
+// the drawbacks.
 func WithNativeCycle() Option { return func(o *options) { o.native = true } }
 
-// WithSoftShutdownFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn the machine off hard when it
-// is still on after grace.
+// WithSoftShutdownFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn
+// the machine off hard when it is still on after grace.
 func WithSoftShutdownFirst(grace time.Duration) Option {
 	return func(o *options) { o.shutdown, o.grace = shutdownSoftFirst, grace }
 }
 
-// WithCheckBeforeForceOff makes [WithSoftShutdownFirst] call check right before it forces the machine off. If check returns an error, the operation fails with that error, and the machine stays on.
+// WithCheckBeforeForceOff makes [WithSoftShutdownFirst] call check right before it forces the
+// machine off. If check returns an error, the operation fails with that error, and the machine
+// stays on.
 func WithCheckBeforeForceOff(check func(context.Context) error) Option {
 	return func(o *options) { o.forceCheck = check }
 }
 
-// WithSoftShutdownOnly makes [TurnOff] and [Cycle] ask the operating system to shut down, and never use force: a machine that does
-// not obey within the deadline is a Timeout.
+// WithSoftShutdownOnly makes [TurnOff] and [Cycle] ask the operating system to shut down, and never
+// use force: a machine that does not obey within the deadline is a Timeout.
 func WithSoftShutdownOnly() Option { return func(o *options) { o.shutdown = shutdownSoftOnly } }
 
-// WithProgress calls f after every poll that did not end the wait, with the awaited condition and the last observation. f runs in the caller's goroutine and must not block.
+// WithProgress calls f after every poll that did not end the wait, with the awaited condition and
+// the last observation. f runs in the caller's goroutine and must not block.
 func WithProgress(f func(waitingFor, why string)) Option {
 	return func(o *options) {
 		if f != nil {

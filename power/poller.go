@@ -28,7 +28,9 @@ type poller struct {
 }
 
 // runWithPoller runs f with a new poller, under the timeout of one wait.
-func runWithPoller(ctx context.Context, op string, ctl Controller, bmc BMC, o options, f func(context.Context, *poller) error) error {
+func runWithPoller(
+	ctx context.Context, op string, ctl Controller, bmc BMC, o options, f func(context.Context, *poller) error,
+) error {
 	w := &poller{op: op, ctl: ctl, bmc: bmc, o: o, caller: ctx, start: time.Now(), interval: o.initialPoll}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
@@ -51,8 +53,8 @@ func (w *poller) pollState(ctx context.Context) (State, error) {
 	return "", nil
 }
 
-// sendCommand sends one command, and reports whether the BMC may have received it. After false and a nil error, the command can be sent
-// again at the next poll.
+// sendCommand sends one command, and reports whether the BMC may have received it. After false and
+// a nil error, the command can be sent again at the next poll.
 func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -68,7 +70,8 @@ func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error
 	return true, nil
 }
 
-// waitForNextPoll waits until the next poll and reports progress. When the wait is over, it returns an error.
+// waitForNextPoll waits until the next poll and reports progress. When the wait is over, it returns
+// an error.
 func (w *poller) waitForNextPoll(ctx context.Context, want string) error {
 	w.o.progress(w.bmc.String()+" "+want, w.describeProgress())
 	t := time.NewTimer(w.interval)
@@ -121,11 +124,13 @@ func isPermanent(err error) bool {
 	return false
 }
 
-// isTemporaryRefusal reports whether a command was refused because of a state of the machine or BMC that may pass.
+// isTemporaryRefusal reports whether a command was refused because of a state of the machine or BMC
+// that may pass.
 func isTemporaryRefusal(err error) bool {
 	kind := lifecycle.KindOf(err)
 	return kind == lifecycle.Unavailable || kind == lifecycle.Precondition
 }
 
-// errorProvesNoEffect reports whether err proves that the command had no effect. After any other error, the command may have taken effect.
+// errorProvesNoEffect reports whether err proves that the command had no effect. After any other
+// error, the command may have taken effect.
 func errorProvesNoEffect(err error) bool { return isTemporaryRefusal(err) || isPermanent(err) }

@@ -43,8 +43,9 @@ type Boot struct {
 	Device     Device
 	EFI        bool // UEFI, not legacy
 	Persistent bool // for all boots, not only the next
-	// FirmwareUnknown is set by [Controller.BootOverride] if the BMC does not tell the firmware. EFI is then
-	// meaningless: the machine boots with the firmware of its setup. Writes ignore the field.
+	// FirmwareUnknown is set by [Controller.BootOverride] if the BMC does not tell the firmware.
+	// EFI is then meaningless: the machine boots with the firmware of its setup. Writes ignore the
+	// field.
 	FirmwareUnknown bool
 }
 
@@ -66,8 +67,8 @@ func (b Boot) String() string {
 	return fmt.Sprintf("%s, %s, %s", b.Device, firmware, scope)
 }
 
-// Matches reports whether b, as read from a BMC, is the wanted override. An unknown firmware matches
-// any. Without a device, the other fields are ignored.
+// Matches reports whether b, as read from a BMC, is the wanted override. An unknown firmware
+// matches any. Without a device, the other fields are ignored.
 func (b Boot) Matches(want Boot) bool {
 	return b.Device == want.Device &&
 		(b.Device == DeviceNone || b.Persistent == want.Persistent && (b.FirmwareUnknown || b.EFI == want.EFI))
@@ -87,9 +88,15 @@ func (b BMC) String() string {
 	return b.Host
 }
 
-// Controller is one transport to BMCs. Each method sends one request and reports the BMC's answer. [TurnOn], [TurnOff], [Cycle], [Reset] and [SetBoot] use a Controller, and verify that the machine obeyed. Implementations are safe for concurrent use, keep at most one session per BMC, never resend a command of Do, and honour the context.
+// Controller is one transport to BMCs. Each method sends one request and reports the BMC's answer.
+// [TurnOn], [TurnOff], [Cycle], [Reset] and [SetBoot] use a Controller, and verify that the machine
+// obeyed. Implementations are safe for concurrent use, keep at most one session per BMC, never
+// resend a command of Do, and honour the context.
 //
-// Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary: the functions of this package retry on, off and a boot override until their deadline. Unknown means that the command was sent and no answer came.
+// Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and
+// Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary:
+// the functions of this package retry on, off and a boot override until their deadline. Unknown
+// means that the command was sent and no answer came.
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)
@@ -104,7 +111,8 @@ type Controller interface {
 // validateArgs refuses a nil Controller and a BMC without address.
 func validateArgs(op string, ctl Controller, bmc BMC) error {
 	if ctl == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the power.Controller is nil: set one, such as ipmi.New(…)")
+		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
+			"the power.Controller is nil: set one, such as ipmi.New(…)")
 	}
 	if bmc.Host == "" {
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.Name, "the BMC has no Host: give its address")

@@ -79,52 +79,160 @@ func TestVerbs(t *testing.T) {
 	}{
 		{name: "on already: nothing is sent", machine: newMachineOn(), do: turnOn, state: power.On},
 		{name: "off already: nothing is sent", machine: newMachineOff(), do: turnOff, state: power.Off},
-		{name: "on", machine: newMachineOff(), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Second},
-		{name: "off", machine: newMachineOn(), do: turnOff, sent: acts(power.ActionOff), state: power.Off, atMost: 11 * time.Second},
-		{name: "late, but within the quiet interval", machine: newMachineOff(), delay: 15 * time.Second, do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: 20 * time.Second},
-		{name: "accepted and ignored once", machine: newMachineOff(), hook: ignoreFirstCommands(1), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second},
-		{name: "ignored for ever: three commands, then Timeout", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: turnOff, kind: lifecycle.Timeout,
-			message: "waited 2m0s for the machine of the BMC at 10.1.0.7 to be off; last seen on, commands sent: 3", sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On, atMost: 2 * time.Minute},
-		{name: "the answer is lost: seen, not sent again", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn), state: power.On},
-		{name: "the command is lost: sent again", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On},
-		{name: "no session for commands: not counted as sent", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 5, false, lifecycle.Unavailable), do: turnOn,
-			sent: acts(power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second},
-		{name: "unreachable for a while", machine: newMachineOff(), hook: failFirstCalls(powertest.State, 4, false, lifecycle.Unavailable), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
-		{name: "never reachable: nothing is sent", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many, false, lifecycle.Unavailable), do: turnOn, kind: lifecycle.Timeout,
-			message: "it never reported its state, commands sent: 0: the State failed as told", atMost: 2 * time.Minute},
-		{name: "one question hangs", machine: newMachineOff(), hook: hangFirstCalls(powertest.State, 1), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
-		{name: "wrong password ends at once", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many, false, lifecycle.Unauthenticated), do: turnOn, kind: lifecycle.Unauthenticated, atMost: time.Nanosecond},
-		{name: "refused for now, then accepted", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Precondition), do: turnOff, sent: acts(power.ActionOff, power.ActionOff), state: power.Off, atMost: 40 * time.Second},
-		{name: "denied", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Denied), do: turnOff, kind: lifecycle.Denied, sent: acts(power.ActionOff), state: power.On},
+		{
+			name: "on", machine: newMachineOff(), do: turnOn, sent: acts(power.ActionOn), state: power.On,
+			atMost: time.Second,
+		},
+		{
+			name: "off", machine: newMachineOn(), do: turnOff, sent: acts(power.ActionOff), state: power.Off,
+			atMost: 11 * time.Second,
+		},
+		{
+			name: "late, but within the quiet interval", machine: newMachineOff(), delay: 15 * time.Second, do: turnOn,
+			sent: acts(power.ActionOn), state: power.On, atMost: 20 * time.Second,
+		},
+		{
+			name: "accepted and ignored once", machine: newMachineOff(), hook: ignoreFirstCommands(1), do: turnOn,
+			sent: acts(power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second,
+		},
+		{name: "ignored for ever: three commands, then Timeout", machine: newMachineOn(),
+			hook: ignoreFirstCommands(many), do: turnOff, kind: lifecycle.Timeout,
+			message: "waited 2m0s for the machine of the BMC at 10.1.0.7 to be off; last seen on, commands sent: 3",
+			sent:    acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On, atMost: 2 * time.Minute},
+		{
+			name: "the answer is lost: seen, not sent again", machine: newMachineOff(), hook: failFirstCalls(
+				powertest.Do, 1, true, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn), state: power.On,
+		},
+		{
+			name: "the command is lost: sent again", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 1,
+				false, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On,
+		},
+		{name: "no session for commands: not counted as sent", machine: newMachineOff(),
+			hook: failFirstCalls(powertest.Do, 5, false, lifecycle.Unavailable), do: turnOn,
+			sent:  acts(power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn),
+			state: power.On, atMost: 30 * time.Second},
+		{
+			name: "unreachable for a while", machine: newMachineOff(), hook: failFirstCalls(powertest.State, 4, false,
+				lifecycle.Unavailable), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute,
+		},
+		{name: "never reachable: nothing is sent", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many,
+			false, lifecycle.Unavailable), do: turnOn, kind: lifecycle.Timeout,
+			message: "it never reported its state, commands sent: 0: the State failed as told",
+			atMost:  2 * time.Minute},
+		{
+			name: "one question hangs", machine: newMachineOff(), hook: hangFirstCalls(powertest.State, 1), do: turnOn,
+			sent: acts(power.ActionOn), state: power.On, atMost: time.Minute,
+		},
+		{
+			name: "wrong password ends at once", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many,
+				false, lifecycle.Unauthenticated), do: turnOn, kind: lifecycle.Unauthenticated, atMost: time.Nanosecond,
+		},
+		{
+			name: "refused for now, then accepted", machine: newMachineOn(),
+			hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Precondition), do: turnOff,
+			sent: acts(power.ActionOff, power.ActionOff), state: power.Off, atMost: 40 * time.Second,
+		},
+		{
+			name: "denied", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Denied),
+			do: turnOff, kind: lifecycle.Denied, sent: acts(power.ActionOff), state: power.On,
+		},
 
-		{name: "soft first, obeyed", machine: newMachineOn(), delay: 30 * time.Second, do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff), state: power.Off, atMost: 50 * time.Second},
-		{name: "soft first, ignored, then hard", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 80 * time.Second},
-		{name: "soft first, not implemented: hard at the next look", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
+		{
+			name: "soft first, obeyed", machine: newMachineOn(), delay: 30 * time.Second,
+			do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff),
+			state: power.Off, atMost: 50 * time.Second,
+		},
+		{
+			name: "soft first, ignored, then hard", machine: newMachineOn(), hook: ignoreFirstCommands(1),
+			do:   with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
+			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 80 * time.Second,
+		},
+		{name: "soft first, not implemented: hard at the next look", machine: newMachineOn(), hook: failFirstCalls(
+			powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
 			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 15 * time.Second},
-		{name: "soft only, ignored: no force", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: with(turnOff, power.WithSoftShutdownOnly()), kind: lifecycle.Timeout, sent: acts(power.ActionSoftOff), state: power.On},
+		{
+			name: "soft only, ignored: no force", machine: newMachineOn(), hook: ignoreFirstCommands(many),
+			do: with(turnOff, power.WithSoftShutdownOnly()), kind: lifecycle.Timeout, sent: acts(power.ActionSoftOff),
+			state: power.On,
+		},
 
-		{name: "cycle", machine: newMachineOn(), do: cycle, sent: acts(power.ActionOff, power.ActionOn), state: power.On, atMost: 10 * time.Second},
-		{name: "cycle of a machine that is off", machine: newMachineOff(), do: cycle, sent: acts(power.ActionOn), state: power.On, atMost: 10 * time.Second},
-		{name: "cycle: off is ignored", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: cycle, sent: acts(power.ActionOff, power.ActionOff, power.ActionOn), state: power.On, atMost: time.Minute},
-		{name: "cycle: never off, so never on", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: cycle, kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On},
-		{name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On},
+		{
+			name: "cycle", machine: newMachineOn(), do: cycle, sent: acts(power.ActionOff, power.ActionOn),
+			state: power.On, atMost: 10 * time.Second,
+		},
+		{
+			name: "cycle of a machine that is off", machine: newMachineOff(), do: cycle, sent: acts(power.ActionOn),
+			state: power.On, atMost: 10 * time.Second,
+		},
+		{
+			name: "cycle: off is ignored", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: cycle,
+			sent: acts(power.ActionOff, power.ActionOff, power.ActionOn), state: power.On, atMost: time.Minute,
+		},
+		{
+			name: "cycle: never off, so never on", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: cycle,
+			kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On,
+		},
+		{
+			name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftShutdownFirst(time.Minute)),
+			sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On,
+		},
 
-		{name: "native cycle, seen", machine: newMachineOn(), offFor: 5 * time.Second, do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second},
-		{name: "native cycle, the answer is lost, seen", machine: newMachineOn(), offFor: 5 * time.Second, hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, the command is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
+		{
+			name: "native cycle, seen", machine: newMachineOn(), offFor: 5 * time.Second, do: with(cycle,
+				power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second,
+		},
+		{
+			name: "native cycle, the answer is lost, seen", machine: newMachineOn(), offFor: 5 * time.Second,
+			hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()),
+			sent: acts(power.ActionCycle), state: power.On,
+		},
+		{name: "native cycle, the command is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1,
+			false, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
 			message: "the cycle command was sent and not answered", sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, too short to be seen", machine: newMachineOn(), delay: 100 * time.Millisecond, offFor: 100 * time.Millisecond, do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
-			message: "the cycle command was accepted, and its effect was not observed", sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, the BMC hangs on it", machine: newMachineOn(), hook: hangFirstCalls(powertest.Do, 1), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown, sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, unsupported", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Invalid), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Invalid, sent: acts(power.ActionCycle), state: power.On, atMost: time.Nanosecond},
-		{name: "native cycle of a machine that is off", machine: newMachineOff(), do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionOn), state: power.On},
-		{name: "native cycle that stays off", machine: newMachineOn(), offFor: time.Hour, do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Timeout, message: "last seen off", sent: acts(power.ActionCycle), state: power.Off},
+		{name: "native cycle, too short to be seen", machine: newMachineOn(), delay: 100 * time.Millisecond,
+			offFor: 100 * time.Millisecond, do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
+			message: "the cycle command was accepted, and its effect was not observed", sent: acts(power.ActionCycle),
+			state: power.On},
+		{
+			name: "native cycle, the BMC hangs on it", machine: newMachineOn(), hook: hangFirstCalls(powertest.Do, 1),
+			do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown, sent: acts(power.ActionCycle),
+			state: power.On,
+		},
+		{
+			name: "native cycle, unsupported", machine: newMachineOn(),
+			hook: failFirstCalls(powertest.Do, many, false, lifecycle.Invalid),
+			do:   with(cycle, power.WithNativeCycle()), kind: lifecycle.Invalid, sent: acts(power.ActionCycle),
+			state: power.On, atMost: time.Nanosecond,
+		},
+		{
+			name: "native cycle of a machine that is off", machine: newMachineOff(),
+			do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionOn), state: power.On,
+		},
+		{
+			name: "native cycle that stays off", machine: newMachineOn(), offFor: time.Hour,
+			do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Timeout, message: "last seen off",
+			sent: acts(power.ActionCycle), state: power.Off,
+		},
 
 		{name: "reset", machine: newMachineOn(), do: reset, sent: acts(power.ActionReset), state: power.On},
-		{name: "reset of a machine that is off", machine: newMachineOff(), do: reset, kind: lifecycle.Precondition, state: power.Off},
-		{name: "reset, the answer is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On},
-		{name: "reset, an error that promises nothing", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Internal), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On},
-		{name: "reset, not sent", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unavailable), do: reset, kind: lifecycle.Unavailable, sent: acts(power.ActionReset), state: power.On},
+		{
+			name: "reset of a machine that is off", machine: newMachineOff(), do: reset, kind: lifecycle.Precondition,
+			state: power.Off,
+		},
+		{
+			name: "reset, the answer is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, true,
+				lifecycle.Unknown), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On,
+		},
+		{
+			name: "reset, an error that promises nothing", machine: newMachineOn(),
+			hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Internal), do: reset, kind: lifecycle.Unknown,
+			sent: acts(power.ActionReset), state: power.On,
+		},
+		{
+			name: "reset, not sent", machine: newMachineOn(),
+			hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unavailable), do: reset, kind: lifecycle.Unavailable,
+			sent: acts(power.ActionReset), state: power.On,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -208,7 +316,9 @@ func controllerVariants(m *powertest.Machine) map[string]power.Controller {
 // Canceling the context does not leave the machine off.
 func TestCycleTurnsOnAfterCancel(t *testing.T) {
 	for name := range controllerVariants(nil) {
-		for _, gone := range []time.Duration{time.Millisecond, 2 * time.Second, 4 * time.Second, 9 * time.Second, 11 * time.Second} {
+		for _, gone := range []time.Duration{
+			time.Millisecond, 2 * time.Second, 4 * time.Second, 9 * time.Second, 11 * time.Second,
+		} {
 			t.Run(fmt.Sprint(name, " ", gone), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					m := newMachineOn()
@@ -276,9 +386,10 @@ func TestProgress(t *testing.T) {
 		}
 		var got []said
 		start := time.Now()
-		err := power.Cycle(t.Context(), m, node, power.WithSettleTime(3*time.Second), power.WithProgress(func(waitingFor, why string) {
-			got = append(got, said{time.Since(start), waitingFor, why})
-		}))
+		err := power.Cycle(t.Context(), m, node, power.WithSettleTime(3*time.Second),
+			power.WithProgress(func(waitingFor, why string) {
+				got = append(got, said{time.Since(start), waitingFor, why})
+			}))
 		require.NoError(t, err)
 		want := []said{
 			{0, "x3000c0s7b0 to be off", "last seen on, commands sent: 1"},
@@ -314,7 +425,8 @@ func TestOptions(t *testing.T) {
 		m := newMachineOff()
 		m.Hook = ignoreFirstCommands(many)
 		start := time.Now()
-		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second), power.WithPollInterval(100*time.Millisecond, 200*time.Millisecond),
+		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second),
+			power.WithPollInterval(100*time.Millisecond, 200*time.Millisecond),
 			power.WithPollInterval(0, 0), power.WithRetryInterval(2*time.Second), power.WithProgress(nil))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.Equal(t, 10*time.Second, time.Since(start))
@@ -345,21 +457,50 @@ func TestSetBoot(t *testing.T) {
 		{name: "UEFI is lost", want: pxe, writes: 3, kind: lifecycle.Unavailable,
 			keep:    func(b power.Boot) power.Boot { b.EFI = false; return b },
 			message: `asked the BMC for "pxe, UEFI, next boot only", it keeps "pxe, legacy, next boot only" after 3 writes`},
-		{name: "persistence is lost", want: power.Boot{Device: power.Disk, Persistent: true}, writes: 3, kind: lifecycle.Unavailable,
+		{name: "persistence is lost", want: power.Boot{
+			Device: power.Disk, Persistent: true,
+		}, writes: 3, kind: lifecycle.Unavailable,
 			keep: func(b power.Boot) power.Boot { b.Persistent = false; return b }},
 		{name: "the write is ignored once", want: pxe, writes: 2,
 			hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				return c.Op != powertest.SetBoot || c.N > 1, nil
 			}},
-		{name: "the answer is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, true, lifecycle.Unknown), writes: 1},
-		{name: "the write is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, false, lifecycle.Unknown), writes: 2},
-		{name: "not written: an old override proves nothing", want: pxe, hook: failFirstCalls(powertest.SetBoot, 2, true, lifecycle.Unavailable), writes: 3},
-		{name: "reading fails for a while", want: pxe, hook: failFirstCalls(powertest.Boot, 2, false, lifecycle.Unavailable), writes: 1},
-		{name: "reading always fails", want: pxe, hook: failFirstCalls(powertest.Boot, many, false, lifecycle.Unavailable), writes: 3, kind: lifecycle.Unavailable, message: "the Boot failed as told"},
-		{name: "refused", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Denied), writes: 1, kind: lifecycle.Denied},
-		{name: "refused for now", want: pxe, hook: failFirstCalls(powertest.SetBoot, 10, false, lifecycle.Precondition), writes: 11},
-		{name: "refused for ever", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Precondition), writes: -1, kind: lifecycle.Timeout, message: "the SetBoot failed as told"},
-		{name: "never reachable", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Unavailable), writes: -1, kind: lifecycle.Timeout},
+		{
+			name: "the answer is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, true, lifecycle.Unknown),
+			writes: 1,
+		},
+		{
+			name: "the write is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, false, lifecycle.Unknown),
+			writes: 2,
+		},
+		{
+			name: "not written: an old override proves nothing", want: pxe,
+			hook: failFirstCalls(powertest.SetBoot, 2, true, lifecycle.Unavailable), writes: 3,
+		},
+		{
+			name: "reading fails for a while", want: pxe,
+			hook: failFirstCalls(powertest.Boot, 2, false, lifecycle.Unavailable), writes: 1,
+		},
+		{
+			name: "reading always fails", want: pxe, hook: failFirstCalls(powertest.Boot, many, false,
+				lifecycle.Unavailable), writes: 3, kind: lifecycle.Unavailable, message: "the Boot failed as told",
+		},
+		{
+			name: "refused", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Denied),
+			writes: 1, kind: lifecycle.Denied,
+		},
+		{
+			name: "refused for now", want: pxe,
+			hook: failFirstCalls(powertest.SetBoot, 10, false, lifecycle.Precondition), writes: 11,
+		},
+		{
+			name: "refused for ever", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false,
+				lifecycle.Precondition), writes: -1, kind: lifecycle.Timeout, message: "the SetBoot failed as told",
+		},
+		{
+			name: "never reachable", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false,
+				lifecycle.Unavailable), writes: -1, kind: lifecycle.Timeout,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -377,8 +518,8 @@ func TestSetBoot(t *testing.T) {
 	}
 }
 
-// SetBoot clears an override for one boot that the BMC made persistent. Otherwise the machine would boot from the network every
-// time, and might be erased.
+// SetBoot clears an override for one boot that the BMC made persistent. Otherwise the machine would
+// boot from the network every time, and might be erased.
 func TestSetBootClearsUnaskedPersistence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.Persistent = true; return b }}
@@ -398,7 +539,9 @@ func TestBMCString(t *testing.T) {
 
 func TestMachineConforms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		powertest.Run(t, powertest.Harness{Controller: &powertest.Machine{Delay: 3 * time.Second, OffFor: 2 * time.Second}, BMC: node})
+		powertest.Run(t, powertest.Harness{
+			Controller: &powertest.Machine{Delay: 3 * time.Second, OffFor: 2 * time.Second}, BMC: node,
+		})
 	})
 }
 
@@ -409,16 +552,21 @@ func TestSuiteChecksDeclaredDifferences(t *testing.T) {
 		machine *powertest.Machine
 		known   powertest.Harness
 	}{
-		{"loses UEFI and persistence", &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { return power.Boot{Device: b.Device} }},
+		{"loses UEFI and persistence", &powertest.Machine{
+			BootFilter: func(b power.Boot) power.Boot { return power.Boot{Device: b.Device} },
+		},
 			powertest.Harness{LosesEFI: true, LosesPersist: true}},
-		{"loses the override", &powertest.Machine{BootFilter: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} }},
+		{"loses the override", &powertest.Machine{
+			BootFilter: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} },
+		},
 			powertest.Harness{LosesBoot: true}},
-		{"has no cycle and no soft-off", &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-			if c.Action == power.ActionCycle || c.Action == power.ActionSoftOff {
-				return false, lifecycle.OpErrorf(lifecycle.Invalid, "test", "0xcc")
-			}
-			return true, nil
-		}}, powertest.Harness{NoCycle: true, NoSoftOff: true}},
+		{"has no cycle and no soft-off",
+			&powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
+				if c.Action == power.ActionCycle || c.Action == power.ActionSoftOff {
+					return false, lifecycle.OpErrorf(lifecycle.Invalid, "test", "0xcc")
+				}
+				return true, nil
+			}}, powertest.Harness{NoCycle: true, NoSoftOff: true}},
 		{"shows PoweringOn for a while", newTransitioningMachine(), powertest.Harness{}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -430,11 +578,14 @@ func TestSuiteChecksDeclaredDifferences(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		powertest.Run(t, powertest.Harness{Controller: cycleTurnsOnController{&powertest.Machine{}}, BMC: node, CycleTurnsOn: true})
+		powertest.Run(t, powertest.Harness{
+			Controller: cycleTurnsOnController{&powertest.Machine{}}, BMC: node, CycleTurnsOn: true,
+		})
 	})
 }
 
-// newTransitioningMachine returns a machine whose BMC reports neither on nor off for two polls after each command, like Redfish's PoweringOn.
+// newTransitioningMachine returns a machine whose BMC reports neither on nor off for two polls
+// after each command, like Redfish's PoweringOn.
 func newTransitioningMachine() *powertest.Machine {
 	var looks atomic.Int32
 	return &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
@@ -472,13 +623,34 @@ func TestSuiteDetectsFaultyMachines(t *testing.T) {
 		machine    *powertest.Machine
 		as         func(*powertest.Machine) power.Controller
 	}{
-		{"deaf", "the machine is not on within 10s after on", &powertest.Machine{Hook: ignoreFirstCommands(many)}, itself},
-		{"mute", "State: the State failed as told", &powertest.Machine{Hook: failFirstCalls(powertest.State, many, false, lifecycle.Unavailable)}, itself},
-		{"forgetful", "Boot = no override, want pxe, UEFI, persistent", &powertest.Machine{BootFilter: func(power.Boot) power.Boot { return power.Boot{} }}, itself},
-		{"loses UEFI", "Boot = pxe, legacy, persistent, want pxe, UEFI, persistent", &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}, itself},
-		{"no session left", "goroutines asking 20 times each", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return &singleCallerController{Machine: m} }},
-		{"cycles what is off", "cycle of a machine that is off: kind", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return cycleTurnsOnController{m} }},
-		{"deaf to cancellation", "under a canceled context", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return contextIgnoringController{m} }},
+		{
+			"deaf", "the machine is not on within 10s after on",
+			&powertest.Machine{Hook: ignoreFirstCommands(many)}, itself,
+		},
+		{
+			"mute", "State: the State failed as told",
+			&powertest.Machine{Hook: failFirstCalls(powertest.State, many, false, lifecycle.Unavailable)}, itself,
+		},
+		{
+			"forgetful", "Boot = no override, want pxe, UEFI, persistent",
+			&powertest.Machine{BootFilter: func(power.Boot) power.Boot { return power.Boot{} }}, itself,
+		},
+		{
+			"loses UEFI", "Boot = pxe, legacy, persistent, want pxe, UEFI, persistent",
+			&powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}, itself,
+		},
+		{
+			"no session left", "goroutines asking 20 times each", &powertest.Machine{},
+			func(m *powertest.Machine) power.Controller { return &singleCallerController{Machine: m} },
+		},
+		{
+			"cycles what is off", "cycle of a machine that is off: kind", &powertest.Machine{},
+			func(m *powertest.Machine) power.Controller { return cycleTurnsOnController{m} },
+		},
+		{
+			"deaf to cancellation", "under a canceled context", &powertest.Machine{},
+			func(m *powertest.Machine) power.Controller { return contextIgnoringController{m} },
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -486,7 +658,9 @@ func TestSuiteDetectsFaultyMachines(t *testing.T) {
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
-					powertest.Run(r, powertest.Harness{Controller: tt.as(tt.machine), BMC: node, PollInterval: time.Second})
+					powertest.Run(r, powertest.Harness{
+						Controller: tt.as(tt.machine), BMC: node, PollInterval: time.Second,
+					})
 				}()
 				<-done
 				require.Contains(t, strings.Join(r.said, "\n"), tt.want)

@@ -6,12 +6,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Reset resets a running machine without asking its operating system. The power stays on. The command is sent exactly once.
+// Reset resets a running machine without asking its operating system. The power stays on. The
+// command is sent exactly once.
 //
-// The power state does not show a reset. A nil error means that the BMC accepted the command and that the machine is on. To
-// verify that the operating system has restarted, compare its boot ID. Kinds: Precondition for a machine that is off (turn it on
-// instead); Unknown when the command was sent and no answer came; Timeout when the BMC did not report its state, before or after;
-// the BMC's own refusals.
+// The power state does not show a reset. A nil error means that the BMC accepted the command and
+// that the machine is on. To verify that the operating system has restarted, compare its boot ID.
+// Kinds: Precondition for a machine that is off (turn it on instead); Unknown when the command was
+// sent and no answer came; Timeout when the BMC did not report its state, before or after; the
+// BMC's own refusals.
 func Reset(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	const op = "power.Reset"
 	if err := validateArgs(op, ctl, bmc); err != nil {
@@ -23,7 +25,8 @@ func Reset(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 		return err
 	}
 	if before == Off {
-		return lifecycle.Errorf(lifecycle.Precondition, op, bmc.String(), "the machine is off, nothing was sent: use power.TurnOn")
+		return lifecycle.Errorf(lifecycle.Precondition, op, bmc.String(),
+			"the machine is off, nothing was sent: use power.TurnOn")
 	}
 	call, cancel := context.WithTimeout(ctx, min(callTimeout, o.timeout))
 	defer cancel()

@@ -8,11 +8,19 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// SetBoot writes the boot override and reads it back. A nil error means that the BMC keeps the requested device, persistence and, if the BMC reports it, firmware. SetBoot writes even if the BMC shows the same override already, because an old override may expire soon (after 60 seconds, IPMI v2.0 §28.12).
+// SetBoot writes the boot override and reads it back. A nil error means that the BMC keeps the
+// requested device, persistence and, if the BMC reports it, firmware. SetBoot writes even if the
+// BMC shows the same override already, because an old override may expire soon (after 60 seconds,
+// IPMI v2.0 §28.12).
 //
-// After a temporary refusal, such as an iLO's during the machine's self-test, SetBoot retries until the deadline. If the BMC shows another override, SetBoot writes up to three times, one retry interval apart. Then the error is Unavailable, and names the override that the BMC keeps. If the BMC made a one-time override persistent, SetBoot clears it, so that the machine does not boot from the network every time.
+// After a temporary refusal, such as an iLO's during the machine's self-test, SetBoot retries until
+// the deadline. If the BMC shows another override, SetBoot writes up to three times, one retry
+// interval apart. Then the error is Unavailable, and names the override that the BMC keeps. If the
+// BMC made a one-time override persistent, SetBoot clears it, so that the machine does not boot
+// from the network every time.
 //
-// Other errors: Invalid for a device other than DeviceNone, PXE and Disk; Timeout; Canceled; and the refusals of the BMC.
+// Other errors: Invalid for a device other than DeviceNone, PXE and Disk; Timeout; Canceled; and
+// the refusals of the BMC.
 func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Option) error {
 	const op = "power.SetBoot"
 	if err := validateArgs(op, ctl, bmc); err != nil {
@@ -21,7 +29,8 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 	switch b.Device {
 	case DeviceNone, PXE, Disk:
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "cannot boot from %q: want none, pxe or disk", string(b.Device))
+		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "cannot boot from %q: want none, pxe or disk",
+			string(b.Device))
 	}
 	return runWithPoller(ctx, op, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {
 		for {
@@ -38,13 +47,15 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 				return lifecycle.Wrap(w.lastErr, op, bmc.String())
 			}
 			return lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(),
-				"asked the BMC for %q, it keeps %q after %d writes%s: set the boot device in the firmware's setup, or choose an override that the BMC supports",
+				"asked the BMC for %q, it keeps %q after %d writes%s: set the boot device in the firmware's setup, "+
+					"or choose an override that the BMC supports",
 				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept))
 		}
 	})
 }
 
-// clearUnwantedPersistentOverride removes a one-time override that the BMC made persistent, and returns a note for the error.
+// clearUnwantedPersistentOverride removes a one-time override that the BMC made persistent, and
+// returns a note for the error.
 func (w *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kept Boot) string {
 	if asked.Persistent || !kept.Persistent || kept.Device == DeviceNone {
 		return ""
@@ -57,7 +68,8 @@ func (w *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kep
 	return " and was told to clear it"
 }
 
-// writeAndVerifyBootOverride writes the override once, and reads it back until it matches or the retry interval is over.
+// writeAndVerifyBootOverride writes the override once, and reads it back until it matches or the
+// retry interval is over.
 func (w *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept Boot, err error) {
 	want := "to keep the boot override " + b.String()
 	call, cancel := context.WithTimeout(ctx, callTimeout)

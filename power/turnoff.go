@@ -7,12 +7,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// TurnOff turns a machine off, and returns when the BMC has reported it off for 10 seconds, or twice the time of [WithSettleTime]. A
-// machine that another program is restarting is off only briefly; TurnOff then turns it off again. To a machine that is off
-// already, nothing is sent. By default the operating system is not asked; see [WithSoftShutdownFirst] and [WithSoftShutdownOnly].
+// TurnOff turns a machine off, and returns when the BMC has reported it off for 10 seconds, or
+// twice the time of [WithSettleTime]. A machine that another program is restarting is off only
+// briefly; TurnOff then turns it off again. To a machine that is off already, nothing is sent. By
+// default the operating system is not asked; see [WithSoftShutdownFirst] and
+// [WithSoftShutdownOnly].
 //
-// Retries and errors are as for [TurnOn]. Conflict also means that somebody else turned the machine on three times. Only a nil
-// error proves that the machine is off: before you fence a node, check for nil.
+// Retries and errors are as for [TurnOn]. Conflict also means that somebody else turned the machine
+// on three times. Only a nil error proves that the machine is off: before you fence a node, check
+// for nil.
 func TurnOff(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	const op = "power.TurnOff"
 	if err := validateArgs(op, ctl, bmc); err != nil {
@@ -37,7 +40,9 @@ func turnOffAndSettle(ctx context.Context, op string, ctl Controller, bmc BMC, o
 }
 
 // staysOff watches a machine that is off, and reports whether it is still off after d.
-func staysOff(ctx context.Context, op string, ctl Controller, bmc BMC, o options, d time.Duration) (stayed bool, err error) {
+func staysOff(
+	ctx context.Context, op string, ctl Controller, bmc BMC, o options, d time.Duration,
+) (stayed bool, err error) {
 	o.timeout += d // the BMC may be out of reach at the end of d
 	err = runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		w.lastState = Off

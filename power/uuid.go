@@ -10,19 +10,22 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Identifier is an optional second interface of a [Controller] that can read the UUID of a BMC's machine.
+// Identifier is an optional second interface of a [Controller] that can read the UUID of a BMC's
+// machine.
 type Identifier interface {
-	// SystemUUID returns the UUID as the BMC reports it, whether the machine is on or off. The result is "" if the
-	// BMC has no UUID or lacks the command. Kinds of errors are those of [Controller.State].
+	// SystemUUID returns the UUID as the BMC reports it, whether the machine is on or off. The
+	// result is "" if the BMC has no UUID or lacks the command. Kinds of errors are those of
+	// [Controller.State].
 	SystemUUID(ctx context.Context, bmc BMC) (string, error)
 }
 
 // SystemUUID returns the UUID of the machine behind bmc, in lower case, such as
-// "4c4c4544-004a-3510-8052-b4c04f4e3332". The UUID belongs to the mainboard, and can be read while the machine is off.
-// BMCs differ in the byte order: compare UUIDs with [SameUUID].
+// "4c4c4544-004a-3510-8052-b4c04f4e3332". The UUID belongs to the mainboard, and can be read while
+// the machine is off. BMCs differ in the byte order: compare UUIDs with [SameUUID].
 //
-// The result is "" without an error if ctl is no [Identifier], if the BMC has no UUID, or if the UUID is malformed
-// or a placeholder that many machines share. SystemUUID asks once. Kinds of errors are those of [Controller.State].
+// The result is "" without an error if ctl is no [Identifier], if the BMC has no UUID, or if the
+// UUID is malformed or a placeholder that many machines share. SystemUUID asks once. Kinds of
+// errors are those of [Controller.State].
 func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
 	if err := validateArgs("power.SystemUUID", ctl, bmc); err != nil {
 		return "", err
@@ -41,14 +44,16 @@ func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
 	return "", nil
 }
 
-// SameUUID reports whether a and b identify the same machine. Each is a result of [SystemUUID], or the SMBIOS UUID
-// in /sys/class/dmi/id/product_uuid. An empty or malformed UUID, or a placeholder, matches nothing, not even itself.
+// SameUUID reports whether a and b identify the same machine. Each is a result of [SystemUUID], or
+// the SMBIOS UUID in /sys/class/dmi/id/product_uuid. An empty or malformed UUID, or a placeholder,
+// matches nothing, not even itself.
 //
-// Case and byte order are ignored. Firmware uses three orders (ipmitool, ipmi_parse_guid): that of RFC 4122, that of
-// SMBIOS 2.6 with the first three fields reversed, and that of IPMI v2.0 §20.8 with all bytes reversed.
+// Case and byte order are ignored. Firmware uses three orders (ipmitool, ipmi_parse_guid): that of
+// RFC 4122, that of SMBIOS 2.6 with the first three fields reversed, and that of IPMI v2.0 §20.8
+// with all bytes reversed.
 //
-// A BMC may have a UUID that is unrelated to the SMBIOS UUID. So a mismatch proves another machine only between two
-// UUIDs from the same source.
+// A BMC may have a UUID that is unrelated to the SMBIOS UUID. So a mismatch proves another machine
+// only between two UUIDs from the same source.
 func SameUUID(a, b string) bool {
 	x, okX := parseUUID(a)
 	y, okY := parseUUID(b)
@@ -96,15 +101,18 @@ func (u uuid) String() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
 }
 
-// isPlaceholder reports whether u is one repeated byte, such as the 00 and FF with which SMBIOS says "not set"
-// (DSP0134 §7.2.1), or a default that board makers leave in their firmware.
+// isPlaceholder reports whether u is one repeated byte, such as the 00 and FF with which SMBIOS
+// says "not set" (DSP0134 §7.2.1), or a default that board makers leave in their firmware.
 func (u uuid) isPlaceholder() bool {
 	return len(slices.Compact(slices.Clone(u[:]))) == 1 ||
 		u.equalInAnyByteOrder(uuid{0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9}) || // AMI
-		u.equalInAnyByteOrder(uuid{0x12, 0x34, 0x56, 0x78, 0x12, 0x34, 0x56, 0x78, 0x90, 0xab, 0xcd, 0xde, 0xef, 0xaa, 0xbb, 0xcc})
+		u.equalInAnyByteOrder(uuid{
+			0x12, 0x34, 0x56, 0x78, 0x12, 0x34, 0x56, 0x78, 0x90, 0xab, 0xcd, 0xde, 0xef, 0xaa, 0xbb, 0xcc,
+		})
 }
 
-// equalInAnyByteOrder compares two UUIDs, each of which may have been read in the order of SMBIOS or of RFC 4122.
+// equalInAnyByteOrder compares two UUIDs, each of which may have been read in the order of SMBIOS
+// or of RFC 4122.
 func (u uuid) equalInAnyByteOrder(other uuid) bool {
 	for _, x := range []uuid{u, u.swapSMBIOSByteOrder()} {
 		for _, y := range []uuid{other, other.swapSMBIOSByteOrder()} {

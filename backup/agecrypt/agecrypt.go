@@ -12,10 +12,12 @@ import (
 type Config struct {
 	Recipients []string              // public keys: "age1…", "age1pq1…"; the owner of any of them can open a backup
 	Identities lifecycle.Credentials // source of the private keys; without it, backups can be made but not opened
-	Name       string                // name of the credential whose password contains the private keys, one per line; default: "age"
+	// name of the credential whose password contains the private keys, one per line; default: "age"
+	Name string
 }
 
-// Store is a [backup.Store] and [backup.Sealer] that encrypts archives and stores them in another store. A Store is safe for concurrent use if the other store is.
+// Store is a [backup.Store] and [backup.Sealer] that encrypts archives and stores them in another
+// store. A Store is safe for concurrent use if the other store is.
 //
 // Private keys are not cached: they are looked up for each archive, so that they can be rotated.
 type Store struct {

@@ -87,7 +87,8 @@ func readRawObject(t testing.TB, store backup.Store, key string) string {
 
 func TestConformance(t *testing.T) {
 	public, _ := newKeyPair(t)
-	store := agecrypt.New(dirstore.New(dirstore.Config{Dir: t.TempDir()}), agecrypt.Config{Recipients: []string{public}})
+	store := agecrypt.New(dirstore.New(dirstore.Config{Dir: t.TempDir()}),
+		agecrypt.Config{Recipients: []string{public}})
 	backuptest.Run(t.Context(), t, store, backuptest.Config{})
 }
 
@@ -107,13 +108,16 @@ func TestRoundTrip(t *testing.T) {
 			require.NoError(t, err)
 			m, err := backup.Verify(t.Context(), store, prefix)
 			require.NoError(t, err)
-			require.Equal(t, &backup.Sealing{Algorithm: "age-encryption.org/v1", Recipients: []string{agecrypt.RecipientFingerprint(key[0])}}, m.Sealed)
+			require.Equal(t, &backup.Sealing{
+				Algorithm: "age-encryption.org/v1", Recipients: []string{agecrypt.RecipientFingerprint(key[0])},
+			}, m.Sealed)
 			require.Equal(t, "root/.ssh/id_ed25519", m.Entries[0].Path)
-			_, err = backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-				data, err := io.ReadAll(r)
-				require.Contains(t, string(data), content)
-				return err
-			})
+			_, err = backup.Restore(t.Context(), store, prefix,
+				func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+					data, err := io.ReadAll(r)
+					require.Contains(t, string(data), content)
+					return err
+				})
 			require.NoError(t, err)
 
 			for _, object := range []string{prefix + "/" + m.Archive, prefix + "/manifest.json"} {
@@ -130,7 +134,8 @@ func TestRoundTrip(t *testing.T) {
 func TestArchiveOpensWithAgeAndZstd(t *testing.T) {
 	public, private := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
-	m, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}}), prefix, info, writeTar)
+	m, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}}), prefix,
+		info, writeTar)
 	require.NoError(t, err)
 	id, err := age.ParseX25519Identity(private)
 	require.NoError(t, err)
@@ -149,7 +154,8 @@ func TestOpenErrors(t *testing.T) {
 	_, other := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	recipients := []string{public}
-	_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix, info, writeTar)
+	_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix,
+		info, writeTar)
 	require.NoError(t, err)
 	down := lifecycle.OpErrorf(lifecycle.Unavailable, "vault", "sealed")
 	tests := map[string]struct {
@@ -158,17 +164,36 @@ func TestOpenErrors(t *testing.T) {
 		text     string
 		accepted bool // with AcceptSealed
 	}{
-		"the identity":            {&stubCredentials{keys: map[string]string{"age": private}}, "", "", true},
-		"an old one and the one":  {&stubCredentials{keys: map[string]string{"age": other + "\n" + private}}, "", "", true},
-		"no credentials":          {nil, lifecycle.Precondition, "it may be impossible to restore", true},
-		"no such credential":      {&stubCredentials{}, lifecycle.Precondition, `no credential "age"`, true},
-		"another identity":        {&stubCredentials{keys: map[string]string{"age": other}}, lifecycle.Precondition, "none of the 1 identities", false},
-		"no identity in it":       {&stubCredentials{keys: map[string]string{"age": "hunter2"}}, lifecycle.Invalid, "is not an age identity", false},
-		"nothing in it":           {&stubCredentials{keys: map[string]string{"age": ""}}, lifecycle.Invalid, "is not an age identity", false},
-		"a mistyped identity":     {&stubCredentials{keys: map[string]string{"age": private[:len(private)-1] + "x"}}, lifecycle.Invalid, "is not an age identity", false},
-		"a public key instead":    {&stubCredentials{keys: map[string]string{"age": public}}, lifecycle.Invalid, "is not an age identity", false},
-		"who keeps them is down":  {&stubCredentials{err: down}, lifecycle.Unavailable, "sealed", false},
-		"a plug-in that executes": {&stubCredentials{keys: map[string]string{"age": "AGE-PLUGIN-EVIL-1QQQQ"}}, lifecycle.Invalid, "is not an age identity", false},
+		"the identity": {&stubCredentials{keys: map[string]string{"age": private}}, "", "", true},
+		"an old one and the one": {
+			&stubCredentials{keys: map[string]string{"age": other + "\n" + private}}, "", "", true,
+		},
+		"no credentials":     {nil, lifecycle.Precondition, "it may be impossible to restore", true},
+		"no such credential": {&stubCredentials{}, lifecycle.Precondition, `no credential "age"`, true},
+		"another identity": {
+			&stubCredentials{keys: map[string]string{"age": other}}, lifecycle.Precondition,
+			"none of the 1 identities", false,
+		},
+		"no identity in it": {
+			&stubCredentials{keys: map[string]string{"age": "hunter2"}}, lifecycle.Invalid,
+			"is not an age identity", false,
+		},
+		"nothing in it": {
+			&stubCredentials{keys: map[string]string{"age": ""}}, lifecycle.Invalid, "is not an age identity", false,
+		},
+		"a mistyped identity": {
+			&stubCredentials{keys: map[string]string{"age": private[:len(private)-1] + "x"}}, lifecycle.Invalid,
+			"is not an age identity", false,
+		},
+		"a public key instead": {
+			&stubCredentials{keys: map[string]string{"age": public}}, lifecycle.Invalid,
+			"is not an age identity", false,
+		},
+		"who keeps them is down": {&stubCredentials{err: down}, lifecycle.Unavailable, "sealed", false},
+		"a plug-in that executes": {
+			&stubCredentials{keys: map[string]string{"age": "AGE-PLUGIN-EVIL-1QQQQ"}}, lifecycle.Invalid,
+			"is not an age identity", false,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -187,7 +212,10 @@ func TestOpenErrors(t *testing.T) {
 			}
 		})
 	}
-	store := agecrypt.New(disk, agecrypt.Config{Recipients: recipients, Identities: &stubCredentials{keys: map[string]string{"backups": private}}, Name: "backups"})
+	store := agecrypt.New(disk, agecrypt.Config{
+		Recipients: recipients, Identities: &stubCredentials{keys: map[string]string{"backups": private}},
+		Name: "backups",
+	})
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 	_, err = store.Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
@@ -200,13 +228,15 @@ func TestInvalidConfig(t *testing.T) {
 	hybrid, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
 	for name, recipients := range map[string][]string{
-		"none": nil, "an empty one": {""}, "no key": {"age1x"}, "a private key": {private}, "two in one": {public + "\n" + public},
-		"a comment": {"# key"}, "with a blank": {" " + public}, "one good, one not": {public, "x"},
+		"none": nil, "an empty one": {""}, "no key": {"age1x"}, "a private key": {private},
+		"two in one": {public + "\n" + public},
+		"a comment":  {"# key"}, "with a blank": {" " + public}, "one good, one not": {public, "x"},
 		"kinds that do not go together": {public, hybrid.Recipient().String()}, "ssh": {"ssh-ed25519 AAAA"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
-			_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix, info, writeTar)
+			_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix,
+				info, writeTar)
 			requireKind(t, lifecycle.Invalid, err)
 			require.ErrorContains(t, err, "Recipients")
 			require.NotContains(t, err.Error(), private[16:])
@@ -252,7 +282,9 @@ func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
 // Open refuses archives that were changed, cut off or extended, without help of the manifest.
 func TestOpenAuthenticates(t *testing.T) {
 	public, private := newKeyPair(t)
-	store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}}})
+	store := agecrypt.New(nil, agecrypt.Config{
+		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
+	})
 	var sealed bytes.Buffer
 	w, how, err := store.Seal(t.Context(), &sealed)
 	require.NoError(t, err)
@@ -286,7 +318,9 @@ func TestOpenAuthenticates(t *testing.T) {
 // I13: the configuration may be printed.
 func TestConfigIsSafeToPrint(t *testing.T) {
 	_, private := newKeyPair(t)
-	cfg := agecrypt.Config{Recipients: []string{"age1x"}, Identities: lifecycle.Credentials(keyCredentials{lifecycle.NewSecret(private)})}
+	cfg := agecrypt.Config{
+		Recipients: []string{"age1x"}, Identities: lifecycle.Credentials(keyCredentials{lifecycle.NewSecret(private)}),
+	}
 	var log bytes.Buffer
 	slog.New(slog.NewTextHandler(&log, nil)).Info("config", "config", cfg)
 	require.NotContains(t, log.String()+fmt.Sprintf("%v %+v %#v", cfg, cfg, agecrypt.New(nil, cfg)), private)
@@ -301,7 +335,9 @@ func (v keyCredentials) Credential(context.Context, string) (lifecycle.Credentia
 // FuzzOpen gives Open any bytes.
 func FuzzOpen(f *testing.F) {
 	public, private := newKeyPair(f)
-	store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}}})
+	store := agecrypt.New(nil, agecrypt.Config{
+		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
+	})
 	var sealed bytes.Buffer
 	w, how, err := store.Seal(f.Context(), &sealed)
 	require.NoError(f, err)

@@ -12,10 +12,11 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// Open decrypts r. The returned reader passes on only authenticated data, and fails if r was cut off or extended.
+// Open decrypts r. The returned reader passes on only authenticated data, and fails if r was cut
+// off or extended.
 //
-// Errors: NotFound without a private key; Precondition when no available key opens the archive, or another program encrypted it;
-// Invalid for a malformed key; and those of the Credentials.
+// Errors: NotFound without a private key; Precondition when no available key opens the archive, or
+// another program encrypted it; Invalid for a malformed key; and those of the Credentials.
 func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	plain, err := s.newDecryptingReader(ctx, r, sealing)
 	if err != nil {
@@ -26,7 +27,8 @@ func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (
 
 func (s *Store) newDecryptingReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	if sealing.Algorithm != Algorithm {
-		return nil, lifecycle.Precondition.Errorf("the archive is sealed with %.100q, but this store supports only %s: use the store that made it", sealing.Algorithm, Algorithm)
+		return nil, lifecycle.Precondition.Errorf("the archive is sealed with %.100q, but this store supports only "+
+			"%s: use the store that made it", sealing.Algorithm, Algorithm)
 	}
 	identities, err := s.loadIdentities(ctx)
 	if err != nil {
@@ -34,7 +36,8 @@ func (s *Store) newDecryptingReader(ctx context.Context, r io.Reader, sealing ba
 	}
 	plain, err := age.Decrypt(r, identities...)
 	if none := new(age.NoIdentityMatchError); errors.As(err, &none) {
-		return nil, lifecycle.Precondition.Errorf("none of the %d identities in the credential %q decrypts the archive, which is sealed for %s: add a matching private key",
+		return nil, lifecycle.Precondition.Errorf("none of the %d identities in the credential %q decrypts the "+
+			"archive, which is sealed for %s: add a matching private key",
 			len(identities), s.cfg.Name, strings.Join(sealing.Recipients, ", "))
 	}
 	if err != nil {
@@ -53,8 +56,10 @@ func (s *Store) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	}
 	all, err := age.ParseIdentities(strings.NewReader(c.Password.Reveal()))
 	if err != nil { // do not include err, which might quote a part of the key
-		return nil, lifecycle.Invalid.Errorf(`the password of the credential %q is not an age identity: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
-			s.cfg.Name)
+		return nil, lifecycle.Invalid.Errorf(
+			`the password of the credential %q is not an age identity: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
+			s.cfg.Name,
+		)
 	}
 	return all, nil
 }

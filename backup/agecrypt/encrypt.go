@@ -16,14 +16,15 @@ import (
 // Algorithm is the name of this encryption in manifests.
 const Algorithm = "age-encryption.org/v1"
 
-// RecipientFingerprint returns the name of a recipient in manifests and errors: 16 hex digits of the SHA-256 of the public key as
-// age-keygen(1) prints it.
+// RecipientFingerprint returns the name of a recipient in manifests and errors: 16 hex digits of
+// the SHA-256 of the public key as age-keygen(1) prints it.
 func RecipientFingerprint(recipient string) string {
 	sum := sha256.Sum256([]byte(recipient))
 	return hex.EncodeToString(sum[:8])
 }
 
-// Seal returns a writer that encrypts into w. Errors: Invalid for missing, malformed or incompatible recipients.
+// Seal returns a writer that encrypts into w. Errors: Invalid for missing, malformed or
+// incompatible recipients.
 func (s *Store) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
 	recipients, sealing, err := parseRecipients(s.cfg.Recipients)
 	if err != nil {
@@ -42,20 +43,24 @@ func CheckRecipients(recipients []string) error {
 func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, error) {
 	sealing := backup.Sealing{Algorithm: Algorithm}
 	if len(recipients) == 0 {
-		return nil, sealing, lifecycle.Invalid.Errorf("Recipients is empty: add the public keys that may open the backup")
+		return nil, sealing, lifecycle.Invalid.Errorf(
+			"Recipients is empty: add the public keys that may open the backup")
 	}
 	var all []age.Recipient
 	for i, text := range recipients {
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil || len(parsed) != 1 || strings.TrimSpace(text) != text {
-			// Show neither the text nor age's error, because the text may be a private key by mistake.
-			return nil, sealing, lifecycle.Invalid.Errorf(`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
+			// Show neither the text nor age's error, because the text may be a private key by
+			// mistake.
+			return nil, sealing, lifecycle.Invalid.Errorf(
+				`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
 		}
 		all = append(all, parsed...)
 		sealing.Recipients = append(sealing.Recipients, RecipientFingerprint(text))
 	}
 	if _, err := age.Encrypt(io.Discard, all...); err != nil {
-		return nil, sealing, lifecycle.Invalid.Errorf("Recipients are incompatible: use either hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
+		return nil, sealing, lifecycle.Invalid.Errorf(
+			"Recipients are incompatible: use either hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
 	}
 	return all, sealing, nil
 }

@@ -12,7 +12,8 @@ import (
 
 const ageHeader = "age-encryption.org/v1\n" // the first line of every age file (age-encryption.org/v1, "Header")
 
-// Put stores an object. An unencrypted archive is a Precondition error: it means that another Store wraps this one and hides its Seal method. Other errors are those of the underlying store.
+// Put stores an object. An unencrypted archive is a Precondition error: it means that another Store
+// wraps this one and hides its Seal method. Other errors are those of the underlying store.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	err := s.checkConfigured()
 	if err == nil && isArchiveKey(key) {
@@ -29,7 +30,8 @@ func isArchiveKey(key string) bool {
 	return strings.HasPrefix(path.Base(key), "archive") && strings.HasSuffix(key, ".tar.zst")
 }
 
-// encryptedOnlyReader reads an archive, and fails before the first byte if the archive is not encrypted.
+// encryptedOnlyReader reads an archive, and fails before the first byte if the archive is not
+// encrypted.
 type encryptedOnlyReader struct {
 	r    io.Reader
 	rest io.Reader
@@ -53,7 +55,8 @@ func requireAgeHeader(r io.Reader) (io.Reader, error) {
 		return r, err // an error of the caller's reader
 	}
 	if string(head[:n]) != ageHeader {
-		return r, lifecycle.Precondition.Errorf("the archive is not encrypted, so nothing was stored: pass the store of agecrypt.New directly to package backup, or " +
+		return r, lifecycle.Precondition.Errorf("the archive is not encrypted, so nothing was stored: pass the store " +
+			"of agecrypt.New directly to package backup, or " +
 			"add the methods Seal and Open to the Store that wraps it")
 	}
 	return io.MultiReader(strings.NewReader(ageHeader), r), nil

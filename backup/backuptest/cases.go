@@ -130,7 +130,8 @@ func (b *failingReader) Read(p []byte) (int, error) {
 func (s suite) testFailingReaderStoresNothing(ctx context.Context) error {
 	for _, n := range []int{0, 1, 100, 1 << 20, s.PartSize, s.PartSize + 1, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("broken-%d", n)
-		if err := s.store.Put(ctx, s.prefixedKey(name), &failingReader{n, errors.New("broken on purpose")}); err == nil {
+		if err := s.store.Put(ctx, s.prefixedKey(name),
+			&failingReader{n, errors.New("broken on purpose")}); err == nil {
 			return fmt.Errorf("Put of a reader that failed after %d bytes succeeded", n)
 		}
 		if err := s.checkObjectAbsent(ctx, name); err != nil {
@@ -194,7 +195,8 @@ func (s suite) testCancelDuringPut(ctx context.Context) error {
 		ended, end := context.WithCancel(ctx)
 		err := s.store.Put(ended, s.prefixedKey(name), &zeroReaderWithCallback{n: n, more: 1000, do: end})
 		end()
-		if err := checkErrorKind(lifecycle.Canceled, fmt.Sprintf("Put that was canceled after %d bytes", n), err); err != nil {
+		if err := checkErrorKind(lifecycle.Canceled, fmt.Sprintf("Put that was canceled after %d bytes", n),
+			err); err != nil {
 			return err
 		}
 		if err := s.checkObjectAbsent(ctx, name); err != nil {
@@ -208,7 +210,8 @@ func (s suite) testPartialObjectIsInvisible(ctx context.Context) error {
 	for _, n := range []int{100, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("whole-%d", n)
 		var seen error
-		err := s.store.Put(ctx, s.prefixedKey(name), &zeroReaderWithCallback{n: n, more: 1000, do: func() { seen = s.checkObjectAbsent(ctx, name) }})
+		err := s.store.Put(ctx, s.prefixedKey(name),
+			&zeroReaderWithCallback{n: n, more: 1000, do: func() { seen = s.checkObjectAbsent(ctx, name) }})
 		if err := errors.Join(seen, err); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
@@ -309,10 +312,12 @@ func (s suite) testPutAfterDelete(ctx context.Context) error {
 	return nil
 }
 
-// testKeysArePreserved puts keys that a store might case-fold, escape or truncate, each with its own content.
+// testKeysArePreserved puts keys that a store might case-fold, escape or truncate, each with its
+// own content.
 func (s suite) testKeysArePreserved(ctx context.Context) error {
 	names := []string{
-		"case", "CASE", "Case", "a..b", "a.", "a-", "-a", "_", "0", "con", "nul.txt", "a.tar.zst", "a.tar", "20060102T150405Z-x",
+		"case", "CASE", "Case", "a..b", "a.", "a-", "-a", "_", "0", "con", "nul.txt", "a.tar.zst", "a.tar",
+		"20060102T150405Z-x",
 		strings.Repeat("p", 200), strings.Repeat("p", 199), strings.Repeat("q/", 20) + "q",
 	}
 	long := s.prefixedKey("")
@@ -348,9 +353,12 @@ func (s suite) testKeysArePreserved(ctx context.Context) error {
 
 func (s suite) testInvalidKeysAreRejected(ctx context.Context) error {
 	odd := []string{
-		"", "/", ".", "..", "/etc/passwd", "../x", s.prefixedKey("../x"), s.prefixedKey("a/../../x"), s.prefixedKey("a//b"), s.prefixedKey("a/"),
-		s.prefixedKey("./a"), s.prefixedKey(".hidden"), s.prefixedKey("a\x00b"), s.prefixedKey("a\nb"), s.prefixedKey(`a\b`), s.prefixedKey("a b"), s.prefixedKey("ä"), s.prefixedKey("a%2Fb"),
-		s.prefixedKey("%2e%2e"), s.prefixedKey("a+b"), s.prefixedKey("a?b"), s.prefixedKey("a#b"), s.prefixedKey("a&b"), s.prefixedKey("a:b"), s.prefixedKey("a*"), s.prefixedKey("~"), s.prefixedKey("a\x7f"),
+		"", "/", ".", "..", "/etc/passwd", "../x", s.prefixedKey("../x"), s.prefixedKey("a/../../x"),
+		s.prefixedKey("a//b"), s.prefixedKey("a/"),
+		s.prefixedKey("./a"), s.prefixedKey(".hidden"), s.prefixedKey("a\x00b"), s.prefixedKey("a\nb"),
+		s.prefixedKey(`a\b`), s.prefixedKey("a b"), s.prefixedKey("ä"), s.prefixedKey("a%2Fb"),
+		s.prefixedKey("%2e%2e"), s.prefixedKey("a+b"), s.prefixedKey("a?b"), s.prefixedKey("a#b"), s.prefixedKey("a&b"),
+		s.prefixedKey("a:b"), s.prefixedKey("a*"), s.prefixedKey("~"), s.prefixedKey("a\x7f"),
 		s.prefixedKey("\xff"), s.prefixedKey(strings.Repeat("x", 201)), s.prefixedKey(strings.Repeat("x/", 600) + "x"),
 	}
 	for _, key := range odd {
@@ -362,7 +370,8 @@ func (s suite) testInvalidKeysAreRejected(ctx context.Context) error {
 		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Get %.60q", key), err); err != nil {
 			return err
 		}
-		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Delete %.60q", key), s.store.Delete(ctx, key)); err != nil {
+		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Delete %.60q", key),
+			s.store.Delete(ctx, key)); err != nil {
 			return err
 		}
 	}
@@ -398,7 +407,8 @@ func (s suite) testListByPrefix(ctx context.Context) error {
 	return nil
 }
 
-// checkListing returns an error unless the listing is right. The size of an object is its index in names.
+// checkListing returns an error unless the listing is right. The size of an object is its index in
+// names.
 func (s suite) checkListing(objects []backup.Object, keys, names []string) error {
 	var got []string
 	for _, o := range objects {

@@ -1,5 +1,5 @@
-// Package backuptest tests implementations of [backup.Store]. It does not import testing, so that a command can run the tests
-// against a real store too.
+// Package backuptest tests implementations of [backup.Store]. It does not import testing, so that a
+// command can run the tests against a real store too.
 //
 //	func TestConformance(t *testing.T) {
 //		store := dirstore.New(dirstore.Config{Dir: t.TempDir()})

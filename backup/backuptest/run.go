@@ -25,8 +25,8 @@ type suite struct {
 	store backup.Store
 }
 
-// Run tests store, and reports each failure to tb with the name of the case. The store may contain other objects, but none under
-// cfg.Prefix. Run removes its objects.
+// Run tests store, and reports each failure to tb with the name of the case. The store may contain
+// other objects, but none under cfg.Prefix. Run removes its objects.
 func Run(ctx context.Context, tb TB, store backup.Store, cfg Config) {
 	tb.Helper()
 	if cfg.Prefix == "" {

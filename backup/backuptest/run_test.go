@@ -73,7 +73,9 @@ func TestSuiteDetectsFaultyStores(t *testing.T) {
 			}
 			return s.Put(ctx, key, r)
 		}}, "an existing key is a conflict and stays: the second Put"},
-		"keeps half an object": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"keeps half an object": {faultyStore{put: func(
+			s backup.Store, ctx context.Context, key string, r io.Reader,
+		) error {
 			data, err := io.ReadAll(r)
 			if backup.CheckKey(key) == nil && ctx.Err() == nil && err != nil {
 				return s.Put(ctx, key, strings.NewReader(string(data)))
@@ -86,23 +88,31 @@ func TestSuiteDetectsFaultyStores(t *testing.T) {
 		"drops the end": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			return s.Put(ctx, key, io.LimitReader(r, 1<<20))
 		}}, "a large object streams"},
-		"says conflict without a kind": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"says conflict without a kind": {faultyStore{put: func(
+			s backup.Store, ctx context.Context, key string, r io.Reader,
+		) error {
 			if err := s.Put(ctx, key, r); lifecycle.KindOf(err) == lifecycle.Conflict {
 				return io.ErrShortWrite
 			} else {
 				return err
 			}
 		}}, "one of many simultaneous puts succeeds"},
-		"stops at a read of nothing": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"stops at a read of nothing": {faultyStore{put: func(
+			s backup.Store, ctx context.Context, key string, r io.Reader,
+		) error {
 			return s.Put(ctx, key, earlyEOFReader{r})
 		}}, "a reader that stutters is read to its end"},
-		"does not look at the context": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"does not look at the context": {faultyStore{put: func(
+			s backup.Store, ctx context.Context, key string, r io.Reader,
+		) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
 			return s.Put(context.WithoutCancel(ctx), key, r)
 		}}, "a context that ends in the middle leaves nothing: Put that was canceled after 0 bytes"},
-		"shows what it has": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"shows what it has": {faultyStore{put: func(
+			s backup.Store, ctx context.Context, key string, r io.Reader,
+		) error {
 			if !strings.Contains(key, "whole-") {
 				return s.Put(ctx, key, r)
 			}
@@ -127,13 +137,18 @@ func TestSuiteDetectsFaultyStores(t *testing.T) {
 		"takes odd keys": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			return s.Put(ctx, strings.ReplaceAll(key, " ", "-"), r)
 		}}, "odd keys are refused"},
-		"lists one page": {faultyStore{list: func(o []backup.Object) []backup.Object { return o[:min(len(o), 30)] }}, "a long listing is complete"},
+		"lists one page": {
+			faultyStore{list: func(o []backup.Object) []backup.Object { return o[:min(len(o), 30)] }},
+			"a long listing is complete",
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			var found recordingTB
 			tt.store.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
-			backuptest.Run(t.Context(), &found, tt.store, backuptest.Config{Prefix: "p/q", LargeObjectBytes: 2 << 20, ListedObjects: 32, PartSize: 64 << 10})
+			backuptest.Run(t.Context(), &found, tt.store, backuptest.Config{
+				Prefix: "p/q", LargeObjectBytes: 2 << 20, ListedObjects: 32, PartSize: 64 << 10,
+			})
 			if tt.want == "" {
 				require.Empty(t, found.all)
 				return

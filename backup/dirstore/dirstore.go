@@ -17,9 +17,12 @@ type Config struct {
 	Dir string // created when the first object is stored
 }
 
-// Store is a [backup.Store] in a directory. It is safe for concurrent use, also by several processes.
+// Store is a [backup.Store] in a directory. It is safe for concurrent use, also by several
+// processes.
 //
-// Errors: Invalid for a key that [backup.CheckKey] refuses and for an empty Dir; Conflict for a key that exists or whose parent is an object; NotFound; Denied when the file system denies access; Unavailable when the disk is full or fails; Canceled or Timeout when the context ended.
+// Errors: Invalid for a key that [backup.CheckKey] refuses and for an empty Dir; Conflict for a key
+// that exists or whose parent is an object; NotFound; Denied when the file system denies access;
+// Unavailable when the disk is full or fails; Canceled or Timeout when the context ended.
 type Store struct {
 	dir      string
 	wrapFile func(*os.File) io.Writer // wraps the file that an object is written to, so that tests can make it fail
@@ -56,9 +59,11 @@ func (s *Store) classifyError(err error) error {
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
-		return lifecycle.Unavailable.Errorf("no space left in %s: remove old backups, or name another directory: %w", s.dir, err)
+		return lifecycle.Unavailable.Errorf("no space left in %s: remove old backups, or name another directory: %w",
+			s.dir, err)
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Denied.Errorf("this user has no access to %s, or its file system lacks hard links: check both: %w", s.dir, err)
+		return lifecycle.Denied.Errorf(
+			"this user has no access to %s, or its file system lacks hard links: check both: %w", s.dir, err)
 	}
 	return lifecycle.Unavailable.Errorf("the directory %s cannot be used: check its disk: %w", s.dir, err)
 }

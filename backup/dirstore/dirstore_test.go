@@ -20,7 +20,8 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	backuptest.Run(t.Context(), t, dirstore.New(dirstore.Config{Dir: filepath.Join(t.TempDir(), "a", "b")}), backuptest.Config{})
+	backuptest.Run(t.Context(), t, dirstore.New(dirstore.Config{Dir: filepath.Join(t.TempDir(), "a", "b")}),
+		backuptest.Config{})
 }
 
 func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
@@ -72,7 +73,8 @@ func TestNoDirectory(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	requireKind(t, lifecycle.Unavailable, dirstore.New(dirstore.Config{Dir: file}).Put(t.Context(), "k", strings.NewReader("")))
+	requireKind(t, lifecycle.Unavailable,
+		dirstore.New(dirstore.Config{Dir: file}).Put(t.Context(), "k", strings.NewReader("")))
 }
 
 // fullDiskWriter fails like a full disk after n bytes.
@@ -108,7 +110,8 @@ func TestDiskFails(t *testing.T) {
 		requireKind(t, lifecycle.Unavailable, err)
 		require.ErrorIs(t, err, tt.errno)
 		require.ErrorContains(t, err, tt.text)
-		require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir), "no partial object, no temporary file")
+		require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir),
+			"no partial object, no temporary file")
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// List returns the objects whose keys start with prefix, in key order. A directory that does not exist yet has no objects.
+// List returns the objects whose keys start with prefix, in key order. A directory that does not
+// exist yet has no objects.
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 
 const tempDir = ".tmp" // no key begins with a dot
 
-// Put stores the data of r under key. The object is written to a temporary file, synced, and linked to its name, which fails if
-// the name exists. Temporary files that are left after a crash are removed after a day.
+// Put stores the data of r under key. The object is written to a temporary file, synced, and linked
+// to its name, which fails if the name exists. Temporary files that are left after a crash are
+// removed after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	return lifecycle.WrapOp(s.classifyError(s.putObject(ctx, key, r)), "dirstore.Put")
 }
@@ -43,7 +44,8 @@ func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
 	return err
 }
 
-// contextReader reads the caller's data, and keeps the caller's errors apart from those of the disk.
+// contextReader reads the caller's data, and keeps the caller's errors apart from those of the
+// disk.
 type contextReader struct {
 	ctx context.Context
 	r   io.Reader

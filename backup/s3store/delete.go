@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// Delete removes the object under key. In a bucket with versioning, the object is only hidden, and the bucket's rules decide when
-// it is removed.
+// Delete removes the object under key. In a bucket with versioning, the object is only hidden, and
+// the bucket's rules decide when it is removed.
 func (s *Store) Delete(ctx context.Context, key string) error {
 	full, err := s.validatedFullKey(key)
 	if err == nil {

@@ -1,4 +1,5 @@
-// Package s3store stores backups in an S3 bucket, on AWS or on a compatible server (Ceph RGW, MinIO, versitygw).
+// Package s3store stores backups in an S3 bucket, on AWS or on a compatible server (Ceph RGW,
+// MinIO, versitygw).
 //
 //	store := s3store.New(s3store.Config{
 //		Endpoint:    "https://rgw-vip.nmn",
@@ -13,17 +14,20 @@
 //	}
 //	m, err := backup.Create(ctx, store, prefix, info, write)
 //
-// Large archives are uploaded in parts, with memory for only a few parts. A failed or canceled upload is aborted at once, the
-// upload of a killed process after a day. Objects are never replaced: Put checks whether the key exists, and writes with
-// If-None-Match. Each object is marked with the Put that wrote it, so that Put can find out after a lost answer whether the
-// object was stored.
+// Large archives are uploaded in parts, with memory for only a few parts. A failed or canceled
+// upload is aborted at once, the upload of a killed process after a day. Objects are never
+// replaced: Put checks whether the key exists, and writes with If-None-Match. Each object is marked
+// with the Put that wrote it, so that Put can find out after a lost answer whether the object was
+// stored.
 //
 // # Public buckets
 //
-// Put refuses a public bucket. Before the first Put into a top-level folder, and again after ten minutes, the store writes a
-// harmless object ("public-access-probe~…") beside the key, tries to read it without credentials, and deletes it. A successful
-// read means public, and a denied one private, whatever the server says about its policy. A bucket whose ACL grants anything to
-// AllUsers or AuthenticatedUsers is refused too. The probe cannot see access that is open only to other networks.
+// Put refuses a public bucket. Before the first Put into a top-level folder, and again after ten
+// minutes, the store writes a harmless object ("public-access-probe~…") beside the key, tries to
+// read it without credentials, and deletes it. A successful read means public, and a denied one
+// private, whatever the server says about its policy. A bucket whose ACL grants anything to
+// AllUsers or AuthenticatedUsers is refused too. The probe cannot see access that is open only to
+// other networks.
 //
 // # Dialects
 //
@@ -33,6 +37,6 @@
 //	If-None-Match, upload   yes   newest          newer         yes            the same; without the header, two simultaneous Puts succeed, and the later object stays
 //	uploads by prefix       yes   yes             exact key     yes            Sweep finds none on MinIO, which removes them itself after a while
 //
-// versitygw and Ceph RGW 16.2 are tested. The rest is from the documentation and issues of those projects (ceph/ceph pull
-// request 64830, minio/minio issue 20989), and vary by release.
+// versitygw and Ceph RGW 16.2 are tested. The rest is from the documentation and issues of those
+// projects (ceph/ceph pull request 64830, minio/minio issue 20989), and vary by release.
 package s3store

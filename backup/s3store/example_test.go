@@ -20,7 +20,9 @@ func (site) Credential(_ context.Context, name string) (lifecycle.Credential, er
 }
 
 func startExampleServer() (s3store.Config, func()) {
-	srv := httptest.NewServer(&fakeS3{objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{}})
+	srv := httptest.NewServer(&fakeS3{
+		objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{},
+	})
 	return s3store.Config{
 		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: site{}, HTTP: srv.Client(),
 	}, srv.Close

@@ -69,7 +69,10 @@ type fakeS3 struct {
 
 func newFakeS3(t *testing.T, d dialect, tls bool) *fakeS3 {
 	t.Helper()
-	s := &fakeS3{dialect: d, objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{}}
+	s := &fakeS3{
+		dialect: d, objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{},
+		faults: map[string][]fault{},
+	}
 	if tls {
 		s.Server = httptest.NewTLSServer(s)
 	} else {
@@ -270,7 +273,8 @@ func accessKey(r *http.Request) string {
 // checkBodyIntegrity checks the digests of a request like a strict server.
 func (s *fakeS3) checkBodyIntegrity(w http.ResponseWriter, r *http.Request, body []byte) bool {
 	for name := range r.Header {
-		if strings.HasPrefix(name, "X-Amz-Checksum-") || name == "X-Amz-Trailer" || name == "X-Amz-Sdk-Checksum-Algorithm" ||
+		if strings.HasPrefix(name, "X-Amz-Checksum-") || name == "X-Amz-Trailer" ||
+			name == "X-Amz-Sdk-Checksum-Algorithm" ||
 			name == "Content-Encoding" {
 			if !s.acceptsChecksums {
 				writeS3Error(w, 501, "NotImplemented")
@@ -279,7 +283,8 @@ func (s *fakeS3) checkBodyIntegrity(w http.ResponseWriter, r *http.Request, body
 		}
 	}
 	sum := md5.Sum(body)
-	if sent := r.Header.Get("Content-Md5"); sent != "" && sent != base64.StdEncoding.EncodeToString(sum[:]) && !s.ignoresMD5 {
+	if sent := r.Header.Get("Content-Md5"); sent != "" && sent != base64.StdEncoding.EncodeToString(sum[:]) &&
+		!s.ignoresMD5 {
 		writeS3Error(w, 400, "BadDigest")
 		return false
 	}
@@ -287,7 +292,9 @@ func (s *fakeS3) checkBodyIntegrity(w http.ResponseWriter, r *http.Request, body
 }
 
 func (s *fakeS3) handleBucketConfig(w http.ResponseWriter, op string) {
-	setting := map[string]string{"GetBucketPolicyStatus": s.policy, "GetBucketAcl": s.acl, "GetPublicAccessBlock": s.block}[op]
+	setting := map[string]string{
+		"GetBucketPolicyStatus": s.policy, "GetBucketAcl": s.acl, "GetPublicAccessBlock": s.block,
+	}[op]
 	switch {
 	case op == "GetBucketVersioning":
 		_, _ = io.WriteString(w, "<VersioningConfiguration/>")
@@ -384,7 +391,9 @@ func (s *fakeS3) handleUpload(w http.ResponseWriter, r *http.Request, op string,
 	}
 }
 
-func (s *fakeS3) handleCompleteUpload(w http.ResponseWriter, r *http.Request, id string, u *pendingUpload, body []byte) {
+func (s *fakeS3) handleCompleteUpload(
+	w http.ResponseWriter, r *http.Request, id string, u *pendingUpload, body []byte,
+) {
 	if !s.checkPrecondition(w, r, u.key) {
 		return
 	}
@@ -476,7 +485,8 @@ func (s *fakeS3) listUploads(w http.ResponseWriter, q url.Values) {
 	}
 	if more {
 		key, id, _ := strings.Cut(page[len(page)-1], " ")
-		fmt.Fprintf(&b, "<NextKeyMarker>%s</NextKeyMarker><NextUploadIdMarker>%s</NextUploadIdMarker>", url.QueryEscape(key), id)
+		fmt.Fprintf(&b, "<NextKeyMarker>%s</NextKeyMarker><NextUploadIdMarker>%s</NextUploadIdMarker>",
+			url.QueryEscape(key), id)
 	}
 	b.WriteString("</ListMultipartUploadsResult>")
 	_, _ = w.Write(b.Bytes())

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// List returns the objects whose keys start with prefix, in key order (ListObjectsV2, page by page). Objects of other programs
-// whose names are not valid keys are ignored.
+// List returns the objects whose keys start with prefix, in key order (ListObjectsV2, page by
+// page). Objects of other programs whose names are not valid keys are ignored.
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {
@@ -36,18 +36,24 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 	if !isValidKeyPrefix(prefix) {
 		return nil, nil
 	}
-	in := s3.ListObjectsV2Input{Bucket: &s.cfg.Bucket, Prefix: aws.String(s.addKeyPrefix(prefix)), EncodingType: types.EncodingTypeUrl}
+	in := s3.ListObjectsV2Input{
+		Bucket: &s.cfg.Bucket, Prefix: aws.String(s.addKeyPrefix(prefix)), EncodingType: types.EncodingTypeUrl,
+	}
 	var objects []backup.Object
 	for {
-		page, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
-			return s.client.ListObjectsV2(ctx, &in)
-		})
+		page, err := s3client.CallWithKeyRefresh(ctx, s.client,
+			func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
+				return s.client.ListObjectsV2(ctx, &in)
+			})
 		if err != nil {
 			return nil, err
 		}
 		for _, o := range page.Contents {
-			if key, ok := s.stripKeyPrefix(decodeListedKey(o.Key, page.EncodingType)); ok && strings.HasPrefix(key, prefix) {
-				objects = append(objects, backup.Object{Key: key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified)})
+			if key, ok := s.stripKeyPrefix(decodeListedKey(o.Key, page.EncodingType)); ok &&
+				strings.HasPrefix(key, prefix) {
+				objects = append(objects, backup.Object{
+					Key: key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified),
+				})
 			}
 		}
 		if !aws.ToBool(page.IsTruncated) {

@@ -41,17 +41,20 @@ func (s *Store) putMultipart(ctx context.Context, full string, first part, in *p
 }
 
 func (u *multipartUpload) createUpload(ctx context.Context) error {
-	out, err := s3client.CallWithKeyRefresh(ctx, u.s.client, func(ctx context.Context) (*s3.CreateMultipartUploadOutput, error) {
-		return u.s.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-			Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, ContentType: aws.String(contentType), Metadata: map[string]string{putIDMetadataKey: u.putID},
+	out, err := s3client.CallWithKeyRefresh(ctx, u.s.client,
+		func(ctx context.Context) (*s3.CreateMultipartUploadOutput, error) {
+			return u.s.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
+				Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, ContentType: aws.String(contentType),
+				Metadata: map[string]string{putIDMetadataKey: u.putID},
+			})
 		})
-	})
 	if err != nil {
 		return err
 	}
 	u.id = aws.ToString(out.UploadId)
 	if u.id == "" {
-		return lifecycle.Unavailable.Errorf("the store began an upload without an ID: check that Config.Endpoint is an S3 server")
+		return lifecycle.Unavailable.Errorf(
+			"the store began an upload without an ID: check that Config.Endpoint is an S3 server")
 	}
 	return nil
 }
@@ -91,7 +94,8 @@ func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
 		})
 	})
 	if err == nil && aws.ToString(out.ETag) == "" {
-		err = lifecycle.Unavailable.Errorf("the store accepted part %d of %s without an ETag: check for a proxy in between", p.number, u.fullKey)
+		err = lifecycle.Unavailable.Errorf(
+			"the store accepted part %d of %s without an ETag: check for a proxy in between", p.number, u.fullKey)
 	}
 	if err != nil {
 		return err
@@ -106,12 +110,13 @@ func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
 func (u *multipartUpload) completeUpload(ctx context.Context) error {
 	slices.SortFunc(u.done, func(a, b types.CompletedPart) int { return cmp.Compare(*a.PartNumber, *b.PartNumber) })
 	err := withIfNoneMatchFallback(func(none *string) error {
-		_, err := s3client.CallWithKeyRefresh(ctx, u.s.client, func(ctx context.Context) (*s3.CompleteMultipartUploadOutput, error) {
-			return u.s.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
-				Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, IfNoneMatch: none,
-				MultipartUpload: &types.CompletedMultipartUpload{Parts: u.done},
+		_, err := s3client.CallWithKeyRefresh(ctx, u.s.client,
+			func(ctx context.Context) (*s3.CompleteMultipartUploadOutput, error) {
+				return u.s.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
+					Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, IfNoneMatch: none,
+					MultipartUpload: &types.CompletedMultipartUpload{Parts: u.done},
+				})
 			})
-		})
 		return err
 	})
 	if err == nil {
@@ -128,16 +133,19 @@ func (u *multipartUpload) abortAfterError(ctx context.Context, err error) error 
 	defer cancel()
 	if left := u.s.abortUpload(ctx, u.fullKey, u.id); left != nil {
 		return lifecycle.KindOf(err).Errorf("%w; the upload could not be aborted either: %v; "+
-			"its parts take space until s3store.Store.SweepStaleUploads or a rule of the bucket removes them", err, left)
+			"its parts take space until s3store.Store.SweepStaleUploads or a rule of the bucket removes them", err,
+			left)
 	}
 	return err
 }
 
 // abortUpload removes an upload and its parts. A missing upload is no error.
 func (s *Store) abortUpload(ctx context.Context, full, id string) error {
-	_, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.AbortMultipartUploadOutput, error) {
-		return s.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &s.cfg.Bucket, Key: &full, UploadId: &id})
-	})
+	_, err := s3client.CallWithKeyRefresh(ctx, s.client,
+		func(ctx context.Context) (*s3.AbortMultipartUploadOutput, error) {
+			return s.client.AbortMultipartUpload(ctx,
+				&s3.AbortMultipartUploadInput{Bucket: &s.cfg.Bucket, Key: &full, UploadId: &id})
+		})
 	if s3client.ErrorCode(err) == "NoSuchUpload" || lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil
 	}

@@ -45,7 +45,10 @@ func TestPutMemoryIsBounded(t *testing.T) {
 func TestPutAtPartBoundaries(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	const size = 5 << 20
-	for n, parts := range map[int]int{0: 0, 1: 0, 64<<10 - 1: 0, 64 << 10: 0, 64<<10 + 1: 0, size - 1: 0, size: 0, size + 1: 2, 2 * size: 2, 2*size + 1: 3} {
+	for n, parts := range map[int]int{
+		0: 0, 1: 0, 64<<10 - 1: 0, 64 << 10: 0, 64<<10 + 1: 0, size - 1: 0, size: 0, size + 1: 2, 2 * size: 2,
+		2*size + 1: 3,
+	} {
 		data := bytes.Repeat([]byte("0123456"), n/7+1)[:n]
 		before := srv.requestCount("UploadPart")
 		require.NoError(t, s.Put(t.Context(), "k", newUnusualReader(n, data)))
@@ -55,7 +58,8 @@ func TestPutAtPartBoundaries(t *testing.T) {
 	}
 }
 
-// newUnusualReader returns a reader with short reads for small n, and otherwise one that returns io.EOF with its last bytes.
+// newUnusualReader returns a reader with short reads for small n, and otherwise one that returns
+// io.EOF with its last bytes.
 func newUnusualReader(n int, data []byte) io.Reader {
 	if n < 100_000 {
 		return struct{ io.Reader }{io.MultiReader(bytes.NewReader(data[:n/2]), bytes.NewReader(data[n/2:]))}
@@ -123,8 +127,13 @@ func TestCanceled(t *testing.T) {
 }
 
 func TestPutRetriesFailedRequests(t *testing.T) {
-	for _, op := range []string{"PutObject", "UploadPart", "CompleteMultipartUpload", "CreateMultipartUpload", "HeadObject", "GetBucketAcl"} {
-		for name, f := range map[string]fault{"slow down": errorResponseFault(503, "SlowDown"), "cut": disconnectMidRequest, "damaged": errorResponseFault(400, "BadDigest")} {
+	for _, op := range []string{
+		"PutObject", "UploadPart", "CompleteMultipartUpload", "CreateMultipartUpload", "HeadObject", "GetBucketAcl",
+	} {
+		for name, f := range map[string]fault{
+			"slow down": errorResponseFault(503, "SlowDown"), "cut": disconnectMidRequest,
+			"damaged": errorResponseFault(400, "BadDigest"),
+		} {
 			t.Run(op+" "+name, func(t *testing.T) {
 				s, srv := newStoreAndServer(t, dialect{})
 				size := int64(5<<20 + 1000)
@@ -142,7 +151,8 @@ func TestPutRetriesFailedRequests(t *testing.T) {
 	}
 }
 
-// Fault row 26: whatever happens to an upload, there is the whole object or none, and no parts are left.
+// Fault row 26: whatever happens to an upload, there is the whole object or none, and no parts are
+// left.
 func TestRow26TornUpload(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -158,25 +168,42 @@ func TestRow26TornUpload(t *testing.T) {
 		{"answer lost", "PutObject", dropResponse, 1, "", false},
 		{"answer lost for ever", "PutObject", dropResponse, 4, "", false},
 		{"answer lost, looking fails", "PutObject", dropResponse, 4, lifecycle.Unknown, true},
-		{"no upload begun", "CreateMultipartUpload", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
+		{
+			"no upload begun", "CreateMultipartUpload", errorResponseFault(403, "AccessDenied"), 1,
+			lifecycle.Denied, false,
+		},
 		{"part refused", "UploadPart", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
-		{"part damaged for ever", "UploadPart", errorResponseFault(400, "BadDigest"), 100, lifecycle.Unavailable, false},
+		{
+			"part damaged for ever", "UploadPart", errorResponseFault(400, "BadDigest"), 100,
+			lifecycle.Unavailable, false,
+		},
 		{"part's answer lost", "UploadPart", dropResponse, 2, "", false},
 		{"part dropped", "UploadPart", func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			w.Header().Set("ETag", `"x"`)
 		}, 1, lifecycle.Unavailable, false},
-		{"upload gone", "CompleteMultipartUpload", errorResponseFault(404, "NoSuchUpload"), 1, lifecycle.Unavailable, false},
-		{"completion refused", "CompleteMultipartUpload", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
-		{"completion fails after 200", "CompleteMultipartUpload", func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
-			_, _ = io.Copy(io.Discard, r.Body)
-			_, _ = io.WriteString(w, "<Error><Code>InternalError</Code><Message>we were too hasty</Message></Error>")
-		}, 10, lifecycle.Unavailable, false},
+		{
+			"upload gone", "CompleteMultipartUpload", errorResponseFault(404, "NoSuchUpload"), 1,
+			lifecycle.Unavailable, false,
+		},
+		{
+			"completion refused", "CompleteMultipartUpload", errorResponseFault(403, "AccessDenied"), 1,
+			lifecycle.Denied, false,
+		},
+		{"completion fails after 200", "CompleteMultipartUpload",
+			func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
+				_, _ = io.Copy(io.Discard, r.Body)
+				_, _ = io.WriteString(w,
+					"<Error><Code>InternalError</Code><Message>we were too hasty</Message></Error>")
+			}, 10, lifecycle.Unavailable, false},
 		{"completion's answer lost", "CompleteMultipartUpload", dropResponse, 1, "", false},
 		{"completion's answer lost for ever", "CompleteMultipartUpload", dropResponse, 4, "", false},
 		{"completion's answer cut", "CompleteMultipartUpload", truncateResponse, 4, "", false},
 		{"completion lost, looking fails", "CompleteMultipartUpload", dropResponse, 4, lifecycle.Unknown, true},
-		{"somebody was faster", "CompleteMultipartUpload", errorResponseFault(409, "ConditionalRequestConflict"), 1, lifecycle.Conflict, false},
+		{
+			"somebody was faster", "CompleteMultipartUpload", errorResponseFault(409, "ConditionalRequestConflict"), 1,
+			lifecycle.Conflict, false,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, srv := newStoreAndServer(t, dialect{})
@@ -243,9 +270,12 @@ func TestPutConflictsWithConcurrentWriter(t *testing.T) {
 	}
 }
 
-// Existing objects are never replaced, however the server handles If-None-Match, and the reader is not read.
+// Existing objects are never replaced, however the server handles If-None-Match, and the reader is
+// not read.
 func TestPrecondition(t *testing.T) {
-	for name, d := range map[string]dialect{"honours": {}, "ignores": {ignoresPrecondition: true}, "refuses": {refusesPrecondition: true}} {
+	for name, d := range map[string]dialect{
+		"honours": {}, "ignores": {ignoresPrecondition: true}, "refuses": {refusesPrecondition: true},
+	} {
 		for _, size := range []int64{100, 5<<20 + 1000} {
 			s, srv := newStoreAndServer(t, d)
 			require.NoError(t, s.Put(t.Context(), "k", newZeroReader(size)), name)
@@ -291,7 +321,9 @@ func TestTooLarge(t *testing.T) {
 // Put removes old uploads of killed processes, even if Sweep is never called.
 func TestPutSweeps(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{skew: -time.Hour})
-	for id, age := range map[string]time.Duration{"left by a killed process": 25 * time.Hour, "under way": 23 * time.Hour} {
+	for id, age := range map[string]time.Duration{
+		"left by a killed process": 25 * time.Hour, "under way": 23 * time.Hour,
+	} {
 		srv.uploads[id] = &pendingUpload{key: "site/a/k", began: time.Now().Add(srv.skew - age)}
 	}
 	for range 2 {
@@ -332,7 +364,8 @@ func TestWrongRegion(t *testing.T) {
 	}
 }
 
-// A clock that is an hour off does not block access: the client learns the server's time from the first refusal.
+// A clock that is an hour off does not block access: the client learns the server's time from the
+// first refusal.
 func TestWrongClock(t *testing.T) {
 	for _, skew := range []time.Duration{time.Hour, -time.Hour} {
 		s, srv := newStoreAndServer(t, dialect{skew: skew})
@@ -344,7 +377,9 @@ func TestWrongClock(t *testing.T) {
 			}
 			effect(w)
 		}
-		for _, op := range []string{"GetPublicAccessBlock", "GetBucketPolicyStatus", "GetBucketAcl", "HeadObject", "PutObject", "GetObject"} {
+		for _, op := range []string{
+			"GetPublicAccessBlock", "GetBucketPolicyStatus", "GetBucketAcl", "HeadObject", "PutObject", "GetObject",
+		} {
 			srv.injectFaults(op, strict, strict, strict, strict)
 		}
 		require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("x")))
@@ -358,14 +393,17 @@ func TestWrongClock(t *testing.T) {
 // Put waits for a server that needs minutes to assemble the parts of a large object.
 func TestSlowCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		srv := &fakeS3{objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{}}
-		srv.injectFaults("CompleteMultipartUpload", func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
-			select {
-			case <-time.After(9 * time.Minute):
-				effect(w)
-			case <-r.Context().Done():
-			}
-		})
+		srv := &fakeS3{
+			objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{},
+		}
+		srv.injectFaults("CompleteMultipartUpload",
+			func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
+				select {
+				case <-time.After(9 * time.Minute):
+					effect(w)
+				case <-r.Context().Done():
+				}
+			})
 		s := newStoreWithTransport(func(r *http.Request) (*http.Response, error) {
 			if r.Body == nil {
 				r.Body = http.NoBody

@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// firstReadSize is the size of the first read. Memory for a whole part is allocated only for larger objects, because most objects are
-// small.
+// firstReadSize is the size of the first read. Memory for a whole part is allocated only for larger
+// objects, because most objects are small.
 const firstReadSize = 64 << 10 // bytes
 
 // part is a piece of an object.
@@ -18,7 +18,8 @@ type part struct {
 	last   bool
 }
 
-// partReader splits a stream of unknown length into parts. It needs memory for Concurrency + 1 parts.
+// partReader splits a stream of unknown length into parts. It needs memory for Concurrency + 1
+// parts.
 type partReader struct {
 	r         io.Reader
 	s         *Store
@@ -68,7 +69,8 @@ func (in *partReader) nextPart(ctx context.Context) (part, error) {
 	case err != nil && err != io.EOF:
 		return part{}, newNotStoredError(err)
 	case in.total > in.s.cfg.MaxObjectSize || in.n == maxParts && !p.last:
-		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise Config.PartSize or Config.MaxObjectSize", in.s.cfg.MaxObjectSize)
+		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise "+
+			"Config.PartSize or Config.MaxObjectSize", in.s.cfg.MaxObjectSize)
 	}
 	return p, nil
 }
@@ -99,7 +101,8 @@ func newNotStoredError(err error) error {
 // releaseBuffer makes the memory of a part available for reuse.
 func (in *partReader) releaseBuffer(p part) { in.free <- p.data[:cap(p.data)] }
 
-// fillBuffer reads until buf is full, or returns an error, which is io.EOF at the end of the stream.
+// fillBuffer reads until buf is full, or returns an error, which is io.EOF at the end of the
+// stream.
 func (in *partReader) fillBuffer(ctx context.Context, buf []byte) (int, error) {
 	n := 0
 	for n < len(buf) && in.err == nil {

@@ -17,9 +17,10 @@ import (
 
 const bucketCheckInterval = 10 * time.Minute
 
-// checkPrivateAndSweepUploads checks the bucket before the first Put into a top-level folder, and again every ten minutes.
-// A public bucket is refused, because backups contain keys and tokens. checkPrivateAndSweepUploads also removes uploads
-// of killed processes, which take space but appear in no listing.
+// checkPrivateAndSweepUploads checks the bucket before the first Put into a top-level folder, and
+// again every ten minutes. A public bucket is refused, because backups contain keys and tokens.
+// checkPrivateAndSweepUploads also removes uploads of killed processes, which take space but appear
+// in no listing.
 func (s *Store) checkPrivateAndSweepUploads(ctx context.Context, key string) error {
 	folder := key[:strings.IndexByte(key, '/')+1]
 	s.checked.Lock()
@@ -42,13 +43,14 @@ func (s *Store) checkPrivateAndSweepUploads(ctx context.Context, key string) err
 }
 
 func (s *Store) newPublicBucketError(why string) error {
-	return lifecycle.Precondition.Errorf("the bucket %s is public (%s), but backups contain secrets: nothing was stored; remove the public access, or name another bucket",
+	return lifecycle.Precondition.Errorf("the bucket %s is public (%s), but backups contain secrets: nothing was "+
+		"stored; remove the public access, or name another bucket",
 		s.cfg.Bucket, why)
 }
 
-// checkBucketNotPublic refuses a bucket in which anybody could read key. An unsigned read decides, because
-// servers misjudge their own policies: Ceph RGW 16 calls a policy for one user public, and stores
-// RestrictPublicBuckets without obeying it. The server's judgment counts only if the read is
+// checkBucketNotPublic refuses a bucket in which anybody could read key. An unsigned read decides,
+// because servers misjudge their own policies: Ceph RGW 16 calls a policy for one user public, and
+// stores RestrictPublicBuckets without obeying it. The server's judgment counts only if the read is
 // inconclusive. The ACL shows what no unsigned read can: grants to every account of the service.
 func (s *Store) checkBucketNotPublic(ctx context.Context, key string) error {
 	block, err := s.getPublicAccessBlock(ctx)
@@ -109,8 +111,8 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	return false, err
 }
 
-// isUnsupportedOrDenied reports whether an error means that the server does not support or permit the query, and
-// not that the server is failing.
+// isUnsupportedOrDenied reports whether an error means that the server does not support or permit
+// the query, and not that the server is failing.
 func isUnsupportedOrDenied(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.NotFound, lifecycle.Conflict:
@@ -122,9 +124,10 @@ func isUnsupportedOrDenied(err error) bool {
 }
 
 func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {
-	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.GetPublicAccessBlockOutput, error) {
-		return s.client.GetPublicAccessBlock(ctx, &s3.GetPublicAccessBlockInput{Bucket: &s.cfg.Bucket})
-	})
+	out, err := s3client.CallWithKeyRefresh(ctx, s.client,
+		func(ctx context.Context) (*s3.GetPublicAccessBlockOutput, error) {
+			return s.client.GetPublicAccessBlock(ctx, &s3.GetPublicAccessBlockInput{Bucket: &s.cfg.Bucket})
+		})
 	switch {
 	case err != nil && isUnsupportedOrDenied(err):
 		return types.PublicAccessBlockConfiguration{}, nil
@@ -135,9 +138,10 @@ func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlo
 }
 
 func (s *Store) checkPolicyNotPublic(ctx context.Context) error {
-	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.GetBucketPolicyStatusOutput, error) {
-		return s.client.GetBucketPolicyStatus(ctx, &s3.GetBucketPolicyStatusInput{Bucket: &s.cfg.Bucket})
-	})
+	out, err := s3client.CallWithKeyRefresh(ctx, s.client,
+		func(ctx context.Context) (*s3.GetBucketPolicyStatusOutput, error) {
+			return s.client.GetBucketPolicyStatus(ctx, &s3.GetBucketPolicyStatusInput{Bucket: &s.cfg.Bucket})
+		})
 	switch {
 	case s3client.ErrorCode(err) == "NoSuchBucketPolicy", err != nil && isUnsupportedOrDenied(err):
 		return nil
@@ -170,7 +174,8 @@ func publicGroupName(g *types.Grantee) (string, bool) {
 		return "", false
 	}
 	for _, group := range []string{"AllUsers", "AuthenticatedUsers"} {
-		if strings.HasSuffix(aws.ToString(g.URI), "/groups/global/"+group) || aws.ToString(g.ID) == group || strings.EqualFold(aws.ToString(g.ID), "all-users") {
+		if strings.HasSuffix(aws.ToString(g.URI), "/groups/global/"+group) || aws.ToString(g.ID) == group ||
+			strings.EqualFold(aws.ToString(g.ID), "all-users") {
 			return group, true
 		}
 	}

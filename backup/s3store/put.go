@@ -17,12 +17,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// Put stores the data of r under key, in one request if it fits into one part, and otherwise as a multipart upload. An existing
-// key is refused before anything is read, and again by the server when the object is complete. On a server that ignores
-// If-None-Match, two simultaneous Puts of one key may both succeed; then the later object stays.
+// Put stores the data of r under key, in one request if it fits into one part, and otherwise as a
+// multipart upload. An existing key is refused before anything is read, and again by the server
+// when the object is complete. On a server that ignores If-None-Match, two simultaneous Puts of one
+// key may both succeed; then the later object stays.
 //
-// A public bucket is refused before anything is read from r: see the package documentation. Failed and canceled uploads are
-// aborted. Uploads of killed processes are removed by a Put after a day.
+// A public bucket is refused before anything is read from r: see the package documentation. Failed
+// and canceled uploads are aborted. Uploads of killed processes are removed by a Put after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	return lifecycle.WrapOp(s.putObject(ctx, key, r), "s3store.Put")
 }
@@ -73,8 +74,8 @@ func (s *Store) readPutID(ctx context.Context, full string) (string, error) {
 	return out.Metadata[putIDMetadataKey], nil
 }
 
-// checkKeyUnused returns an error if the object exists, before any data is read. If these credentials may write but not read, absent
-// returns nil, and the server decides later.
+// checkKeyUnused returns an error if the object exists, before any data is read. If these
+// credentials may write but not read, absent returns nil, and the server decides later.
 func (s *Store) checkKeyUnused(ctx context.Context, full string) error {
 	_, err := s.readPutID(ctx, full)
 	switch {
@@ -111,8 +112,9 @@ func (s *Store) putIfAbsent(ctx context.Context, full string, data []byte, mark 
 
 const contentType = "application/octet-stream"
 
-// optionalContentMD5 returns the Content-MD5 of a body (RFC 1864), which every server supports and which detects accidental damage. Over
-// plain HTTP, the signature covers the body's SHA-256 already.
+// optionalContentMD5 returns the Content-MD5 of a body (RFC 1864), which every server supports and
+// which detects accidental damage. Over plain HTTP, the signature covers the body's SHA-256
+// already.
 func (s *Store) optionalContentMD5(data []byte) *string {
 	if strings.HasPrefix(s.cfg.Endpoint, "http://") {
 		return nil
@@ -125,8 +127,9 @@ func contentMD5(data []byte) *string {
 	return aws.String(base64.StdEncoding.EncodeToString(sum[:]))
 }
 
-// withIfNoneMatchFallback makes a request with If-None-Match, and repeats it without if the server refuses the header. The result is not
-// remembered, because a server may support the header for objects but not for uploads.
+// withIfNoneMatchFallback makes a request with If-None-Match, and repeats it without if the server
+// refuses the header. The result is not remembered, because a server may support the header for
+// objects but not for uploads.
 func withIfNoneMatchFallback(request func(ifNoneMatch *string) error) error {
 	err := request(aws.String("*"))
 	if s3client.ErrorCode(err) == "NotImplemented" {
@@ -135,8 +138,9 @@ func withIfNoneMatchFallback(request func(ifNoneMatch *string) error) error {
 	return err
 }
 
-// checkStoredDespiteError finds out whether an object was stored although the request failed. The answer may have been lost, and a retry refused
-// because the object existed by then. checkStoredDespiteError reads the object's marker, and does not send the object again (I9).
+// checkStoredDespiteError finds out whether an object was stored although the request failed. The
+// answer may have been lost, and a retry refused because the object existed by then.
+// checkStoredDespiteError reads the object's marker, and does not send the object again (I9).
 func (s *Store) checkStoredDespiteError(ctx context.Context, full, mark string, err error) error {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound:

@@ -28,16 +28,18 @@ type Config struct {
 	Credentials lifecycle.Credentials // credential "s3": user name is the access key ID, password the secret key
 	WebIdentity *WebIdentity
 
-	HTTP    *http.Client  // for CA bundle, proxy and tracing; its own Timeout is ignored; default: a plain client
-	Timeout time.Duration // for a request without progress, ten times as long to complete a multipart upload; default: 1 min
+	HTTP *http.Client // for CA bundle, proxy and tracing; its own Timeout is ignored; default: a plain client
+	// for a request without progress, ten times as long to complete a multipart upload; default: 1
+	// min
+	Timeout time.Duration
 
 	PartSize      int64 // bytes, 5 MiB to 1 GiB; an object has at most 10,000 parts; default: 8 MiB
 	Concurrency   int   // parallel part uploads, 1 to 64; a Put needs PartSize x (Concurrency + 1) bytes; default: 2
 	MaxObjectSize int64 // maximum object size in bytes; default: PartSize x 10,000
 }
 
-// WebIdentity exchanges a token of the site's identity provider for credentials (AssumeRoleWithWebIdentity of AWS STS, of Ceph
-// RGW and of MinIO).
+// WebIdentity exchanges a token of the site's identity provider for credentials
+// (AssumeRoleWithWebIdentity of AWS STS, of Ceph RGW and of MinIO).
 type WebIdentity struct {
 	Tokens      lifecycle.TokenSource
 	RoleARN     string
@@ -53,9 +55,11 @@ const (
 
 // Store is a [backup.Store] in a bucket. It is safe for concurrent use, also by several processes.
 //
-// Requests are retried a few times before they fail. An error of the server is a [ServerError] in the chain. Errors:
+// Requests are retried a few times before they fail. An error of the server is a [ServerError] in
+// the chain. Errors:
 //
-//   - Invalid: a bad [Config], a key that [backup.CheckKey] refuses, a missing bucket, or a request that the server does not support.
+//   - Invalid: a bad [Config], a key that [backup.CheckKey] refuses, a missing bucket, or a request
+//     that the server does not support.
 //   - Unauthenticated, after a retry with new credentials; Denied; NotFound.
 //   - Conflict: the key exists.
 //   - Precondition: the bucket is public, or the object is larger than [Config] allows.
@@ -98,14 +102,16 @@ func New(cfg Config) *Store {
 	return s
 }
 
-// ServerError is an error response of the server. Its fields are Status (the HTTP status), Code (such as "AccessDenied"), Message (the server's text, without secrets) and RequestID.
+// ServerError is an error response of the server. Its fields are Status (the HTTP status), Code
+// (such as "AccessDenied"), Message (the server's text, without secrets) and RequestID.
 type ServerError = s3client.ServerError
 
 // validate checks cfg. Its errors quote no URLs, which may contain passwords.
 func (cfg Config) validate() error {
 	switch {
 	case cfg.Prefix != "" && backup.CheckKey(cfg.Prefix) != nil:
-		return fmt.Errorf("Prefix %.100q is not a valid key prefix: want parts of letters, digits, '.', '_', '-' between slashes",
+		return fmt.Errorf(
+			"Prefix %.100q is not a valid key prefix: want parts of letters, digits, '.', '_', '-' between slashes",
 			cfg.Prefix)
 	case (cfg.Credentials == nil) == (cfg.WebIdentity == nil):
 		return fmt.Errorf("set either Credentials or WebIdentity, not both")
@@ -116,7 +122,8 @@ func (cfg Config) validate() error {
 	case cfg.Concurrency < 1 || cfg.Concurrency > 64:
 		return fmt.Errorf("Concurrency is %d: want 1 to 64", cfg.Concurrency)
 	case cfg.MaxObjectSize < 0 || cfg.MaxObjectSize > cfg.PartSize*maxParts:
-		return fmt.Errorf("MaxObjectSize is %d: want 0 to %d parts of %d bytes; raise PartSize", cfg.MaxObjectSize, maxParts, cfg.PartSize)
+		return fmt.Errorf("MaxObjectSize is %d: want 0 to %d parts of %d bytes; raise PartSize", cfg.MaxObjectSize,
+			maxParts, cfg.PartSize)
 	case cfg.WebIdentity != nil:
 		return s3client.CheckURL("WebIdentity.Endpoint", cfg.WebIdentity.Endpoint, cfg.PlainHTTP)
 	}

@@ -49,11 +49,14 @@ func newTestConfig(t *testing.T, srv *fakeS3) s3store.Config {
 	t.Cleanup(transport.CloseIdleConnections)
 	srv.Config.ErrorLog = log.New(io.Discard, "", 0)
 	if srv.TLS != nil {
-		transport.TLSClientConfig = &tls.Config{RootCAs: srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs}
+		transport.TLSClientConfig = &tls.Config{
+			RootCAs: srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs,
+		}
 	}
 	return s3store.Config{
 		Endpoint: srv.URL, Bucket: bucket, Prefix: "site/a", PathStyle: true, PlainHTTP: srv.TLS == nil,
-		Credentials: &rotatingCredentials{}, HTTP: &http.Client{Transport: transport}, PartSize: 5 << 20, Timeout: 10 * time.Second,
+		Credentials: &rotatingCredentials{}, HTTP: &http.Client{Transport: transport}, PartSize: 5 << 20,
+		Timeout: 10 * time.Second,
 	}
 }
 
@@ -93,7 +96,8 @@ func newUnprefixedStore(t *testing.T, srv *fakeS3) *s3store.Store {
 
 func TestConformance(t *testing.T) {
 	srv := newFakeS3(t, dialect{}, false)
-	backuptest.Run(t.Context(), t, newUnprefixedStore(t, srv), backuptest.Config{ListedObjects: 1100, LargeObjectBytes: 11 << 20, PartSize: 5 << 20})
+	backuptest.Run(t.Context(), t, newUnprefixedStore(t, srv),
+		backuptest.Config{ListedObjects: 1100, LargeObjectBytes: 11 << 20, PartSize: 5 << 20})
 	objects, uploads := srv.countObjectsAndUploads()
 	require.Zero(t, objects)
 	require.Zero(t, uploads)
@@ -107,16 +111,19 @@ func TestConformanceOfDialects(t *testing.T) {
 		"takes anything":  {ignoresMD5: true, acceptsChecksums: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, d, false)), backuptest.Config{LargeObjectBytes: 6 << 20, PartSize: 64 << 10})
+			backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, d, false)),
+				backuptest.Config{LargeObjectBytes: 6 << 20, PartSize: 64 << 10})
 		})
 	}
 	t.Run("TLS", func(t *testing.T) {
-		backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, dialect{}, true)), backuptest.Config{LargeObjectBytes: 6 << 20, PartSize: 64 << 10})
+		backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, dialect{}, true)),
+			backuptest.Config{LargeObjectBytes: 6 << 20, PartSize: 64 << 10})
 	})
 }
 
-// Fault row 27: a server that rejects the checksums of newer clients gets none, in whole objects and in parts, in the
-// clear and over TLS; every body has a digest, one that was signed or one that all servers know.
+// Fault row 27: a server that rejects the checksums of newer clients gets none, in whole objects
+// and in parts, in the clear and over TLS; every body has a digest, one that was signed or one that
+// all servers know.
 func TestRow27NoTrailers(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		srv := newFakeS3(t, dialect{}, secure)
@@ -158,7 +165,9 @@ func TestBadConfig(t *testing.T) {
 		"of the form https":     func(c *s3store.Config) { c.Endpoint = "https://user:" + canary + "@rgw.test" },
 		"Endpoint is not":       func(c *s3store.Config) { c.Endpoint = "rgw.test" },
 		"WebIdentity.Endpoint": func(c *s3store.Config) {
-			c.Credentials, c.WebIdentity = nil, &s3store.WebIdentity{Tokens: &staleTokenSource{}, RoleARN: "r", Endpoint: "ftp://x"}
+			c.Credentials, c.WebIdentity = nil, &s3store.WebIdentity{
+				Tokens: &staleTokenSource{}, RoleARN: "r", Endpoint: "ftp://x",
+			}
 		},
 	} {
 		cfg := good
@@ -176,7 +185,8 @@ func TestBadConfig(t *testing.T) {
 	}
 	cfg := good
 	cfg.Prefix = strings.Repeat("p/", 100) + "p"
-	requireKind(t, lifecycle.Invalid, s3store.New(cfg).Put(t.Context(), strings.Repeat("k/", 450)+"k", strings.NewReader("")))
+	requireKind(t, lifecycle.Invalid,
+		s3store.New(cfg).Put(t.Context(), strings.Repeat("k/", 450)+"k", strings.NewReader("")))
 }
 
 func TestErrorKinds(t *testing.T) {
@@ -217,7 +227,9 @@ func TestErrorKinds(t *testing.T) {
 		require.Equal(t, tt.tries, srv.requestCount("GetObject"), "%d %s", tt.status, tt.code)
 		var said *s3store.ServerError
 		require.ErrorAs(t, err, &said)
-		require.Equal(t, s3store.ServerError{Status: tt.status, Code: said.Code, Message: "words of the server", RequestID: "REQ1"}, *said)
+		require.Equal(t, s3store.ServerError{
+			Status: tt.status, Code: said.Code, Message: "words of the server", RequestID: "REQ1",
+		}, *said)
 		if tt.code != "" {
 			require.Equal(t, tt.code, said.Code)
 		}
@@ -265,7 +277,8 @@ func (s stallingBody) Read(p []byte) (int, error) {
 
 func newStoreWithTransport(f roundTripFunc) *s3store.Store {
 	return s3store.New(s3store.Config{
-		Endpoint: "https://rgw.test", Bucket: bucket, PathStyle: true, Credentials: &rotatingCredentials{}, HTTP: &http.Client{Transport: f, Timeout: time.Second},
+		Endpoint: "https://rgw.test", Bucket: bucket, PathStyle: true, Credentials: &rotatingCredentials{},
+		HTTP: &http.Client{Transport: f, Timeout: time.Second},
 	})
 }
 
@@ -289,7 +302,10 @@ func TestStalledServerTimesOut(t *testing.T) {
 func TestStalledBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStoreWithTransport(func(r *http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: http.StatusOK, ContentLength: 1000, Body: io.NopCloser(stallingBody{strings.NewReader("half"), r.Context()})}, nil
+			return &http.Response{
+				StatusCode: http.StatusOK, ContentLength: 1000,
+				Body: io.NopCloser(stallingBody{strings.NewReader("half"), r.Context()}),
+			}, nil
 		})
 		body, err := s.Get(t.Context(), "k")
 		require.NoError(t, err)
@@ -305,7 +321,9 @@ func TestStalledBody(t *testing.T) {
 func TestSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStoreWithTransport(func(*http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: http.StatusOK, ContentLength: 10, Body: io.NopCloser(strings.NewReader("0123456789"))}, nil
+			return &http.Response{
+				StatusCode: http.StatusOK, ContentLength: 10, Body: io.NopCloser(strings.NewReader("0123456789")),
+			}, nil
 		})
 		body, err := s.Get(t.Context(), "k")
 		require.NoError(t, err)
@@ -349,7 +367,10 @@ func TestListCutOff(t *testing.T) {
 
 	for range 3 { // a page that names itself as the next one
 		srv.injectFaults("ListObjectsV2", func(w http.ResponseWriter, _ *http.Request, _ func(http.ResponseWriter)) {
-			_, _ = io.WriteString(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>x</NextContinuationToken></ListBucketResult>")
+			_, _ = io.WriteString(
+				w,
+				"<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>x</NextContinuationToken></ListBucketResult>",
+			)
 		})
 	}
 	_, err = s.List(t.Context(), "")
@@ -403,7 +424,8 @@ func TestCredentialsRotateInUpload(t *testing.T) {
 	old, now := "old", "new"
 	want.Store(&old)
 	srv.known = func(id string) bool { return id == *want.Load() }
-	r := io.MultiReader(newZeroReader(12<<20), callbackReader(func() { k.rotated.Store(true); want.Store(&now) }), newZeroReader(15<<20))
+	r := io.MultiReader(newZeroReader(12<<20), callbackReader(func() { k.rotated.Store(true); want.Store(&now) }),
+		newZeroReader(15<<20))
 	require.NoError(t, s.Put(t.Context(), "a", r))
 	require.EqualValues(t, 2, k.asked.Load())
 }
@@ -417,8 +439,12 @@ func TestNoCredentials(t *testing.T) {
 	srv := newFakeS3(t, dialect{}, false)
 	cfg := newTestConfig(t, srv)
 	for kind, c := range map[lifecycle.Kind]lifecycle.Credentials{
-		lifecycle.Denied:          credentialsFunc(func() (lifecycle.Credential, error) { return lifecycle.Credential{}, lifecycle.Denied }),
-		lifecycle.Unauthenticated: credentialsFunc(func() (lifecycle.Credential, error) { return lifecycle.Credential{}, nil }),
+		lifecycle.Denied: credentialsFunc(func() (lifecycle.Credential, error) {
+			return lifecycle.Credential{}, lifecycle.Denied
+		}),
+		lifecycle.Unauthenticated: credentialsFunc(func() (lifecycle.Credential, error) {
+			return lifecycle.Credential{}, nil
+		}),
 	} {
 		cfg.Credentials = c
 		_, err := newFastRetryStore(cfg).Get(t.Context(), "k")
@@ -459,9 +485,17 @@ func TestWebIdentity(t *testing.T) {
 				r.Form.Get("WebIdentityToken")+"</Message></Error></ErrorResponse>")
 			return
 		}
-		_, _ = io.WriteString(w, `<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>ASIA</AccessKeyId>`+
-			`<SecretAccessKey>k</SecretAccessKey><SessionToken>session-token</SessionToken><Expiration>`+
-			time.Now().Add(time.Hour).UTC().Format(time.RFC3339)+`</Expiration></Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`)
+		_, _ = io.WriteString(
+			w,
+			`<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>ASIA</AccessKeyId>`+
+				`<SecretAccessKey>k</SecretAccessKey><SessionToken>session-token</SessionToken><Expiration>`+
+				time.Now().Add(
+					time.Hour,
+				).UTC().Format(
+					time.RFC3339,
+				)+
+				`</Expiration></Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`,
+		)
 	}
 	srv.injectFaults("AssumeRole", sts, sts)
 	cfg := newTestConfig(t, srv)
@@ -484,7 +518,8 @@ func TestSecretsStaySecret(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	srv.injectFaults("GetObject", func(w http.ResponseWriter, _ *http.Request, _ func(http.ResponseWriter)) {
 		w.WriteHeader(http.StatusForbidden)
-		_, _ = io.WriteString(w, "<Error><Code>AccessDenied</Code><Message>"+canary+"\n"+strings.Repeat("long ", 100)+"</Message></Error>")
+		_, _ = io.WriteString(w, "<Error><Code>AccessDenied</Code><Message>"+canary+"\n"+strings.Repeat("long ",
+			100)+"</Message></Error>")
 	})
 	_, err := s.Get(t.Context(), "k")
 	requireKind(t, lifecycle.Denied, err)
@@ -500,12 +535,18 @@ func TestPublicBucketIsRefused(t *testing.T) {
 	}{
 		{"private", dialect{}, ""},
 		{"by policy", dialect{policy: "public", unsigned: 200}, lifecycle.Precondition},
-		{"by a hidden policy", dialect{policy: "denied", acl: "denied", block: "denied", unsigned: 200}, lifecycle.Precondition},
+		{
+			"by a hidden policy", dialect{policy: "denied", acl: "denied", block: "denied", unsigned: 200},
+			lifecycle.Precondition,
+		},
 		{"by policy, of a tenant", dialect{policy: "public", unsigned: 404}, lifecycle.Precondition},
 		{"private, of a tenant", dialect{policy: "private", unsigned: 404}, ""},
 		{"the unsigned read fails", dialect{unsigned: 503}, lifecycle.Unavailable},
 		{"by ACL", dialect{acl: "public"}, lifecycle.Precondition},
-		{"by ACL, the rest is hidden", dialect{policy: "denied", acl: "public", block: "unknown"}, lifecycle.Precondition},
+		{
+			"by ACL, the rest is hidden", dialect{policy: "denied", acl: "public", block: "unknown"},
+			lifecycle.Precondition,
+		},
 		{"blocked", dialect{policy: "public", acl: "public", block: "all"}, ""},
 		{"private policy", dialect{policy: "private"}, ""},
 		{"denied", dialect{policy: "denied", acl: "denied", block: "denied"}, ""},
@@ -542,10 +583,14 @@ func TestWhoCanReadABucketOfRGW(t *testing.T) {
 		d    dialect
 		kind lifecycle.Kind
 	}{
-		"one user, called public":      {dialect{policy: "public"}, ""},
-		"everybody":                    {dialect{policy: "public", unsigned: 200}, lifecycle.Precondition},
-		"everybody, despite the block": {dialect{policy: "public", block: "all", unsigned: 200}, lifecycle.Precondition},
-		"everybody, in that folder":    {dialect{policy: "public", unsigned: 200, publicPrefix: "site/a/a/"}, lifecycle.Precondition},
+		"one user, called public": {dialect{policy: "public"}, ""},
+		"everybody":               {dialect{policy: "public", unsigned: 200}, lifecycle.Precondition},
+		"everybody, despite the block": {
+			dialect{policy: "public", block: "all", unsigned: 200}, lifecycle.Precondition,
+		},
+		"everybody, in that folder": {
+			dialect{policy: "public", unsigned: 200, publicPrefix: "site/a/a/"}, lifecycle.Precondition,
+		},
 		"everybody, in another folder": {dialect{policy: "public", unsigned: 200, publicPrefix: "images/"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -580,7 +625,9 @@ func TestSweep(t *testing.T) {
 			srv.uploads["old-"+id] = &pendingUpload{key: mine + "k" + id, began: now.Add(-25 * time.Hour)}
 			srv.uploads["young-"+id] = &pendingUpload{key: mine + "k" + id, began: now.Add(-23 * time.Hour)}
 			srv.uploads["other-"+id] = &pendingUpload{key: "other/k" + id, began: now.Add(-25 * time.Hour)}
-			srv.uploads["near-"+id] = &pendingUpload{key: strings.TrimSuffix(mine, "/") + "x/k" + id, began: now.Add(-25 * time.Hour)}
+			srv.uploads["near-"+id] = &pendingUpload{
+				key: strings.TrimSuffix(mine, "/") + "x/k" + id, began: now.Add(-25 * time.Hour),
+			}
 		}
 		n, err := s.SweepStaleUploads(t.Context(), 24*time.Hour)
 		require.NoError(t, err)

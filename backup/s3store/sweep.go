@@ -15,17 +15,20 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// defaultSweepPrefix is the prefix for Sweep if Config.Prefix is empty, because other programs may use the bucket.
+// defaultSweepPrefix is the prefix for Sweep if Config.Prefix is empty, because other programs may
+// use the bucket.
 const defaultSweepPrefix = "ncn-backups"
 
 // abandonedAge is the age at which Put treats an upload as abandoned by a killed process.
 const abandonedAge = 24 * time.Hour
 
-// SweepStaleUploads aborts multipart uploads of killed processes, and returns their number. It aborts uploads that began more than olderThan
-// ago, by the server's clock: choose more than the longest upload takes. Only uploads under Config.Prefix are aborted, or under
-// "ncn-backups/" if the prefix is empty. Put does the same for uploads older than a day.
+// SweepStaleUploads aborts multipart uploads of killed processes, and returns their number. It
+// aborts uploads that began more than olderThan ago, by the server's clock: choose more than the
+// longest upload takes. Only uploads under Config.Prefix are aborted, or under "ncn-backups/" if
+// the prefix is empty. Put does the same for uploads older than a day.
 //
-// On MinIO, SweepStaleUploads finds no uploads, because MinIO lists uploads only by their exact key. MinIO removes old uploads itself.
+// On MinIO, SweepStaleUploads finds no uploads, because MinIO lists uploads only by their exact
+// key. MinIO removes old uploads itself.
 func (s *Store) SweepStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
 	n, err := s.abortStaleUploads(ctx, olderThan)
 	return n, lifecycle.WrapOp(err, "s3store.Sweep")
@@ -36,7 +39,8 @@ func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) 
 		return 0, s.err
 	}
 	if olderThan <= 0 {
-		return 0, lifecycle.Invalid.Errorf("uploads older than %s would include running ones: give a positive age", olderThan)
+		return 0, lifecycle.Invalid.Errorf("uploads older than %s would include running ones: give a positive age",
+			olderThan)
 	}
 	uploads, now, err := s.listMultipartUploads(ctx)
 	if err != nil {
@@ -71,9 +75,10 @@ func (s *Store) listMultipartUploads(ctx context.Context) ([]types.MultipartUplo
 	in := s3.ListMultipartUploadsInput{Bucket: &s.cfg.Bucket, Prefix: &prefix, EncodingType: types.EncodingTypeUrl}
 	var all []types.MultipartUpload
 	for {
-		page, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.ListMultipartUploadsOutput, error) {
-			return s.client.ListMultipartUploads(ctx, &in)
-		})
+		page, err := s3client.CallWithKeyRefresh(ctx, s.client,
+			func(ctx context.Context) (*s3.ListMultipartUploadsOutput, error) {
+				return s.client.ListMultipartUploads(ctx, &in)
+			})
 		if err != nil {
 			return nil, now, err
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// newWebIdentityProvider exchanges a token for credentials (AssumeRoleWithWebIdentity), and retries with a fresh token if the server refuses the
-// first.
+// newWebIdentityProvider exchanges a token for credentials (AssumeRoleWithWebIdentity), and retries
+// with a fresh token if the server refuses the first.
 func (cfg Config) newWebIdentityProvider(o s3.Options) func(context.Context, bool) (aws.Credentials, error) {
 	web := *cfg.WebIdentity
 	endpoint := o.BaseEndpoint
@@ -49,7 +49,8 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 	}
 	c := out.Credentials
 	if c == nil || aws.ToString(c.AccessKeyId) == "" || aws.ToString(c.SecretAccessKey) == "" {
-		return aws.Credentials{}, lifecycle.Unavailable.Errorf("STS answered for the role %s without credentials: check that the endpoint is an STS server", web.RoleARN)
+		return aws.Credentials{}, lifecycle.Unavailable.Errorf(
+			"STS answered for the role %s without credentials: check that the endpoint is an STS server", web.RoleARN)
 	}
 	return aws.Credentials{
 		AccessKeyID: *c.AccessKeyId, SecretAccessKey: *c.SecretAccessKey, SessionToken: aws.ToString(c.SessionToken),

@@ -23,11 +23,13 @@ type ContentHarness struct {
 	Content bootsrv.Content
 	// Put writes a file, and replaces an existing one.
 	Put func(ctx context.Context, name string, data []byte) error
-	// Timeout is how long the content may still serve the old version after a change. Default: 10 s.
+	// Timeout is how long the content may still serve the old version after a change. Default: 10
+	// s.
 	Timeout time.Duration
 }
 
-// RunContent tests a [bootsrv.Content], and [bootsrv.Storer] if the content implements it. RunContent calls open for each case.
+// RunContent tests a [bootsrv.Content], and [bootsrv.Storer] if the content implements it.
+// RunContent calls open for each case.
 func RunContent(tb TB, open func(tb TB) ContentHarness) {
 	tb.Helper()
 	for _, c := range []struct {
@@ -89,7 +91,9 @@ func (s contentSuite) readFile(name string) (content, version string, err error)
 	if int64(len(data)) != f.Size {
 		return "", "", fmt.Errorf("%s: read %d bytes, its size is %d", name, len(data), f.Size)
 	}
-	if f.Version == "" || strings.IndexFunc(f.Version, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' }) >= 0 {
+	if f.Version == "" || strings.IndexFunc(f.Version, func(r rune) bool {
+		return r <= ' ' || r >= 0x7f || r == '"'
+	}) >= 0 {
 		return "", "", fmt.Errorf("%s: the version %q is empty, or not printable ASCII without quotes", name, f.Version)
 	}
 	if f.Modified.IsZero() {
@@ -125,7 +129,8 @@ func checkNotFoundError(what string, err error) error {
 func (s contentSuite) testPutThenOpen() error {
 	files := map[string]string{
 		"kickstarts/empty": "", "kickstarts/a.ks": "text\n", "ignition/x86_64/ignition": "\x00\xff\r\n\x00",
-		"clientpkgs/rpm/libstdc++-12.2-1.x86_64.rpm": strings.Repeat("0123456789abcdef", 1<<16), // more than caches hold
+		// more than caches hold
+		"clientpkgs/rpm/libstdc++-12.2-1.x86_64.rpm": strings.Repeat("0123456789abcdef", 1<<16),
 		"kickstarts/with space ~^=ü":                 "odd",
 	}
 	if err := s.putFiles(files); err != nil {
@@ -208,7 +213,9 @@ func (s contentSuite) testMissingFiles() error {
 	if err := s.putFiles(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
 		return err
 	}
-	for _, name := range []string{"kickstarts/b.ks", "kickstarts", "kickstarts/a.ks/b", "kickstarts/a", "none/a.ks", "KICKSTARTS/a.ks", "a.ks"} {
+	for _, name := range []string{
+		"kickstarts/b.ks", "kickstarts", "kickstarts/a.ks/b", "kickstarts/a", "none/a.ks", "KICKSTARTS/a.ks", "a.ks",
+	} {
 		if err := s.checkOpenIsNotFound(name); err != nil {
 			return err
 		}
@@ -230,8 +237,10 @@ func (s contentSuite) testInvalidNames() error {
 
 func invalidFileNames() []string {
 	return []string{
-		"", ".", "..", "/", "/kickstarts/a.ks", "kickstarts/a.ks/", "kickstarts//a.ks", "./kickstarts/a.ks", "kickstarts/./a.ks",
-		"kickstarts/../kickstarts/a.ks", "../kickstarts/a.ks", "kickstarts/a.ks\x00", "\x00", "kickstarts/\xff", "kickstarts/" + strings.Repeat("x", 5000),
+		"", ".", "..", "/", "/kickstarts/a.ks", "kickstarts/a.ks/", "kickstarts//a.ks", "./kickstarts/a.ks",
+		"kickstarts/./a.ks",
+		"kickstarts/../kickstarts/a.ks", "../kickstarts/a.ks", "kickstarts/a.ks\x00", "\x00", "kickstarts/\xff",
+		"kickstarts/" + strings.Repeat("x", 5000),
 	}
 }
 
@@ -240,15 +249,18 @@ func (s contentSuite) testList() error {
 		return fmt.Errorf("empty directory: %w", err)
 	}
 	err := s.putFiles(map[string]string{
-		"clientpkgs/rpm/b.rpm": "1", "clientpkgs/rpm/a.rpm": "2", "clientpkgs/rpm/sub/c.rpm": "3", "clientpkgs/rpm2/d.rpm": "4",
-		"clientpkgs/deb/e.deb": "5",
+		"clientpkgs/rpm/b.rpm": "1", "clientpkgs/rpm/a.rpm": "2", "clientpkgs/rpm/sub/c.rpm": "3",
+		"clientpkgs/rpm2/d.rpm": "4",
+		"clientpkgs/deb/e.deb":  "5",
 	})
 	if err != nil {
 		return err
 	}
 	return errors.Join(
-		s.waitForListing("clientpkgs/rpm", "a.rpm", "b.rpm"), s.waitForListing("clientpkgs/rpm/sub", "c.rpm"), s.waitForListing("clientpkgs/deb", "e.deb"),
-		s.waitForListing("clientpkgs"), s.waitForListing("clientpkgs/tar"), s.waitForListing("clientpkgs/rpm/a.rpm"), s.waitForListing("../clientpkgs/rpm"), s.waitForListing("/"),
+		s.waitForListing("clientpkgs/rpm", "a.rpm", "b.rpm"), s.waitForListing("clientpkgs/rpm/sub", "c.rpm"),
+		s.waitForListing("clientpkgs/deb", "e.deb"),
+		s.waitForListing("clientpkgs"), s.waitForListing("clientpkgs/tar"), s.waitForListing("clientpkgs/rpm/a.rpm"),
+		s.waitForListing("../clientpkgs/rpm"), s.waitForListing("/"),
 	)
 }
 

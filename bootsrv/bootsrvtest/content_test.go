@@ -56,7 +56,10 @@ func (m *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, e
 	if !ok {
 		return nil, lifecycle.NotFound.Errorf("there is no file %s", name)
 	}
-	f := &bootsrv.File{Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: time.Unix(1, 0), Version: fmt.Sprint(m.puts[name])}
+	f := &bootsrv.File{
+		Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: time.Unix(1, 0),
+		Version: fmt.Sprint(m.puts[name]),
+	}
 	switch m.fault {
 	case "version of the size":
 		f.Version = fmt.Sprint(len(data))

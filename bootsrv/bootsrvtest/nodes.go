@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// RunNodes tests a [bootsrv.Nodes]. RunNodes calls open more than once, each time with the nodes that the result must have.
+// RunNodes tests a [bootsrv.Nodes]. RunNodes calls open more than once, each time with the nodes
+// that the result must have.
 func RunNodes(tb TB, open func(tb TB, nodes []bootsrv.Node) bootsrv.Nodes) {
 	tb.Helper()
 	nodes := sampleNodes()
@@ -28,17 +29,21 @@ func RunNodes(tb TB, open func(tb TB, nodes []bootsrv.Node) bootsrv.Nodes) {
 	s.testAllYieldsEachNode()
 }
 
-// sampleNodes returns two nodes. They are not sorted by name, because implementations may get them in any order.
+// sampleNodes returns two nodes. They are not sorted by name, because implementations may get them
+// in any order.
 func sampleNodes() []bootsrv.Node {
 	return []bootsrv.Node{
 		{
-			Name: "x3000c0s7b0n0", UID: "c1bf1574-9d72-4105-bce9-e07a3d79cb69", UUID: "123e4567-e89b-12d3-a456-426614174000",
-			Serial: "J30A Q7", Arch: "x86_64", Addrs: []netip.Addr{netip.MustParseAddr("10.1.0.7"), netip.MustParseAddr("fd00::7")},
+			Name: "x3000c0s7b0n0", UID: "c1bf1574-9d72-4105-bce9-e07a3d79cb69",
+			UUID:   "123e4567-e89b-12d3-a456-426614174000",
+			Serial: "J30A Q7", Arch: "x86_64",
+			Addrs:      []netip.Addr{netip.MustParseAddr("10.1.0.7"), netip.MustParseAddr("fd00::7")},
 			MACs:       []string{"52:54:00:12:34:56", "52:54:00:ab:cd:ef"},
 			Attributes: map[string]string{bootsrv.AttrIgnition: "worker.ign", "role": "worker"},
 		},
 		{
-			Name: "x1000c0s0b0n0", UID: "Leaf.1", UUID: "00000000-0000-0000-0000-3cecef000001", Serial: "MT2115", Arch: "aarch64",
+			Name: "x1000c0s0b0n0", UID: "Leaf.1", UUID: "00000000-0000-0000-0000-3cecef000001", Serial: "MT2115",
+			Arch:  "aarch64",
 			Addrs: []netip.Addr{netip.MustParseAddr("10.1.0.8")}, MACs: []string{"3c:ec:ef:00:00:01"},
 			Attributes: map[string]string{bootsrv.AttrBootConfig: "ztp:leaf.sh"},
 		},
@@ -117,7 +122,8 @@ func (s *nodesSuite) testFindByEachKey() {
 	}
 }
 
-// testAlternateKeySpellings looks up a node by the spellings of its keys that firmware, installers and people use.
+// testAlternateKeySpellings looks up a node by the spellings of its keys that firmware, installers
+// and people use.
 func (s *nodesSuite) testAlternateKeySpellings() {
 	s.Helper()
 	n := &s.nodes[0]
@@ -133,8 +139,11 @@ func (s *nodesSuite) testAlternateKeySpellings() {
 // testUnknownKeys looks up unknown and malformed keys.
 func (s *nodesSuite) testUnknownKeys() {
 	s.Helper()
-	for _, kind := range []bootsrv.KeyKind{bootsrv.ByName, bootsrv.ByUID, bootsrv.ByAddr, bootsrv.ByMAC, bootsrv.ByUUID, bootsrv.BySerial} {
-		for _, key := range []string{"", "stranger", "10.1.0.9", "52:54:00:12:34:57", "99999999-0000-0000-0000-000000000001",
+	for _, kind := range []bootsrv.KeyKind{
+		bootsrv.ByName, bootsrv.ByUID, bootsrv.ByAddr, bootsrv.ByMAC, bootsrv.ByUUID, bootsrv.BySerial,
+	} {
+		for _, key := range []string{"", "stranger", "10.1.0.9", "52:54:00:12:34:57",
+			"99999999-0000-0000-0000-000000000001",
 			"leaf.1", "../x3000c0s7b0n0", "\x00", "é", "10.1.0.7 ", "52:54:00:12:34:56:78"} {
 			if n, err := s.impl.Find(s.Context(), kind, key); lifecycle.KindOf(err) != lifecycle.NotFound || n != nil {
 				s.Errorf("Find(%s, %q): %v, %v; want no node and a NotFound error", kind, key, n, err)
@@ -163,7 +172,8 @@ func (s *nodesSuite) listNodeNames() []string {
 	return names
 }
 
-// testAllYieldsEachNode checks that All calls yield once for each node, in the same order each time.
+// testAllYieldsEachNode checks that All calls yield once for each node, in the same order each
+// time.
 func (s *nodesSuite) testAllYieldsEachNode() {
 	s.Helper()
 	first := s.listNodeNames()
@@ -202,7 +212,8 @@ func (s *nodesSuite) testAllStopsEarly() {
 	}
 }
 
-// testConcurrentFind calls Find from many goroutines, so that the race detector can find data races.
+// testConcurrentFind calls Find from many goroutines, so that the race detector can find data
+// races.
 func (s *nodesSuite) testConcurrentFind() {
 	s.Helper()
 	var all sync.WaitGroup

@@ -15,12 +15,13 @@
 //	git+ssh://git@git.example.com/site/configs.git//nodes/compute.butane?ref=refs/tags/v3
 //	git+https://git.example.com/site/configs.git//nodes/compute.butane?ref=9d1a3c0f5e7b2468ace013579bdf02468ace1357
 //
-// The default ref is the repository's HEAD. A commit's hash pins the content: the server cannot send another content for the
-// hash.
+// The default ref is the repository's HEAD. A commit's hash pins the content: the server cannot
+// send another content for the hash.
 //
-// The repository is not trusted. A fetch reads one commit without its history into memory, and returns one regular file. The
-// sizes of the pack and of its unpacked objects are limited. Nothing is checked out, no link or submodule is followed, no
-// program is run, and the machine's configuration and environment of Git and SSH are ignored.
+// The repository is not trusted. A fetch reads one commit without its history into memory, and
+// returns one regular file. The sizes of the pack and of its unpacked objects are limited. Nothing
+// is checked out, no link or submodule is followed, no program is run, and the machine's
+// configuration and environment of Git and SSH are ignored.
 //
 // See also: package bootsrv for the use of the content, [bootsrv.Egress] for the allowed hosts.
 package gitsource

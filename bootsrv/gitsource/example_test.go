@@ -16,7 +16,8 @@ func ExampleNew() {
 	})
 	cfg := bootsrv.Config{Sources: map[string]bootsrv.Source{"git+https": git}}
 
-	// An attribute of a node cannot make this server contact another host, or read anything but files of a repository.
+	// An attribute of a node cannot make this server contact another host, or read anything but
+	// files of a repository.
 	for _, url := range []string{
 		"git+https://127.0.0.1/site/configs.git//compute.butane?ref=main",
 		"git+https://git.example.com/site/configs.git//../../etc/passwd",

@@ -16,18 +16,21 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Fetch reads one file of a repository (Git pack protocol, version 0). The name is the last part of its path.
+// Fetch reads one file of a repository (Git pack protocol, version 0). The name is the last part of
+// its path.
 //
-// Errors: Invalid for a malformed URL or a bad Config; Denied for a host or address that [Config] does not allow, for refused
-// credentials, and for a link or submodule in place of a file; NotFound for a missing repository, ref, commit or file;
-// Unavailable for a server that cannot be reached or sends a malformed answer, and for a file or commit above the limits;
-// Timeout; Canceled. No error quotes the URL's query.
+// Errors: Invalid for a malformed URL or a bad Config; Denied for a host or address that [Config]
+// does not allow, for refused credentials, and for a link or submodule in place of a file; NotFound
+// for a missing repository, ref, commit or file; Unavailable for a server that cannot be reached or
+// sends a malformed answer, and for a file or commit above the limits; Timeout; Canceled. No error
+// quotes the URL's query.
 func (s *Source) Fetch(ctx context.Context, url string, limit int64) (name string, data []byte, err error) {
 	defer func() {
 		// The decoders below parse untrusted data, and may panic.
 		if r := recover(); r != nil {
 			name, data = "", nil
-			err = lifecycle.OpErrorf(lifecycle.Unavailable, "gitsource.Fetch", "the decoder panicked on the server's answer: %v; check the repository", r)
+			err = lifecycle.OpErrorf(lifecycle.Unavailable, "gitsource.Fetch",
+				"the decoder panicked on the server's answer: %v; check the repository", r)
 		}
 	}()
 	name, data, err = s.fetchFile(ctx, url, limit)
@@ -104,11 +107,13 @@ func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, 
 	return adv, err
 }
 
-// resolveRef returns the object that a ref names. A ref is only compared with the names in the server's list.
+// resolveRef returns the object that a ref names. A ref is only compared with the names in the
+// server's list.
 func resolveRef(adv *packp.AdvRefs, at gitFileURL) (plumbing.Hash, error) {
 	if at.ref == "" {
 		if adv.Head == nil {
-			return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository's HEAD names no branch: add ?ref= to the URL")
+			return plumbing.ZeroHash, lifecycle.NotFound.Errorf(
+				"the repository's HEAD names no branch: add ?ref= to the URL")
 		}
 		return *adv.Head, nil
 	}
@@ -122,7 +127,8 @@ func resolveRef(adv *packp.AdvRefs, at gitFileURL) (plumbing.Hash, error) {
 	tag, isTag := adv.References["refs/tags/"+at.ref]
 	switch {
 	case isBranch && isTag && branch != tag:
-		return plumbing.ZeroHash, invalidErrorf("%s is a branch and a tag: write refs/heads/%[1]s or refs/tags/%[1]s", at.ref)
+		return plumbing.ZeroHash, invalidErrorf("%s is a branch and a tag: write refs/heads/%[1]s or refs/tags/%[1]s",
+			at.ref)
 	case isBranch:
 		return branch, nil
 	case isTag:
@@ -131,8 +137,11 @@ func resolveRef(adv *packp.AdvRefs, at gitFileURL) (plumbing.Hash, error) {
 	return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository has no branch or tag %s", at.ref)
 }
 
-// fetchCommit fetches one commit without its history. If the server supports filters, the answer has no files above limit.
-func (s *Source) fetchCommit(ctx context.Context, w uploadPackConn, adv *packp.AdvRefs, want plumbing.Hash, limit int64) (*objectStore, error) {
+// fetchCommit fetches one commit without its history. If the server supports filters, the answer
+// has no files above limit.
+func (s *Source) fetchCommit(
+	ctx context.Context, w uploadPackConn, adv *packp.AdvRefs, want plumbing.Hash, limit int64,
+) (*objectStore, error) {
 	req := packp.NewUploadPackRequest()
 	req.Wants = []plumbing.Hash{want}
 	for _, c := range []capability.Capability{capability.OFSDelta, capability.NoProgress, capability.Shallow} {
@@ -148,7 +157,8 @@ func (s *Source) fetchCommit(ctx context.Context, w uploadPackConn, adv *packp.A
 		req.Filter = packp.FilterBlobLimit(uint64(limit)+1, packp.BlobLimitPrefixNone)
 	}
 	var request bytes.Buffer
-	if err := errors.Join(req.UploadRequest.Encode(&request), pktline.NewEncoder(&request).EncodeString("done\n")); err != nil {
+	if err := errors.Join(req.UploadRequest.Encode(&request),
+		pktline.NewEncoder(&request).EncodeString("done\n")); err != nil {
 		return nil, err
 	}
 	r, err := w.requestPack(ctx, request.Bytes())
@@ -164,7 +174,8 @@ func (s *Source) fetchCommit(ctx context.Context, w uploadPackConn, adv *packp.A
 	return found, in.classifyDecodeError(err)
 }
 
-// limitedReader limits the length of a server's answer. The error is kept in limitErr, because decoders do not pass it on.
+// limitedReader limits the length of a server's answer. The error is kept in limitErr, because
+// decoders do not pass it on.
 type limitedReader struct {
 	r        io.Reader
 	left     int64
@@ -178,7 +189,8 @@ func (c *limitedReader) Read(p []byte) (int, error) {
 	}
 	n, err := c.r.Read(p[:min(int64(len(p)), c.left+1)])
 	if c.left -= int64(n); c.left < 0 {
-		c.limitErr = lifecycle.Unavailable.Errorf("%s is too large: use a smaller repository, or raise Config.MaxPackBytes", c.what)
+		c.limitErr = lifecycle.Unavailable.Errorf(
+			"%s is too large: use a smaller repository, or raise Config.MaxPackBytes", c.what)
 		return 0, c.limitErr
 	}
 	return n, err
@@ -193,7 +205,8 @@ func (c *limitedReader) classifyDecodeError(err error) error {
 	case errors.As(err, &told) && !strings.Contains(told.Text, "not our ref"): // "maintenance", "access denied", …
 		return lifecycle.Unavailable.Errorf("the server says %.200q: check the server", told.Text)
 	case told != nil:
-		return lifecycle.NotFound.Errorf("the server says %.200q: some servers serve only commits that a branch or tag points to", told.Text)
+		return lifecycle.NotFound.Errorf(
+			"the server says %.200q: some servers serve only commits that a branch or tag points to", told.Text)
 	}
 	return err
 }

@@ -11,7 +11,8 @@ import (
 
 func FuzzURL(f *testing.F) {
 	for _, url := range []string{
-		"git+https://h/r.git//f?ref=main", "git+ssh://git@h:22/~u/r.git//a/b?ref=refs/tags/v1", "git+https://h/r.git//%2e%2e/f", "git+https://h/a'b//f",
+		"git+https://h/r.git//f?ref=main", "git+ssh://git@h:22/~u/r.git//a/b?ref=refs/tags/v1",
+		"git+https://h/r.git//%2e%2e/f", "git+https://h/a'b//f",
 	} {
 		f.Add(url)
 	}
@@ -20,8 +21,10 @@ func FuzzURL(f *testing.F) {
 		if !ok {
 			return
 		}
-		if strings.ContainsAny(repo, "'\\ \n$`\"!;") || !strings.HasPrefix(repo, "/") || strings.Contains(repo+"/", "/../") || strings.HasPrefix(ref, "-") ||
-			strings.Contains(ref, "..") || strings.Contains("/"+file+"/", "/../") || strings.Contains(strings.ToLower("/"+file+"/"), "/.git/") {
+		if strings.ContainsAny(repo, "'\\ \n$`\"!;") || !strings.HasPrefix(repo, "/") ||
+			strings.Contains(repo+"/", "/../") || strings.HasPrefix(ref, "-") ||
+			strings.Contains(ref, "..") || strings.Contains("/"+file+"/", "/../") ||
+			strings.Contains(strings.ToLower("/"+file+"/"), "/.git/") {
 			t.Errorf("%q names %q in %q of %q", url, file, ref, repo)
 		}
 	})
@@ -30,7 +33,8 @@ func FuzzURL(f *testing.F) {
 // Reading any pack stays within the limits, and each error has a kind.
 func FuzzPack(f *testing.F) {
 	tree := formatTreeEntry("100644", "f", [20]byte{1})
-	f.Add(newPackBuilder(3).writeEntry(typeTree, tree).writeEntry(typeBlob, "hello hello").writeEntry(typeCommit, "tree x\n").Bytes())
+	f.Add(newPackBuilder(3).writeEntry(typeTree, tree).writeEntry(typeBlob, "hello hello").writeEntry(typeCommit,
+		"tree x\n").Bytes())
 	delta := newPackBuilder(2).writeEntry(typeBlob, "hello hello")
 	delta.writeEntryHeader(typeOffset, 5).WriteByte(0x14)
 	f.Add(delta.writeCompressed([]byte("\x0b\x04\x90\x04\x00")).Bytes())

@@ -14,9 +14,10 @@ import (
 
 // Config configures the allowed hosts, the credentials and the limits of a [Source].
 type Config struct {
-	Egress      bootsrv.Egress
-	TLS         *tls.Config           // certificate authorities of the site; nil means the system's
-	AllowHTTP   bool                  // allow git+http:// URLs, whose content anybody on the network can read and change
+	Egress bootsrv.Egress
+	TLS    *tls.Config // certificate authorities of the site; nil means the system's
+	// allow git+http:// URLs, whose content anybody on the network can read and change
+	AllowHTTP   bool
 	Credentials lifecycle.Credentials // for HTTP, by the name of the host; nil means that no credentials are sent
 	SSH         *ssh.ClientConfig     // for git+ssh://, with a HostKeyCallback; nil means that such URLs are refused
 
@@ -25,8 +26,8 @@ type Config struct {
 	MaxObjects       int   // number of objects. Default: 100,000
 }
 
-// Source is a [bootsrv.Source]. To limit its memory, a Source runs two fetches at a time; others wait. A Source keeps no
-// connections, and need not be closed. A Source is safe for concurrent use.
+// Source is a [bootsrv.Source]. To limit its memory, a Source runs two fetches at a time; others
+// wait. A Source keeps no connections, and need not be closed. A Source is safe for concurrent use.
 type Source struct {
 	cfg       Config
 	transport *http.Transport

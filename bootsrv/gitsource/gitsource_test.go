@@ -43,8 +43,10 @@ func newTestConfig(srv *httptest.Server) gitsource.Config {
 		pool.AddCert(c)
 	}
 	return gitsource.Config{
-		Egress: bootsrv.Egress{Hosts: []string{"127.0.0.1"}, Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}},
-		TLS:    &tls.Config{RootCAs: pool},
+		Egress: bootsrv.Egress{
+			Hosts: []string{"127.0.0.1"}, Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")},
+		},
+		TLS: &tls.Config{RootCAs: pool},
 	}
 }
 
@@ -76,10 +78,13 @@ func newSampleRepo(t *testing.T) (r *testRepo, old, tip plumbing.Hash) {
 	long := strings.Repeat("a line that makes deltas worth while\n", 200)
 	nodes := func(text string) plumbing.Hash {
 		file := r.writeBlob(text)
-		sub := r.writeTree(formatTreeEntry("100644", "compute.butane", file), formatTreeEntry("100644", "delta", r.writeBlob(long+text)))
+		sub := r.writeTree(formatTreeEntry("100644", "compute.butane", file),
+			formatTreeEntry("100644", "delta", r.writeBlob(long+text)))
 		return r.writeTree(
-			formatTreeEntry("100644", "big", r.writeBlob(strings.Repeat("x", 10_001))), formatTreeEntry("100755", "exec.sh", file), formatTreeEntry("120000", "link", r.writeBlob("/etc/passwd")),
-			formatTreeEntry("120000", "linkdir", r.writeBlob("nodes")), formatTreeEntry("160000", "module", plumbing.NewHash(strings.Repeat("1", 40))),
+			formatTreeEntry("100644", "big", r.writeBlob(strings.Repeat("x", 10_001))), formatTreeEntry("100755",
+				"exec.sh", file), formatTreeEntry("120000", "link", r.writeBlob("/etc/passwd")),
+			formatTreeEntry("120000", "linkdir", r.writeBlob("nodes")),
+			formatTreeEntry("160000", "module", plumbing.NewHash(strings.Repeat("1", 40))),
 			formatTreeEntry("40000", "nodes", sub), formatTreeEntry("100664", "old mode", file),
 		)
 	}
@@ -112,9 +117,10 @@ func TestFetch(t *testing.T) {
 				"//nodes/compute.butane?ref=refs/heads/both": "one",
 				"//nodes/compute.butane?ref=" + tip.String(): "two",
 				"//nodes/compute.butane?ref=" + old.String(): "one",
-				"//exec.sh":                         "two",
-				"//old%20mode":                      "two",
-				"//nodes/delta?ref=" + tip.String(): strings.Repeat("a line that makes deltas worth while\n", 200) + "two",
+				"//exec.sh":    "two",
+				"//old%20mode": "two",
+				"//nodes/delta?ref=" + tip.String(): strings.Repeat("a line that makes deltas worth while\n",
+					200) + "two",
 			} {
 				name, data, err := fetchString(t, newTestConfig(srv), repoURL(srv, rest))
 				require.NoError(t, err, rest)
@@ -162,7 +168,8 @@ func TestFetchIsShallow(t *testing.T) {
 	var commit plumbing.Hash
 	noise := func() string { b := make([]byte, 20_000); _, _ = rand.Read(b); return string(b) }
 	for i := range 50 {
-		commit = r.writeCommit(r.writeTree(formatTreeEntry("100644", "big", r.writeBlob(noise())), formatTreeEntry("100644", "f", r.writeBlob(fmt.Sprint(i)))), commit)
+		commit = r.writeCommit(r.writeTree(formatTreeEntry("100644", "big", r.writeBlob(noise())),
+			formatTreeEntry("100644", "f", r.writeBlob(fmt.Sprint(i)))), commit)
 	}
 	r.setRef("refs/heads/main", commit)
 	r.setConfig("uploadpack", "allowFilter", "true")
@@ -290,12 +297,17 @@ func TestFetchCredentials(t *testing.T) {
 	require.Equal(t, []string{"127.0.0.1"}, vault.asked)
 }
 
-// Redirects are not followed, because they could send the credentials to a host that is not allowed.
+// Redirects are not followed, because they could send the credentials to a host that is not
+// allowed.
 func TestFetchServerResponses(t *testing.T) {
-	other := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was redirected to") }))
+	other := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("it was redirected to")
+	}))
 	for status, kind := range map[int]lifecycle.Kind{
-		301: lifecycle.Denied, 302: lifecycle.Denied, 307: lifecycle.Denied, 401: lifecycle.Denied, 403: lifecycle.Denied, 404: lifecycle.NotFound,
-		410: lifecycle.NotFound, 429: lifecycle.Unavailable, 500: lifecycle.Unavailable, 503: lifecycle.Unavailable, 200: lifecycle.Unavailable,
+		301: lifecycle.Denied, 302: lifecycle.Denied, 307: lifecycle.Denied, 401: lifecycle.Denied,
+		403: lifecycle.Denied, 404: lifecycle.NotFound,
+		410: lifecycle.NotFound, 429: lifecycle.Unavailable, 500: lifecycle.Unavailable, 503: lifecycle.Unavailable,
+		200: lifecycle.Unavailable,
 	} {
 		srv := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Location", other.URL+r.URL.String())
@@ -331,7 +343,10 @@ func TestFetchSSH(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := newSSHServer(t, "git", signer.PublicKey(), upload)
 			cfg := newTestConfig(httptest.NewUnstartedServer(nil))
-			cfg.SSH = &ssh.ClientConfig{User: "nobody", Auth: []ssh.AuthMethod{ssh.PublicKeys(signer)}, HostKeyCallback: ssh.FixedHostKey(d.key)}
+			cfg.SSH = &ssh.ClientConfig{
+				User: "nobody", Auth: []ssh.AuthMethod{ssh.PublicKeys(signer)},
+				HostKeyCallback: ssh.FixedHostKey(d.key),
+			}
 			_, data, err := fetchString(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//nodes/compute.butane?ref=main")
 			require.NoError(t, err)
 			require.Equal(t, "two", data)
@@ -341,7 +356,8 @@ func TestFetchSSH(t *testing.T) {
 			require.Equal(t, "git-upload-pack '~git/repo.git'", d.commands[1])
 			require.Equal(t, "nobody", cfg.SSH.User, "the caller's config is left as it is")
 
-			_, _, err = fetchString(t, cfg, "git+ssh://"+d.addr+"/site/repo.git//f") // the user of the config is not known
+			// the user of the config is not known
+			_, _, err = fetchString(t, cfg, "git+ssh://"+d.addr+"/site/repo.git//f")
 			requireKind(t, lifecycle.Denied, err)
 			cfg.SSH.HostKeyCallback = ssh.FixedHostKey(signer.PublicKey()) // another server's
 			_, _, err = fetchString(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//f")
@@ -473,23 +489,39 @@ func TestFetchHostilePacks(t *testing.T) {
 		p    *packBuilder
 		text string
 	}{
-		"empty":                     {newPackBuilder(0), "is missing"},
-		"cut":                       {newPackBuilder(2).writeEntry(typeTree, tree), "cannot be read"},
-		"no pack":                   {&packBuilder{*bytes.NewBufferString("JUNK" + strings.Repeat("x", 100))}, "cannot be read"},
-		"nothing":                   {&packBuilder{}, "cannot be read"},
-		"too many objects":          {newPackBuilder(1 << 31), "the commit has 2147483648 objects, and 100000 are allowed"},
-		"a bomb of blobs":           {bomb, "unpacks to too many bytes"},
-		"a bomb of deltas":          {deltas, "unpacks to too many bytes"},
-		"an object that says 2^50":  {newPackBuilder(1).writeEntryHeader(typeBlob, 1<<50), "unpacks to too many bytes"},
-		"an object that is longer":  {newPackBuilder(1).writeEntryHeader(typeBlob, 1).writeCompressed([]byte(zeros)), "exceeds declared size"},
-		"an object that is shorter": {newPackBuilder(1).writeEntryHeader(typeBlob, 1000).writeCompressed([]byte("x")), "an object has 1 bytes, and not 1000"},
-		"a type that is none":       {newPackBuilder(1).writeEntry(5, "x"), "an object is of type 5"},
-		"a delta of itself":         {self, "cannot be read"},
-		"a delta of before":         {before, "cannot be read"},
-		"a delta of nothing":        {newPackBuilder(1).writeEntry(typeRef, strings.Repeat("x", 20)), "cannot be read"},
-		"a delta that lies":         {lies.writeCompressed([]byte(lie)), "unpacks to too many bytes"},
-		"not the commit":            {newPackBuilder(1).writeEntry(typeCommit, "tree "+strings.Repeat("4", 40)+"\n"), "is missing"},
-		"not zlib":                  {&packBuilder{*bytes.NewBuffer(append(newPackBuilder(1).writeEntryHeader(typeBlob, 5).Bytes(), "hello hello hello"...))}, "cannot be read"},
+		"empty": {newPackBuilder(0), "is missing"},
+		"cut":   {newPackBuilder(2).writeEntry(typeTree, tree), "cannot be read"},
+		"no pack": {
+			&packBuilder{*bytes.NewBufferString("JUNK" + strings.Repeat("x", 100))}, "cannot be read",
+		},
+		"nothing": {&packBuilder{}, "cannot be read"},
+		"too many objects": {
+			newPackBuilder(1 << 31), "the commit has 2147483648 objects, and 100000 are allowed",
+		},
+		"a bomb of blobs":          {bomb, "unpacks to too many bytes"},
+		"a bomb of deltas":         {deltas, "unpacks to too many bytes"},
+		"an object that says 2^50": {newPackBuilder(1).writeEntryHeader(typeBlob, 1<<50), "unpacks to too many bytes"},
+		"an object that is longer": {
+			newPackBuilder(1).writeEntryHeader(typeBlob, 1).writeCompressed([]byte(zeros)), "exceeds declared size",
+		},
+		"an object that is shorter": {
+			newPackBuilder(1).writeEntryHeader(typeBlob, 1000).writeCompressed([]byte("x")),
+			"an object has 1 bytes, and not 1000",
+		},
+		"a type that is none": {newPackBuilder(1).writeEntry(5, "x"), "an object is of type 5"},
+		"a delta of itself":   {self, "cannot be read"},
+		"a delta of before":   {before, "cannot be read"},
+		"a delta of nothing":  {newPackBuilder(1).writeEntry(typeRef, strings.Repeat("x", 20)), "cannot be read"},
+		"a delta that lies":   {lies.writeCompressed([]byte(lie)), "unpacks to too many bytes"},
+		"not the commit": {
+			newPackBuilder(1).writeEntry(typeCommit, "tree "+strings.Repeat("4", 40)+"\n"), "is missing",
+		},
+		"not zlib": {
+			&packBuilder{
+				*bytes.NewBuffer(append(newPackBuilder(1).writeEntryHeader(typeBlob, 5).Bytes(),
+					"hello hello hello"...)),
+			}, "cannot be read",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			srv := startHostileServer(t, strings.Repeat("3", 40), tt.p)
@@ -544,11 +576,20 @@ func TestFetchHostileObjects(t *testing.T) {
 			return r.writeCommit(r.writeTree(formatTreeEntry("20644", "f", r.writeBlob("x"))))
 		}, lifecycle.NotFound},
 		"a file that is a tree": {func(r *testRepo) plumbing.Hash {
-			return r.writeCommit(r.writeTree(formatTreeEntry("100644", "f", r.writeTree(formatTreeEntry("100644", "g", r.writeBlob("x"))))))
+			return r.writeCommit(r.writeTree(
+				formatTreeEntry("100644", "f", r.writeTree(formatTreeEntry("100644", "g", r.writeBlob("x"))))))
 		}, lifecycle.Unavailable},
-		"a commit without a tree":    {func(r *testRepo) plumbing.Hash { return r.writeObject(plumbing.CommitObject, "author x\n") }, lifecycle.NotFound},
-		"a commit of an empty tree":  {func(r *testRepo) plumbing.Hash { return r.writeCommit(r.writeTree()) }, lifecycle.NotFound},
-		"a commit whose tree is one": {func(r *testRepo) plumbing.Hash { return r.writeCommit(r.writeBlob("x")) }, lifecycle.Unavailable},
+		"a commit without a tree": {
+			func(r *testRepo) plumbing.Hash {
+				return r.writeObject(plumbing.CommitObject, "author x\n")
+			}, lifecycle.NotFound,
+		},
+		"a commit of an empty tree": {
+			func(r *testRepo) plumbing.Hash { return r.writeCommit(r.writeTree()) }, lifecycle.NotFound,
+		},
+		"a commit whose tree is one": {
+			func(r *testRepo) plumbing.Hash { return r.writeCommit(r.writeBlob("x")) }, lifecycle.Unavailable,
+		},
 		"tags of tags of tags": {func(r *testRepo) plumbing.Hash {
 			h := r.writeCommit(r.writeTree(formatTreeEntry("100644", "f", r.writeBlob("x"))))
 			for i := range 10 {
@@ -558,7 +599,9 @@ func TestFetchHostileObjects(t *testing.T) {
 		}, lifecycle.NotFound},
 		"names that lead out": {func(r *testRepo) plumbing.Hash {
 			x := r.writeBlob("x")
-			return r.writeCommit(r.writeTree(formatTreeEntry("100644", "../f", x), formatTreeEntry("100644", "..", x), formatTreeEntry("100644", ".git", x), formatTreeEntry("100644", "/f", x), formatTreeEntry("40000", "", r.writeTree())))
+			return r.writeCommit(r.writeTree(formatTreeEntry("100644", "../f", x), formatTreeEntry("100644", "..", x),
+				formatTreeEntry("100644", ".git", x), formatTreeEntry("100644", "/f", x),
+				formatTreeEntry("40000", "", r.writeTree())))
 		}, lifecycle.NotFound},
 	} {
 		t.Run(name, func(t *testing.T) {

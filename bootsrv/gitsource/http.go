@@ -27,7 +27,8 @@ func (s *Source) openUploadPackConn(ctx context.Context, at gitFileURL) (uploadP
 	case at.scheme == "ssh":
 		return s.openSSH(ctx, at)
 	case at.scheme == "http" && !s.cfg.AllowHTTP:
-		return nil, invalidErrorf("the URL is git+http://, which anybody on the way can read and change: use git+https://, or set Config.AllowHTTP")
+		return nil, invalidErrorf("the URL is git+http://, which anybody on the way can read and change: use " +
+			"git+https://, or set Config.AllowHTTP")
 	}
 	w := &httpConn{s: s, base: at.scheme + "://" + hostPort(at, "") + at.repo, host: at.host}
 	if s.cfg.Credentials == nil {
@@ -64,8 +65,11 @@ func (w *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader, 
 	return w.sendRequest(ctx, http.MethodPost, "/"+uploadPackService, request, "result")
 }
 
-// sendRequest makes a request. sendRequest does not follow redirects, because the credentials and the check of the host are only for this host.
-func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []byte, answer string) (io.Reader, error) {
+// sendRequest makes a request. sendRequest does not follow redirects, because the credentials and
+// the check of the host are only for this host.
+func (w *httpConn) sendRequest(
+	ctx context.Context, method, path string, body []byte, answer string,
+) (io.Reader, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, invalidErrorf("the URL is not valid in an HTTP request")
@@ -88,7 +92,8 @@ func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []
 		return nil, err
 	}
 	if got := resp.Header.Get("Content-Type"); got != "application/x-"+uploadPackService+"-"+answer {
-		return nil, lifecycle.Unavailable.Errorf("the server answers with %.80q, and not as a Git server: check the repository's path", got)
+		return nil, lifecycle.Unavailable.Errorf(
+			"the server answers with %.80q, and not as a Git server: check the repository's path", got)
 	}
 	return resp.Body, nil
 }
@@ -103,7 +108,8 @@ func checkHTTPStatusOK(resp *http.Response) error {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return said(lifecycle.Denied, "check Config.Credentials, and that the repository exists")
 	case status == http.StatusNotFound || status == http.StatusGone:
-		return said(lifecycle.NotFound, "check the repository's path; some servers hide repositories that the credentials cannot access")
+		return said(lifecycle.NotFound,
+			"check the repository's path; some servers hide repositories that the credentials cannot access")
 	case status >= 300 && status < 400:
 		return said(lifecycle.Denied, "redirects are not followed: use the final URL of the repository")
 	}

@@ -26,7 +26,8 @@ type delta struct {
 	data []byte
 }
 
-// objectStore has the objects of a pack (gitformat-pack). Lookups use the computed hash, so a server cannot substitute an object.
+// objectStore has the objects of a pack (gitformat-pack). Lookups use the computed hash, so a
+// server cannot substitute an object.
 type objectStore struct {
 	budget   int64 // bytes that may still be unpacked
 	byHash   map[plumbing.Hash]*object
@@ -52,8 +53,9 @@ func readPack(r io.Reader, most int, budget int64) (*objectStore, error) {
 		return nil, err
 	}
 	if int64(count) > int64(most) {
-		return nil, lifecycle.Unavailable.Errorf("the commit has %d objects, and %d are allowed: use a smaller repository, "+
-			"or raise Config.MaxObjects", count, most)
+		return nil, lifecycle.Unavailable.Errorf(
+			"the commit has %d objects, and %d are allowed: use a smaller repository, "+
+				"or raise Config.MaxObjects", count, most)
 	}
 	for range count {
 		if err := o.readNextObject(in); err != nil {
@@ -136,8 +138,8 @@ func (o *objectStore) applyDelta(base *object, d delta) (*object, error) {
 	return &object{base.kind, data}, nil
 }
 
-// addAndResolveDeltas stores an object, and applies the deltas that waited for it. addAndResolveDeltas uses a loop instead of recursion, because chains of
-// deltas may be long.
+// addAndResolveDeltas stores an object, and applies the deltas that waited for it.
+// addAndResolveDeltas uses a loop instead of recursion, because chains of deltas may be long.
 func (o *objectStore) addAndResolveDeltas(at int64, first *object) error {
 	type placed struct {
 		at int64
@@ -165,7 +167,8 @@ func (o *objectStore) addAndResolveDeltas(at int64, first *object) error {
 
 const maxTags = 5 // in a chain of tags
 
-// readFileAtCommit returns the content of a regular file. hash is that of a commit, or of a tag of one.
+// readFileAtCommit returns the content of a regular file. hash is that of a commit, or of a tag of
+// one.
 func (o *objectStore) readFileAtCommit(hash plumbing.Hash, path string, limit int64) ([]byte, error) {
 	tree, err := o.resolveCommitTree(hash)
 	if err != nil {
@@ -180,7 +183,8 @@ func (o *objectStore) readFileAtCommit(hash plumbing.Hash, path string, limit in
 		shown := strings.Join(parts[:i+1], "/")
 		switch {
 		case mode == filemode.Symlink || mode == filemode.Submodule:
-			return nil, lifecycle.Denied.Errorf("%q is a link or a submodule, which are not followed: name a file", shown)
+			return nil, lifecycle.Denied.Errorf("%q is a link or a submodule, which are not followed: name a file",
+				shown)
 		case i == len(parts)-1 && mode.IsFile():
 			return o.readBlob(at, shown, limit)
 		case i == len(parts)-1 || mode != filemode.Dir:
@@ -196,7 +200,8 @@ func (o *objectStore) readBlob(hash plumbing.Hash, shown string, limit int64) ([
 	switch {
 	case blob == nil || blob.kind == plumbing.BlobObject && int64(len(blob.data)) > limit:
 		// The request's filter makes the server leave out files above the limit.
-		return nil, lifecycle.Unavailable.Errorf("%q is larger than %d bytes, or missing from the pack: make the file smaller, or raise the limit",
+		return nil, lifecycle.Unavailable.Errorf(
+			"%q is larger than %d bytes, or missing from the pack: make the file smaller, or raise the limit",
 			shown, limit)
 	case blob.kind != plumbing.BlobObject:
 		return nil, corruptPackErrorf("%q is not a blob", shown)
@@ -211,7 +216,9 @@ func (o *objectStore) resolveCommitTree(hash plumbing.Hash) (plumbing.Hash, erro
 		if found == nil {
 			return hash, corruptPackErrorf("the object %s is missing", hash)
 		}
-		field := map[plumbing.ObjectType]string{plumbing.CommitObject: "tree ", plumbing.TagObject: "object "}[found.kind]
+		field := map[plumbing.ObjectType]string{
+			plumbing.CommitObject: "tree ", plumbing.TagObject: "object ",
+		}[found.kind]
 		line, _, _ := strings.Cut(string(found.data[:min(len(found.data), 100)]), "\n")
 		text, ok := strings.CutPrefix(line, field)
 		if field == "" || !ok || !plumbing.IsHash(text) {
@@ -224,7 +231,8 @@ func (o *objectStore) resolveCommitTree(hash plumbing.Hash) (plumbing.Hash, erro
 	return hash, lifecycle.NotFound.Errorf("%s is at the end of too long a chain of tags", hash)
 }
 
-// findTreeEntry finds a name in a tree. Each entry of a tree is: mode, space, name, NUL, 20 bytes of hash.
+// findTreeEntry finds a name in a tree. Each entry of a tree is: mode, space, name, NUL, 20 bytes
+// of hash.
 func (o *objectStore) findTreeEntry(tree plumbing.Hash, name string) (filemode.FileMode, plumbing.Hash, error) {
 	found := o.byHash[tree]
 	if found == nil || found.kind != plumbing.TreeObject {

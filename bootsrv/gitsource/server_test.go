@@ -26,7 +26,8 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// testRepo is a bare repository on disk, whose objects are written byte for byte: nothing checks them.
+// testRepo is a bare repository on disk, whose objects are written byte for byte: nothing checks
+// them.
 type testRepo struct {
 	t   *testing.T
 	dir string // its name is repo.git
@@ -73,11 +74,13 @@ func (r *testRepo) writeCommit(tree plumbing.Hash, parents ...plumbing.Hash) plu
 	for _, p := range parents {
 		text += "parent " + p.String() + "\n"
 	}
-	return r.writeObject(plumbing.CommitObject, text+"author a <a@example.com> 1 +0000\ncommitter a <a@example.com> 1 +0000\n\nx\n")
+	return r.writeObject(plumbing.CommitObject,
+		text+"author a <a@example.com> 1 +0000\ncommitter a <a@example.com> 1 +0000\n\nx\n")
 }
 
 func (r *testRepo) writeTag(hash plumbing.Hash, kind string) plumbing.Hash {
-	return r.writeObject(plumbing.TagObject, "object "+hash.String()+"\ntype "+kind+"\ntag t\ntagger a <a@example.com> 1 +0000\n\nx\n")
+	return r.writeObject(plumbing.TagObject,
+		"object "+hash.String()+"\ntype "+kind+"\ntag t\ntagger a <a@example.com> 1 +0000\n\nx\n")
 }
 
 func (r *testRepo) setRef(name string, hash plumbing.Hash) {
@@ -88,7 +91,8 @@ func (r *testRepo) setRef(name string, hash plumbing.Hash) {
 // setHead makes HEAD name a branch.
 func (r *testRepo) setHead(name string) {
 	r.t.Helper()
-	require.NoError(r.t, r.git.Storer.SetReference(plumbing.NewSymbolicReference(plumbing.HEAD, plumbing.ReferenceName(name))))
+	require.NoError(r.t, r.git.Storer.SetReference(
+		plumbing.NewSymbolicReference(plumbing.HEAD, plumbing.ReferenceName(name))))
 }
 
 // setConfig sets an option that the real server reads.
@@ -138,7 +142,8 @@ func (r *testRepo) writePack(w io.Writer) {
 	_, _ = w.Write(answer.Bytes()) // a client may have read enough before the end
 }
 
-// inProcessHandler serves a repository over HTTP without Git. Its answers are the simplest that the protocol has.
+// inProcessHandler serves a repository over HTTP without Git. Its answers are the simplest that the
+// protocol has.
 func (r *testRepo) inProcessHandler() http.Handler {
 	return newSmartHTTPHandler(func(w io.Writer) { r.writeAdvertisement(w, "ofs-delta") }, r.writePack)
 }
@@ -174,13 +179,15 @@ func findGitProgram(name string) string {
 	return path
 }
 
-// httpHandlers are the ways to serve a repository over HTTP: our own, and that of Git where it is installed.
+// httpHandlers are the ways to serve a repository over HTTP: our own, and that of Git where it is
+// installed.
 func (r *testRepo) httpHandlers() map[string]http.Handler {
 	all := map[string]http.Handler{"in process": r.inProcessHandler()}
 	if backend := findGitProgram("git-http-backend"); backend != "" {
 		all["git http-backend"] = &cgi.Handler{
 			Path: backend, Stderr: io.Discard, Logger: log.New(io.Discard, "", 0),
-			Env: []string{"GIT_PROJECT_ROOT=" + filepath.Dir(r.dir), "GIT_HTTP_EXPORT_ALL=1", "GIT_CONFIG_GLOBAL=/dev/null",
+			Env: []string{"GIT_PROJECT_ROOT=" + filepath.Dir(r.dir), "GIT_HTTP_EXPORT_ALL=1",
+				"GIT_CONFIG_GLOBAL=/dev/null",
 				"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=safe.directory", "GIT_CONFIG_VALUE_0=*"},
 		}
 	}

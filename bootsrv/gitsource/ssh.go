@@ -22,7 +22,8 @@ type sshConn struct {
 	out  io.Reader
 }
 
-// openSSH starts git-upload-pack on the server. openSSH uses only the keys and known hosts in Config.SSH.
+// openSSH starts git-upload-pack on the server. openSSH uses only the keys and known hosts in
+// Config.SSH.
 func (s *Source) openSSH(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
 	if s.cfg.SSH == nil || s.cfg.SSH.HostKeyCallback == nil {
 		return nil, invalidErrorf("git+ssh:// needs Config.SSH with a HostKeyCallback that verifies the server's key")
@@ -46,7 +47,8 @@ func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
 	c, channels, requests, err := ssh.NewClientConn(w.conn, hostPort(at, "22"), &cfg)
 	if err != nil {
 		// Package ssh returns similar errors for an unknown host key and for a refused login.
-		return lifecycle.Denied.Errorf("no SSH session: %w; check the server's key, and the user and keys in Config.SSH", err)
+		return lifecycle.Denied.Errorf(
+			"no SSH session: %w; check the server's key, and the user and keys in Config.SSH", err)
 	}
 	session, err := ssh.NewClient(c, channels, requests).NewSession()
 	if err != nil {
@@ -90,7 +92,8 @@ func classifyNetworkError(err error) error {
 	case errors.As(err, &known):
 		return known.Kind.Errorf("%w", known)
 	case errors.As(err, &certificate):
-		return lifecycle.Unavailable.Errorf("the server's certificate is not trusted: %w; add the site's CA bundle to Config.TLS", certificate)
+		return lifecycle.Unavailable.Errorf(
+			"the server's certificate is not trusted: %w; add the site's CA bundle to Config.TLS", certificate)
 	}
 	return lifecycle.Unavailable.Errorf("%w; check the host and the network", err)
 }

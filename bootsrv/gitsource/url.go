@@ -28,14 +28,16 @@ func invalidErrorf(format string, args ...any) error {
 	return lifecycle.Invalid.Errorf(format, args...)
 }
 
-// parseGitFileURL parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
+// parseGitFileURL parses a URL. The errors do not quote the URL, because a malformed URL may have a
+// password anywhere.
 func parseGitFileURL(raw string) (gitFileURL, error) {
 	if len(raw) > maxURL {
 		return gitFileURL{}, invalidErrorf("the URL is too long")
 	}
 	u, err := url.Parse(raw)
 	if err != nil || u.Opaque != "" || u.Host == "" || u.Fragment != "" {
-		return gitFileURL{}, invalidErrorf("the URL is not of the form git+https://host/repository.git//file?ref=branch")
+		return gitFileURL{}, invalidErrorf(
+			"the URL is not of the form git+https://host/repository.git//file?ref=branch")
 	}
 	l := gitFileURL{host: u.Hostname(), port: u.Port()}
 	scheme, ok := strings.CutPrefix(u.Scheme, "git+")
@@ -62,7 +64,8 @@ func parseSSHUser(u *url.URL, scheme string) (string, error) {
 	}
 	_, password := u.User.Password()
 	if scheme != "ssh" || password || strings.Trim(u.User.Username(), letters+digits+"._-") != "" {
-		return "", invalidErrorf("the URL contains credentials, which anyone who sees the URL can read: put them into Config.Credentials or Config.SSH")
+		return "", invalidErrorf("the URL contains credentials, which anyone who sees the URL can read: put them " +
+			"into Config.Credentials or Config.SSH")
 	}
 	return u.User.Username(), nil
 }
@@ -72,12 +75,14 @@ const (
 	digits  = "0123456789"
 )
 
-// isSafeRepoPath reports whether p is a safe path of a repository. The rules are strict, because SSH passes the path to a shell.
+// isSafeRepoPath reports whether p is a safe path of a repository. The rules are strict, because
+// SSH passes the path to a shell.
 func isSafeRepoPath(p string) bool {
 	return len(p) > 1 && p[0] == '/' && strings.Trim(p, letters+digits+"/._~+-") == "" && fs.ValidPath(p[1:])
 }
 
-// isSafeFilePath reports whether p can be the path of a file in a repository. Git never stores a path with an element ".git".
+// isSafeFilePath reports whether p can be the path of a file in a repository. Git never stores a
+// path with an element ".git".
 func isSafeFilePath(p string) bool {
 	if !fs.ValidPath(p) || p == "." || strings.ContainsAny(p, "\x00\\") {
 		return false

@@ -1,5 +1,5 @@
-// Package hsmnodes reads the list of nodes for package bootsrv from the hardware state manager (Cray-HPE/hms-smd and
-// OpenCHAMI/smd, HTTP API version 2), so that several servers share one list.
+// Package hsmnodes reads the list of nodes for package bootsrv from the hardware state manager
+// (Cray-HPE/hms-smd and OpenCHAMI/smd, HTTP API version 2), so that several servers share one list.
 //
 //	nodes := hsmnodes.New(hsmnodes.Config{
 //		URL: "https://api-gw-service-nmn.local/apis/smd/hsm/v2", HTTP: client, Tokens: tokens,
@@ -11,9 +11,9 @@
 //	})
 //	go nodes.Run(ctx, time.Minute)
 //
-// The service has the nodes, and their architectures, MAC and IP addresses (GET /State/Components and
-// /Inventory/EthernetInterfaces). Attributes come from Overlay and Groups. The default name and UID of a node are its xname;
-// Overlay can change them.
+// The service has the nodes, and their architectures, MAC and IP addresses (GET /State/Components
+// and /Inventory/EthernetInterfaces). Attributes come from Overlay and Groups. The default name and
+// UID of a node are its xname; Overlay can change them.
 //
 // While the service fails, the nodes of the last successful load stay in use.
 package hsmnodes

@@ -12,12 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// Load reads the nodes from the service. If Load fails, the old nodes stay in use. Errors: Unauthenticated, Denied,
-// Unavailable, Timeout and Canceled for failed requests; Invalid for a bad Config, a malformed answer, and bad results of
-// Overlay and Groups; Precondition for an empty list of nodes, which is usually a mistake.
+// Load reads the nodes from the service. If Load fails, the old nodes stay in use. Errors:
+// Unauthenticated, Denied, Unavailable, Timeout and Canceled for failed requests; Invalid for a bad
+// Config, a malformed answer, and bad results of Overlay and Groups; Precondition for an empty list
+// of nodes, which is usually a mistake.
 //
-// Load ignores malformed addresses and those that several nodes have, and logs new ones. Duplicates occur because the service
-// keeps old addresses of hardware that was moved.
+// Load ignores malformed addresses and those that several nodes have, and logs new ones. Duplicates
+// occur because the service keeps old addresses of hardware that was moved.
 func (n *Nodes) Load(ctx context.Context) error {
 	return lifecycle.WrapOp(n.loadFromHSM(ctx), "hsmnodes.Load")
 }
@@ -45,7 +46,8 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 		}
 	}
 	if len(nodes) == 0 {
-		return lifecycle.Precondition.Errorf("none of the %d nodes of HSM boots from this server: check that HSM still has the nodes, or correct Overlay", len(components.Components))
+		return lifecycle.Precondition.Errorf("none of the %d nodes of HSM boots from this server: check that HSM "+
+			"still has the nodes, or correct Overlay", len(components.Components))
 	}
 	nodes, err := bootsrv.ResolveGroups(nodes, n.cfg.Groups)
 	if err != nil {
@@ -109,7 +111,9 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 	}
 	contested := func(address, xname, owner string) bool {
 		if owner != xname {
-			doubts[ignoredAddress{xname, address, "several nodes claim it, so none gets it: remove the old entry"}] = true
+			doubts[ignoredAddress{
+				xname, address, "several nodes claim it, so none gets it: remove the old entry",
+			}] = true
 		}
 		return owner != xname
 	}
@@ -128,7 +132,8 @@ func parseUnicastAddr(s string) (netip.Addr, bool) {
 	return ip, err == nil && !ip.IsUnspecified() && !ip.IsMulticast()
 }
 
-// addressOwners maps an address to the xname of its node; "" means that several nodes have the address.
+// addressOwners maps an address to the xname of its node; "" means that several nodes have the
+// address.
 type addressOwners[K comparable] map[K]string
 
 func (o addressOwners[K]) recordOwnerOrConflict(key K, xname string) {
@@ -145,7 +150,8 @@ type ignoredAddress struct{ node, address, why string }
 func (n *Nodes) logIgnoredAddresses(ctx context.Context, doubts map[ignoredAddress]bool) {
 	for d := range doubts {
 		if !n.ignored[d] {
-			n.cfg.Log.WarnContext(ctx, "HSM: an address is left out", "node", d.node, "address", d.address, "why", d.why)
+			n.cfg.Log.WarnContext(ctx, "HSM: an address is left out", "node", d.node, "address",
+				d.address, "why", d.why)
 		}
 	}
 	n.ignored = doubts

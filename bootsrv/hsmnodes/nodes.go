@@ -14,14 +14,16 @@ import (
 
 // Config configures the access to the service, and adds data that the service does not have.
 type Config struct {
-	URL      string                // base URL with any prefix, before /State: "https://api-gw-service-nmn.local/apis/smd/hsm/v2"
+	// base URL with any prefix, before /State: "https://api-gw-service-nmn.local/apis/smd/hsm/v2"
+	URL      string
 	HTTP     *http.Client          // CA bundle, proxy, tracing; nil means a plain client
 	Tokens   lifecycle.TokenSource // nil means that no token is sent
 	Timeout  time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
 	MaxBytes int64                 // of one answer. Default: 64 MiB
 
-	// Overlay completes a node, and may change all its fields. If Overlay returns false, the node is left out. Each load calls
-	// Overlay for each node, one at a time. Nil: all nodes, without attributes.
+	// Overlay completes a node, and may change all its fields. If Overlay returns false, the node
+	// is left out. Each load calls Overlay for each node, one at a time. Nil: all nodes, without
+	// attributes.
 	Overlay func(c Component, n *bootsrv.Node) bool
 	Groups  []bootsrv.Group // groups for the nodes; see Node.Groups
 
@@ -41,8 +43,8 @@ type Component struct {
 	Class   string `json:"Class"` // "River", "Mountain", "Hill"
 }
 
-// Nodes is a [bootsrv.Nodes] with the nodes of the hardware state manager. Until the first successful load, all lookups return
-// Unavailable. Nodes is safe for concurrent use.
+// Nodes is a [bootsrv.Nodes] with the nodes of the hardware state manager. Until the first
+// successful load, all lookups return Unavailable. Nodes is safe for concurrent use.
 type Nodes struct {
 	cfg   Config
 	http  *httpx.Client
@@ -54,7 +56,8 @@ type Nodes struct {
 
 var _ bootsrv.Nodes = (*Nodes)(nil)
 
-// New returns a Nodes without nodes, and does no I/O; the first load reports a bad Config as Invalid.
+// New returns a Nodes without nodes, and does no I/O; the first load reports a bad Config as
+// Invalid.
 func New(cfg Config) *Nodes {
 	if cfg.MaxBytes == 0 {
 		cfg.MaxBytes = 64 << 20
@@ -77,7 +80,8 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 	return n.index.All(ctx, yield)
 }
 
-// Run calls Load at once and then periodically until ctx ends, as described at [bootsrv.ReloadPeriodically].
+// Run calls Load at once and then periodically until ctx ends, as described at
+// [bootsrv.ReloadPeriodically].
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
 	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.Load, func(err error) {
 		if n.cfg.OnError != nil {

@@ -54,7 +54,8 @@ func (h *fakeHSM) RoundTrip(r *http.Request) (*http.Response, error) {
 	var body string
 	switch {
 	case h.status != 0:
-		status, body = h.status, `{"type":"about:blank","title":"Internal Server Error","detail":"the store is away","status":500}`
+		status, body = h.status,
+			`{"type":"about:blank","title":"Internal Server Error","detail":"the store is away","status":500}`
 	case r.URL.Path == "/hsm/v2/State/Components":
 		body = `{"Components":[` + h.components + `]}`
 	case r.URL.Path == "/hsm/v2/Inventory/EthernetInterfaces":
@@ -62,14 +63,18 @@ func (h *fakeHSM) RoundTrip(r *http.Request) (*http.Response, error) {
 	default:
 		status, body = 404, `{"type":"about:blank","title":"Not Found","detail":"no such path","status":404}`
 	}
-	return &http.Response{StatusCode: status, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(strings.NewReader(body))}, nil
+	return &http.Response{
+		StatusCode: status, Header: http.Header{"Content-Type": {"application/json"}},
+		Body: io.NopCloser(strings.NewReader(body)),
+	}, nil
 }
 
 func (h *fakeHSM) clientConfig() hsmnodes.Config {
 	return hsmnodes.Config{URL: "http://hsm.test/hsm/v2", HTTP: &http.Client{Transport: h}}
 }
 
-// Recorded answers of the services (smd v2.19.3 on 2026-11-20; the interfaces have the shape of the file that hms-bss was given).
+// Recorded answers of the services (smd v2.19.3 on 2026-11-20; the interfaces have the shape of the
+// file that hms-bss was given).
 func newRecordedHSM() *fakeHSM {
 	return &fakeHSM{
 		components: `{"ID":"x3000c0s1b0n0","Type":"Node","State":"Ready","Flag":"OK","Enabled":true,"Role":"Management","SubRole":"Master","NID":100001,"NetType":"Sling","Arch":"X86"},` +
@@ -98,27 +103,34 @@ func TestLoad(t *testing.T) {
 	cfg.Overlay = func(c hsmnodes.Component, n *bootsrv.Node) bool {
 		seen = append(seen, c)
 		if c.Role == "Compute" {
-			n.Name, n.Groups, n.Attributes = fmt.Sprintf("nid%06d", c.NID), []string{c.Role}, map[string]string{"rack": "4"}
+			n.Name, n.Groups, n.Attributes = fmt.Sprintf("nid%06d", c.NID), []string{c.Role},
+				map[string]string{"rack": "4"}
 		}
 		return c.State != "Empty"
 	}
 	nodes := hsmnodes.New(cfg)
 	require.NoError(t, nodes.Load(t.Context()))
 	want := []bootsrv.Node{
-		{Name: "nid000001", UID: "x1000c0s0b0n0", MACs: []string{"98:03:9b:00:00:01"}, Addrs: []netip.Addr{}, Arch: "aarch64",
+		{Name: "nid000001", UID: "x1000c0s0b0n0", MACs: []string{"98:03:9b:00:00:01"}, Addrs: []netip.Addr{},
+			Arch:   "aarch64",
 			Groups: []string{"Compute"}, Attributes: map[string]string{"_ignition": "compute.ign", "rack": "4"}},
-		{Name: "x3000c0s1b0n0", UID: "x3000c0s1b0n0", MACs: []string{"98:03:9b:1a:f6:70", "98:03:9b:1a:f6:71"}, Arch: "x86_64",
+		{Name: "x3000c0s1b0n0", UID: "x3000c0s1b0n0", MACs: []string{
+			"98:03:9b:1a:f6:70", "98:03:9b:1a:f6:71",
+		}, Arch: "x86_64",
 			Addrs: []netip.Addr{netip.MustParseAddr("10.252.1.4"), netip.MustParseAddr("fd00::4")}},
 	}
 	if diff := cmp.Diff(want, listNodes(t, nodes), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 	yes := true
-	if diff := cmp.Diff(hsmnodes.Component{ID: "x3000c0s1b0n0", State: "Ready", Enabled: &yes, Role: "Management", SubRole: "Master",
-		NID: 100001, Arch: "X86"}, seen[0]); diff != "" {
+	if diff := cmp.Diff(hsmnodes.Component{ID: "x3000c0s1b0n0", State: "Ready", Enabled: &yes, Role: "Management",
+		SubRole: "Master",
+		NID:     100001, Arch: "X86"}, seen[0]); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
-	require.Equal(t, []string{"GET /hsm/v2/State/Components?type=Node", "GET /hsm/v2/Inventory/EthernetInterfaces?type=Node"}, h.asked)
+	require.Equal(t, []string{
+		"GET /hsm/v2/State/Components?type=Node", "GET /hsm/v2/Inventory/EthernetInterfaces?type=Node",
+	}, h.asked)
 	for _, addr := range []string{"10.252.1.98", "10.252.1.99"} {
 		_, err := nodes.Find(t.Context(), bootsrv.ByAddr, addr)
 		require.ErrorIs(t, err, lifecycle.NotFound)
@@ -144,7 +156,8 @@ func TestConformance(t *testing.T) {
 				}
 				text, err := json.Marshal(ips)
 				require.NoError(t, err)
-				interfaces = append(interfaces, fmt.Sprintf(`{"MACAddress":%q,"ComponentID":%q,"IPAddresses":%s}`, mac, n.Name, text))
+				interfaces = append(interfaces,
+					fmt.Sprintf(`{"MACAddress":%q,"ComponentID":%q,"IPAddresses":%s}`, mac, n.Name, text))
 			}
 		}
 		h := &fakeHSM{components: strings.Join(components, ","), interfaces: strings.Join(interfaces, ",")}
@@ -162,7 +175,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// The service remembers hardware that has moved: an address that two nodes claim is ignored, and the other nodes still boot.
+// The service remembers hardware that has moved: an address that two nodes claim is ignored, and
+// the other nodes still boot.
 func TestStaleEntries(t *testing.T) {
 	h := &fakeHSM{
 		components: `{"ID":"x1"},{"ID":"x2"},{"ID":"x3"}`,
@@ -188,7 +202,10 @@ func TestStaleEntries(t *testing.T) {
 	}
 	_, err := nodes.Find(t.Context(), bootsrv.ByMAC, "52:54:00:00:00:02")
 	require.ErrorIs(t, err, lifecycle.NotFound)
-	for _, said := range []string{"address=10.0.0.1", "address=52:54:00:00:00:02", "address=10.0.0.300", "address=0.0.0.0", `address="not yet"`, "node=x3"} {
+	for _, said := range []string{
+		"address=10.0.0.1", "address=52:54:00:00:00:02", "address=10.0.0.300", "address=0.0.0.0",
+		`address="not yet"`, "node=x3",
+	} {
 		require.Contains(t, log.String(), said)
 	}
 	said := log.Len()
@@ -279,7 +296,10 @@ func TestRun(t *testing.T) {
 func FuzzLoad(f *testing.F) {
 	r := newRecordedHSM()
 	f.Add(r.components, r.interfaces)
-	f.Add(`{"ID":"x1"}`, `{"ComponentID":"x1","MACAddress":"525400000001","IPAddresses":[{"IPAddress":"fe80::1%eth0"},{"IPAddress":"fe80::1"}]}`)
+	f.Add(
+		`{"ID":"x1"}`,
+		`{"ComponentID":"x1","MACAddress":"525400000001","IPAddresses":[{"IPAddress":"fe80::1%eth0"},{"IPAddress":"fe80::1"}]}`,
+	)
 	f.Add(`null`, `null`)
 	f.Fuzz(func(t *testing.T, components, interfaces string) {
 		h := &fakeHSM{components: components, interfaces: interfaces}

@@ -1,21 +1,23 @@
-// Package ignconf checks Ignition configs with Ignition's own parser, and translates Butane configs into Ignition configs. The
-// package implements [bootsrv.Compiler]:
+// Package ignconf checks Ignition configs with Ignition's own parser, and translates Butane configs
+// into Ignition configs. The package implements [bootsrv.Compiler]:
 //
 //	server := bootsrv.New(bootsrv.Config{Ignition: ignconf.New(ignconf.Config{}), …})
 //
-// A file is Butane if its name ends in ".butane" or ".bu", or if it has a line "variant:" and its name does not end in ".ign".
-// Anything else is Ignition, of any version 3.x. A valid Ignition config is served unchanged. Errors name the line and field, and
-// are found before a node fails to boot. [Compiler.Warnings] and `ncnctl bootsrv lint` return the warnings of Ignition.
+// A file is Butane if its name ends in ".butane" or ".bu", or if it has a line "variant:" and its
+// name does not end in ".ign". Anything else is Ignition, of any version 3.x. A valid Ignition
+// config is served unchanged. Errors name the line and field, and are found before a node fails to
+// boot. [Compiler.Warnings] and `ncnctl bootsrv lint` return the warnings of Ignition.
 //
-// A node's Ignition may be newer than this package. A config of a later version than 3.5.0 is checked by the rules of 3.5.0, and
-// served; its version, unknown keys and unknown values are warnings. Butane of an unknown version must be translated first.
+// A node's Ignition may be newer than this package. A config of a later version than 3.5.0 is
+// checked by the rules of 3.5.0, and served; its version, unknown keys and unknown values are
+// warnings. Butane of an unknown version must be translated first.
 //
-// The package reads no files and fetches no URLs. Butane configs that include local files ("local:", "contents_local:",
-// "trees:") are refused. The node fetches the URLs in a config.
+// The package reads no files and fetches no URLs. Butane configs that include local files
+// ("local:", "contents_local:", "trees:") are refused. The node fetches the URLs in a config.
 //
-// Size, nesting and the expansion of aliases are limited (see [Config]). Errors name keys, never values, because a config
-// contains password hashes and keys.
+// Size, nesting and the expansion of aliases are limited (see [Config]). Errors name keys, never
+// values, because a config contains password hashes and keys.
 //
-// See https://coreos.github.io/ignition/specs/ and https://coreos.github.io/butane/specs/ for the two formats, and package
-// bootsrv for the source of a node's config.
+// See https://coreos.github.io/ignition/specs/ and https://coreos.github.io/butane/specs/ for the
+// two formats, and package bootsrv for the source of a node's config.
 package ignconf

@@ -18,7 +18,8 @@ storage:
         inline: n0001
 `))
 	fmt.Printf("%s %v\n", compiled, err)
-	_, err = c.Compile("hostname.butane", []byte("variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: hostname\n"))
+	_, err = c.Compile("hostname.butane",
+		[]byte("variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: hostname\n"))
 	fmt.Println(err)
 	// Output:
 	// {"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/hostname","contents":{"compression":"","source":"data:,n0001"}}]}} <nil>

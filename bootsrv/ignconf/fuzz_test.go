@@ -19,7 +19,8 @@ import (
 
 var small = ignconf.New(ignconf.Config{MaxBytes: 64 << 10, MaxNodes: 5000})
 
-// assertCompileInvariants checks that an error is Invalid and has one line, and that Ignition accepts a served config.
+// assertCompileInvariants checks that an error is Invalid and has one line, and that Ignition
+// accepts a served config.
 func assertCompileInvariants(t *testing.T, name string, data []byte) {
 	compiled, err := small.Compile(name, data)
 	if err != nil {
@@ -45,7 +46,9 @@ func assertCompileInvariants(t *testing.T, name string, data []byte) {
 func FuzzIgnition(f *testing.F) {
 	f.Add([]byte(fmt.Sprintf(files, "3.0.0")))
 	f.Add([]byte(fmt.Sprintf(files, "3.5.0")))
-	f.Add([]byte(`{"ignition":{"version":"3.4.0","config":{"merge":[{"source":"https://a/b"}]}},"systemd":{"units":[{"name":"a.service","contents":"[Unit]\n"}]}}`))
+	f.Add([]byte(
+		`{"ignition":{"version":"3.4.0","config":{"merge":[{"source":"https://a/b"}]}},"systemd":{"units":[{"name":"a.service","contents":"[Unit]\n"}]}}`,
+	))
 	f.Fuzz(func(t *testing.T, data []byte) { assertCompileInvariants(t, "a.ign", data) })
 }
 

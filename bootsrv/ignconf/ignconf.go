@@ -25,7 +25,8 @@ type Config struct {
 	MaxNodes int // keys and values, with YAML's aliases expanded. Default: 50,000, which take Butane some seconds
 }
 
-// Compiler checks Ignition configs and translates Butane configs. A Compiler is safe for concurrent use.
+// Compiler checks Ignition configs and translates Butane configs. A Compiler is safe for concurrent
+// use.
 type Compiler struct{ cfg Config }
 
 var (
@@ -56,7 +57,8 @@ func (c *Compiler) Compile(name string, data []byte) ([]byte, error) {
 	return compiled, err
 }
 
-// Warnings returns the warnings for a config, one line each, such as unused keys. The error is that of [Compiler.Compile].
+// Warnings returns the warnings for a config, one line each, such as unused keys. The error is that
+// of [Compiler.Compile].
 func (c *Compiler) Warnings(name string, data []byte) ([]string, error) {
 	_, findings, err := c.compileWithWarnings("ignconf.Warnings", name, data)
 	return findings, err
@@ -104,7 +106,8 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 	if err := c.checkYAMLLimits(data); err != nil {
 		return nil, nil, err
 	}
-	// Without FilesDir, Butane refuses to include files. Raw leaves out OpenShift's wrapper, which nodes cannot read.
+	// Without FilesDir, Butane refuses to include files. Raw leaves out OpenShift's wrapper, which
+	// nodes cannot read.
 	translated, r, err := butane.TranslateBytes(data, common.TranslateBytesOptions{Raw: true})
 	if err := errorFromReport(r, err); err != nil {
 		return nil, nil, err
@@ -115,8 +118,9 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 	return translated, warningsFromReport(r), nil
 }
 
-// validateIgnition parses a config with Ignition's parser, and returns the warnings. For a translated config, validateIgnition leaves out the
-// parser's warnings, because Butane's report has them already, with the lines of the original.
+// validateIgnition parses a config with Ignition's parser, and returns the warnings. For a
+// translated config, validateIgnition leaves out the parser's warnings, because Butane's report has
+// them already, with the lines of the original.
 func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, error) {
 	if err := c.checkJSONLimits(data); err != nil {
 		return nil, err
@@ -132,8 +136,10 @@ func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, err
 		r = report.Report{}
 	}
 	found := warningsFromReport(r)
-	if experimental := []byte("-experimental"); bytes.Contains(data, experimental) && strings.HasSuffix(ignitionVersion(data), string(experimental)) {
-		found = append(found, "ignition.version: only an Ignition built with this experimental version accepts the config")
+	if experimental := []byte("-experimental"); bytes.Contains(data, experimental) &&
+		strings.HasSuffix(ignitionVersion(data), string(experimental)) {
+		found = append(found,
+			"ignition.version: only an Ignition built with this experimental version accepts the config")
 	}
 	return found, nil
 }

@@ -23,7 +23,8 @@ import (
 // Ignition accepts the translation of each Butane file without a warning.
 func TestButane(t *testing.T) {
 	has := map[string]string{ // and it is more than a frame
-		"compute.butane": `"path":"/etc/hostname"`, "partitions.butane": `"label":"root"`, "raid.butane": `"level":"raid0"`,
+		"compute.butane": `"path":"/etc/hostname"`, "partitions.butane": `"label":"root"`,
+		"raid.butane": `"level":"raid0"`,
 		"luks.butane": `"tpm2":true`, "units.bu": `"name":"slurmd.service"`, "merge.bu": `"httpTotal":300`,
 		"flatcar.butane": `"mitigations=auto"`, "openshift.bu": `"path":"/etc/chrony.conf"`, "edge.bu": `"name":"bob"`,
 		"iot.bu": `"serial-getty@ttyS0.service"`,
@@ -93,7 +94,8 @@ func TestIgnitionOfTheLatestStableVersion(t *testing.T) {
 
 func TestButaneIsDetectedByContent(t *testing.T) {
 	for _, name := range []string{"node.yaml", "node.yml", "node.fcc", "node"} {
-		compiled, err := ignconf.New(ignconf.Config{}).Compile(name, []byte("# a node\nversion: 1.5.0\nvariant: fcos\n"))
+		compiled, err := ignconf.New(ignconf.Config{}).Compile(name,
+			[]byte("# a node\nversion: 1.5.0\nvariant: fcos\n"))
 		require.NoError(t, err, name)
 		require.JSONEq(t, `{"ignition":{"version":"3.4.0"}}`, string(compiled))
 	}
@@ -101,34 +103,69 @@ func TestButaneIsDetectedByContent(t *testing.T) {
 
 func TestCompileRefusesInvalidConfigs(t *testing.T) {
 	for name, test := range map[string]struct{ file, data, want string }{
-		"nothing":             {"a.ign", "", "a.ign is refused: it is empty"},
-		"no JSON":             {"a.ign", "{\n  \"ignition\": {,\n}", "line 2, column 17: invalid character ','"},
-		"a wrong type":        {"a.ign", `{"ignition":{"version":7}}`, "line 1, column 25: json: cannot unmarshal number"},
-		"no version":          {"a.ign", "{}", "ignition.version: unknown version: write 3.0.0"},
-		"version 2":           {"a.ign", `{"ignition":{"version":"2.3.0"}}`, "ignition.version"},
-		"version 4":           {"a.ign", `{"ignition":{"version":"4.0.0"}}`, "ignition.version"},
-		"newer, and wrong":    {"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.9.0"), "/etc/a", "etc/a"), "line 1, column 61, storage.files.0.path"},
-		"an unknown scheme":   {"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.5.0"), "data:,a", "oci://a/b"), "contents.source"},
-		"newer Butane":        {"a.bu", "variant: fcos\nversion: 1.7.0\n", "translate it first"},
-		"a relative path":     {"dir/a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.4.0"), "/etc/a", "etc/a"), "a.ign is refused: line 1, column 61, storage.files.0.path: path not absolute"},
-		"two of a kind":       {"a.ign", `{"ignition":{"version":"3.0.0"},"systemd":{"units":[{"name":"a.service"},{"name":"a.service"}]}}`, "systemd.units.1: duplicate entry"},
-		"something behind":    {"a.ign", fmt.Sprintf(files, "3.4.0") + "x", "invalid character 'x'"},
-		"Butane":              {"a.ign", "variant: fcos\n", "invalid character 'v'"},
-		"many parts":          {"a.ign", `{"ignition":{"version":"3.0.0"},"storage":{"files":[` + strings.Repeat("{},", 50000) + "{}]}}", "Config.MaxNodes"},
-		"deep JSON":           {"a.ign", strings.Repeat("[", 1<<20), "deeper than the 64 of Config.MaxDepth"},
-		"large":               {"a.ign", strings.Repeat(" ", 4<<20+1), "more than the 4194304 of Config.MaxBytes"},
-		"many errors":         {"a.ign", `{"ignition":{"version":"3.0.0"},"storage":{"files":[{"path":"a"},{"path":"b"},{"path":"c"},{"path":"d"},{"path":"e"}]}}`, "; and 2 more"},
-		"no Butane":           {"a.bu", "", "a.bu is refused: it is empty"},
-		"no variant":          {"a.bu", "version: 1.0.0\n", "variant"},
-		"Butane, no version":  {"a.bu", "variant: fcos\n", "version"},
-		"an unknown variant":  {"a.bu", "variant: plan9\nversion: 1.0.0\n", "No translator exists for variant plan9"},
-		"bad YAML":            {"a.bu", "variant: fcos\nversion: [\n", "yaml: line"},
-		"a Butane field":      {"a.butane", "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: etc/a\n", "line 5, column 13, storage.files.0.path: path not absolute"},
-		"a local file":        {"a.butane", "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /etc/a\n      contents:\n        local: ../../etc/passwd\n", "line 7, column 16, storage.files.0.contents.local"},
-		"a local tree":        {"a.butane", "variant: fcos\nversion: 1.5.0\nstorage:\n  trees:\n    - local: /etc\n", "storage.trees"},
-		"a local key":         {"a.butane", "variant: fcos\nversion: 1.5.0\npasswd:\n  users:\n    - name: core\n      ssh_authorized_keys_local: [/etc/shadow]\n", "ssh_authorized_keys_local"},
-		"a local unit":        {"a.butane", "variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      contents_local: /etc/shadow\n", "contents_local"},
-		"two documents":       {"a.bu", "variant: fcos\nversion: 1.5.0\n---\nvariant: fcos\n", "more than one YAML document"},
+		"nothing": {"a.ign", "", "a.ign is refused: it is empty"},
+		"no JSON": {"a.ign", "{\n  \"ignition\": {,\n}", "line 2, column 17: invalid character ','"},
+		"a wrong type": {
+			"a.ign", `{"ignition":{"version":7}}`, "line 1, column 25: json: cannot unmarshal number",
+		},
+		"no version": {"a.ign", "{}", "ignition.version: unknown version: write 3.0.0"},
+		"version 2":  {"a.ign", `{"ignition":{"version":"2.3.0"}}`, "ignition.version"},
+		"version 4":  {"a.ign", `{"ignition":{"version":"4.0.0"}}`, "ignition.version"},
+		"newer, and wrong": {
+			"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.9.0"), "/etc/a", "etc/a"),
+			"line 1, column 61, storage.files.0.path",
+		},
+		"an unknown scheme": {
+			"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.5.0"), "data:,a", "oci://a/b"), "contents.source",
+		},
+		"newer Butane": {"a.bu", "variant: fcos\nversion: 1.7.0\n", "translate it first"},
+		"a relative path": {
+			"dir/a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.4.0"), "/etc/a", "etc/a"),
+			"a.ign is refused: line 1, column 61, storage.files.0.path: path not absolute",
+		},
+		"two of a kind": {
+			"a.ign", `{"ignition":{"version":"3.0.0"},"systemd":{"units":[{"name":"a.service"},{"name":"a.service"}]}}`,
+			"systemd.units.1: duplicate entry",
+		},
+		"something behind": {"a.ign", fmt.Sprintf(files, "3.4.0") + "x", "invalid character 'x'"},
+		"Butane":           {"a.ign", "variant: fcos\n", "invalid character 'v'"},
+		"many parts": {
+			"a.ign", `{"ignition":{"version":"3.0.0"},"storage":{"files":[` + strings.Repeat("{},", 50000) + "{}]}}",
+			"Config.MaxNodes",
+		},
+		"deep JSON": {"a.ign", strings.Repeat("[", 1<<20), "deeper than the 64 of Config.MaxDepth"},
+		"large":     {"a.ign", strings.Repeat(" ", 4<<20+1), "more than the 4194304 of Config.MaxBytes"},
+		"many errors": {
+			"a.ign",
+			`{"ignition":{"version":"3.0.0"},"storage":{"files":[{"path":"a"},{"path":"b"},{"path":"c"},{"path":"d"},{"path":"e"}]}}`, "; and 2 more",
+		},
+		"no Butane":          {"a.bu", "", "a.bu is refused: it is empty"},
+		"no variant":         {"a.bu", "version: 1.0.0\n", "variant"},
+		"Butane, no version": {"a.bu", "variant: fcos\n", "version"},
+		"an unknown variant": {"a.bu", "variant: plan9\nversion: 1.0.0\n", "No translator exists for variant plan9"},
+		"bad YAML":           {"a.bu", "variant: fcos\nversion: [\n", "yaml: line"},
+		"a Butane field": {
+			"a.butane", "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: etc/a\n",
+			"line 5, column 13, storage.files.0.path: path not absolute",
+		},
+		"a local file": {
+			"a.butane", "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /etc/a\n      contents:\n    " +
+				"    local: ../../etc/passwd\n", "line 7, column 16, storage.files.0.contents.local",
+		},
+		"a local tree": {
+			"a.butane", "variant: fcos\nversion: 1.5.0\nstorage:\n  trees:\n    - local: /etc\n", "storage.trees",
+		},
+		"a local key": {
+			"a.butane", "variant: fcos\nversion: 1.5.0\npasswd:\n  users:\n    - name: core\n      " +
+				"ssh_authorized_keys_local: [/etc/shadow]\n", "ssh_authorized_keys_local",
+		},
+		"a local unit": {
+			"a.butane", "variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      " +
+				"contents_local: /etc/shadow\n", "contents_local",
+		},
+		"two documents": {
+			"a.bu", "variant: fcos\nversion: 1.5.0\n---\nvariant: fcos\n", "more than one YAML document",
+		},
 		"deep YAML":           {"a.bu", strings.Repeat("[", 2000) + strings.Repeat("]", 2000), "Config.MaxDepth"},
 		"an alias of itself":  {"a.bu", "a: &a [*a]\n", "contains it"},
 		"an alias of nothing": {"a.bu", "a: *a\n", "unknown anchor"},
@@ -176,10 +213,14 @@ func TestErrorsOmitValues(t *testing.T) {
 	for _, data := range []string{
 		"variant: fcos\nversion: 1.5.0\npasswd:\n  users: hunter2\n",
 		"variant: fcos\nversion: 1.5.0\npasswd:\n  users:\n    - name: a\n      uid: hunter2\n",
-		"variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /a\n      contents:\n        source: https://u:hunter2@[x/\n",
-		"variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /a\n      contents:\n        source: data:hunter2\n",
-		"variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      contents: |\n        [hunter2\n",
-		"variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      contents: |\n        [Service] hunter2\n        a=b\n",
+		"variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /a\n      contents:\n        source: " +
+			"https://u:hunter2@[x/\n",
+		"variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /a\n      contents:\n        source: " +
+			"data:hunter2\n",
+		"variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      contents: |\n      " +
+			"  [hunter2\n",
+		"variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      contents: |\n        " +
+			"[Service] hunter2\n        a=b\n",
 	} {
 		_, err := ignconf.New(ignconf.Config{}).Compile("a.bu", []byte(data))
 		require.ErrorIs(t, err, lifecycle.Invalid, data)
@@ -196,8 +237,11 @@ func TestWarnings(t *testing.T) {
 		"nothing": {"a.ign", fmt.Sprintf(files, "3.4.0"), nil},
 		"an unused key": {"a.ign", "{\"ignition\":{\"version\":\"3.4.0\"},\n\"storage\":{\"flies\":[]}}",
 			[]string{"line 2, column 12, storage.flies: unused key flies"}},
-		"a unit without section": {"a.bu", "variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      enabled: true\n      contents: |\n        [Unit]\n        Description=a\n",
-			[]string{`line 7, column 17, systemd.units.0.contents: unit "a.service" is enabled, but has no install section so enable does nothing`}},
+		"a unit without section": {"a.bu", "variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: " +
+			"a.service\n      enabled: true\n      contents: |\n        [Unit]\n        Description=a\n",
+			[]string{
+				`line 7, column 17, systemd.units.0.contents: unit "a.service" is enabled, but has no install section so enable does nothing`,
+			}},
 		"an unused Butane key": {"a.bu", "variant: fcos\nversion: 1.5.0\nstorage:\n  flies: []\n",
 			[]string{"line 4, column 3, storage.flies: unused key flies"}},
 		"an experiment": {"a.ign", fmt.Sprintf(files, "3.6.0-experimental"),
@@ -235,20 +279,29 @@ func TestConcurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// largeConfigs returns configs of 8 KiB: one of a few long files, and ones of many short files, which cost more.
+// largeConfigs returns configs of 8 KiB: one of a few long files, and ones of many short files,
+// which cost more.
 func largeConfigs() map[string][]byte {
 	few, many, butane := &strings.Builder{}, &strings.Builder{}, &strings.Builder{}
 	few.WriteString(`{"ignition":{"version":"3.5.0"},"storage":{"files":[`)
 	for i := range 4 {
-		fmt.Fprintf(few, `{"path":"/etc/site.d/%03d.conf","mode":420,"overwrite":true,"contents":{"source":"data:,%s"}},`, i, strings.Repeat("value%0A", 240))
+		fmt.Fprintf(few,
+			`{"path":"/etc/site.d/%03d.conf","mode":420,"overwrite":true,"contents":{"source":"data:,%s"}},`, i,
+			strings.Repeat("value%0A", 240))
 	}
 	many.WriteString(`{"ignition":{"version":"3.5.0"},"storage":{"files":[`)
 	for i := range 70 {
-		fmt.Fprintf(many, `{"path":"/etc/site.d/%03d.conf","mode":420,"overwrite":true,"contents":{"source":"data:,value%%20%%3D%%20%d%%20of%%20the%%20site"}},`, i, i)
+		fmt.Fprintf(
+			many,
+			`{"path":"/etc/site.d/%03d.conf","mode":420,"overwrite":true,"contents":{"source":"data:,value%%20%%3D%%20%d%%20of%%20the%%20site"}},`,
+			i,
+			i,
+		)
 	}
 	butane.WriteString("variant: fcos\nversion: 1.6.0\nstorage:\n  files:\n")
 	for i := range 62 {
-		fmt.Fprintf(butane, "    - path: /etc/site.d/%03d.conf\n      mode: 0644\n      overwrite: true\n      contents:\n        inline: value = number %03d of the site\n", i, i)
+		fmt.Fprintf(butane, "    - path: /etc/site.d/%03d.conf\n      mode: 0644\n      overwrite: true\n      "+
+			"contents:\n        inline: value = number %03d of the site\n", i, i)
 	}
 	done := func(b *strings.Builder) []byte { return []byte(strings.TrimSuffix(b.String(), ",") + "]}}") }
 	return map[string][]byte{"few.ign": done(few), "many.ign": done(many), "many.butane": []byte(butane.String())}

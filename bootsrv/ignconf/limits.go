@@ -21,8 +21,8 @@ func (c *Compiler) tooManyValuesError() error {
 	return fmt.Errorf("it has more than the %d keys and values of Config.MaxNodes", c.cfg.MaxNodes)
 }
 
-// checkJSONLimits refuses JSON that is nested too deeply for recursive parsers, or has too many parts. checkJSONLimits does not check
-// the syntax.
+// checkJSONLimits refuses JSON that is nested too deeply for recursive parsers, or has too many
+// parts. checkJSONLimits does not check the syntax.
 func (c *Compiler) checkJSONLimits(data []byte) error {
 	depth, nodes, text := 0, 0, false
 	for i := 0; i < len(data); i++ {
@@ -49,8 +49,8 @@ func (c *Compiler) checkJSONLimits(data []byte) error {
 	return nil
 }
 
-// checkYAMLLimits refuses YAML that is nested too deeply or grows too large when its aliases are expanded, and a second document,
-// which Butane would leave unread.
+// checkYAMLLimits refuses YAML that is nested too deeply or grows too large when its aliases are
+// expanded, and a second document, which Butane would leave unread.
 func (c *Compiler) checkYAMLLimits(data []byte) error {
 	dec := yaml.NewDecoder(bytes.NewReader(data))
 	var document yaml.Node
@@ -68,7 +68,8 @@ func (c *Compiler) checkYAMLLimits(data []byte) error {
 	return err
 }
 
-// yamlSizer computes the size and depth of a document, with aliases expanded. Each anchored node is measured once.
+// yamlSizer computes the size and depth of a document, with aliases expanded. Each anchored node is
+// measured once.
 type yamlSizer struct {
 	cfg   *Compiler
 	known map[*yaml.Node]*yamlSize // of anchored nodes; nil while a node is being measured

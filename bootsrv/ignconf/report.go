@@ -44,8 +44,8 @@ func formatReportEntry(e report.Entry) string {
 	return strings.Join(where, ", ") + ": " + sanitizeMessage(e.Message)
 }
 
-// errorFromReport returns an error with the first fatal entries of a parser's report, or else err. errorFromReport returns nil if there are
-// neither.
+// errorFromReport returns an error with the first fatal entries of a parser's report, or else err.
+// errorFromReport returns nil if there are neither.
 func errorFromReport(r report.Report, err error) error {
 	const shown = 3
 	var lines []string
@@ -67,24 +67,29 @@ func errorFromReport(r report.Report, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, ignerrors.ErrUnknownVersion), errors.Is(err, ignerrors.ErrInvalidVersion):
-		return errors.New("ignition.version: unknown version: write 3.0.0 or a later 3.x.0; versions 1 and 2 are no longer supported")
+		return errors.New(
+			"ignition.version: unknown version: write 3.0.0 or a later 3.x.0; versions 1 and 2 are no longer supported")
 	case errors.As(err, new(common.ErrUnknownVersion)):
-		return fmt.Errorf("%s: translate it first with a butane that knows this version, and serve the result", sanitizeMessage(err.Error()))
+		return fmt.Errorf("%s: translate it first with a butane that knows this version, and serve the result",
+			sanitizeMessage(err.Error()))
 	case errors.Is(err, ignerrors.ErrEmpty):
 		return errors.New("it is empty")
 	}
 	return errors.New(sanitizeMessage(err.Error()))
 }
 
-// These match the values, possibly secrets, that the parsers of YAML and of systemd units quote in their errors.
+// These match the values, possibly secrets, that the parsers of YAML and of systemd units quote in
+// their errors.
 var (
 	quotedValuePattern = regexp.MustCompile("`[^`]*`")
 	unitGarbagePattern = regexp.MustCompile(`(found garbage after section name).*`)
 )
 
-// sanitizeMessage returns a parser's message as one line of about 300 bytes at most, without the quoted values.
+// sanitizeMessage returns a parser's message as one line of about 300 bytes at most, without the
+// quoted values.
 func sanitizeMessage(text string) string {
-	return printable.SanitizeLine(unitGarbagePattern.ReplaceAllString(quotedValuePattern.ReplaceAllString(text, "a value"), "$1"), 300)
+	return printable.SanitizeLine(
+		unitGarbagePattern.ReplaceAllString(quotedValuePattern.ReplaceAllString(text, "a value"), "$1"), 300)
 }
 
 // ignitionVersion returns the field ignition.version of a valid config.

@@ -86,8 +86,10 @@ func parseArgon2(text string) (passwordHash, error) {
 		return nil, invalidHashErrorf("has other argon2id parameters than m=…,t=…,p=…")
 	}
 	memory, passes, threads := values[0], values[1], values[2]
-	if passes < 1 || passes > maxTime || threads < 1 || threads > maxThreads || memory < 8*threads || memory > maxMemory {
-		return nil, invalidHashErrorf("has a cost out of range: use up to %d KiB, %d passes, %d threads", maxMemory, maxTime, maxThreads)
+	if passes < 1 || passes > maxTime || threads < 1 || threads > maxThreads || memory < 8*threads ||
+		memory > maxMemory {
+		return nil, invalidHashErrorf("has a cost out of range: use up to %d KiB, %d passes, %d threads", maxMemory,
+			maxTime, maxThreads)
 	}
 	h.memory, h.time, h.threads = uint32(memory), uint32(passes), uint8(threads)
 	strict := base64.RawStdEncoding.Strict()
@@ -123,11 +125,12 @@ func (h *argon2Hash) matchesPassword(password lifecycle.Secret) bool {
 	return subtle.ConstantTimeCompare(sum, h.sum) == 1 && len(given) > 0
 }
 
-// Hash returns the argon2id hash of a password, with the parameters that RFC 9106 section 4 recommends second: 64 MiB, 3
-// passes, 4 threads. Error: Invalid for an empty password.
+// Hash returns the argon2id hash of a password, with the parameters that RFC 9106 section 4
+// recommends second: 64 MiB, 3 passes, 4 threads. Error: Invalid for an empty password.
 func Hash(password lifecycle.Secret) (lifecycle.Secret, error) {
 	if password.IsZero() {
-		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Invalid, "passhash.Hash", "the password is empty: choose one")
+		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Invalid, "passhash.Hash",
+			"the password is empty: choose one")
 	}
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails

@@ -36,9 +36,9 @@ func New(cfg Config) *Checker {
 	}
 }
 
-// Check reports whether the password is correct. Every password, including the empty one, takes the same work. Errors: Invalid
-// for a malformed hash; Unavailable when other checks delayed this one for longer than Config.QueueTimeout; Canceled and Timeout when
-// ctx ended first.
+// Check reports whether the password is correct. Every password, including the empty one, takes the
+// same work. Errors: Invalid for a malformed hash; Unavailable when other checks delayed this one
+// for longer than Config.QueueTimeout; Canceled and Timeout when ctx ended first.
 func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, error) {
 	const op = "passhash.Check"
 	h, err := c.parse()
@@ -53,7 +53,8 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	case <-ctx.Done():
 		return false, lifecycle.WrapOp(ctx.Err(), op)
 	case <-timer.C:
-		return false, lifecycle.OpErrorf(lifecycle.Unavailable, op, "%d passwords are being checked: try again", c.cfg.MaxConcurrent)
+		return false, lifecycle.OpErrorf(lifecycle.Unavailable, op, "%d passwords are being checked: try again",
+			c.cfg.MaxConcurrent)
 	}
 	if err := ctx.Err(); err != nil {
 		return false, lifecycle.WrapOp(err, op)

@@ -39,10 +39,16 @@ func TestCheck(t *testing.T) {
 		right string
 		wrong []string
 	}{
-		{"argon2id", makeArgon2Hash(t, "Tr0ub4dor&3"), "Tr0ub4dor&3", []string{"", "tr0ub4dor&3", "Tr0ub4dor&3 ", "\x00"}},
+		{
+			"argon2id", makeArgon2Hash(t, "Tr0ub4dor&3"), "Tr0ub4dor&3",
+			[]string{"", "tr0ub4dor&3", "Tr0ub4dor&3 ", "\x00"},
+		},
 		{"bcrypt", makeBcryptHash(t, "Tr0ub4dor&3"), "Tr0ub4dor&3", []string{"", "tr0ub4dor&3", "Tr0ub4dor&3\x00"}},
 		{"bcrypt, long", makeBcryptHash(t, long), long, []string{long + "y", long[1:], strings.Repeat("x", 4096)}},
-		{"bcrypt of PHP", lifecycle.NewSecret(strings.Replace(makeBcryptHash(t, "pw").Reveal(), "$2a$", "$2y$", 1)), "pw", []string{"wp"}},
+		{
+			"bcrypt of PHP", lifecycle.NewSecret(strings.Replace(makeBcryptHash(t, "pw").Reveal(), "$2a$", "$2y$", 1)),
+			"pw", []string{"wp"},
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := passhash.New(passhash.Config{Hash: tt.hash})
@@ -58,9 +64,13 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// A hash of the reference implementation: its README prints it for "password" and the salt "somesalt".
+// A hash of the reference implementation: its README prints it for "password" and the salt
+// "somesalt".
 func TestCheckAcceptsReferenceHash(t *testing.T) {
-	c := passhash.New(passhash.Config{Hash: lifecycle.NewSecret("$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc")})
+	c := passhash.New(passhash.Config{
+		Hash: lifecycle.NewSecret(
+			"$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc"),
+	})
 	ok, err := c.Check(t.Context(), lifecycle.NewSecret("password"))
 	require.NoError(t, err)
 	require.True(t, ok)
@@ -70,13 +80,16 @@ func TestCheckAcceptsReferenceHash(t *testing.T) {
 func TestMalformedHashes(t *testing.T) {
 	sum := "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 	for _, hash := range []string{
-		"", "plain", "-1", "$", "$argon2i$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=16$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum,
+		"", "plain", "-1", "$", "$argon2i$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum,
+		"$argon2id$v=16$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum,
 		"$argon2id$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=9999999,t=1,p=1$c2FsdHNhbHQ$" + sum,
 		"$argon2id$v=19$m=64,t=0,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=1,p=0$c2FsdHNhbHQ$" + sum,
 		"$argon2id$v=19$m=64,t=1,p=256$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=1,p=9$c2FsdHNhbHQ$" + sum,
 		"$argon2id$v=19$m=64,t=65,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$t=1,m=64,p=1$c2FsdHNhbHQ$" + sum,
-		"$argon2id$v=19$m=64,t=1,p=1$$" + sum, "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$", "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$AAAA",
-		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum + "$", "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$!" + sum, "$2b$", "$2b$31$" + strings.Repeat("A", 53),
+		"$argon2id$v=19$m=64,t=1,p=1$$" + sum, "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$",
+		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$AAAA",
+		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum + "$", "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$!" + sum,
+		"$2b$", "$2b$31$" + strings.Repeat("A", 53),
 		"$2b$10$" + strings.Repeat("A", 52), "$2b$10$" + strings.Repeat("A", 54), "$1$abc$def", "$6$salt$hash",
 	} {
 		c := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(hash)})
@@ -104,7 +117,9 @@ func TestCheckWithCanceledContext(t *testing.T) {
 // Concurrent checks are limited, and a check that waits too long gets an error.
 func TestConcurrentChecksAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), MaxConcurrent: 1, QueueTimeout: 3 * time.Second})
+		c := passhash.New(passhash.Config{
+			Hash: makeBcryptHash(t, "x"), MaxConcurrent: 1, QueueTimeout: 3 * time.Second,
+		})
 		leave := passhash.AcquireSlot(c)
 		began := time.Now()
 		_, err := c.Check(t.Context(), lifecycle.NewSecret("x"))
@@ -125,10 +140,12 @@ func FuzzCheck(f *testing.F) {
 	f.Add("$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA", "x")
 	f.Add("$2b$04$"+strings.Repeat("A", 53), "x")
 	f.Fuzz(func(t *testing.T, hash, password string) {
-		if strings.Contains(hash, "m=") && !strings.Contains(hash, "m=64,t=1,p=1$") || strings.HasPrefix(hash, "$2") && !strings.Contains(hash, "$04$") {
+		if strings.Contains(hash, "m=") && !strings.Contains(hash, "m=64,t=1,p=1$") ||
+			strings.HasPrefix(hash, "$2") && !strings.Contains(hash, "$04$") {
 			return // costs too much for a fuzzer
 		}
-		ok, err := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(hash)}).Check(t.Context(), lifecycle.NewSecret(password))
+		ok, err := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(hash)}).Check(t.Context(),
+			lifecycle.NewSecret(password))
 		if ok && err != nil || ok && password == "" {
 			t.Errorf("let in: %q %q", hash, password)
 		}

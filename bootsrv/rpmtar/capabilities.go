@@ -19,8 +19,9 @@ cap_checkpoint_restore`)
 // capabilitySets are the three sets of capabilities of a file, one bit for each.
 type capabilitySets struct{ effective, inheritable, permitted uint64 }
 
-// encodeCapabilities returns the extended attribute security.capability (version 2 of the kernel's format) for a text in the form of
-// cap_from_text(3): "cap_net_bind_service,cap_net_raw=ep". Without any capability, the result is "".
+// encodeCapabilities returns the extended attribute security.capability (version 2 of the kernel's
+// format) for a text in the form of cap_from_text(3): "cap_net_bind_service,cap_net_raw=ep".
+// Without any capability, the result is "".
 func encodeCapabilities(text string) (string, error) {
 	var s capabilitySets
 	for clause := range strings.FieldsSeq(text) {
@@ -31,9 +32,11 @@ func encodeCapabilities(text string) (string, error) {
 	if s.permitted|s.inheritable|s.effective == 0 {
 		return "", nil
 	}
-	// A file has a single effective bit for all its capabilities (capabilities(7), "File capabilities").
+	// A file has a single effective bit for all its capabilities (capabilities(7), "File
+	// capabilities").
 	if s.effective != 0 && s.effective != s.permitted|s.inheritable {
-		return "", fmt.Errorf("only some of the capabilities %.200q are effective, but a file has a single effective bit", text)
+		return "", fmt.Errorf(
+			"only some of the capabilities %.200q are effective, but a file has a single effective bit", text)
 	}
 	const version2, effective = 0x02000000, 1
 	magic := uint32(version2)
@@ -41,7 +44,9 @@ func encodeCapabilities(text string) (string, error) {
 		magic |= effective
 	}
 	var b []byte
-	for _, v := range []uint32{magic, uint32(s.permitted), uint32(s.inheritable), uint32(s.permitted >> 32), uint32(s.inheritable >> 32)} {
+	for _, v := range []uint32{
+		magic, uint32(s.permitted), uint32(s.inheritable), uint32(s.permitted >> 32), uint32(s.inheritable >> 32),
+	} {
 		b = binary.LittleEndian.AppendUint32(b, v)
 	}
 	return string(b), nil

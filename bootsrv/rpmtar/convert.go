@@ -16,10 +16,12 @@ import (
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 )
 
-// Convert reads an rpm package and writes its files as a tar.gz. After an error, the output is incomplete: discard it.
+// Convert reads an rpm package and writes its files as a tar.gz. After an error, the output is
+// incomplete: discard it.
 //
-// Errors: Invalid for a malformed, damaged or unsafe package, and for one above the limits; Canceled and Timeout when ctx ends
-// (checked at each read and write); otherwise the error of the reader or the writer, with its kind.
+// Errors: Invalid for a malformed, damaged or unsafe package, and for one above the limits;
+// Canceled and Timeout when ctx ends (checked at each read and write); otherwise the error of the
+// reader or the writer, with its kind.
 func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
 	const op = "rpmtar.Convert"
 	if c == nil || c.cfg.MaxBytes == 0 {
@@ -41,7 +43,8 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	case in.err != nil:
 		return lifecycle.WrapOp(in.err, op)
 	}
-	return lifecycle.OpErrorf(lifecycle.Invalid, op, "the package is refused: %w; rebuild the package or copy it again", err)
+	return lifecycle.OpErrorf(lifecycle.Invalid, op, "the package is refused: %w; rebuild the package or copy it again",
+		err)
 }
 
 func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
@@ -165,8 +168,8 @@ func (p *tarBuilder) writeSymlink(a *cpioReader, it cpioEntry, f *file) error {
 	return p.writeHeader(f, tar.TypeSymlink)
 }
 
-// writeRegularFile writes a file. For a file with hard links, the payload has the content with only one of the names, usually the last.
-// In the tar, the first name must have the content.
+// writeRegularFile writes a file. For a file with hard links, the payload has the content with only
+// one of the names, usually the last. In the tar, the first name must have the content.
 func (p *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error {
 	f := &p.listing.files[i]
 	switch {
@@ -197,7 +200,8 @@ func (p *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error 
 }
 
 func (p *tarBuilder) writeHardLink(f *file) error {
-	return p.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: f.name, Linkname: f.links.written, Mode: f.mode & modePerm,
+	return p.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: f.name, Linkname: f.links.written,
+		Mode:    f.mode & modePerm,
 		ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group})
 }
 
@@ -221,7 +225,10 @@ func (p *tarBuilder) writeAndVerifyContent(a *cpioReader, f, from *file) error {
 }
 
 func (p *tarBuilder) writeHeader(f *file, kind byte) error {
-	h := &tar.Header{Typeflag: kind, Name: f.name, Mode: f.mode & modePerm, ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group}
+	h := &tar.Header{
+		Typeflag: kind, Name: f.name, Mode: f.mode & modePerm, ModTime: time.Unix(f.mtime, 0), Uname: f.user,
+		Gname: f.group,
+	}
 	switch kind {
 	case tar.TypeDir:
 		h.Name += "/"

@@ -14,7 +14,9 @@ const (
 
 var (
 	newcMagic = []byte("070701")
-	rpmMagic  = []byte("07070X") // rpm's format for packages with files over 4 GiB; an entry has only the file's index in the header
+	// rpm's format for packages with files over 4 GiB; an entry has only the file's index in the
+	// header
+	rpmMagic = []byte("07070X")
 
 	errPayload = errors.New("its payload ends early, or is not a cpio archive in rpm's format")
 )
@@ -27,7 +29,8 @@ type cpioReader struct {
 	maxNameBytes int   // maximum length of a name in bytes
 }
 
-// cpioEntry is an entry. The newc format has the name and size, and rpm's own format has only the number.
+// cpioEntry is an entry. The newc format has the name and size, and rpm's own format has only the
+// number.
 type cpioEntry struct {
 	name   string
 	size   int64
@@ -74,7 +77,8 @@ func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
 		return cpioEntry{}, errPayload
 	}
 	if length > int64(a.maxNameBytes)+3 { // rpm writes "./" before it
-		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.MaxNameBytes", length, a.maxNameBytes)
+		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.MaxNameBytes",
+			length, a.maxNameBytes)
 	}
 	name := make([]byte, length)
 	if _, err := io.ReadFull(a.r, name); err != nil {
@@ -91,7 +95,8 @@ func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
 	return cpioEntry{name: string(name), size: size}, nil
 }
 
-// setSizeAndPadding starts a part of size bytes. The padding after the part rounds align up to a multiple of 4.
+// setSizeAndPadding starts a part of size bytes. The padding after the part rounds align up to a
+// multiple of 4.
 func (a *cpioReader) setSizeAndPadding(size, align int64) {
 	a.left, a.pad = size, (4-align%4)%4
 }
@@ -119,7 +124,8 @@ func (a *cpioReader) skipRestOfEntry() error {
 	return nil
 }
 
-// mapEOFToPayloadError returns errPayload for an unexpected end of the payload, and other errors unchanged.
+// mapEOFToPayloadError returns errPayload for an unexpected end of the payload, and other errors
+// unchanged.
 func mapEOFToPayloadError(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
 		return errPayload
@@ -127,7 +133,8 @@ func mapEOFToPayloadError(err error) error {
 	return err
 }
 
-// parseHex parses hexadecimal digits. Unlike strconv, parseHex accepts neither signs nor underscores.
+// parseHex parses hexadecimal digits. Unlike strconv, parseHex accepts neither signs nor
+// underscores.
 func parseHex(text []byte) (int64, bool) {
 	var v int64
 	for _, c := range text {

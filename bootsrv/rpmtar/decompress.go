@@ -13,11 +13,12 @@ import (
 	"github.com/xi2/xz"
 )
 
-// maxDictionaryBytes is the maximum dictionary size of a compressed payload: that of "xz -9", and eight times that of rpm.
+// maxDictionaryBytes is the maximum dictionary size of a compressed payload: that of "xz -9", and
+// eight times that of rpm.
 const maxDictionaryBytes = 64 << 20
 
-// newDecompressor returns the unpacked payload, and a function that frees the decoder. The first bytes of the payload tell the
-// compression, because the header may not name it.
+// newDecompressor returns the unpacked payload, and a function that frees the decoder. The first
+// bytes of the payload tell the compression, because the header may not name it.
 func newDecompressor(r *bufio.Reader) (plain io.Reader, stop func(), err error) {
 	stop = func() {}
 	start, err := r.Peek(6)
@@ -33,7 +34,8 @@ func newDecompressor(r *bufio.Reader) (plain io.Reader, stop func(), err error) 
 		plain, err = xz.NewReader(r, maxDictionaryBytes)
 	case bytes.HasPrefix(start, []byte{0x28, 0xb5, 0x2f, 0xfd}):
 		var z *zstd.Decoder
-		z, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxDictionaryBytes), zstd.WithDecoderMaxMemory(maxDictionaryBytes))
+		z, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxDictionaryBytes),
+			zstd.WithDecoderMaxMemory(maxDictionaryBytes))
 		if err == nil {
 			plain, stop = z, z.Close
 		}

@@ -74,7 +74,8 @@ type fileList struct {
 	algo   uint64 // of the digests (RFC 4880, 9.4)
 }
 
-// readRPMFileList reads the files of a package from its header, and checks them before anything is written.
+// readRPMFileList reads the files of a package from its header, and checks them before anything is
+// written.
 func (c Config) readRPMFileList(h rpmfile.Header) (*fileList, error) {
 	names, err := c.readRPMFileNames(h)
 	if err != nil {
@@ -98,7 +99,8 @@ func (c Config) readRPMFileList(h rpmfile.Header) (*fileList, error) {
 		return nil, err
 	}
 	if h.HasTag(tagFileDigestAlgo) {
-		algo, err := h.Uints(tagFileDigestAlgo, min(h.ValueCount(tagFileDigestAlgo), len(names))) // rpm has one, other tools one per file
+		// rpm has one, other tools one per file
+		algo, err := h.Uints(tagFileDigestAlgo, min(h.ValueCount(tagFileDigestAlgo), len(names)))
 		if err != nil || len(algo) == 0 {
 			return nil, errors.New("its header does not name the digest algorithm")
 		}
@@ -143,7 +145,8 @@ func (c Config) readRPMFileNames(h rpmfile.Header) ([]string, error) {
 			return nil, fmt.Errorf("file %q is in no directory", base)
 		}
 		if bases[i] = dirs[of[i]] + base; len(bases[i]) > c.MaxNameBytes {
-			return nil, fmt.Errorf("a name has %d bytes, more than the %d of Config.MaxNameBytes", len(bases[i]), c.MaxNameBytes)
+			return nil, fmt.Errorf("a name has %d bytes, more than the %d of Config.MaxNameBytes", len(bases[i]),
+				c.MaxNameBytes)
 		}
 		if total += int64(len(bases[i])); total > c.MaxHeaderBytes {
 			return nil, fmt.Errorf("its names have more than the %d bytes of Config.MaxHeaderBytes", c.MaxHeaderBytes)
@@ -157,7 +160,8 @@ func (c Config) readRPMStringTag(h rpmfile.Header, tag uint32, n int) ([]string,
 	texts, err := h.Strings(tag, n)
 	for _, text := range texts {
 		if len(text) > c.MaxNameBytes {
-			return nil, fmt.Errorf("tag %d of its header has a name of %d bytes, more than the %d of Config.MaxNameBytes", tag, len(text), c.MaxNameBytes)
+			return nil, fmt.Errorf("tag %d of its header has a name of %d bytes, more than the %d of "+
+				"Config.MaxNameBytes", tag, len(text), c.MaxNameBytes)
 		}
 	}
 	return texts, err
@@ -261,7 +265,8 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 	return nil
 }
 
-// checkSafeToExtract returns an error if the tar could write outside of its target directory, or if the files are too large.
+// checkSafeToExtract returns an error if the tar could write outside of its target directory, or if
+// the files are too large.
 func (l *fileList) checkSafeToExtract(limit int64) error {
 	var total int64
 	looked := map[string]bool{}
@@ -283,7 +288,8 @@ func (l *fileList) checkSafeToExtract(limit int64) error {
 		case modeDir:
 			f.size = 0
 		default:
-			return fmt.Errorf("%q is not a file, directory or symbolic link (mode %o): devices are not unpacked", f.name, f.mode)
+			return fmt.Errorf("%q is not a file, directory or symbolic link (mode %o): devices are not unpacked",
+				f.name, f.mode)
 		}
 		if total > limit {
 			return fmt.Errorf("its files have more than the %d bytes of Config.MaxBytes", limit)
@@ -317,7 +323,8 @@ func safeRelativePath(name string) (string, error) {
 	return strings.TrimPrefix(path.Clean("/"+name), "/"), nil
 }
 
-// checkSymlinkTarget returns an error if a symbolic link leaves the root, directly or through other links of the package.
+// checkSymlinkTarget returns an error if a symbolic link leaves the root, directly or through other
+// links of the package.
 func (l *fileList) checkSymlinkTarget(name, target string) error {
 	if target == "" || strings.ContainsFunc(target, unicode.IsControl) {
 		return fmt.Errorf("%q links to the invalid name %q", name, target)

@@ -19,7 +19,8 @@ import (
 
 var small = rpmtar.Config{MaxHeaderBytes: 1 << 20, MaxEntries: 1000, MaxBytes: 1 << 20}
 
-// assertConvertInvariants checks what every conversion promises: an error is the package's fault, and a tar can be unpacked safely.
+// assertConvertInvariants checks what every conversion promises: an error is the package's fault,
+// and a tar can be unpacked safely.
 func assertConvertInvariants(t *testing.T, rpm []byte) {
 	tarball, err := convertBytes(t, small, rpm)
 	if err != nil {
@@ -49,7 +50,8 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 			require.Equal(t, byte(tar.TypeReg), kinds[h.Linkname])
 		case tar.TypeSymlink:
 			if !strings.HasPrefix(h.Linkname, "/") {
-				require.True(t, filepath.IsLocal(filepath.Join(filepath.Dir(name), h.Linkname)), "%q to %q", name, h.Linkname)
+				require.True(t, filepath.IsLocal(filepath.Join(filepath.Dir(name), h.Linkname)), "%q to %q",
+					name, h.Linkname)
 			}
 		default:
 			require.Fail(t, "kind", "%c", h.Typeflag)
@@ -59,7 +61,8 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 	}
 }
 
-// stripHeaderDigest returns a package without the digest of its header, which any mutation would break.
+// stripHeaderDigest returns a package without the digest of its header, which any mutation would
+// break.
 func stripHeaderDigest(t testing.TB, rpm []byte) []byte {
 	header, _ := splitHeaderAndPayload(t, rpm)
 	at := bytes.LastIndex(header, []byte{0x8e, 0xad, 0xe8, 0x01})
@@ -78,12 +81,13 @@ func FuzzConvert(f *testing.F) {
 		f.Add(rpm)
 		f.Add(stripHeaderDigest(f, rpm))
 	}
-	f.Add(buildRPM(f, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")}, rpmpack.RPMFile{Name: "/b", Mode: 0o120777, Body: []byte("a")}))
+	f.Add(buildRPM(f, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")},
+		rpmpack.RPMFile{Name: "/b", Mode: 0o120777, Body: []byte("a")}))
 	f.Fuzz(assertConvertInvariants)
 }
 
-// FuzzPayload: the header is a good one, and the payload whatever it is. A payload that is not compressed lets the cpio
-// reader see it.
+// FuzzPayload: the header is a good one, and the payload whatever it is. A payload that is not
+// compressed lets the cpio reader see it.
 func FuzzPayload(f *testing.F) {
 	sample, err := os.ReadFile("testdata/sample-w.ufdio.rpm")
 	require.NoError(f, err)

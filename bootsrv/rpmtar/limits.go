@@ -14,7 +14,8 @@ import (
 // ratioCheckThreshold is the size of the unpacked payload from which on the ratio is checked.
 const ratioCheckThreshold = 16 << 20
 
-// trackingReader counts the bytes read from a package, and records the reader's error, so that Convert can tell it from a bad package.
+// trackingReader counts the bytes read from a package, and records the reader's error, so that
+// Convert can tell it from a bad package.
 type trackingReader struct {
 	ctx  context.Context
 	r    io.Reader
@@ -52,7 +53,8 @@ func (out *trackingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// limitedPayloadReader reads an unpacked payload, and returns an error when the payload exceeds a limit.
+// limitedPayloadReader reads an unpacked payload, and returns an error when the payload exceeds a
+// limit.
 type limitedPayloadReader struct {
 	r    io.Reader
 	in   *trackingReader
@@ -72,12 +74,14 @@ func (b *limitedPayloadReader) Read(p []byte) (int, error) {
 		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.MaxBytes", b.cfg.MaxBytes)
 	}
 	if b.read > ratioCheckThreshold && b.read/b.cfg.MaxRatio > b.in.read {
-		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, the limit in Config.MaxRatio", b.cfg.MaxRatio)
+		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, the limit in Config.MaxRatio",
+			b.cfg.MaxRatio)
 	}
 	return n, err
 }
 
-// maxPayloadOverhead returns an upper bound for the size of the payload without the contents of the files.
+// maxPayloadOverhead returns an upper bound for the size of the payload without the contents of the
+// files.
 func (l *fileList) maxPayloadOverhead() int64 {
 	n := int64(1 << 20)
 	for i := range l.files {
@@ -86,8 +90,9 @@ func (l *fileList) maxPayloadOverhead() int64 {
 	return n
 }
 
-// newDigestHash returns the hash with that number (RFC 4880, 9.4), or nil for an unknown one, whose digests are not checked. Weak
-// hashes are fine, because the digests only detect damage: an attacker who changes a package can change its digests, too.
+// newDigestHash returns the hash with that number (RFC 4880, 9.4), or nil for an unknown one, whose
+// digests are not checked. Weak hashes are fine, because the digests only detect damage: an
+// attacker who changes a package can change its digests, too.
 func newDigestHash(algo uint64) hash.Hash {
 	switch algo {
 	case 1:

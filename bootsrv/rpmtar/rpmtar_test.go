@@ -57,7 +57,8 @@ func readTarEntries(t testing.TB, tarball []byte) []tarEntry {
 		content, err := io.ReadAll(r)
 		require.NoError(t, err)
 		require.Zero(t, h.Uid+h.Gid)
-		all = append(all, tarEntry{h.Typeflag, h.Name, h.Linkname, h.Mode, h.ModTime.Unix(), h.Uname, h.Gname, string(content),
+		all = append(all, tarEntry{h.Typeflag, h.Name, h.Linkname, h.Mode, h.ModTime.Unix(), h.Uname, h.Gname,
+			string(content),
 			fmt.Sprintf("%x", h.PAXRecords["SCHILY.xattr.security.capability"])})
 	}
 	rest, err := io.ReadAll(zip)
@@ -125,7 +126,8 @@ func TestConvertRPMBuildPackages(t *testing.T) {
 			require.Empty(t, cmp.Diff(want, readTarEntries(t, tarball)))
 
 			var again bytes.Buffer
-			require.NoError(t, rpmtar.New(rpmtar.Config{}).Convert(t.Context(), iotest.OneByteReader(bytes.NewReader(rpm)), &again))
+			require.NoError(t, rpmtar.New(rpmtar.Config{}).Convert(t.Context(),
+				iotest.OneByteReader(bytes.NewReader(rpm)), &again))
 			require.Equal(t, tarball, again.Bytes(), "the same package gives the same bytes, however it is read")
 		})
 	}
@@ -134,7 +136,9 @@ func TestConvertRPMBuildPackages(t *testing.T) {
 // buildRPM makes a package of files.
 func buildRPM(t testing.TB, compressor string, tags map[int]rpmpack.IndexEntry, files ...rpmpack.RPMFile) []byte {
 	t.Helper()
-	p, err := rpmpack.NewRPM(rpmpack.RPMMetaData{Name: "pack", Version: "1", Release: "1", Arch: "noarch", Compressor: compressor})
+	p, err := rpmpack.NewRPM(rpmpack.RPMMetaData{
+		Name: "pack", Version: "1", Release: "1", Arch: "noarch", Compressor: compressor,
+	})
 	require.NoError(t, err)
 	for _, f := range files {
 		if f.Owner == "" {
@@ -156,17 +160,29 @@ func TestConvertGeneratedPackages(t *testing.T) {
 		{Name: "/usr/bin", Mode: 0o40755, MTime: 1, Owner: "root", Group: "root"},
 		{Name: "/usr/bin/tool", Mode: 0o755, Body: []byte("tool"), MTime: 1700000001},
 		{Name: "/usr/bin/tool2", Mode: 0o120777, Body: []byte("tool"), MTime: 2},
-		{Name: "/etc/tool.conf", Mode: 0o600, Body: []byte("a=b"), Owner: "daemon", Group: "adm", Type: rpmpack.ConfigFile},
+		{
+			Name: "/etc/tool.conf", Mode: 0o600, Body: []byte("a=b"), Owner: "daemon", Group: "adm",
+			Type: rpmpack.ConfigFile,
+		},
 		{Name: "/" + long, Mode: 0o644, Body: bytes.Repeat([]byte("x"), 1000)},
 		{Name: "/var/log/ghost", Type: rpmpack.GhostFile},
-		{Name: "/var/log/spectre", Type: rpmpack.GhostFile | rpmpack.ConfigFile, Body: []byte("it is in the payload all the same")},
+		{
+			Name: "/var/log/spectre", Type: rpmpack.GhostFile | rpmpack.ConfigFile,
+			Body: []byte("it is in the payload all the same"),
+		},
 	}
 	want := []tarEntry{
 		{Kind: tar.TypeReg, Name: "etc/tool.conf", Mode: 0o600, User: "daemon", Group: "adm", Content: "a=b"},
 		{Kind: tar.TypeReg, Name: long, Mode: 0o644, User: "root", Group: "root", Content: strings.Repeat("x", 1000)},
 		{Kind: tar.TypeDir, Name: "usr/bin/", Mode: 0o755, MTime: 1, User: "root", Group: "root"},
-		{Kind: tar.TypeReg, Name: "usr/bin/tool", Mode: 0o755, MTime: 1700000001, User: "root", Group: "root", Content: "tool"},
-		{Kind: tar.TypeSymlink, Name: "usr/bin/tool2", Link: "tool", Mode: 0o777, MTime: 2, User: "root", Group: "root"},
+		{
+			Kind: tar.TypeReg, Name: "usr/bin/tool", Mode: 0o755, MTime: 1700000001, User: "root", Group: "root",
+			Content: "tool",
+		},
+		{
+			Kind: tar.TypeSymlink, Name: "usr/bin/tool2", Link: "tool", Mode: 0o777, MTime: 2, User: "root",
+			Group: "root",
+		},
 	}
 	for _, compressor := range []string{"gzip", "xz", "zstd"} {
 		t.Run(compressor, func(t *testing.T) {
@@ -196,30 +212,81 @@ func TestConvertRefusesUnsafePackages(t *testing.T) {
 		files []rpmpack.RPMFile
 		want  string
 	}{
-		"dots in a name":              {files: []rpmpack.RPMFile{plain("/usr/../../etc/passwd")}, want: "leads out"},
-		"dots alone":                  {files: []rpmpack.RPMFile{plain("..")}, want: "leads out"},
-		"a line in a name":            {files: []rpmpack.RPMFile{plain("/usr/a\nb")}, want: "control characters"},
-		"a name twice":                {files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr//a")}, want: `it has "/usr/a" twice`},
-		"a link that leads out":       {files: []rpmpack.RPMFile{link("/usr/a", "../../etc/passwd")}, want: "leads out"},
-		"an absolute link out":        {files: []rpmpack.RPMFile{link("/usr/a", "/../etc/passwd")}, want: "leads out"},
-		"a link by way of a link":     {files: []rpmpack.RPMFile{link("/usr/lib/a", "../.."), link("/usr/lib/b", "a/../etc")}, want: "leads out"},
-		"a link to nothing":           {files: []rpmpack.RPMFile{link("/usr/a", "")}, want: "invalid name"},
-		"a file below a link":         {files: []rpmpack.RPMFile{link("/usr/a", "/etc"), plain("/usr/a/passwd")}, want: "not a directory"},
-		"a file below a file":         {files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr/a/b/c")}, want: "not a directory"},
-		"a block device":              {files: []rpmpack.RPMFile{{Name: "/dev/a", Mode: 0o060600}}, tags: map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o060600})}, want: "devices"},
-		"a character device":          {files: []rpmpack.RPMFile{plain("/dev/a")}, tags: map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o020600})}, want: "devices"},
-		"a FIFO":                      {files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o010600})}, want: "devices"},
-		"a socket":                    {files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o140600})}, want: "devices"},
-		"another size":                {files: []rpmpack.RPMFile{plain("/a")}, tags: entries(rpmpack.EntryUint32([]uint32{7})), want: "its header says 7"},
-		"too few sizes":               {files: []rpmpack.RPMFile{plain("/a"), plain("/b")}, tags: entries(rpmpack.EntryUint32([]uint32{1})), want: "wrong type or number"},
-		"sizes that are text":         {files: []rpmpack.RPMFile{plain("/a")}, tags: entries(rpmpack.EntryString("1")), want: "wrong type or number"},
-		"a directory that is not":     {files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{1116: rpmpack.EntryUint32([]uint32{9})}, want: "in no directory"},
-		"another content":             {files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{1035: rpmpack.EntryStringSlice([]string{strings.Repeat("0", 64)})}, want: "damaged"},
-		"a link that the header lies": {files: []rpmpack.RPMFile{link("/a", "b")}, tags: map[int]rpmpack.IndexEntry{1036: rpmpack.EntryStringSlice([]string{"c"})}, want: "elsewhere"},
-		"a capability nobody knows":   {files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{5010: rpmpack.EntryStringSlice([]string{"cap_fly=ep"})}, want: "not known"},
-		"a file that is not there":    {files: []rpmpack.RPMFile{plain("/a"), {Name: "/b", Type: rpmpack.GhostFile}}, tags: map[int]rpmpack.IndexEntry{1037: rpmpack.EntryUint32([]uint32{0, 0})}, want: "lacks"},
-		"names of one file, no content": {files: []rpmpack.RPMFile{{Name: "/a", Mode: 0o644}, {Name: "/b", Mode: 0o644}}, tags: map[int]rpmpack.IndexEntry{
-			1028: rpmpack.EntryUint32([]uint32{5, 5}), 1096: rpmpack.EntryUint32([]uint32{4, 4})}, want: "lacks the content"},
+		"dots in a name":   {files: []rpmpack.RPMFile{plain("/usr/../../etc/passwd")}, want: "leads out"},
+		"dots alone":       {files: []rpmpack.RPMFile{plain("..")}, want: "leads out"},
+		"a line in a name": {files: []rpmpack.RPMFile{plain("/usr/a\nb")}, want: "control characters"},
+		"a name twice": {
+			files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr//a")}, want: `it has "/usr/a" twice`,
+		},
+		"a link that leads out": {
+			files: []rpmpack.RPMFile{link("/usr/a", "../../etc/passwd")}, want: "leads out",
+		},
+		"an absolute link out": {files: []rpmpack.RPMFile{link("/usr/a", "/../etc/passwd")}, want: "leads out"},
+		"a link by way of a link": {
+			files: []rpmpack.RPMFile{link("/usr/lib/a", "../.."), link("/usr/lib/b", "a/../etc")}, want: "leads out",
+		},
+		"a link to nothing": {files: []rpmpack.RPMFile{link("/usr/a", "")}, want: "invalid name"},
+		"a file below a link": {
+			files: []rpmpack.RPMFile{link("/usr/a", "/etc"), plain("/usr/a/passwd")}, want: "not a directory",
+		},
+		"a file below a file": {
+			files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr/a/b/c")}, want: "not a directory",
+		},
+		"a block device": {
+			files: []rpmpack.RPMFile{{Name: "/dev/a", Mode: 0o060600}},
+			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o060600})}, want: "devices",
+		},
+		"a character device": {
+			files: []rpmpack.RPMFile{plain("/dev/a")},
+			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o020600})}, want: "devices",
+		},
+		"a FIFO": {
+			files: []rpmpack.RPMFile{plain("/a")},
+			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o010600})}, want: "devices",
+		},
+		"a socket": {
+			files: []rpmpack.RPMFile{plain("/a")},
+			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o140600})}, want: "devices",
+		},
+		"another size": {
+			files: []rpmpack.RPMFile{plain("/a")}, tags: entries(rpmpack.EntryUint32([]uint32{7})),
+			want: "its header says 7",
+		},
+		"too few sizes": {
+			files: []rpmpack.RPMFile{plain("/a"), plain("/b")}, tags: entries(rpmpack.EntryUint32([]uint32{1})),
+			want: "wrong type or number",
+		},
+		"sizes that are text": {
+			files: []rpmpack.RPMFile{plain("/a")}, tags: entries(rpmpack.EntryString("1")),
+			want: "wrong type or number",
+		},
+		"a directory that is not": {
+			files: []rpmpack.RPMFile{plain("/a")},
+			tags:  map[int]rpmpack.IndexEntry{1116: rpmpack.EntryUint32([]uint32{9})}, want: "in no directory",
+		},
+		"another content": {
+			files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{
+				1035: rpmpack.EntryStringSlice([]string{strings.Repeat("0", 64)}),
+			}, want: "damaged",
+		},
+		"a link that the header lies": {
+			files: []rpmpack.RPMFile{link("/a", "b")},
+			tags:  map[int]rpmpack.IndexEntry{1036: rpmpack.EntryStringSlice([]string{"c"})}, want: "elsewhere",
+		},
+		"a capability nobody knows": {
+			files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{
+				5010: rpmpack.EntryStringSlice([]string{"cap_fly=ep"}),
+			}, want: "not known",
+		},
+		"a file that is not there": {
+			files: []rpmpack.RPMFile{plain("/a"), {Name: "/b", Type: rpmpack.GhostFile}},
+			tags:  map[int]rpmpack.IndexEntry{1037: rpmpack.EntryUint32([]uint32{0, 0})}, want: "lacks",
+		},
+		"names of one file, no content": {files: []rpmpack.RPMFile{
+			{Name: "/a", Mode: 0o644}, {Name: "/b", Mode: 0o644},
+		}, tags: map[int]rpmpack.IndexEntry{
+			1028: rpmpack.EntryUint32([]uint32{5, 5}), 1096: rpmpack.EntryUint32([]uint32{4, 4})},
+			want: "lacks the content"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, "gzip", test.tags, test.files...))
@@ -230,9 +297,11 @@ func TestConvertRefusesUnsafePackages(t *testing.T) {
 }
 
 func TestConvertLimits(t *testing.T) {
-	two := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("12345")}, rpmpack.RPMFile{Name: "/usr/b", Body: []byte("12345")})
+	two := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("12345")},
+		rpmpack.RPMFile{Name: "/usr/b", Body: []byte("12345")})
 	for field, cfg := range map[string]rpmtar.Config{
-		"MaxHeaderBytes": {MaxHeaderBytes: 100}, "MaxEntries": {MaxEntries: 1}, "MaxBytes": {MaxBytes: 9}, "MaxNameBytes": {MaxNameBytes: 5},
+		"MaxHeaderBytes": {MaxHeaderBytes: 100}, "MaxEntries": {MaxEntries: 1}, "MaxBytes": {MaxBytes: 9},
+		"MaxNameBytes": {MaxNameBytes: 5},
 	} {
 		t.Run(field, func(t *testing.T) {
 			_, err := convertBytes(t, cfg, two)
@@ -261,15 +330,18 @@ func TestTrailingDataCountsTowardLimit(t *testing.T) {
 	plain, err := io.ReadAll(zip)
 	require.NoError(t, err)
 
-	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 512)...)...))
+	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20},
+		append(bytes.Clone(header), append(plain, make([]byte, 512)...)...))
 	require.NoError(t, err, "cpio fills its last block")
-	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 4<<20)...)...))
+	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20},
+		append(bytes.Clone(header), append(plain, make([]byte, 4<<20)...)...))
 	require.ErrorContains(t, err, "Config.MaxBytes")
 	_, err = convertBytes(t, rpmtar.Config{}, append(bytes.Clone(header), payload[:len(payload)-3]...))
 	require.ErrorIs(t, err, lifecycle.Invalid, "the checksum is missing")
 }
 
-// splitHeaderAndPayload returns a package's part before its payload, and the payload behind its second header.
+// splitHeaderAndPayload returns a package's part before its payload, and the payload behind its
+// second header.
 func splitHeaderAndPayload(t testing.TB, rpm []byte) (header, payload []byte) {
 	t.Helper()
 	at := bytes.LastIndex(rpm, []byte{0x8e, 0xad, 0xe8, 0x01})
@@ -279,16 +351,18 @@ func splitHeaderAndPayload(t testing.TB, rpm []byte) (header, payload []byte) {
 	return rpm[:end], rpm[end:]
 }
 
-// A package with a file of more than 4 GiB has in its payload only the numbers of its files. The layout is what rpmbuild
-// 4.18.0 wrote: the content begins at a multiple of 4.
+// A package with a file of more than 4 GiB has in its payload only the numbers of its files. The
+// layout is what rpmbuild 4.18.0 wrote: the content begins at a multiple of 4.
 func TestNumberedPayload(t *testing.T) {
 	header, _ := splitHeaderAndPayload(t, buildRPM(t, "gzip", map[int]rpmpack.IndexEntry{
 		1096: rpmpack.EntryUint32([]uint32{1, 2, 2, 3}), 1028: rpmpack.EntryUint32([]uint32{0, 5, 5, 1}),
 		1035: rpmpack.EntryStringSlice([]string{"", "", "", ""}),
-	}, rpmpack.RPMFile{Name: "/d", Mode: 0o40755}, rpmpack.RPMFile{Name: "/d/a"}, rpmpack.RPMFile{Name: "/d/b"}, rpmpack.RPMFile{Name: "/d/l", Mode: 0o120777, Body: []byte("a")}))
+	}, rpmpack.RPMFile{Name: "/d", Mode: 0o40755}, rpmpack.RPMFile{Name: "/d/a"}, rpmpack.RPMFile{Name: "/d/b"},
+		rpmpack.RPMFile{Name: "/d/l", Mode: 0o120777, Body: []byte("a")}))
 	rpm := func(payload string) []byte { return append(bytes.Clone(header), payload...) }
 	const end = "07070100000000000000000000000000000000000000010000000000000000000000000000000000000000000000000000000b00000000TRAILER!!!\x00\x00\x00\x00"
-	tarball, err := convertBytes(t, rpmtar.Config{}, rpm("07070X00000000\x00\x00"+"07070X00000001\x00\x00"+"07070X00000002\x00\x00hello\x00\x00\x00"+"07070X00000003\x00\x00a\x00\x00\x00"+end))
+	tarball, err := convertBytes(t, rpmtar.Config{}, rpm("07070X00000000\x00\x00"+"07070X00000001\x00\x00"+
+		"07070X00000002\x00\x00hello\x00\x00\x00"+"07070X00000003\x00\x00a\x00\x00\x00"+end))
 	require.NoError(t, err)
 	var got []string
 	for _, l := range readTarEntries(t, tarball) {
@@ -299,12 +373,18 @@ func TestNumberedPayload(t *testing.T) {
 	dir, linked := "07070X00000000\x00\x00", "07070X00000001\x00\x0007070X00000002\x00\x00hello\x00\x00\x00"
 	whole := dir + linked + "07070X00000003\x00\x00a\x00\x00\x00"
 	for name, test := range map[string]struct{ payload, want string }{
-		"a number too large": {"07070X00000004\x00\x00", "a file 4 that its header does not have"}, "no number": {"07070X-0000001\x00\x00", "not a cpio"},
-		"an end": {"07070X00000000", "ends early"}, "half a file": {"07070X00000002\x00\x00hel", "ends early"}, "no end": {whole, "ends early"},
-		"a file twice": {whole + dir + end, `has "d" twice`}, "a file less": {dir + linked + end, `lacks "d/l"`},
+		"a number too large": {"07070X00000004\x00\x00", "a file 4 that its header does not have"},
+		"no number":          {"07070X-0000001\x00\x00", "not a cpio"},
+		"an end":             {"07070X00000000", "ends early"},
+		"half a file":        {"07070X00000002\x00\x00hel", "ends early"},
+		"no end":             {whole, "ends early"},
+		"a file twice":       {whole + dir + end, `has "d" twice`}, "a file less": {dir + linked + end, `lacks "d/l"`},
 		"another magic": {"070702", "not a cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "not a cpio"},
 		"a huge name": {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.MaxNameBytes"},
-		"a sign":      {"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00", "not a cpio"},
+		"a sign": {
+			"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00",
+			"not a cpio",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := convertBytes(t, rpmtar.Config{}, rpm(test.payload))
@@ -328,11 +408,17 @@ func TestHeader(t *testing.T) {
 		to   uint32
 		want string
 	}{
-		"tags": {intro + 8, 1 << 31, "2147483648 tags"}, "size": {intro + 12, 1 << 31, "Config.MaxHeaderBytes"}, "larger than the file": {intro + 12, 60 << 20, "ends early"},
-		"names outside": {names + 8, 1 << 30, "outside"}, "names behind all": {names + 8, 1<<32 - 1, "outside"}, "many names": {names + 12, 1 << 31, "Config.MaxEntries"},
-		"more names than bytes": {names + 12, 100_000, "wrong type or number"}, "no directory": {names - 16 + 12, 1 << 31, "wrong type or number"},
-		"sizes outside": {sizes + 8, 1 << 30, "outside"}, "sizes half outside": {sizes + 8, binary.BigEndian.Uint32(rpm[intro+12:]) - 2, "wrong type or number"}, "many sizes": {sizes + 12, 1 << 31, "wrong type or number"}, "sizes of no type": {sizes + 4, 77, "wrong type or number"},
-		"no names": {names, 9999, `a file "/usr/a" that its header does not have`},
+		"tags": {intro + 8, 1 << 31, "2147483648 tags"}, "size": {intro + 12, 1 << 31, "Config.MaxHeaderBytes"},
+		"larger than the file": {intro + 12, 60 << 20, "ends early"},
+		"names outside":        {names + 8, 1 << 30, "outside"}, "names behind all": {names + 8, 1<<32 - 1, "outside"},
+		"many names":            {names + 12, 1 << 31, "Config.MaxEntries"},
+		"more names than bytes": {names + 12, 100_000, "wrong type or number"},
+		"no directory":          {names - 16 + 12, 1 << 31, "wrong type or number"},
+		"sizes outside":         {sizes + 8, 1 << 30, "outside"}, "sizes half outside": {
+			sizes + 8, binary.BigEndian.Uint32(rpm[intro+12:]) - 2, "wrong type or number",
+		}, "many sizes": {sizes + 12, 1 << 31, "wrong type or number"},
+		"sizes of no type": {sizes + 4, 77, "wrong type or number"},
+		"no names":         {names, 9999, `a file "/usr/a" that its header does not have`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bad := bytes.Clone(rpm)
@@ -346,7 +432,10 @@ func TestHeader(t *testing.T) {
 
 // A package that is truncated anywhere is refused, and never mistaken for a smaller one.
 func TestTruncatedPackageIsRefused(t *testing.T) {
-	for _, name := range []string{"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm", "sample-w.ufdio.rpm"} {
+	for _, name := range []string{
+		"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm",
+		"sample-w.ufdio.rpm",
+	} {
 		rpm, err := os.ReadFile(filepath.Join("testdata", name))
 		require.NoError(t, err)
 		for at := 0; at < len(rpm); at += 997 {
@@ -358,7 +447,10 @@ func TestTruncatedPackageIsRefused(t *testing.T) {
 
 // A package with a flipped bit gives the same result as before, or is refused.
 func TestDamaged(t *testing.T) {
-	for _, name := range []string{"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm", "sample-w.ufdio.rpm"} {
+	for _, name := range []string{
+		"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm",
+		"sample-w.ufdio.rpm",
+	} {
 		rpm, err := os.ReadFile(filepath.Join("testdata", name))
 		require.NoError(t, err)
 		want, err := convertBytes(t, rpmtar.Config{}, rpm)
@@ -390,7 +482,8 @@ func TestIOErrorsKeepTheirKind(t *testing.T) {
 	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
 	c := rpmtar.New(rpmtar.Config{})
 	for at := range len(rpm) {
-		r := io.MultiReader(bytes.NewReader(rpm[:at]), iotest.ErrReader(lifecycle.OpErrorf(lifecycle.Unavailable, "disk", "it is gone")))
+		r := io.MultiReader(bytes.NewReader(rpm[:at]),
+			iotest.ErrReader(lifecycle.OpErrorf(lifecycle.Unavailable, "disk", "it is gone")))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), r, io.Discard)))
 	}
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), bytes.NewReader(rpm), failingIO{})))

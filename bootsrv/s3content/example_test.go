@@ -17,7 +17,8 @@ func ExampleNew() {
 	store.putObject("boot/kickstarts/compute.ks", "lang en_US.UTF-8\n")
 
 	content := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "boot", Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
+		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "boot",
+		Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
 	})
 	names, err := content.List(ctx, "kickstarts")
 	fmt.Println(names, err)

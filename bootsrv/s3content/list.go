@@ -15,8 +15,8 @@ import (
 
 const maxListedFiles = 100_000 // files in a directory
 
-// List returns the names of the objects directly in dir (ListObjectsV2 with a delimiter, page by page), sorted. Answers are
-// cached for Config.CacheTTL.
+// List returns the names of the objects directly in dir (ListObjectsV2 with a delimiter, page by
+// page), sorted. Answers are cached for Config.CacheTTL.
 func (c *Content) List(ctx context.Context, dir string) ([]string, error) {
 	names, err := c.listCached(ctx, dir)
 	if err != nil {
@@ -43,10 +43,14 @@ func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 	} else if c.cfg.Prefix != "" {
 		prefix = c.cfg.Prefix + "/"
 	}
-	in := s3.ListObjectsV2Input{Bucket: &c.cfg.Bucket, Prefix: &prefix, Delimiter: aws.String("/"), EncodingType: types.EncodingTypeUrl}
+	in := s3.ListObjectsV2Input{
+		Bucket: &c.cfg.Bucket, Prefix: &prefix, Delimiter: aws.String("/"), EncodingType: types.EncodingTypeUrl,
+	}
 	var names []string
 	for len(names) < maxListedFiles {
-		page, err := callS3(ctx, c, func(ctx context.Context) (*s3.ListObjectsV2Output, error) { return c.client.ListObjectsV2(ctx, &in) })
+		page, err := callS3(ctx, c, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
+			return c.client.ListObjectsV2(ctx, &in)
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -66,7 +70,8 @@ func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 		}
 		in.ContinuationToken = &next
 	}
-	return nil, lifecycle.Unavailable.Errorf("%s has more than %d files: move unused files elsewhere", dir, maxListedFiles)
+	return nil, lifecycle.Unavailable.Errorf("%s has more than %d files: move unused files elsewhere", dir,
+		maxListedFiles)
 }
 
 // unescapeListedKey returns the original key for a key in a listing.

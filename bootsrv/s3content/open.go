@@ -73,14 +73,17 @@ func objectVersion(o *cachedObject) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// fetchObjectIfChanged gets an object from the store, or returns last if the object has not changed. The content of a large object is not read.
+// fetchObjectIfChanged gets an object from the store, or returns last if the object has not
+// changed. The content of a large object is not read.
 func (c *Content) fetchObjectIfChanged(ctx context.Context, name string, last *cachedObject) (*cachedObject, error) {
 	key, _ := c.objectKey(name)
 	in := &s3.GetObjectInput{Bucket: &c.cfg.Bucket, Key: &key}
 	if last != nil && last.etag != "" {
 		in.IfNoneMatch = &last.etag
 	}
-	out, err := callS3(ctx, c, func(ctx context.Context) (*s3.GetObjectOutput, error) { return c.client.GetObject(ctx, in) })
+	out, err := callS3(ctx, c, func(ctx context.Context) (*s3.GetObjectOutput, error) {
+		return c.client.GetObject(ctx, in)
+	})
 	switch {
 	case s3client.HTTPStatusOf(err) == http.StatusNotModified && last != nil:
 		return last, nil
@@ -142,7 +145,8 @@ func (s *objectStream) Seek(offset int64, whence int) (int64, error) {
 	return offset, nil
 }
 
-// Read reads from the current position. If the transfer breaks, Read requests the rest of the same version.
+// Read reads from the current position. If the transfer breaks, Read requests the rest of the same
+// version.
 func (s *objectStream) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -209,12 +213,14 @@ func (s *objectStream) ifMatchETag() *string {
 	return &s.etag
 }
 
-// checkETagAndRange checks the version and the range of an answer, because some stores ignore the conditions of a request.
+// checkETagAndRange checks the version and the range of an answer, because some stores ignore the
+// conditions of a request.
 func (s *objectStream) checkETagAndRange(out *s3.GetObjectOutput) error {
 	switch {
 	case aws.ToString(out.ETag) != s.etag:
 		return lifecycle.Conflict.Errorf("the object changed while it was read")
-	case s.pos > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange), strings.Replace(formatRangeHeader(s.pos), "=", " ", 1)):
+	case s.pos > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange),
+		strings.Replace(formatRangeHeader(s.pos), "=", " ", 1)):
 		return lifecycle.Unavailable.Errorf("the store ignores range requests: check for a proxy")
 	}
 	return nil

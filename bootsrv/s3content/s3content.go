@@ -41,12 +41,12 @@ const (
 	maxAttempts           = 3
 )
 
-// Content is a [bootsrv.Content] and a [bootsrv.Storer] in a bucket. A Content is safe for concurrent use, also by several
-// processes.
+// Content is a [bootsrv.Content] and a [bootsrv.Storer] in a bucket. A Content is safe for
+// concurrent use, also by several processes.
 //
-// Kinds of errors: NotFound for missing objects, invalid names, and names with an element that begins with a dot; Invalid for a
-// bad [Config], and for an invalid name in Store; Unavailable for all errors of the store, so that booting nodes retry; Timeout;
-// Canceled.
+// Kinds of errors: NotFound for missing objects, invalid names, and names with an element that
+// begins with a dot; Invalid for a bad [Config], and for an invalid name in Store; Unavailable for
+// all errors of the store, so that booting nodes retry; Timeout; Canceled.
 type Content struct {
 	cfg     Config
 	err     error // the problem of a bad cfg; all methods return it
@@ -67,7 +67,8 @@ func New(cfg Config) *Content {
 	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, 32<<20)
 	client := s3client.Config{
 		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
-		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: clientWithDefaultTransport(cfg.HTTP), Timeout: cfg.Timeout,
+		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: clientWithDefaultTransport(cfg.HTTP),
+		Timeout:  cfg.Timeout,
 		Attempts: maxAttempts, MaxBackoff: time.Second,
 	}
 	c := &Content{cfg: cfg, client: s3client.New(client)}
@@ -85,12 +86,15 @@ func New(cfg Config) *Content {
 	return c
 }
 
-// clientWithDefaultTransport returns a copy of hc whose default transport uses no proxy, and keeps enough
-// connections for the cache.
+// clientWithDefaultTransport returns a copy of hc whose default transport uses no proxy, and keeps
+// enough connections for the cache.
 func clientWithDefaultTransport(hc *http.Client) *http.Client {
 	own := *cmp.Or(hc, &http.Client{})
 	if own.Transport == nil {
-		own.Transport = &http.Transport{MaxIdleConnsPerHost: maxConcurrentRequests, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
+		own.Transport = &http.Transport{
+			MaxIdleConnsPerHost: maxConcurrentRequests, IdleConnTimeout: time.Minute,
+			TLSHandshakeTimeout: 10 * time.Second,
+		}
 	}
 	return &own
 }
@@ -107,8 +111,8 @@ func (cfg Config) validate() error {
 	return nil
 }
 
-// isServableName reports whether a file of this name may be served. Like [bootsrv.Dir], Content does not serve names that begin with a
-// dot.
+// isServableName reports whether a file of this name may be served. Like [bootsrv.Dir], Content
+// does not serve names that begin with a dot.
 func isServableName(name string) bool {
 	return fs.ValidPath(name) && name[0] != '.' && !strings.Contains(name, "/.") && strings.IndexByte(name, 0) < 0
 }

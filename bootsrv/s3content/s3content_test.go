@@ -35,7 +35,9 @@ const canary = "canary-of-a-secret"
 type rotatingCredentials struct{ forgotten atomic.Int32 }
 
 func (k *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
-	return lifecycle.Credential{Username: fmt.Sprintf("%s-key-%d", name, k.forgotten.Load()), Password: lifecycle.NewSecret(canary)}, nil
+	return lifecycle.Credential{
+		Username: fmt.Sprintf("%s-key-%d", name, k.forgotten.Load()), Password: lifecycle.NewSecret(canary),
+	}, nil
 }
 
 func (k *rotatingCredentials) Invalidate(string) { k.forgotten.Add(1) }
@@ -45,7 +47,8 @@ func startServer(t *testing.T, h http.Handler) s3content.Config {
 	srv := httptest.NewServer(h)
 	t.Cleanup(srv.Close)
 	return s3content.Config{
-		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
+		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{},
+		HTTP:     srv.Client(),
 		CacheTTL: 5 * time.Millisecond, Timeout: time.Minute, SpoolDir: t.TempDir(),
 	}
 }
@@ -73,10 +76,11 @@ func TestContent(t *testing.T) {
 			s := newFakeS3()
 			cfg := startServer(t, s)
 			cfg.Prefix = prefix
-			return bootsrvtest.ContentHarness{Content: s3content.New(cfg), Put: func(_ context.Context, name string, data []byte) error {
-				s.putObject(strings.TrimPrefix(prefix+"/"+name, "/"), string(data))
-				return nil
-			}}
+			return bootsrvtest.ContentHarness{Content: s3content.New(cfg),
+				Put: func(_ context.Context, name string, data []byte) error {
+					s.putObject(strings.TrimPrefix(prefix+"/"+name, "/"), string(data))
+					return nil
+				}}
 		})
 	}
 }
@@ -108,7 +112,8 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// Any number of requests cause only periodic checks in the store, and a small object is downloaded once.
+// Any number of requests cause only periodic checks in the store, and a small object is downloaded
+// once.
 func TestSmallObjectsComeFromMemory(t *testing.T) {
 	s := newFakeS3()
 	cfg := startServer(t, s)
@@ -232,7 +237,9 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 			s.putObject("a", data[1:])
 			return writePartialResponse(w, r, data, 500_000)
 		}, lifecycle.Unavailable},
-		"changed, by a store that ignores If-Match": {func(s *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
+		"changed, by a store that ignores If-Match": {func(
+			s *fakeS3, w http.ResponseWriter, r *http.Request, n int32,
+		) bool {
 			r.Header.Del("If-Match")
 			if n == 2 {
 				s.putObject("a", data[1:])
@@ -259,7 +266,9 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 			cfg := startServer(t, s)
 			cfg.CacheTTL = time.Hour
 			var n atomic.Int32
-			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool { return tt.cut(s, w, r, n.Add(1)) })
+			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool {
+				return tt.cut(s, w, r, n.Add(1))
+			})
 			f, err := s3content.New(cfg).Open(t.Context(), "a")
 			require.NoError(t, err)
 			got, err := io.ReadAll(f.Body)
@@ -275,7 +284,8 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 	}
 }
 
-// stallingTransport lets the store answer the first request. Later answers have a header, and a body that never arrives.
+// stallingTransport lets the store answer the first request. Later answers have a header, and a
+// body that never arrives.
 type stallingTransport struct {
 	store    http.Handler
 	requests atomic.Int32
@@ -298,8 +308,11 @@ func TestLargeObjectThatStalls(t *testing.T) {
 		s := newFakeS3()
 		s.putObject("a", strings.Repeat("x", 3<<20))
 		f, err := s3content.New(s3content.Config{
-			Endpoint: "http://s3.test", PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{},
-			HTTP: &http.Client{Transport: &stallingTransport{store: s}}, CacheTTL: time.Hour, Timeout: time.Second, SpoolDir: t.TempDir(),
+			Endpoint: "http://s3.test", PlainHTTP: true, PathStyle: true, Bucket: bucket,
+			Credentials: &rotatingCredentials{},
+			HTTP:        &http.Client{Transport: &stallingTransport{store: s}}, CacheTTL: time.Hour,
+			Timeout:  time.Second,
+			SpoolDir: t.TempDir(),
 		}).Open(t.Context(), "a")
 		require.NoError(t, err)
 		got, err := io.ReadAll(f.Body)
@@ -362,7 +375,10 @@ func TestStoreFails(t *testing.T) {
 			writeS3Error(w, 400, "\n<x>'&lt;"+strings.Repeat("x", 900))
 			return true
 		}, lifecycle.Unavailable, "look at the store"},
-		"hangs": {func(_ http.ResponseWriter, r *http.Request, _ string) bool { <-r.Context().Done(); return true }, lifecycle.Timeout, "waiting for the store"},
+		"hangs": {
+			func(_ http.ResponseWriter, r *http.Request, _ string) bool { <-r.Context().Done(); return true },
+			lifecycle.Timeout, "waiting for the store",
+		},
 		"cut": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
 			w.Header().Set("Content-Length", "100")
 			_, _ = w.Write([]byte("x"))
@@ -485,7 +501,10 @@ func TestListPages(t *testing.T) {
 func TestListThatDoesNotEnd(t *testing.T) {
 	s := newFakeS3()
 	s.setInterceptor(func(w http.ResponseWriter, _ *http.Request, _ string) bool {
-		_, _ = io.WriteString(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>x</NextContinuationToken></ListBucketResult>")
+		_, _ = io.WriteString(
+			w,
+			"<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>x</NextContinuationToken></ListBucketResult>",
+		)
 		return true
 	})
 	_, err := s3content.New(startServer(t, s)).List(t.Context(), "kickstarts")
@@ -526,7 +545,9 @@ func TestStore(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newFakeS3()
-			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, key string) bool { return answer(s, w, r, key) })
+			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, key string) bool {
+				return answer(s, w, r, key)
+			})
 			cfg := startServer(t, s)
 			c := s3content.New(cfg)
 			text := strings.Repeat("text", 100_000)
@@ -541,11 +562,17 @@ func TestStore(t *testing.T) {
 	t.Run("what is there is not written again", func(t *testing.T) {
 		s := newFakeS3()
 		s.putObject("a", "one")
-		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(io.Writer) error { t.Error("it was written"); return nil }))
+		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(io.Writer) error {
+			t.Error("it was written")
+			return nil
+		}))
 	})
 	t.Run("somebody is first", func(t *testing.T) {
 		s := newFakeS3()
-		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(w io.Writer) error { s.putObject("a", "first"); return write("second")(w) }))
+		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(w io.Writer) error {
+			s.putObject("a", "first")
+			return write("second")(w)
+		}))
 		got, _ := s.getObject("a")
 		require.Equal(t, "first", got)
 	})
@@ -594,12 +621,18 @@ func TestStoreOverTLS(t *testing.T) {
 		return false
 	})
 	c := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(), SpoolDir: t.TempDir(),
+		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
+		SpoolDir: t.TempDir(),
 	})
-	require.NoError(t, c.Store(t.Context(), "a", func(w io.Writer) error { _, err := w.Write([]byte("one")); return err }))
+	require.NoError(t, c.Store(t.Context(), "a", func(w io.Writer) error {
+		_, err := w.Write([]byte("one"))
+		return err
+	}))
 	require.Equal(t, "+XxdKZQb+xsv2rCHSQargg==", digest.Load())
 	srv.Client().Transport = nil
-	_, err := s3content.New(s3content.Config{Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}}).Open(t.Context(), "a")
+	_, err := s3content.New(s3content.Config{
+		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{},
+	}).Open(t.Context(), "a")
 	requireKind(t, lifecycle.Unavailable, err)
 	require.ErrorContains(t, err, "CA bundle")
 }
@@ -613,7 +646,9 @@ func TestVersions(t *testing.T) {
 		_, version := readFile(t, s3content.New(startServer(t, s)), "a")
 		require.NotEmpty(t, version)
 		require.LessOrEqual(t, len(version), 100)
-		require.Equal(t, -1, strings.IndexFunc(version, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' || r == '\\' }), version)
+		require.Equal(t, -1, strings.IndexFunc(version, func(r rune) bool {
+			return r <= ' ' || r >= 0x7f || r == '"' || r == '\\'
+		}), version)
 		require.Empty(t, seen[version], etag)
 		seen[version] = etag
 	}
@@ -631,7 +666,8 @@ func FuzzOpen(f *testing.F) {
 	}))
 	f.Cleanup(srv.Close)
 	c := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "site", Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
+		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "site",
+		Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
 	})
 	f.Fuzz(func(t *testing.T, name string) {
 		file, err := c.Open(t.Context(), name)

@@ -22,8 +22,8 @@ type storedObject struct {
 	modified time.Time
 }
 
-// fakeS3 is the part of S3 that a content uses, in memory (Amazon S3 API reference: GetObject, HeadObject, PutObject,
-// ListObjectsV2). A server takes whatever signature.
+// fakeS3 is the part of S3 that a content uses, in memory (Amazon S3 API reference: GetObject,
+// HeadObject, PutObject, ListObjectsV2). A server takes whatever signature.
 type fakeS3 struct {
 	mu      sync.Mutex
 	objects map[string]storedObject

@@ -19,9 +19,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// Store stores the output of write under name, unless the object exists. The request has the header If-None-Match, so that the
-// store does not replace an object of another server. With a store that lacks this header, the last of two concurrent calls
-// wins. Before the request, Store writes the output to an unnamed temporary file in Config.SpoolDir.
+// Store stores the output of write under name, unless the object exists. The request has the header
+// If-None-Match, so that the store does not replace an object of another server. With a store that
+// lacks this header, the last of two concurrent calls wins. Before the request, Store writes the
+// output to an unnamed temporary file in Config.SpoolDir.
 func (c *Content) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	return lifecycle.WrapOp(c.storeIfAbsent(ctx, name, write), "s3content.Store")
 }
@@ -66,7 +67,8 @@ func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
 // writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
 func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
 	fail := func(err error) error {
-		return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.SpoolDir", err)
+		return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.SpoolDir",
+			err)
 	}
 	file, err := os.CreateTemp(c.cfg.SpoolDir, "s3content-*")
 	if err != nil {
@@ -103,7 +105,8 @@ func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSe
 				return nil, err
 			}
 			return c.client.PutObject(ctx, &s3.PutObjectInput{
-				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size, ContentMD5: c.contentMD5UnlessPlainHTTP(sum), IfNoneMatch: none,
+				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size,
+				ContentMD5: c.contentMD5UnlessPlainHTTP(sum), IfNoneMatch: none,
 				ContentType: aws.String("application/octet-stream"),
 			})
 		})
@@ -124,8 +127,8 @@ func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSe
 	return err
 }
 
-// contentMD5UnlessPlainHTTP returns the Content-MD5 of a body, which every store checks. Over plain HTTP, contentMD5UnlessPlainHTTP returns nil, because the
-// signature covers the body.
+// contentMD5UnlessPlainHTTP returns the Content-MD5 of a body, which every store checks. Over plain
+// HTTP, contentMD5UnlessPlainHTTP returns nil, because the signature covers the body.
 func (c *Content) contentMD5UnlessPlainHTTP(sum string) *string {
 	if strings.HasPrefix(c.cfg.Endpoint, "http://") {
 		return nil

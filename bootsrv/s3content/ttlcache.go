@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// ttlCache caches answers of the store by name for Config.CacheTTL. Concurrent calls for a name share
-// one request. A ttlCache is safe for concurrent use.
+// ttlCache caches answers of the store by name for Config.CacheTTL. Concurrent calls for a name
+// share one request. A ttlCache is safe for concurrent use.
 type ttlCache[T any] struct {
 	cfg   Config
 	slots chan struct{}
@@ -37,7 +37,9 @@ type cacheEntry[T any] struct {
 func newTTLCache[T any](
 	cfg Config, slots chan struct{}, ask func(context.Context, string, T) (T, error), size func(T) int64,
 ) *ttlCache[T] {
-	return &ttlCache[T]{cfg: cfg, slots: slots, fetch: ask, size: size, entries: cache.NewLRU[string, cacheEntry[T]](cfg.CacheBytes)}
+	return &ttlCache[T]{
+		cfg: cfg, slots: slots, fetch: ask, size: size, entries: cache.NewLRU[string, cacheEntry[T]](cfg.CacheBytes),
+	}
 }
 
 // getOrFetch returns the cached answer if it is recent enough, and otherwise asks the store.
@@ -48,7 +50,9 @@ func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err 
 	a := m.entries.Get(name)
 	if time.Since(a.at) >= m.cfg.CacheTTL {
 		r := flightKey{name, m.writes.Load()}
-		a, err = m.flights.Do(ctx, r, func(ctx context.Context) (cacheEntry[T], error) { return m.refreshEntry(ctx, r), nil })
+		a, err = m.flights.Do(ctx, r, func(ctx context.Context) (cacheEntry[T], error) {
+			return m.refreshEntry(ctx, r), nil
+		})
 		if err != nil {
 			return none, err
 		}
@@ -56,7 +60,8 @@ func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err 
 	return a.value, a.err
 }
 
-// refreshEntry asks the store, and caches the answer. The time limit includes the wait for a free slot.
+// refreshEntry asks the store, and caches the answer. The time limit includes the wait for a free
+// slot.
 func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
 	last := m.entries.Get(r.name)
 	if time.Since(last.at) < m.cfg.CacheTTL { // another request has just ended
@@ -69,7 +74,8 @@ func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEnt
 		defer func() { <-m.slots }()
 		a.value, a.err = m.fetch(ctx, r.name, last.value)
 	case <-ctx.Done():
-		a.err = lifecycle.Unavailable.Errorf("timed out waiting for other requests to the store: check the store and the number of clients")
+		a.err = lifecycle.Unavailable.Errorf(
+			"timed out waiting for other requests to the store: check the store and the number of clients")
 	}
 	if a.err != nil && lifecycle.KindOf(a.err) != lifecycle.NotFound {
 		a.value = last.value // so that an unchanged value need not be fetched again

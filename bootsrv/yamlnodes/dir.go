@@ -19,7 +19,8 @@ import (
 const maxFiles = 10_000
 
 // formatHint explains the format of the files in errors.
-const formatHint = "a file of nodes looks like this: nodes: [{name: n1, addresses: [10.1.0.8], attributes: {_ignition: n1.ign}}]"
+const formatHint = "a file of nodes looks like this: nodes: [{name: n1, addresses: [10.1.0.8], attributes: " +
+	"{_ignition: n1.ign}}]"
 
 // nodeDir is the open directory. The [os.Root] prevents access to files outside of the directory.
 type nodeDir struct {
@@ -48,11 +49,12 @@ type fileStamp struct {
 
 // isUnchanged also compares the inodes, because a replaced file can have the same time and size.
 func (s fileStamp) isUnchanged(t fileStamp) bool {
-	return s.name == t.name && s.info.Size() == t.info.Size() && s.info.ModTime().Equal(t.info.ModTime()) && os.SameFile(s.info, t.info)
+	return s.name == t.name && s.info.Size() == t.info.Size() && s.info.ModTime().Equal(t.info.ModTime()) &&
+		os.SameFile(s.info, t.info)
 }
 
-// statYAMLFiles returns the stamps of the YAML files, sorted by name. statYAMLFiles follows links inside the directory, because a mounted
-// ConfigMap consists of them.
+// statYAMLFiles returns the stamps of the YAML files, sorted by name. statYAMLFiles follows links
+// inside the directory, because a mounted ConfigMap consists of them.
 func (d *nodeDir) statYAMLFiles() ([]fileStamp, error) {
 	entries, err := fs.ReadDir(d.root.FS(), ".")
 	if err != nil {
@@ -73,7 +75,8 @@ func (d *nodeDir) statYAMLFiles() ([]fileStamp, error) {
 			return nil, err
 		}
 		if total += info.Size(); total > d.cfg.MaxTotalBytes || len(files) == maxFiles {
-			return nil, lifecycle.Invalid.Errorf("the files in %s are more than %d, or have more than %d bytes: check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.MaxTotalBytes)
+			return nil, lifecycle.Invalid.Errorf("the files in %s are more than %d, or have more than %d bytes: "+
+				"check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.MaxTotalBytes)
 		}
 		files = append(files, fileStamp{name, info})
 	}
@@ -86,7 +89,8 @@ func (d *nodeDir) checkFileTypeAndSize(name string, info fs.FileInfo) error {
 		return lifecycle.Invalid.Errorf("%s is not a regular file: remove it, or change its extension", name)
 	}
 	if info.Size() > d.cfg.MaxFileBytes {
-		return lifecycle.Invalid.Errorf("%s has %d bytes, more than %d: split it", name, info.Size(), d.cfg.MaxFileBytes)
+		return lifecycle.Invalid.Errorf("%s has %d bytes, more than %d: split it", name, info.Size(),
+			d.cfg.MaxFileBytes)
 	}
 	return nil
 }
@@ -110,12 +114,14 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 		nodes, groups = append(nodes, n...), append(groups, g...)
 	}
 	if len(nodes) == 0 {
-		return nil, lifecycle.Precondition.Errorf("there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, formatHint)
+		return nil, lifecycle.Precondition.Errorf(
+			"there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, formatHint)
 	}
 	return bootsrv.ResolveGroups(nodes, groups)
 }
 
-// readFile reads a file. readFile repeats the checks of statYAMLFiles, because the file may have been replaced.
+// readFile reads a file. readFile repeats the checks of statYAMLFiles, because the file may have
+// been replaced.
 func (d *nodeDir) readFile(name string) ([]byte, error) {
 	f, err := d.root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block
 	if err != nil {
@@ -136,7 +142,8 @@ func (d *nodeDir) readFile(name string) ([]byte, error) {
 	return data, classifyFileError(err)
 }
 
-// classifyFileError returns an error of the file system with a kind. A link out of the directory is Invalid.
+// classifyFileError returns an error of the file system with a kind. A link out of the directory is
+// Invalid.
 func classifyFileError(err error) error {
 	var p *fs.PathError
 	switch {

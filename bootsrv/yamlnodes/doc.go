@@ -1,12 +1,14 @@
-// Package yamlnodes reads the list of nodes for package bootsrv from a directory of YAML files, and reloads changed files.
+// Package yamlnodes reads the list of nodes for package bootsrv from a directory of YAML files, and
+// reloads changed files.
 //
 //	nodes := yamlnodes.New(yamlnodes.Config{Dir: "/etc/bootsrv/nodes", OnError: func(err error) { log.Warn("nodes", "error", err) }})
 //	if err := nodes.Load(ctx); err != nil { … }
 //	go nodes.Run(ctx, 2*time.Second)
 //	srv := bootsrv.New(bootsrv.Config{Nodes: nodes, …})
 //
-// The package reads all files of the directory with the ending .yaml or .yml, except names that begin with a dot.
-// Subdirectories are ignored. A file has groups, nodes or both, and may refer to groups in other files:
+// The package reads all files of the directory with the ending .yaml or .yml, except names that
+// begin with a dot. Subdirectories are ignored. A file has groups, nodes or both, and may refer to
+// groups in other files:
 //
 //	groups:
 //	  - name: leaves
@@ -24,10 +26,11 @@
 //	    attributes:
 //	      rack: 4
 //
-// Only name is required. Values are texts, without YAML's conversions: the rack is "4", and on is "on". See [bootsrv.ResolveGroups]
-// for the precedence of attributes.
+// Only name is required. Values are texts, without YAML's conversions: the rack is "4", and on is
+// "on". See [bootsrv.ResolveGroups] for the precedence of attributes.
 //
-// Files are checked strictly, because a mistake can keep a node from booting. Unknown or duplicate fields, anchors, aliases,
-// tags and several documents in a file are errors. So are files that are not regular or too large, and links out of the
-// directory. If one file has an error, no file is loaded, and the old nodes stay in use.
+// Files are checked strictly, because a mistake can keep a node from booting. Unknown or duplicate
+// fields, anchors, aliases, tags and several documents in a file are errors. So are files that are
+// not regular or too large, and links out of the directory. If one file has an error, no file is
+// loaded, and the old nodes stay in use.
 package yamlnodes

@@ -21,8 +21,8 @@ type Config struct {
 	Log           *slog.Logger // likewise; nil means discard
 }
 
-// Nodes is a [bootsrv.Nodes] with the nodes in YAML files. Until the first successful load, all lookups return Unavailable.
-// Nodes is safe for concurrent use.
+// Nodes is a [bootsrv.Nodes] with the nodes in YAML files. Until the first successful load, all
+// lookups return Unavailable. Nodes is safe for concurrent use.
 type Nodes struct {
 	cfg   Config
 	index bootsrv.Index
@@ -36,7 +36,8 @@ type Nodes struct {
 
 var _ bootsrv.Nodes = (*Nodes)(nil)
 
-// New returns a Nodes without nodes, and does no I/O; the first load reports a bad Config as Invalid.
+// New returns a Nodes without nodes, and does no I/O; the first load reports a bad Config as
+// Invalid.
 func New(cfg Config) *Nodes {
 	cfg.MaxFileBytes = cmp.Or(cfg.MaxFileBytes, 4<<20)
 	cfg.MaxTotalBytes = cmp.Or(cfg.MaxTotalBytes, 64<<20)
@@ -53,9 +54,10 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 	return n.index.All(ctx, yield)
 }
 
-// Load reads the directory. If Load fails, the old nodes stay in use. Errors: NotFound for a missing directory, Denied without
-// permission to read, Invalid for a bad file, Precondition if there are no nodes (the directory may not be mounted),
-// Unavailable if files change while they are read.
+// Load reads the directory. If Load fails, the old nodes stay in use. Errors: NotFound for a
+// missing directory, Denied without permission to read, Invalid for a bad file, Precondition if
+// there are no nodes (the directory may not be mounted), Unavailable if files change while they are
+// read.
 func (n *Nodes) Load(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
@@ -89,16 +91,19 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 		return before, err
 	}
 	if !slices.EqualFunc(before, after, fileStamp.isUnchanged) {
-		return before, lifecycle.Unavailable.Errorf("the files in %s changed while they were read: retry later", n.cfg.Dir)
+		return before, lifecycle.Unavailable.Errorf("the files in %s changed while they were read: retry later",
+			n.cfg.Dir)
 	}
 	return before, n.index.Replace(nodes)
 }
 
-// Run loads the files, unless Load has, and then reloads them after changes, until ctx ends; then Run returns nil. every is the
-// polling interval. Run compares names, inodes, sizes and times. Changed files are loaded when two polls in a row find the same
-// state, so that Run does not load incomplete files. Run returns Invalid if every is not positive.
+// Run loads the files, unless Load has, and then reloads them after changes, until ctx ends; then
+// Run returns nil. every is the polling interval. Run compares names, inodes, sizes and times.
+// Changed files are loaded when two polls in a row find the same state, so that Run does not load
+// incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated), "yamlnodes.Run")
+	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated),
+		"yamlnodes.Run")
 }
 
 // pollOnce loads changed files when they have settled.
@@ -112,8 +117,8 @@ func (n *Nodes) pollOnce(ctx context.Context) error {
 	return lifecycle.WrapOp(err, "yamlnodes.Load")
 }
 
-// reloadIfChanged loads the files again after a change, or after a temporary error. Unchanged files with an error in their content
-// are not loaded again.
+// reloadIfChanged loads the files again after a change, or after a temporary error. Unchanged files
+// with an error in their content are not loaded again.
 func (n *Nodes) reloadIfChanged(ctx context.Context) error {
 	if n.loaded == nil {
 		return n.loadLocked(ctx)

@@ -131,27 +131,60 @@ func TestRefuses(t *testing.T) {
 		kind  lifecycle.Kind
 		says  []string
 	}{
-		"no YAML":              {file("nodes: [{name: n2}"), lifecycle.Invalid, []string{"bad.yaml", "line 1"}},
-		"an unknown field":     {file("nodes:\n  - name: n2\n    ip: 10.0.0.1\n"), lifecycle.Invalid, []string{"bad.yaml", "line 3", "field ip not found in a node"}},
-		"an unknown part":      {file("switches: []"), lifecycle.Invalid, []string{"switches"}},
-		"a field twice":        {file("nodes:\n  - name: n2\n    name: n3\n"), lifecycle.Invalid, []string{"bad.yaml", "already defined"}},
-		"an attribute twice":   {file("nodes: [{name: n2, attributes: {a: 1, a: 2}}]"), lifecycle.Invalid, []string{"already defined"}},
-		"an attribute without": {file("nodes: [{name: n2, attributes: {a: }}]"), lifecycle.Invalid, []string{`attribute "a" has no value`}},
-		"a nested attribute":   {file("nodes: [{name: n2, attributes: {a: [" + secret + "]}}]"), lifecycle.Invalid, []string{"bad.yaml", "line 1"}},
-		"a scalar for a list":  {file("nodes: [{name: n2, attributes: " + secret + "}]"), lifecycle.Invalid, []string{"cannot unmarshal"}},
-		"a hidden scalar":      {file("nodes: [{name: n2, attributes: 'a`" + secret + "'}]"), lifecycle.Invalid, []string{"cannot unmarshal"}},
-		"an anchor":            {file("nodes: [&n {name: n2}]"), lifecycle.Invalid, []string{"line 1", "anchors"}},
-		"an alias":             {file("groups: [{name: &n g}]\nnodes: [{name: *n}]"), lifecycle.Invalid, []string{"anchors"}},
-		"a merge key":          {file("nodes: [{name: n2, <<: {uid: u}}]"), lifecycle.Invalid, []string{"merge keys"}},
-		"a tag":                {file("nodes: [{name: !!binary bjI=}]"), lifecycle.Invalid, []string{"tags"}},
-		"two documents":        {file("nodes: [{name: n2}]\n---\nnodes: [{name: n3}]"), lifecycle.Invalid, []string{"more than one document"}},
-		"a broken second one":  {file("nodes: [{name: n2}]\n---\n{"), lifecycle.Invalid, []string{"more than one document"}},
-		"a list at the top":    {file("[{name: n2}]"), lifecycle.Invalid, []string{"bad.yaml"}},
-		"no address":           {file("nodes: [{name: n2, addresses: [2130706433]}]"), lifecycle.Invalid, []string{"bad.yaml", `"n2"`, "2130706433"}},
-		"a name twice":         {file("nodes: [{name: n1}]"), lifecycle.Invalid, []string{"two nodes are called n1"}},
-		"a group too few":      {file("nodes: [{name: n2, groups: [g]}]"), lifecycle.Invalid, []string{"n2", `no group "g"`}},
-		"a bad attribute":      {file("nodes: [{name: n2, attributes: {a-b: " + secret + "}}]"), lifecycle.Invalid, []string{"n2", "a-b"}},
-		"too large":            {file(strings.Repeat("# "+secret, 1<<20)), lifecycle.Invalid, []string{"bad.yaml", "bytes"}},
+		"no YAML": {file("nodes: [{name: n2}"), lifecycle.Invalid, []string{"bad.yaml", "line 1"}},
+		"an unknown field": {
+			file("nodes:\n  - name: n2\n    ip: 10.0.0.1\n"), lifecycle.Invalid,
+			[]string{"bad.yaml", "line 3", "field ip not found in a node"},
+		},
+		"an unknown part": {file("switches: []"), lifecycle.Invalid, []string{"switches"}},
+		"a field twice": {
+			file("nodes:\n  - name: n2\n    name: n3\n"), lifecycle.Invalid, []string{"bad.yaml", "already defined"},
+		},
+		"an attribute twice": {
+			file("nodes: [{name: n2, attributes: {a: 1, a: 2}}]"), lifecycle.Invalid, []string{"already defined"},
+		},
+		"an attribute without": {
+			file("nodes: [{name: n2, attributes: {a: }}]"), lifecycle.Invalid, []string{`attribute "a" has no value`},
+		},
+		"a nested attribute": {
+			file("nodes: [{name: n2, attributes: {a: [" + secret + "]}}]"), lifecycle.Invalid,
+			[]string{"bad.yaml", "line 1"},
+		},
+		"a scalar for a list": {
+			file("nodes: [{name: n2, attributes: " + secret + "}]"), lifecycle.Invalid, []string{"cannot unmarshal"},
+		},
+		"a hidden scalar": {
+			file("nodes: [{name: n2, attributes: 'a`" + secret + "'}]"), lifecycle.Invalid,
+			[]string{"cannot unmarshal"},
+		},
+		"an anchor": {file("nodes: [&n {name: n2}]"), lifecycle.Invalid, []string{"line 1", "anchors"}},
+		"an alias": {
+			file("groups: [{name: &n g}]\nnodes: [{name: *n}]"), lifecycle.Invalid, []string{"anchors"},
+		},
+		"a merge key": {file("nodes: [{name: n2, <<: {uid: u}}]"), lifecycle.Invalid, []string{"merge keys"}},
+		"a tag":       {file("nodes: [{name: !!binary bjI=}]"), lifecycle.Invalid, []string{"tags"}},
+		"two documents": {
+			file("nodes: [{name: n2}]\n---\nnodes: [{name: n3}]"), lifecycle.Invalid,
+			[]string{"more than one document"},
+		},
+		"a broken second one": {
+			file("nodes: [{name: n2}]\n---\n{"), lifecycle.Invalid, []string{"more than one document"},
+		},
+		"a list at the top": {file("[{name: n2}]"), lifecycle.Invalid, []string{"bad.yaml"}},
+		"no address": {
+			file("nodes: [{name: n2, addresses: [2130706433]}]"), lifecycle.Invalid,
+			[]string{"bad.yaml", `"n2"`, "2130706433"},
+		},
+		"a name twice": {file("nodes: [{name: n1}]"), lifecycle.Invalid, []string{"two nodes are called n1"}},
+		"a group too few": {
+			file("nodes: [{name: n2, groups: [g]}]"), lifecycle.Invalid, []string{"n2", `no group "g"`},
+		},
+		"a bad attribute": {
+			file("nodes: [{name: n2, attributes: {a-b: " + secret + "}}]"), lifecycle.Invalid, []string{"n2", "a-b"},
+		},
+		"too large": {
+			file(strings.Repeat("# "+secret, 1<<20)), lifecycle.Invalid, []string{"bad.yaml", "bytes"},
+		},
 		"a directory": {func(t *testing.T, dir string) {
 			t.Helper()
 			require.NoError(t, os.Mkdir(filepath.Join(dir, "bad.yaml"), 0o700))
@@ -208,7 +241,8 @@ func TestConfig(t *testing.T) {
 	writeFile(t, dir, "a.yaml", "nodes: [{name: n1}]")
 	writeFile(t, dir, "b.yaml", "nodes: [{name: n2}]")
 	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir, MaxFileBytes: 18}).Load(t.Context()), lifecycle.Invalid)
-	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir, MaxTotalBytes: 37}).Load(t.Context()), lifecycle.Invalid)
+	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir, MaxTotalBytes: 37}).Load(t.Context()),
+		lifecycle.Invalid)
 	require.NoError(t, yamlnodes.New(yamlnodes.Config{Dir: dir, MaxFileBytes: 19, MaxTotalBytes: 38}).Load(t.Context()))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -221,7 +255,8 @@ func TestHostile(t *testing.T) {
 	fill := func(head, unit string) string { return head + strings.Repeat(unit, (size-len(head))/len(unit)) }
 	bomb := "a: &a [x,x,x,x,x,x,x,x,x]\n"
 	for c := 'b'; c < 'j'; c++ {
-		bomb += fmt.Sprintf("%c: &%c [%s]\n", c, c, strings.Join(slices.Repeat([]string{fmt.Sprintf("*%c", c-1)}, 9), ","))
+		bomb += fmt.Sprintf("%c: &%c [%s]\n", c, c,
+			strings.Join(slices.Repeat([]string{fmt.Sprintf("*%c", c-1)}, 9), ","))
 	}
 	for name, text := range map[string]string{
 		"aliases":      bomb,
@@ -262,7 +297,8 @@ func numberedNames(n int) []string {
 	return lines
 }
 
-// rewriteFile writes a file and gives it a time of its own: the clock of the test is not that of the file system.
+// rewriteFile writes a file and gives it a time of its own: the clock of the test is not that of
+// the file system.
 func rewriteFile(t *testing.T, dir, text string) {
 	t.Helper()
 	writeFile(t, dir, "nodes.yaml", text)
@@ -277,11 +313,12 @@ func TestRun(t *testing.T) {
 		var mu sync.Mutex
 		var told []error
 		var log bytes.Buffer
-		n := yamlnodes.New(yamlnodes.Config{Dir: dir, Log: slog.New(slog.NewTextHandler(&log, nil)), OnError: func(err error) {
-			mu.Lock()
-			defer mu.Unlock()
-			told = append(told, err)
-		}})
+		n := yamlnodes.New(yamlnodes.Config{Dir: dir, Log: slog.New(slog.NewTextHandler(&log, nil)),
+			OnError: func(err error) {
+				mu.Lock()
+				defer mu.Unlock()
+				told = append(told, err)
+			}})
 		reported := func(n int) []error {
 			mu.Lock()
 			defer mu.Unlock()
@@ -351,7 +388,8 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// A file that replaces another may have its size and its time: package managers and reproducible images set all times alike.
+// A file that replaces another may have its size and its time: package managers and reproducible
+// images set all times alike.
 func TestRunReplaced(t *testing.T) {
 	dir := t.TempDir()
 	put := func(text string) {
@@ -427,7 +465,8 @@ func BenchmarkLoad(b *testing.B) {
 		text.WriteString("nodes:\n")
 		for j := range 10_000 {
 			k := i*10_000 + j
-			fmt.Fprintf(&text, "  - name: nid%06d\n    uid: %032x\n    addresses: [10.%d.%d.%d]\n    macs: ['52:54:00:%02x:%02x:%02x']\n    groups: [compute]\n",
+			fmt.Fprintf(&text, "  - name: nid%06d\n    uid: %032x\n    addresses: [10.%d.%d.%d]\n    macs: "+
+				"['52:54:00:%02x:%02x:%02x']\n    groups: [compute]\n",
 				k, k, k>>16, k>>8&0xff, k&0xff, k>>16, k>>8&0xff, k&0xff)
 		}
 		writeFile(b, dir, fmt.Sprintf("nodes%d.yaml", i), text.String())
@@ -441,7 +480,8 @@ func BenchmarkLoad(b *testing.B) {
 
 func FuzzParse(f *testing.F) {
 	for _, text := range []string{
-		"nodes: [{name: n1, uid: u, addresses: [10.0.0.1], macs: [52:54:00:12:34:56], groups: [g], attributes: {a: 1}}]\ngroups: [{name: g, groups: [], attributes: {b: 2}}]",
+		"nodes: [{name: n1, uid: u, addresses: [10.0.0.1], macs: [52:54:00:12:34:56], groups: [g], attributes: {a: " +
+			"1}}]\ngroups: [{name: g, groups: [], attributes: {b: 2}}]",
 		"nodes:\n- name: 'n'\n", "a: &a [*a]", "{", "? x\n: y", "%YAML 1.2\n---\n", "nodes: ~", "\xff\xfe",
 	} {
 		f.Add([]byte(text))

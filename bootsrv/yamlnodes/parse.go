@@ -78,7 +78,8 @@ func parseNodesAndGroups(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 		addrs := make([]netip.Addr, len(n.Addresses))
 		for j, text := range n.Addresses {
 			if addrs[j], err = netip.ParseAddr(text); err != nil {
-				return nil, nil, fmt.Errorf("node %.80q: %.80q is not an IP address: use a form such as 10.1.0.7 or fd00::7", n.Name, text)
+				return nil, nil, fmt.Errorf(
+					"node %.80q: %.80q is not an IP address: use a form such as 10.1.0.7 or fd00::7", n.Name, text)
 			}
 		}
 		nodes[i] = bootsrv.Node{
@@ -89,8 +90,9 @@ func parseNodesAndGroups(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 	return nodes, groups, nil
 }
 
-// decodeDocument checks the syntax tree of the document before decoding values. Otherwise, aliases could expand a few bytes to
-// gigabytes, and the search for duplicate fields could take very long, because its time is quadratic.
+// decodeDocument checks the syntax tree of the document before decoding values. Otherwise, aliases
+// could expand a few bytes to gigabytes, and the search for duplicate fields could take very long,
+// because its time is quadratic.
 func decodeDocument(data []byte) (*document, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(data))
 	var written yaml.Node
@@ -120,7 +122,8 @@ var (
 	inType = regexp.MustCompile(` in type yamlnodes\.(\w+)`)
 )
 
-// redactYAMLError removes the values from an error of the YAML package, because an attribute may be a secret.
+// redactYAMLError removes the values from an error of the YAML package, because an attribute may be
+// a secret.
 func redactYAMLError(err error) error {
 	var misfit *yaml.TypeError
 	if !errors.As(err, &misfit) {
@@ -134,14 +137,16 @@ func redactYAMLError(err error) error {
 	return errors.New(strings.Join(lines, "; "))
 }
 
-// Limits of a document. The deepest nodes are the values of attributes: document, root, nodes, node, attributes, value.
+// Limits of a document. The deepest nodes are the values of attributes: document, root, nodes,
+// node, attributes, value.
 const (
 	maxDepth  = 6
 	maxFields = 1_000
 	maxItems  = 100_000
 )
 
-// checkYAMLSubset returns an error for YAML features that a list of nodes does not need, and for documents above the limits.
+// checkYAMLSubset returns an error for YAML features that a list of nodes does not need, and for
+// documents above the limits.
 func checkYAMLSubset(n *yaml.Node, depth int) error {
 	refuse := func(what string) error { return fmt.Errorf("line %d: %s", n.Line, what) }
 	switch {

@@ -39,7 +39,8 @@ type options struct {
 	fetch func(ctx context.Context, host, endpoint string) error
 }
 
-// WithFetch sets a function that fetches an endpoint as a node would, so that the suite can test LastFetch.
+// WithFetch sets a function that fetches an endpoint as a node would, so that the suite can test
+// LastFetch.
 func WithFetch(fetch func(ctx context.Context, host, endpoint string) error) Option {
 	return func(o *options) { o.fetch = fetch }
 }
@@ -84,7 +85,9 @@ func newSampleEntry() bss.Entry {
 		Kernel: "s3://boot-images/a/kernel",
 		Initrd: "s3://boot-images/a/initrd",
 		CloudInit: bss.CloudInit{
-			MetaData: map[string]any{"shasta-role": "ncn-worker", "wipe": "no", "nested": map[string]any{"a": "1", "b": "2"}},
+			MetaData: map[string]any{
+				"shasta-role": "ncn-worker", "wipe": "no", "nested": map[string]any{"a": "1", "b": "2"},
+			},
 			UserData: map[string]any{"hostname": "ncn-w001", "runcmd": []any{"one", "two"}},
 		},
 	}
@@ -149,8 +152,10 @@ func testInvalidNames(tb TB, api bss.API, _ options) {
 	for _, host := range []string{"", node + ",Global", "a b", "../x", "x\n"} {
 		_, err := api.Get(ctx, host)
 		assertErrorKind(tb, fmt.Sprintf("Get(%q)", host), err, lifecycle.Invalid)
-		assertErrorKind(tb, fmt.Sprintf("Patch(%q)", host), api.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}), lifecycle.Invalid)
-		assertErrorKind(tb, fmt.Sprintf("Put(%q)", host), api.Put(ctx, bss.Entry{Hosts: []string{host}}), lifecycle.Invalid)
+		assertErrorKind(tb, fmt.Sprintf("Patch(%q)", host), api.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}),
+			lifecycle.Invalid)
+		assertErrorKind(tb, fmt.Sprintf("Put(%q)", host), api.Put(ctx, bss.Entry{Hosts: []string{host}}),
+			lifecycle.Invalid)
 	}
 	assertStoredEntry(tb, api, newSampleEntry())
 }
@@ -164,7 +169,10 @@ func testCanceledContext(tb TB, api bss.API, _ options) {
 }
 
 func testPutCreates(tb TB, api bss.API, _ options) {
-	global := bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"first-master-hostname": "ncn-m001"}}}
+	global := bss.Entry{
+		Hosts:     []string{bss.Global},
+		CloudInit: bss.CloudInit{MetaData: map[string]any{"first-master-hostname": "ncn-m001"}},
+	}
 	mustPut(tb, api, global)
 	mustPut(tb, api, newSampleEntry())
 	assertStoredEntry(tb, api, global)
@@ -180,7 +188,8 @@ func testPutReplaces(tb TB, api bss.API, _ options) {
 
 func testPutNeedsOneHost(tb TB, api bss.API, _ options) {
 	assertErrorKind(tb, "Put without a host", api.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
-	assertErrorKind(tb, "Put with two", api.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}), lifecycle.Invalid)
+	assertErrorKind(tb, "Put with two", api.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}),
+		lifecycle.Invalid)
 	_, err := api.Get(tb.Context(), node)
 	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
 }
@@ -225,7 +234,9 @@ func testPatchIgnoresNull(tb TB, api bss.API, _ options) {
 
 func testPatchChangesValueType(tb TB, api bss.API, _ options) {
 	mustPut(tb, api, newSampleEntry())
-	mustPatch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":{"wipe":{"osds":"no"},"nested":"flat"}}`)})
+	mustPatch(tb, api, bss.Patch{
+		Host: node, CloudInit: json.RawMessage(`{"meta-data":{"wipe":{"osds":"no"},"nested":"flat"}}`),
+	})
 	e := newSampleEntry()
 	e.CloudInit.MetaData["wipe"] = map[string]any{"osds": "no"}
 	e.CloudInit.MetaData["nested"] = "flat"
@@ -233,7 +244,9 @@ func testPatchChangesValueType(tb TB, api bss.API, _ options) {
 }
 
 func testNumbersKeepText(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"mtu": 1376}}})
+	mustPut(tb, api, bss.Entry{
+		Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"mtu": 1376}},
+	})
 	mustPatch(tb, api, bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(`{"meta-data":{"pods":{"max":200}}}`)})
 	e, err := api.Get(tb.Context(), bss.Global)
 	if err != nil {
@@ -315,7 +328,9 @@ func testConcurrentUpdates(tb TB, api bss.API, _ options) {
 		key := fmt.Sprintf("key-%d", i)
 		e.CloudInit.MetaData[key] = "here"
 		wg.Go(func() {
-			errs[i] = bss.Update(tb.Context(), api, node, func(e *bss.Entry) error { return bss.SetMetaData(e, key, "here") })
+			errs[i] = bss.Update(tb.Context(), api, node, func(e *bss.Entry) error {
+				return bss.SetMetaData(e, key, "here")
+			})
 		})
 	}
 	wg.Wait()

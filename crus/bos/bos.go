@@ -1,12 +1,14 @@
-// Package bos implements crus.Boot: it reboots compute nodes through the Boot Orchestration Service (Cray-HPE/bos, API version 2).
+// Package bos implements crus.Boot: it reboots compute nodes through the Boot Orchestration Service
+// (Cray-HPE/bos, API version 2).
 //
 //	boot := bos.New(bos.Config{URL: "https://api-gw-service-nmn.local/apis/bos", Tokens: tokens, Inventory: hsm.New(…)})
 //
-// A session of BOS that is "complete" is one in which nothing more happens: nodes may have failed, been left out because they are
-// locked or disabled in HSM, or been taken over by another session. So each node is asked for.
+// A session of BOS that is "complete" is one in which nothing more happens: nodes may have failed,
+// been left out because they are locked or disabled in HSM, or been taken over by another session.
+// So each node is asked for.
 //
-// The sessions of a request are named after its ID. A component keeps the name of its last session, also when that session
-// was deleted; deleting a session does not stop its reboots.
+// The sessions of a request are named after its ID. A component keeps the name of its last session,
+// also when that session was deleted; deleting a session does not stop its reboots.
 package bos
 
 import (
@@ -34,9 +36,11 @@ type Config struct {
 	Tokens  lifecycle.TokenSource // nil means that no token is sent
 	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
 
-	// Inventory resolves the groups and roles of templates. If nil, a template with groups or roles is assumed to cover all nodes.
+	// Inventory resolves the groups and roles of templates. If nil, a template with groups or roles
+	// is assumed to cover all nodes.
 	Inventory Inventory
-	// SkipValidation accepts templates that BOS does not report as valid. The answer of BOS does not distinguish warnings from errors.
+	// SkipValidation accepts templates that BOS does not report as valid. The answer of BOS does
+	// not distinguish warnings from errors.
 	SkipValidation bool
 }
 
@@ -48,8 +52,9 @@ type Inventory interface {
 
 // Client is the [crus.Boot] of BOS. A Client is safe for concurrent use.
 //
-// The kinds of its errors: NotFound for an unknown template; Invalid for a template that BOS refuses to boot; Unknown when
-// the answer to Start was lost; Unauthenticated, Denied, Unavailable, Canceled and Timeout.
+// The kinds of its errors: NotFound for an unknown template; Invalid for a template that BOS
+// refuses to boot; Unknown when the answer to Start was lost; Unauthenticated, Denied, Unavailable,
+// Canceled and Timeout.
 type Client struct {
 	http *httpx.Client
 	cfg  Config
@@ -59,10 +64,15 @@ var _ crus.Boot = (*Client)(nil)
 
 // New returns a client. New does no I/O; the first use reports a bad Config as Invalid.
 func New(cfg Config) *Client {
-	return &Client{httpx.New(httpx.Config{Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20}), cfg}
+	return &Client{
+		httpx.New(httpx.Config{
+			Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20,
+		}), cfg,
+	}
 }
 
-// getJSON reads from BOS. A 404 counts as NotFound only if BOS itself sent it: a gateway may have no route to BOS while it starts.
+// getJSON reads from BOS. A 404 counts as NotFound only if BOS itself sent it: a gateway may have
+// no route to BOS while it starts.
 func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out any) error {
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path, Query: query}, out)
 	var status *httpx.StatusError
@@ -116,13 +126,15 @@ func (c *Client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 		}
 	}
 	if missing := slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return covered[x] }); len(missing) > 0 {
-		return lifecycle.Invalid.Errorf("the template %s does not cover %d of the nodes, such as %s: add them to a boot set",
+		return lifecycle.Invalid.Errorf(
+			"the template %s does not cover %d of the nodes, such as %s: add them to a boot set",
 			name, len(missing), missing[0])
 	}
 	return nil
 }
 
-// listBootSetNodes returns the nodes of a boot set. Like BOS, listBootSetNodes ignores unknown groups.
+// listBootSetNodes returns the nodes of a boot set. Like BOS, listBootSetNodes ignores unknown
+// groups.
 func (c *Client) listBootSetNodes(ctx context.Context, set bootSet) ([]string, error) {
 	nodes := set.Nodes
 	for i, name := range slices.Concat(set.Groups, set.Roles) {
@@ -171,8 +183,8 @@ func (c *Client) createRebootSession(ctx context.Context, id, template string, x
 	return err
 }
 
-// withdrawnMessage is the error that Cancel gives a component. Without it, a component that is disabled
-// before BOS has begun would look like one that has booted.
+// withdrawnMessage is the error that Cancel gives a component. Without it, a component that is
+// disabled before BOS has begun would look like one that has booted.
 const withdrawnMessage = "the reboot was withdrawn"
 
 type component struct {
@@ -229,12 +241,14 @@ func (c *Client) readSessionsByNode(ctx context.Context, id string, query url.Va
 	return byNode, err
 }
 
-// Status implements [crus.Boot]. BOS calls a node stable only if the node reports the boot artifacts
-// of the template, so [crus.BootDone] proves the image.
+// Status implements [crus.Boot]. BOS calls a node stable only if the node reports the boot
+// artifacts of the template, so [crus.BootDone] proves the image.
 func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
 	components, err := c.readComponents(ctx, xnames)
 	var sessions map[string]session
-	if err == nil && slices.ContainsFunc(xnames, func(x string) bool { return !isSessionOfRequest(components[x].Session, id) }) {
+	if err == nil && slices.ContainsFunc(xnames, func(x string) bool {
+		return !isSessionOfRequest(components[x].Session, id)
+	}) {
 		if sessions, err = c.readSessionsByNode(ctx, id, nil); err == nil {
 			components, err = c.readComponents(ctx, xnames) // BOS may have set a session up in between
 		}
@@ -283,7 +297,9 @@ func (c *Client) cancelPendingReboots(ctx context.Context, id string, xnames []s
 	for _, x := range xnames {
 		if name := pending[x].Name; !isDeleted[name] {
 			isDeleted[name] = true
-			r := httpx.Request{Method: http.MethodDelete, Path: "/v2/sessions/" + url.PathEscape(name), Repeatable: true}
+			r := httpx.Request{
+				Method: http.MethodDelete, Path: "/v2/sessions/" + url.PathEscape(name), Repeatable: true,
+			}
 			if _, err := c.http.Do(ctx, r, nil); err != nil && !errors.Is(err, lifecycle.NotFound) {
 				return err
 			}

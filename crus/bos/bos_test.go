@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus/bos"
 )
 
-// BOS of 2022 replaces a session of the same name, and reboots its nodes again. So a session whose answer was lost is not sent again.
+// BOS of 2022 replaces a session of the same name, and reboots its nodes again. So a session whose
+// answer was lost is not sent again.
 func TestStartAfterALostAnswer(t *testing.T) {
 	var sent atomic.Int32
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -38,7 +39,8 @@ func TestStartAfterALostAnswer(t *testing.T) {
 	require.EqualValues(t, 1, sent.Load())
 }
 
-// A gateway that has no route to BOS for a moment does not mean that a session does not exist: its nodes would get jobs while they reboot.
+// A gateway that has no route to BOS for a moment does not mean that a session does not exist: its
+// nodes would get jobs while they reboot.
 func TestGatewayWithoutRoute(t *testing.T) {
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()

@@ -1,11 +1,12 @@
-// Package crustest tests implementations of the transports of package crus: [Groups], [Boot] and [WLM].
+// Package crustest tests implementations of the transports of package crus: [Groups], [Boot] and
+// [WLM].
 //
 //	func TestConformance(t *testing.T) {
 //		crustest.Groups(t, mine.New(…), crustest.Site{Nodes: xnames, Group: "empty", …})
 //	}
 //
-// Each takes a small interface instead of a *testing.T, so that a command can run it against real services, on nodes that may be
-// rebooted.
+// Each takes a small interface instead of a *testing.T, so that a command can run it against real
+// services, on nodes that may be rebooted.
 package crustest
 
 import (
@@ -89,7 +90,8 @@ func WLM(tb TB, w crus.WLM, s Site) {
 			}
 			for i, n := range nodes {
 				if n.Name != xnames[i] {
-					return false, "", lifecycle.Internal.Errorf("want the order of the xnames, got %s in the place of %s", n.Name, xnames[i])
+					return false, "", lifecycle.Internal.Errorf(
+						"want the order of the xnames, got %s in the place of %s", n.Name, xnames[i])
 				}
 			}
 			return !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !as(n) }), fmt.Sprintf("%+v", nodes), err
@@ -168,9 +170,10 @@ func Boot(tb TB, b crus.Boot, s Site) {
 	if got := states(id); slices.Contains(got[:2], crus.BootNone) {
 		tb.Errorf("right after the start: want the request to be known, got %q", got)
 	}
-	requireNoError(tb, "the reboot", lifecycle.Wait(ctx, "the reboot", s.PollInterval, s.Timeout, func(context.Context) (bool, string, error) {
-		return !slices.Contains(states(id), crus.BootRunning), "running", nil
-	}))
+	requireNoError(tb, "the reboot",
+		lifecycle.Wait(ctx, "the reboot", s.PollInterval, s.Timeout, func(context.Context) (bool, string, error) {
+			return !slices.Contains(states(id), crus.BootRunning), "running", nil
+		}))
 	want("after the reboot", id, crus.BootDone, crus.BootDone, crus.BootNone)
 	want("another request", id+"0", crus.BootNone, crus.BootNone, crus.BootNone)
 	requireNoError(tb, "cancel after the end", b.Cancel(ctx, id, three))

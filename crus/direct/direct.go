@@ -32,7 +32,8 @@ type Config struct {
 	Power power.Controller
 	// BMC returns the BMC of a node. Each node needs one of its own.
 	BMC func(ctx context.Context, node string) (power.BMC, error)
-	// WLM is the workload manager of the sessions. Right before Command and the power-off, it must show the node drained and idle.
+	// WLM is the workload manager of the sessions. Right before Command and the power-off, it must
+	// show the node drained and idle.
 	WLM crus.WLM
 
 	// Journal records the reboots; use the journal of the sessions. Default: in memory.
@@ -93,15 +94,16 @@ func (c *Client) checkConfig(template string) error {
 	case !ok:
 		return lifecycle.NotFound.Errorf("there is no image %q: add it to Images", template)
 	case image.Kernel == "" || image.Initrd == "" || image.Params == "":
-		return lifecycle.Invalid.Errorf("the image %s lacks its kernel, initrd or kernel command line: set all three", template)
+		return lifecycle.Invalid.Errorf("the image %s lacks its kernel, initrd or kernel command line: set all three",
+			template)
 	}
 	return nil
 }
 
 func runID(id, node string) string { return id + "-" + node }
 
-// Start implements [crus.Boot]. Start returns when the commands have run and the nodes are on again.
-// [Client.Status] tells which nodes have failed.
+// Start implements [crus.Boot]. Start returns when the commands have run and the nodes are on
+// again. [Client.Status] tells which nodes have failed.
 func (c *Client) Start(ctx context.Context, id, template string, nodes []string) error {
 	const op = "direct.Start"
 	if len(nodes) == 0 {
@@ -170,7 +172,8 @@ func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.
 		return crus.BootStatus{Message: "the reboot was interrupted"}, nil
 	case run.State == lifecycle.StateRefused:
 		return crus.BootStatus{State: crus.BootSkipped, Message: run.Message}, nil
-	case run.State == lifecycle.StateUnknown && last.Outcome != "": // only the node can tell whether the command has run
+	case run.State == lifecycle.StateUnknown && last.Outcome != "":
+		// only the node can tell whether the command has run
 	case run.State != lifecycle.StateDone:
 		return crus.BootStatus{State: crus.BootFailed, Message: run.Message}, nil
 	}
@@ -195,7 +198,8 @@ func stepMayHaveRebooted(s lifecycle.StepStatus) bool {
 // Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.
 func (c *Client) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
-		err := lifecycle.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn", lifecycle.WithJournal(c.cfg.Journal))
+		err := lifecycle.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn",
+			lifecycle.WithJournal(c.cfg.Journal))
 		if errors.Is(err, lifecycle.Precondition) { // the run has ended: only Status still waits for the node
 			err = c.cfg.Journal.Signal(ctx, runID(id, node), lifecycle.Request{Action: lifecycle.ActionCancel})
 		}

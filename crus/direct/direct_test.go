@@ -25,8 +25,9 @@ var cos = direct.Image{Kernel: "http://images/cos/kernel", Initrd: "http://image
 
 func newTestConfig(w *fakes.Cluster) direct.Config {
 	return direct.Config{
-		BSS: w.BSS(), Power: w.Compute().Power(), WLM: w.Slurm(), Journal: w.Journal(), Images: map[string]direct.Image{"cos": cos, "half": {Kernel: "k"}},
-		BMC: func(_ context.Context, xname string) (power.BMC, error) { return w.Compute().BMC(xname), nil },
+		BSS: w.BSS(), Power: w.Compute().Power(), WLM: w.Slurm(), Journal: w.Journal(),
+		Images: map[string]direct.Image{"cos": cos, "half": {Kernel: "k"}},
+		BMC:    func(_ context.Context, xname string) (power.BMC, error) { return w.Compute().BMC(xname), nil },
 	}
 }
 
@@ -38,7 +39,10 @@ func newTestCluster(t *testing.T, nodes int) (*fakes.Cluster, crus.Session) {
 	c.CreateGroup("upgrading")
 	c.CreateGroup("failed")
 	return w, crus.Session{Groups: w.Groups(), WLM: w.Slurm(),
-		Spec: crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}}
+		Spec: crus.Spec{
+			StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3,
+			UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
+		}}
 }
 
 func TestConformance(t *testing.T) {
@@ -46,7 +50,9 @@ func TestConformance(t *testing.T) {
 		w, _ := newTestCluster(t, 4)
 		require.NoError(t, w.Slurm().Drain(t.Context(), w.Compute().Nodes(), "test"))
 		b := direct.New(newTestConfig(w))
-		crustest.Boot(t, b, crustest.Site{Nodes: w.Compute().Nodes(), Template: "cos", PollInterval: time.Second, Timeout: time.Hour})
+		crustest.Boot(t, b, crustest.Site{
+			Nodes: w.Compute().Nodes(), Template: "cos", PollInterval: time.Second, Timeout: time.Hour,
+		})
 		require.Zero(t, w.Compute().BootCount(w.Compute().Nodes()[2]), "it was not selected")
 		require.ErrorIs(t, b.CheckCanBoot(t.Context(), "half", nil), lifecycle.Invalid)
 	})
@@ -82,7 +88,8 @@ func TestManagementNodeIsRefused(t *testing.T) {
 		w, _ := newTestCluster(t, 2)
 		nodes := w.Compute().Nodes()
 		require.NoError(t, w.Slurm().Drain(t.Context(), nodes, "test"))
-		require.NoError(t, w.BSS().Put(t.Context(), bss.Entry{Hosts: nodes[:1], Kernel: "k", Initrd: "i", Params: "metal.no-wipe=1"}))
+		require.NoError(t, w.BSS().Put(t.Context(),
+			bss.Entry{Hosts: nodes[:1], Kernel: "k", Initrd: "i", Params: "metal.no-wipe=1"}))
 		b := direct.New(newTestConfig(w))
 		require.NoError(t, b.Start(t.Context(), "r1", "cos", nodes))
 		time.Sleep(time.Hour)
@@ -123,7 +130,9 @@ func TestKilledAnywhere(t *testing.T) {
 			for _, head := range open {
 				run, err := lifecycle.StatusOf(t.Context(), w.Journal(), head.Run)
 				require.NoError(t, err)
-				isInCommand = isInCommand || slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "command" && s.Begun })
+				isInCommand = isInCommand || slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool {
+					return s.ID == "command" && s.Begun
+				})
 			}
 			cfg.Journal = w.Journal().Controller("second")
 			s.Boot = direct.New(cfg)
@@ -147,7 +156,8 @@ func TestKilledAnywhere(t *testing.T) {
 	}
 }
 
-// The process dies after it began a reboot, and somebody returns the nodes to service. The continued reboot ends no job.
+// The process dies after it began a reboot, and somebody returns the nodes to service. The
+// continued reboot ends no job.
 func TestReturnedToServiceMeanwhile(t *testing.T) {
 	for _, jobs := range []time.Duration{10 * time.Minute, 5 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -245,7 +255,8 @@ func TestShell(t *testing.T) {
 	require.Equal(t, "image of n1; $(id)", image)
 	require.NoError(t, shell.RebootFunc(`test "$NODE $IMAGE" = "n1 new"`)(t.Context(), "n1", "new"))
 	require.ErrorAs(t, shell.HealthCheckFunc("false\ntrue")(t.Context(), "n1"), new(*lifecycle.ExitError))
-	require.ErrorIs(t, shell.HealthCheckFunc("exit 255")(t.Context(), "n1"), lifecycle.Unavailable, "sshd starts after slurmd")
+	require.ErrorIs(t, shell.HealthCheckFunc("exit 255")(t.Context(), "n1"), lifecycle.Unavailable,
+		"sshd starts after slurmd")
 }
 
 // "scontrol reboot reason=…" replaces the reason of every node before its boot.

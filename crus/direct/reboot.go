@@ -21,7 +21,8 @@ const (
 	stepPowerOff = "power-off"
 )
 
-// shutdownTime is how long the operating system may take to shut down before the node is forced off.
+// shutdownTime is how long the operating system may take to shut down before the node is forced
+// off.
 const shutdownTime = 2 * time.Minute
 
 // rebootArgs is the journal's record of a node's reboot.
@@ -40,7 +41,8 @@ func (c *Client) planFromJournalArgs(_ context.Context, kind string, text, _ jso
 	return c.buildRebootPlan(args), nil
 }
 
-// buildRebootPlan returns the plan of a reboot. The plan has its own target, because the session's run has locked the node.
+// buildRebootPlan returns the plan of a reboot. The plan has its own target, because the session's
+// run has locked the node.
 func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
@@ -101,8 +103,9 @@ func (c *Client) netbootPowerCycleSteps(node string) []lifecycle.Step {
 	}
 }
 
-// runSiteRebootCommand fails if the command replaces the reason of the session's drain. The session would take
-// that for an administrator's drain, and so leave every node out of service without an error.
+// runSiteRebootCommand fails if the command replaces the reason of the session's drain. The session
+// would take that for an administrator's drain, and so leave every node out of service without an
+// error.
 func (c *Client) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	before, err := c.awaitDrainedAndIdle(ctx, a.Node)
 	if err != nil {
@@ -119,7 +122,8 @@ func (c *Client) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	return nil
 }
 
-// awaitDrainedAndIdle returns a node's state, and refuses a node that somebody has resumed since the session last checked.
+// awaitDrainedAndIdle returns a node's state, and refuses a node that somebody has resumed since
+// the session last checked.
 func (c *Client) awaitDrainedAndIdle(ctx context.Context, node string) (state crus.Node, err error) {
 	if c.cfg.WLM == nil {
 		return state, nil
@@ -147,7 +151,8 @@ func (c *Client) setBootImageInBSS(ctx context.Context, xname string, image Imag
 	update := func() error {
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {
 			if strings.Contains(e.Params, "metal.") {
-				return lifecycle.WrapHost(lifecycle.Precondition.Errorf("this is a management node, by its boot parameters: take it out of the group"), xname)
+				return lifecycle.WrapHost(lifecycle.Precondition.Errorf(
+					"this is a management node, by its boot parameters: take it out of the group"), xname)
 			}
 			e.Kernel, e.Initrd, e.Params = image.Kernel, image.Initrd, image.Params
 			return nil
@@ -155,7 +160,9 @@ func (c *Client) setBootImageInBSS(ctx context.Context, xname string, image Imag
 	}
 	err := update()
 	if errors.Is(err, lifecycle.NotFound) { // the node has no entry yet
-		if err = c.cfg.BSS.Put(ctx, bss.Entry{Hosts: []string{xname}, Kernel: image.Kernel, Initrd: image.Initrd, Params: image.Params}); err == nil {
+		if err = c.cfg.BSS.Put(ctx, bss.Entry{
+			Hosts: []string{xname}, Kernel: image.Kernel, Initrd: image.Initrd, Params: image.Params,
+		}); err == nil {
 			err = update()
 		}
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Shell turns a site's shell scripts into the functions of [Config] and of crus.Session. The scripts
-// run on one machine, such as the head node, and find the node's name in $NODE. A script fails with
-// an exit status other than 0, and should say why on standard error. For Image and Health, the status
-// 255 of ssh is Unavailable, which a session retries.
+// Shell turns a site's shell scripts into the functions of [Config] and of crus.Session. The
+// scripts run on one machine, such as the head node, and find the node's name in $NODE. A script
+// fails with an exit status other than 0, and should say why on standard error. For Image and
+// Health, the status 255 of ssh is Unavailable, which a session retries.
 type Shell struct {
 	Runner lifecycle.Runner
 	Host   lifecycle.Node // where Runner runs the scripts
@@ -26,7 +26,8 @@ func (s Shell) RebootFunc(script string) func(ctx context.Context, node, image s
 	}
 }
 
-// RunningImageFunc returns a function for Session.Image. The script prints the name of the running image.
+// RunningImageFunc returns a function for Session.Image. The script prints the name of the running
+// image.
 func (s Shell) RunningImageFunc(script string) func(ctx context.Context, node string) (string, error) {
 	return func(ctx context.Context, node string) (string, error) {
 		return s.runCheckScript(ctx, "direct.image", script, node)

@@ -1,5 +1,5 @@
-// Package hsm implements crus.Groups: it reads and changes node groups in the Hardware State Manager (Cray-HPE/hms-smd and
-// OpenCHAMI/smd, API version 2).
+// Package hsm implements crus.Groups: it reads and changes node groups in the Hardware State
+// Manager (Cray-HPE/hms-smd and OpenCHAMI/smd, API version 2).
 //
 //	groups := hsm.New(hsm.Config{URL: "https://api-gw-service-nmn.local/apis/smd/hsm/v2", Tokens: tokens})
 //
@@ -32,8 +32,9 @@ type Config struct {
 
 // Client is the [crus.Groups] of HSM. A Client is safe for concurrent use.
 //
-// The kinds of its errors: NotFound for an unknown group; Conflict for a node that is in another group of the same exclusive set;
-// Invalid, Unauthenticated, Denied, Unavailable, Canceled and Timeout.
+// The kinds of its errors: NotFound for an unknown group; Conflict for a node that is in another
+// group of the same exclusive set; Invalid, Unauthenticated, Denied, Unavailable, Canceled and
+// Timeout.
 type Client struct {
 	http *httpx.Client
 
@@ -45,7 +46,11 @@ var _ crus.Groups = (*Client)(nil)
 
 // New returns a client. New does no I/O; the first use reports a bad Config as Invalid.
 func New(cfg Config) *Client {
-	return &Client{http: httpx.New(httpx.Config{Service: "HSM", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20})}
+	return &Client{
+		http: httpx.New(httpx.Config{
+			Service: "HSM", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20,
+		}),
+	}
 }
 
 // Members implements [crus.Groups].
@@ -87,12 +92,17 @@ func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []
 		if slices.Contains(is, x) == in {
 			continue
 		}
-		r := httpx.Request{Method: http.MethodDelete, Path: membersPath(label) + "/" + url.PathEscape(x), Repeatable: true}
+		r := httpx.Request{
+			Method: http.MethodDelete, Path: membersPath(label) + "/" + url.PathEscape(x), Repeatable: true,
+		}
 		if in {
-			r = httpx.Request{Method: http.MethodPost, Path: membersPath(label), JSON: map[string]string{"id": x}, Repeatable: true}
+			r = httpx.Request{
+				Method: http.MethodPost, Path: membersPath(label), JSON: map[string]string{"id": x}, Repeatable: true,
+			}
 		}
 		_, err := c.http.Do(ctx, r, nil)
-		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) { // either somebody made the same change meanwhile, or HSM refuses it
+		// either somebody made the same change meanwhile, or HSM refuses it
+		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
 			now, looked := c.listMembers(ctx, label)
 			if looked == nil && slices.Contains(now, x) == in {
 				err = nil
@@ -105,8 +115,9 @@ func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []
 	return nil
 }
 
-// NodeNames returns the names that clusters give their nodes in Slurm: nid000001 for the node with the NID 1. A node that HSM does
-// not know has none. NIDs are remembered; HSM is asked again when a node is new.
+// NodeNames returns the names that clusters give their nodes in Slurm: nid000001 for the node with
+// the NID 1. A node that HSM does not know has none. NIDs are remembered; HSM is asked again when a
+// node is new.
 func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

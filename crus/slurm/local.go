@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Local is a [lifecycle.Runner] that runs every command on this machine, whatever the node. It needs
-// Command.Stdout, and ignores Command.Stdin. Commands have no terminal.
+// Local is a [lifecycle.Runner] that runs every command on this machine, whatever the node. It
+// needs Command.Stdout, and ignores Command.Stdin. Commands have no terminal.
 type Local struct{}
 
 // Run implements [lifecycle.Runner].

@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 )
 
-// A line of `scontrol -o show node` has fields whose values may contain blanks. State and BootTime stand before those that people
-// write; of the reason, its author and time mark the end.
+// A line of `scontrol -o show node` has fields whose values may contain blanks. State and BootTime
+// stand before those that people write; of the reason, its author and time mark the end.
 var (
 	nameField       = regexp.MustCompile(`^NodeName=(\S+) `)
 	partitionsField = regexp.MustCompile(` Partitions=(\S+)`)
@@ -46,7 +46,8 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	n.PoweringUp = n.Busy && has("POWERED_DOWN", "POWERING_UP")
 	n.Rebooting = has("REBOOT_ISSUED") || has("REBOOT_REQUESTED") && !n.Down
 	n.Idle = has("IDLE", "DOWN") && !n.Busy && !n.Rebooting
-	n.Responding = !has("UNKNOWN", "FUTURE", "NOT_RESPONDING", "REBOOT_ISSUED", "POWERED_DOWN", "POWERING_DOWN", "POWERING_UP")
+	n.Responding = !has("UNKNOWN", "FUTURE", "NOT_RESPONDING", "REBOOT_ISSUED", "POWERED_DOWN", "POWERING_DOWN",
+		"POWERING_UP")
 	return name, n, true
 }
 

@@ -31,17 +31,20 @@ const (
 // Scripts returns the programs that this package runs on nodes, by the names of their commands.
 func Scripts() map[string]string {
 	return map[string]string{
-		Show: "# " + Show + "\n" + scontrolScript, Update: "# " + Update + "\n" + scontrolScript, Jobs: "# " + Jobs + "\n" + squeueScript,
+		Show: "# " + Show + "\n" + scontrolScript, Update: "# " + Update + "\n" + scontrolScript,
+		Jobs: "# " + Jobs + "\n" + squeueScript,
 	}
 }
 
-// Names maps xnames to Slurm's node names. Package crus/hsm implements Names for clusters that name nodes by their NIDs.
+// Names maps xnames to Slurm's node names. Package crus/hsm implements Names for clusters that name
+// nodes by their NIDs.
 type Names interface {
 	// NodeNames returns the names in the order of the xnames; "" for a node without one.
 	NodeNames(ctx context.Context, xnames []string) ([]string, error)
 }
 
-// Config configures where scontrol runs. The zero Config runs scontrol on this machine, and uses node names unchanged.
+// Config configures where scontrol runs. The zero Config runs scontrol on this machine, and uses
+// node names unchanged.
 type Config struct {
 	Runner lifecycle.Runner // default: this machine
 	Node   lifecycle.Node   // where Runner runs it
@@ -50,10 +53,10 @@ type Config struct {
 
 // Client is the [crus.WLM] of Slurm. A Client is safe for concurrent use.
 //
-// The kinds of its errors: Denied when the user may not change nodes; NotFound for a change of a node that Slurm does not know;
-// Invalid when there is no scontrol, or one before 22.05; Unavailable when slurmctld, munge or the node does not answer;
-// Unknown when the answer to a change was
-// lost; Internal for other refusals of Slurm.
+// The kinds of its errors: Denied when the user may not change nodes; NotFound for a change of a
+// node that Slurm does not know; Invalid when there is no scontrol, or one before 22.05;
+// Unavailable when slurmctld, munge or the node does not answer; Unknown when the answer to a
+// change was lost; Internal for other refusals of Slurm.
 type Client struct {
 	cfg         Config
 	isSupported atomic.Bool // the version was checked
@@ -69,10 +72,12 @@ func New(cfg Config) *Client {
 	return &Client{cfg: cfg}
 }
 
-// callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld does not answer.
+// callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld does not
+// answer.
 const callTimeout = time.Minute
 
-// maxListBytes limits the node names in one call of scontrol. An argument can have 128 KiB on Linux.
+// maxListBytes limits the node names in one call of scontrol. An argument can have 128 KiB on
+// Linux.
 const maxListBytes = 100_000
 
 // NodeStates implements [crus.WLM].
@@ -101,7 +106,8 @@ func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, erro
 			}
 		}
 	}
-	hasJobs, err := c.findNodesWithJobs(ctx, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !found[name].Idle }))
+	hasJobs, err := c.findNodesWithJobs(ctx,
+		slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !found[name].Idle }))
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +120,8 @@ func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, erro
 	return nodes, nil
 }
 
-// scontrolShowNodes returns one line for each node of a list, or for all nodes, also of hidden partitions.
+// scontrolShowNodes returns one line for each node of a list, or for all nodes, also of hidden
+// partitions.
 func (c *Client) scontrolShowNodes(ctx context.Context, list ...string) (string, error) {
 	if err := c.checkMinSlurmVersion(ctx); err != nil {
 		return "", err
@@ -122,7 +129,8 @@ func (c *Client) scontrolShowNodes(ctx context.Context, list ...string) (string,
 	return c.runScontrolOrSqueue(ctx, Show, append([]string{"-a", "-o", "show", "node"}, list...)...)
 }
 
-// findNodesWithJobs returns which of the nodes have a job. A node with a suspended job has the state IDLE.
+// findNodesWithJobs returns which of the nodes have a job. A node with a suspended job has the
+// state IDLE.
 func (c *Client) findNodesWithJobs(ctx context.Context, names []string) (map[string]bool, error) {
 	hasJobs := map[string]bool{}
 	for _, list := range chunkNodeLists(names) {
@@ -157,7 +165,8 @@ func (c *Client) checkMinSlurmVersion(ctx context.Context) error {
 		return err
 	}
 	if versionField.FindString(out) < oldestVersion {
-		return lifecycle.Invalid.Errorf("%.60q is not supported: upgrade to Slurm %s or later", strings.TrimSpace(out), oldestVersion)
+		return lifecycle.Invalid.Errorf("%.60q is not supported: upgrade to Slurm %s or later", strings.TrimSpace(out),
+			oldestVersion)
 	}
 	c.isSupported.Store(true)
 	return nil
@@ -175,12 +184,14 @@ func (c *Client) PartitionNodes(ctx context.Context, partition string) (nodes []
 	}
 	for line := range strings.Lines(out) {
 		name, _, ok := parseNodeLine(line)
-		if found := partitionsField.FindStringSubmatch(line); ok && found != nil && slices.Contains(strings.Split(found[1], ","), partition) {
+		if found := partitionsField.FindStringSubmatch(line); ok && found != nil &&
+			slices.Contains(strings.Split(found[1], ","), partition) {
 			nodes = append(nodes, name)
 		}
 	}
 	if len(nodes) == 0 {
-		return nil, lifecycle.OpErrorf(lifecycle.NotFound, op, "no node is in the partition %q: see sinfo --all", partition)
+		return nil, lifecycle.OpErrorf(lifecycle.NotFound, op,
+			"no node is in the partition %q: see sinfo --all", partition)
 	}
 	return nodes, nil
 }
@@ -207,7 +218,8 @@ func (c *Client) slurmNames(ctx context.Context, xnames []string) (names []strin
 	return names, nil
 }
 
-// chunkNodeLists joins names into lists of at most maxListBytes, and skips empty names. It never returns an empty list, which scontrol would interpret as all nodes.
+// chunkNodeLists joins names into lists of at most maxListBytes, and skips empty names. It never
+// returns an empty list, which scontrol would interpret as all nodes.
 func chunkNodeLists(names []string) []string {
 	var all []string
 	var list strings.Builder
@@ -246,7 +258,8 @@ func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error
 func (c *Client) Resume(ctx context.Context, xnames []string) error {
 	err := c.scontrolUpdateNodes(ctx, xnames, "State=RESUME")
 	var exit *lifecycle.ExitError
-	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") { // some were in service already; the others are now
+	// some were in service already; the others are now
+	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") {
 		nodes, looked := c.readNodes(ctx, xnames)
 		if looked == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return n.Drained }) {
 			err = nil
@@ -264,7 +277,8 @@ func (c *Client) scontrolUpdateNodes(ctx context.Context, xnames []string, chang
 		return lifecycle.NotFound.Errorf("%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
 	for _, list := range chunkNodeLists(names) {
-		if _, err := c.runScontrolOrSqueue(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
+		if _, err := c.runScontrolOrSqueue(ctx, Update,
+			append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
 			return err
 		}
 	}
@@ -275,7 +289,9 @@ func (c *Client) runScontrolOrSqueue(ctx context.Context, name string, args ...s
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var out bytes.Buffer
-	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{Name: name, Script: Scripts()[name], Args: args, Stdout: &out, ReadOnly: name != Update})
+	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{
+		Name: name, Script: Scripts()[name], Args: args, Stdout: &out, ReadOnly: name != Update,
+	})
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
 		err = &lifecycle.Error{Kind: classifyExitError(exit, name), Err: err}

@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus/slurm"
 )
 
-// cannedRunner simulates a scontrol that prints a fixed text, and exits with status 1 if the text is an error.
+// cannedRunner simulates a scontrol that prints a fixed text, and exits with status 1 if the text
+// is an error.
 type cannedRunner struct {
 	out, err      string
 	version, jobs string // of scontrol --version, and of squeue
@@ -34,28 +35,50 @@ func (s *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Co
 	s.asked = append(s.asked, cmd.Args)
 	_, _ = io.WriteString(cmd.Stdout, s.out)
 	if s.err != "" {
-		return lifecycle.Result{}, &lifecycle.Error{Kind: lifecycle.Internal, Err: &lifecycle.ExitError{Command: cmd.Name, Status: 1, Stderr: s.err}}
+		return lifecycle.Result{}, &lifecycle.Error{
+			Kind: lifecycle.Internal, Err: &lifecycle.ExitError{Command: cmd.Name, Status: 1, Stderr: s.err},
+		}
 	}
 	return lifecycle.Result{}, nil
 }
 
 // Lines of Slurm 22.05.8, shortened between the fields.
 func TestNodes(t *testing.T) {
-	const head, tail = "NodeName=n1 Arch=x86_64 OS=Linux 6.1 #1 SMP  RealMemory=1 ", " ThreadsPerCore=1 Partitions=batch  BootTime=2026-12-17T19:59:33 SlurmdStartTime=2026-12-17T20:03:39"
+	const head, tail = "NodeName=n1 Arch=x86_64 OS=Linux 6.1 #1 SMP  RealMemory=1 ",
+		" ThreadsPerCore=1 Partitions=batch  BootTime=2026-12-17T19:59:33 SlurmdStartTime=2026-12-17T20:03:39"
 	booted := time.Date(2026, 12, 17, 19, 59, 33, 0, time.UTC)
 	for _, tt := range []struct {
 		line string
 		want crus.Node
 	}{
 		{head + "State=IDLE" + tail, crus.Node{State: "IDLE", Idle: true, Responding: true, Booted: booted}},
-		{head + "State=MIXED+DRAIN" + tail + " Reason=a b State=IDLE [root@2026-12-17T20:10:45] Comment=hello State=DOWN [x@y]",
-			crus.Node{State: "MIXED+DRAIN", Busy: true, ReasonTime: time.Date(2026, 12, 17, 20, 10, 45, 0, time.UTC), Responding: true, Drained: true, Reason: "a b State=IDLE", Booted: booted}},
-		{head + "State=IDLE+FAIL" + tail, crus.Node{State: "IDLE+FAIL", Idle: true, Responding: true, Drained: true, Booted: booted}},
-		{head + "State=IDLE+COMPLETING+DRAIN" + tail, crus.Node{State: "IDLE+COMPLETING+DRAIN", Busy: true, Responding: true, Drained: true, Booted: booted}},
-		{head + "State=DOWN+DRAIN+NOT_RESPONDING" + tail, crus.Node{State: "DOWN+DRAIN+NOT_RESPONDING", Down: true, Idle: true, Drained: true, Booted: booted}},
-		{head + "State=DOWN+DRAIN" + tail, crus.Node{State: "DOWN+DRAIN", Idle: true, Down: true, Responding: true, Drained: true, Booted: booted}},
+		{head + "State=MIXED+DRAIN" + tail +
+			" Reason=a b State=IDLE [root@2026-12-17T20:10:45] Comment=hello State=DOWN [x@y]",
+			crus.Node{
+				State: "MIXED+DRAIN", Busy: true, ReasonTime: time.Date(2026, 12, 17, 20, 10, 45, 0, time.UTC),
+				Responding: true, Drained: true, Reason: "a b State=IDLE", Booted: booted,
+			}},
+		{
+			head + "State=IDLE+FAIL" + tail,
+			crus.Node{State: "IDLE+FAIL", Idle: true, Responding: true, Drained: true, Booted: booted},
+		},
+		{
+			head + "State=IDLE+COMPLETING+DRAIN" + tail,
+			crus.Node{State: "IDLE+COMPLETING+DRAIN", Busy: true, Responding: true, Drained: true, Booted: booted},
+		},
+		{
+			head + "State=DOWN+DRAIN+NOT_RESPONDING" + tail,
+			crus.Node{State: "DOWN+DRAIN+NOT_RESPONDING", Down: true, Idle: true, Drained: true, Booted: booted},
+		},
+		{
+			head + "State=DOWN+DRAIN" + tail,
+			crus.Node{State: "DOWN+DRAIN", Idle: true, Down: true, Responding: true, Drained: true, Booted: booted},
+		},
 		{"NodeName=n1 State=DOWN+REBOOT_ISSUED", crus.Node{State: "DOWN+REBOOT_ISSUED", Down: true, Rebooting: true}},
-		{"NodeName=n1 State=ALLOCATED+POWERING_UP", crus.Node{State: "ALLOCATED+POWERING_UP", Busy: true, PoweringUp: true}},
+		{
+			"NodeName=n1 State=ALLOCATED+POWERING_UP",
+			crus.Node{State: "ALLOCATED+POWERING_UP", Busy: true, PoweringUp: true},
+		},
 		{head + "State=UNKNOWN BootTime=None", crus.Node{State: "UNKNOWN"}},
 	} {
 		tt.want.Name = "n1"
@@ -75,19 +98,32 @@ func TestIdleNodeWithAJob(t *testing.T) {
 }
 
 func TestOldVersionsAreRefusedByName(t *testing.T) {
-	_, err := slurm.New(slurm.Config{Runner: &cannedRunner{version: "slurm 21.08.8-2"}}).NodeStates(t.Context(), []string{"n1"})
+	_, err := slurm.New(slurm.Config{Runner: &cannedRunner{version: "slurm 21.08.8-2"}}).NodeStates(t.Context(),
+		[]string{"n1"})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "21.08.8")
 }
 
 func TestErrors(t *testing.T) {
 	for text, want := range map[string]struct{ read, write lifecycle.Kind }{
-		"slurm_load_node error: Unable to contact slurm controller (connect failure)": {lifecycle.Unavailable, lifecycle.Unavailable},
-		"slurm_update error: Socket timed out on send/recv operation":                 {lifecycle.Unavailable, lifecycle.Unknown},
-		"slurm_load_partitions error: Unexpected missing socket error":                {lifecycle.Unavailable, lifecycle.Unknown},
-		"slurm_update error: Invalid user id":                                         {lifecycle.Denied, lifecycle.Denied},
-		"slurm_update error: Protocol authentication error":                           {lifecycle.Unavailable, lifecycle.Unavailable},
-		"slurm_update error: Invalid node name specified":                             {lifecycle.NotFound, lifecycle.NotFound},
+		"slurm_load_node error: Unable to contact slurm controller (connect failure)": {
+			lifecycle.Unavailable, lifecycle.Unavailable,
+		},
+		"slurm_update error: Socket timed out on send/recv operation": {
+			lifecycle.Unavailable, lifecycle.Unknown,
+		},
+		"slurm_load_partitions error: Unexpected missing socket error": {
+			lifecycle.Unavailable, lifecycle.Unknown,
+		},
+		"slurm_update error: Invalid user id": {
+			lifecycle.Denied, lifecycle.Denied,
+		},
+		"slurm_update error: Protocol authentication error": {
+			lifecycle.Unavailable, lifecycle.Unavailable,
+		},
+		"slurm_update error: Invalid node name specified": {
+			lifecycle.NotFound, lifecycle.NotFound,
+		},
 		"something else": {lifecycle.Internal, lifecycle.Internal},
 	} {
 		c := slurm.New(slurm.Config{Runner: &cannedRunner{err: text}})
@@ -97,7 +133,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// scontrol expands some names to many nodes, so such names must be refused. The names of 10,000 nodes do not fit into one argument.
+// scontrol expands some names to many nodes, so such names must be refused. The names of 10,000
+// nodes do not fit into one argument.
 func TestOnlyNamedNodes(t *testing.T) {
 	s := &cannedRunner{}
 	c := slurm.New(slurm.Config{Runner: s})

@@ -5,6 +5,6 @@
 //		etcdtest.Run(t, cluster, cluster)
 //	}
 //
-// [Run] takes a small interface instead of a *testing.T, so that a program can run it against a real test cluster. The suite
-// stops, erases and starts the members of that cluster.
+// [Run] takes a small interface instead of a *testing.T, so that a program can run it against a
+// real test cluster. The suite stops, erases and starts the members of that cluster.
 package etcdtest

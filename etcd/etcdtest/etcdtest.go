@@ -60,7 +60,9 @@ func (s suite) listMembers() []etcd.Member {
 // waitAllHealthy waits until every member is healthy.
 func (s suite) waitAllHealthy() []etcd.Member {
 	s.Helper()
-	return s.waitForMembersCondition("every member to be healthy", func(members []etcd.Member) bool { return etcd.FaultTolerance(members) == (len(members)-1)/2 })
+	return s.waitForMembersCondition("every member to be healthy", func(members []etcd.Member) bool {
+		return etcd.FaultTolerance(members) == (len(members)-1)/2
+	})
 }
 
 func (s suite) waitForMembersCondition(what string, holds func([]etcd.Member) bool) []etcd.Member {
@@ -97,7 +99,8 @@ func (s suite) testRejectsInvalidChanges(members []etcd.Member) {
 	s.Helper()
 	_, err := s.c.Add(s.Context(), "no URL")
 	s.assertErrorKind("Add of a peer that is no URL", err, lifecycle.Invalid)
-	for end := time.Now().Add(waitTimeout); ; time.Sleep(100 * time.Millisecond) { // a cluster that has just started refuses all changes
+	// a cluster that has just started refuses all changes
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(100 * time.Millisecond) {
 		_, err = s.c.Add(s.Context(), members[0].Peer)
 		if !errors.Is(err, lifecycle.Precondition) || time.Now().After(end) {
 			break
@@ -116,7 +119,8 @@ func (s suite) testCanceledContext(members []etcd.Member) {
 	cancel()
 	_, err := s.c.Members(ctx)
 	s.assertErrorKind("Members under a canceled context", err, lifecycle.Canceled)
-	s.assertErrorKind("Remove under a canceled context", s.c.Remove(ctx, members[0].ID), lifecycle.Canceled, lifecycle.Unknown)
+	s.assertErrorKind("Remove under a canceled context", s.c.Remove(ctx, members[0].ID), lifecycle.Canceled,
+		lifecycle.Unknown)
 	if after := s.listMembers(); len(after) != len(members) {
 		s.Errorf("a call under a canceled context changed the members from %v to %v", members, after)
 	}
@@ -142,7 +146,8 @@ func (fullDiskWriter) Write([]byte) (int, error) { return 0, errFull }
 
 var _ io.Writer = fullDiskWriter{}
 
-// testRebuildMember removes a member, erases it and adds it again. Leave and Join are each called twice.
+// testRebuildMember removes a member, erases it and adds it again. Leave and Join are each called
+// twice.
 func (s suite) testRebuildMember(m etcd.Member) {
 	s.Helper()
 	for range 2 {
@@ -170,7 +175,8 @@ func (s suite) testRebuildMember(m etcd.Member) {
 	}
 	for _, other := range members {
 		if other.ID != joined.ID {
-			s.assertErrorKind("CheckCanLeave of a second member", etcd.CheckCanLeave(members, other), lifecycle.Precondition)
+			s.assertErrorKind("CheckCanLeave of a second member", etcd.CheckCanLeave(members, other),
+				lifecycle.Precondition)
 			s.assertErrorKind("Remove of a second member", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
 		}
 	}
@@ -182,7 +188,8 @@ func (s suite) testRebuildMember(m etcd.Member) {
 	}
 }
 
-// testStoppedMember stops a member. The cluster reports that member as down, and no other member may leave.
+// testStoppedMember stops a member. The cluster reports that member as down, and no other member
+// may leave.
 func (s suite) testStoppedMember(members []etcd.Member) {
 	s.Helper()
 	down := members[1]
@@ -190,7 +197,8 @@ func (s suite) testStoppedMember(members []etcd.Member) {
 	s.waitMemberDown(down)
 	for _, other := range members {
 		if other.ID != down.ID {
-			s.assertErrorKind("Remove of a healthy member while another is down", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
+			s.assertErrorKind("Remove of a healthy member while another is down", s.c.Remove(s.Context(), other.ID),
+				lifecycle.Precondition)
 		}
 	}
 	s.requireNoError("start "+down.Name, s.nodes.Start(down.Name))

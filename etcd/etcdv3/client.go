@@ -14,12 +14,14 @@ import (
 // Names of the secrets in [Config].Credentials.
 const (
 	ClientCredential = "etcd-client" // Username is the client certificate, Password its key, both as PEM
-	CACredential     = "etcd-ca"     // Password is the certificate of the CA that signs the servers' certificates, as PEM
+	// Password is the certificate of the CA that signs the servers' certificates, as PEM
+	CACredential = "etcd-ca"
 )
 
 // Config configures a [Client].
 type Config struct {
-	// Endpoints are the client URLs of the members. List all of them, because an omitted member may be the only one that is up.
+	// Endpoints are the client URLs of the members. List all of them, because an omitted member may
+	// be the only one that is up.
 	Endpoints []string
 	// Credentials are needed for endpoints that begin with https://.
 	Credentials lifecycle.Credentials

@@ -36,9 +36,15 @@ func TestReachableUnhealthyMembers(t *testing.T) {
 		fault func(*grpcMember)
 		want  string
 	}{
-		"alarm":                {func(s *grpcMember) { s.alarms = []string{"memberID:7 alarm:NOSPACE "} }, "memberID:7 alarm:NOSPACE"},
-		"lags":                 {func(s *grpcMember) { s.read = func(ctx context.Context) { <-ctx.Done() } }, "no answer in 2s"},
-		"a URL of another one": {func(s *grpcMember) { s.addr = s.w.servers[0].addr }, "none of its client URLs leads to this member"},
+		"alarm": {
+			func(s *grpcMember) { s.alarms = []string{"memberID:7 alarm:NOSPACE "} }, "memberID:7 alarm:NOSPACE",
+		},
+		"lags": {
+			func(s *grpcMember) { s.read = func(ctx context.Context) { <-ctx.Done() } }, "no answer in 2s",
+		},
+		"a URL of another one": {
+			func(s *grpcMember) { s.addr = s.w.servers[0].addr }, "none of its client URLs leads to this member",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newGRPCCluster(t)
@@ -88,7 +94,8 @@ func TestSnapshotThatStalls(t *testing.T) {
 	for _, s := range w.servers {
 		s.snapshot = func(b []byte) []byte { <-hold; return b }
 	}
-	err := etcdv3.New(etcdv3.Config{Endpoints: w.clientURLs(), Timeout: 2 * time.Second}).Snapshot(t.Context(), io.Discard)
+	err := etcdv3.New(etcdv3.Config{Endpoints: w.clientURLs(), Timeout: 2 * time.Second}).Snapshot(t.Context(),
+		io.Discard)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, "sent nothing for 2s")
 }
@@ -101,10 +108,13 @@ func (c credentialMap) Credential(_ context.Context, name string) (lifecycle.Cre
 
 func TestConfigErrors(t *testing.T) {
 	for want, cfg := range map[string]etcdv3.Config{
-		"there is no endpoint":       {},
-		"is not a URL":               {Endpoints: []string{"ncn-m001.nmn:2379"}},
-		"need Credentials":           {Endpoints: []string{"https://127.0.0.1:1"}},
-		"not a certificate with its": {Endpoints: []string{"https://127.0.0.1:1"}, Credentials: credentialMap{"etcd-client": {Password: lifecycle.NewSecret("hunter2")}}},
+		"there is no endpoint": {},
+		"is not a URL":         {Endpoints: []string{"ncn-m001.nmn:2379"}},
+		"need Credentials":     {Endpoints: []string{"https://127.0.0.1:1"}},
+		"not a certificate with its": {
+			Endpoints:   []string{"https://127.0.0.1:1"},
+			Credentials: credentialMap{"etcd-client": {Password: lifecycle.NewSecret("hunter2")}},
+		},
 	} {
 		_, err := etcdv3.New(cfg).Members(t.Context())
 		require.ErrorIs(t, err, lifecycle.Invalid)

@@ -47,7 +47,10 @@ type grpcMember struct {
 }
 
 func newGRPCCluster(t *testing.T) *grpcCluster {
-	nodes := []etcd.Member{{Name: "ncn-m001", Peer: "http://10.252.1.4:2380"}, {Name: "ncn-m002", Peer: "http://10.252.1.5:2380"}, {Name: "ncn-m003", Peer: "http://10.252.1.6:2380"}}
+	nodes := []etcd.Member{
+		{Name: "ncn-m001", Peer: "http://10.252.1.4:2380"}, {Name: "ncn-m002", Peer: "http://10.252.1.5:2380"},
+		{Name: "ncn-m003", Peer: "http://10.252.1.6:2380"},
+	}
 	w := &grpcCluster{Cluster: memetcd.New(nodes...), t: t}
 	for _, n := range nodes {
 		s := &grpcMember{w: w, name: n.Name, addr: "127.0.0.1:0"}
@@ -111,18 +114,19 @@ func (w *grpcCluster) Resume(name string) error {
 func (s *grpcMember) startServing() {
 	l, err := net.Listen("tcp", s.addr)
 	require.NoError(s.w.t, err)
-	g := grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-		s.mu.Lock()
-		paused := s.paused
-		s.mu.Unlock()
-		if paused != nil {
-			select {
-			case <-paused:
-			case <-ctx.Done():
+	g := grpc.NewServer(grpc.UnaryInterceptor(
+		func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+			s.mu.Lock()
+			paused := s.paused
+			s.mu.Unlock()
+			if paused != nil {
+				select {
+				case <-paused:
+				case <-ctx.Done():
+				}
 			}
-		}
-		return handle(ctx, req)
-	}))
+			return handle(ctx, req)
+		}))
 	pb.RegisterKVServer(g, s)
 	pb.RegisterClusterServer(g, s)
 	pb.RegisterMaintenanceServer(g, s)

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// Members implements [etcd.Cluster]. When a member does not answer, the call takes up to twice [Config].Timeout. Conflict: the
-// endpoints belong to different clusters.
+// Members implements [etcd.Cluster]. When a member does not answer, the call takes up to twice
+// [Config].Timeout. Conflict: the endpoints belong to different clusters.
 func (c *Client) Members(ctx context.Context) ([]etcd.Member, error) {
 	v, err := c.probeCluster(ctx)
 	if err != nil {

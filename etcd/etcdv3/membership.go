@@ -18,7 +18,8 @@ func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err e
 	const op = "etcdv3.Add"
 	urls := strings.Split(peer, ",")
 	if _, err := types.NewURLs(urls); err != nil {
-		return added, lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not a peer URL: want one such as https://10.252.1.9:2380: %w", peer, err)
+		return added, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"%q is not a peer URL: want one such as https://10.252.1.9:2380: %w", peer, err)
 	}
 	err = c.changeMembership(ctx, 0, func(ctx context.Context, client *clientv3.Client) error {
 		answer, err := client.MemberAdd(ctx, urls)
@@ -38,8 +39,11 @@ func (c *Client) Remove(ctx context.Context, id uint64) error {
 	}), "etcdv3.Remove")
 }
 
-// changeMembership sends a membership change once, to a healthy member other than the leaving one. The leaving member would exit before it can respond.
-func (c *Client) changeMembership(ctx context.Context, leaving uint64, send func(context.Context, *clientv3.Client) error) error {
+// changeMembership sends a membership change once, to a healthy member other than the leaving one.
+// The leaving member would exit before it can respond.
+func (c *Client) changeMembership(
+	ctx context.Context, leaving uint64, send func(context.Context, *clientv3.Client) error,
+) error {
 	v, err := c.probeCluster(ctx)
 	if err != nil {
 		return err
@@ -50,10 +54,12 @@ func (c *Client) changeMembership(ctx context.Context, leaving uint64, send func
 	}
 	err = c.withEndpointClient(ctx, v.statuses[i].endpoint, v.tls, send)
 	switch lifecycle.KindOf(err) {
-	case "", lifecycle.NotFound, lifecycle.Conflict, lifecycle.Precondition, lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated:
+	case "", lifecycle.NotFound, lifecycle.Conflict, lifecycle.Precondition, lifecycle.Invalid, lifecycle.Denied,
+		lifecycle.Unauthenticated:
 		return err
 	}
-	return lifecycle.Unknown.Errorf("the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint, unwrapCause(err))
+	return lifecycle.Unknown.Errorf("the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint,
+		unwrapCause(err))
 }
 
 // unwrapCause returns the cause of a lifecycle error, without its kind.

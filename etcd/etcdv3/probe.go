@@ -35,7 +35,8 @@ type endpointStatus struct {
 	err      error // why the member does not participate in the cluster
 }
 
-// probeCluster probes every configured endpoint, and then the client URLs of members that no endpoint reached.
+// probeCluster probes every configured endpoint, and then the client URLs of members that no
+// endpoint reached.
 func (c *Client) probeCluster(ctx context.Context) (clusterView, error) {
 	secure, err := c.tlsLoginConfig().LoadTLSConfig(ctx, c.cfg.Endpoints)
 	if err != nil {
@@ -51,7 +52,8 @@ func (c *Client) probeCluster(ctx context.Context) (clusterView, error) {
 	}
 	for _, a := range v.statuses {
 		if a.err == nil && a.cluster != v.statuses[first].cluster {
-			return v, lifecycle.Conflict.Errorf("%s and %s belong to different etcd clusters: find out which one is wrong, and stop etcd there",
+			return v, lifecycle.Conflict.Errorf(
+				"%s and %s belong to different etcd clusters: find out which one is wrong, and stop etcd there",
 				v.statuses[first].endpoint, a.endpoint)
 		}
 	}
@@ -105,7 +107,8 @@ func (c *Client) probeEndpoints(ctx context.Context, endpoints []string, secure 
 func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls.Config) endpointStatus {
 	a := endpointStatus{endpoint: endpoint}
 	a.err = c.withEndpointClient(ctx, endpoint, secure, func(ctx context.Context, client *clientv3.Client) error {
-		maintenance := clientv3.NewMaintenanceFromMaintenanceClient(etcdserverpb.NewMaintenanceClient(client.ActiveConnection()), client)
+		maintenance := clientv3.NewMaintenanceFromMaintenanceClient(
+			etcdserverpb.NewMaintenanceClient(client.ActiveConnection()), client)
 		status, err := maintenance.Status(ctx, endpoint) // answers without a quorum too
 		if err != nil {
 			return err
@@ -130,7 +133,9 @@ func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls
 }
 
 // withEndpointClient calls f with a client for one endpoint. Errors are classified as for a read.
-func (c *Client) withEndpointClient(ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error) error {
+func (c *Client) withEndpointClient(
+	ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error,
+) error {
 	client, err := dialEndpoint(endpoint, secure)
 	if err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
@@ -139,7 +144,8 @@ func (c *Client) withEndpointClient(ctx context.Context, endpoint string, secure
 	call, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	err = f(call, client)
-	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.GRPCCode(err) == codes.DeadlineExceeded) { // gRPC's timer may fire first
+	// gRPC's timer may fire first
+	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.GRPCCode(err) == codes.DeadlineExceeded) {
 		return lifecycle.Timeout.Errorf("no answer in %v", c.cfg.Timeout)
 	}
 	return c.tlsLoginConfig().ClassifyError(err)

@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// Snapshot implements [etcd.Cluster]. There is no overall time limit. If the member sends no data for [Config].Timeout, the error is Unavailable.
+// Snapshot implements [etcd.Cluster]. There is no overall time limit. If the member sends no data
+// for [Config].Timeout, the error is Unavailable.
 func (c *Client) Snapshot(ctx context.Context, w io.Writer) error {
 	return lifecycle.WrapOp(c.streamSnapshot(ctx, w), "etcdv3.Snapshot")
 }

@@ -12,9 +12,10 @@ import (
 
 // Budget is a PodDisruptionBudget to create or delete in the lab.
 type Budget struct {
-	Namespace      string            `json:"namespace,omitempty"` // empty means "default"
-	Name           string            `json:"name"`
-	Labels         map[string]string `json:"labels,omitempty"`         // of the pods that it covers; none: of all in its namespace
+	Namespace string `json:"namespace,omitempty"` // empty means "default"
+	Name      string `json:"name"`
+	// of the pods that it covers; none: of all in its namespace
+	Labels         map[string]string `json:"labels,omitempty"`
 	MaxUnavailable string            `json:"maxUnavailable,omitempty"` // "0" allows no disruption, ever
 	MinAvailable   string            `json:"minAvailable,omitempty"`   // set either MinAvailable or MaxUnavailable
 }
@@ -32,12 +33,17 @@ type Lock struct {
 	Reason string `json:"why,omitempty"`
 }
 
-// newControlHandler returns the handler of the control endpoint; see the documentation of the package.
+// newControlHandler returns the handler of the control endpoint; see the documentation of the
+// package.
 func (l *Lab) newControlHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /lab/{$}", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, labInfo{l.dir}) })
-	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, newViolationsResponse(l.Violations())) })
-	mux.HandleFunc("GET /lab/nodes", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]any{"nodes": l.Nodes()}) })
+	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, newViolationsResponse(l.Violations()))
+	})
+	mux.HandleFunc("GET /lab/nodes", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, map[string]any{"nodes": l.Nodes()})
+	})
 	mux.HandleFunc("GET /lab/fault", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, map[string]any{"unfired": append([]string{}, l.cluster.UnfiredFaults()...)})
 	})
@@ -56,8 +62,9 @@ func (l *Lab) newControlHandler() http.Handler {
 	return mux
 }
 
-// handleJSON returns a handler that decodes the body of a request and calls open with the result. The handler answers 204, or 400
-// with the reason when the body cannot be decoded or open returns an error. The reason shows example as a good body.
+// handleJSON returns a handler that decodes the body of a request and calls open with the result.
+// The handler answers 204, or 400 with the reason when the body cannot be decoded or open returns
+// an error. The reason shows example as a good body.
 func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v T
@@ -82,8 +89,10 @@ func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 var intOrPercentPattern = regexp.MustCompile(`^[0-9]{1,6}%?$`)
 
 func (l *Lab) addDisruptionBudget(b Budget) error {
-	if b.Name == "" || !intOrPercentPattern.MatchString(b.MaxUnavailable+b.MinAvailable) || b.MaxUnavailable != "" && b.MinAvailable != "" {
-		return lifecycle.Invalid.Errorf("give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
+	if b.Name == "" || !intOrPercentPattern.MatchString(b.MaxUnavailable+b.MinAvailable) ||
+		b.MaxUnavailable != "" && b.MinAvailable != "" {
+		return lifecycle.Invalid.Errorf(
+			"give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
 	}
 	l.cluster.Kubernetes().AddBudget(kube.Budget{
 		Meta: kube.Meta{Namespace: b.Namespace, Name: b.Name}, Selector: &kube.Selector{MatchLabels: b.Labels},

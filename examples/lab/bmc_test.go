@@ -50,7 +50,8 @@ func TestRebuildOverRedfish(t *testing.T) {
 	checkSecrets(t, l)
 }
 
-// The site file says that HSM is asked before BMCs are touched; what an administrator locked is left alone.
+// The site file says that HSM is asked before BMCs are touched; what an administrator locked is
+// left alone.
 func TestLockedBMC(t *testing.T) {
 	_, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// certificateAuthority is a private CA, with one certificate for servers on loopback and for their clients.
+// certificateAuthority is a private CA, with one certificate for servers on loopback and for their
+// clients.
 type certificateAuthority struct {
 	root *x509.Certificate
 	leaf tls.Certificate
@@ -22,7 +23,8 @@ type certificateAuthority struct {
 
 func newCertificateAuthority(name string) (*certificateAuthority, error) {
 	root, rootKey, err := newCertificate(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name + " CA"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject: pkix.Name{CommonName: name + " CA"}, IsCA: true, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageCertSign,
 	}, nil, nil)
 	if err != nil {
 		return nil, err
@@ -41,12 +43,15 @@ func newCertificateAuthority(name string) (*certificateAuthority, error) {
 	}
 	return &certificateAuthority{
 		root: root, leaf: tls.Certificate{Certificate: [][]byte{leaf.Raw}, PrivateKey: key, Leaf: leaf},
-		rootPEM: encode("CERTIFICATE", root.Raw), leafPEM: encode("CERTIFICATE", leaf.Raw), keyPEM: encode("PRIVATE KEY", keyDER),
+		rootPEM: encode("CERTIFICATE", root.Raw), leafPEM: encode("CERTIFICATE", leaf.Raw),
+		keyPEM: encode("PRIVATE KEY", keyDER),
 	}, err
 }
 
 // newCertificate returns a certificate for a new key. Without a parent, it is self-signed.
-func newCertificate(c, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey, error) {
+func newCertificate(
+	c, parent *x509.Certificate, parentKey *ecdsa.PrivateKey,
+) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err

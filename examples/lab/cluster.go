@@ -46,18 +46,19 @@ func (c *Config) setDefaultsAndValidate() error {
 	return nil
 }
 
-// divideBySpeed divides a duration of real machines by the lab's speed. The result is at least 1 ms, because other packages take 0 to
-// mean their default.
+// divideBySpeed divides a duration of real machines by the lab's speed. The result is at least 1
+// ms, because other packages take 0 to mean their default.
 func (c *Config) divideBySpeed(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)/c.Speed), time.Millisecond)
 }
 
-// createFakeCluster makes the fake cluster, and returns the dump that SLS answers with. Without a dump sls is nil, and SLS answers with
-// the cluster's own nodes.
+// createFakeCluster makes the fake cluster, and returns the dump that SLS answers with. Without a
+// dump sls is nil, and SLS answers with the cluster's own nodes.
 func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	layout := fakes.Layout{
 		POST: l.cfg.divideBySpeed(90 * time.Second), Boot: l.cfg.divideBySpeed(4 * time.Minute),
-		Erase: l.cfg.divideBySpeed(2 * time.Second), PowerDelay: l.cfg.divideBySpeed(3 * time.Second), Pace: l.cfg.Speed,
+		Erase: l.cfg.divideBySpeed(2 * time.Second), PowerDelay: l.cfg.divideBySpeed(3 * time.Second),
+		Pace:    l.cfg.Speed,
 		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40, Release: l.cfg.Release,
 	}
 	for _, n := range l.cfg.Nodes {

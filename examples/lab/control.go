@@ -25,19 +25,22 @@ type Node struct {
 	Armed      bool   `json:"armed"`      // metal.no-wipe is not 1: its next boot from the network erases its disks
 }
 
-// Fault describes which future calls fail in the lab, and how. Package fakes defines the operations.
+// Fault describes which future calls fail in the lab, and how. Package fakes defines the
+// operations.
 type Fault struct {
 	Op   fakes.Op `json:"op"`             // "power.set", "bss.patch", "exec", …; only network operations
 	Host string   `json:"host,omitempty"` // the node's name; empty matches all
-	// Name narrows "exec" to a command ("ncn.restore"), "kube.evict" and "kube.delete-pod" to a pod ("services/web-0"),
-	// "kube.read" and "kube.watch" to a resource ("pods"), "cfs.read" to an xname. Empty matches all.
+	// Name narrows "exec" to a command ("ncn.restore"), "kube.evict" and "kube.delete-pod" to a pod
+	// ("services/web-0"), "kube.read" and "kube.watch" to a resource ("pods"), "cfs.read" to an
+	// xname. Empty matches all.
 	Name  string `json:"name,omitempty"`
 	Count int    `json:"count,omitempty"` // how many calls it hits; 0 means 1
 	After int    `json:"after,omitempty"` // how many matching calls pass first
 
-	Kind     FaultKind      `json:"kind"`
-	Error    lifecycle.Kind `json:"error,omitempty"`   // of a fail; empty means "unavailable"
-	Duration site.Duration  `json:"duration,omitzero"` // of a slow and a late: real time, not divided by the lab's speed
+	Kind  FaultKind      `json:"kind"`
+	Error lifecycle.Kind `json:"error,omitempty"` // of a fail; empty means "unavailable"
+	// of a slow and a late: real time, not divided by the lab's speed
+	Duration site.Duration `json:"duration,omitzero"`
 }
 
 // FaultKind is the way in which a call fails.
@@ -51,8 +54,9 @@ const (
 	Lose   FaultKind = "lose"   // the call takes effect, and the answer is lost
 	Ignore FaultKind = "ignore" // the call succeeds without effect; not for reads
 	Late   FaultKind = "late"   // the call succeeds, and takes effect after Duration; not for "exec" or reads
-	Stale  FaultKind = "stale"  // a read answers what was there before the last write; for "bss.get", "kube.read", "cfs.read"
-	Crash  FaultKind = "crash"  // the node loses power when the call has had its effect
+	// a read answers what was there before the last write; for "bss.get", "kube.read", "cfs.read"
+	Stale FaultKind = "stale"
+	Crash FaultKind = "crash" // the node loses power when the call has had its effect
 )
 
 // labInfo is the body that GET /lab/ answers with.
@@ -60,7 +64,8 @@ type labInfo struct {
 	Dir string `json:"dir"`
 }
 
-// newGatewayHandler returns the handler of the gateway: the site's services, the token endpoint, and the control endpoint of the lab.
+// newGatewayHandler returns the handler of the gateway: the site's services, the token endpoint,
+// and the control endpoint of the lab.
 func (l *Lab) newGatewayHandler(services http.Handler, i *tokenIssuer) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /oauth/token", i.handleTokenRequest)
@@ -88,8 +93,8 @@ func newViolationsResponse(breaches []fakes.Violation) any {
 	return map[string]any{"breaches": list}
 }
 
-// Nodes returns the present state of all machines, sorted by name. A call of Nodes uses up no armed fault, and the cluster does
-// not record the call.
+// Nodes returns the present state of all machines, sorted by name. A call of Nodes uses up no armed
+// fault, and the cluster does not record the call.
 func (l *Lab) Nodes() []Node {
 	var all []Node
 	for _, n := range l.nodes {
@@ -98,8 +103,8 @@ func (l *Lab) Nodes() []Node {
 	return all
 }
 
-// readNodeState reads the cluster's own description of a node. A request over SSH or HTTP would use up armed faults, and the cluster
-// would record the request.
+// readNodeState reads the cluster's own description of a node. A request over SSH or HTTP would use
+// up armed faults, and the cluster would record the request.
 func (l *Lab) readNodeState(n lifecycle.Node) Node {
 	m := l.cluster.Machine(n.Name)
 	is := Node{Name: n.Name, Generation: m.Generation(), BootID: m.BootID(), Image: readBootedImage(m), Armed: true}
@@ -113,10 +118,11 @@ func (l *Lab) readNodeState(n lifecycle.Node) Node {
 	return is
 }
 
-// networkOps lists the operations that programs call over the network. Backups and known_hosts are not among them, because they are
-// files in the lab.
+// networkOps lists the operations that programs call over the network. Backups and known_hosts are
+// not among them, because they are files in the lab.
 var networkOps = []fakes.Op{
-	fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.PowerUUID, fakes.PowerSet, fakes.PowerSetBoot, fakes.Exec,
+	fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.PowerUUID, fakes.PowerSet,
+	fakes.PowerSetBoot, fakes.Exec,
 	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut, fakes.BSSDelete,
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
 	fakes.KubeCreateObject, fakes.KubeDeleteObject,
@@ -125,10 +131,15 @@ var networkOps = []fakes.Op{
 
 // Some kinds of faults and some fields of a [Fault] are only for these operations, or not for them.
 var (
-	namedOps     = []fakes.Op{fakes.Exec, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubeRead, fakes.KubeWatch, fakes.CFSRead} // by more than a host
-	staleReadOps = []fakes.Op{fakes.BSSGet, fakes.KubeRead, fakes.CFSRead}                                                      // there is a state before
+	// by more than a host
+	namedOps = []fakes.Op{
+		fakes.Exec, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubeRead, fakes.KubeWatch, fakes.CFSRead,
+	}
+	// there is a state before
+	staleReadOps = []fakes.Op{fakes.BSSGet, fakes.KubeRead, fakes.CFSRead}
 	readOps      = []fakes.Op{
-		fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.BSSGet, fakes.BSSHistory, fakes.KubeRead, fakes.KubeWatch,
+		fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.BSSGet, fakes.BSSHistory, fakes.KubeRead,
+		fakes.KubeWatch,
 		fakes.PowerUUID, fakes.CFSRead, fakes.CPSRead, fakes.GossRead,
 	}
 )
@@ -197,6 +208,7 @@ func (l *Lab) validateFault(f Fault) error {
 
 // errorKinds lists the kinds of errors that a fault of kind [Fail] can return.
 var errorKinds = []lifecycle.Kind{
-	lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition, lifecycle.Conflict,
+	lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition,
+	lifecycle.Conflict,
 	lifecycle.Unknown, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Canceled, lifecycle.Internal,
 }

@@ -40,7 +40,8 @@ func ExampleStart() {
 	// broken invariants: 0
 }
 
-// A program that drains a node says before what will become of its pods, and meanwhile what it waits for.
+// A program that drains a node says before what will become of its pods, and meanwhile what it
+// waits for.
 func Example_drain() {
 	dir, err := os.MkdirTemp("", "lab")
 	if err != nil {

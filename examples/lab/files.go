@@ -41,7 +41,8 @@ const (
 	backupsDir         = "backups"
 )
 
-// accessInfo has the addresses, keys and passwords that writeSiteAndAccessFiles writes for programs.
+// accessInfo has the addresses, keys and passwords that writeSiteAndAccessFiles writes for
+// programs.
 type accessInfo struct {
 	gateway        string
 	handler        http.Handler   // of the gateway
@@ -82,12 +83,14 @@ func (l *Lab) createDirUnlessInUse(ctx context.Context) error {
 	}
 	l.dir = dir
 	if gateway, ok := l.findRunningLab(ctx); ok {
-		return lifecycle.Conflict.Errorf("another lab serves %s at %s: end it, or choose another directory", dir, gateway)
+		return lifecycle.Conflict.Errorf("another lab serves %s at %s: end it, or choose another directory", dir,
+			gateway)
 	}
 	return nil
 }
 
-// findRunningLab reports whether a lab already serves this directory: served asks the gateway that the present site file names.
+// findRunningLab reports whether a lab already serves this directory: served asks the gateway that
+// the present site file names.
 func (l *Lab) findRunningLab(ctx context.Context) (gateway string, ok bool) {
 	s, err := site.Load(l.SiteFile())
 	if err != nil {
@@ -111,7 +114,8 @@ func (l *Lab) findRunningLab(ctx context.Context) (gateway string, ok bool) {
 	return f.Gateway, err == nil && about.Dir == l.dir
 }
 
-// loadOrCreateClientKey returns the key in the file, and makes a new one when there is none that can be used.
+// loadOrCreateClientKey returns the key in the file, and makes a new one when there is none that
+// can be used.
 func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 	if text, err := os.ReadFile(path); err == nil {
 		if signer, err := ssh.ParsePrivateKey(text); err == nil {
@@ -132,7 +136,8 @@ func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 	return ssh.NewSignerFromKey(private)
 }
 
-// writeSiteAndAccessFiles writes all files for programs. The site file comes last, because programs find the other files by the site file.
+// writeSiteAndAccessFiles writes all files for programs. The site file comes last, because programs
+// find the other files by the site file.
 func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
 	known, err := l.renderKnownHosts(f.ssh)
 	if err != nil {
@@ -149,7 +154,8 @@ func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
 	if err != nil {
 		return err
 	}
-	text = append([]byte("# A lab: a fake cluster on this machine. It is written anew whenever the lab starts.\n"), text...)
+	text = append([]byte("# A lab: a fake cluster on this machine. It is written anew whenever the lab starts.\n"),
+		text...)
 	return errors.Join(
 		writeFileIfChanged(filepath.Join(l.dir, knownHostsFile), known),
 		writeFileIfChanged(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
@@ -194,13 +200,14 @@ func (l *Lab) nodeAddresses() map[string]site.Node {
 	return nodes
 }
 
-// scaleAndClampInterval divides a waiting time of programs by the lab's speed. The result is at least 20 ms, so that programs do not flood
-// the lab, and at most 5 s, as at a real site.
+// scaleAndClampInterval divides a waiting time of programs by the lab's speed. The result is at
+// least 20 ms, so that programs do not flood the lab, and at most 5 s, as at a real site.
 func (c *Config) scaleAndClampInterval(d time.Duration) time.Duration {
 	return min(max(c.divideBySpeed(d), 20*time.Millisecond), 5*time.Second)
 }
 
-// renderKnownHosts lists the present host keys under the nodes' names and addresses, as ncn/sshrun looks them up.
+// renderKnownHosts lists the present host keys under the nodes' names and addresses, as ncn/sshrun
+// looks them up.
 func (l *Lab) renderKnownHosts(addrs map[string]string) ([]byte, error) {
 	var b bytes.Buffer
 	for _, n := range l.nodes {
@@ -212,16 +219,19 @@ func (l *Lab) renderKnownHosts(addrs map[string]string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		b.WriteString(knownhosts.Line([]string{net.JoinHostPort(n.Name, port), addrs[n.Name]}, signer.PublicKey()) + "\n")
+		b.WriteString(knownhosts.Line([]string{net.JoinHostPort(n.Name, port), addrs[n.Name]},
+			signer.PublicKey()) + "\n")
 	}
 	return b.Bytes(), nil
 }
 
-// writeFileIfChanged writes data to the file, with mode 0600. A file that already has this mode and these data stays untouched. A program
-// that reads the file meanwhile sees the old file or the new one, never a part.
+// writeFileIfChanged writes data to the file, with mode 0600. A file that already has this mode and
+// these data stays untouched. A program that reads the file meanwhile sees the old file or the new
+// one, never a part.
 func writeFileIfChanged(path string, data []byte) error {
 	info, err := os.Lstat(path)
-	if old, readErr := os.ReadFile(path); err == nil && readErr == nil && info.Mode() == 0o600 && bytes.Equal(old, data) {
+	if old, readErr := os.ReadFile(path); err == nil && readErr == nil && info.Mode() == 0o600 &&
+		bytes.Equal(old, data) {
 		return nil
 	}
 	if err := renameio.WriteFile(path, data, 0o600, renameio.WithStaticPermissions(0o600)); err != nil {

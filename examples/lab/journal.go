@@ -9,9 +9,10 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// labJournal is the journal in the lab's directory. The fake cluster reads the journal to judge what happens: a node may be
-// armed while a run for that node is open. The lab writes nothing to the journal. labJournal leaves out runs that had ended
-// when the lab started, because those runs were about the nodes of an earlier cluster.
+// labJournal is the journal in the lab's directory. The fake cluster reads the journal to judge
+// what happens: a node may be armed while a run for that node is open. The lab writes nothing to
+// the journal. labJournal leaves out runs that had ended when the lab started, because those runs
+// were about the nodes of an earlier cluster.
 type labJournal struct {
 	*journal.Dir
 	endedRuns []string
@@ -31,7 +32,9 @@ func openJournal(ctx context.Context, dir string) *labJournal {
 // Find implements [lifecycle.Journal].
 func (j *labJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.Dir.Find(ctx, q)
-	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool { return slices.Contains(j.endedRuns, h.Run) }), err
+	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool {
+		return slices.Contains(j.endedRuns, h.Run)
+	}), err
 }
 
 // unreadableRunViolations returns a breach of I14 for each run whose records cannot be read.
@@ -50,5 +53,7 @@ func (j *labJournal) unreadableRunViolations(ctx context.Context) []fakes.Violat
 }
 
 func newJournalViolation(err error) fakes.Violation {
-	return fakes.Violation{Invariant: "I14", Detail: "the journal in the lab's directory cannot be read: " + err.Error()}
+	return fakes.Violation{
+		Invariant: "I14", Detail: "the journal in the lab's directory cannot be read: " + err.Error(),
+	}
 }

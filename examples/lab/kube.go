@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
 )
 
-// serveKube serves the Kubernetes API at an address of its own, because the gateway uses some of the same paths. The API is
-// served over TLS, because client-go sends no token without TLS.
+// serveKube serves the Kubernetes API at an address of its own, because the gateway uses some of
+// the same paths. The API is served over TLS, because client-go sends no token without TLS.
 func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 	ca, err := newCertificateAuthority("kubernetes")
 	if err != nil {
@@ -25,8 +25,8 @@ func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 	return err
 }
 
-// recordKubeRequest records a request to the Kubernetes API. It leaves out lists and discovery, which are so many that nobody would find
-// the other requests.
+// recordKubeRequest records a request to the Kubernetes API. It leaves out lists and discovery,
+// which are so many that nobody would find the other requests.
 func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb == "list" || e.Verb == "" {
 		return
@@ -38,8 +38,8 @@ func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	r.recordEvent(Event{Source: Kubernetes, Node: r.nodeOfKubeRequest(e), What: e.Verb + " " + e.Resource, HTTP: d})
 }
 
-// nodeOfKubeRequest returns the node that a request names, or the node of the pod that a request evicted or deleted. nodeOfKubeRequest returns ""
-// when the node is not known.
+// nodeOfKubeRequest returns the node that a request names, or the node of the pod that a request
+// evicted or deleted. nodeOfKubeRequest returns "" when the node is not known.
 func (r *eventRecorder) nodeOfKubeRequest(e fakekube.Event) string {
 	path, _, _ := strings.Cut(e.Path, "?")
 	words := strings.Split(strings.TrimPrefix(path, "/api/v1/"), "/")

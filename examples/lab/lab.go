@@ -32,8 +32,9 @@ const loopback = "127.0.0.1:0"
 type Config struct {
 	Dir string // where the files for programs are written; made with mode 0700 when it is not there
 
-	// SLS and BSS are paths of a real site's dumps: the answers to GET …/search/hardware?extra_properties.Role=Management
-	// and to GET /boot/v1/bootparameters. BSS needs SLS. Both may be empty.
+	// SLS and BSS are paths of a real site's dumps: the answers to GET
+	// …/search/hardware?extra_properties.Role=Management and to GET /boot/v1/bootparameters. BSS
+	// needs SLS. Both may be empty.
 	SLS, BSS string
 	// Masters, Workers and Storage are the numbers of nodes without SLS. Default: three of each.
 	Masters, Workers, Storage int
@@ -41,12 +42,16 @@ type Config struct {
 	// Nodes are further nodes with names of their own. Each needs a name, a role and an xname.
 	Nodes []lifecycle.Node
 
-	// Release is the release of CSM that the lab plays. Default: 1.2, whose images have short names.
+	// Release is the release of CSM that the lab plays. Default: 1.2, whose images have short
+	// names.
 	Release fakes.Release
-	// Stock keeps access as a CSM site does after its installation: see the package's documentation.
+	// Stock keeps access as a CSM site does after its installation: see the package's
+	// documentation.
 	Stock bool
 
-	Redfish bool // the BMCs speak Redfish too, over TLS on the TCP port of the same number, and the site file prefers it
+	// the BMCs speak Redfish too, over TLS on the TCP port of the same number, and the site file
+	// prefers it
+	Redfish bool
 
 	Speed float64      // speed relative to real machines. Default: 100
 	Log   *slog.Logger // gets changes of machines, and requests at level Debug. Default: discard
@@ -72,11 +77,12 @@ type Lab struct {
 	closers []func() error // run from the last to the first
 }
 
-// Start makes a cluster, serves the cluster on loopback, and writes the files by which programs find the cluster. ctx bounds
-// the start only: the lab runs until Close.
+// Start makes a cluster, serves the cluster on loopback, and writes the files by which programs
+// find the cluster. ctx bounds the start only: the lab runs until Close.
 //
-// Start returns an error of kind Invalid when the Config or a dump describes no possible cluster, and Conflict when another lab
-// serves Dir. The kind is Denied or Unavailable when Start cannot write to the directory, and Unavailable when no port is free.
+// Start returns an error of kind Invalid when the Config or a dump describes no possible cluster,
+// and Conflict when another lab serves Dir. The kind is Denied or Unavailable when Start cannot
+// write to the directory, and Unavailable when no port is free.
 func Start(ctx context.Context, cfg Config) (*Lab, error) {
 	const op = "lab.Start"
 	l := &Lab{cfg: cfg}
@@ -109,7 +115,9 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 	l.closers = append(l.closers, l.wire.close, func() error { l.handlers.Wait(); l.work.Wait(); return nil })
-	l.access = accessInfo{key: signer.PublicKey(), secrets: map[string]credential{}, serviceAccount: lifecycle.NewSecret(randomHex(16))}
+	l.access = accessInfo{
+		key: signer.PublicKey(), secrets: map[string]credential{}, serviceAccount: lifecycle.NewSecret(randomHex(16)),
+	}
 	f := &l.access
 	l.cluster.RegisterSecret(f.serviceAccount.Reveal())
 	for _, serve := range []func() error{
@@ -135,7 +143,8 @@ func (l *Lab) start(ctx context.Context) error {
 	return nil
 }
 
-// Close stops all servers of the lab, and waits for them. The files stay. A second Close does nothing.
+// Close stops all servers of the lab, and waits for them. The files stay. A second Close does
+// nothing.
 func (l *Lab) Close() error {
 	l.mu.Lock()
 	closers := l.closers
@@ -155,22 +164,25 @@ func (l *Lab) SiteFile() string { return filepath.Join(l.dir, siteFile) }
 // ServerConfigPath returns the path of the configuration with which examples/server serves the lab.
 func (l *Lab) ServerConfigPath() string { return filepath.Join(l.dir, serverFile) }
 
-// EventsFile returns the path of wire.jsonl, the record of all requests and of all changes of machines. [ReadEvents] reads this
-// file.
+// EventsFile returns the path of wire.jsonl, the record of all requests and of all changes of
+// machines. [ReadEvents] reads this file.
 func (l *Lab) EventsFile() string { return filepath.Join(l.dir, wireFile) }
 
 // Cluster returns the fake cluster behind the lab, for tests in the same process.
 func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 
-// Violations returns the violations of the library's invariants up to now. Violations judges by what the fake cluster saw, by the runs
-// in Dir/journal, and by the backups in Dir/backups. An armed node is not a violation while the journal has a run for the node that
-// is open or that asked for a person. A run whose records cannot be read violates I14. Violations leaves out the invariants
-// that cannot be judged from outside a program: see [fakes.Cluster.SetStoresForChecks].
+// Violations returns the violations of the library's invariants up to now. Violations judges by
+// what the fake cluster saw, by the runs in Dir/journal, and by the backups in Dir/backups. An
+// armed node is not a violation while the journal has a run for the node that is open or that asked
+// for a person. A run whose records cannot be read violates I14. Violations leaves out the
+// invariants that cannot be judged from outside a program: see [fakes.Cluster.SetStoresForChecks].
 func (l *Lab) Violations() []fakes.Violation {
-	return slices.Concat(l.journal.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(), l.cluster.Check())
+	return slices.Concat(l.journal.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(),
+		l.cluster.Check())
 }
 
-// runClockLoop moves the cluster's time on, so that machines boot while no program asks, and records the changes of machines.
+// runClockLoop moves the cluster's time on, so that machines boot while no program asks, and
+// records the changes of machines.
 func (l *Lab) runClockLoop() {
 	ticker := time.NewTicker(50 * time.Millisecond)
 	defer ticker.Stop()
@@ -194,7 +206,8 @@ func (l *Lab) serveSSH(f *accessInfo) error {
 		names[script] = name
 	}
 	srv, err := fakessh.Serve(fakessh.Config{
-		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names, OnEvent: l.wire.recordSSHEvent,
+		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names,
+		OnEvent: l.wire.recordSSHEvent,
 	})
 	if err != nil {
 		return err
@@ -221,8 +234,8 @@ func (l *Lab) serveBMCs(f *accessInfo) error {
 	return nil
 }
 
-// portTries is how many UDP ports serveBMCs tries for each BMC. With Redfish, the TCP port of the same number must be free,
-// too.
+// portTries is how many UDP ports serveBMCs tries for each BMC. With Redfish, the TCP port of the
+// same number must be free, too.
 const portTries = 20
 
 func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
@@ -286,7 +299,8 @@ func (l *Lab) serveAPIGateway(ctx context.Context, f *accessInfo, sls []byte) er
 	return nil
 }
 
-// startHTTPServer serves HTTP on loopback until Close, over TLS unless secure is nil, and returns the URL.
+// startHTTPServer serves HTTP on loopback until Close, over TLS unless secure is nil, and returns
+// the URL.
 func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure *tls.Config) (url string, err error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", loopback)
 	if err != nil {
@@ -308,7 +322,8 @@ func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure 
 	return "https://" + listener.Addr().String(), nil
 }
 
-// trackInFlightRequests counts the requests that next is answering, so that Close can wait for them. After Close, counted answers 503.
+// trackInFlightRequests counts the requests that next is answering, so that Close can wait for
+// them. After Close, counted answers 503.
 func (l *Lab) trackInFlightRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()

@@ -104,8 +104,8 @@ func rebuildWorker(ctx context.Context, s *site.Site, node string, opts ...lifec
 	return p, lifecycle.Run(ctx, p, append([]lifecycle.Option{lifecycle.WithJournal(s.Journal)}, opts...)...)
 }
 
-// A worker is rebuilt over the real protocols, by a program that knows nothing but the site file; what was seen on the
-// wire tells that it did.
+// A worker is rebuilt over the real protocols, by a program that knows nothing but the site file;
+// what was seen on the wire tells that it did.
 func TestRebuildOverTheWire(t *testing.T) {
 	t.Run("of a made-up site", func(t *testing.T) {
 		testRebuild(t, lab.Config{Masters: 1, Workers: 3, Speed: 1000}, 4)
@@ -120,7 +120,8 @@ func TestRebuildOverTheWire(t *testing.T) {
 		require.NoError(t, err)
 		data := filepath.Join(shared, "data")
 		testRebuild(t, lab.Config{
-			SLS: filepath.Join(data, "sls-management-ncns.json"), BSS: filepath.Join(data, "bss-bootparameters.json"), Speed: 1000,
+			SLS: filepath.Join(data, "sls-management-ncns.json"),
+			BSS: filepath.Join(data, "bss-bootparameters.json"), Speed: 1000,
 		}, 9)
 	})
 }
@@ -190,14 +191,16 @@ func (w wireLog) checkOrder(t *testing.T) {
 		if e.Node == w.node.Name || e.Source == lab.World {
 			continue
 		}
-		pulls := e.Source == lab.SSH && slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.has-resource"}, e.SSH.Command)
-		require.True(t, pulls || e.Source == lab.HTTP || e.Source == lab.Kubernetes && (e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
+		pulls := e.Source == lab.SSH &&
+			slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.has-resource"}, e.SSH.Command)
+		require.True(t, pulls || e.Source == lab.HTTP || e.Source == lab.Kubernetes &&
+			(e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
 			"nobody else is touched: %+v", e)
 	}
 }
 
-// checkKubernetes checks that the node was cordoned, its pods evicted, and then, while it was off, its Node deleted; the new
-// Node is like it.
+// checkKubernetes checks that the node was cordoned, its pods evicted, and then, while it was off,
+// its Node deleted; the new Node is like it.
 func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Cluster) {
 	seen := func(what string) func(lab.Event) bool {
 		return func(e lab.Event) bool { return e.Source == lab.Kubernetes && e.What == what }
@@ -205,7 +208,9 @@ func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Clust
 	cordon := w.findEvent(t, 0, seen("patch nodes"))
 	require.Contains(t, string(w.events[cordon].HTTP.Body), `"unschedulable":true`)
 	require.Contains(t, string(w.events[cordon].HTTP.Body), "lifecycle.ncnkit.io/cordoned-by")
-	wipe := w.findEvent(t, cordon, func(e lab.Event) bool { return e.Source == lab.SSH && e.SSH.Command == "ncn.wipe-start" })
+	wipe := w.findEvent(t, cordon, func(e lab.Event) bool {
+		return e.Source == lab.SSH && e.SSH.Command == "ncn.wipe-start"
+	})
 	evicted := 0
 	for i, e := range w.events {
 		if seen("create pods/eviction")(e) && e.HTTP.Status == http.StatusCreated {
@@ -233,17 +238,20 @@ func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Clust
 	require.False(t, is.Unschedulable)
 }
 
-// checkServices checks that CFS was asked about the node before it was drained and after its boot, and CPS to project from
-// it again, as it did before.
+// checkServices checks that CFS was asked about the node before it was drained and after its boot,
+// and CPS to project from it again, as it did before.
 func (w wireLog) checkServices(t *testing.T) {
 	cfs := func(e lab.Event) bool {
-		return e.Source == lab.HTTP && e.Node == w.node.Name && strings.HasPrefix(e.HTTP.Path, "/apis/cfs/") && e.HTTP.Status == http.StatusOK
+		return e.Source == lab.HTTP && e.Node == w.node.Name && strings.HasPrefix(e.HTTP.Path, "/apis/cfs/") &&
+			e.HTTP.Status == http.StatusOK
 	}
 	first := w.findEvent(t, 0, cfs)
 	cordon := w.findEvent(t, first, func(e lab.Event) bool { return e.What == "patch nodes" })
 	booted := w.findEvent(t, cordon, func(e lab.Event) bool { return e.What == lab.Booted && e.Node == w.node.Name })
 	w.findEvent(t, booted, cfs)
-	deployed := w.findEvent(t, booted, func(e lab.Event) bool { return e.Source == lab.HTTP && e.HTTP.Method == http.MethodPut })
+	deployed := w.findEvent(t, booted, func(e lab.Event) bool {
+		return e.Source == lab.HTTP && e.HTTP.Method == http.MethodPut
+	})
 	require.Equal(t, "/apis/v2/cps/deployment", w.events[deployed].HTTP.Path)
 	require.JSONEq(t, `{"nodes":["`+w.node.Name+`"]}`, string(w.events[deployed].HTTP.Body))
 	require.Equal(t, w.node.Name, w.events[deployed].Node)
@@ -261,7 +269,8 @@ func (w wireLog) checkPulls(t *testing.T, plan *lifecycle.Plan, inventory []life
 			want = len(facts.Images)
 		}
 		require.Equal(t, want, w.countEvents(func(e lab.Event) bool {
-			return e.Source == lab.SSH && e.Node == n.Name && e.SSH.SHA256 == hex.EncodeToString(sum[:]) && e.SSH.Exit != nil && e.SSH.Exit.Status == 0
+			return e.Source == lab.SSH && e.Node == n.Name && e.SSH.SHA256 == hex.EncodeToString(sum[:]) &&
+				e.SSH.Exit != nil && e.SSH.Exit.Status == 0
 		}), n.Name)
 	}
 }
@@ -302,12 +311,14 @@ func (w wireLog) checkPower(t *testing.T) {
 	require.NotEmpty(t, w.events[opened].IPMI.User)
 	require.NotZero(t, w.events[opened].IPMI.Suite)
 	w.findEvent(t, w.findEvent(t, opened, matchChassisCommand("off")), matchChassisCommand("on"))
-	// An obedient machine may be down before the BMC's answer is written down, but not up again before it was seen down.
+	// An obedient machine may be down before the BMC's answer is written down, but not up again
+	// before it was seen down.
 	down := w.findEvent(t, opened, func(e lab.Event) bool { return e.What == lab.Down && e.Node == w.node.Name })
 	w.findEvent(t, down, matchChassisCommand("on"))
 }
 
-// PXE and UEFI, once, is written, and read back before the power is touched (IPMI v2.0, table 28-14, parameter 5).
+// PXE and UEFI, once, is written, and read back before the power is touched (IPMI v2.0, table
+// 28-14, parameter 5).
 func (w wireLog) checkBootDevice(t *testing.T) {
 	const validEFI, pxe = 0xa0, 0x04
 	wrote := w.findEvent(t, 0, func(e lab.Event) bool { return e.What == "boot option written" && e.IPMI.Param == 5 })
@@ -323,7 +334,8 @@ func (w wireLog) checkBootDevice(t *testing.T) {
 func (w wireLog) checkBSS(t *testing.T) {
 	var armed []bool
 	for i, e := range w.events {
-		if e.Source != lab.HTTP || !strings.HasPrefix(e.HTTP.Path, "/apis/bss/boot/v1/bootparameters") || e.HTTP.Method == http.MethodGet {
+		if e.Source != lab.HTTP || !strings.HasPrefix(e.HTTP.Path, "/apis/bss/boot/v1/bootparameters") ||
+			e.HTTP.Method == http.MethodGet {
 			continue
 		}
 		require.Equal(t, http.MethodPatch, e.HTTP.Method)
@@ -360,7 +372,8 @@ func (w wireLog) checkWorld(t *testing.T, before, after lab.Node) {
 		}
 	}
 	require.Equal(t, []sight{
-		{lab.Booted, before.BootID, 1}, {lab.Down, before.BootID, 1}, {lab.Installed, "", 2}, {lab.Booted, after.BootID, 2},
+		{lab.Booted, before.BootID, 1}, {lab.Down, before.BootID, 1}, {lab.Installed, "", 2},
+		{lab.Booted, after.BootID, 2},
 	}, seen)
 }
 
@@ -445,7 +458,9 @@ func checkSecrets(t *testing.T, l *lab.Lab) {
 			require.False(t, bytes.Contains(text, []byte(cred.Password)), "%s has the password of %s", path, name)
 		}
 	}
-	for _, name := range []string{"credentials.json", "id_ed25519", "known_hosts", "kubeconfig", "wire.jsonl", "site.yaml"} {
+	for _, name := range []string{
+		"credentials.json", "id_ed25519", "known_hosts", "kubeconfig", "wire.jsonl", "site.yaml",
+	} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		require.NoError(t, err)
 		require.Equal(t, os.FileMode(0o600), info.Mode(), name)
@@ -490,7 +505,8 @@ func TestFaultsFromOutside(t *testing.T) {
 func TestUnknownClientsAreRefused(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	dir := filepath.Dir(l.SiteFile())
-	require.Equal(t, http.StatusUnauthorized, callControlAPI(t, s, http.MethodGet, "/apis/bss/boot/v1/bootparameters", "", nil))
+	require.Equal(t, http.StatusUnauthorized,
+		callControlAPI(t, s, http.MethodGet, "/apis/bss/boot/v1/bootparameters", "", nil))
 	node, err := s.NCN.Inventory.Node(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 
@@ -578,7 +594,8 @@ func TestControlPageCordonsAndUncordons(t *testing.T) {
 
 	for path, body := range map[string]string{
 		"/lab/cordon": `{"node":"ncn-w009"}`, "/lab/cordon?": `{"host":"ncn-w001"}`, "/lab/budget": `{"name":"x"}`,
-		"/lab/budget?": `{"name":"x","maxUnavailable":"none"}`, "/lab/budget??": `{"name":"x","maxUnavailable":"1","minAvailable":"1"}`,
+		"/lab/budget?":  `{"name":"x","maxUnavailable":"none"}`,
+		"/lab/budget??": `{"name":"x","maxUnavailable":"1","minAvailable":"1"}`,
 	} {
 		var out struct{ Error string }
 		require.Equal(t, http.StatusBadRequest, callControlAPI(t, s, http.MethodPost, path, body, &out), body)
@@ -592,16 +609,18 @@ func TestViolationsUseTheJournal(t *testing.T) {
 	const target = "ncn-w001"
 	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
 	stop := make(chan struct{})
-	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
-		if e.Type == lifecycle.EventResult && e.Step == "arm" {
-			close(stop)
-		}
-	}))
+	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithStop(stop),
+		lifecycle.WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventResult && e.Step == "arm" {
+				close(stop)
+			}
+		}))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	require.True(t, fetchNode(t, s, target).Armed)
 	require.Empty(t, fetchViolations(t, s))
 
-	require.NoError(t, lifecycle.Cancel(t.Context(), plan.ID, ncn.Planner(s.NCN), "a test", lifecycle.WithJournal(s.Journal)))
+	require.NoError(t, lifecycle.Cancel(t.Context(), plan.ID, ncn.Planner(s.NCN), "a test",
+		lifecycle.WithJournal(s.Journal)))
 	require.False(t, fetchNode(t, s, target).Armed)
 	require.Empty(t, fetchViolations(t, s))
 
@@ -609,7 +628,9 @@ func TestViolationsUseTheJournal(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, bss.ArmDiskWipe(t.Context(), s.NCN.BSS, other.XName))
 	require.True(t, fetchNode(t, s, other.Name).Armed)
-	want := fakes.Violation{Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it"}
+	want := fakes.Violation{
+		Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it",
+	}
 	require.Equal(t, []fakes.Violation{want}, l.Violations())
 	require.Equal(t, []string{want.Invariant + ": " + want.Detail}, fetchViolations(t, s))
 }
@@ -637,7 +658,10 @@ func TestErasingWithoutBackupIsViolation(t *testing.T) {
 		return string(out.Stdout)
 	}
 	digest := sha256.Sum256([]byte(run("ncn.disks", "")))
-	lines := []string{"xname " + facts.Node.XName, "uuid " + facts.UUID, "boot " + facts.Boot, "service kubelet.service", "service containerd.service"}
+	lines := []string{
+		"xname " + facts.Node.XName, "uuid " + facts.UUID, "boot " + facts.Boot, "service kubelet.service",
+		"service containerd.service",
+	}
 	for _, at := range facts.Umounts {
 		lines = append(lines, "umount "+at)
 	}
@@ -652,7 +676,9 @@ func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	}
 	lines = append(lines, "digest "+hex.EncodeToString(digest[:])) // the last line, as ncn.Wipe writes it
 	require.Equal(t, "started\n", run("ncn.wipe-start", strings.Join(lines, "\n")+"\n", plan.ID, "1"))
-	require.Eventually(t, func() bool { return strings.Contains(run("ncn.wipe-status", "", plan.ID), "\ndone\n") }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool {
+		return strings.Contains(run("ncn.wipe-status", "", plan.ID), "\ndone\n")
+	}, time.Minute, 10*time.Millisecond)
 
 	found := fetchViolations(t, s)
 	require.Len(t, found, 3, "also I15 and I16")
@@ -694,7 +720,8 @@ func TestRestartInSameDirectory(t *testing.T) {
 	now := readTree(t, dir)
 	for name, text := range kept {
 		switch {
-		case name == "id_ed25519", name == "docs-csm-latest.noarch.rpm", strings.HasPrefix(name, "journal/"), strings.HasPrefix(name, "backups/"):
+		case name == "id_ed25519", name == "docs-csm-latest.noarch.rpm", strings.HasPrefix(name, "journal/"),
+			strings.HasPrefix(name, "backups/"):
 			require.Equal(t, text, now[name], name)
 		case name == "known_hosts.lock":
 		default:
@@ -786,7 +813,9 @@ func TestCloseWhileCallsHang(t *testing.T) {
 }
 
 func FuzzReadWire(f *testing.F) {
-	f.Add([]byte(`{"time":"2026-11-20T12:00:00Z","face":"ssh","node":"ncn-w001","what":"exit","ssh":{"remote":"","exit":{"status":0}}}` + "\n"))
+	f.Add([]byte(
+		`{"time":"2026-11-20T12:00:00Z","face":"ssh","node":"ncn-w001","what":"exit","ssh":{"remote":"","exit":{"status":0}}}` + "\n",
+	))
 	f.Add([]byte("{\n{}"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		path := filepath.Join(t.TempDir(), "wire.jsonl")

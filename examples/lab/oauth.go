@@ -21,8 +21,8 @@ const Audience = "lifecycle"
 // tokenLifetime is how long a token of the lab is valid.
 const tokenLifetime = time.Hour
 
-// tokenIssuer signs bearer tokens for examples/server. The other services of the lab do not take these tokens, but those of their
-// own token endpoint.
+// tokenIssuer signs bearer tokens for examples/server. The other services of the lab do not take
+// these tokens, but those of their own token endpoint.
 type tokenIssuer struct {
 	url    string // of the gateway
 	client credential
@@ -36,12 +36,14 @@ func newTokenIssuer(url string, client credential) (*tokenIssuer, error) {
 		return nil, err
 	}
 	id := randomHex(8)
-	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: id}}, nil)
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: id}},
+		nil)
 	public := jose.JSONWebKey{Key: key.Public(), KeyID: id, Algorithm: string(jose.ES256), Use: "sig"}
 	return &tokenIssuer{url, client, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}, signer}, err
 }
 
-// handleTokenRequest answers a client-credentials grant (RFC 6749, section 4.4) with a JWT. A request that names no scope gets all scopes.
+// handleTokenRequest answers a client-credentials grant (RFC 6749, section 4.4) with a JWT. A
+// request that names no scope gets all scopes.
 func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 	refuse := func(code int, why string) {
 		w.Header().Set("Content-Type", "application/json")
@@ -69,14 +71,17 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 	}
 	now, scope := time.Now(), strings.Join(scopes, " ")
 	token, err := jwt.Signed(i.signer).Claims(jwt.Claims{
-		Issuer: i.url, Subject: id, Audience: jwt.Audience{Audience}, IssuedAt: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenLifetime)),
+		Issuer: i.url, Subject: id, Audience: jwt.Audience{Audience}, IssuedAt: jwt.NewNumericDate(now),
+		Expiry: jwt.NewNumericDate(now.Add(tokenLifetime)),
 	}).Claims(map[string]any{"scope": scope}).Serialize()
 	if err != nil {
 		refuse(http.StatusInternalServerError, "server_error")
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	writeJSON(w, map[string]any{"access_token": token, "token_type": "Bearer", "expires_in": int(tokenLifetime.Seconds()), "scope": scope})
+	writeJSON(w, map[string]any{
+		"access_token": token, "token_type": "Bearer", "expires_in": int(tokenLifetime.Seconds()), "scope": scope,
+	})
 }
 
 // renderServerConfig returns the configuration with which examples/server serves the lab.

@@ -34,7 +34,9 @@ type fakeBucket struct {
 }
 
 func newBucket(store backup.Store, gateway http.Handler) *fakeBucket {
-	return &fakeBucket{store, gateway, credential{randomHex(10), randomHex(20)}, credential{randomHex(10), randomHex(20)}}
+	return &fakeBucket{
+		store, gateway, credential{randomHex(10), randomHex(20)}, credential{randomHex(10), randomHex(20)},
+	}
 }
 
 func (b *fakeBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -113,10 +115,12 @@ func (b *fakeBucket) listObjects(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *fakeBucket) assumeRole(w http.ResponseWriter, r *http.Request) {
-	probe, answer := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil), httptest.NewRecorder()
+	probe, answer := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil),
+		httptest.NewRecorder()
 	probe.Header.Set("Authorization", "Bearer "+r.PostFormValue("WebIdentityToken"))
 	b.gateway.ServeHTTP(answer, probe)
-	if answer.Code == http.StatusUnauthorized || answer.Code == http.StatusForbidden || r.PostFormValue("RoleArn") != RoleARN {
+	if answer.Code == http.StatusUnauthorized || answer.Code == http.StatusForbidden ||
+		r.PostFormValue("RoleArn") != RoleARN {
 		w.WriteHeader(http.StatusForbidden)
 		fmt.Fprint(w, "<ErrorResponse><Error><Code>AccessDenied</Code></Error></ErrorResponse>")
 		return
@@ -133,9 +137,11 @@ func writeS3Error(w http.ResponseWriter, status int, code string) {
 	fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
 }
 
-var signatureV4 = regexp.MustCompile(`^AWS4-HMAC-SHA256 Credential=([^/]+)/([^,]+), ?SignedHeaders=([^,]+), ?Signature=(\w+)$`)
+var signatureV4 = regexp.MustCompile(
+	`^AWS4-HMAC-SHA256 Credential=([^/]+)/([^,]+), ?SignedHeaders=([^,]+), ?Signature=(\w+)$`)
 
-// hasValidSigV4 verifies a request's Signature Version 4, but neither its time nor the hash of its body.
+// hasValidSigV4 verifies a request's Signature Version 4, but neither its time nor the hash of its
+// body.
 func hasValidSigV4(r *http.Request, keys credential) bool {
 	match := signatureV4.FindStringSubmatch(r.Header.Get("Authorization"))
 	if match == nil || match[1] != keys.Username {

@@ -51,7 +51,8 @@ func (f *accessInfo) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, er
 	return fakeetcd.ServeTLS(world, config)
 }
 
-// serveStockCSMServices serves the gateway over TLS and S3, creates their Secrets, and locks all nodes.
+// serveStockCSMServices serves the gateway over TLS and S3, creates their Secrets, and locks all
+// nodes.
 func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err error) {
 	if !l.cfg.Stock {
 		return nil
@@ -65,7 +66,8 @@ func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err err
 	}
 	bucket := newBucket(dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}), f.handler)
 	l.cluster.RegisterSecret(bucket.user.Password)
-	// Over HTTP, as CSM mounts the bucket: docs-csm, operations/utility_storage/Troubleshoot_S3FS_Mounts.md
+	// Over HTTP, as CSM mounts the bucket: docs-csm,
+	// operations/utility_storage/Troubleshoot_S3FS_Mounts.md
 	if s.s3, err = l.startHTTPServer(ctx, l.wire.recordS3Requests(bucket), nil); err != nil {
 		return err
 	}
@@ -104,7 +106,8 @@ func setKubernetesSecret(world *fakes.Cluster, namespace, name string, data map[
 	return world.Kubernetes().SetObject(kube.Object{JSON: text})
 }
 
-// writeMasterFilesAndRenderSite writes the files that a program finds on a master, and returns a site file.
+// writeMasterFilesAndRenderSite writes the files that a program finds on a master, and returns a
+// site file.
 func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	key, err := os.ReadFile(filepath.Join(l.dir, keyFile))
 	if err != nil {
@@ -114,7 +117,8 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 		// docs-csm, operations/security_and_authentication/PKI_Certificate_Authority_CA.md
 		"etc/pki/trust/anchors/platform-ca-certs.crt": []byte(l.access.stock.platformCA.rootPEM),
 		"etc/kubernetes/admin.conf":                   l.access.kubeconfig,
-		// docs-csm, operations/CSM_product_management/Configure_the_root_Password_and_SSH_Keys_in_Vault.md
+		// docs-csm,
+		// operations/CSM_product_management/Configure_the_root_Password_and_SSH_Keys_in_Vault.md
 		"root/.ssh/id_rsa":      key,
 		"root/.ssh/known_hosts": knownHosts,
 	} {
@@ -133,9 +137,10 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	return l.RewriteSiteFile(text)
 }
 
-// RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which needs
-// [Config.Stock]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses, moves absolute paths
-// below master/, and adapts poll and settle to the lab's speed. All other keys stay; comments do not.
+// RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which
+// needs [Config.Stock]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses,
+// moves absolute paths below master/, and adapts poll and settle to the lab's speed. All other keys
+// stay; comments do not.
 func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	var f site.File
 	if err := yaml.UnmarshalStrict(siteFile, &f); err != nil {
@@ -159,7 +164,8 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 		}
 	}
 	f.Nodes = l.nodeAddresses()
-	f.Settle.Duration, f.Poll.Duration = l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second)
+	f.Settle.Duration, f.Poll.Duration = l.cfg.scaleAndClampInterval(10*time.Second),
+		l.cfg.scaleAndClampInterval(20*time.Second)
 	return yaml.Marshal(f)
 }
 

@@ -35,14 +35,16 @@ const (
 	IPMI    Source = "ipmi"
 	Redfish Source = "redfish"
 	S3      Source = "s3"
-	// Kubernetes is the Kubernetes API. The lab records a watch when the watch begins, and records no lists.
+	// Kubernetes is the Kubernetes API. The lab records a watch when the watch begins, and records
+	// no lists.
 	Kubernetes Source = "kubernetes"
 	World      Source = "world"   // not seen on the wire: the state of a machine changed
 	Cluster    Source = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
 )
 
-// Events of the World. The events of the other faces are named by fakessh.EventType, fakebmc.EventType, "request" for HTTP and
-// Redfish, and verb and resource for Kubernetes ("create pods/eviction").
+// Events of the World. The events of the other faces are named by fakessh.EventType,
+// fakebmc.EventType, "request" for HTTP and Redfish, and verb and resource for Kubernetes ("create
+// pods/eviction").
 const (
 	Booted    = "boot"      // the operating system is up on a new boot; each machine begins with one
 	Installed = "installed" // the machine got a new operating system
@@ -50,10 +52,12 @@ const (
 	Tolerates = "tolerates" // what the Cluster does
 )
 
-// Event is one line of wire.jsonl. Of the last six fields only one is set, the one for the Source. An Event has no secrets.
+// Event is one line of wire.jsonl. Of the last six fields only one is set, the one for the Source.
+// An Event has no secrets.
 //
-// The lab records a request when the answer is sent, and first records the changes of machines up to then. At a high speed, a
-// machine can therefore be recorded as down just before the command that turned the machine off.
+// The lab records a request when the answer is sent, and first records the changes of machines up
+// to then. At a high speed, a machine can therefore be recorded as down just before the command
+// that turned the machine off.
 type Event struct {
 	Time   time.Time `json:"time"` // when it was written down; events stand in that order
 	Source Source    `json:"face"`
@@ -68,8 +72,8 @@ type Event struct {
 	Cluster *ClusterDetail `json:"cluster,omitempty"`
 }
 
-// ClusterDetail has the numbers of masters that may still fail before etcd fails, and of storage nodes that may still fail
-// before Ceph fails. A number below 0 means that etcd or Ceph has failed.
+// ClusterDetail has the numbers of masters that may still fail before etcd fails, and of storage
+// nodes that may still fail before Ceph fails. A number below 0 means that etcd or Ceph has failed.
 type ClusterDetail struct {
 	Masters int `json:"masters"`
 	Storage int `json:"storage"`
@@ -137,8 +141,9 @@ type MachineDetail struct {
 	Image      string `json:"image"`      // metal.server of the last boot
 }
 
-// ReadEvents returns the events in a wire.jsonl, oldest first. ReadEvents leaves out a last line that is not complete yet. Errors
-// are those of os.ReadFile, and of kind Invalid when a line is no event.
+// ReadEvents returns the events in a wire.jsonl, oldest first. ReadEvents leaves out a last line
+// that is not complete yet. Errors are those of os.ReadFile, and of kind Invalid when a line is no
+// event.
 func ReadEvents(path string) ([]Event, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -151,7 +156,8 @@ func ReadEvents(path string) ([]Event, error) {
 		}
 		var e Event
 		if err := json.Unmarshal(line, &e); err != nil {
-			return nil, lifecycle.OpErrorf(lifecycle.Invalid, "lab.ReadEvents", "line %d of %s is no event: %w", len(events)+1, path, err)
+			return nil, lifecycle.OpErrorf(lifecycle.Invalid, "lab.ReadEvents", "line %d of %s is no event: %w",
+				len(events)+1, path, err)
 		}
 		events = append(events, e)
 	}
@@ -185,7 +191,9 @@ func newEventRecorder(path string, world *fakes.Cluster, log *slog.Logger) (*eve
 	if err != nil {
 		return nil, wrapWriteError(err)
 	}
-	r := &eventRecorder{cluster: world, xnames: map[string]string{}, log: log, file: file, seen: map[string]machineState{}}
+	r := &eventRecorder{
+		cluster: world, xnames: map[string]string{}, log: log, file: file, seen: map[string]machineState{},
+	}
 	for _, m := range world.Machines() {
 		r.xnames[m.XName()] = m.Name()
 	}
@@ -246,8 +254,9 @@ func (r *eventRecorder) recordStateChangesLocked() {
 	}
 }
 
-// quorumLossViolations returns a breach for etcd if etcd has failed since the lab started, and a breach for Ceph if Ceph has. A cluster that
-// could not do without one node in the beginning causes no breach.
+// quorumLossViolations returns a breach for etcd if etcd has failed since the lab started, and a
+// breach for Ceph if Ceph has. A cluster that could not do without one node in the beginning causes
+// no breach.
 func (r *eventRecorder) quorumLossViolations() (breaches []fakes.Violation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -260,7 +269,8 @@ func (r *eventRecorder) quorumLossViolations() (breaches []fakes.Violation) {
 	return breaches
 }
 
-// readBootedImage returns the value of metal.server on the kernel command line of the machine's last boot.
+// readBootedImage returns the value of metal.server on the kernel command line of the machine's
+// last boot.
 func readBootedImage(m *fakes.Machine) string {
 	cmdline, _ := m.ReadFile("/proc/cmdline") // always there
 	image := ""
@@ -289,11 +299,15 @@ func (r *eventRecorder) writeEvent(e Event) {
 	if e.Source == World {
 		level = slog.LevelInfo
 	}
-	r.log.Log(context.Background(), level, e.What, "face", string(e.Source), "node", e.Node, "event", json.RawMessage(line))
+	r.log.Log(context.Background(), level, e.What, "face", string(e.Source), "node", e.Node, "event",
+		json.RawMessage(line))
 }
 
 func (r *eventRecorder) recordSSHEvent(e fakessh.Event) {
-	d := &SSHDetail{Remote: e.Remote, User: e.User, Key: e.Key, Accepted: e.Accepted, SHA256: e.Sum, FirstLine: e.FirstLine, Command: e.Name}
+	d := &SSHDetail{
+		Remote: e.Remote, User: e.User, Key: e.Key, Accepted: e.Accepted, SHA256: e.Sum, FirstLine: e.FirstLine,
+		Command: e.Name,
+	}
 	if e.Type == fakessh.Exit {
 		d.Exit = &Exit{Status: e.Status, In: e.In, Out: e.Out, Err: e.Err}
 	}
@@ -302,14 +316,16 @@ func (r *eventRecorder) recordSSHEvent(e fakessh.Event) {
 
 func (r *eventRecorder) recordIPMIEvent(node string, e fakebmc.Event) {
 	r.recordEvent(Event{Source: IPMI, Node: node, What: string(e.Type), IPMI: &IPMIDetail{
-		BMC: e.BMC.Name, User: e.User, Suite: e.Suite, Action: string(e.Action), Param: e.Param, Data: hex.EncodeToString(e.Data),
+		BMC: e.BMC.Name, User: e.User, Suite: e.Suite, Action: string(e.Action), Param: e.Param,
+		Data: hex.EncodeToString(e.Data),
 		Code: int(e.Code), Lost: e.Lost,
 	}})
 }
 
 func (r *eventRecorder) recordRedfishRequest(node string, e fakebmc.RedfishEvent) {
 	r.recordEvent(Event{Source: Redfish, Node: node, What: "request", Redfish: &RedfishDetail{
-		BMC: e.BMC.Name, User: e.User, Method: e.Method, Path: e.Path, Reset: e.Reset, Boot: e.Boot, Status: e.Status, Lost: e.Lost,
+		BMC: e.BMC.Name, User: e.User, Method: e.Method, Path: e.Path, Reset: e.Reset, Boot: e.Boot,
+		Status: e.Status, Lost: e.Lost,
 	}})
 }
 
@@ -335,8 +351,8 @@ func (r *eventRecorder) recordHTTPRequest(e fakehttp.Event) {
 	r.recordEvent(Event{Source: HTTP, Node: node, What: "request", HTTP: d})
 }
 
-// singleHostOfBody returns the host that boot parameters are for, or the node that projectors are deployed on. singleHostOfBody returns "" when the
-// body names none, or several.
+// singleHostOfBody returns the host that boot parameters are for, or the node that projectors are
+// deployed on. singleHostOfBody returns "" when the body names none, or several.
 func singleHostOfBody(body json.RawMessage) string {
 	var p struct{ Hosts, Nodes []string }
 	if json.Unmarshal(body, &p) != nil {

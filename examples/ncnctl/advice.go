@@ -15,8 +15,8 @@ import (
 // maxAdvised is the number of failed hosts that get advice of their own.
 const maxAdvised = 3
 
-// jobErrorWithAdvice returns the error of a command that leaves a job in this state, with advice and exit
-// code. driveErr is the result of driving the job here, if this process did.
+// jobErrorWithAdvice returns the error of a command that leaves a job in this state, with advice
+// and exit code. driveErr is the result of driving the job here, if this process did.
 func (a *app) jobErrorWithAdvice(ctx context.Context, s job.Status, driveErr error) error {
 	f := &commandError{what: "job " + s.ID, err: s.Err(), result: jobStateOrPaused(s), hints: listFailedStepHints(s)}
 	f.next = a.suggestCommandsForJob(ctx, s)
@@ -37,7 +37,8 @@ func (a *app) jobErrorWithAdvice(ctx context.Context, s job.Status, driveErr err
 		f.code, f.result = exitNeedsHuman, "a person must check the node"
 	case countHostsInState(s, job.HostDone) > 0:
 		f.code, f.result = exitPartial, f.result+"; "+formatHostStateCounts(s)
-	case s.State != lifecycle.StateOpen && countHostsInState(s, job.HostRefused) == len(listFailedHosts(s)) && exitCodeForError(f.err) != exitFailed:
+	case s.State != lifecycle.StateOpen && countHostsInState(s, job.HostRefused) == len(listFailedHosts(s)) &&
+		exitCodeForError(f.err) != exitFailed:
 		f.result = "" // all hosts that were tried were refused: the error says so
 	default:
 		f.code = exitFailed
@@ -97,8 +98,9 @@ func (a *app) suggestCommandsForJob(ctx context.Context, s job.Status) []string 
 	return next
 }
 
-// argsForRemainingHosts returns the arguments of a new job for the nodes that an ended job has left. The
-// result is nil while continuing may help: the job is not done, and no node has failed twice.
+// argsForRemainingHosts returns the arguments of a new job for the nodes that an ended job has
+// left. The result is nil while continuing may help: the job is not done, and no node has failed
+// twice.
 func argsForRemainingHosts(s job.Status) []string {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	isStuck := func(h job.HostStatus) bool { return h.Attempts > 1 || s.State == lifecycle.StateDone }
@@ -135,8 +137,9 @@ func argsForRemainingHosts(s job.Status) []string {
 	return args
 }
 
-// addNodeRepairAdvice adds what an ended job has left on its nodes. Each node is asked, so addNodeRepairAdvice
-// does that only for failed hosts, and after the operations that leave nodes out of service.
+// addNodeRepairAdvice adds what an ended job has left on its nodes. Each node is asked, so
+// addNodeRepairAdvice does that only for failed hosts, and after the operations that leave nodes
+// out of service.
 func (a *app) addNodeRepairAdvice(ctx context.Context, s job.Status, f *commandError) {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {

@@ -43,13 +43,15 @@ func TestExitCodeAndAdviceOfAJob(t *testing.T) {
 		}
 		var said syncBuffer
 		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, &said, noEnv)
-		require.Equal(t, c.code, a.printErrorReturnExitCode(a.jobErrorWithAdvice(t.Context(), status, errors.New("stopped"))), c)
+		require.Equal(t, c.code, a.printErrorReturnExitCode(
+			a.jobErrorWithAdvice(t.Context(), status, errors.New("stopped"))), c)
 		if c.next == "" {
 			require.Empty(t, said.String())
 			continue
 		}
 		require.Contains(t, said.String(), "next: ncnctl "+c.next, c)
-		require.Equal(t, min(1, len(listFailedHosts(status))), strings.Count(said.String(), "hint: flash: check the console"), c)
+		require.Equal(t, min(1, len(listFailedHosts(status))),
+			strings.Count(said.String(), "hint: flash: check the console"), c)
 	}
 }
 

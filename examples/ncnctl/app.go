@@ -81,7 +81,8 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// brokenPipeNotifier is stdout or stderr. After the reader has closed the pipe, Write sends to unread.
+// brokenPipeNotifier is stdout or stderr. After the reader has closed the pipe, Write sends to
+// unread.
 type brokenPipeNotifier struct {
 	io.Writer
 	pipeClosed chan<- struct{}
@@ -148,7 +149,8 @@ func (a *app) openSite() (*site.Site, error) {
 	s.NCN.Actor = a.Actor
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
-		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, translateAndSanitizeLine(o.Refusal), o.Reason)
+		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC,
+			translateAndSanitizeLine(o.Refusal), o.Reason)
 		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
 			a.printToStderr("%s", line)
 		}

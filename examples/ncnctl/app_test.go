@@ -59,13 +59,15 @@ func signalSelf(t *testing.T, s syscall.Signal) {
 	<-arrived
 }
 
-// The first signal, or two at once, stop the run between two steps, a later one in the middle of a step. Both leave it to be resumed.
+// The first signal, or two at once, stop the run between two steps, a later one in the middle of a
+// step. Both leave it to be resumed.
 func TestInterrupt(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2, Speed: 300})
 	ncnctl := func(out, said *syncBuffer, args ...string) chan int {
 		code := make(chan int, 1)
 		go func() {
-			code <- run(context.Background(), append([]string{"--site", l.SiteFile()}, args...), strings.NewReader(""), out, said, noEnv)
+			code <- run(context.Background(), append([]string{"--site", l.SiteFile()}, args...), strings.NewReader(""),
+				out, said, noEnv)
 		}()
 		return code
 	}
@@ -98,7 +100,8 @@ func TestInterrupt(t *testing.T) {
 	require.NoError(t, l.InjectFault(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
 	var out2, said2 syncBuffer
 	code = ncnctl(&out2, &said2, "continue", "ncn-w001")
-	require.Eventually(t, func() bool { return len(l.Cluster().UnfiredFaults()) == 0 }, patience, time.Millisecond, "the restore was not started")
+	require.Eventually(t, func() bool { return len(l.Cluster().UnfiredFaults()) == 0 }, patience, time.Millisecond,
+		"the restore was not started")
 	sendInterrupt(t)
 	said2.waitForText(t, "Ctrl-C again")
 	require.NotContains(t, said2.String(), "can be continued")
@@ -124,7 +127,8 @@ func TestExitCodes(t *testing.T) {
 	in := func(state lifecycle.State, err error) error {
 		return lifecycle.Wrap(&lifecycle.StateError{Run: "r", State: state, Err: err}, "op", "ncn-w001")
 	}
-	held := lifecycle.Errorf(lifecycle.Conflict, "op", "ncn-w001", "%w: wait", &lifecycle.LockedError{Resource: "ncn-w001", Run: "r", Owner: "me"})
+	held := lifecycle.Errorf(lifecycle.Conflict, "op", "ncn-w001", "%w: wait",
+		&lifecycle.LockedError{Resource: "ncn-w001", Run: "r", Owner: "me"})
 	for name, c := range map[string]struct {
 		err  error
 		want int
@@ -151,7 +155,8 @@ func TestExitCodes(t *testing.T) {
 // The cause comes first, on one line, without the names of Go functions and the state of the run.
 func TestReportGivesTheCauseFirst(t *testing.T) {
 	step := &lifecycle.Error{Op: "lifecycle.Step", Step: "wipe", Kind: lifecycle.Precondition, Err: errors.Join(
-		lifecycle.OpErrorf(lifecycle.Precondition, "ncn.disks", "a disk is mounted"), errors.New("nobody answers\x1b[2J"),
+		lifecycle.OpErrorf(lifecycle.Precondition, "ncn.disks", "a disk is mounted"),
+		errors.New("nobody answers\x1b[2J"),
 	)}
 	var said syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
@@ -164,7 +169,8 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 
 func TestTextFormatting(t *testing.T) {
 	a := &app{globalFlags: globalFlags{Site: "my site.yaml"}}
-	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --reason 'it'\''s late'`, a.formatNcnctlCommand("cancel", "r-1", "--reason", "it's late"))
+	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --reason 'it'\''s late'`,
+		a.formatNcnctlCommand("cancel", "r-1", "--reason", "it's late"))
 	a.Site = defaultSite
 	require.Equal(t, "ncnctl jobs", a.formatNcnctlCommand("jobs"))
 	require.Equal(t, "a\uFFFD[31mred b", translateAndSanitizeLine("a\x1b[31mred\nb"))

@@ -27,8 +27,10 @@ func TestVerifyWithoutInventory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Storage: 1})
 		in := w.Site()
-		require.NoError(t, w.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")}))
-		require.NoError(t, w.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"}))
+		require.NoError(t, w.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf",
+			fakes.File{Mode: 0o644, Data: []byte("[global]\n")}))
+		require.NoError(t, w.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block",
+			fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"}))
 		require.NoError(t, ncn.Backup(t.Context(), in.Host("ncn-s001")))
 		latest, err := backup.Latest(t.Context(), in.Backups, "ncn-s001")
 		require.NoError(t, err)

@@ -48,7 +48,8 @@ type writeBootExampleCmd struct {
 // Run writes the example, and says how to serve it.
 func (c *writeBootExampleCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
-		return errorWithAdvice("bootsrv init", lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
+		return errorWithAdvice("bootsrv init",
+			lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
 	}
 	files, _ := fs.Sub(bootExample, "bootsrv_example") // the name is valid
 	if err := os.CopyFS(c.Dir, files); err != nil {
@@ -74,8 +75,9 @@ type bootContent struct {
 	Convert bool           `default:"true" negatable:"" help:"Convert and store an rpm whose tar is missing."`
 }
 
-// buildBootServerConfig returns the configuration of the boot server with its nodes loaded, and a function that
-// keeps the nodes up to date until its context ends. password is a file with a hash, or "".
+// buildBootServerConfig returns the configuration of the boot server with its nodes loaded, and a
+// function that keeps the nodes up to date until its context ends. password is a file with a hash,
+// or "".
 func (c *bootContent) buildBootServerConfig(ctx context.Context, a *app, password string) (
 	bootsrv.Config, func(context.Context) error, error,
 ) {
@@ -110,8 +112,8 @@ func (c *bootContent) buildBootServerConfig(ctx context.Context, a *app, passwor
 	return cfg, func(context.Context) error { return nil }, nil
 }
 
-// openDirOrBucket returns the directory or the bucket that --root names. The keys and the URL of a bucket
-// come from the same environment variables as for the aws command.
+// openDirOrBucket returns the directory or the bucket that --root names. The keys and the URL of a
+// bucket come from the same environment variables as for the aws command.
 func (c *bootContent) openDirOrBucket(a *app) (bootsrv.Content, error) {
 	where, isBucket := strings.CutPrefix(c.Root, "s3://")
 	if !isBucket {
@@ -292,9 +294,11 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	}
 	n := e.Node
 	fmt.Fprintf(a.stdout, "Node %s, UID %s, addresses %v, architecture %s\n",
-		translateAndSanitizeLine(n.Name), cmp.Or(translateAndSanitizeLine(n.UID), "-"), n.Addrs, cmp.Or(n.Arch, "unknown"))
+		translateAndSanitizeLine(n.Name), cmp.Or(translateAndSanitizeLine(n.UID), "-"), n.Addrs,
+		cmp.Or(n.Arch, "unknown"))
 	for _, name := range slices.Sorted(maps.Keys(n.Attributes)) {
-		fmt.Fprintf(a.stdout, "  %s = %s\n", translateAndSanitizeLine(name), translateAndSanitizeLine(n.Attributes[name]))
+		fmt.Fprintf(a.stdout, "  %s = %s\n", translateAndSanitizeLine(name),
+			translateAndSanitizeLine(n.Attributes[name]))
 	}
 	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM", "NOTE"}}
 	for _, s := range e.Served {
@@ -314,7 +318,8 @@ type hashPasswordCmd struct{}
 func (*hashPasswordCmd) Run(a *app) error {
 	line, err := a.lines.ReadString('\n')
 	if line == "" {
-		return errorWithAdvice("bootsrv hash", lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
+		return errorWithAdvice("bootsrv hash",
+			lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
 	}
 	hash, err := passhash.Hash(lifecycle.NewSecret(strings.TrimRight(line, "\r\n")))
 	if err == nil {

@@ -32,12 +32,16 @@ func TestBootsrvServesABucket(t *testing.T) {
 		}
 	}))
 	defer store.Close()
-	environment := map[string]string{"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_ENDPOINT_URL": store.URL}
+	environment := map[string]string{
+		"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_ENDPOINT_URL": store.URL,
+	}
 	ready := filepath.Join(t.TempDir(), "url")
 	var out, said syncBuffer
 	code := make(chan int, 1)
 	go func() {
-		code <- run(context.Background(), []string{"bootsrv", "serve", "--root", "s3://boot-content/site", "--listen", "127.0.0.1:0", "--ready-file", ready},
+		code <- run(context.Background(), []string{
+			"bootsrv", "serve", "--root", "s3://boot-content/site", "--listen", "127.0.0.1:0", "--ready-file", ready,
+		},
 			strings.NewReader(""), &out, &said, func(name string) string { return environment[name] })
 	}()
 	require.Eventually(t, func() bool { _, err := os.Stat(ready); return err == nil }, patience, time.Millisecond)
@@ -53,7 +57,9 @@ func TestBootsrvServesABucket(t *testing.T) {
 	require.Equal(t, exitOK, <-code, said.String())
 
 	environment["AWS_ACCESS_KEY_ID"] = "another"
-	require.Equal(t, exitFailed, run(context.Background(), []string{"bootsrv", "serve", "--root", "s3://boot-content/site"},
-		strings.NewReader(""), &out, &said, func(name string) string { return environment[name] }), "the keys are tried before nodes ask")
+	require.Equal(t, exitFailed,
+		run(context.Background(), []string{"bootsrv", "serve", "--root", "s3://boot-content/site"},
+			strings.NewReader(""), &out, &said, func(name string) string { return environment[name] }),
+		"the keys are tried before nodes ask")
 	require.Contains(t, said.String(), "check the credentials")
 }

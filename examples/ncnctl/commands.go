@@ -120,7 +120,8 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 	)...)
 }
 
-// helpCommandForError returns the command that prints the help for the command that was used wrongly.
+// helpCommandForError returns the command that prints the help for the command that was used
+// wrongly.
 func helpCommandForError(err error) string {
 	var parse *kong.ParseError
 	if errors.As(err, &parse) && parse.Context != nil && parse.Context.Selected() != nil {

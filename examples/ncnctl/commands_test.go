@@ -48,7 +48,8 @@ func TestProgramIsSmall(t *testing.T) {
 		require.NoError(t, err)
 		for line := range strings.Lines(string(text)) { // longer lines are no saving
 			lines++
-			require.LessOrEqual(t, len([]rune(strings.ReplaceAll(line, "\t", "    "))), 120+len("\n"), "%s: %s", file, line)
+			require.LessOrEqual(t, len([]rune(strings.ReplaceAll(line, "\t", "    "))), 120+len("\n"),
+				"%s: %s", file, line)
 		}
 	}
 	require.LessOrEqual(t, lines, 4600)

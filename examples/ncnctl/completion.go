@@ -16,8 +16,8 @@ type completionScriptCmd struct {
 	Shell string `arg:"" help:"bash, zsh or fish." enum:"bash,zsh,fish"`
 }
 
-// completionScripts has the completion script of each shell. The scripts ask this program at every completion,
-// so that the nodes and jobs are always the present ones.
+// completionScripts has the completion script of each shell. The scripts ask this program at every
+// completion, so that the nodes and jobs are always the present ones.
 var completionScripts = map[string]string{
 	"bash": `_ncnctl() {
     local IFS=$'\n'
@@ -121,7 +121,8 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 	return words
 }
 
-// listNodeAndJobNames returns the nodes, and the latest jobs, for an argument or a flag that takes them.
+// listNodeAndJobNames returns the nodes, and the latest jobs, for an argument or a flag that takes
+// them.
 func (a *app) listNodeAndJobNames(ctx context.Context, arg string) (names []string) {
 	if !slices.Contains([]string{"host", "confirm", "job"}, arg) {
 		return nil

@@ -15,7 +15,8 @@ type confirmFlag struct {
 	Confirm []string `sep:"none" placeholder:"HOSTS" help:"Do not ask. Give the names of all nodes, or CLUSTER:COUNT."`
 }
 
-// askConfirmation returns an error unless the user names all hosts, or the cluster and the number of hosts.
+// askConfirmation returns an error unless the user names all hosts, or the cluster and the number
+// of hosts.
 func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []string) error {
 	total := fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
 	question, wanted := "the cluster's name and the number of nodes, as CLUSTER:COUNT,", total
@@ -31,7 +32,8 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 		fmt.Fprintf(a.stderr, "Type %s to continue: ", question)
 		typed, err := a.readLine(ctx)
 		if err != nil {
-			return errorWithAdvice("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err), a.formatOriginalCommand())
+			return errorWithAdvice("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err),
+				a.formatOriginalCommand())
 		}
 		answers = []string{typed}
 	}

@@ -29,7 +29,8 @@ func (c *console) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// setLiveLines replaces the drawn lines. Each is cut to the terminal's width, so that eraseLiveLines finds them all.
+// setLiveLines replaces the drawn lines. Each is cut to the terminal's width, so that
+// eraseLiveLines finds them all.
 func (c *console) setLiveLines(lines []string) {
 	width := c.terminalWidth()
 	for i, line := range lines {

@@ -33,7 +33,8 @@ func (h hostArgs) prependHost(host string) []string {
 	return append([]string{host}, h.Hosts...)
 }
 
-// sendRequestPerHost sends one request for each host. After a refusal, the other requests are still sent.
+// sendRequestPerHost sends one request for each host. After a refusal, the other requests are still
+// sent.
 func (a *app) sendRequestPerHost(id string, lists []string, send func(host string) error) error {
 	hosts, err := lifecycle.ExpandHosts(lists...)
 	if err != nil {
@@ -82,9 +83,11 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
-	if before.State != lifecycle.StateOpen && before.Err() != nil && id != c.Job { // a host's newest job may be weeks old
+	// a host's newest job may be weeks old
+	if before.State != lifecycle.StateOpen && before.Err() != nil && id != c.Job {
 		printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
-		printSanitizedLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id, jobOperationOrKind(before),
+		printSanitizedLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id,
+			jobOperationOrKind(before),
 			len(before.Hosts), joinFirstNames(jobHostNames(before)), before.State, formatTime(before.Updated))
 		if err := a.askConfirmation(ctx, c.confirmFlag, jobHostNames(before)); err != nil {
 			return err
@@ -102,7 +105,8 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		return a.printDetachedJobID(id)
 	}
 	err = a.driveJobWithProgress(ctx, jobs, id)
-	wasBlocked := before.State != lifecycle.StateOpen || before.Paused != "" || countHostsInState(before, job.HostHeld) > 0
+	wasBlocked := before.State != lifecycle.StateOpen || before.Paused != "" ||
+		countHostsInState(before, job.HostHeld) > 0
 	switch {
 	case !isDrivenElsewhere(err, id):
 		return a.reportJobResult(ctx, jobs, id, err)
@@ -112,7 +116,8 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		err = lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
 		return &commandError{err: err, code: exitLocked, next: []string{a.formatNcnctlCommand("show", id, "--watch")}}
 	}
-	a.printToStderr("another process runs the job, and continues it\nnext: %s", a.formatNcnctlCommand("show", id, "--watch"))
+	a.printToStderr("another process runs the job, and continues it\nnext: %s",
+		a.formatNcnctlCommand("show", id, "--watch"))
 	return nil
 }
 
@@ -141,12 +146,15 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		return err
 	}
 	if len(c.Hosts) > 0 {
-		return a.sendRequestPerHost(id, c.prependHost(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Reason) })
+		return a.sendRequestPerHost(id, c.prependHost(host), func(h string) error {
+			return jobs.Hold(ctx, id, h, c.Reason)
+		})
 	}
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	a.printToStderr("job %s starts no further host; running hosts go on\nnext: %s", id, a.formatNcnctlCommand("continue", id))
+	a.printToStderr("job %s starts no further host; running hosts go on\nnext: %s", id,
+		a.formatNcnctlCommand("continue", id))
 	return nil
 }
 
@@ -172,7 +180,9 @@ func (c *skipHostsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error
 	if len(hosts) == 0 {
 		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
 	}
-	if err := a.sendRequestPerHost(id, hosts, func(h string) error { return jobs.Skip(ctx, id, h, c.Reason) }); err != nil {
+	if err := a.sendRequestPerHost(id, hosts, func(h string) error {
+		return jobs.Skip(ctx, id, h, c.Reason)
+	}); err != nil {
 		return err
 	}
 	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.StateOpen {

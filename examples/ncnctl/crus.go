@@ -65,12 +65,15 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			return err
 		}
 		describe := func(w io.Writer) { c.printUpgradePreview(w, nodes) }
-		return jobReview{spec: spec, hosts: nodes, describe: describe, recheck: recheck, maxConcurrent: c.MaxBooting}, err
+		return jobReview{
+			spec: spec, hosts: nodes, describe: describe, recheck: recheck, maxConcurrent: c.MaxBooting,
+		}, err
 	})
 	return renameFieldErrorsToFlags(err)
 }
 
-// renameFieldErrorsToFlags replaces the JSON names in an error about a spec with the names of the flags.
+// renameFieldErrorsToFlags replaces the JSON names in an error about a spec with the names of the
+// flags.
 func renameFieldErrorsToFlags(err error) error {
 	fields, ok := errors.AsType[crus.FieldErrors](err)
 	if !ok {
@@ -88,7 +91,8 @@ func (c *crusCmd) printUpgradePreview(w io.Writer, nodes []string) {
 	printSanitizedLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
 		len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, joinFirstNames(nodes))
 	if crus.Order(c.Order) == crus.AsFree {
-		printSanitizedLine(w, "Up to %d nodes with jobs are drained at once. Each is rebooted when its jobs have ended.",
+		printSanitizedLine(w,
+			"Up to %d nodes with jobs are drained at once. Each is rebooted when its jobs have ended.",
 			cmp.Or(c.MaxDraining, len(nodes)))
 	} else {
 		printSanitizedLine(w, "Each step is drained, and rebooted when all its jobs have ended.")

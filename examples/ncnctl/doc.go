@@ -42,9 +42,9 @@
 // The commands pause, skip and cancel need a reason, --reason TEXT. The command doctor fails if a
 // check fails, a node is not back, or its upgrade lacks a prerequisite.
 //
-// The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes to
-// standard output as a table, as JSON (--json) or as YAML (-o yaml). Progress, questions and errors
-// go to standard error. An error gives the cause first, and ends with a "next:" command.
+// The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes
+// to standard output as a table, as JSON (--json) or as YAML (-o yaml). Progress, questions and
+// errors go to standard error. An error gives the cause first, and ends with a "next:" command.
 //
 // # Confirmation
 //

@@ -139,12 +139,13 @@ func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	if len(lacking) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes, joinFirstNames(lacking))
+	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes,
+		joinFirstNames(lacking))
 	return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 }
 
-// checkSwitchPasswordExists looks up the password for a test of rebuilt workers. Its absence is no failure,
-// because the test of later releases gets the password from Vault by itself.
+// checkSwitchPasswordExists looks up the password for a test of rebuilt workers. Its absence is no
+// failure, because the test of later releases gets the password from Vault by itself.
 func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 	checks := []doctorCheck{{What: "switch password", Field: "secrets", run: func(ctx context.Context) error {
 		return discardValue(s.NCN.Credentials.Credential(ctx, ncn.SwitchAdmin))
@@ -160,7 +161,8 @@ func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 
 func verdictForErrorKind(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
-// markChecksOfDownNodes finds the unanswered logins that are no fault of the site file: the node is down.
+// markChecksOfDownNodes finds the unanswered logins that are no fault of the site file: the node is
+// down.
 func markChecksOfDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []doctorCheck) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -271,8 +273,12 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 				checks = append(checks, doctorCheck{What: what, Node: n.Name, Field: field, run: run})
 			}
 		}
-		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkLoginAndXName(ctx, s, n) })
-		add(n.XName == "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkRootAndBootID(ctx, s, n) })
+		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error {
+			return checkLoginAndXName(ctx, s, n)
+		})
+		add(n.XName == "", "ssh", "ssh, nodes", func(ctx context.Context) error {
+			return checkRootAndBootID(ctx, s, n)
+		})
 		add(n.BMC != "", "bmc", "bmcs, nodes, secrets", func(ctx context.Context) error {
 			if _, err := s.NCN.Power.State(ctx, bmcOf(n)); err != nil {
 				return err
@@ -299,7 +305,8 @@ func bmcOf(n lifecycle.Node) power.BMC {
 	return power.BMC{Name: name, Host: n.BMC}
 }
 
-// checkLoginAndXName checks the login, the host key, and that the machine has the xname of the inventory.
+// checkLoginAndXName checks the login, the host key, and that the machine has the xname of the
+// inventory.
 func checkLoginAndXName(ctx context.Context, s *site.Site, n lifecycle.Node) error {
 	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncn.inspect", Script: ncn.Scripts()["ncn.inspect"]})
 	if err == nil && !strings.Contains("\n"+string(out.Stdout), "\nxname "+n.XName+"\n") {
@@ -326,7 +333,8 @@ func checkRootAndBootID(ctx context.Context, s *site.Site, n lifecycle.Node) err
 	return err
 }
 
-// listNodeGateChecks returns the same gates for each node. Only a site with BSS boots from the network.
+// listNodeGateChecks returns the same gates for each node. Only a site with BSS boots from the
+// network.
 func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []doctorCheck) {
 	for _, n := range nodes {
 		h := s.Host(n.Name)
@@ -344,7 +352,8 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 	return gates
 }
 
-// upgradeOptionsForRole returns the options of an upgrade for a node of that role. image may be nil.
+// upgradeOptionsForRole returns the options of an upgrade for a node of that role. image may be
+// nil.
 func upgradeOptionsForRole(upgrade ncn.Spec, role lifecycle.Role) (image ncn.Option, all []ncn.Option) {
 	if next := upgrade.ImageFor(role); next != nil {
 		image = ncn.Image(next.Path, next.Version)

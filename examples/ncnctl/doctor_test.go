@@ -78,9 +78,10 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 		"csm-upgrade.sh":   {node: "ncn-w002", flags: image, takeAway: prepare("6.1.94", "1.6.0")},
 		"EtcdCluster":      {node: "ncn-m002", flags: image, takeAway: prepare("5.2.54", "1.5.2")},
 		"cleanup.sh": {node: "ncn-w002", takeAway: func(o operator) {
-			require.NoError(o.t, bss.Update(o.t.Context(), o.BSS(), o.Machine("ncn-w002").XName(), func(e *bss.Entry) error {
-				return bss.SetUserData(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
-			}))
+			require.NoError(o.t, bss.Update(o.t.Context(), o.BSS(), o.Machine("ncn-w002").XName(),
+				func(e *bss.Entry) error {
+					return bss.SetUserData(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
+				}))
 		}},
 		"docs-csm": {node: "ncn-m001", takeAway: func(o operator) { o.removeFile(fakes.DocsRPM, "ncn-m001") }},
 		"fix-spire-on-storage.sh": {node: "ncn-s002", takeAway: func(o operator) {

@@ -161,7 +161,8 @@ func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
 		case kube.Skip:
 			printSanitizedLine(w, "Not evicted: the pods of namespace %s", namespace)
 		case kube.Delete:
-			printSanitizedLine(w, "Deleted in spite of their budgets: the pods of namespace %s: %s", namespace, rule.Reason)
+			printSanitizedLine(w, "Deleted in spite of their budgets: the pods of namespace %s: %s",
+				namespace, rule.Reason)
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 )
 
 func TestDrainFlags(t *testing.T) {
-	args, err := parseArgs(t, "rebuild", "ncn-w001", "--drain-time-limit", "30m", "--drain-grace-period", "5", "--drain-keep-empty-dir",
+	args, err := parseArgs(t, "rebuild", "ncn-w001", "--drain-time-limit", "30m", "--drain-grace-period", "5",
+		"--drain-keep-empty-dir",
 		"--drain-skip", "a", "--drain-skip", "b", "--drain-delete", "c=it, is = agreed", "--drain-delete", "d=too",
 	).Rebuild.Drain.toDrainArgs()
 	require.NoError(t, err)
@@ -35,7 +36,9 @@ func TestDrainFlags(t *testing.T) {
 // Pods that a drain would refuse are named, with what would be lost, and make the exit code.
 func TestDrainOfRefusedPods(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2})
-	l.Cluster().Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001", EmptyDirs: []string{"cache"}})
+	l.Cluster().Kubernetes().AddPod(kube.Pod{
+		Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001", EmptyDirs: []string{"cache"},
+	})
 	drain := func(args ...string) (int, string, string) {
 		return runOn(l, append([]string{"drain", "ncn-w001"}, args...)...)
 	}

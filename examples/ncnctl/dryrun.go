@@ -12,9 +12,11 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each step. runAndPrintDryRun
-// returns an error if a host or a step would be refused.
-func (a *app) runAndPrintDryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration) error {
+// runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each
+// step. runAndPrintDryRun returns an error if a host or a step would be refused.
+func (a *app) runAndPrintDryRun(
+	ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration,
+) error {
 	p.Policy.MaxConcurrent = cmp.Or(r.maxConcurrent, p.Policy.MaxConcurrent)
 	schedule, err := previewRolloutSchedule(ctx, p, each)
 	if err != nil {
@@ -66,7 +68,8 @@ func (a *app) printSchedule(s rollout.Schedule) {
 		s.End.Sub(s.Start).Round(time.Second), len(s.Peak.Hosts), formatTime(s.Peak.Time))
 }
 
-// printDryRunVerdicts prints all steps of a single host. Of several hosts, it prints only the refusals.
+// printDryRunVerdicts prints all steps of a single host. Of several hosts, it prints only the
+// refusals.
 func (a *app) printDryRunVerdicts(status job.Status) {
 	rows := [][]string{{"HOST", "STEP", "VERDICT", "WHAT"}}
 	for _, h := range status.Hosts {

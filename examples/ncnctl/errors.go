@@ -35,7 +35,8 @@ func (f *commandError) Error() string { return f.err.Error() }
 
 func (f *commandError) Unwrap() error { return f.err }
 
-// errorWithAdvice adds to an error what failed, and the commands to type next. errorWithAdvice returns nil for nil.
+// errorWithAdvice adds to an error what failed, and the commands to type next. errorWithAdvice
+// returns nil for nil.
 func errorWithAdvice(what string, err error, next ...string) error {
 	if err == nil {
 		return nil
@@ -51,7 +52,8 @@ func (a *app) printErrorReturnExitCode(err error) int {
 	f := &commandError{err: err}
 	errors.As(err, &f)
 	a.printToStderr("ncnctl: %s", translateAndSanitizeLine(formatCause(f.err, "")))
-	a.printToStderr("%s: %s", translateAndSanitizeLine(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeErrorOutcome(f.err)))
+	a.printToStderr("%s: %s", translateAndSanitizeLine(cmp.Or(f.what, a.name)),
+		cmp.Or(f.result, describeErrorOutcome(f.err)))
 	if len(f.next) == 0 {
 		f.next = a.suggestRefusalOverrides(f.err, a.formatOriginalCommand)
 	}
@@ -71,8 +73,8 @@ func (a *app) printAdvice(f *commandError) {
 	}
 }
 
-// formatCause returns the text of an error as one line, without the state of its run. The line begins
-// with the error's host, unless that is the known one.
+// formatCause returns the text of an error as one line, without the state of its run. The line
+// begins with the error's host, unless that is the known one.
 func formatCause(err error, known string) string {
 	text, host := lifecycle.CauseText(err), hostOfError(err)
 	if host != "" {
@@ -131,7 +133,8 @@ func describeErrorOutcome(err error) string {
 	return "failed"
 }
 
-// suggestCommandForError returns the command that helps most after an error that brings no advice of its own.
+// suggestCommandForError returns the command that helps most after an error that brings no advice
+// of its own.
 func (a *app) suggestCommandForError(err error) string {
 	var locked *lifecycle.LockedError
 	switch {
@@ -153,7 +156,8 @@ func (a *app) suggestCommandForError(err error) string {
 	return a.formatNcnctlCommand("doctor")
 }
 
-// formatNcnctlCommand returns a command line of this program with these arguments, for the same site.
+// formatNcnctlCommand returns a command line of this program with these arguments, for the same
+// site.
 func (a *app) formatNcnctlCommand(args ...string) string {
 	list := []string{"ncnctl"}
 	if a.Site != "" && a.Site != defaultSite {

@@ -72,7 +72,8 @@ func (i *imageFlag) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// parseJSONOrTextValues reads each value as JSON, or else as text. Numbers stay as they were written.
+// parseJSONOrTextValues reads each value as JSON, or else as text. Numbers stay as they were
+// written.
 func parseJSONOrTextValues(texts map[string]string) map[string]any {
 	if len(texts) == 0 {
 		return nil

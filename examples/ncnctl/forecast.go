@@ -31,16 +31,19 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		printFieldIfSet(w, "  Gets the files of", n.Backup)
 		switch {
 		case n.Unreachable && n.Role == lifecycle.Storage && len(n.OSDs) == 0:
-			printSanitizedLine(w, "  WARNING: %s does not answer. Check that both system disks are present, and are its "+
-				"smallest disks: images before CSM 1.5 may otherwise install onto an OSD.", n.Node)
+			printSanitizedLine(w,
+				"  WARNING: %s does not answer. Check that both system disks are present, and are its "+
+					"smallest disks: images before CSM 1.5 may otherwise install onto an OSD.", n.Node)
 		case n.Unreachable:
 			printSanitizedLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
 		}
 		if n.Alive {
-			printSanitizedLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)
+			printSanitizedLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.",
+				n.Node)
 		}
 		if n.Armed && !spec.Op.Erases() {
-			printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
+			printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.",
+				n.Node)
 		}
 		printFieldIfSet(w, "  Would be refused", n.Refused)
 	}
@@ -48,7 +51,8 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		printEvictionPolicy(w, spec.Drain)
 	}
 	if spec.Force != "" {
-		printSanitizedLine(w, "WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+		printSanitizedLine(w,
+			"WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
 	}
 	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
 		printFieldIfSet(w, "Waived for all nodes of the job", check+" ("+spec.Waive[check]+")")

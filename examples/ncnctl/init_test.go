@@ -19,7 +19,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// initStockLab starts a stock lab whose site file is that of "ncnctl init", with the lab's addresses.
+// initStockLab starts a stock lab whose site file is that of "ncnctl init", with the lab's
+// addresses.
 func initStockLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	cfg.Stock = true
 	l := startLab(t, cfg)
@@ -60,7 +61,8 @@ func TestDayOneAtACSMSite(t *testing.T) {
 			kubernetes, storage := release.NextImages()
 			upgrade := []string{
 				"upgrade", "--all", "-q",
-				"--image", kubernetes.Path + ":" + kubernetes.Version, "--storage-image", storage.Path + ":" + storage.Version,
+				"--image", kubernetes.Path + ":" + kubernetes.Version, "--storage-image",
+				storage.Path + ":" + storage.Version,
 			}
 			requireExit(t, l, exitOK, append(upgrade, "--dry-run")...)
 			requireExit(t, l, exitOK, append(upgrade, "--confirm", "eniac:9")...)
@@ -90,8 +92,12 @@ func TestMissingAccessIsNamed(t *testing.T) {
 		"config-data-s3-credentials": removeSecret("default", "config-data-s3-credentials"),
 		"kube-etcdbackup-etcd":       removeSecret("kube-system", "kube-etcdbackup-etcd"),
 		"x3000c0s1b0":                func(_ *testing.T, l *lab.Lab) { l.Cluster().RemoveNodeFromHSM("ncn-m001") },
-		"SCSD":                       func(_ *testing.T, l *lab.Lab) { l.Cluster().SetBMCCredential("ncn-m001", lifecycle.Credential{}) },
-		"bmcs.locks.allowLocked":     func(t *testing.T, l *lab.Lab) { editSiteFile(t, l, "allowLocked:", "allowUnasked:") },
+		"SCSD": func(_ *testing.T, l *lab.Lab) {
+			l.Cluster().SetBMCCredential("ncn-m001", lifecycle.Credential{})
+		},
+		"bmcs.locks.allowLocked": func(t *testing.T, l *lab.Lab) {
+			editSiteFile(t, l, "allowLocked:", "allowUnasked:")
+		},
 		"set ca in the site file": func(t *testing.T, l *lab.Lab) {
 			editSiteFile(t, l, "\nca: ", "\n#ca: ")
 		},
@@ -110,7 +116,8 @@ func TestMissingAccessIsNamed(t *testing.T) {
 	}
 }
 
-// The BMC of ncn-m001 is often unknown to HSM and SCSD. The lines of the site file for that case work.
+// The BMC of ncn-m001 is often unknown to HSM and SCSD. The lines of the site file for that case
+// work.
 func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	l := initStockLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
 	login, err := l.Cluster().BMCCredential(t.Context(), "x3000c0s1b0")

@@ -27,7 +27,9 @@ func (c *listJobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if len(list) == 0 && listErr != nil {
 		return listErr
 	}
-	err := a.printInOutputFormat(map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}, func() {
+	err := a.printInOutputFormat(map[string]any{
+		"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...),
+	}, func() {
 		if len(list) == 0 {
 			a.printToStderr("no jobs")
 			return
@@ -39,7 +41,8 @@ func (c *listJobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 				labels = append(labels, key+"="+j.Labels[key])
 			}
 			rows = append(rows, []string{
-				j.ID, jobOperationOrKind(j), jobStateOrPaused(j), joinFirstNames(jobHostNames(j)), formatHostStateCounts(j), formatTime(j.Began), j.Actor,
+				j.ID, jobOperationOrKind(j), jobStateOrPaused(j), joinFirstNames(jobHostNames(j)),
+				formatHostStateCounts(j), formatTime(j.Began), j.Actor,
 				j.Driver, strings.Join(labels, " "),
 			})
 		}

@@ -49,7 +49,8 @@ func newKillFixture(t *testing.T) *killFixture {
 	return r
 }
 
-// captureWipeState reads, before the node's power goes, what the erasing has said on it: it is lost with the power.
+// captureWipeState reads, before the node's power goes, what the erasing has said on it: it is lost
+// with the power.
 func (r *killFixture) captureWipeState(c fakes.Call) error {
 	if c.Op != fakes.PowerSet {
 		return nil
@@ -109,8 +110,8 @@ type killPoint struct{ records, events int }
 
 func (m killPoint) String() string { return fmt.Sprintf("%d records, %d events", m.records, m.events) }
 
-// spreadKillPoints spreads n of them over a run of so many records and events. Records are fine where steps are short, events
-// where they are long.
+// spreadKillPoints spreads n of them over a run of so many records and events. Records are fine
+// where steps are short, events where they are long.
 func spreadKillPoints(n, records, firstEvent, events int) []killPoint {
 	var all []killPoint
 	for i := range n {
@@ -123,8 +124,8 @@ func spreadKillPoints(n, records, firstEvent, events int) []killPoint {
 	return all
 }
 
-// TestKillAndResume kills a rebuild with SIGKILL at many moments, and resumes it in a new process: it ends where the one
-// that was not killed ends, and has erased once (I5, I12).
+// TestKillAndResume kills a rebuild with SIGKILL at many moments, and resumes it in a new process:
+// it ends where the one that was not killed ends, and has erased once (I5, I12).
 func TestKillAndResume(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
@@ -186,8 +187,8 @@ func (r *killFixture) killAndResume(at killPoint) bool {
 	return isOpen
 }
 
-// A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed. Under nohup(1), a closed
-// terminal changes nothing.
+// A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed.
+// Under nohup(1), a closed terminal changes nothing.
 func TestClosedOutputAndHangup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
@@ -224,7 +225,8 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	require.Equal(t, exitFailed, run(closePipe, "rebuild", victim, "--confirm", victim))
 	checkStopped()
 
-	// A child process ignores SIGHUP if this process does, as under nohup(1), and does not if this process handles SIGHUP.
+	// A child process ignores SIGHUP if this process does, as under nohup(1), and does not if this
+	// process handles SIGHUP.
 	defer signal.Reset(syscall.SIGHUP)
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	require.Equal(t, exitFailed, run(closeTerminal, "continue", victim))

@@ -68,8 +68,8 @@ func (c *stepLogsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.S
 	return a.printInOutputFormat(map[string]any{"id": id, "steps": entries}, func() { a.printStepAttempts(entries) })
 }
 
-// listStepAttempts pairs the intents of a run with their results. A step that only reads has no intent,
-// and starts with the record before its result.
+// listStepAttempts pairs the intents of a run with their results. A step that only reads has no
+// intent, and starts with the record before its result.
 func listStepAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEntry) {
 	summaries := map[string]string{}
 	for _, step := range lifecycle.Summarize(records).Steps {

@@ -41,7 +41,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"ncnctl": main, "exits": runExpectingExitCode})
 }
 
-// runExpectingExitCode is "exits CODE ARG…": ncnctl with these arguments, which must end with that code.
+// runExpectingExitCode is "exits CODE ARG…": ncnctl with these arguments, which must end with that
+// code.
 func runExpectingExitCode() {
 	want, err := strconv.Atoi(os.Args[1])
 	if err != nil {
@@ -60,9 +61,9 @@ type (
 	releaseKey struct{} // of a *func(), which ends a hold
 )
 
-// TestScripts runs the scripts, each in the directory of a lab of its own, so that site.yaml is there. A file "speed" in
-// a script is the lab's speed. BSS keeps in whole seconds when a node has fetched its boot script: at the speed of a
-// thousand, a script must not boot the same node twice.
+// TestScripts runs the scripts, each in the directory of a lab of its own, so that site.yaml is
+// there. A file "speed" in a script is the lab's speed. BSS keeps in whole seconds when a node has
+// fetched its boot script: at the speed of a thousand, a script must not boot the same node twice.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
@@ -92,8 +93,11 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"invariants": checkInvariants, "await": waitForJournalMatch, "fault": injectFault, "faultafter": injectFaultAfterMatch, "control": callControlAPI, "untouched": checkLabUnchanged, "node": checkNodeState, "latest": setLatestJobID,
-			"fetch": fetchURL, "hold": holdRuns, "release": releaseRuns, "plainsite": stripCrayServices, "download": downloadNodeFiles,
+			"invariants": checkInvariants, "await": waitForJournalMatch, "fault": injectFault,
+			"faultafter": injectFaultAfterMatch, "control": callControlAPI, "untouched": checkLabUnchanged,
+			"node": checkNodeState, "latest": setLatestJobID,
+			"fetch": fetchURL, "hold": holdRuns, "release": releaseRuns, "plainsite": stripCrayServices,
+			"download": downloadNodeFiles,
 		},
 	})
 }
@@ -126,7 +130,8 @@ func hasJournalMatch(dir string, pattern *regexp.Regexp) bool {
 	return false
 }
 
-// injectFaultAfterMatch is "faultafter PATTERN JSON": the fault hits the first call of its operation after a journal has a match.
+// injectFaultAfterMatch is "faultafter PATTERN JSON": the fault hits the first call of its
+// operation after a journal has a match.
 func injectFaultAfterMatch(ts *testscript.TestScript, _ bool, args []string) {
 	l, dir := ts.Value(labKey{}).(*lab.Lab), ts.MkAbs("journal")
 	pattern, f := regexp.MustCompile(args[0]), parseFault(ts, args[1])
@@ -154,7 +159,8 @@ func parseFault(ts *testscript.TestScript, text string) (f lab.Fault) {
 	return f
 }
 
-// holdRuns keeps every run at the end of its step power-on until release, however long the processes take that the script starts meanwhile.
+// holdRuns keeps every run at the end of its step power-on until release, however long the
+// processes take that the script starts meanwhile.
 func holdRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	gate := make(chan struct{})
 	open := sync.OnceFunc(func() { close(gate) })
@@ -177,8 +183,9 @@ func releaseRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	(*ts.Value(releaseKey{}).(*func()))()
 }
 
-// fetchURL is "fetch FILE PATH STATUS TO": a GET of PATH, or of what is in the file @PATH, from the server whose URL is in FILE, as
-// soon as it is there; the answer, which must have that status, goes to TO.
+// fetchURL is "fetch FILE PATH STATUS TO": a GET of PATH, or of what is in the file @PATH, from the
+// server whose URL is in FILE, as soon as it is there; the answer, which must have that status,
+// goes to TO.
 func fetchURL(ts *testscript.TestScript, _ bool, args []string) {
 	base, err := os.ReadFile(ts.MkAbs(args[0]))
 	for end := time.Now().Add(patience); err != nil && time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
@@ -209,7 +216,8 @@ func callControlAPI(ts *testscript.TestScript, _ bool, args []string) {
 	s, err := site.Load(ts.Value(labKey{}).(*lab.Lab).SiteFile())
 	ts.Check(err)
 	defer s.Close()
-	req, err := http.NewRequestWithContext(context.Background(), args[0], s.File.Gateway+args[1], strings.NewReader(args[2]))
+	req, err := http.NewRequestWithContext(context.Background(), args[0], s.File.Gateway+args[1],
+		strings.NewReader(args[2]))
 	ts.Check(err)
 	resp, err := http.DefaultClient.Do(req)
 	ts.Check(err)
@@ -219,8 +227,8 @@ func callControlAPI(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// stripCrayServices is "plainsite [FILE]": it removes Cray services, credentials, BMCs and backups from
-// site.yaml, and appends FILE.
+// stripCrayServices is "plainsite [FILE]": it removes Cray services, credentials, BMCs and backups
+// from site.yaml, and appends FILE.
 func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
 	var f site.File
 	ts.Check(yaml.Unmarshal([]byte(ts.ReadFile("site.yaml")), &f))

@@ -69,7 +69,8 @@ func (c *maintainCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 func (c *maintainCmd) buildMaintenanceSession(ctx context.Context, a *app, s *site.Site) (maintenance.Session, error) {
 	session := maintenance.Session{
-		State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()}, Metadata: map[string]any{},
+		State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()},
+		Metadata: map[string]any{},
 	}
 	if c.File != "" {
 		if err := readMaintenanceSessionFile(a.stdin, c.File, &session); err != nil {
@@ -84,7 +85,9 @@ func (c *maintainCmd) buildMaintenanceSession(ctx context.Context, a *app, s *si
 		return session, lifecycle.Invalid.Errorf("the session has no hosts: name them, or give --all")
 	}
 	for _, plugin := range c.Plugin {
-		action := maintenance.Action{Plugin: plugin, Type: maintenance.ActionHost, Metadata: parseJSONOrTextValues(c.Set)}
+		action := maintenance.Action{
+			Plugin: plugin, Type: maintenance.ActionHost, Metadata: parseJSONOrTextValues(c.Set),
+		}
 		session.Actions = append(session.Actions, action)
 	}
 	if !c.NotBefore.IsZero() {

@@ -54,8 +54,8 @@ func formatSSHNcnctlCommand(node, dir string, args ...string) string {
 	return shellJoin(list)
 }
 
-// suggestHandoverCommand returns the command that hands a job over to a node which the job will leave alone,
-// to a master if possible. A journal in etcd needs no move.
+// suggestHandoverCommand returns the command that hands a job over to a node which the job will
+// leave alone, to a master if possible. A journal in etcd needs no move.
 func (a *app) suggestHandoverCommand(ctx context.Context, s job.Status) string {
 	if a.site.File.JournalEtcd != nil {
 		return a.formatNcnctlCommand("continue", s.ID) + "   # on another node"

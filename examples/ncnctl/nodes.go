@@ -53,10 +53,12 @@ func (c *listNodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.
 		}
 		views = append(views, nodeView{n, jobOf[n.Node]})
 		rows = append(rows, []string{
-			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, n.Kubernetes, jobOf[n.Node], describeNodeProblems(n),
+			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, n.Kubernetes, jobOf[n.Node],
+			describeNodeProblems(n),
 		})
 	}
-	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views}, func() { a.printTable(rows) })
+	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views},
+		func() { a.printTable(rows) })
 }
 
 // describeNodeProblems returns what is unusual about a node. "show HOST" has the details.

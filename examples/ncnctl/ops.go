@@ -112,10 +112,11 @@ type upgradeCmd struct {
 // Help shows examples.
 func (*upgradeCmd) Help() string {
 	return "An upgrade rolls out images, after checking their prerequisites. It is not CSM's release upgrade.\n" +
-		"Storage nodes come first, then masters, one at a time. --max-concurrent is for the workers.\n\n" + formatExamples(
-		"upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113",
-		"upgrade --all --dry-run --duration 40m",
-	) + stopHelp
+		"Storage nodes come first, then masters, one at a time. --max-concurrent is for the workers.\n\n" +
+		formatExamples(
+			"upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113",
+			"upgrade --all --dry-run --duration 40m",
+		) + stopHelp
 }
 
 // Run upgrades the nodes.
@@ -204,7 +205,8 @@ func (*runSingleStepCmd) Help() string {
 // Run runs the step. The library refuses a flag that the step does not use.
 func (c *runSingleStepCmd) Run(ctx context.Context, a *app) error {
 	spec := ncn.Spec{
-		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value, GlobalData: parseJSONOrTextValues(c.Global),
+		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value,
+		GlobalData:    parseJSONOrTextValues(c.Global),
 		Configuration: c.Configuration,
 	}
 	if len(c.Suite) > 0 || c.TimeLimit != 0 || c.Once {

@@ -21,7 +21,8 @@ var (
 	missingTransports = regexp.MustCompile(`Site\.\w+( and Site\.\w+)* is nil; set it`)
 )
 
-// replaceOptionNamesWithFlags replaces the names of the library's options with flags and keys of the site file.
+// replaceOptionNamesWithFlags replaces the names of the library's options with flags and keys of
+// the site file.
 func replaceOptionNamesWithFlags(s string) string {
 	s = strings.ReplaceAll(s, "(allowErase)", "(reboot --erase)")
 	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
@@ -36,8 +37,9 @@ func replaceOptionNamesWithFlags(s string) string {
 	})
 }
 
-// translateAndSanitizeLine prepares a text of the library for one line of output. The text may come from a node or a
-// service, so translateAndSanitizeLine replaces all characters that could control a terminal.
+// translateAndSanitizeLine prepares a text of the library for one line of output. The text may come
+// from a node or a service, so translateAndSanitizeLine replaces all characters that could control
+// a terminal.
 func translateAndSanitizeLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

@@ -11,16 +11,21 @@ import (
 
 func TestWindow(t *testing.T) {
 	for text, want := range map[string]rollout.Window{
-		"22:00-05:00":                         {Start: "22:00", End: "05:00"},
-		"22:00-05:00 Europe/Zurich":           {Start: "22:00", End: "05:00", Location: "Europe/Zurich"},
-		"Mon-Wed 22:00-05:00":                 {Start: "22:00", End: "05:00", Days: []time.Weekday{1, 2, 3}},
-		"Fri-Sun,Wed 01:00-02:00 Europe/Rome": {Start: "01:00", End: "02:00", Days: []time.Weekday{5, 6, 0, 3}, Location: "Europe/Rome"},
+		"22:00-05:00":               {Start: "22:00", End: "05:00"},
+		"22:00-05:00 Europe/Zurich": {Start: "22:00", End: "05:00", Location: "Europe/Zurich"},
+		"Mon-Wed 22:00-05:00":       {Start: "22:00", End: "05:00", Days: []time.Weekday{1, 2, 3}},
+		"Fri-Sun,Wed 01:00-02:00 Europe/Rome": {
+			Start: "01:00", End: "02:00", Days: []time.Weekday{5, 6, 0, 3}, Location: "Europe/Rome",
+		},
 	} {
 		var w windowFlag
 		require.NoError(t, w.UnmarshalText([]byte(text)), text)
 		require.Equal(t, want, w.Window, text)
 	}
-	for _, text := range []string{"", "tonight", "Mon", "Mo 22:00-05:00", "Mon- 22:00-05:00", "22:00", "22:00-05:00 UTC more", "Mon Tue 22:00-05:00"} {
+	for _, text := range []string{
+		"", "tonight", "Mon", "Mo 22:00-05:00", "Mon- 22:00-05:00", "22:00", "22:00-05:00 UTC more",
+		"Mon Tue 22:00-05:00",
+	} {
 		var w windowFlag
 		require.Error(t, w.UnmarshalText([]byte(text)), text)
 	}
@@ -32,7 +37,8 @@ func FuzzWindow(f *testing.F) {
 	f.Add("22:00-05:00")
 	f.Fuzz(func(t *testing.T, text string) {
 		var w, again windowFlag
-		if w.UnmarshalText([]byte(text)) != nil || (rollout.Policy{Windows: []rollout.Window{w.Window}}).Check() != nil {
+		if w.UnmarshalText([]byte(text)) != nil ||
+			(rollout.Policy{Windows: []rollout.Window{w.Window}}).Check() != nil {
 			return
 		}
 		require.NoError(t, again.UnmarshalText([]byte(formatWindow(w.Window))))
@@ -41,14 +47,17 @@ func FuzzWindow(f *testing.F) {
 }
 
 func TestPolicyFlags(t *testing.T) {
-	got := parseArgs(t, "reboot", "--all", "--max-concurrent", "4", "--max-unavailable", "25%", "--canary", "1", "--wave", "2",
+	got := parseArgs(t, "reboot", "--all", "--max-concurrent", "4", "--max-unavailable", "25%", "--canary", "1",
+		"--wave", "2",
 		"--wave-growth", "1.5", "--soak", "10m", "--failure-budget", "3,10%", "--not-before", "2030-01-31T18:00:00Z",
 		"--window", "Mon,Tue 22:00-05:00 Europe/Zurich").Reboot.Policy.toPolicy()
 	require.Equal(t, rollout.Policy{
 		MaxConcurrent: 4, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
-		Waves:     rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 1.5, Soak: 10 * time.Minute},
-		Budget:    rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}},
-		Windows:   []rollout.Window{{Days: []time.Weekday{1, 2}, Start: "22:00", End: "05:00", Location: "Europe/Zurich"}},
+		Waves:  rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 1.5, Soak: 10 * time.Minute},
+		Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}},
+		Windows: []rollout.Window{
+			{Days: []time.Weekday{1, 2}, Start: "22:00", End: "05:00", Location: "Europe/Zurich"},
+		},
 		NotBefore: time.Date(2030, 1, 31, 18, 0, 0, 0, time.UTC),
 	}, got)
 	require.Zero(t, parseArgs(t, "reboot", "--all").Reboot.Policy.toPolicy())

@@ -20,8 +20,8 @@ const (
 	waitRepeat = 30 * time.Second
 )
 
-// progressDisplay shows the events of the jobs that run in this process. On a terminal, it draws one
-// bar for each job and each running host. Elsewhere, it prints one line for each event.
+// progressDisplay shows the events of the jobs that run in this process. On a terminal, it draws
+// one bar for each job and each running host. Elsewhere, it prints one line for each event.
 // A progressDisplay is safe for concurrent use.
 type progressDisplay struct {
 	app        *app
@@ -81,7 +81,8 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	line := b.applyEvent(e)
 	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
 		b.failedStep = e.Step
-		p.app.printToStderr("%s %s", e.Time.Format(time.TimeOnly), translateAndSanitizeLine(b.name+" "+line)) // in every mode
+		// in every mode
+		p.app.printToStderr("%s %s", e.Time.Format(time.TimeOnly), translateAndSanitizeLine(b.name+" "+line))
 	} else {
 		p.printEvent(b, line, e.Time)
 	}

@@ -32,7 +32,8 @@ func TestProgressBars(t *testing.T) {
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventPlan, Summary: "ncn.rebuild"})
 	ofHost("ncn-w003", lifecycle.Event{Type: lifecycle.EventStep, Index: 7, Step: "power-off", Summary: "turn it off"})
 	ofHost("ncn-w003", lifecycle.Event{
-		Type: lifecycle.EventWait, Index: 7, Step: "power-off", Detail: "the BMC\x1b[2J" + strings.Repeat(" is busy", 20),
+		Type: lifecycle.EventWait, Index: 7, Step: "power-off",
+		Detail: "the BMC\x1b[2J" + strings.Repeat(" is busy", 20),
 	})
 	a.printToStderr("a word")
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventEnd, State: lifecycle.StateDone})
@@ -58,7 +59,9 @@ func TestWatchPrintsOnlyChanges(t *testing.T) {
 	var out syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	shown := map[string]string{}
-	first, second := job.HostStatus{Name: "ncn-w001", State: job.HostWaiting}, job.HostStatus{Name: "ncn-w002", State: job.HostWaiting}
+	first, second := job.HostStatus{Name: "ncn-w001", State: job.HostWaiting}, job.HostStatus{
+		Name: "ncn-w002", State: job.HostWaiting,
+	}
 	a.printJobStatusChanges(shown, job.Status{Hosts: []job.HostStatus{first}})
 	a.printJobStatusChanges(shown, job.Status{Hosts: []job.HostStatus{second, first}})
 	require.Regexp(t, `^\S+ ncn-w001 waiting\n\S+ ncn-w002 waiting\n$`, out.String())
@@ -74,15 +77,19 @@ func TestWaitMessagesAreRateLimited(t *testing.T) {
 		why   string
 		want  bool
 	}{
-		{0, "image 1", true}, {40 * time.Millisecond, "image 2", false}, {80 * time.Millisecond, "image 3", false}, {time.Second, "", true},
-		{2 * time.Second, "image 3", false}, {30 * time.Second, "", false}, {31 * time.Second, "", true}, {33 * time.Second, "image 4", true},
+		{0, "image 1", true}, {40 * time.Millisecond, "image 2", false}, {80 * time.Millisecond, "image 3", false},
+		{time.Second, "", true},
+		{2 * time.Second, "image 3", false}, {30 * time.Second, "", false}, {31 * time.Second, "", true},
+		{33 * time.Second, "image 4", true},
 	} {
 		now := began.Add(c.after)
 		var line string
 		if c.why == "" { // the clock
 			line = b.waitLineIfDue(now)
 		} else {
-			line = b.applyEvent(lifecycle.Event{Type: lifecycle.EventWait, Time: now, Step: "nexus-images", Detail: c.why})
+			line = b.applyEvent(lifecycle.Event{
+				Type: lifecycle.EventWait, Time: now, Step: "nexus-images", Detail: c.why,
+			})
 		}
 		require.Equal(t, c.want, line != "", "%v %q", c, line)
 		if line != "" {
@@ -121,7 +128,8 @@ func TestQuietReportsLongWaits(t *testing.T) {
 // A continued run may report the result of a step that another process has begun.
 func TestResultOfAStepBegunElsewhereHasNoDuration(t *testing.T) {
 	line := new(progressBar).applyEvent(lifecycle.Event{
-		Type: lifecycle.EventResult, Time: time.Now(), Index: 6, Total: 12, Step: "boot", Outcome: lifecycle.OutcomeDone,
+		Type: lifecycle.EventResult, Time: time.Now(), Index: 6, Total: 12, Step: "boot",
+		Outcome: lifecycle.OutcomeDone,
 	})
 	require.Equal(t, "6/12 boot: done", line)
 }
@@ -132,12 +140,16 @@ func TestFailureIsShownWhileTheHostCleansUp(t *testing.T) {
 		a := newApp(globalFlags{Quiet: quiet}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 		a.isInteractive = true
 		p := a.startProgressDisplay(t.Context(), nil)
-		p.handleEvent(lifecycle.Event{Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
+		p.handleEvent(lifecycle.Event{
+			Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power",
+		})
 		p.handleEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
 		p.close()
 		require.Contains(t, out.String(), "flash: failed: no power")
 		require.Equal(t, !quiet, strings.Contains(out.String(), "flash FAILED; tidy"))
 	}
-	h := job.HostStatus{State: job.HostRunning, FailedStep: "flash", Message: "flash: no power", Steps: []lifecycle.StepStatus{{}}}
+	h := job.HostStatus{
+		State: job.HostRunning, FailedStep: "flash", Message: "flash: no power", Steps: []lifecycle.StepStatus{{}},
+	}
 	require.Contains(t, describeHostProgress(h), h.Message)
 }

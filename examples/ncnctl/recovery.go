@@ -44,8 +44,8 @@ func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
 	return c.submitRollingSpec(ctx, a, spec)
 }
 
-// suggestRefusalOverrides returns the commands that answer a refusal which needs a person's decision.
-// command adds flags to the refused command.
+// suggestRefusalOverrides returns the commands that answer a refusal which needs a person's
+// decision. command adds flags to the refused command.
 func (a *app) suggestRefusalOverrides(err error, command func(flags ...string) string) (next []string) {
 	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
 		if silent.Alive {
@@ -63,9 +63,12 @@ func (a *app) suggestRefusalOverrides(err error, command func(flags ...string) s
 	return next
 }
 
-// suggestFailedRebuildCommands returns the commands for a node whose rebuild has failed or was refused, besides
-// continuing the job. The node is planned again, because the journal has a refusal only as text.
-func (a *app) suggestFailedRebuildCommands(ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState) []string {
+// suggestFailedRebuildCommands returns the commands for a node whose rebuild has failed or was
+// refused, besides continuing the job. The node is planned again, because the journal has a refusal
+// only as text.
+func (a *app) suggestFailedRebuildCommands(
+	ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState,
+) []string {
 	spec.Image, spec.Configuration = spec.ImageFor(n.Role), spec.ConfigurationFor(n.Role)
 	own := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Node}, Role: ncn.AnyRole, Image: spec.Image}
 	args := []string{"rebuild", n.Node}

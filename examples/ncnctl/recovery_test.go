@@ -47,7 +47,8 @@ func (o operator) runCommand(command string) (code int, next []string) {
 		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewDir(o.t.TempDir())}
 	}
 	args := append(strings.Fields(regexp.MustCompile(`'.*'`).ReplaceAllString(command, "text")), "--quiet")
-	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr, func(string) string { return "" }, withSite)
+	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr,
+		func(string) string { return "" }, withSite)
 	o.t.Logf("$ ncnctl %s\n%s", command, &stderr)
 	for _, m := range nextLine.FindAllStringSubmatch(stderr.String(), -1) {
 		next = append(next, m[1])
@@ -68,7 +69,9 @@ func (o operator) failAt(host, step string) {
 }
 
 func keptFileOf(host string) string {
-	return map[byte]string{'w': "/root/.ssh/id_rsa", 'm': "/root/.config/sat/sat.toml", 's': "/etc/ceph/own.conf"}[host[4]]
+	return map[byte]string{
+		'w': "/root/.ssh/id_rsa", 'm': "/root/.config/sat/sat.toml", 's': "/etc/ceph/own.conf",
+	}[host[4]]
 }
 
 func (o operator) writeKeptFile(host, text string) {
@@ -124,12 +127,15 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 					code, next := o.runCommand(command)
 					o.OnCall(nil, nil)
 					time.Sleep(time.Hour)
-					if text, _ := o.Machine(c.host).ReadFile(keptFileOf(c.host)); o.Machine(c.host).IsUp() && string(text) == want {
+					if text, _ := o.Machine(c.host).ReadFile(keptFileOf(c.host)); o.Machine(c.host).IsUp() &&
+						string(text) == want {
 						want = "since"
 						o.writeKeptFile(c.host, want)
 					}
 					for typed := 0; code != exitOK || len(next) > 0; typed++ {
-						next = slices.DeleteFunc(next, func(line string) bool { return strings.HasPrefix(line, "logs ") })
+						next = slices.DeleteFunc(next, func(line string) bool {
+							return strings.HasPrefix(line, "logs ")
+						})
 						require.Less(o.t, typed, 2, "commands after the failure")
 						require.NotEmpty(o.t, next)
 						code, next = o.runCommand(next[0])
@@ -159,10 +165,13 @@ func TestRecoveryGuide(t *testing.T) {
 	const workers, badImage = "rebuild ncn-w001 ncn-w002 ncn-w003", "ncn-images/k8s/0.1.110"
 	// By the commands of each block: the symptom, and the host that must be in service afterwards.
 	scenes := map[string]func(o operator) (host string){
-		"show logs":               func(o operator) string { failJob(o, "drain", workers); return "ncn-w002" },
-		"continue":                func(o operator) string { failJob(o, "power-on", workers); return "ncn-w002" },
-		"skip continue":           func(o operator) string { failJob(o, "drain", workers); return "ncn-w003" },
-		"show rebuild":            func(o operator) string { failJob(o, "restore", "rebuild ncn-w002"); return "ncn-w002" },
+		"show logs":     func(o operator) string { failJob(o, "drain", workers); return "ncn-w002" },
+		"continue":      func(o operator) string { failJob(o, "power-on", workers); return "ncn-w002" },
+		"skip continue": func(o operator) string { failJob(o, "drain", workers); return "ncn-w003" },
+		"show rebuild": func(o operator) string {
+			failJob(o, "restore", "rebuild ncn-w002")
+			return "ncn-w002"
+		},
 		"backups rebuild rebuild": func(o operator) string { die(o, "ncn-m002"); return "ncn-m002" },
 		"rebuild":                 func(o operator) string { die(o, "ncn-s002"); return "ncn-s002" },
 		"rollback": func(o operator) string {
@@ -203,7 +212,8 @@ func TestRecoveryGuide(t *testing.T) {
 				}
 				host := scenes[name](o)
 				for _, command := range commands {
-					if code, _ := o.runCommand(command); !strings.HasPrefix(command, "show ") { // its code tells the job's state
+					// its code tells the job's state
+					if code, _ := o.runCommand(command); !strings.HasPrefix(command, "show ") {
 						require.Equal(o.t, exitOK, code, command)
 					}
 				}

@@ -102,7 +102,8 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) error 
 	}
 }
 
-// printJobStatusChanges prints the lines of a status that differ from those shown before, and records them.
+// printJobStatusChanges prints the lines of a status that differ from those shown before, and
+// records them.
 func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) {
 	update := func(name, text string) {
 		if text != shown[name] && text != "" && !a.Quiet {
@@ -111,14 +112,16 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 		shown[name] = text
 	}
 	for _, h := range status.Hosts {
-		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), formatStepProgress(h)), describeHostProgress(h)))
+		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), formatStepProgress(h)),
+			describeHostProgress(h)))
 	}
 	update("no new host starts:", status.WaitReason)
 }
 
 // printJob prints a job with one row for each host.
 func (a *app) printJob(s job.Status) {
-	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, jobOperationOrKind(s), jobStateOrPaused(s), formatHostStateCounts(s))
+	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, jobOperationOrKind(s), jobStateOrPaused(s),
+		formatHostStateCounts(s))
 	printSanitizedLine(a.stdout, "Began %s for %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
 	printFieldIfSet(a.stdout, "Last driver", s.Driver)
@@ -206,7 +209,8 @@ func formatHostStateCounts(s job.Status) string {
 	var parts []string
 	for _, h := range s.Hosts {
 		if !slices.Contains(states, h.State) {
-			states, parts = append(states, h.State), append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", h.State))
+			states, parts = append(states, h.State),
+				append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", h.State))
 		}
 	}
 	return strings.Join(parts, ", ")
@@ -226,8 +230,8 @@ func listUnfinishedSteps(h job.HostStatus) []lifecycle.StepStatus {
 	})
 }
 
-// describeHostProgress returns the step at which a running host is, or else the host's message. A failure is
-// shown at once, while the final steps still run.
+// describeHostProgress returns the step at which a running host is, or else the host's message. A
+// failure is shown at once, while the final steps still run.
 func describeHostProgress(h job.HostStatus) string {
 	switch left := listUnfinishedSteps(h); {
 	case h.State == job.HostRunning && h.FailedStep != "":

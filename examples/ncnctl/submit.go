@@ -30,14 +30,16 @@ type jobReview struct {
 	refusal  error           // why a host would be refused now
 	recheck  func() error    // optional: called between the confirmation and the submission
 
-	// maxConcurrent is the number of hosts at a time, if the job's policy does not tell it. describe then
-	// prints the order and the limits.
+	// maxConcurrent is the number of hosts at a time, if the job's policy does not tell it.
+	// describe then prints the order and the limits.
 	maxConcurrent int
 }
 
-// confirmSubmitAndRun is the way of every request: preview, confirm, submit, run. inspect is called once the
-// service has accepted the spec.
-func (a *app) confirmSubmitAndRun(ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (jobReview, error)) error {
+// confirmSubmitAndRun is the way of every request: preview, confirm, submit, run. inspect is called
+// once the service has accepted the spec.
+func (a *app) confirmSubmitAndRun(
+	ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (jobReview, error),
+) error {
 	jobs, err := a.openJobService()
 	if err != nil {
 		return err
@@ -94,11 +96,13 @@ func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview
 
 // printDetachedJobID prints the ID of a job that is left to a server.
 func (a *app) printDetachedJobID(id string) error {
-	a.printToStderr("the job runs in ncnctl serve or in the server; to follow it: %s", a.formatNcnctlCommand("show", id, "--watch"))
+	a.printToStderr("the job runs in ncnctl serve or in the server; to follow it: %s",
+		a.formatNcnctlCommand("show", id, "--watch"))
 	return a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
 }
 
-// driveJobWithProgress runs a job in this process, with live progress, until the job ends or the user stops it.
+// driveJobWithProgress runs a job in this process, with live progress, until the job ends or the
+// user stops it.
 func (a *app) driveJobWithProgress(ctx context.Context, jobs *job.Service, id string) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()

@@ -1,5 +1,5 @@
-// Command repair is a team's own service, which embeds packages kube and power: technicians tell it which node they open. It
-// empties the node and turns it off, and later puts it back into service.
+// Command repair is a team's own service, which embeds packages kube and power: technicians tell it
+// which node they open. It empties the node and turns it off, and later puts it back into service.
 //
 //	go run ./repair /tmp/lab/site.yaml
 //	curl -X PUT http://127.0.0.1:8090/repair/ncn-w001

@@ -37,7 +37,8 @@ func BenchmarkAgedJournal(b *testing.B) {
 				at = at.AddDate(0, 0, 1)
 				const session = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","workflow":"default","maintenance_at":%q}`
 				var answer any
-				status := c.sendRequest("POST", "/v1/maintenance", fmt.Sprintf(session, at.Format(time.RFC3339)), &answer)
+				status := c.sendRequest("POST", "/v1/maintenance",
+					fmt.Sprintf(session, at.Format(time.RFC3339)), &answer)
 				require.Equal(b, 200, status, "%v", answer)
 			}
 			post() // the server fetches the keys of the token's issuer

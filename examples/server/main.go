@@ -1,15 +1,17 @@
-// Command server serves the library over HTTP: the NCN lifecycle API, CRUS, maintenance sessions, and, on a listener of its own,
-// what nodes ask for when they boot. Package api has the routes, and docs/server.md the settings.
+// Command server serves the library over HTTP: the NCN lifecycle API, CRUS, maintenance sessions,
+// and, on a listener of its own, what nodes ask for when they boot. Package api has the routes, and
+// docs/server.md the settings.
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
 //	go run ./server /tmp/lab/server.yaml
 //
-// With the lab's credentials (token in /tmp/lab/credentials.json), a client gets a bearer token at the URL tokens.url of that file:
+// With the lab's credentials (token in /tmp/lab/credentials.json), a client gets a bearer token at
+// the URL tokens.url of that file:
 //
 //	curl --user ID:SECRET --data grant_type=client_credentials URL
 //
-// flow.sh sends the requests that rebuild a node. The site file says which plug-ins maintenance sessions have, so that "ncnctl
-// serve" drives them too.
+// flow.sh sends the requests that rebuild a node. The site file says which plug-ins maintenance
+// sessions have, so that "ncnctl serve" drives them too.
 package main
 
 import (
@@ -42,8 +44,9 @@ import (
 
 func main() {
 	flag.Usage = func() {
-		fmt.Fprintln(os.Stderr, "Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a page and metrics, and drives "+
-			"the jobs of one site. docs/server.md has the settings.")
+		fmt.Fprintln(os.Stderr,
+			"Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a page and metrics, and drives "+
+				"the jobs of one site. docs/server.md has the settings.")
 	}
 	printVersion := flag.Bool("version", false, "print the version and exit")
 	if flag.Parse(); *printVersion {
@@ -62,8 +65,8 @@ func main() {
 	}
 }
 
-// runServer serves until somebody interrupts the program. Jobs then stop at their next safe point, and continue when the server is
-// started again.
+// runServer serves until somebody interrupts the program. Jobs then stop at their next safe point,
+// and continue when the server is started again.
 func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 	c, err := loadConfig(path)
 	if err != nil {
@@ -115,7 +118,8 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 	})
 	api := &http.Server{
 		Addr: c.Listen, Handler: withMetricsEndpoint(s.Handler(), figures), TLSConfig: tlsConfig,
-		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10,
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
+		MaxHeaderBytes: 32 << 10,
 	}
 	if err := web.startServer(api); err != nil {
 		return err
@@ -150,8 +154,8 @@ type httpServerGroup struct {
 	work sync.WaitGroup
 }
 
-// shutdownAndWait gives the requests under way 10 seconds to end. A request that waits for a job gets an answer at once, which says where
-// to ask for the end of the job.
+// shutdownAndWait gives the requests under way 10 seconds to end. A request that waits for a job
+// gets an answer at once, which says where to ask for the end of the job.
 func (l *httpServerGroup) shutdownAndWait() {
 	l.end(nil)
 	l.work.Wait()

@@ -42,7 +42,8 @@ type client struct {
 	token string
 }
 
-// startServer runs the server as a process of its own. The channel has the rest of its log when the server has ended.
+// startServer runs the server as a process of its own. The channel has the rest of its log when the
+// server has ended.
 func startServer(t testing.TB, file string) (*exec.Cmd, string, <-chan string) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), asServer+"="+file)
@@ -80,7 +81,8 @@ func (c client) sendRequest(method, path, body string, into any) int {
 	return resp.StatusCode
 }
 
-// A server that is killed in the middle of 20 jobs continues all of them when it is started again, and erases no node twice.
+// A server that is killed in the middle of 20 jobs continues all of them when it is started again,
+// and erases no node twice.
 func TestKilledServerContinuesItsJobs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
@@ -101,7 +103,8 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	var jobs []string
 	for i := range nodes {
 		var status job.Status
-		require.Equal(t, 202, c.sendRequest("POST", "/ncn/rebuild", fmt.Sprintf(`{"hosts":["ncn-w%03d"]}`, i+1), &status))
+		require.Equal(t, 202, c.sendRequest("POST", "/ncn/rebuild",
+			fmt.Sprintf(`{"hosts":["ncn-w%03d"]}`, i+1), &status))
 		jobs = append(jobs, status.ID)
 	}
 	for end := time.Now().Add(patience); countInstallations(l) == 0; time.Sleep(time.Millisecond) {
@@ -151,7 +154,8 @@ func fetchToken(t testing.TB, dir, config string) string {
 	require.NoError(t, err)
 	var secrets map[string]struct{ Username, Password string }
 	require.NoError(t, json.Unmarshal(text, &secrets))
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader("grant_type=client_credentials"))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url,
+		strings.NewReader("grant_type=client_credentials"))
 	require.NoError(t, err)
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	req.SetBasicAuth(secrets["token"].Username, secrets["token"].Password)

@@ -18,8 +18,8 @@ type tlsFiles struct {
 // certificateReloadInterval is short against the time in which tools renew a certificate.
 const certificateReloadInterval = time.Minute
 
-// loadTLSConfig returns a configuration that picks up a renewed certificate, and nil for nil. While the
-// files are unusable, as in the middle of a renewal, the last certificate stays.
+// loadTLSConfig returns a configuration that picks up a renewed certificate, and nil for nil. While
+// the files are unusable, as in the middle of a renewal, the last certificate stays.
 func (f *tlsFiles) loadTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	if f == nil {
 		return nil, nil

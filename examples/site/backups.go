@@ -88,7 +88,9 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 			PlainHTTP: b.PlainHTTP, Owner: b.Owner, HTTP: s.HTTP, Credentials: secrets,
 		}
 		if b.RoleARN != "" {
-			cfg.Credentials, cfg.WebIdentity = nil, &s3store.WebIdentity{Tokens: s.tokens, RoleARN: b.RoleARN, Endpoint: b.STS}
+			cfg.Credentials, cfg.WebIdentity = nil, &s3store.WebIdentity{
+				Tokens: s.tokens, RoleARN: b.RoleARN, Endpoint: b.STS,
+			}
 		}
 		s.S3 = s3store.New(cfg)
 		s.NCN.Backups = s.S3

@@ -10,8 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// BMCs says how programs reach the BMCs, and whether they respect the locks in HSM. The keys of Pins
-// and Systems are the xnames of BMCs; without a gateway their addresses, or the names of compute nodes.
+// BMCs says how programs reach the BMCs, and whether they respect the locks in HSM. The keys of
+// Pins and Systems are the xnames of BMCs; without a gateway their addresses, or the names of
+// compute nodes.
 type BMCs struct {
 	Protocols []Protocol `json:"protocols,omitempty"` // in the order in which they are tried. Default: ipmi
 	Timeout   Duration   `json:"timeout,omitzero"`    // of one operation. Default: 10s for IPMI, 20s for Redfish
@@ -35,8 +36,8 @@ const (
 	Redfish Protocol = "redfish"
 )
 
-// Locks names the cases in which a BMC gets a command although HSM has locked the BMC, cannot be asked, or does not know the
-// BMC. Each case needs a reason, which [Site.OnOverride] gets.
+// Locks names the cases in which a BMC gets a command although HSM has locked the BMC, cannot be
+// asked, or does not know the BMC. Each case needs a reason, which [Site.OnOverride] gets.
 type Locks struct {
 	AllowLocked   string    `json:"allowLocked,omitempty"`  // the reason for sending commands to locked BMCs
 	AllowUnasked  string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM cannot be asked
@@ -69,7 +70,8 @@ func (b BMCs) newPowerController(secrets lifecycle.Credentials, roots *x509.Cert
 			Credentials: secrets, CipherSuites: b.CipherSuites, Privilege: b.Privilege, Timeout: b.Timeout.Duration,
 		}),
 		Redfish: redfish.New(redfish.Config{
-			Credentials: secrets, Roots: roots, Pins: b.Pins, Systems: b.Systems, Auth: b.Auth, Timeout: b.Timeout.Duration,
+			Credentials: secrets, Roots: roots, Pins: b.Pins, Systems: b.Systems, Auth: b.Auth,
+			Timeout: b.Timeout.Duration,
 		}),
 	}
 	var all []power.Controller
@@ -85,7 +87,8 @@ func (b BMCs) newPowerController(secrets lifecycle.Credentials, roots *x509.Cert
 	return power.Fallback(all...)
 }
 
-// withHSMLockGuard returns a controller that asks locks before each command, if the site file says so. Otherwise guard returns ctl.
+// withHSMLockGuard returns a controller that asks locks before each command, if the site file says
+// so. Otherwise guard returns ctl.
 func (s *Site) withHSMLockGuard(ctl power.Controller, locks power.Locks) power.Controller {
 	l := s.File.BMCs.Locks
 	if l == nil {

@@ -19,23 +19,26 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
 )
 
-// Boot configures the endpoints that nodes call when they boot. The endpoints have a listener of their own, because they ask
-// for no token.
+// Boot configures the endpoints that nodes call when they boot. The endpoints have a listener of
+// their own, because they ask for no token.
 type Boot struct {
-	Listen   string         `json:"listen"`
-	Root     string         `json:"root"`               // folder with kickstarts/, clientpkgs/, ignition/ and install/
-	Nodes    string         `json:"nodes"`              // folder of YAML files with nodes and groups
-	Sources  []string       `json:"sources,omitempty"`  // hosts from which Ignition configs are fetched, over https and from git
+	Listen string `json:"listen"`
+	Root   string `json:"root"`  // folder with kickstarts/, clientpkgs/, ignition/ and install/
+	Nodes  string `json:"nodes"` // folder of YAML files with nodes and groups
+	// hosts from which Ignition configs are fetched, over https and from git
+	Sources  []string       `json:"sources,omitempty"`
 	Private  []netip.Prefix `json:"private,omitempty"`  // addresses of such hosts that are not public
 	Password string         `json:"password,omitempty"` // file with the hash that /install/password compares with
 }
 
-// BuildServerConfig returns the configuration for [bootsrv.New], and the nodes. Load the nodes before the server starts.
+// BuildServerConfig returns the configuration for [bootsrv.New], and the nodes. Load the nodes
+// before the server starts.
 func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.Config, *yamlnodes.Nodes, error) {
 	nodes := yamlnodes.New(yamlnodes.Config{Dir: b.Nodes, Log: log})
 	egress := bootsrv.Egress{Hosts: b.Sources, Private: b.Private}
 	cfg := bootsrv.Config{
-		Content: bootsrv.NewDir(b.Root), Nodes: nodes, Ignition: ignconf.New(ignconf.Config{}), Converter: rpmtar.New(rpmtar.Config{}), Log: log,
+		Content: bootsrv.NewDir(b.Root), Nodes: nodes, Ignition: ignconf.New(ignconf.Config{}),
+		Converter: rpmtar.New(rpmtar.Config{}), Log: log,
 		Sources: map[string]bootsrv.Source{
 			"https":     bootsrv.NewURLSource(bootsrv.URLConfig{Egress: egress}),
 			"git+https": gitsource.New(gitsource.Config{Egress: egress}),
@@ -44,10 +47,12 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 	if b.Password != "" {
 		hash, err := os.ReadFile(b.Password)
 		if err != nil {
-			return cfg, nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.Boot", "the file with the password's hash: %w", err)
+			return cfg, nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.Boot",
+				"the file with the password's hash: %w", err)
 		}
 		cfg.Password = passhash.New(passhash.Config{Hash: lifecycle.NewSecret(strings.TrimSpace(string(hash)))}).Check
-		if _, err := cfg.Password(ctx, lifecycle.Secret{}); err != nil { // now, and not when the first password is tried
+		// now, and not when the first password is tried
+		if _, err := cfg.Password(ctx, lifecycle.Secret{}); err != nil {
 			return cfg, nil, err
 		}
 	}

@@ -43,7 +43,8 @@ func (f *File) isComputeOnly() bool {
 func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	c := f.Compute
 	if !c.bootsWithoutBOS() && f.Gateway == "" && f.Slurm+c.Image+c.Health != "" {
-		wrong.add("compute.reboot is missing: want a script that reboots $NODE, or compute.power, or a gateway with BOS")
+		wrong.add(
+			"compute.reboot is missing: want a script that reboots $NODE, or compute.power, or a gateway with BOS")
 	}
 	if len(c.Images) > 0 && (f.Gateway == "" || !c.bootsWithoutBOS()) {
 		wrong.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
@@ -59,7 +60,8 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	}
 }
 
-// configureComputeUpgrades makes the transports for upgrades of compute nodes, if the file asks for them.
+// configureComputeUpgrades makes the transports for upgrades of compute nodes, if the file asks for
+// them.
 func (s *Site) configureComputeUpgrades() {
 	f, c := s.File, s.File.Compute
 	if f.Slurm == "" && !c.bootsWithoutBOS() {
@@ -71,7 +73,8 @@ func (s *Site) configureComputeUpgrades() {
 	}
 	s.Compute = crus.Session{
 		PollInterval: f.Poll.Duration, SettleTime: c.Settle.Duration,
-		DrainTimeout: c.DrainTimeout.Duration, BootTimeout: c.BootTimeout.Duration, ReadyTimeout: c.ReadyTimeout.Duration,
+		DrainTimeout: c.DrainTimeout.Duration, BootTimeout: c.BootTimeout.Duration,
+		ReadyTimeout: c.ReadyTimeout.Duration,
 	}
 	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}
 	if f.Gateway != "" {

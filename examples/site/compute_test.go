@@ -26,7 +26,8 @@ func TestComputeNodesWithoutCrayServices(t *testing.T) {
 		"compute: {power: true, image: echo new-$NODE}\n")
 	require.NoError(t, err)
 	require.NoError(t, s.Compute.Boot.CheckCanBoot(t.Context(), "new", []string{"cn1", "GPU_1"}))
-	require.ErrorIs(t, s.Compute.Boot.CheckCanBoot(t.Context(), "new", []string{"cn2"}), lifecycle.Invalid, "it has no BMC")
+	require.ErrorIs(t, s.Compute.Boot.CheckCanBoot(t.Context(), "new", []string{"cn2"}), lifecycle.Invalid,
+		"it has no BMC")
 	image, err := s.Compute.Image(t.Context(), "cn1")
 	require.NoError(t, err)
 	require.Equal(t, "new-cn1", image)
@@ -50,7 +51,8 @@ func TestImageThatNothingSelectsOrChecksIsRefused(t *testing.T) {
 	} {
 		s, err := loadCompute(t, "compute: "+compute)
 		require.NoError(t, err)
-		require.Equal(t, want, lifecycle.KindOf(s.Compute.Boot.CheckCanBoot(t.Context(), "new", []string{"cn1"})), compute)
+		require.Equal(t, want, lifecycle.KindOf(s.Compute.Boot.CheckCanBoot(t.Context(), "new", []string{"cn1"})),
+			compute)
 		require.NoError(t, s.Compute.Boot.CheckCanBoot(t.Context(), "", []string{"cn1"}), "a plain reboot")
 	}
 }

@@ -45,7 +45,8 @@ func isHTTPURL(text string) bool {
 	return err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 }
 
-// validateCredentialSources checks the sources of credentials, and that each user of one has a source.
+// validateCredentialSources checks the sources of credentials, and that each user of one has a
+// source.
 func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(f.Secrets)) {
 		switch s := f.Secrets[name]; {
@@ -86,7 +87,8 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 		{etcdv3.CACredential, "etcd", hasSecureEtcd},
 	} {
 		if _, listed := f.Secrets[c.name]; c.needed && !listed {
-			wrong.add("credentials is missing: %s needs the credential %q in a JSON file, or in secrets", c.user, c.name)
+			wrong.add("credentials is missing: %s needs the credential %q in a JSON file, or in secrets",
+				c.user, c.name)
 		}
 	}
 	hasBMCSecret := slices.ContainsFunc(slices.Collect(maps.Keys(f.Secrets)), func(name string) bool {
@@ -97,9 +99,11 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	}
 }
 
-// newCredentialsAndTokens returns the sources of credentials as one, or nil if there are none, and the
-// tokens for the gateway. Answers from the network are cached for a minute.
-func (f *File) newCredentialsAndTokens(api kube.Objects, client *http.Client) (lifecycle.Credentials, lifecycle.TokenSource) {
+// newCredentialsAndTokens returns the sources of credentials as one, or nil if there are none, and
+// the tokens for the gateway. Answers from the network are cached for a minute.
+func (f *File) newCredentialsAndTokens(
+	api kube.Objects, client *http.Client,
+) (lifecycle.Credentials, lifecycle.TokenSource) {
 	var chain csm.Chain
 	if f.Credentials != "" {
 		chain = append(chain, csm.NewCredentialsFile(f.Credentials))
@@ -108,7 +112,8 @@ func (f *File) newCredentialsAndTokens(api kube.Objects, client *http.Client) (l
 		refs := map[string]kube.SecretRef{}
 		for name, s := range f.Secrets {
 			refs[name] = kube.SecretRef{
-				Namespace: s.Namespace, Name: s.Name, Username: s.UsernameKey, Password: s.PasswordKey, User: s.Username,
+				Namespace: s.Namespace, Name: s.Name, Username: s.UsernameKey, Password: s.PasswordKey,
+				User: s.Username,
 			}
 		}
 		chain = append(chain, csm.NewCache(kube.NewSecretCredentials(api, refs), 0))
@@ -116,11 +121,14 @@ func (f *File) newCredentialsAndTokens(api kube.Objects, client *http.Client) (l
 	own := chainCredentialSources(chain)
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, HTTP: client, Credentials: own, Name: "token"})
 	if v := f.Vault; v != nil {
-		vault := csm.NewVault(csm.VaultConfig{URL: v.URL, HTTP: client, Path: v.Path, Tokens: v.newTokenSource(own, client)})
+		vault := csm.NewVault(csm.VaultConfig{
+			URL: v.URL, HTTP: client, Path: v.Path, Tokens: v.newTokenSource(own, client),
+		})
 		chain = append(chain, csm.NewCache(vault, 0))
 	}
 	if f.SCSD {
-		chain = append(chain, csm.NewCache(csm.NewSCSD(csm.Config{Gateway: f.Gateway, HTTP: client, Tokens: tokens}), 0))
+		chain = append(chain, csm.NewCache(csm.NewSCSD(csm.Config{Gateway: f.Gateway, HTTP: client, Tokens: tokens}),
+			0))
 	}
 	return chainCredentialSources(chain), tokens
 }
@@ -149,7 +157,8 @@ func (v vaultToken) Token(ctx context.Context, fresh bool) (lifecycle.Secret, er
 	return c.Password, err
 }
 
-// chainCredentialSources returns nil for no source, and a single source as it is, for its shorter errors.
+// chainCredentialSources returns nil for no source, and a single source as it is, for its shorter
+// errors.
 func chainCredentialSources(chain csm.Chain) lifecycle.Credentials {
 	switch len(chain) {
 	case 0:

@@ -22,7 +22,8 @@ func (f *File) validateInventorySettings(wrong *fieldErrors) {
 	case f.isComputeOnly(): // nodes has only BMCs, by the names in Slurm
 		return
 	case f.Inventory == "" && f.Gateway == "": // without BSS, nothing would notice an armed CSM node
-		wrong.add("gateway is missing: want its base URL, or inventory: %s for a cluster without Cray services", FromKubernetes)
+		wrong.add("gateway is missing: want its base URL, or inventory: %s for a cluster without Cray services",
+			FromKubernetes)
 	case f.Inventory != "" && f.Gateway != "":
 		wrong.add("inventory is set, but the gateway lists the nodes: remove inventory")
 	case f.Inventory != "" && f.Inventory != FromKubernetes && f.Inventory != FromFile:

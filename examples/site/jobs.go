@@ -19,8 +19,9 @@ import (
 // DefaultKeep is how long the records of ended runs are kept when the site file does not say.
 const DefaultKeep = 90 * 24 * time.Hour
 
-// NewJobService returns the jobs of a site: operations on its nodes, maintenance sessions, and upgrades of
-// compute nodes if compute has a WLM. Sessions get the plug-in reboot, and with BSS also rebuild.
+// NewJobService returns the jobs of a site: operations on its nodes, maintenance sessions, and
+// upgrades of compute nodes if compute has a WLM. Sessions get the plug-in reboot, and with BSS
+// also rebuild.
 func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *job.Service {
 	plugins := map[string]maintenance.Plugin{"reboot": maintenance.Operation(ncn.Spec{Op: ncn.OpReboot})}
 	if n.BSS != nil {
@@ -47,12 +48,14 @@ func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 
 // Maintenance says what maintenance sessions can do besides rebooting and rebuilding hosts.
 type Maintenance struct {
-	MaxConcurrent int                 `json:"maxConcurrent,omitempty"` // hosts maintained at once. Default: 1
-	Plugins       map[string]Script   `json:"plugins,omitempty"`       // by plug-in: scripts that run on the host
-	Programs      map[string][]string `json:"programs,omitempty"`      // by plug-in: a program and its arguments, see maintenance.Program
-	Folder        string              `json:"folder,omitempty"`        // for downloads; without it there are none
-	From          []string            `json:"from,omitempty"`          // hosts that downloads may come from; .example.com is all below it
-	Private       []netip.Prefix      `json:"private,omitempty"`       // addresses of such hosts that are not public
+	MaxConcurrent int               `json:"maxConcurrent,omitempty"` // hosts maintained at once. Default: 1
+	Plugins       map[string]Script `json:"plugins,omitempty"`       // by plug-in: scripts that run on the host
+	// by plug-in: a program and its arguments, see maintenance.Program
+	Programs map[string][]string `json:"programs,omitempty"`
+	Folder   string              `json:"folder,omitempty"` // for downloads; without it there are none
+	// hosts that downloads may come from; .example.com is all below it
+	From    []string       `json:"from,omitempty"`
+	Private []netip.Prefix `json:"private,omitempty"` // addresses of such hosts that are not public
 
 	Workflows      map[string]ncn.Spec `json:"workflows,omitempty"`      // besides "default": see maintenance.Config
 	ArchivePlugins bool                `json:"archivePlugins,omitempty"` // see maintenance.Config
@@ -81,7 +84,9 @@ func (m Maintenance) toConfig(trust *tls.Config) maintenance.Config {
 		Plugins: map[string]maintenance.Plugin{},
 	}
 	if m.Folder != "" {
-		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{Egress: bootsrv.Egress{Hosts: m.From, Private: m.Private}, TLS: trust})
+		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{
+			Egress: bootsrv.Egress{Hosts: m.From, Private: m.Private}, TLS: trust,
+		})
 	}
 	for name, script := range m.Plugins {
 		s.Plugins[name] = maintenance.Command(script.Run, script.Check)

@@ -21,10 +21,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A program that serves a site's jobs also drives those of other programs: of the library, of the server, and both kinds of
-// sessions.
+// A program that serves a site's jobs also drives those of other programs: of the library, of the
+// server, and both kinds of sessions.
 func TestJobsOfOtherPrograms(t *testing.T) {
-	l, err := lab.Start(t.Context(), lab.Config{Dir: filepath.Join(t.TempDir(), "lab"), Masters: 1, Workers: 4, Speed: 1000})
+	l, err := lab.Start(t.Context(), lab.Config{
+		Dir: filepath.Join(t.TempDir(), "lab"), Masters: 1, Workers: 4, Speed: 1000,
+	})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, l.Close()) }()
 	load := func() *site.Site {
@@ -42,14 +44,17 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 	}
 
 	library := load().NCN
-	add(job.New(library.Journal, ncn.Kind(library)).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}))
+	add(job.New(library.Journal, ncn.Kind(library)).Submit(ctx,
+		ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}))
 
 	server := load().Jobs()
 	add(server.Submit(ctx, ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w002"}}))
 	add(server.Submit(ctx, maintenance.Session{Hosts: []string{"ncn-w003"}, State: "MAINTENANCE", Workflow: "default",
-		StartAt: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "reboot", Type: maintenance.ActionHost}}}))
+		StartAt: maintenance.Time{Time: time.Now()},
+		Actions: []maintenance.Action{{Plugin: "reboot", Type: maintenance.ActionHost}}}))
 	add(server.Submit(ctx, crus.Spec{StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
-		FailedLabel: "nodes-that-failed", UpgradeStepSize: 40, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm"}))
+		FailedLabel: "nodes-that-failed", UpgradeStepSize: 40, UpgradeTemplateID: "my-bos-session-template",
+		WorkloadManagerType: "slurm"}))
 
 	third := load().Jobs()
 	serving, stop := context.WithCancel(ctx)
@@ -70,15 +75,20 @@ func TestSessionRebuildsAMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
 	}
-	l, err := lab.Start(t.Context(), lab.Config{Dir: filepath.Join(t.TempDir(), "lab"), Masters: 3, Workers: 3, Speed: 1000})
+	l, err := lab.Start(t.Context(), lab.Config{
+		Dir: filepath.Join(t.TempDir(), "lab"), Masters: 3, Workers: 3, Speed: 1000,
+	})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, l.Close()) }()
-	require.NoError(t, l.Cluster().Machine("ncn-m002").PutFile("/root/.config/sat/sat.toml", fakes.File{Mode: 0o600, Data: []byte("content\n")}))
+	require.NoError(t, l.Cluster().Machine("ncn-m002").PutFile("/root/.config/sat/sat.toml",
+		fakes.File{Mode: 0o600, Data: []byte("content\n")}))
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer s.Close()
-	err = s.Jobs().Run(t.Context(), maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
-		StartAt: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}}})
+	err = s.Jobs().Run(t.Context(),
+		maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
+			StartAt: maintenance.Time{Time: time.Now()},
+			Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}}})
 	require.NoError(t, err)
 	require.Equal(t, 2, l.Cluster().Machine("ncn-m002").Generation())
 	require.Equal(t, 2, l.Cluster().Machine("ncn-w001").Generation())
@@ -92,10 +102,17 @@ func TestOldRecordsAreRemoved(t *testing.T) {
 	s, err := site.Load(file)
 	require.NoError(t, err)
 	defer s.Close()
-	for id, age := range map[string]time.Duration{"old": site.DefaultKeep + time.Hour, "recent": site.DefaultKeep - time.Hour} {
-		r := &rollout.Rollout{ID: id, Hosts: []string{"a"}, Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) {
-			return &lifecycle.Plan{Kind: "none", Target: host, Steps: []lifecycle.Step{{ID: "none", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}}}, nil
-		}}
+	for id, age := range map[string]time.Duration{
+		"old": site.DefaultKeep + time.Hour, "recent": site.DefaultKeep - time.Hour,
+	} {
+		r := &rollout.Rollout{ID: id, Hosts: []string{"a"},
+			Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) {
+				return &lifecycle.Plan{
+					Kind: "none", Target: host, Steps: []lifecycle.Step{
+						{ID: "none", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }},
+					},
+				}, nil
+			}}
 		now := func() time.Time { return time.Now().Add(-age) }
 		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(s.Journal), lifecycle.WithClock(now)))
 	}

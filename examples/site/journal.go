@@ -52,8 +52,8 @@ func (f *File) newJournal(secrets lifecycle.Credentials) (lifecycle.Journal, ssh
 	return j, j
 }
 
-// jobPollInterval returns the polling interval of jobs. With etcd it is at most half a lease time, so that
-// a takeover takes less than two.
+// jobPollInterval returns the polling interval of jobs. With etcd it is at most half a lease time,
+// so that a takeover takes less than two.
 func (f *File) jobPollInterval() time.Duration {
 	poll := cmp.Or(f.Poll.Duration, rollout.DefaultPollInterval)
 	if f.JournalEtcd == nil {

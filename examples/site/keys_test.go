@@ -134,7 +134,8 @@ func TestVaultTokenComesFromACredential(t *testing.T) {
 	require.ErrorIs(t, readPowerState(t, s), lifecycle.Denied)
 
 	jwt := csm.NewTokenFile(filepath.Join(filepath.Dir(l.SiteFile()), "service-account-token"))
-	token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: s.File.Gateway, Role: "lab", JWT: jwt}).Token(t.Context(), false)
+	token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: s.File.Gateway, Role: "lab", JWT: jwt}).Token(t.Context(),
+		false)
 	require.NoError(t, err)
 	editCredentials(t, l, func(all logins) { all["vault"]["password"] = token.Reveal() })
 	require.NoError(t, readPowerState(t, s))
@@ -170,7 +171,8 @@ func TestBucketTakesKeysOrARole(t *testing.T) {
 
 	data := map[string]string{"access_key": keys.Username, "secret_key": "wrong"}
 	require.NoError(t, l.SetSecret("default", "config-data-s3-credentials", data))
-	bucket := "s3: {endpoint: '" + s.File.S3.Endpoint + "', plainHTTP: true, pathStyle: true, bucket: config-data, roleARN: '%s'}"
+	bucket := "s3: {endpoint: '" + s.File.S3.Endpoint +
+		"', plainHTTP: true, pathStyle: true, bucket: config-data, roleARN: '%s'}"
 	for role, works := range map[string]bool{"": false, lab.RoleARN: true, lab.RoleARN + "2": false} {
 		err := backup.CheckStoreRoundTrip(t.Context(), loadWith(t, l, fmt.Sprintf(bucket, role)).NCN.Backups)
 		require.Equal(t, works, err == nil, "role %q: %v", role, err)
@@ -291,7 +293,8 @@ afterNode:
 
 func TestTimeoutsReachTheLibrary(t *testing.T) {
 	s := loadWith(t, startLab(t),
-		"timeouts: {boot: 1ns, drain: 2ns, capacity: 3ns, services: 4ns, configuration: 5ns, validation: 6ns, outage: 7ns}")
+		"timeouts: {boot: 1ns, drain: 2ns, capacity: 3ns, services: 4ns, configuration: 5ns, validation: 6ns, "+
+			"outage: 7ns}")
 	want := ncn.Timeouts{Boot: 1, Drain: 2, Capacity: 3, Services: 4, Configuration: 5, Validation: 6, Outage: 7}
 	require.Equal(t, want, s.NCN.Timeouts)
 }
@@ -303,7 +306,8 @@ func TestRedfishTakesAnAuthorityAndASystem(t *testing.T) {
 	require.NoError(t, err)
 	certificate := &pem.Block{Type: "CERTIFICATE", Bytes: conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw}
 	require.NoError(t, conn.Close())
-	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "bmc.pem"), pem.EncodeToMemory(certificate), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "bmc.pem"),
+		pem.EncodeToMemory(certificate), 0o600))
 	for keys, works := range map[string]bool{
 		"bmcs: {protocols: [redfish]}":                                             false,
 		"bmcs: {protocols: [redfish], ca: bmc.pem}":                                true,

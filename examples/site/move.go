@@ -31,9 +31,10 @@ var moveScript string
 // MovedSiteFile is the name of the site file in the directory that [Site.MoveStateToNode] makes.
 const MovedSiteFile = "site.yaml"
 
-// MoveStateToNode hands the controller's state over to another node, over SSH: the journal with its jobs, the
-// known hosts, local backups, downloads, credentials and keys. They arrive in the new directory dir,
-// an absolute path, with a site file that names them. Only the SSH user can read that directory.
+// MoveStateToNode hands the controller's state over to another node, over SSH: the journal with its
+// jobs, the known hosts, local backups, downloads, credentials and keys. They arrive in the new
+// directory dir, an absolute path, with a site file that names them. Only the SSH user can read
+// that directory.
 //
 // The local files stay, but their journal refuses all work: see [journal.Dir.Move], also for the
 // errors. A move that was interrupted can be repeated. A journal in etcd is refused as Invalid.
@@ -44,7 +45,8 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 			"continue the job on another node, with the same site file")
 	}
 	if !path.IsAbs(dir) || path.Clean(dir) != dir || dir == "/" {
-		return lifecycle.Invalid.Errorf("%q is no absolute path of a new directory; give one such as /var/lib/ncnctl", dir)
+		return lifecycle.Invalid.Errorf("%q is no absolute path of a new directory; give one such as /var/lib/ncnctl",
+			dir)
 	}
 	hosts, err := s.NCN.Hosts(ctx, node)
 	if err != nil {
@@ -60,11 +62,13 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	}
 	for _, source := range []string{"node", "bss"} {
 		if why := states[0].Errors[source]; why != "" {
-			return lifecycle.Precondition.Errorf("cannot tell whether %s keeps its disks (%s); name another node", to.Name, why)
+			return lifecycle.Precondition.Errorf("cannot tell whether %s keeps its disks (%s); name another node",
+				to.Name, why)
 		}
 	}
 	if problems := states[0].Problems; len(problems) > 0 {
-		return lifecycle.Precondition.Errorf("%s may lose the journal: %s; name another node", to.Name, problems[0].Description)
+		return lifecycle.Precondition.Errorf("%s may lose the journal: %s; name another node", to.Name,
+			problems[0].Description)
 	}
 	return local.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
 		r, w := io.Pipe()
@@ -160,7 +164,8 @@ func (a *checksumArchive) addTree(name, local string) error {
 }
 
 func (a *checksumArchive) addText(name string, text []byte) error {
-	return a.addFile(&tar.Header{Name: name, Mode: 0o600, ModTime: a.time, Size: int64(len(text))}, bytes.NewReader(text))
+	return a.addFile(&tar.Header{Name: name, Mode: 0o600, ModTime: a.time, Size: int64(len(text))},
+		bytes.NewReader(text))
 }
 
 func (a *checksumArchive) addFile(h *tar.Header, content io.Reader) error {

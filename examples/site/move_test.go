@@ -51,7 +51,8 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	write(here, "site.yaml", "{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, backups: b, ssh: {key: id, knownHosts: kh}}")
+	write(here, "site.yaml",
+		"{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, backups: b, ssh: {key: id, knownHosts: kh}}")
 	write(here, "kh", "old keys")
 	write(here, "b/n1/files.tar", "precious")
 	load := func(dir string) *site.Site {
@@ -81,7 +82,9 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	require.NoError(t, move(here, there, localShell{}))
 	moved := load(there)
 	require.NoError(t, moved.Journal.(*journal.Dir).CheckNotMoved())
-	for name, want := range map[string]string{moved.File.SSH.KnownHosts: "new keys", moved.File.Backups + "/n1/files.tar": "precious"} {
+	for name, want := range map[string]string{
+		moved.File.SSH.KnownHosts: "new keys", moved.File.Backups + "/n1/files.tar": "precious",
+	} {
 		text, err := os.ReadFile(name)
 		require.NoError(t, err)
 		require.Equal(t, want, string(text))
@@ -95,7 +98,8 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 
 func TestJournalInEtcdIsNotMoved(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "site.yaml")
-	require.NoError(t, os.WriteFile(file, []byte(`{cluster: c, inventory: kubernetes, kubeconfig: k, ssh: {key: id, knownHosts: kh},
+	require.NoError(t, os.WriteFile(file,
+		[]byte(`{cluster: c, inventory: kubernetes, kubeconfig: k, ssh: {key: id, knownHosts: kh},
   journalEtcd: {endpoints: ["http://127.0.0.1:1"]}}`), 0o600))
 	s, err := site.Load(file)
 	require.NoError(t, err)

@@ -37,7 +37,9 @@ type Command struct {
 
 func toNCNNodeCommands(commands []Command) (all []ncn.NodeCommand) {
 	for _, c := range commands {
-		all = append(all, ncn.NodeCommand{Name: c.Name, Script: c.Run, On: c.Host, Roles: c.Roles, Timeout: c.Timeout.Duration})
+		all = append(all, ncn.NodeCommand{
+			Name: c.Name, Script: c.Run, On: c.Host, Roles: c.Roles, Timeout: c.Timeout.Duration,
+		})
 	}
 	return all
 }

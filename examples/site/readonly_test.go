@@ -54,7 +54,8 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		require.NotEqual(t, validation, second)
 		require.Equal(t, lifecycle.StateOpen, status(rebuild).State, "the rebuild waits for the failing test")
 		require.Equal(t, lifecycle.StateOpen, status(second).State)
-		require.ErrorIs(t, ncn.Backup(ctx, n.Host(node), ncn.Worker), lifecycle.Conflict, "a backup needs a node at rest")
+		require.ErrorIs(t, ncn.Backup(ctx, n.Host(node), ncn.Worker), lifecycle.Conflict,
+			"a backup needs a node at rest")
 	})
 }
 

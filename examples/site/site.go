@@ -1,5 +1,6 @@
-// Package site reads a site file, and makes the transports that ncn's verbs need from the site file. Package site only puts
-// parts of the library together, so a program with another configuration can do the same by itself.
+// Package site reads a site file, and makes the transports that ncn's verbs need from the site
+// file. Package site only puts parts of the library together, so a program with another
+// configuration can do the same by itself.
 //
 //	s, err := site.Load("site.yaml")
 //	defer s.Close()
@@ -35,20 +36,24 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// File is the content of a site file; docs/site-file.md describes every key. Relative paths start at the
-// directory of the site file, and paths that begin with ~/ at the user's home directory.
+// File is the content of a site file; docs/site-file.md describes every key. Relative paths start
+// at the directory of the site file, and paths that begin with ~/ at the user's home directory.
 // A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and journal.
 // A Slurm cluster without management nodes needs only cluster, journal and compute.
 type File struct {
-	Cluster     string          `json:"cluster"`               // shown before anything is changed
-	Gateway     string          `json:"gateway"`               // base URL of the API gateway of Cray services
-	CA          string          `json:"ca,omitempty"`          // PEM file with authorities that are trusted besides the system's
-	Credentials string          `json:"credentials"`           // JSON file: name -> username and password; mode 0600
-	Kubeconfig  string          `json:"kubeconfig"`            // of the Kubernetes cluster that masters and workers are nodes of
-	KubeContext string          `json:"kubeContext,omitempty"` // Default: the kubeconfig's current context
-	InCluster   bool            `json:"inCluster,omitempty"`   // use the pod's service account instead of kubeconfig
-	Etcd        []string        `json:"etcd,omitempty"`        // client URLs of the masters' etcd; needed for masters with a gateway
-	Slurm       string          `json:"slurm,omitempty"`       // node that runs scontrol; needed for BOS. Default: this machine
+	Cluster string `json:"cluster"` // shown before anything is changed
+	Gateway string `json:"gateway"` // base URL of the API gateway of Cray services
+	// PEM file with authorities that are trusted besides the system's
+	CA          string `json:"ca,omitempty"`
+	Credentials string `json:"credentials"` // JSON file: name -> username and password; mode 0600
+	// of the Kubernetes cluster that masters and workers are nodes of
+	Kubeconfig  string `json:"kubeconfig"`
+	KubeContext string `json:"kubeContext,omitempty"` // Default: the kubeconfig's current context
+	InCluster   bool   `json:"inCluster,omitempty"`   // use the pod's service account instead of kubeconfig
+	// client URLs of the masters' etcd; needed for masters with a gateway
+	Etcd []string `json:"etcd,omitempty"`
+	// node that runs scontrol; needed for BOS. Default: this machine
+	Slurm       string          `json:"slurm,omitempty"`
 	SSH         SSH             `json:"ssh"`
 	Backups     string          `json:"backups"`           // directory; not with s3
 	S3          *S3             `json:"s3,omitempty"`      // where backups are kept instead
@@ -57,13 +62,15 @@ type File struct {
 	BMCs        BMCs            `json:"bmcs,omitzero"`
 	Inventory   Inventory       `json:"inventory,omitempty"` // instead of gateway
 	Nodes       map[string]Node `json:"nodes,omitempty"`
-	Health      string          `json:"health,omitempty"` // shell command; a node is back only when it ends with status 0 there
-	Settle      Duration        `json:"settle,omitzero"`  // see ncn.Site.SettleTime
-	Poll        Duration        `json:"poll,omitzero"`    // polling interval of waits
-	Keep        Duration        `json:"keep,omitzero"`    // how long servers of jobs keep the records of ended runs. Default: 2160h
-	Maintenance Maintenance     `json:"maintenance,omitzero"`
-	Compute     Compute         `json:"compute,omitzero"`
-	HSMNodes    HSMNodes        `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
+	// shell command; a node is back only when it ends with status 0 there
+	Health string   `json:"health,omitempty"`
+	Settle Duration `json:"settle,omitzero"` // see ncn.Site.SettleTime
+	Poll   Duration `json:"poll,omitzero"`   // polling interval of waits
+	// how long servers of jobs keep the records of ended runs. Default: 2160h
+	Keep        Duration    `json:"keep,omitzero"`
+	Maintenance Maintenance `json:"maintenance,omitzero"`
+	Compute     Compute     `json:"compute,omitzero"`
+	HSMNodes    HSMNodes    `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 
 	Timeouts   Timeouts  `json:"timeouts,omitzero"`
 	BeforeNode []Command `json:"beforeNode,omitempty"` // before a node is taken out of service
@@ -71,7 +78,8 @@ type File struct {
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
 	// source is asked only if one lacks the name. The names are "token" (client and secret for the
-	// gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of etcdv3 and etcdjournal.
+	// gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of etcdv3 and
+	// etcdjournal.
 	Secrets map[string]Secret `json:"secrets,omitempty"` // by the credential's name
 	Vault   *Vault            `json:"vault,omitempty"`   // for BMCs
 	SCSD    bool              `json:"scsd,omitempty"`    // ask SCSD at the gateway for BMCs
@@ -103,7 +111,8 @@ func (d *Duration) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// Site is the cluster of a site file, with the transports that reach the cluster. Close a Site after use.
+// Site is the cluster of a site file, with the transports that reach the cluster. Close a Site
+// after use.
 type Site struct {
 	File    File
 	NCN     *ncn.Site
@@ -112,8 +121,8 @@ type Site struct {
 	S3      *s3store.Store // nil unless backups are kept in a bucket
 	HTTP    *http.Client   // trusts File.CA
 
-	// OnOverride is called for each command that a BMC gets by one of the exceptions in [Locks]. Set OnOverride before the
-	// first command to a BMC. OnOverride may be nil.
+	// OnOverride is called for each command that a BMC gets by one of the exceptions in [Locks].
+	// Set OnOverride before the first command to a BMC. OnOverride may be nil.
 	OnOverride func(o power.Override)
 
 	exec   *sshrun.Runner
@@ -160,13 +169,14 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	return f.buildSite()
 }
 
-// LocalPathFields returns the fields that name files and directories of this machine, each under a file name
-// that a copy of the site can use.
+// LocalPathFields returns the fields that name files and directories of this machine, each under a
+// file name that a copy of the site can use.
 func (f *File) LocalPathFields() map[string]*string {
 	paths := map[string]*string{
 		"credentials.json": &f.Credentials, "kubeconfig": &f.Kubeconfig, "ssh_key": &f.SSH.Key,
-		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal, "downloads": &f.Maintenance.Folder,
-		"ca.pem": &f.CA, "bmc_ca.pem": &f.BMCs.CA, "ssh_key-cert.pub": &f.SSH.Certificate,
+		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal,
+		"downloads": &f.Maintenance.Folder,
+		"ca.pem":    &f.CA, "bmc_ca.pem": &f.BMCs.CA, "ssh_key-cert.pub": &f.SSH.Certificate,
 	}
 	if f.Vault != nil {
 		paths["vault_token"], paths["vault_jwt"] = &f.Vault.Token, &f.Vault.JWT
@@ -255,7 +265,9 @@ func (f File) buildSite() (*Site, error) {
 	if err != nil {
 		return nil, err
 	}
-	api := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster})
+	api := kubeclient.NewFromConfig(kubeclient.Config{
+		Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster,
+	})
 	secrets, tokens := f.newCredentialsAndTokens(api, s.HTTP)
 	journal, hostKeys := f.newJournal(secrets)
 	s.Journal, s.tokens, s.exec = journal, tokens, f.SSH.newRunner(secrets, hostKeys)
@@ -297,7 +309,9 @@ func (s *Site) configureCrayClients() {
 	for name, n := range f.Nodes {
 		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC, Goss: n.Goss}
 	}
-	services := csm.Config{Gateway: f.Gateway, HTTP: s.HTTP, Tokens: tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials}
+	services := csm.Config{
+		Gateway: f.Gateway, HTTP: s.HTTP, Tokens: tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials,
+	}
 	s.NCN.Inventory = csm.NewInventory(services)
 	s.NCN.Power = s.withHSMLockGuard(s.NCN.Power, csm.NewLocks(services))
 	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", HTTP: s.HTTP, Tokens: tokens})

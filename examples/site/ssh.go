@@ -20,8 +20,8 @@ type SSH struct {
 	ProxyJump   string   `json:"proxyJump,omitempty"`   // jump hosts, as for ssh -J
 	Port        int      `json:"port,omitempty"`        // for addresses without one. Default: 22
 	Timeout     Duration `json:"timeout,omitzero"`      // of a login. Default: 10s
-	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or ca,
-	// which needs a @cert-authority line in KnownHosts.
+	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or
+	// ca, which needs a @cert-authority line in KnownHosts.
 	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
 }
 

@@ -19,20 +19,22 @@ var templates embed.FS
 
 var clusterName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
-// Template returns a commented site file with the defaults of a kind of cluster: "csm", "kubernetes"
-// or "slurm". Another kind, or a cluster's name that is not one word, is Invalid.
+// Template returns a commented site file with the defaults of a kind of cluster: "csm",
+// "kubernetes" or "slurm". Another kind, or a cluster's name that is not one word, is Invalid.
 func Template(kind, cluster string) ([]byte, error) {
 	text, err := templates.ReadFile("templates/" + kind + ".yaml")
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: want csm, kubernetes or slurm", kind)
 	}
 	if !clusterName.MatchString(cluster) {
-		return nil, lifecycle.Invalid.Errorf("%q is no name of a cluster: use letters, digits, '.', '_' and '-'", cluster)
+		return nil, lifecycle.Invalid.Errorf("%q is no name of a cluster: use letters, digits, '.', '_' and '-'",
+			cluster)
 	}
 	return bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1), nil
 }
 
-// WriteTemplateFile writes a [Template] to a new file. An existing file is a Conflict, and stays unchanged.
+// WriteTemplateFile writes a [Template] to a new file. An existing file is a Conflict, and stays
+// unchanged.
 func WriteTemplateFile(path, kind, cluster string) error {
 	text, err := Template(kind, cluster)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Command upgrade rebuilds workers with another image, two at a time, and has a step of its own in each rebuild: it silences the
-// node's alerts before the node is drained. An upgrade that was interrupted continues when the same command is run again: its ID is
-// in the journal.
+// Command upgrade rebuilds workers with another image, two at a time, and has a step of its own in
+// each rebuild: it silences the node's alerts before the node is drained. An upgrade that was
+// interrupted continues when the same command is run again: its ID is in the journal.
 //
 //	go run ./upgrade /tmp/lab/site.yaml http://127.0.0.1:9093 upgrade-1 ncn-images/k8s 0.2.99 ncn-w001 ncn-w002
 package main
@@ -32,7 +32,8 @@ func main() {
 		log.Fatal(err)
 	}
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	jobs := newJobServiceWithSilencing(s.NCN, newAlertSilencer(os.Args[2])).With(stop, lifecycle.WithObserver(func(e lifecycle.Event) { log.Print(e) }))
+	jobs := newJobServiceWithSilencing(s.NCN, newAlertSilencer(os.Args[2])).With(stop,
+		lifecycle.WithObserver(func(e lifecycle.Event) { log.Print(e) }))
 	err = jobs.Run(ctx, newWorkerRebuildSpec(os.Args[4], os.Args[5], os.Args[6:]), job.WithID(os.Args[3]))
 	done()
 	if err = errors.Join(err, s.Close()); err != nil {

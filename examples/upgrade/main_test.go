@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// The half hour of each rebuild passes in milliseconds, and faults are armed for the calls that they hit.
+// The half hour of each rebuild passes in milliseconds, and faults are armed for the calls that
+// they hit.
 func TestUpgradeWithFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 4})
@@ -29,18 +30,21 @@ func TestUpgradeWithFaults(t *testing.T) {
 			return nil
 		}
 		nodes := []string{"ncn-w001", "ncn-w002", "ncn-w003"}
-		err := newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(), newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes))
+		err := newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(),
+			newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes))
 		require.ErrorContains(t, err, "Alertmanager restarts", "the canary failed, and no other node was begun")
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 
-		require.NoError(t, newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(), newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes)))
+		require.NoError(t, newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(),
+			newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes)))
 		for _, node := range nodes {
 			require.Equal(t, 2, w.Machine(node).Generation(), node)
 		}
 	})
 }
 
-// The process is killed right after a node was silenced. The next one continues the upgrade by its ID.
+// The process is killed right after a node was silenced. The next one continues the upgrade by its
+// ID.
 func TestUpgradeKilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
@@ -58,7 +62,8 @@ func TestUpgradeKilled(t *testing.T) {
 			}
 			site := w.Site()
 			site.Journal = process
-			err := newJobServiceWithSilencing(site, silence).Run(ctx, newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes), job.WithID("upgrade-1"))
+			err := newJobServiceWithSilencing(site, silence).Run(ctx,
+				newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes), job.WithID("upgrade-1"))
 			require.Equal(t, life == 1, err != nil, err)
 			cancel()
 		}

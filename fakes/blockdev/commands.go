@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Unmount simulates `umount --recursive`. If hasPods is set, the namespaces of pods keep the mounts.
+// Unmount simulates `umount --recursive`. If hasPods is set, the namespaces of pods keep the
+// mounts.
 func (s *Set) Unmount(at string, hasPods bool) error {
 	found := false
 	for _, root := range s.Disks {
@@ -66,7 +67,8 @@ func (s *Set) DeactivateVolumeGroup(group string) error {
 		}
 	}
 	if busy != "" {
-		return commandErrorf("  Logical volume %s/%s contains a filesystem in use.", group, strings.TrimPrefix(busy, prefix))
+		return commandErrorf("  Logical volume %s/%s contains a filesystem in use.", group,
+			strings.TrimPrefix(busy, prefix))
 	}
 	for _, root := range s.Disks {
 		root.WalkTree(func(d *Device) {
@@ -134,7 +136,8 @@ func (s *Set) StopRAIDArray(name string) error {
 		return fmt.Errorf("mdadm: error opening %s: No such file or directory", name)
 	}
 	if d.IsInUse() {
-		return fmt.Errorf("mdadm: Cannot get exclusive access to %s:Perhaps a running process, mounted filesystem or active volume group?", name)
+		return fmt.Errorf("mdadm: Cannot get exclusive access to %s:Perhaps a running process, mounted filesystem or "+
+			"active volume group?", name)
 	}
 	s.dropChildDevices(func(d *Device) bool { return d.Name == name })
 	return nil
@@ -170,8 +173,9 @@ func (s *Set) dropChildDevices(match func(*Device) bool) {
 	}
 }
 
-// IsInUse reports whether the kernel would refuse an exclusive open of the device with EBUSY, because it is mounted, or because a
-// device other than a partition is on top of it. isDeviceBusy also checks the disk of a partition.
+// IsInUse reports whether the kernel would refuse an exclusive open of the device with EBUSY,
+// because it is mounted, or because a device other than a partition is on top of it. isDeviceBusy
+// also checks the disk of a partition.
 func (d *Device) IsInUse() bool {
 	if d.Mount != "" || d.Bind != "" || d.Held || d.inPods {
 		return true
@@ -184,13 +188,15 @@ func (d *Device) IsInUse() bool {
 	return false
 }
 
-// isDeviceBusy reports whether an exclusive open of the device fails. An exclusively opened disk also blocks its partitions.
+// isDeviceBusy reports whether an exclusive open of the device fails. An exclusively opened disk
+// also blocks its partitions.
 func (s *Set) isDeviceBusy(d *Device) bool {
 	disk := s.DiskOf(d.Name)
 	return d.IsInUse() || d.Type == "part" && disk != nil && disk.Held
 }
 
-// TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL, and returns nil if the device is free.
+// TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL, and returns nil if the device is
+// free.
 func (s *Set) TryOpenExclusive(name string) error {
 	d := s.FindDevice(name)
 	switch {
@@ -215,7 +221,8 @@ func (s *Set) WipeSignatures(name string) error {
 		return nil
 	}
 	d.Signature, d.Label, d.Owner = "", "", ""
-	if !strings.HasPrefix(d.Type, "raid") && d.Type != "crypt" { // only writes to disks are checked, after their arrays were stopped
+	// only writes to disks are checked, after their arrays were stopped
+	if !strings.HasPrefix(d.Type, "raid") && d.Type != "crypt" {
 		s.OnErase(d)
 	}
 	return nil
@@ -252,7 +259,8 @@ func (s *Set) ReleasePodMounts() {
 	}
 }
 
-// ForgetInactiveVolumes drops the deactivated logical volumes, so that nothing activates them again.
+// ForgetInactiveVolumes drops the deactivated logical volumes, so that nothing activates them
+// again.
 func (s *Set) ForgetInactiveVolumes() { s.inactive = nil }
 
 // commandErrorf returns an error with the output of a failed command.

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Device is a block device of a machine, with the devices on top of it. Change a Device only through fakes.Machine.ChangeDisks.
+// Device is a block device of a machine, with the devices on top of it. Change a Device only
+// through fakes.Machine.ChangeDisks.
 type Device struct {
 	Name      string // "/dev/sda1"
 	Type      string // lsblk's TYPE: disk, part, raid1, lvm, crypt
@@ -28,8 +29,9 @@ type Device struct {
 	Children  []*Device
 	Tags      string // of a logical volume
 
-	// Owner is the volume group of an LVM2_member ("-" means none), or the array name of a linux_raid_member, such as
-	// "any:ROOT". If Owner is empty, only the active volumes tell the volume group.
+	// Owner is the volume group of an LVM2_member ("-" means none), or the array name of a
+	// linux_raid_member, such as "any:ROOT". If Owner is empty, only the active volumes tell the
+	// volume group.
 	Owner string
 	// Transport is the transport of an NVMe disk: pcie, or the networks tcp, rdma and fc.
 	Transport  string
@@ -47,8 +49,8 @@ func (d *Device) WalkTree(visit func(*Device)) {
 // Set has the block devices of one machine. A Set is not safe for concurrent use.
 type Set struct {
 	Disks []*Device
-	// ErasedTables names the disks of the running system whose partition table was erased. The kernel
-	// keeps their partitions until the next boot.
+	// ErasedTables names the disks of the running system whose partition table was erased. The
+	// kernel keeps their partitions until the next boot.
 	ErasedTables []string
 	// OnErase is called after a command has erased a device. Required.
 	OnErase func(*Device)
@@ -60,7 +62,9 @@ type Set struct {
 
 // rootDevices returns the roots of lsblk's tree: the image of the running system, and the disks.
 func (s *Set) rootDevices() []*Device {
-	image := &Device{Name: "/dev/loop0", Type: "loop", Size: 2_469_606_195, Signature: "squashfs", Mount: "/run/rootfsbase"}
+	image := &Device{
+		Name: "/dev/loop0", Type: "loop", Size: 2_469_606_195, Signature: "squashfs", Mount: "/run/rootfsbase",
+	}
 	return append([]*Device{image}, s.Disks...)
 }
 

@@ -16,11 +16,14 @@ const (
 // OSDDiskSize is the size of a storage node's OSD disks, in bytes.
 const OSDDiskSize = 3_840_755_982_336
 
-// NewBlankDisks returns the empty disks of a node: two for the system, followed by those for its role.
+// NewBlankDisks returns the empty disks of a node: two for the system, followed by those for its
+// role.
 func NewBlankDisks(n lifecycle.Node) []*Device {
 	disk := func(letter string, size int64, tran, model string) *Device {
 		wwn, serial := stableid.DiskWWNAndSerial(n.Name, letter)
-		return &Device{Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model}
+		return &Device{
+			Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model,
+		}
 	}
 	system := func(letter string) *Device { return disk(letter, systemDisk, "sata", "SAMSUNG_MZ7LH480") }
 	switch n.Role {
@@ -44,7 +47,8 @@ type Installation struct {
 	CreateOSD func(disk *Device)
 }
 
-// LayOutDisks partitions and formats the machine's empty disks, like an installation. Other disks stay unchanged.
+// LayOutDisks partitions and formats the machine's empty disks, like an installation. Other disks
+// stay unchanged.
 func (s *Set) LayOutDisks(in Installation) {
 	empty := func(d *Device) bool { return d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 }
 	if len(s.Disks) < 2 {
@@ -68,27 +72,44 @@ func (s *Set) LayOutDisks(in Installation) {
 	}
 }
 
-// layOutSystemRAID creates the arrays of the system on two disks (dracut-metal-mdsquash), and the role's volumes on the last array
-// (cloud-init).
+// layOutSystemRAID creates the arrays of the system on two disks (dracut-metal-mdsquash), and the
+// role's volumes on the last array (cloud-init).
 func layOutSystemRAID(a, b *Device, role lifecycle.Role) {
 	a.Signature, b.Signature = "gpt", "gpt"
 	for i, array := range []*Device{
-		{Name: "/dev/md124", Type: "raid1", Size: 499_056_640, Signature: "vfat", Label: "BOOTRAID", Mount: "/metal/recovery"},
-		{Name: "/dev/md126", Type: "raid1", Size: 24_481_103_872, Signature: "xfs", Label: "SQFSRAID", Mount: "/run/initramfs/live"},
-		{Name: "/dev/md125", Type: "raid1", Size: 149_896_036_352, Signature: "xfs", Label: "ROOTRAID", Mount: "/run/initramfs/overlayfs"},
-		{Name: "/dev/md127", Type: "raid0", Size: 299_720_769_536, Signature: "LVM2_member", Owner: "metalvg0", Children: logicalVolumesForRole(role)},
+		{
+			Name: "/dev/md124", Type: "raid1", Size: 499_056_640, Signature: "vfat", Label: "BOOTRAID",
+			Mount: "/metal/recovery",
+		},
+		{
+			Name: "/dev/md126", Type: "raid1", Size: 24_481_103_872, Signature: "xfs", Label: "SQFSRAID",
+			Mount: "/run/initramfs/live",
+		},
+		{
+			Name: "/dev/md125", Type: "raid1", Size: 149_896_036_352, Signature: "xfs", Label: "ROOTRAID",
+			Mount: "/run/initramfs/overlayfs",
+		},
+		{
+			Name: "/dev/md127", Type: "raid0", Size: 299_720_769_536, Signature: "LVM2_member", Owner: "metalvg0",
+			Children: logicalVolumesForRole(role),
+		},
 	} {
-		member := []Device{{Size: 499_122_176}, {Size: 24_498_929_664, Label: "SQFS"}, {Size: 150_000_893_952, Label: "ROOT"}, {Size: 150_000_893_952, Label: "AUX"}}[i]
+		member := []Device{
+			{Size: 499_122_176}, {Size: 24_498_929_664, Label: "SQFS"}, {Size: 150_000_893_952, Label: "ROOT"},
+			{Size: 150_000_893_952, Label: "AUX"},
+		}[i]
 		for _, disk := range []*Device{a, b} {
 			disk.Children = append(disk.Children, &Device{
 				Name: fmt.Sprintf("%s%d", disk.Name, i+1), Type: "part", Size: member.Size,
-				Signature: "linux_raid_member", Label: member.Label, Owner: raidArrayName(member.Label), Children: []*Device{array},
+				Signature: "linux_raid_member", Label: member.Label, Owner: raidArrayName(member.Label),
+				Children: []*Device{array},
 			})
 		}
 	}
 }
 
-// raidArrayName returns the array name in a member's superblock. Superblocks of version 0.90 have no name.
+// raidArrayName returns the array name in a member's superblock. Superblocks of version 0.90 have
+// no name.
 func raidArrayName(label string) string {
 	if label == "" {
 		return ""
@@ -99,17 +120,23 @@ func raidArrayName(label string) string {
 // logicalVolumesForRole returns the logical volumes on the array AUX.
 func logicalVolumesForRole(role lifecycle.Role) []*Device {
 	volume := func(label string, gib int64, fs, mount string) *Device {
-		return &Device{Name: "/dev/mapper/metalvg0-" + label, Type: "lvm", Size: gib << 30, Signature: fs, Label: label, Mount: mount}
+		return &Device{
+			Name: "/dev/mapper/metalvg0-" + label, Type: "lvm", Size: gib << 30, Signature: fs,
+			Label: label, Mount: mount,
+		}
 	}
 	if role != lifecycle.Storage {
 		return []*Device{volume("CRAYS3CACHE", 200, "ext4", "/var/lib/s3fs_cache")}
 	}
 	containers := volume("CONTAIN", 60, "xfs", "/var/lib/containers")
 	containers.Bind = "/var/lib/containers/storage/overlay"
-	return []*Device{volume("CEPHETC", 10, "ext4", "/etc/ceph"), volume("CEPHVAR", 60, "ext4", "/var/lib/ceph"), containers}
+	return []*Device{
+		volume("CEPHETC", 10, "ext4", "/etc/ceph"), volume("CEPHVAR", 60, "ext4", "/var/lib/ceph"), containers,
+	}
 }
 
-// CreateMissingLogicalVolumes creates the volumes on the array AUX if there are none, like cloud-init.
+// CreateMissingLogicalVolumes creates the volumes on the array AUX if there are none, like
+// cloud-init.
 func (s *Set) CreateMissingLogicalVolumes(role lifecycle.Role) {
 	for _, root := range s.Disks {
 		root.WalkTree(func(d *Device) {
@@ -124,9 +151,18 @@ func (s *Set) CreateMissingLogicalVolumes(role lifecycle.Role) {
 func layOutContainerDisk(disk *Device, mountContainerd bool) {
 	disk.Signature = "gpt"
 	disk.Children = []*Device{
-		{Name: disk.Name + "1", Type: "part", Size: 74_999_398_400, Signature: "xfs", Label: "CONRUN", Mount: "/run/containerd"},
-		{Name: disk.Name + "2", Type: "part", Size: 693_153_497_088, Signature: "xfs", Label: "CONLIB", Mount: "/run/lib-containerd", Overlay: "/var/lib/containerd"},
-		{Name: disk.Name + "3", Type: "part", Size: 192_037_781_504, Signature: "xfs", Label: "K8SLET", Mount: "/var/lib/kubelet"},
+		{
+			Name: disk.Name + "1", Type: "part", Size: 74_999_398_400, Signature: "xfs", Label: "CONRUN",
+			Mount: "/run/containerd",
+		},
+		{
+			Name: disk.Name + "2", Type: "part", Size: 693_153_497_088, Signature: "xfs", Label: "CONLIB",
+			Mount: "/run/lib-containerd", Overlay: "/var/lib/containerd",
+		},
+		{
+			Name: disk.Name + "3", Type: "part", Size: 192_037_781_504, Signature: "xfs", Label: "K8SLET",
+			Mount: "/var/lib/kubelet",
+		},
 	}
 	if mountContainerd {
 		disk.Children[1].Mount, disk.Children[1].Overlay = "/var/lib/containerd", ""
@@ -136,9 +172,13 @@ func layOutContainerDisk(disk *Device, mountContainerd bool) {
 // layOutEtcdDisk simulates dracut-metal-luksetcd.
 func layOutEtcdDisk(disk *Device) {
 	disk.Signature, disk.Label = "crypto_LUKS", "ETCDLVM"
-	disk.Children = []*Device{{Name: "/dev/mapper/ETCDLVM", Type: "crypt", Size: disk.Size - 16<<20, Signature: "LVM2_member", Children: []*Device{
-		{Name: "/dev/mapper/etcdvg0-ETCDK8S", Type: "lvm", Size: 32 << 30, Signature: "xfs", Label: "ETCDK8S", Mount: "/run/lib-etcd", Overlay: "/var/lib/etcd"},
-	}}}
+	disk.Children = []*Device{{Name: "/dev/mapper/ETCDLVM", Type: "crypt", Size: disk.Size - 16<<20,
+		Signature: "LVM2_member", Children: []*Device{
+			{
+				Name: "/dev/mapper/etcdvg0-ETCDK8S", Type: "lvm", Size: 32 << 30, Signature: "xfs", Label: "ETCDK8S",
+				Mount: "/run/lib-etcd", Overlay: "/var/lib/etcd",
+			},
+		}}}
 }
 
 // LayOutOSD creates an OSD on an empty disk, like Ceph.
@@ -146,7 +186,8 @@ func LayOutOSD(disk *Device, fsid string, osd int) {
 	group, volume := stableid.UUID("ceph", disk.WWN), stableid.UUID("osd-block", disk.WWN)
 	disk.Signature = "LVM2_member"
 	disk.Children = []*Device{{
-		Name: "/dev/mapper/ceph--" + strings.ReplaceAll(group, "-", "--") + "-osd--block--" + strings.ReplaceAll(volume, "-", "--"),
+		Name: "/dev/mapper/ceph--" + strings.ReplaceAll(group, "-",
+			"--") + "-osd--block--" + strings.ReplaceAll(volume, "-", "--"),
 		Type: "lvm", Size: disk.Size - 4<<20, Signature: "ceph_bluestore",
 		Tags: fmt.Sprintf("ceph.cluster_fsid=%s,ceph.cluster_name=ceph,ceph.osd_id=%d,ceph.type=block", fsid, osd),
 	}}

@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// lsblkDevice is a device in the JSON output of lsblk 2.38.1. The fields have the order of ncn's --output list.
+// lsblkDevice is a device in the JSON output of lsblk 2.38.1. The fields have the order of ncn's
+// --output list.
 type lsblkDevice struct {
 	Name       string         `json:"name"`
 	Type       string         `json:"type"`
@@ -31,15 +32,17 @@ func toLsblkDevice(d *Device) *lsblkDevice {
 		}
 		return &s
 	}
-	out := &lsblkDevice{Name: d.Name, Type: d.Type, Size: d.Size, Tran: null(d.Tran), WWN: null(d.WWN), Serial: null(d.Serial),
-		Model: null(d.Model), RO: d.ReadOnly, Mountpoint: null(d.Mount)}
+	out := &lsblkDevice{Name: d.Name, Type: d.Type, Size: d.Size, Tran: null(d.Tran), WWN: null(d.WWN),
+		Serial: null(d.Serial),
+		Model:  null(d.Model), RO: d.ReadOnly, Mountpoint: null(d.Mount)}
 	for _, child := range d.Children {
 		out.Children = append(out.Children, toLsblkDevice(child))
 	}
 	return out
 }
 
-// LsblkJSON returns the output of `lsblk --json` (util-linux 2.38.1), with the columns that ncn requests.
+// LsblkJSON returns the output of `lsblk --json` (util-linux 2.38.1), with the columns that ncn
+// requests.
 func (s *Set) LsblkJSON() []byte {
 	var list struct {
 		Blockdevices []*lsblkDevice `json:"blockdevices"`
@@ -65,7 +68,10 @@ func (s *Set) CachedDiskReport() []byte {
 
 // appendCacheKey appends all fields of the device that disks.sh prints.
 func (d *Device) appendCacheKey(key []byte) []byte {
-	for _, field := range [...]string{d.Name, d.Type, d.Tran, d.WWN, d.Serial, d.Model, d.Signature, d.Mount, d.Overlay, d.Label, d.Owner, d.Transport} {
+	for _, field := range [...]string{
+		d.Name, d.Type, d.Tran, d.WWN, d.Serial, d.Model, d.Signature, d.Mount, d.Overlay, d.Label,
+		d.Owner, d.Transport,
+	} {
 		key = append(append(key, field...), 0)
 	}
 	key = strconv.AppendInt(key, d.Size, 10)
@@ -103,7 +109,8 @@ func (s *Set) formatDiskReport() []byte {
 			tell("owner", group+" used -")
 		case d.Signature == "linux_raid_member" && d.Owner != "":
 			tell("owner", "MD_NAME="+d.Owner)
-		case d.Signature != "linux_raid_member" && d.Signature != "LVM2_member" && !strings.HasPrefix(d.Signature, "gpt"):
+		case d.Signature != "linux_raid_member" && d.Signature != "LVM2_member" &&
+			!strings.HasPrefix(d.Signature, "gpt"):
 			tell("label", d.Label)
 		}
 		if strings.HasPrefix(name, "/dev/nvme") {

@@ -1,6 +1,6 @@
-// Package fakebmc simulates BMCs on loopback, for testing IPMI and Redfish clients. A BMC controls a machine of a
-// fakes.Cluster, or of any other power.Controller: IPMI v2.0 with RMCP+ over UDP ([Serve]), and Redfish over TLS
-// ([ServeRedfish]).
+// Package fakebmc simulates BMCs on loopback, for testing IPMI and Redfish clients. A BMC controls
+// a machine of a fakes.Cluster, or of any other power.Controller: IPMI v2.0 with RMCP+ over UDP
+// ([Serve]), and Redfish over TLS ([ServeRedfish]).
 //
 //	srv, err := fakebmc.Serve(fakebmc.Config{
 //		BMC:      power.BMC{Name: "x3000c0s7b0"},
@@ -12,19 +12,23 @@
 //	defer srv.Close()
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}   // for ipmi.New(…), ipmitool -I lanplus, …
 //
-// The client gets an error of the backend as a completion code. For an Unknown error, the BMC sends no answer, as if the answer
-// were lost. A [Relay] between client and BMC can drop, delay or repeat packets.
+// The client gets an error of the backend as a completion code. For an Unknown error, the BMC sends
+// no answer, as if the answer were lost. A [Relay] between client and BMC can drop, delay or repeat
+// packets.
 //
-// The [Personality] of a Redfish BMC sets its quirks: ignored writes, wrong states, late effects, required headers, and so on.
+// The [Personality] of a Redfish BMC sets its quirks: ignored writes, wrong states, late effects,
+// required headers, and so on.
 //
 // # Limitations
 //
-// Package go-ipmi implements the sessions, with four slots and the cipher suites 3 and 17. Sensors, event log, FRU and serial
-// console are empty. The supported boot options are the parameters 3, 4 and 5. Boot flags become invalid only after 60 seconds
-// without a chassis command. Real BMCs are 10 to 1000 times slower, store fewer bits, and lose their settings at a restart. A
-// repeated datagram is executed twice here. A real BMC drops the second one by its sequence number.
+// Package go-ipmi implements the sessions, with four slots and the cipher suites 3 and 17. Sensors,
+// event log, FRU and serial console are empty. The supported boot options are the parameters 3, 4
+// and 5. Boot flags become invalid only after 60 seconds without a chassis command. Real BMCs are
+// 10 to 1000 times slower, store fewer bits, and lose their settings at a restart. A repeated
+// datagram is executed twice here. A real BMC drops the second one by its sequence number.
 //
-// The Redfish server has the root, Systems, one machine with its reset and boot override, sessions, and the monitors of tasks.
-// There are no schemas, events, chassis, managers or accounts. Only the first of several Systems has a machine. For cipher
-// suite 0, only the first step of a session is simulated, which is enough for a probe.
+// The Redfish server has the root, Systems, one machine with its reset and boot override, sessions,
+// and the monitors of tasks. There are no schemas, events, chassis, managers or accounts. Only the
+// first of several Systems has a machine. For cipher suite 0, only the first step of a session is
+// simulated, which is enough for a probe.
 package fakebmc

@@ -31,7 +31,8 @@ type bootFlags struct {
 	seq   int // generation of the timer, so that a stale timer does nothing
 }
 
-// onChassisCommand records a chassis command, after which the flags stay valid until the machine boots.
+// onChassisCommand records a chassis command, after which the flags stay valid until the machine
+// boots.
 func (f *bootFlags) onChassisCommand() { f.stopExpiryTimer() }
 
 func (f *bootFlags) stopExpiryTimer() {
@@ -76,7 +77,8 @@ func (s *Server) setBootFlags(ctx context.Context, raw []byte) error {
 	if len(raw) != flagsLen {
 		return types.CodeRequestDataLengthInvalid
 	}
-	// Store the bytes before calling the backend, whose write may succeed even if its answer is lost.
+	// Store the bytes before calling the backend, whose write may succeed even if its answer is
+	// lost.
 	s.mu.Lock()
 	s.flags.stopExpiryTimer()
 	s.flags.raw = raw
@@ -139,8 +141,9 @@ func (s *Server) handleGetBootOption(ctx context.Context, e *Event, req []byte) 
 	return append([]byte{version, byte(e.Param)}, e.Data...), nil
 }
 
-// bootFlagBytes returns the bytes of the last write if they match the backend's override, and otherwise bytes made from the
-// override. They differ after a boot of the machine, or if the backend does not store every bit.
+// bootFlagBytes returns the bytes of the last write if they match the backend's override, and
+// otherwise bytes made from the override. They differ after a boot of the machine, or if the
+// backend does not store every bit.
 func (s *Server) bootFlagBytes(kept power.Boot) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,9 +153,11 @@ func (s *Server) bootFlagBytes(kept power.Boot) []byte {
 	return encodeBootFlags(kept)
 }
 
-// ipmiBootDevices maps the boot device selectors of parameter 5. Devices without a constant in package power have a name here.
+// ipmiBootDevices maps the boot device selectors of parameter 5. Devices without a constant in
+// package power have a name here.
 var ipmiBootDevices = map[byte]power.Device{
-	0x0: power.DeviceNone, 0x1: power.PXE, 0x2: power.Disk, 0x3: "disk-safe", 0x4: "diagnostic", 0x5: "cdrom", 0x6: "bios-setup",
+	0x0: power.DeviceNone, 0x1: power.PXE, 0x2: power.Disk, 0x3: "disk-safe", 0x4: "diagnostic", 0x5: "cdrom",
+	0x6: "bios-setup",
 	0x7: "remote-floppy", 0x8: "remote-cdrom", 0x9: "remote-media", 0xb: "remote-disk", 0xf: "floppy",
 }
 
@@ -161,7 +166,9 @@ func decodeBootFlags(raw []byte) power.Boot {
 	if raw[0]&flagValid == 0 || !ok {
 		device = power.DeviceNone
 	}
-	return normalizeBootOverride(power.Boot{Device: device, EFI: raw[0]&flagEFI != 0, Persistent: raw[0]&flagPersistent != 0})
+	return normalizeBootOverride(power.Boot{
+		Device: device, EFI: raw[0]&flagEFI != 0, Persistent: raw[0]&flagPersistent != 0,
+	})
 }
 
 // normalizeBootOverride returns b in normal form: all overrides without a device are equal.

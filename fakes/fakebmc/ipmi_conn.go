@@ -25,7 +25,8 @@ const (
 	rakpMessage4 = 0x15
 )
 
-// packetConn is the server's UDP socket. It reports new sessions, and drops the responses that dropNextResponse selects.
+// packetConn is the server's UDP socket. It reports new sessions, and drops the responses that
+// dropNextResponse selects.
 type packetConn struct {
 	*udp.Conn
 	s *Server
@@ -76,8 +77,8 @@ func (w *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	return w.Conn.WriteTo(p, addr)
 }
 
-// dropNextResponse drops the next answer to addr within its session. The server handles a session's requests one by one, so this is the
-// answer to the current request.
+// dropNextResponse drops the next answer to addr within its session. The server handles a session's
+// requests one by one, so this is the answer to the current request.
 func (w *packetConn) dropNextResponse(addr net.Addr) {
 	if addr == nil {
 		return
@@ -119,10 +120,13 @@ func cipherSuiteZeroResponse(p []byte) []byte {
 	data := append([]byte{request[0], 0, 4, 0}, request[4:8]...)
 	data = append(data, 1, 0, 0, 0)
 	data = append(data, request[8:openLen]...)
-	return append([]byte{0x06, 0, 0xff, 0x07, rmcpPlus, openRequest + 1, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0}, data...)
+	return append([]byte{
+		0x06, 0, 0xff, 0x07, rmcpPlus, openRequest + 1, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0,
+	}, data...)
 }
 
-// cipherSuiteOf returns the cipher suite for an authentication algorithm, which differs for each supported suite.
+// cipherSuiteOf returns the cipher suite for an authentication algorithm, which differs for each
+// supported suite.
 func cipherSuiteOf(alg types.AuthAlg) int {
 	if alg == types.AuthAlg_HMAC_SHA256 {
 		return 17

@@ -33,32 +33,36 @@ func (s *Server) newHandlerRegistry() *handlers.Registry {
 	sessionSetup := handlers.NewRegistry()
 	handlers.RegisterSessionHandlers(sessionSetup)
 	end := types.CommandCloseSession
-	r.RegisterFunc(end, func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
-		data, code, err := sessionSetup.Dispatch(ctx, h, uint8(end.NetFn), end.ID, req)
-		e := s.newEvent(h, SessionClosed)
-		e.Code = byte(code)
-		s.cfg.OnEvent(e)
-		return data, code, err
-	})
-	if s.cfg.SuiteZero {
-		list := types.CommandGetChannelCipherSuites
-		r.RegisterFunc(list, func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
-			data, code, err := sessionSetup.Dispatch(ctx, h, uint8(list.NetFn), list.ID, req)
-			if err == nil && code == types.CodeOK && len(req) > 2 && req[2]&0x3f == 0 {
-				data = append(data, 0xc0, 0x00, 0x00) // the list fits into one answer
-			}
+	r.RegisterFunc(end,
+		func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
+			data, code, err := sessionSetup.Dispatch(ctx, h, uint8(end.NetFn), end.ID, req)
+			e := s.newEvent(h, SessionClosed)
+			e.Code = byte(code)
+			s.cfg.OnEvent(e)
 			return data, code, err
 		})
+	if s.cfg.SuiteZero {
+		list := types.CommandGetChannelCipherSuites
+		r.RegisterFunc(list,
+			func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
+				data, code, err := sessionSetup.Dispatch(ctx, h, uint8(list.NetFn), list.ID, req)
+				if err == nil && code == types.CodeOK && len(req) > 2 && req[2]&0x3f == 0 {
+					data = append(data, 0xc0, 0x00, 0x00) // the list fits into one answer
+				}
+				return data, code, err
+			})
 	}
 	return r
 }
 
-// commandFunc serves one IPMI command. It fills in the event, and returns the response data or the backend's error.
+// commandFunc serves one IPMI command. It fills in the event, and returns the response data or the
+// backend's error.
 type commandFunc func(ctx context.Context, e *Event, req []byte) ([]byte, error)
 
 type ipmiHandler = func(context.Context, *handlers.HandlerContext, []byte) ([]byte, types.CompletionCode, error)
 
-// adaptToIPMIHandler adapts a commandFunc to go-ipmi: calls have a time limit and end with Close, errors become completion codes or lost responses, and each request is reported to OnEvent.
+// adaptToIPMIHandler adapts a commandFunc to go-ipmi: calls have a time limit and end with Close,
+// errors become completion codes or lost responses, and each request is reported to OnEvent.
 func (s *Server) adaptToIPMIHandler(do commandFunc) ipmiHandler {
 	return func(_ context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
 		if !s.registerCallUnlessClosed() {
@@ -95,7 +99,8 @@ func (s *Server) newEvent(h *handlers.HandlerContext, what EventType) Event {
 	return e
 }
 
-// shouldDropResponse reports whether the BMC sends no answer for the error, because the answer is lost or the BMC hangs.
+// shouldDropResponse reports whether the BMC sends no answer for the error, because the answer is
+// lost or the BMC hangs.
 func shouldDropResponse(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Canceled:

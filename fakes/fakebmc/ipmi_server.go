@@ -36,16 +36,19 @@ type Config struct {
 	Suites   []int // accepted cipher suites: 3, 17 or both; empty means both
 	Sessions int   // session slots; 0 means 4, the least that the standard allows
 
-	// SuiteZero also lists cipher suite 0, and accepts the first step of a session with it, like an insecure BMC. The later
-	// steps are not simulated.
+	// SuiteZero also lists cipher suite 0, and accepts the first step of a session with it, like an
+	// insecure BMC. The later steps are not simulated.
 	SuiteZero bool
 
-	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the server sends no answer.
+	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
+	// server sends no answer.
 	CallTimeout time.Duration
-	// AfterFunc starts the timer that invalidates boot flags 60 seconds after their write, and returns a function that stops
-	// the timer. Nil means time.AfterFunc. A test can set AfterFunc to control the time.
+	// AfterFunc starts the timer that invalidates boot flags 60 seconds after their write, and
+	// returns a function that stops the timer. Nil means time.AfterFunc. A test can set AfterFunc
+	// to control the time.
 	AfterFunc func(d time.Duration, f func()) (stop func() bool)
-	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent may be nil.
+	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent
+	// may be nil.
 	OnEvent func(Event)
 }
 
@@ -67,7 +70,8 @@ type Server struct {
 	flags  bootFlags
 }
 
-// Serve starts a BMC. Kinds of errors: Invalid for a bad Config, Unavailable if the address cannot be used.
+// Serve starts a BMC. Kinds of errors: Invalid for a bad Config, Unavailable if the address cannot
+// be used.
 func Serve(cfg Config) (*Server, error) {
 	const op = "fakebmc.Serve"
 	if err := cfg.validateAndSetDefaults(op); err != nil {
@@ -86,7 +90,8 @@ func Serve(cfg Config) (*Server, error) {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, cfg.BMC.String(), "add user %s: %w", cfg.Username, err)
 	}
 	s.wire = newPacketConn(s, conn)
-	s.ipmi = server.NewServer(s.bmc, s.wire, server.WithHandlerRegistry(s.newHandlerRegistry()), server.WithV15Disabled())
+	s.ipmi = server.NewServer(s.bmc, s.wire, server.WithHandlerRegistry(s.newHandlerRegistry()),
+		server.WithV15Disabled())
 	go func() {
 		defer close(s.served)
 		_ = s.ipmi.Serve(s.ctx)
@@ -97,15 +102,19 @@ func Serve(cfg Config) (*Server, error) {
 func (c *Config) validateAndSetDefaults(op string) error {
 	switch {
 	case c.Backend == nil:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "Config.Backend is nil: set the power.Controller of the machine")
+		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
+			"Config.Backend is nil: set the power.Controller of the machine")
 	case c.Username == "" || len(c.Username) > bmc.MaxUserNameLen:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "Config.Username must have 1 to %d bytes", bmc.MaxUserNameLen)
+		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "Config.Username must have 1 to %d bytes",
+			bmc.MaxUserNameLen)
 	case len(c.Password.Reveal()) > bmc.MaxPasswordLen:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "Config.Password must have at most %d bytes", bmc.MaxPasswordLen)
+		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "Config.Password must have at most %d bytes",
+			bmc.MaxPasswordLen)
 	}
 	for _, id := range c.Suites {
 		if id != 3 && id != 17 {
-			return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "cipher suite %d cannot be served: want 3 or 17", id)
+			return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
+				"cipher suite %d cannot be served: want 3 or 17", id)
 		}
 	}
 	if c.Addr == "" {
@@ -158,7 +167,8 @@ func (s *Server) Addr() string { return s.addr }
 // SessionCount returns how many session slots are taken.
 func (s *Server) SessionCount() int { return s.bmc.Sessions.Count() }
 
-// Close stops the server, cancels running calls to the backend, and waits for them. A second Close does nothing.
+// Close stops the server, cancels running calls to the backend, and waits for them. A second Close
+// does nothing.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	if s.closed {

@@ -119,7 +119,8 @@ func closeSession(t *testing.T, c *client.Client) {
 
 func setBootOption(t *testing.T, c *client.Client, param byte, data ...byte) error {
 	t.Helper()
-	_, err := c.SetSystemBootOptionsParam(t.Context(), &chassis.SetSystemBootOptionsParamRequest{ParamSelector: types.BootOptionParamSelector(param), ParamData: data})
+	_, err := c.SetSystemBootOptionsParam(t.Context(),
+		&chassis.SetSystemBootOptionsParamRequest{ParamSelector: types.BootOptionParamSelector(param), ParamData: data})
 	return err
 }
 
@@ -153,17 +154,22 @@ func TestOnEvent(t *testing.T) {
 			e := func(what fakebmc.EventType) fakebmc.Event {
 				return fakebmc.Event{BMC: bmc, Type: what, User: "root", Suite: suite}
 			}
-			cycle, write, unknown, read, nmi := e(fakebmc.ChassisCommand), e(fakebmc.BootWritten), e(fakebmc.BootWritten), e(fakebmc.BootRead), e(fakebmc.ChassisCommand)
+			cycle, write, unknown, read, nmi := e(fakebmc.ChassisCommand), e(fakebmc.BootWritten),
+				e(fakebmc.BootWritten), e(fakebmc.BootRead), e(fakebmc.ChassisCommand)
 			cycle.Action = power.ActionCycle
 			write.Param, write.Data = 5, []byte{0xa0, 0x04, 0, 0, 0}
 			unknown.Param, unknown.Data, unknown.Code = 7, []byte{1}, 0x80
 			read.Param, read.Data = 5, []byte{0xa0, 0x04, 0, 0, 0}
 			nmi.Code = 0xcc
-			want := []fakebmc.Event{e(fakebmc.SessionOpened), e(fakebmc.StatusRead), cycle, write, unknown, read, nmi, e(fakebmc.SessionClosed)}
+			want := []fakebmc.Event{
+				e(fakebmc.SessionOpened), e(fakebmc.StatusRead), cycle, write, unknown, read, nmi,
+				e(fakebmc.SessionClosed),
+			}
 			if diff := cmp.Diff(want, s.recordedEvents()); diff != "" {
 				t.Errorf("events (-want +got):\n%s", diff)
 			}
-			require.Equal(t, "x3000c0s7b0: boot option written by root (suite "+fmt.Sprint(suite)+") 7: 01: code 0x80", s.recordedEvents()[4].String())
+			require.Equal(t, "x3000c0s7b0: boot option written by root (suite "+fmt.Sprint(suite)+") 7: 01: code 0x80",
+				s.recordedEvents()[4].String())
 		})
 	}
 }
@@ -249,7 +255,8 @@ func TestBootFlags(t *testing.T) {
 	require.NoError(t, m.SetBoot(t.Context(), bmc, power.Boot{Device: power.DeviceNone}))
 	require.Equal(t, []byte{0, 0, 0, 0, 0}, getBootOption(t, cl, 5))
 
-	for _, bad := range [][]byte{{0x80}, {0x80, 4, 0, 0, 0, 0}, {0x80, 0x14, 0, 0, 0}} { // too short, too long, a CD that Machine has not
+	// too short, too long, a CD that Machine has not
+	for _, bad := range [][]byte{{0x80}, {0x80, 4, 0, 0, 0, 0}, {0x80, 0x14, 0, 0, 0}} {
 		require.Error(t, setBootOption(t, cl, 5, bad...))
 	}
 	require.Empty(t, c.startedDurations())
@@ -265,8 +272,8 @@ func TestBootFlagsLost(t *testing.T) {
 	require.Equal(t, []byte{0x80, 0x04, 0, 0, 0}, getBootOption(t, c, 5))
 }
 
-// IPMI v2.0 §28.12: without bit 3 of parameter 3, flags end 60 seconds after they were written, unless a chassis command
-// comes first.
+// IPMI v2.0 §28.12: without bit 3 of parameter 3, flags end 60 seconds after they were written,
+// unless a chassis command comes first.
 func TestFlagsExpire(t *testing.T) {
 	pxe := []byte{0xa0, 0x04, 0, 0, 0}
 	for _, tt := range []struct {
@@ -274,13 +281,22 @@ func TestFlagsExpire(t *testing.T) {
 		between func(*testing.T, *client.Client)
 		want    []byte
 	}{
-		{"nothing happens", func(*testing.T, *client.Client) {}, []byte{0x20, 0x04, 0, 0, 0}}, // the valid bit goes, the rest stays
+		// the valid bit goes, the rest stays
+		{"nothing happens", func(*testing.T, *client.Client) {}, []byte{0x20, 0x04, 0, 0, 0}},
 		{"a chassis command", func(t *testing.T, c *client.Client) {
 			_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
 			require.NoError(t, err)
 		}, pxe},
-		{"the timer is disabled", func(t *testing.T, c *client.Client) { require.NoError(t, setBootOption(t, c, 3, 0x08)) }, pxe},
-		{"flags are written again", func(t *testing.T, c *client.Client) { require.NoError(t, setBootOption(t, c, 5, pxe...)) }, pxe},
+		{
+			"the timer is disabled", func(t *testing.T, c *client.Client) {
+				require.NoError(t, setBootOption(t, c, 3, 0x08))
+			}, pxe,
+		},
+		{
+			"flags are written again", func(t *testing.T, c *client.Client) {
+				require.NoError(t, setBootOption(t, c, 5, pxe...))
+			}, pxe,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &powertest.Machine{}

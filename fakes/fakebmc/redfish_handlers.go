@@ -46,7 +46,9 @@ func errorReply(status int, id, format string, args ...any) reply {
 	message := fmt.Sprintf(format, args...)
 	return reply{status: status, body: jsonObject{"error": jsonObject{
 		"code": "Base.1.8." + id, "message": "A general error has occurred. See ExtendedInfo for more information.",
-		"@Message.ExtendedInfo": []any{jsonObject{"MessageId": "Base.1.8." + id, "Message": message, "Severity": "Critical"}},
+		"@Message.ExtendedInfo": []any{
+			jsonObject{"MessageId": "Base.1.8." + id, "Message": message, "Severity": "Critical"},
+		},
 	}}}
 }
 
@@ -110,7 +112,8 @@ func dropConnection(w http.ResponseWriter) {
 // routeRequest applies due writes, checks the login, and calls the resource's handler.
 func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
 	if s.consumeBootingRefusal() {
-		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable", "The service is temporarily unavailable. Retry in 1 seconds.")
+		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable",
+			"The service is temporarily unavailable. Retry in 1 seconds.")
 		a.header = http.Header{"Retry-After": {"1"}}
 		return a
 	}
@@ -125,7 +128,8 @@ func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *ht
 	case path == pathSessions && r.Method == http.MethodPost:
 		return s.handleLogin(e, r)
 	case !s.authenticateRequest(e, r):
-		a := errorReply(http.StatusUnauthorized, "NoValidSession", "There is no valid session established with the implementation.")
+		a := errorReply(http.StatusUnauthorized, "NoValidSession",
+			"There is no valid session established with the implementation.")
 		if !s.cfg.Personality.SessionOnly {
 			a.header = http.Header{"Www-Authenticate": {`Basic realm="redfish"`}}
 		}
@@ -146,7 +150,11 @@ func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *ht
 	case path == pathSettings && s.cfg.Personality.WantsSettings:
 		return s.handlePendingSettings(ctx, e, r)
 	case path == pathSettings && s.cfg.Personality.ReadOnlySettings && r.Method == http.MethodGet:
-		return reply{body: jsonObject{"@odata.id": pathSettings, "Id": "SD", "Boot": jsonObject{"BootOrder": []string{"Boot0001"}}}}
+		return reply{
+			body: jsonObject{
+				"@odata.id": pathSettings, "Id": "SD", "Boot": jsonObject{"BootOrder": []string{"Boot0001"}},
+			},
+		}
 	case path == pathSettings && s.cfg.Personality.ReadOnlySettings:
 		return errorReply(http.StatusBadRequest, "PropertyNotWritable", "The property is a read only property.")
 	case path == pathBoard && s.cfg.Personality.GPUBoard:
@@ -184,7 +192,9 @@ func (s *RedfishServer) busyReplyIfConfigured(r *http.Request) (a reply, busy bo
 		property = "MessageID"
 	}
 	info := []any{jsonObject{property: refusal.MessageID}}
-	return reply{status: refusal.Status, body: jsonObject{"error": jsonObject{"@Message.ExtendedInfo": info}}}, time.Now().Before(s.busyEnd)
+	return reply{
+		status: refusal.Status, body: jsonObject{"error": jsonObject{"@Message.ExtendedInfo": info}},
+	}, time.Now().Before(s.busyEnd)
 }
 
 func (s *RedfishServer) consumeBootingRefusal() bool {
@@ -237,24 +247,29 @@ func backendErrorReply(err error) reply {
 	case lifecycle.Invalid:
 		return errorReply(http.StatusBadRequest, "ActionParameterValueNotInList", "The value is not supported.")
 	case lifecycle.Precondition:
-		return errorReply(http.StatusConflict, "InvalidOperationForSystemState", "The operation is not possible in the present state.")
+		return errorReply(http.StatusConflict, "InvalidOperationForSystemState",
+			"The operation is not possible in the present state.")
 	case lifecycle.Conflict:
 		return errorReply(http.StatusLocked, "ResourceInUse", "The resource is in use.")
 	case lifecycle.Denied, lifecycle.Unauthenticated:
-		return errorReply(http.StatusForbidden, "InsufficientPrivilege", "There are insufficient privileges for the account.")
+		return errorReply(http.StatusForbidden, "InsufficientPrivilege",
+			"There are insufficient privileges for the account.")
 	case lifecycle.NotFound:
 		return errorReply(http.StatusNotFound, "ResourceNotFound", "The resource was not found.")
 	case lifecycle.Unavailable:
-		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable", "The service is temporarily unavailable.")
+		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable",
+			"The service is temporarily unavailable.")
 		a.header = http.Header{"Retry-After": {"1"}}
 		return a
 	}
-	return errorReply(http.StatusInternalServerError, "InternalError", "The request failed due to an internal service error.")
+	return errorReply(http.StatusInternalServerError, "InternalError",
+		"The request failed due to an internal service error.")
 }
 
 func (s *RedfishServer) serviceRoot() jsonObject {
 	return jsonObject{
-		"@odata.id": pathRoot, "@odata.type": "#ServiceRoot.v1_5_0.ServiceRoot", "Id": "RootService", "Name": "Root Service",
+		"@odata.id": pathRoot, "@odata.type": "#ServiceRoot.v1_5_0.ServiceRoot", "Id": "RootService",
+		"Name":           "Root Service",
 		"RedfishVersion": "1.8.0", "Systems": jsonObject{"@odata.id": pathSystems},
 		"SessionService": jsonObject{"@odata.id": "/redfish/v1/SessionService"},
 		"Links":          jsonObject{"Sessions": jsonObject{"@odata.id": pathSessions}},
@@ -269,7 +284,9 @@ func (s *RedfishServer) systemCollection() jsonObject {
 	for i := range s.cfg.Personality.Systems {
 		members = append(members, jsonObject{"@odata.id": fmt.Sprintf("%s/%d", pathSystems, i+1)})
 	}
-	return jsonObject{"@odata.id": pathSystems, "Name": "Systems", "Members": members, "Members@odata.count": len(members)}
+	return jsonObject{
+		"@odata.id": pathSystems, "Name": "Systems", "Members": members, "Members@odata.count": len(members),
+	}
 }
 
 // authenticateRequest checks the session token, or the name and password.
@@ -278,7 +295,8 @@ func (s *RedfishServer) authenticateRequest(e *RedfishEvent, r *http.Request) bo
 	defer s.mu.Unlock()
 	if token := r.Header.Get("X-Auth-Token"); token != "" {
 		_, e.Session = s.sessions[token]
-	} else if name, password, ok := r.BasicAuth(); !ok || s.cfg.Personality.SessionOnly || !s.isValidLogin(name, password) {
+	} else if name, password, ok := r.BasicAuth(); !ok || s.cfg.Personality.SessionOnly ||
+		!s.isValidLogin(name, password) {
 		return false
 	} else {
 		e.User = name
@@ -302,11 +320,13 @@ func (s *RedfishServer) handleLogin(e *RedfishEvent, r *http.Request) reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if malformed || !s.isValidLogin(body.UserName, body.Password) {
-		return errorReply(http.StatusUnauthorized, "ResourceAtUriUnauthorized", "While accessing the resource, the service received an authorization error.")
+		return errorReply(http.StatusUnauthorized, "ResourceAtUriUnauthorized",
+			"While accessing the resource, the service received an authorization error.")
 	}
 	e.User = body.UserName
 	if len(s.sessions) >= s.cfg.Personality.Sessions {
-		return errorReply(http.StatusServiceUnavailable, "SessionLimitExceeded", "The session establishment failed due to the number of simultaneous sessions exceeding the limit.")
+		return errorReply(http.StatusServiceUnavailable, "SessionLimitExceeded",
+			"The session establishment failed due to the number of simultaneous sessions exceeding the limit.")
 	}
 	s.lastID++
 	name, token := fmt.Sprintf("%s/%d", pathSessions, s.lastID), fmt.Sprintf("token-%d", s.lastID)
@@ -331,8 +351,9 @@ func (s *RedfishServer) handleLogout(name string) reply {
 
 // resetActions are the ResetTypes that have an action of package power.
 var resetActions = map[string]power.Action{
-	"On": power.ActionOn, "ForceOn": power.ActionOn, "ForceOff": power.ActionOff, "GracefulShutdown": power.ActionSoftOff,
-	"ForceRestart": power.ActionReset, "PowerCycle": power.ActionCycle,
+	"On": power.ActionOn, "ForceOn": power.ActionOn, "ForceOff": power.ActionOff,
+	"GracefulShutdown": power.ActionSoftOff,
+	"ForceRestart":     power.ActionReset, "PowerCycle": power.ActionCycle,
 	"Off": power.ActionSoftOff, // of Cray EX blades (OpenCHAMI/power-control, transitions.go)
 }
 
@@ -352,15 +373,19 @@ func (s *RedfishServer) handleSystemReset(ctx context.Context, e *RedfishEvent, 
 	e.Reset = body.ResetType
 	action, known := resetActions[body.ResetType]
 	if slices.Contains(s.cfg.Personality.NotImplemented, body.ResetType) {
-		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "The action %s is not implemented.", body.ResetType)
+		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "The action %s is not implemented.",
+			body.ResetType)
 	}
 	if !known || !slices.Contains(s.allowedResetTypes(), body.ResetType) {
-		return errorReply(http.StatusBadRequest, "ActionParameterNotSupported", "The value %q is not supported.", body.ResetType)
+		return errorReply(http.StatusBadRequest, "ActionParameterNotSupported", "The value %q is not supported.",
+			body.ResetType)
 	}
 	if s.cfg.Personality.AlreadyIs409 {
 		state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
-		if err == nil && (action == power.ActionOn && state == power.On || action == power.ActionOff && state == power.Off) {
-			return errorReply(http.StatusConflict, "PSU501", "The server is already powered %s.", strings.ToUpper(string(state)))
+		if err == nil && (action == power.ActionOn && state == power.On ||
+			action == power.ActionOff && state == power.Off) {
+			return errorReply(http.StatusConflict, "PSU501", "The server is already powered %s.",
+				strings.ToUpper(string(state)))
 		}
 	}
 	err := s.applyDelayOrDropWrite(ctx, func(ctx context.Context) error {
@@ -391,7 +416,8 @@ func (s *RedfishServer) newTaskReply() reply {
 		body: jsonObject{"@odata.id": strings.Replace(path, "TaskMonitors", "Tasks", 1), "TaskState": "Running"}}
 }
 
-// handleTaskMonitor answers a request for a task monitor. The first answer is Running, and the second one is the end of the task.
+// handleTaskMonitor answers a request for a task monitor. The first answer is Running, and the
+// second one is the end of the task.
 func (s *RedfishServer) handleTaskMonitor(path string) reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -401,7 +427,10 @@ func (s *RedfishServer) handleTaskMonitor(path string) reply {
 	}
 	if running {
 		s.tasks[path] = false
-		return reply{status: http.StatusAccepted, header: http.Header{"Location": {path}}, body: jsonObject{"TaskState": "Running"}}
+		return reply{
+			status: http.StatusAccepted, header: http.Header{"Location": {path}},
+			body: jsonObject{"TaskState": "Running"},
+		}
 	}
 	delete(s.tasks, path)
 	return reply{status: http.StatusNoContent}

@@ -36,13 +36,16 @@ type RedfishConfig struct {
 
 	Personality Personality
 	Certificate *tls.Certificate // certificate of an earlier server, to simulate a restart; nil generates a new one
-	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the server sends no answer.
+	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
+	// server sends no answer.
 	CallTimeout time.Duration
-	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent may be nil.
+	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent
+	// may be nil.
 	OnEvent func(RedfishEvent)
 }
 
-// Personality has the quirks of a BMC. The zero Personality is a BMC that obeys the standard. The fields may be combined.
+// Personality has the quirks of a BMC. The zero Personality is a BMC that obeys the standard. The
+// fields may be combined.
 type Personality struct {
 	IgnoresWrites   bool          // reports success, but does nothing
 	FixedPowerState power.State   // always reports this power state
@@ -53,27 +56,31 @@ type Personality struct {
 	NotImplemented  []string      // ResetTypes, or "Boot", that get the status 501
 	AlreadyIs409    bool          // refuses On if the machine is on, and ForceOff if it is off (Dell)
 
-	ResetTypes    []string // ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. Cray EX: On, ForceOff, Off
-	NoAllowable   bool     // lists no ResetTypes at all
-	HasActionInfo bool     // lists them in an ActionInfo resource (OpenBMC)
-	HasTasks      bool     // answers a reset with 202 and a task monitor
+	// ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. Cray EX: On,
+	// ForceOff, Off
+	ResetTypes    []string
+	NoAllowable   bool // lists no ResetTypes at all
+	HasActionInfo bool // lists them in an ActionInfo resource (OpenBMC)
+	HasTasks      bool // answers a reset with 202 and a task monitor
 
 	OnceIsContinuous bool // stores a one-time boot override as Continuous (sushy-emulator)
 	RejectsMode      bool // refuses BootSourceOverrideMode, and shows UEFI (HPE)
 	WantsMode        bool // refuses a boot override without BootSourceOverrideMode (Supermicro)
 	WantsIfMatch     bool // answers 428 to a PATCH without If-Match, and 412 to one with another ETag
 	WeakETag         bool // sends a weak ETag, but accepts it only without W/ (like some BMCs that want If-Match)
-	WantsSettings    bool // accepts a boot override only in the @Redfish.Settings object; applied at the next reset (ASRock)
+	// accepts a boot override only in the @Redfish.Settings object; applied at the next reset
+	// (ASRock)
+	WantsSettings bool
 
-	// NoMode neither shows nor takes BootSourceOverrideMode, and boots with UEFI (ironic, release note
-	// redfish-boot-mode-override-not-present-handling).
+	// NoMode neither shows nor takes BootSourceOverrideMode, and boots with UEFI (ironic, release
+	// note redfish-boot-mode-override-not-present-handling).
 	NoMode bool
 	// RejectsTargetNone refuses the BootSourceOverrideTarget "None" (some iLOs).
 	RejectsTargetNone bool
 	// ReadOnlySettings links a settings object that takes no boot override.
 	ReadOnlySettings bool
-	// GPUBoard lists a System before the machine that answers 503 while the machine is off, like the
-	// baseboard of NVIDIA HGX.
+	// GPUBoard lists a System before the machine that answers 503 while the machine is off, like
+	// the baseboard of NVIDIA HGX.
 	GPUBoard bool
 	// Busy refuses some requests for a while.
 	Busy BusyResponse
@@ -83,7 +90,8 @@ type Personality struct {
 	Systems     int  // number of listed Systems; 0 means 1
 }
 
-// BusyResponse makes a BMC refuse matching requests for a while. The zero BusyResponse refuses nothing.
+// BusyResponse makes a BMC refuse matching requests for a while. The zero BusyResponse refuses
+// nothing.
 type BusyResponse struct {
 	Match     string        // matches requests whose method or body contains this text: "PATCH", `"On"`
 	For       time.Duration // duration, from the first matching request
@@ -92,8 +100,9 @@ type BusyResponse struct {
 	ILO4      bool          // spells the property MessageID instead of MessageId
 }
 
-// RedfishServer is one BMC behind TLS on a TCP socket (DMTF DSP0266, Redfish Specification). A RedfishServer is safe for
-// concurrent use. There are no timers: late effects happen at the next request.
+// RedfishServer is one BMC behind TLS on a TCP socket (DMTF DSP0266, Redfish Specification). A
+// RedfishServer is safe for concurrent use. There are no timers: late effects happen at the next
+// request.
 type RedfishServer struct {
 	cfg  RedfishConfig
 	addr string
@@ -126,8 +135,8 @@ type delayedWrite struct {
 	do func(context.Context) error
 }
 
-// NewRedfish returns a BMC without a socket. Call its ServeHTTP, for example inside testing/synctest.
-// Errors: Invalid for a bad RedfishConfig.
+// NewRedfish returns a BMC without a socket. Call its ServeHTTP, for example inside
+// testing/synctest. Errors: Invalid for a bad RedfishConfig.
 func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	const op = "fakebmc.NewRedfish"
 	if err := cfg.validateAndSetDefaults(op); err != nil {
@@ -145,8 +154,9 @@ func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	return s, nil
 }
 
-// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.RootCAs] and [RedfishServer.Fingerprint]. Kinds of
-// errors: Invalid for a bad RedfishConfig, Unavailable if the address cannot be used.
+// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.RootCAs] and
+// [RedfishServer.Fingerprint]. Kinds of errors: Invalid for a bad RedfishConfig, Unavailable if the
+// address cannot be used.
 func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	s, err := NewRedfish(cfg)
 	if err != nil {
@@ -155,7 +165,8 @@ func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", s.cfg.Addr)
 	if err != nil {
 		s.cancel()
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "fakebmc.ServeRedfish", cfg.BMC.String(), "choose another address: %w", err)
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "fakebmc.ServeRedfish", cfg.BMC.String(),
+			"choose another address: %w", err)
 	}
 	s.addr, s.done = l.Addr().String(), make(chan struct{})
 	s.http = &http.Server{
@@ -173,9 +184,11 @@ func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 func (c *RedfishConfig) validateAndSetDefaults(op string) error {
 	switch {
 	case c.Backend == nil:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "RedfishConfig.Backend is nil: set the power.Controller of the machine")
+		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
+			"RedfishConfig.Backend is nil: set the power.Controller of the machine")
 	case c.Username == "" || c.Password.IsZero():
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "RedfishConfig.Username and Password must not be empty")
+		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
+			"RedfishConfig.Username and Password must not be empty")
 	}
 	if c.Addr == "" {
 		c.Addr = defaultAddr
@@ -214,7 +227,8 @@ func newSelfSignedCert(name string) (*tls.Certificate, error) {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name},
 		NotBefore: time.Unix(0, 0), NotAfter: time.Date(2999, 1, 1, 0, 0, 0, 0, time.UTC),
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true, IsCA: true,
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
 	}
@@ -278,7 +292,8 @@ func (s *RedfishServer) trackConnection(c net.Conn, state http.ConnState) {
 	}
 }
 
-// Close stops the server, cancels running calls to the backend, and closes all connections. A second Close does nothing.
+// Close stops the server, cancels running calls to the backend, and closes all connections. A
+// second Close does nothing.
 func (s *RedfishServer) Close() error {
 	s.mu.Lock()
 	if s.closed {

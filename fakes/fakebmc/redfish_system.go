@@ -16,20 +16,28 @@ import (
 func (s *RedfishServer) handleSystem(ctx context.Context, e *RedfishEvent, r *http.Request, path string) reply {
 	switch {
 	case path != pathSystem && !s.isListedSystem(path):
-		return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "The resource at the URI %s was not found.", path)
+		return errorReply(http.StatusNotFound, "ResourceMissingAtURI",
+			"The resource at the URI %s was not found.", path)
 	case r.Method == http.MethodGet && path != pathSystem:
-		return reply{body: jsonObject{"@odata.id": path, "Id": path[strings.LastIndex(path, "/")+1:], "UUID": "00000000-0000-0000-0000-000000000000", "SerialNumber": "other", "PowerState": "On"}}
+		return reply{
+			body: jsonObject{
+				"@odata.id": path, "Id": path[strings.LastIndex(path, "/")+1:],
+				"UUID": "00000000-0000-0000-0000-000000000000", "SerialNumber": "other", "PowerState": "On",
+			},
+		}
 	case r.Method == http.MethodGet:
 		return s.handleGetSystem(ctx)
 	case r.Method == http.MethodPatch && path == pathSystem:
 		if s.cfg.Personality.WantsSettings {
-			return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
+			return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed",
+				"The HTTP method is not allowed on this resource.")
 		}
 		return s.handlePatchBootOverride(ctx, e, r, func(ctx context.Context, b power.Boot) error {
 			return s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, b)
 		})
 	}
-	return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
+	return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed",
+		"The HTTP method is not allowed on this resource.")
 }
 
 func (s *RedfishServer) isListedSystem(path string) bool {
@@ -55,7 +63,8 @@ func (s *RedfishServer) handleGetSystem(ctx context.Context) reply {
 		return backendErrorReply(err)
 	}
 	body := jsonObject{
-		"@odata.id": pathSystem, "@odata.type": "#ComputerSystem.v1_10_0.ComputerSystem", "Id": "1", "Name": s.cfg.BMC.String(),
+		"@odata.id": pathSystem, "@odata.type": "#ComputerSystem.v1_10_0.ComputerSystem", "Id": "1",
+		"Name":         s.cfg.BMC.String(),
 		"SerialNumber": s.cfg.Serial, "PowerState": s.reportedPowerState(state), "Boot": s.bootOverrideJSON(kept),
 		"Actions": jsonObject{"#ComputerSystem.Reset": s.resetActionJSON()},
 	}
@@ -113,7 +122,8 @@ func (s *RedfishServer) reportedPowerState(state power.State) any {
 	return "Off"
 }
 
-// redfishBootTargets maps the values of BootSourceOverrideTarget. Devices without a constant in package power have a name here.
+// redfishBootTargets maps the values of BootSourceOverrideTarget. Devices without a constant in
+// package power have a name here.
 var redfishBootTargets = map[string]power.Device{
 	"None": power.DeviceNone, "Pxe": power.PXE, "Hdd": power.Disk, "Cd": "cd", "Usb": "usb", "BiosSetup": "biossetup",
 }
@@ -153,8 +163,11 @@ func (s *RedfishServer) nextBootOverride(ctx context.Context) (power.Boot, error
 	return s.cfg.Backend.BootOverride(ctx, s.cfg.BMC)
 }
 
-// handlePatchBootOverride checks a PATCH of an override and stores it. Properties that the PATCH does not name stay as they are.
-func (s *RedfishServer) handlePatchBootOverride(ctx context.Context, e *RedfishEvent, r *http.Request, store func(context.Context, power.Boot) error) reply {
+// handlePatchBootOverride checks a PATCH of an override and stores it. Properties that the PATCH
+// does not name stay as they are.
+func (s *RedfishServer) handlePatchBootOverride(
+	ctx context.Context, e *RedfishEvent, r *http.Request, store func(context.Context, power.Boot) error,
+) reply {
 	p := s.cfg.Personality
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxRequest))
 	if err != nil {
@@ -165,7 +178,8 @@ func (s *RedfishServer) handlePatchBootOverride(ctx context.Context, e *RedfishE
 	case slices.Contains(p.NotImplemented, "Boot"):
 		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "PATCH is not implemented.")
 	case p.WantsIfMatch && e.IfMatch == "":
-		return errorReply(http.StatusPreconditionRequired, "PreconditionRequired", "The request needs the If-Match header.")
+		return errorReply(http.StatusPreconditionRequired, "PreconditionRequired",
+			"The request needs the If-Match header.")
 	case p.WantsIfMatch && e.IfMatch != s.currentETag():
 		return errorReply(http.StatusPreconditionFailed, "PreconditionFailed", "The ETag does not match.")
 	}
@@ -177,16 +191,21 @@ func (s *RedfishServer) handlePatchBootOverride(ctx context.Context, e *RedfishE
 	if json.Unmarshal(data, &body) != nil {
 		return errorReply(http.StatusBadRequest, "MalformedJSON", "The request body submitted was malformed JSON.")
 	}
-	enabled, target, mode := body.Boot.BootSourceOverrideEnabled, body.Boot.BootSourceOverrideTarget, body.Boot.BootSourceOverrideMode
+	enabled, target, mode := body.Boot.BootSourceOverrideEnabled, body.Boot.BootSourceOverrideTarget,
+		body.Boot.BootSourceOverrideMode
 	switch {
 	case mode != nil && p.RejectsMode:
-		return errorReply(http.StatusBadRequest, "PropertyNotWritable", "The property BootSourceOverrideMode is a read only property and cannot be assigned a value.")
+		return errorReply(http.StatusBadRequest, "PropertyNotWritable",
+			"The property BootSourceOverrideMode is a read only property and cannot be assigned a value.")
 	case mode != nil && p.NoMode:
-		return errorReply(http.StatusBadRequest, "PropertyUnknown", "The property BootSourceOverrideMode is not in the list of valid properties.")
+		return errorReply(http.StatusBadRequest, "PropertyUnknown",
+			"The property BootSourceOverrideMode is not in the list of valid properties.")
 	case mode == nil && p.WantsMode && enabled != nil && *enabled != "Disabled":
-		return errorReply(http.StatusBadRequest, "PropertyMissing", "The property BootSourceOverrideMode is a required property.")
+		return errorReply(http.StatusBadRequest, "PropertyMissing",
+			"The property BootSourceOverrideMode is a required property.")
 	case target != nil && (redfishBootTargets[*target] == "" || *target == "None" && p.RejectsTargetNone):
-		return errorReply(http.StatusBadRequest, "PropertyValueNotInList", "The BootSourceOverrideTarget is not in the list.")
+		return errorReply(http.StatusBadRequest, "PropertyValueNotInList",
+			"The BootSourceOverrideTarget is not in the list.")
 	}
 	b, err := s.nextBootOverride(ctx)
 	if err != nil {
@@ -206,13 +225,16 @@ func (s *RedfishServer) handlePatchBootOverride(ctx context.Context, e *RedfishE
 	if off {
 		b = power.Boot{Device: power.DeviceNone}
 	}
-	if err := s.applyDelayOrDropWrite(ctx, func(ctx context.Context) error { return store(ctx, normalizeBootOverride(b)) }); err != nil {
+	if err := s.applyDelayOrDropWrite(ctx, func(ctx context.Context) error {
+		return store(ctx, normalizeBootOverride(b))
+	}); err != nil {
 		return backendErrorReply(err)
 	}
 	return reply{status: http.StatusNoContent}
 }
 
-// handlePendingSettings answers requests for the settings object, which is applied at the next reset (DSP0266 §9.10).
+// handlePendingSettings answers requests for the settings object, which is applied at the next
+// reset (DSP0266 §9.10).
 func (s *RedfishServer) handlePendingSettings(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
 	switch r.Method {
 	case http.MethodGet:
@@ -233,7 +255,8 @@ func (s *RedfishServer) handlePendingSettings(ctx context.Context, e *RedfishEve
 			return nil
 		})
 	}
-	return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
+	return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed",
+		"The HTTP method is not allowed on this resource.")
 }
 
 // applyPendingBootOverride applies the settings object when the machine starts.

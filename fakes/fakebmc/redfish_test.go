@@ -27,7 +27,9 @@ type redfishFixture struct {
 	http *http.Client
 }
 
-func newRedfishFixture(t *testing.T, backend power.Controller, p fakebmc.Personality, change ...func(*fakebmc.RedfishConfig)) *redfishFixture {
+func newRedfishFixture(
+	t *testing.T, backend power.Controller, p fakebmc.Personality, change ...func(*fakebmc.RedfishConfig),
+) *redfishFixture {
 	t.Helper()
 	cfg := fakebmc.RedfishConfig{BMC: bmc, Backend: backend, Username: "root", Password: secret, Personality: p}
 	for _, f := range change {
@@ -89,7 +91,10 @@ func TestRedfishPersonalities(t *testing.T) {
 	}{
 		{"obeys", fakebmc.Personality{}, reset, off, nil, 204, "Off", "Disabled"},
 		{"boot", fakebmc.Personality{}, patch, once, nil, 204, "On", "Once"},
-		{"PowerCycle is not offered", fakebmc.Personality{}, reset, `{"ResetType":"PowerCycle"}`, nil, 400, "On", "Disabled"},
+		{
+			"PowerCycle is not offered", fakebmc.Personality{}, reset, `{"ResetType":"PowerCycle"}`, nil, 400,
+			"On", "Disabled",
+		},
 		{"ignores", fakebmc.Personality{IgnoresWrites: true}, reset, off, nil, 204, "On", "Disabled"},
 		{"ignores boot", fakebmc.Personality{IgnoresWrites: true}, patch, once, nil, 204, "On", "Disabled"},
 		{"lies", fakebmc.Personality{FixedPowerState: power.On}, reset, off, nil, 204, "On", "Disabled"},
@@ -101,15 +106,27 @@ func TestRedfishPersonalities(t *testing.T) {
 		{"no JSON", fakebmc.Personality{}, reset, `{`, nil, 400, "On", "Disabled"},
 		{"Once is Continuous", fakebmc.Personality{OnceIsContinuous: true}, patch, once, nil, 204, "On", "Continuous"},
 		{"no If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, nil, 428, "On", "Disabled"},
-		{"old If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "7"`}, 412, "On", "Disabled"},
-		{"If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "0"`}, 204, "On", "Once"},
+		{
+			"old If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "7"`}, 412,
+			"On", "Disabled",
+		},
+		{
+			"If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "0"`},
+			204, "On", "Once",
+		},
 		{"refuses the mode", fakebmc.Personality{RejectsMode: true}, patch, once, nil, 400, "On", "Disabled"},
 		{"takes none", fakebmc.Personality{RejectsMode: true}, patch, bare, nil, 204, "On", "Once"},
 		{"wants the mode", fakebmc.Personality{WantsMode: true}, patch, bare, nil, 400, "On", "Disabled"},
 		{"not the System", fakebmc.Personality{WantsSettings: true}, patch, once, nil, 405, "On", "Disabled"},
-		{"the settings, from the next reset on", fakebmc.Personality{WantsSettings: true}, sd, once, nil, 204, "On", "Disabled"},
+		{
+			"the settings, from the next reset on", fakebmc.Personality{WantsSettings: true}, sd, once, nil, 204,
+			"On", "Disabled",
+		},
 		{"no settings", fakebmc.Personality{}, sd, once, nil, 404, "On", "Disabled"},
-		{"no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, patch, once, nil, 501, "On", "Disabled"},
+		{
+			"no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, patch, once, nil, 501,
+			"On", "Disabled",
+		},
 		{"null", fakebmc.Personality{PowerStates: []string{"null"}}, getSystemRequest, "", nil, 200, "On", "Disabled"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -138,15 +155,22 @@ func TestRedfishPatchKeepsTheRest(t *testing.T) {
 		shown := func() []any {
 			_, doc := s.sendRequest("GET "+path, "")
 			boot, _ := doc["Boot"].(map[string]any)
-			return []any{boot["BootSourceOverrideEnabled"], boot["BootSourceOverrideTarget"], boot["BootSourceOverrideMode"]}
+			return []any{
+				boot["BootSourceOverrideEnabled"], boot["BootSourceOverrideTarget"], boot["BootSourceOverrideMode"],
+			}
 		}
 		for _, step := range []struct {
 			body string
 			want []any
 		}{
-			{`{"Boot":{"BootSourceOverrideEnabled":"Continuous","BootSourceOverrideTarget":"Pxe","BootSourceOverrideMode":"UEFI"}}`, []any{"Continuous", "Pxe", "UEFI"}},
+			{
+				`{"Boot":{"BootSourceOverrideEnabled":"Continuous","BootSourceOverrideTarget":"Pxe","BootSourceOverrideMode":"UEFI"}}`, []any{"Continuous", "Pxe", "UEFI"},
+			},
 			{`{"Boot":{"BootSourceOverrideTarget":"Hdd"}}`, []any{"Continuous", "Hdd", "UEFI"}},
-			{`{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe"}}`, []any{"Once", "Pxe", "UEFI"}},
+			{
+				`{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe"}}`,
+				[]any{"Once", "Pxe", "UEFI"},
+			},
 			{`{"Boot":{"BootSourceOverrideMode":"Legacy"}}`, []any{"Once", "Pxe", "Legacy"}},
 			{`{"Boot":{"BootSourceOverrideEnabled":"Disabled"}}`, []any{"Disabled", "None", "Legacy"}},
 		} {
@@ -158,7 +182,9 @@ func TestRedfishPatchKeepsTheRest(t *testing.T) {
 }
 
 func TestRedfishUsers(t *testing.T) {
-	s := newRedfishFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true, Sessions: 1, Booting: 1, PowerStates: []string{"null", "PoweringOn"}})
+	s := newRedfishFixture(t, &powertest.Machine{}, fakebmc.Personality{
+		SessionOnly: true, Sessions: 1, Booting: 1, PowerStates: []string{"null", "PoweringOn"},
+	})
 	status, _ := s.sendRequest("GET /redfish/v1/", "")
 	require.Equal(t, 503, status, "it boots")
 	status, _ = s.sendRequest("GET /redfish/v1/", "")
@@ -215,7 +241,9 @@ func TestServeRedfishInvalid(t *testing.T) {
 		_, err := fakebmc.ServeRedfish(cfg)
 		require.ErrorIs(t, err, lifecycle.Invalid, what)
 	}
-	_, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{Addr: "127.0.0.1:99999", Backend: &powertest.Machine{}, Username: "root", Password: secret})
+	_, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+		Addr: "127.0.0.1:99999", Backend: &powertest.Machine{}, Username: "root", Password: secret,
+	})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 

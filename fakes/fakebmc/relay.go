@@ -15,9 +15,11 @@ type Packet struct {
 	ToBMC   bool   // from the client; otherwise an answer
 	Type    byte   // payload type of RMCP+ (IPMI v2.0, table 13-16): 0 for a command, 0x10 to 0x15 for session setup
 	Session uint32 // session ID; 0 outside a session
-	Seq     uint32 // sequence number within the session and direction, from 1; a client's first packet is Set Session Privilege Level
-	Client  int    // identifies the client's socket, from 1
-	Data    []byte // the datagram; do not modify it
+	// sequence number within the session and direction, from 1; a client's first packet is Set
+	// Session Privilege Level
+	Seq    uint32
+	Client int    // identifies the client's socket, from 1
+	Data   []byte // the datagram; do not modify it
 }
 
 // Verdict is the decision about a packet. The zero Verdict lets the packet pass.
@@ -27,8 +29,8 @@ type Verdict struct {
 	Duplicates int // number of additional deliveries
 }
 
-// Relay forwards UDP datagrams between clients and one BMC. The rule can drop, delay or repeat datagrams. A Relay is safe for
-// concurrent use.
+// Relay forwards UDP datagrams between clients and one BMC. The rule can drop, delay or repeat
+// datagrams. A Relay is safe for concurrent use.
 type Relay struct {
 	front *net.UDPConn
 	back  *net.UDPAddr
@@ -47,8 +49,8 @@ type relayClient struct {
 	conn   *net.UDPConn // to the BMC
 }
 
-// NewRelay starts a relay in front of the BMC at target, "host:port". The rule is called for every datagram, from several
-// goroutines; nil lets everything pass. Errors are of kind Unavailable.
+// NewRelay starts a relay in front of the BMC at target, "host:port". The rule is called for every
+// datagram, from several goroutines; nil lets everything pass. Errors are of kind Unavailable.
 func NewRelay(target string, rule func(Packet) Verdict) (*Relay, error) {
 	const op = "fakebmc.NewRelay"
 	back, err := net.ResolveUDPAddr("udp", target)
@@ -106,7 +108,8 @@ func (r *Relay) forwardToBMC() {
 	}
 }
 
-// getOrCreateClient returns the client at addr, which has a separate socket to the BMC, or nil if the relay is closed.
+// getOrCreateClient returns the client at addr, which has a separate socket to the BMC, or nil if
+// the relay is closed.
 func (r *Relay) getOrCreateClient(addr *net.UDPAddr) *relayClient {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -135,7 +138,9 @@ func (r *Relay) forwardToClient(c *relayClient) {
 		if err != nil {
 			continue // for example because the BMC's port is closed
 		}
-		r.applyRuleAndDeliver(parsePacket(buf[:n], false, c.number), func(p []byte) { _, _ = r.front.WriteToUDP(p, c.addr) })
+		r.applyRuleAndDeliver(parsePacket(buf[:n], false, c.number), func(p []byte) {
+			_, _ = r.front.WriteToUDP(p, c.addr)
+		})
 	}
 }
 

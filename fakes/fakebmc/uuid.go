@@ -12,8 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// handleSystemGUID answers Get System GUID (IPMI v2.0 §22.14) in the byte order of SMBIOS, like AMI MegaRAC and most other
-// BMCs (ipmitool, ipmi_mc.h). If the backend has no UUID, the BMC lacks the command.
+// handleSystemGUID answers Get System GUID (IPMI v2.0 §22.14) in the byte order of SMBIOS, like AMI
+// MegaRAC and most other BMCs (ipmitool, ipmi_mc.h). If the backend has no UUID, the BMC lacks the
+// command.
 func (s *Server) handleSystemGUID(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
 	e.Type = GUIDRead
 	id, err := power.SystemUUID(ctx, s.cfg.Backend, withDefaultHost(s.cfg.BMC))
@@ -41,7 +42,8 @@ func (s *RedfishServer) systemUUID(ctx context.Context) (string, error) {
 	return power.SystemUUID(ctx, s.cfg.Backend, withDefaultHost(s.cfg.BMC))
 }
 
-// withDefaultHost fills in the Host, which package power requires and a server's configuration may leave out.
+// withDefaultHost fills in the Host, which package power requires and a server's configuration may
+// leave out.
 func withDefaultHost(b power.BMC) power.BMC {
 	b.Host = cmp.Or(b.Host, b.Name, "localhost")
 	return b

@@ -1,5 +1,6 @@
-// Package fakeetcd serves the masters' etcd cluster of a [fakes.Cluster] over gRPC, with an address for each master. The
-// servers share their state with [fakes.Cluster.Etcd]. They support membership, health and snapshots, but no keys.
+// Package fakeetcd serves the masters' etcd cluster of a [fakes.Cluster] over gRPC, with an address
+// for each master. The servers share their state with [fakes.Cluster.Etcd]. They support
+// membership, health and snapshots, but no keys.
 //
 //	server, err := fakeetcd.Serve(world)
 //	if err != nil {
@@ -67,7 +68,8 @@ func startServers(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption
 		}
 		l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 		if err != nil {
-			return nil, errors.Join(lifecycle.Errorf(lifecycle.Unavailable, "fakeetcd.Serve", n.Name, "%w", err), s.Close())
+			return nil, errors.Join(lifecycle.Errorf(lifecycle.Unavailable, "fakeetcd.Serve", n.Name, "%w", err),
+				s.Close())
 		}
 		served := &memberServer{s: s, name: n.Name, url: scheme + l.Addr().String(), grpc: grpc.NewServer(opts...)}
 		pb.RegisterKVServer(served.grpc, served)

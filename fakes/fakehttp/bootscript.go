@@ -32,7 +32,8 @@ func (s *server) handleBootScript(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	c := bootRequest{
 		mac: strings.Join(q["mac"], ""), name: strings.Join(q["name"], ""), arch: strings.Join(q["arch"], ""),
-		nid: parseIntOrDefault(q["nid"], -1), retry: parseIntOrDefault(q["retry"], 0), ts: parseIntOrDefault(q["ts"], time.Now().Unix()), path: r.URL.Path,
+		nid: parseIntOrDefault(q["nid"], -1), retry: parseIntOrDefault(q["retry"], 0),
+		ts: parseIntOrDefault(q["ts"], time.Now().Unix()), path: r.URL.Path,
 	}
 	if c.mac == "" && c.name == "" && c.nid < 0 {
 		writeProblemJSON(w, http.StatusBadRequest, "Need a mac=, name=, or nid= parameter")
@@ -67,7 +68,8 @@ func parseIntOrDefault(values []string, otherwise int64) int64 {
 	return n
 }
 
-// resolveComponent sets the caller's component and boot data: the component's own entry, that of its role, or the default.
+// resolveComponent sets the caller's component and boot data: the component's own entry, that of
+// its role, or the default.
 func (c *bootRequest) resolveComponent(v membss.NodeView) {
 	key := c.name
 	switch {
@@ -87,7 +89,8 @@ func (c *bootRequest) resolveComponent(v membss.NodeView) {
 	c.data = v.FirstBootData(cmp.Or(c.comp.ID, key), key, c.comp.Role, "Default")
 }
 
-// selectBootScript returns the script for the caller. booting is false for a script that only requests the boot script again.
+// selectBootScript returns the script for the caller. booting is false for a script that only
+// requests the boot script again.
 func (s *server) selectBootScript(v membss.NodeView, c bootRequest) (script string, booting bool, err error) {
 	if c.comp.ID == "" || !c.comp.EndpointEnabled || c.data.Kernel == "" {
 		script, booting, err = s.buildDiscoveryScript(v, c)
@@ -102,12 +105,14 @@ func (s *server) selectBootScript(v membss.NodeView, c bootRequest) (script stri
 	if c.mac != "" {
 		again = "?mac=" + c.mac
 	}
-	script, err = s.buildBootScript(c, c.data, fmt.Sprintf("chain %s%s%s&retry=%d", s.ChainURL, c.path, again, c.retry+1))
+	script, err = s.buildBootScript(c, c.data,
+		fmt.Sprintf("chain %s%s%s&retry=%d", s.ChainURL, c.path, again, c.retry+1))
 	return script, true, err
 }
 
-// buildDiscoveryScript returns the script for a node that is unknown or not configured. The first script asks for the node's architecture.
-// The second one boots the entry for unknown nodes of that architecture.
+// buildDiscoveryScript returns the script for a node that is unknown or not configured. The first
+// script asks for the node's architecture. The second one boots the entry for unknown nodes of that
+// architecture.
 func (s *server) buildDiscoveryScript(v membss.NodeView, c bootRequest) (script string, booting bool, err error) {
 	mac, name := c.mac, cmp.Or(c.name, c.comp.ID)
 	for _, m := range c.comp.MAC {
@@ -141,7 +146,8 @@ func (s *server) buildBootScript(c bootRequest, d membss.BootData, chain string)
 	now := time.Now().UTC()
 	params := d.CommandLine()
 	for _, add := range []struct{ key, value string }{
-		{"xname=", c.comp.ID}, {"nid=", c.comp.NID.String()}, {"bss_referral_token=", d.Token}, {"ds=", "nocloud-net;s=" + s.AdvertiseURL + "/"},
+		{"xname=", c.comp.ID}, {"nid=", c.comp.NID.String()}, {"bss_referral_token=", d.Token},
+		{"ds=", "nocloud-net;s=" + s.AdvertiseURL + "/"},
 	} {
 		if add.value != "" && !hasKernelParam(params, add.key) {
 			params += " " + add.key + add.value
@@ -161,7 +167,9 @@ func (s *server) buildBootScript(c bootRequest, d membss.BootData, chain string)
 	if err != nil {
 		return "", err
 	}
-	lines := []string{"#!ipxe", "kernel --name kernel " + kernel + " " + strings.Trim(params, " ") + " || goto boot_retry"}
+	lines := []string{
+		"#!ipxe", "kernel --name kernel " + kernel + " " + strings.Trim(params, " ") + " || goto boot_retry",
+	}
 	if d.Initrd != "" {
 		initrd, err := s.presignS3URL(d.Initrd, now)
 		if err != nil {
@@ -185,7 +193,8 @@ func hasKernelParam(params, key string) bool {
 	return false
 }
 
-// removeInitrdParam removes the first text from "initrd" to the next space, because the script sets its own initrd.
+// removeInitrdParam removes the first text from "initrd" to the next space, because the script sets
+// its own initrd.
 func removeInitrdParam(params string) string {
 	before, after, found := strings.Cut(params, "initrd")
 	if !found {
@@ -201,8 +210,9 @@ func removeInitrdParam(params string) string {
 // s3Param matches the parameters whose s3:// URL is replaced by a signed one.
 var s3Param = regexp.MustCompile(`(^| )(metal\.server=|root=live:)s3://[^ ]*`)
 
-// presignS3URL returns a URL that the node can fetch. An s3:// URL gets the form of an AWS signature version 4. The signature is only a
-// hash of the text, so object stores would not accept it.
+// presignS3URL returns a URL that the node can fetch. An s3:// URL gets the form of an AWS
+// signature version 4. The signature is only a hash of the text, so object stores would not accept
+// it.
 func (s *server) presignS3URL(raw string, now time.Time) (string, error) {
 	u, err := url.Parse(raw)
 	if err != nil || !strings.EqualFold(u.Scheme, "s3") {
@@ -212,8 +222,10 @@ func (s *server) presignS3URL(raw string, now time.Time) (string, error) {
 		return "", &membss.Error{Kind: lifecycle.NotFound, Detail: "EmptyStaticCreds: static credentials are empty"}
 	}
 	region := cmp.Or(s.S3.Region, "default")
-	signed := fmt.Sprintf("%s/%s%s?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=%s%%2F%s%%2F%s%%2Fs3%%2Faws4_request&X-Amz-Date=%s"+
-		"&X-Amz-Expires=86400&X-Amz-SignedHeaders=host", s.S3.Endpoint, u.Host, u.Path, url.QueryEscape(s.S3.AccessKey),
+	signed := fmt.Sprintf(
+		"%s/%s%s?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=%s%%2F%s%%2F%s%%2Fs3%%2Faws4_request&X-Amz-Date=%s"+
+			"&X-Amz-Expires=86400&X-Amz-SignedHeaders=host", s.S3.Endpoint, u.Host, u.Path,
+		url.QueryEscape(s.S3.AccessKey),
 		now.Format("20060102"), region, now.Format("20060102T150405Z"))
 	sum := sha256.Sum256([]byte(signed))
 	return signed + "&X-Amz-Signature=" + hex.EncodeToString(sum[:]), nil

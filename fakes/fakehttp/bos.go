@@ -13,8 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
-// routeBOS serves the part of the boot orchestration service that reboots nodes (Cray-HPE/bos, version 2 of its API): templates
-// and their validation, sessions, and listing and disabling components.
+// routeBOS serves the part of the boot orchestration service that reboots nodes (Cray-HPE/bos,
+// version 2 of its API): templates and their validation, sessions, and listing and disabling
+// components.
 func (s *server) routeBOS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v2/sessiontemplates/{name}", s.handleGetBOSTemplate)
 	mux.HandleFunc("PUT /v2/sessiontemplates/{name}", s.handlePutBOSTemplate)
@@ -31,7 +32,9 @@ func (s *server) routeBOS(mux *http.ServeMux) {
 func writeBOSProblem(w http.ResponseWriter, status int, title, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
+	_ = json.NewEncoder(w).Encode(map[string]any{
+		"type": "about:blank", "title": title, "detail": detail, "status": status,
+	})
 }
 
 func writeBOSError(w http.ResponseWriter, err error) {
@@ -66,7 +69,9 @@ func (s *server) handleGetBOSTemplate(w http.ResponseWriter, r *http.Request) {
 		writeBOSError(w, err)
 		return
 	}
-	writeJSON(w, map[string]any{"name": r.PathValue("name"), "enable_cfs": true, "boot_sets": map[string]bootSet{"compute": {groups}}})
+	writeJSON(w, map[string]any{
+		"name": r.PathValue("name"), "enable_cfs": true, "boot_sets": map[string]bootSet{"compute": {groups}},
+	})
 }
 
 func (s *server) handlePutBOSTemplate(w http.ResponseWriter, r *http.Request) {
@@ -74,7 +79,8 @@ func (s *server) handlePutBOSTemplate(w http.ResponseWriter, r *http.Request) {
 		Sets map[string]bootSet `json:"boot_sets"`
 	}
 	if err := json.NewDecoder(r.Body).Decode(&template); err != nil || len(template.Sets) == 0 {
-		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "The session template could not be created: 'boot_sets' is a required property")
+		writeBOSProblem(w, http.StatusBadRequest, "Bad Request",
+			"The session template could not be created: 'boot_sets' is a required property")
 		return
 	}
 	var groups []string
@@ -95,7 +101,8 @@ func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) 
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
 	if err := d.Decode(&body); err != nil || body.Name == "" || body.Template == "" {
-		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", fmt.Sprintf("Error parsing the data provided: %v", err))
+		writeBOSProblem(w, http.StatusBadRequest, "Bad Request",
+			fmt.Sprintf("Error parsing the data provided: %v", err))
 		return
 	}
 	if body.Operation != "reboot" {

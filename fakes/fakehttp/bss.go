@@ -26,7 +26,9 @@ func (s *server) routeBSS(mux *http.ServeMux) {
 	s.routeCloudInit(mux)
 	if !s.OpenCHAMI {
 		mux.HandleFunc("/boot/v1/service/", requireMethod(http.MethodGet, s.handleBSSServiceStatus))
-		mux.HandleFunc("/boot/v1/", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "Hello World!") })
+		mux.HandleFunc("/boot/v1/", func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, "Hello World!")
+		})
 		return
 	}
 	for _, path := range []string{"status", "status/all", "version", "hsm", "storage/status"} {
@@ -137,7 +139,8 @@ func (s *server) handleGetBootParams(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// parseHostSelection reads the selected hosts, MAC addresses and NIDs of a GET, from the query and from the optional body.
+// parseHostSelection reads the selected hosts, MAC addresses and NIDs of a GET, from the query and
+// from the optional body.
 func parseHostSelection(r *http.Request) (sel membss.BootParams, all bool, err error) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -200,7 +203,8 @@ func (s *server) handlePostBootParams(w http.ResponseWriter, r *http.Request, p 
 	}
 }
 
-// runBeforeStoreHook lets other writes happen between the read and the store of a PATCH or a phone-home call.
+// runBeforeStoreHook lets other writes happen between the read and the store of a PATCH or a
+// phone-home call.
 func (s *server) runBeforeStoreHook() {
 	if s.BeforeStore != nil {
 		s.BeforeStore()
@@ -273,7 +277,8 @@ func (s *server) handleBSSHosts(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// findRequestedComponents returns the components in the query, or an error for the first unknown one.
+// findRequestedComponents returns the components in the query, or an error for the first unknown
+// one.
 func findRequestedComponents(v membss.NodeView, r *http.Request) ([]membss.Component, error) {
 	var found []membss.Component
 	asked := false
@@ -281,8 +286,18 @@ func findRequestedComponents(v membss.NodeView, r *http.Request) ([]membss.Compo
 		key, unknown string
 		find         func(string) (membss.Component, bool, error)
 	}{
-		{"name", "Unknown host name", func(n string) (membss.Component, bool, error) { c, ok := v.ComponentByXName(n); return c, ok, nil }},
-		{"mac", "Unknown MAC address", func(m string) (membss.Component, bool, error) { c, ok := v.ComponentByMAC(m); return c, ok, nil }},
+		{
+			"name", "Unknown host name", func(n string) (membss.Component, bool, error) {
+				c, ok := v.ComponentByXName(n)
+				return c, ok, nil
+			},
+		},
+		{
+			"mac", "Unknown MAC address", func(m string) (membss.Component, bool, error) {
+				c, ok := v.ComponentByMAC(m)
+				return c, ok, nil
+			},
+		},
 		{"nid", "Unknown NID", func(n string) (membss.Component, bool, error) {
 			nid, err := strconv.ParseInt(n, 0, 64)
 			c, ok := v.ComponentByNID(nid)
@@ -300,7 +315,9 @@ func findRequestedComponents(v membss.NodeView, r *http.Request) ([]membss.Compo
 				return nil, invalidRequestError("Bad Request - Invalid nid '%s'", one)
 			}
 			if !ok {
-				return nil, &membss.Error{Kind: lifecycle.NotFound, Detail: fmt.Sprintf("Not Found - %s '%s'", by.unknown, one)}
+				return nil, &membss.Error{
+					Kind: lifecycle.NotFound, Detail: fmt.Sprintf("Not Found - %s '%s'", by.unknown, one),
+				}
 			}
 			found = append(found, c)
 		}
@@ -318,7 +335,10 @@ func (s *server) handleBSSDumpState(w http.ResponseWriter, r *http.Request) {
 	}
 	params, err := s.store.All(r.Context())
 	if err == nil {
-		err = s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) error { state.Components = v.Components(); return nil })
+		err = s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) error {
+			state.Components = v.Components()
+			return nil
+		})
 	}
 	if err != nil {
 		writeInjectedFault(w, err)
@@ -334,7 +354,8 @@ func (s *server) handleBSSDumpState(w http.ResponseWriter, r *http.Request) {
 // errCrashed simulates a crash of the service, which closes the connection without an answer.
 var errCrashed = errors.New("the service crashed")
 
-// handleBSSServiceStatus answers requests for the service's status. As in hms-bss, the words in the path select the content.
+// handleBSSServiceStatus answers requests for the service's status. As in hms-bss, the words in the
+// path select the content.
 func (s *server) handleBSSServiceStatus(w http.ResponseWriter, r *http.Request) {
 	path := strings.ToUpper(r.URL.Path)
 	has := func(word string) bool { return strings.Contains(path, word) || strings.Contains(path, "ALL") }

@@ -23,9 +23,15 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 	}
 	for _, version := range versions {
 		path := fmt.Sprintf("/v%d/components", version)
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { s.handleListCFSComponents(w, r, version) })
-		mux.HandleFunc("GET "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.handleGetCFSComponent(w, r, version) })
-		mux.HandleFunc("PATCH "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.handlePatchCFSComponent(w, r, version) })
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
+			s.handleListCFSComponents(w, r, version)
+		})
+		mux.HandleFunc("GET "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) {
+			s.handleGetCFSComponent(w, r, version)
+		})
+		mux.HandleFunc("PATCH "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) {
+			s.handlePatchCFSComponent(w, r, version)
+		})
 		mux.HandleFunc(fmt.Sprintf("GET /v%d/configurations/{name}", version), s.handleGetCFSConfiguration)
 		mux.HandleFunc(path, handleCFSMethodNotAllowed)
 		mux.HandleFunc(path+"/{xname}", handleCFSMethodNotAllowed)
@@ -41,10 +47,12 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 
 func handleCFSMethodNotAllowed(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Allow", "GET, HEAD, OPTIONS")
-	writeCFSProblem(w, http.StatusMethodNotAllowed, "Method Not Allowed", "The method is not allowed for the requested URL.")
+	writeCFSProblem(w, http.StatusMethodNotAllowed, "Method Not Allowed",
+		"The method is not allowed for the requested URL.")
 }
 
-// writeCFSResponse sends v like the package connexion: sorted keys, an indentation of two spaces, and a newline at the end.
+// writeCFSResponse sends v like the package connexion: sorted keys, an indentation of two spaces,
+// and a newline at the end.
 func writeCFSResponse(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	writeIndentedJSON(w, status, v)
@@ -52,7 +60,9 @@ func writeCFSResponse(w http.ResponseWriter, status int, v any) {
 
 func writeCFSProblem(w http.ResponseWriter, status int, title, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
-	writeIndentedJSON(w, status, map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
+	writeIndentedJSON(w, status, map[string]any{
+		"type": "about:blank", "title": title, "detail": detail, "status": status,
+	})
 }
 
 func writeIndentedJSON(w http.ResponseWriter, status int, v any) {
@@ -72,18 +82,21 @@ func (s *server) handleGetCFSComponent(w http.ResponseWriter, r *http.Request, v
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
-		writeCFSResponse(w, http.StatusOK, cfsComponentJSON(version, xname, comp, r.URL.Query().Get("state_details") == "true"))
+		writeCFSResponse(w, http.StatusOK,
+			cfsComponentJSON(version, xname, comp, r.URL.Query().Get("state_details") == "true"))
 	}
 }
 
-// handlePatchCFSComponent serves PATCH /components/{id}, for a desired configuration together with enabled.
+// handlePatchCFSComponent serves PATCH /components/{id}, for a desired configuration together with
+// enabled.
 func (s *server) handlePatchCFSComponent(w http.ResponseWriter, r *http.Request, version int) {
 	var body map[string]any
 	_ = json.NewDecoder(r.Body).Decode(&body) // a bad body lacks the fields
 	name, ok := body[map[int]string{2: "desiredConfig", 3: "desired_config"}[version]].(string)
 	enabled, isSet := body["enabled"].(bool)
 	if !ok || !isSet || len(body) != 2 {
-		writeCFSProblem(w, http.StatusBadRequest, "Bad Request", "the fake only sets a desired configuration, together with enabled")
+		writeCFSProblem(w, http.StatusBadRequest, "Bad Request",
+			"the fake only sets a desired configuration, together with enabled")
 		return
 	}
 	err := s.Cluster.CFS().SetDesired(r.Context(), r.PathValue("xname"), name, enabled)
@@ -107,8 +120,8 @@ func (s *server) handleGetCFSConfiguration(w http.ResponseWriter, r *http.Reques
 	}
 }
 
-// cfsComponentJSON returns a component in the form of an API version. Version 2 always has the applied layers, version 3 only on
-// request.
+// cfsComponentJSON returns a component in the form of an API version. Version 2 always has the
+// applied layers, version 3 only on request.
 func cfsComponentJSON(version int, xname string, comp services.Component, details bool) map[string]any {
 	layers := []any{}
 	if comp.Status == services.FullyConfigured {
@@ -127,11 +140,17 @@ func cfsComponentJSON(version int, xname string, comp services.Component, detail
 }
 
 func cfsLayerJSON(version int) map[string]any {
-	const clone, commit = "https://api-gw-service-nmn.local/vcs/cray/csm-config-management.git", "43ecfa8236bed625b54325ebb70916f55884b3a4"
+	const clone, commit = "https://api-gw-service-nmn.local/vcs/cray/csm-config-management.git",
+		"43ecfa8236bed625b54325ebb70916f55884b3a4"
 	if version == 2 {
-		return map[string]any{"cloneUrl": clone, "commit": commit, "playbook": "ncn-worker_nodes.yml", "sessionName": "batcher-1"}
+		return map[string]any{
+			"cloneUrl": clone, "commit": commit, "playbook": "ncn-worker_nodes.yml", "sessionName": "batcher-1",
+		}
 	}
-	return map[string]any{"clone_url": clone, "commit": commit, "playbook": "ncn-worker_nodes.yml", "session_name": "batcher-1", "status": "applied"}
+	return map[string]any{
+		"clone_url": clone, "commit": commit, "playbook": "ncn-worker_nodes.yml", "session_name": "batcher-1",
+		"status": "applied",
+	}
 }
 
 // cfsFilter has the filters of a list. Empty fields match all components.
@@ -153,13 +172,17 @@ func parseCFSFilter(q url.Values, version int) (f cfsFilter, title, detail strin
 		}
 		return nil
 	}
-	f = cfsFilter{ids: list("ids"), status: list("status"), config: q.Get("config_name"), tags: q.Has("tags"), limit: cfsPage, after: q.Get("after_id")}
+	f = cfsFilter{
+		ids: list("ids"), status: list("status"), config: q.Get("config_name"), tags: q.Has("tags"), limit: cfsPage,
+		after: q.Get("after_id"),
+	}
 	if version == 2 {
 		f.config, f.after = q.Get("configName"), ""
 	}
 	for _, status := range f.status {
 		if !slices.Contains([]string{"unconfigured", "failed", "pending", "configured"}, status) {
-			return f, "Bad Request", fmt.Sprintf("'%s' is not one of ['unconfigured', 'failed', 'pending', 'configured']", status)
+			return f, "Bad Request", fmt.Sprintf(
+				"'%s' is not one of ['unconfigured', 'failed', 'pending', 'configured']", status)
 		}
 	}
 	if text := q.Get("enabled"); text != "" {
@@ -218,7 +241,9 @@ func (s *server) handleListCFSComponents(w http.ResponseWriter, r *http.Request,
 	case version == 2:
 		writeCFSResponse(w, http.StatusOK, page)
 	default:
-		writeCFSResponse(w, http.StatusOK, map[string]any{"components": page, "next": cfsNextPageParams(q, f, last, more)})
+		writeCFSResponse(w, http.StatusOK, map[string]any{
+			"components": page, "next": cfsNextPageParams(q, f, last, more),
+		})
 	}
 }
 

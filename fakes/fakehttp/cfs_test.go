@@ -24,7 +24,8 @@ import (
 
 const xname, desired = "x3000c0s2b0n0", "management-23.11" // of ncn-w001 in a cluster with one master
 
-// TestConfigurationConforms runs one scenario against the in-memory fake, and against the HTTP client with both API versions.
+// TestConfigurationConforms runs one scenario against the in-memory fake, and against the HTTP
+// client with both API versions.
 func TestConfigurationConforms(t *testing.T) {
 	type face func(t *testing.T, w *fakes.Cluster) services.Configuration
 	wire := func(version int) face {
@@ -106,45 +107,57 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 		"GET /apis/cfs/v2/components/" + xname + " 200",
 		"GET /apis/cfs/v2/components/" + xname + " 200",
 	}, got)
-	_, err := csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: 3}).Component(t.Context(), xname)
+	_, err := csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: 3}).Component(t.Context(),
+		xname)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 }
 
 // TestCFSBodies checks the response bodies against the API document (api/openapi.yaml).
 func TestCFSBodies(t *testing.T) {
 	w := fakes.New(fakes.Layout{Masters: 1, Workers: 3, Release: fakes.CSM16})
-	w.SetCFSComponent("x3000c0s3b0n0", services.Component{Status: services.Configuring, Enabled: true, Desired: "other", Errors: 1})
+	w.SetCFSComponent("x3000c0s3b0n0", services.Component{
+		Status: services.Configuring, Enabled: true, Desired: "other", Errors: 1,
+	})
 	w.SetCFSComponent("x3000c0s4b0n0", services.Component{Status: services.FailedConfig, Desired: desired, Errors: 3})
 	h := fakehttp.New(fakehttp.Config{Cluster: w})
 	pending2 := `{"id":"x3000c0s3b0n0","configurationStatus":"pending","desiredConfig":"other","enabled":true,"errorCount":1,"state":[],"tags":{}}`
 	pending3 := `{"id":"x3000c0s3b0n0","configuration_status":"pending","desired_config":"other","enabled":true,"error_count":1,"tags":{}}`
-	failed3 := `{"id":"x3000c0s4b0n0","configuration_status":"failed","desired_config":"` + desired + `","enabled":false,"error_count":3,"tags":{}}`
+	failed3 := `{"id":"x3000c0s4b0n0","configuration_status":"failed","desired_config":"` + desired +
+		`","enabled":false,"error_count":3,"tags":{}}`
 	notFound := `{"type":"about:blank","title":"Component not found.","detail":"Component x1 could not be found","status":404}`
 	noRoute := `{"type":"about:blank","title":"Not Found","detail":"The requested URL was not found on the server. If you entered the URL manually please check your spelling and try again.","status":404}`
 	for path, want := range map[string]struct {
 		status int
 		body   string
 	}{
-		"/v2/components/x3000c0s3b0n0":                        {200, pending2},
-		"/v3/components/x3000c0s3b0n0":                        {200, pending3},
-		"/v3/components/x3000c0s3b0n0?state_details=true":     {200, pending3[:len(pending3)-1] + `,"state":[]}`},
-		"/v2/components/x1":                                   {404, notFound},
-		"/v3/components/x1":                                   {404, notFound},
-		"/v4/components/x1":                                   {404, noRoute},
-		"/v2/components?status=pending":                       {200, "[" + pending2 + "]"},
-		"/v2/components?status=pending&ids=x3000c0s1b0n0,x9":  {200, "[]"},
-		"/v3/components?status=pending":                       {200, `{"components":[` + pending3 + `],"next":null}`},
-		"/v3/components?status=pending,failed&enabled=false":  {200, `{"components":[` + failed3 + `],"next":null}`},
-		"/v3/components?config_name=other":                    {200, `{"components":[` + pending3 + `],"next":null}`},
-		"/v2/components?configName=other":                     {200, "[" + pending2 + "]"},
-		"/v2/components?tags=a%3Db":                           {200, "[]"},
-		"/v3/components?ids=x3000c0s4b0n0,x3000c0s3b0n0":      {200, `{"components":[` + pending3 + "," + failed3 + `],"next":null}`},
+		"/v2/components/x3000c0s3b0n0":                       {200, pending2},
+		"/v3/components/x3000c0s3b0n0":                       {200, pending3},
+		"/v3/components/x3000c0s3b0n0?state_details=true":    {200, pending3[:len(pending3)-1] + `,"state":[]}`},
+		"/v2/components/x1":                                  {404, notFound},
+		"/v3/components/x1":                                  {404, notFound},
+		"/v4/components/x1":                                  {404, noRoute},
+		"/v2/components?status=pending":                      {200, "[" + pending2 + "]"},
+		"/v2/components?status=pending&ids=x3000c0s1b0n0,x9": {200, "[]"},
+		"/v3/components?status=pending":                      {200, `{"components":[` + pending3 + `],"next":null}`},
+		"/v3/components?status=pending,failed&enabled=false": {200, `{"components":[` + failed3 + `],"next":null}`},
+		"/v3/components?config_name=other":                   {200, `{"components":[` + pending3 + `],"next":null}`},
+		"/v2/components?configName=other":                    {200, "[" + pending2 + "]"},
+		"/v2/components?tags=a%3Db":                          {200, "[]"},
+		"/v3/components?ids=x3000c0s4b0n0,x3000c0s3b0n0": {
+			200, `{"components":[` + pending3 + "," + failed3 + `],"next":null}`,
+		},
 		"/v3/components?limit=1&after_id=x3000c0s3b0n0&ids=":  {200, `{"components":[` + failed3 + `],"next":null}`},
 		"/v3/components?limit=1&after_id=x3000c0s2b0n0&tags=": {200, `{"components":[],"next":null}`},
-		"/v3/components?limit=0":                              {400, `{"type":"about:blank","title":"Bad Request","detail":"0 is less than the minimum of 1","status":400}`},
-		"/v2/components?status=done":                          {400, `{"type":"about:blank","title":"Bad Request","detail":"'done' is not one of ['unconfigured', 'failed', 'pending', 'configured']","status":400}`},
-		"/v2/components?enabled=maybe":                        {400, `{"type":"about:blank","title":"Bad Request","detail":"Wrong type, expected 'boolean' for query parameter 'enabled'","status":400}`},
-		"/healthz":                                            {200, `{"db_status":"ok","kafka_status":"ok"}`},
+		"/v3/components?limit=0": {
+			400, `{"type":"about:blank","title":"Bad Request","detail":"0 is less than the minimum of 1","status":400}`,
+		},
+		"/v2/components?status=done": {
+			400, `{"type":"about:blank","title":"Bad Request","detail":"'done' is not one of ['unconfigured', 'failed', 'pending', 'configured']","status":400}`,
+		},
+		"/v2/components?enabled=maybe": {
+			400, `{"type":"about:blank","title":"Bad Request","detail":"Wrong type, expected 'boolean' for query parameter 'enabled'","status":400}`,
+		},
+		"/healthz": {200, `{"db_status":"ok","kafka_status":"ok"}`},
 	} {
 		t.Run(path, func(t *testing.T) {
 			status, body := sendRequest(h, http.MethodGet, "/apis/cfs"+path, "")
@@ -158,7 +171,8 @@ func TestCFSBodies(t *testing.T) {
 			require.Equal(t, http.StatusMethodNotAllowed, status)
 		}
 	}
-	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet, "/apis/cfs/v3/components", "")
+	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet,
+		"/apis/cfs/v3/components", "")
 	require.Equal(t, http.StatusUnauthorized, status)
 }
 
@@ -186,7 +200,9 @@ func TestCFSPages(t *testing.T) {
 		require.Len(t, page.Components, 2)
 		query = fmt.Sprintf("limit=%d&after_id=%s", page.Next.Limit, page.Next.AfterID)
 	}
-	require.Equal(t, []string{"x3000c0s1b0n0", "x3000c0s2b0n0", "x3000c0s3b0n0", "x3000c0s4b0n0", "x3000c0s5b0n0"}, seen)
+	require.Equal(t, []string{
+		"x3000c0s1b0n0", "x3000c0s2b0n0", "x3000c0s3b0n0", "x3000c0s4b0n0", "x3000c0s5b0n0",
+	}, seen)
 }
 
 func ExampleNew_configuration() {

@@ -20,14 +20,20 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// TestClientConformance runs the suite of the bss package over its client and this server, in both dialects.
+// TestClientConformance runs the suite of the bss package over its client and this server, in both
+// dialects.
 func TestClientConformance(t *testing.T) {
 	for name, openCHAMI := range map[string]bool{"hms-bss": false, "OpenCHAMI": true} {
 		for _, check := range bsstest.Checks() {
 			t.Run(name+"/"+check.Name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					h := fakehttp.New(fakehttp.Config{Cluster: newClusterWithoutBootParams(t), OpenCHAMI: openCHAMI, S3: &fakehttp.S3{Endpoint: "http://s3"}})
-					client := bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}}})
+					h := fakehttp.New(fakehttp.Config{
+						Cluster: newClusterWithoutBootParams(t), OpenCHAMI: openCHAMI,
+						S3: &fakehttp.S3{Endpoint: "http://s3"},
+					})
+					client := bss.New(bss.Config{
+						URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}},
+					})
 					check.Run(t, client, bsstest.WithFetch(func(_ context.Context, host, endpoint string) error {
 						status, text := sendRequest(h, http.MethodGet, "/apis/bss/boot/v1/"+endpoint+"?name="+host, "")
 						if status != http.StatusOK {
@@ -53,13 +59,16 @@ func newClusterWithoutBootParams(t *testing.T) *fakes.Cluster {
 	return c
 }
 
-// bssClientFactories returns a client factory for each implementation of the boot script service. Each client acts as a separate process.
+// bssClientFactories returns a client factory for each implementation of the boot script service.
+// Each client acts as a separate process.
 func bssClientFactories(w *fakes.Cluster) map[string]func() bss.API {
 	h := fakehttp.New(fakehttp.Config{Cluster: w, BeforeStore: func() { time.Sleep(2 * time.Millisecond) }})
 	return map[string]func() bss.API{
 		"memory": w.BSS,
 		"wire": func() bss.API {
-			return bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}}})
+			return bss.New(bss.Config{
+				URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}},
+			})
 		},
 	}
 }
@@ -70,7 +79,9 @@ func TestSeparateClientsLoseNoUpdate(t *testing.T) {
 		t.Run(face, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				client := bssClientFactories(fakes.New(fakes.Layout{}))[face]
-				require.NoError(t, client().Put(t.Context(), bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"first": true}}}))
+				require.NoError(t, client().Put(t.Context(), bss.Entry{
+					Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"first": true}},
+				}))
 				const writers = 200
 				random := rand.New(rand.NewPCG(1, 2))
 				var wg sync.WaitGroup
@@ -111,7 +122,8 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 		"wire": func(t *testing.T, w *fakes.Cluster) {
 			h := fakehttp.New(fakehttp.Config{Cluster: w, BeforeStore: func() { time.Sleep(2 * time.Millisecond) }})
 			time.AfterFunc(4*time.Second, func() {
-				status, text := sendRequest(h, http.MethodPost, "/phone-home", `{"hostname":"ncn-w001"}`, "X-Forwarded-For", "10.252.1.4")
+				status, text := sendRequest(h, http.MethodPost, "/phone-home", `{"hostname":"ncn-w001"}`,
+					"X-Forwarded-For", "10.252.1.4")
 				if status != http.StatusOK {
 					t.Errorf("phone-home: %d %s", status, text)
 				}

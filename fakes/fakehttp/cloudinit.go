@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
-// callerIP returns the address that identifies the calling node: the last one in X-Forwarded-For, or else the peer's.
+// callerIP returns the address that identifies the calling node: the last one in X-Forwarded-For,
+// or else the peer's.
 func callerIP(r *http.Request) string {
 	if forwarded := r.Header.Get("X-Forwarded-For"); forwarded != "" {
 		parts := strings.Split(forwarded, ",")
@@ -71,8 +72,8 @@ func metaDataForIP(v membss.NodeView, ip string, keys []string) (any, error) {
 	return at, nil
 }
 
-// cloudInitDataForIP returns the cloud-init data of the calling node, with the service's additions to the meta-data. An unknown caller
-// gets the data of "Default".
+// cloudInitDataForIP returns the cloud-init data of the calling node, with the service's additions
+// to the meta-data. An unknown caller gets the data of "Default".
 func cloudInitDataForIP(v membss.NodeView, ip string) (membss.CloudInit, string) {
 	xname, known := v.XNameByIP(ip)
 	comp, found := v.ComponentByXName(xname)
@@ -84,7 +85,9 @@ func cloudInitDataForIP(v membss.NodeView, ip string) (membss.CloudInit, string)
 	if !known || !found {
 		return data, xname
 	}
-	for key, value := range map[string]string{"local-hostname": xname, "shasta-type": comp.Role, "shasta-role": comp.SubRole} {
+	for key, value := range map[string]string{
+		"local-hostname": xname, "shasta-type": comp.Role, "shasta-role": comp.SubRole,
+	} {
 		if data.MetaData[key] == nil {
 			data.MetaData[key] = value
 		}
@@ -92,7 +95,8 @@ func cloudInitDataForIP(v membss.NodeView, ip string) (membss.CloudInit, string)
 	return data, xname
 }
 
-// deepMerge merges the node's own data into those of its role. Values other than objects are replaced.
+// deepMerge merges the node's own data into those of its role. Values other than objects are
+// replaced.
 func deepMerge(under, over map[string]any) map[string]any {
 	if under == nil {
 		under = map[string]any{}

@@ -10,8 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// routeCPS serves the deployment of the Content Projection Service: listing and starting pods (version 2.2.0 of its API
-// document). The answers were never compared with a real service, so details that the document lacks are guessed.
+// routeCPS serves the deployment of the Content Projection Service: listing and starting pods
+// (version 2.2.0 of its API document). The answers were never compared with a real service, so
+// details that the document lacks are guessed.
 func (s *server) routeCPS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /deployment", s.handleGetCPSDeployment)
 	mux.HandleFunc("PUT /deployment", s.handlePutCPSDeployment)
@@ -24,10 +25,13 @@ func (s *server) routeCPS(mux *http.ServeMux) {
 // writeCPSProblem writes a problem document with the media type in the API document.
 func writeCPSProblem(w http.ResponseWriter, status int, title, detail string) {
 	w.Header().Set("Content-Type", "application/json")
-	writeIndentedJSON(w, status, map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
+	writeIndentedJSON(w, status, map[string]any{
+		"type": "about:blank", "title": title, "detail": detail, "status": status,
+	})
 }
 
-// writeCPSError answers with an error. If the service is not installed, the answer is the gateway's 404 without a body.
+// writeCPSError answers with an error. If the service is not installed, the answer is the gateway's
+// 404 without a body.
 func (s *server) writeCPSError(w http.ResponseWriter, err error) {
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		writeInjectedFault(w, err)
@@ -52,7 +56,9 @@ func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) 
 	}
 	answer := []any{}
 	for _, host := range all {
-		answer = append(answer, map[string]any{"node": host.Node, "podname": host.Pod, "cpspods": cpsContainerStatuses(host)})
+		answer = append(answer, map[string]any{
+			"node": host.Node, "podname": host.Pod, "cpspods": cpsContainerStatuses(host),
+		})
 	}
 	writeCFSResponse(w, http.StatusOK, answer)
 }
@@ -63,7 +69,9 @@ func cpsContainerStatuses(host services.Projector) []any {
 		return list
 	}
 	for _, name := range cpsContainers {
-		list = append(list, map[string]any{"name": name, "readiness": host.State == "running", "restartcount": 0, "state": host.State})
+		list = append(list, map[string]any{
+			"name": name, "readiness": host.State == "running", "restartcount": 0, "state": host.State,
+		})
 	}
 	return list
 }
@@ -79,7 +87,8 @@ func parseNodesQuery(values []string) []string {
 	return nodes
 }
 
-// handlePutCPSDeployment serves PUT /deployment. The known nodes get their pods even if another node is unknown.
+// handlePutCPSDeployment serves PUT /deployment. The known nodes get their pods even if another
+// node is unknown.
 func (s *server) handlePutCPSDeployment(w http.ResponseWriter, r *http.Request) {
 	var body struct {
 		Nodes []string `json:"nodes"`

@@ -18,7 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// handlerTransport calls a handler directly, without sockets, so that the synctest clock can advance.
+// handlerTransport calls a handler directly, without sockets, so that the synctest clock can
+// advance.
 type handlerTransport struct{ h http.Handler }
 
 func (s handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -35,7 +36,10 @@ func TestProjectionConforms(t *testing.T) {
 	for name, face := range map[string]func(w *fakes.Cluster) services.Projection{
 		"face 1": func(w *fakes.Cluster) services.Projection { return w.CPS() },
 		"wire": func(w *fakes.Cluster) services.Projection {
-			return csm.NewCPS(csm.Config{Gateway: "http://gw.test", HTTP: &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}}})
+			return csm.NewCPS(csm.Config{
+				Gateway: "http://gw.test",
+				HTTP:    &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}},
+			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -103,10 +107,12 @@ func TestCPSBodies(t *testing.T) {
 	container := func(name string) string {
 		return `{"name":"` + name + `","readiness":true,"restartcount":0,"state":"running"}`
 	}
-	one := `{"node":"ncn-w001","podname":"` + found[0].Pod + `","cpspods":[` + container("cray-cps-cm") + "," + container("cray-cps-pm") + "," + container("istio-proxy") + `]}`
+	one := `{"node":"ncn-w001","podname":"` + found[0].Pod + `","cpspods":[` + container("cray-cps-cm") + "," +
+		container("cray-cps-pm") + "," + container("istio-proxy") + `]}`
 	two := `{"node":"ncn-w002","podname":"NA","cpspods":[]}`
 	unknown := func(node string) string {
-		return `{"type":"about:blank","title":"Not Found","detail":"` + node + `: there is no worker node ` + node + `","status":404}`
+		return `{"type":"about:blank","title":"Not Found","detail":"` + node + `: there is no worker node ` + node +
+			`","status":404}`
 	}
 	for _, tt := range []struct {
 		method, query, body string
@@ -121,9 +127,18 @@ func TestCPSBodies(t *testing.T) {
 		{"PUT", "", `{"nodes":[]}`, 200, ""},
 		{"PUT", "", `{"nodes":["ncn-w001"]}`, 200, ""},
 		{"PUT", "", `{"nodes":["ncn-w009","ncn-w002"]}`, 404, unknown("ncn-w009")},
-		{"PUT", "", `nodes`, 400, `{"type":"about:blank","title":"Bad Request","detail":"Request body is not valid JSON","status":400}`},
-		{"PUT", "", `{"numpods":3}`, 400, `{"type":"about:blank","title":"Bad Request","detail":"fakehttp does not imitate numpods","status":400}`},
-		{"DELETE", "?nodes=ncn-w001", "", 405, `{"type":"about:blank","title":"Method Not Allowed","detail":"fakehttp does not imitate this method","status":405}`},
+		{
+			"PUT", "", `nodes`, 400,
+			`{"type":"about:blank","title":"Bad Request","detail":"Request body is not valid JSON","status":400}`,
+		},
+		{
+			"PUT", "", `{"numpods":3}`, 400,
+			`{"type":"about:blank","title":"Bad Request","detail":"fakehttp does not imitate numpods","status":400}`,
+		},
+		{
+			"DELETE", "?nodes=ncn-w001", "", 405,
+			`{"type":"about:blank","title":"Method Not Allowed","detail":"fakehttp does not imitate this method","status":405}`,
+		},
 	} {
 		t.Run(tt.method+tt.query+tt.body, func(t *testing.T) {
 			status, body := sendRequest(h, tt.method, path+tt.query, tt.body)

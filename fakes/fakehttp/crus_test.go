@@ -19,13 +19,16 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
-// crusTransportVariants returns the transports of a CRUS session: in memory, and the HTTP adapters with scontrol on a node.
+// crusTransportVariants returns the transports of a CRUS session: in memory, and the HTTP adapters
+// with scontrol on a node.
 func crusTransportVariants(w *fakes.Cluster) map[string]crus.Session {
 	client := &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}}
 	groups := hsm.New(hsm.Config{URL: "http://gw.test/apis/smd/hsm/v2", HTTP: client})
 	return map[string]crus.Session{
 		"memory": {Groups: w.Groups(), Boot: w.BOS(), WLM: w.Slurm()},
-		"wire": {Groups: groups, Boot: bos.New(bos.Config{URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups}),
+		"wire": {Groups: groups, Boot: bos.New(bos.Config{
+			URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups,
+		}),
 			WLM: slurm.New(slurm.Config{Runner: w.Exec(), Node: lifecycle.Node{Name: "ncn-w001"}, Names: groups})},
 	}
 }
@@ -38,7 +41,9 @@ func newComputeSite(tb fakes.TB) (*fakes.Cluster, crustest.Site) {
 		c.CreateGroup(label)
 	}
 	c.CreateBOSTemplate("cos", "all")
-	return w, crustest.Site{Nodes: c.Nodes(), Group: "empty", Template: "cos", PollInterval: time.Second, Timeout: time.Hour}
+	return w, crustest.Site{
+		Nodes: c.Nodes(), Group: "empty", Template: "cos", PollInterval: time.Second, Timeout: time.Hour,
+	}
 }
 
 func TestComputeConforms(t *testing.T) {
@@ -62,7 +67,10 @@ func TestSessionOverTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, site := newComputeSite(t)
 		s := crusTransportVariants(w)["wire"]
-		s.Spec = crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 2, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}
+		s.Spec = crus.Spec{
+			StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 2,
+			UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
+		}
 		c := w.Compute()
 		c.KeepAllNodesBusy(10 * time.Minute)
 		c.SetBootFault(site.Nodes[1], memcompute.NotConfigured)

@@ -1,4 +1,5 @@
-// Package fakehttp serves the cluster of package fakes over HTTP. These services are available at the paths of an API gateway:
+// Package fakehttp serves the cluster of package fakes over HTTP. These services are available at
+// the paths of an API gateway:
 //
 //   - Boot Script Service (Cray-HPE/hms-bss and OpenCHAMI/bss)
 //   - System Layout Service (hms-sls)
@@ -9,8 +10,8 @@
 //   - System Configuration Service (hms-scsd): BMC credentials
 //   - Keycloak: token endpoint
 //
-// [Config.Bare] serves BSS and SLS without the gateway's prefixes. The package also serves Vault, with a login for service
-// accounts and the BMC credentials.
+// [Config.Bare] serves BSS and SLS without the gateway's prefixes. The package also serves Vault,
+// with a login for service accounts and the BMC credentials.
 //
 //	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 //	server := httptest.NewServer(fakehttp.New(fakehttp.Config{
@@ -30,15 +31,17 @@
 //	// GET {server}/v1/secret/hms-creds/x3000c0s4b0
 //	// POST {server}/keycloak/realms/shasta/protocol/openid-connect/token
 //
-// The answers follow recorded exchanges with the real services, which the tests replay. Like the real BSS, this one can lose
-// updates, because a PATCH releases the lock between reading and storing; see [Config.BeforeStore]. Faults armed on the cluster also
-// apply here. For a lost answer or an unreachable node, the connection closes without an answer.
+// The answers follow recorded exchanges with the real services, which the tests replay. Like the
+// real BSS, this one can lose updates, because a PATCH releases the lock between reading and
+// storing; see [Config.BeforeStore]. Faults armed on the cluster also apply here. For a lost answer
+// or an unreachable node, the connection closes without an answer.
 //
-// Not simulated: HSM notifications (/boot/v1/scn is accepted and ignored), the architecture entries of unknown hosts'
-// discovery, Spire's join tokens (the variable stays in the command line),
-// signatures that an object store would accept, Keycloak's own keys (tokens are opaque), SLS's networks, and changes in CFS.
-// CFS follows its API document and source, CPS only its document, and HSM, BOS and SCSD their source. HSM has only compute nodes, groups and
-// locks, which are selected by component IDs. Use [fakes.Cluster.ReserveBMC] for reservations. SCSD requires a list of BMCs.
+// Not simulated: HSM notifications (/boot/v1/scn is accepted and ignored), the architecture entries
+// of unknown hosts' discovery, Spire's join tokens (the variable stays in the command line),
+// signatures that an object store would accept, Keycloak's own keys (tokens are opaque), SLS's
+// networks, and changes in CFS. CFS follows its API document and source, CPS only its document, and
+// HSM, BOS and SCSD their source. HSM has only compute nodes, groups and locks, which are selected
+// by component IDs. Use [fakes.Cluster.ReserveBMC] for reservations. SCSD requires a list of BMCs.
 // Vault has one key-value store, version 1, and accepts one service account.
 //
 // See also: package fakes for the cluster, and package bss for a client.

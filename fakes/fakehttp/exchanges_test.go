@@ -51,7 +51,8 @@ type recording struct {
 	sections map[string][]exchange
 }
 
-var exchangeText = regexp.MustCompile("(?ms)^(?:## (\\S)\\.[^\n]*|### ([^\n]*))\n(?:\n```http\n(.*?)\n--- response\n(.*?)^```)?")
+var exchangeText = regexp.MustCompile(
+	"(?ms)^(?:## (\\S)\\.[^\n]*|### ([^\n]*))\n(?:\n```http\n(.*?)\n--- response\n(.*?)^```)?")
 
 func readRecording(t *testing.T) recording {
 	data, err := os.ReadFile("testdata/bss-smd-sls-exchanges.md")
@@ -116,7 +117,10 @@ var volatileParts = []struct {
 	{regexp.MustCompile(`"last_epoch":[1-9][0-9]{9}`), `"last_epoch":"<epoch>"`},
 	{regexp.MustCompile(`"instance-id":"(\w+)-[0-9a-f]{12}"`), `"instance-id":"$1-<random>"`},
 	{regexp.MustCompile(`"LastUpdated":[0-9]{10}`), `"LastUpdated":"<epoch>"`},
-	{regexp.MustCompile(`"LastUpdatedTime":"[-0-9]{10} [0-9:]{8}(\.[0-9]{1,6})? \+0000 UTC"`), `"LastUpdatedTime":"<time>"`},
+	{
+		regexp.MustCompile(`"LastUpdatedTime":"[-0-9]{10} [0-9:]{8}(\.[0-9]{1,6})? \+0000 UTC"`),
+		`"LastUpdatedTime":"<time>"`,
+	},
 }
 
 // comparableBody returns a response body in the form that is compared: a JSON value, or text.
@@ -132,14 +136,15 @@ func comparableBody(body string) any {
 	return body
 }
 
-// knownDifferences are the exchanges in which the fake does not answer as recorded, each with the reason and with what makes
-// the two answers comparable.
+// knownDifferences are the exchanges in which the fake does not answer as recorded, each with the
+// reason and with what makes the two answers comparable.
 var knownDifferences = map[string]struct {
 	reason string
 	adapt  func(any) any
 }{
 	"A: GET everything": {
-		"hms-bss ran on its store in memory, whose order within kernels, initrds and hosts is that of a Go map; the fake has " +
+		"hms-bss ran on its store in memory, whose order within kernels, initrds and hosts is that of a Go map; " +
+			"the fake has " +
 			"the order of a service on etcd, which the dump of a real system has too",
 		func(v any) any {
 			group := func(e any) string {
@@ -161,7 +166,8 @@ var knownDifferences = map[string]struct {
 	},
 }
 
-// TestRecordedExchanges replays the recorded requests to the real services, in order and against an empty store.
+// TestRecordedExchanges replays the recorded requests to the real services, in order and against an
+// empty store.
 func TestRecordedExchanges(t *testing.T) {
 	rec := readRecording(t)
 	s3 := &fakehttp.S3{Endpoint: "http://127.0.0.1:9000", AccessKey: "foo"}
@@ -172,8 +178,16 @@ func TestRecordedExchanges(t *testing.T) {
 		cfg     fakehttp.Config
 	}{
 		{"A", 47, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"}},
-		{"A with S3", 7, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778", S3: s3}},
-		{"D", 18, fakehttp.Config{ChainURL: "http://127.0.0.1:27788", AdvertiseURL: "127.0.0.1:27788", OpenCHAMI: true}},
+		{
+			"A with S3", 7, fakehttp.Config{
+				ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778", S3: s3,
+			},
+		},
+		{
+			"D", 18, fakehttp.Config{
+				ChainURL: "http://127.0.0.1:27788", AdvertiseURL: "127.0.0.1:27788", OpenCHAMI: true,
+			},
+		},
 		{"F", 10, fakehttp.Config{}},
 	} {
 		t.Run(run.section, func(t *testing.T) {

@@ -10,13 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// NewGossHandler serves the goss-servers of all nodes (goss v0.4.10, Cray-HPE/csm-testing's goss-servers.cfg): /SUITE for requests with
-// the host NODE.hmn (health checks only at their port of the cluster's release), and
-// /goss/NODE/SUITE for any host, so that one listener can serve all nodes. New serves the
-// latter path too. The handler is safe for concurrent use.
+// NewGossHandler serves the goss-servers of all nodes (goss v0.4.10, Cray-HPE/csm-testing's
+// goss-servers.cfg): /SUITE for requests with the host NODE.hmn (health checks only at their port
+// of the cluster's release), and /goss/NODE/SUITE for any host, so that one listener can serve all
+// nodes. New serves the latter path too. The handler is safe for concurrent use.
 //
-// The status is 200 if all tests passed, and otherwise 503, both with goss's JSON. If the node is not up, the connection closes
-// without an answer.
+// The status is 200 if all tests passed, and otherwise 503, both with goss's JSON. If the node is
+// not up, the connection closes without an answer.
 func NewGossHandler(c *fakes.Cluster) http.Handler {
 	mux := http.NewServeMux()
 	routeGoss(mux, c)
@@ -26,7 +26,8 @@ func NewGossHandler(c *fakes.Cluster) http.Handler {
 			host = r.Host
 		}
 		node, ok := strings.CutSuffix(host, ".hmn")
-		if want := gossHealthCheckPort(c.Release(), r.PathValue("suite")); !ok || want != "" && port != "" && port != want {
+		if want := gossHealthCheckPort(c.Release(), r.PathValue("suite")); !ok ||
+			want != "" && port != "" && port != want {
 			http.NotFound(w, r)
 			return
 		}

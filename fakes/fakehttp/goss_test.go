@@ -25,8 +25,13 @@ func gossClientFactories() map[string]func(*fakes.Cluster) ncn.Checks {
 		},
 		"wire, behind one listener": func(w *fakes.Cluster) ncn.Checks {
 			return csm.NewGoss(csm.Config{
-				HTTP:  &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true})}},
-				Nodes: map[string]csm.Override{"ncn-w001": {Goss: "http://lab.test/goss/ncn-w001"}, "ncn-m001": {Goss: "http://lab.test/goss/ncn-m001/"}},
+				HTTP: &http.Client{
+					Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true})},
+				},
+				Nodes: map[string]csm.Override{
+					"ncn-w001": {Goss: "http://lab.test/goss/ncn-w001"},
+					"ncn-m001": {Goss: "http://lab.test/goss/ncn-m001/"},
+				},
 			})
 		},
 	}
@@ -59,12 +64,14 @@ func TestGossConforms(t *testing.T) {
 				w.FailGossTest("ncn-w001", "disk-space")
 				w.FailGossTest("ncn-m001", "clock-skew") // another node's
 				w.HealGossTest("ncn-w001", "disk-space", time.Minute)
-				require.Equal(t, []string{"disk-space: Command: disk-space: exit-status: Expected 1 to equal 0"}, failed())
+				require.Equal(t, []string{"disk-space: Command: disk-space: exit-status: Expected 1 to equal 0"},
+					failed())
 				time.Sleep(time.Minute)
 				require.Empty(t, failed())
 
 				for other, kind := range map[string]lifecycle.Kind{
-					"ncn-healthcheck-master": lifecycle.NotFound, "ncn-upgrade-tests-worker": lifecycle.NotFound, "no-such": lifecycle.NotFound,
+					"ncn-healthcheck-master": lifecycle.NotFound, "ncn-upgrade-tests-worker": lifecycle.NotFound,
+					"no-such": lifecycle.NotFound,
 				} {
 					_, err := goss.Check(t.Context(), node, other)
 					require.Equal(t, kind, lifecycle.KindOf(err), "%s: %v", other, err)

@@ -7,7 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// routeHSMGroups serves groups and their members, and the NIDs of compute nodes (Cray-HPE/hms-smd, version 2 of its API).
+// routeHSMGroups serves groups and their members, and the NIDs of compute nodes (Cray-HPE/hms-smd,
+// version 2 of its API).
 func (s *server) routeHSMGroups(mux *http.ServeMux) {
 	mux.HandleFunc("POST /hsm/v2/groups", s.handleCreateGroup)
 	mux.HandleFunc("GET /hsm/v2/groups/{label}/members", s.handleListGroupMembers)
@@ -48,7 +49,8 @@ func (s *server) handleCreateGroup(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if _, err := s.Cluster.Groups().Members(r.Context(), group.Label); err == nil {
-		writeProblemJSON(w, http.StatusConflict, "operation would conflict with an existing group that has the same label.")
+		writeProblemJSON(w, http.StatusConflict,
+			"operation would conflict with an existing group that has the same label.")
 		return
 	}
 	s.Cluster.Compute().CreateGroup(group.Label, group.Members.IDs...)
@@ -85,7 +87,8 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleRemoveGroupMember(w http.ResponseWriter, r *http.Request) {
-	if err := s.Cluster.ComputeStore().SetGroupMembership(r.Context(), r.PathValue("label"), r.PathValue("xname"), false); err != nil {
+	if err := s.Cluster.ComputeStore().SetGroupMembership(r.Context(), r.PathValue("label"), r.PathValue("xname"),
+		false); err != nil {
 		writeGroupError(w, err)
 		return
 	}

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// handleListEthernetInterfaces serves GET /Inventory/EthernetInterfaces, in the form of OpenCHAMI/smd v2.19.3.
-// Each compute node has one interface; the node with NID 1 has the address 10.100.0.1.
+// handleListEthernetInterfaces serves GET /Inventory/EthernetInterfaces, in the form of
+// OpenCHAMI/smd v2.19.3. Each compute node has one interface; the node with NID 1 has the address
+// 10.100.0.1.
 func (s *server) handleListEthernetInterfaces(w http.ResponseWriter, _ *http.Request) {
 	all := []map[string]any{}
 	for i, xname := range s.Cluster.Compute().Nodes() {

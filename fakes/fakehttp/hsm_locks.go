@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// routeHSM serves the locks and groups of the hardware state manager, and the check of reservations (Cray-HPE/hms-smd, version
-// 2 of its API). Components are selected by their IDs only.
+// routeHSM serves the locks and groups of the hardware state manager, and the check of reservations
+// (Cray-HPE/hms-smd, version 2 of its API). Components are selected by their IDs only.
 func (s *server) routeHSM(mux *http.ServeMux) {
 	mux.HandleFunc("POST /hsm/v2/locks/status", s.handleLockStatus)
 	mux.HandleFunc("POST /hsm/v2/locks/lock", s.newLockOrUnlockHandler(true))
@@ -22,8 +22,8 @@ func (s *server) routeHSM(mux *http.ServeMux) {
 // hsmXName matches the BMCs of nodes, and nodes.
 var hsmXName = regexp.MustCompile(`^x[0-9]{1,4}c[0-7]s[0-9]+b[0-9]+(n[0-9]+)?$`)
 
-// readComponentIDs reads the filter of a request about locks. If the filter is invalid, readComponentIDs sends the error and returns
-// false.
+// readComponentIDs reads the filter of a request about locks. If the filter is invalid,
+// readComponentIDs sends the error and returns false.
 func readComponentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok bool) {
 	var filter struct {
 		ComponentIDs    []string
@@ -55,8 +55,8 @@ func readComponentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok 
 	return filter.ComponentIDs, true
 }
 
-// handleLockStatus serves POST /locks/status. If all components are unknown, the status is 400. If only some are unknown, the answer
-// lists them.
+// handleLockStatus serves POST /locks/status. If all components are unknown, the status is 400. If
+// only some are unknown, the answer lists them.
 func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 	ids, ok := readComponentIDs(w, r)
 	if !ok {
@@ -89,7 +89,9 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 			answer.NotFound = append(answer.NotFound, id)
 			continue
 		}
-		answer.Components = append(answer.Components, component{id, l.Locked, l.Reserved, formatRFC3339(l.Since), formatRFC3339(l.Until), l.Disabled})
+		answer.Components = append(answer.Components, component{
+			id, l.Locked, l.Reserved, formatRFC3339(l.Since), formatRFC3339(l.Until), l.Disabled,
+		})
 	}
 	writeJSON(w, answer)
 }
@@ -134,7 +136,8 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 			writeProblemJSON(w, http.StatusBadRequest, "Deputy Key required for operation")
 			return
 		case l.OwnReservation:
-			answer.Success = append(answer.Success, success{k.ID, k.Key, formatRFC3339(l.Since), formatRFC3339(l.Until)})
+			answer.Success = append(answer.Success,
+				success{k.ID, k.Key, formatRFC3339(l.Since), formatRFC3339(l.Until)})
 		default:
 			answer.Failure = append(answer.Failure, failure{k.ID, "NotFound"})
 		}
@@ -146,7 +149,8 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 	writeJSON(w, answer)
 }
 
-// newLockOrUnlockHandler serves POST /locks/lock and /locks/unlock, in the processing model rigid: all or nothing.
+// newLockOrUnlockHandler serves POST /locks/lock and /locks/unlock, in the processing model rigid:
+// all or nothing.
 func (s *server) newLockOrUnlockHandler(lock bool) http.HandlerFunc {
 	change, already := func(id string) { s.Cluster.LockBMC(id, "", "") }, "Component is Locked"
 	if !lock {

@@ -35,7 +35,8 @@ func newInProcessClient(cfg fakehttp.Config) *http.Client {
 	return &http.Client{Transport: handlerTransport{fakehttp.New(cfg)}}
 }
 
-// TestLocksConform runs one scenario against the in-memory fake and the HTTP client. HSM reports neither the owner nor the reason of a lock.
+// TestLocksConform runs one scenario against the in-memory fake and the HTTP client. HSM reports
+// neither the owner nor the reason of a lock.
 func TestLocksConform(t *testing.T) {
 	for name, face := range map[string]func(w *fakes.Cluster, deputyKeys ...string) power.Locks{
 		"face 1": func(w *fakes.Cluster, deputyKeys ...string) power.Locks { return w.Locks(deputyKeys...) },
@@ -45,7 +46,9 @@ func TestLocksConform(t *testing.T) {
 				xname, _, _ := strings.Cut(key, ":")
 				ours[xname] = key
 			}
-			return csm.NewLocks(csm.Config{Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w}), DeputyKeys: ours})
+			return csm.NewLocks(csm.Config{
+				Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w}), DeputyKeys: ours,
+			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -56,7 +59,8 @@ func TestLocksConform(t *testing.T) {
 					t.Helper()
 					got, err := face(w, deputyKeys...).LookupLock(t.Context(), bmc)
 					require.NoError(t, err)
-					require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreFields(power.Lock{}, "By", "Reason", "Remedy"), cmpopts.EquateApproxTime(time.Second)))
+					require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreFields(power.Lock{}, "By", "Reason", "Remedy"),
+						cmpopts.EquateApproxTime(time.Second)))
 				}
 				sees(power.Lock{})
 				w.LockBMC("ncn-w001", "alice", "firmware")
@@ -111,12 +115,18 @@ func TestCredentialsConform(t *testing.T) {
 	for name, face := range map[string]func(w *fakes.Cluster) lifecycle.Credentials{
 		"face 1": (*fakes.Cluster).Credentials,
 		"SCSD": func(w *fakes.Cluster) lifecycle.Credentials {
-			return csm.NewSCSD(csm.Config{Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w})})
+			return csm.NewSCSD(csm.Config{
+				Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w}),
+			})
 		},
 		"Vault": func(w *fakes.Cluster) lifecycle.Credentials {
-			hc := newInProcessClient(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: jwt, TokenTTL: 2 * time.Minute})
+			hc := newInProcessClient(fakehttp.Config{
+				Cluster: w, VaultRole: "ncn", VaultJWT: jwt, TokenTTL: 2 * time.Minute,
+			})
 			return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc,
-				Tokens: csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: tokenSource{jwt}})})
+				Tokens: csm.NewVaultLogin(csm.VaultLoginConfig{
+					URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: tokenSource{jwt},
+				})})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -159,29 +169,48 @@ type tokenSource struct{ token lifecycle.Secret }
 
 func (s tokenSource) Token(context.Context, bool) (lifecycle.Secret, error) { return s.token, nil }
 
-// TestLocksAnswers checks HSM's exact responses (hms-smd, cmd/smd/smd-api.go, and its negative tests of the locks).
+// TestLocksAnswers checks HSM's exact responses (hms-smd, cmd/smd/smd-api.go, and its negative
+// tests of the locks).
 func TestLocksAnswers(t *testing.T) {
 	w := fakes.New(fakes.Layout{Workers: 2})
 	h := fakehttp.New(fakehttp.Config{Cluster: w})
 	detail := func(status int, text string) string {
-		return fmt.Sprintf(`%d {"type":"about:blank","title":%q,"detail":%q,"status":%d}`+"\n", status, http.StatusText(status), text, status)
+		return fmt.Sprintf(`%d {"type":"about:blank","title":%q,"detail":%q,"status":%d}`+"\n", status,
+			http.StatusText(status), text, status)
 	}
 	const done = `200 {"Counts":{"Failure":0,"Success":1,"Total":1},"Failure":[],"Success":{"ComponentIDs":["x3000c0s1b0"]}}` + "\n"
 	for i, tt := range []struct{ path, body, want string }{
-		{"status", `{"ComponentIDs":["x3000c0s1b0"]}`, `200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}]}` + "\n"},
-		{"status", `{"ComponentIDs":["x3000c0s1b0","x3000c0s1b0n1"]}`, `200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}],"NotFound":["x3000c0s1b0n1"]}` + "\n"},
+		{
+			"status", `{"ComponentIDs":["x3000c0s1b0"]}`,
+			`200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}]}` +
+				"\n",
+		},
+		{
+			"status", `{"ComponentIDs":["x3000c0s1b0","x3000c0s1b0n1"]}`,
+			`200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}],"NotFound":["x3000c0s1b0n1"]}` + "\n",
+		},
 		{"status", `{"ComponentIDs":["x3000c0s9b0"]}`, detail(400, "Component not found")},
 		{"status", `{"ComponentIDs":["foo","bar"]}`, detail(400, "Argument was not a valid xname ID")},
 		{"status", `{"ProcessingModel":"fail"}`, detail(400, "Invalid Processing Model")},
 		{"lock", `{"ComponentIDs":["x3000c0s1b0"]}`, done},
 		{"lock", `{"ComponentIDs":["x3000c0s1b0"],"ProcessingModel":"rigid"}`, detail(400, "Component is Locked")},
-		{"status", `{"ComponentIDs":["x3000c0s1b0"]}`, `200 {"Components":[{"ID":"x3000c0s1b0","Locked":true,"Reserved":false,"ReservationDisabled":false}]}` + "\n"},
+		{
+			"status", `{"ComponentIDs":["x3000c0s1b0"]}`,
+			`200 {"Components":[{"ID":"x3000c0s1b0","Locked":true,"Reserved":false,"ReservationDisabled":false}]}` +
+				"\n",
+		},
 		{"lock", `{"ComponentIDs":["x3000c0s9b0"]}`, detail(400, "Component not found")},
 		{"unlock", `{"ComponentIDs":["x3000c0s1b0"]}`, done},
 		{"unlock", `{"ComponentIDs":["x3000c0s1b0"]}`, detail(400, "Component is Unlocked")},
 		{"service/reservations/check", `{}`, detail(400, "Deputy Key required for operation")},
-		{"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":""}]}`, detail(400, "Deputy Key required for operation")},
-		{"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"x"}]}`, `200 {"Success":[],"Failure":[{"ID":"x3000c0s1b0","Reason":"NotFound"}]}` + "\n"},
+		{
+			"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":""}]}`,
+			detail(400, "Deputy Key required for operation"),
+		},
+		{
+			"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"x"}]}`,
+			`200 {"Success":[],"Failure":[{"ID":"x3000c0s1b0","Reason":"NotFound"}]}` + "\n",
+		},
 	} {
 		status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+tt.path, tt.body)
 		require.Equal(t, tt.want, fmt.Sprintf("%d %s", status, text), "%d: %s %s", i, tt.path, tt.body)
@@ -191,22 +220,26 @@ func TestLocksAnswers(t *testing.T) {
 		require.Equal(t, 500, status, path)
 	}
 	key := w.ReserveBMC("ncn-w001", "", "", 0)
-	_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
+	_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check",
+		`{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
 	require.Contains(t, text, `{"Success":[{"ID":"x3000c0s1b0","DeputyKey":"`+key+`","CreationTime":"`)
 	status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/lock", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text))
 	w.LockBMC("ncn-w001", "", "")
 	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
-	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text), "a reservation holds the lock")
+	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text),
+		"a reservation holds the lock")
 	w.DisableBMCReservations("ncn-w001")
 	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, detail(400, "Component reservations are disabled"), fmt.Sprintf("%d %s", status, text))
 
-	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodPost, "/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s1b0"]}`)
+	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodPost,
+		"/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, 401, status)
 }
 
-// TestSecretsAnswers checks the exact responses of SCSD and Vault, and that events contain no secrets.
+// TestSecretsAnswers checks the exact responses of SCSD and Vault, and that events contain no
+// secrets.
 func TestSecretsAnswers(t *testing.T) {
 	w := fakes.New(fakes.Layout{Workers: 2})
 	w.SetBMCCredential("ncn-w001", lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")})
@@ -223,7 +256,9 @@ func TestSecretsAnswers(t *testing.T) {
 		status, text := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
 		require.Equal(t, want, fmt.Sprintf("%d %s", status, text), query)
 	}
-	for query, want := range map[string]int{"": 400, "targets=": 400, "targets=foo": 500, "targets=x3000c0s1b0&type=a,b": 400} {
+	for query, want := range map[string]int{
+		"": 400, "targets=": 400, "targets=foo": 500, "targets=x3000c0s1b0&type=a,b": 400,
+	} {
 		status, _ := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
 		require.Equal(t, want, status, query)
 	}
@@ -247,7 +282,8 @@ func TestSecretsAnswers(t *testing.T) {
 		status, text := sendRequest(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", "another")
 		require.Equal(t, `403 {"errors":["permission denied"]}`+"\n", fmt.Sprintf("%d %s", status, text))
 	}
-	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn"}), http.MethodPost, "/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
+	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn"}), http.MethodPost,
+		"/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
 	require.Equal(t, 403, status, "no JWT, no login")
 	all := strings.Join(wire, "\n")
 	require.Contains(t, all, `"role":"ncn"`)

@@ -13,7 +13,8 @@ const redacted = "[redacted]"
 
 var secretKey = regexp.MustCompile(`(?i)secret|passw|token|private|credential|assertion|jwt|deputy`)
 
-// redactBody returns the body of a request without possible secrets. A body that cannot be parsed is left out completely.
+// redactBody returns the body of a request without possible secrets. A body that cannot be parsed
+// is left out completely.
 func redactBody(contentType string, body []byte) string {
 	if len(body) == 0 {
 		return ""

@@ -12,12 +12,14 @@ func (s *server) routeSCSD(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/bmc/creds", s.handleBMCCredentials)
 }
 
-// handleBMCCredentials serves GET /bmc/creds?targets=a,b&type=NodeBMC. All BMCs in HSM are Ready; others are left out.
+// handleBMCCredentials serves GET /bmc/creds?targets=a,b&type=NodeBMC. All BMCs in HSM are Ready;
+// others are left out.
 func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	list := query.Get("targets")
 	if list == "" {
-		writeProblemJSON(w, http.StatusBadRequest, "ERROR: URL query parameter is empty.") // the real service returns all BMCs
+		// the real service returns all BMCs
+		writeProblemJSON(w, http.StatusBadRequest, "ERROR: URL query parameter is empty.")
 		return
 	}
 	if kind := query.Get("type"); kind != "" && kind != "NodeBMC" {
@@ -51,11 +53,14 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 		cred, err := s.Cluster.BMCCredential(r.Context(), xname)
 		switch lifecycle.KindOf(err) {
 		case "":
-			answer.Targets = append(answer.Targets, target{xname, cred.Username, cred.Password.Reveal(), http.StatusOK, "OK"})
+			answer.Targets = append(answer.Targets,
+				target{xname, cred.Username, cred.Password.Reveal(), http.StatusOK, "OK"})
 		case lifecycle.NotFound:
-			answer.Targets = append(answer.Targets, target{xname, "<empty>", "<empty>", http.StatusNotFound, "Not Found"})
+			answer.Targets = append(answer.Targets,
+				target{xname, "<empty>", "<empty>", http.StatusNotFound, "Not Found"})
 		case lifecycle.Unavailable:
-			answer.Targets = append(answer.Targets, target{xname, "", "", http.StatusInternalServerError, "No credentials found."})
+			answer.Targets = append(answer.Targets,
+				target{xname, "", "", http.StatusInternalServerError, "No credentials found."})
 		default:
 			writeInjectedFault(w, err)
 			return

@@ -22,27 +22,34 @@ const TokenPath = "/keycloak/realms/shasta/protocol/openid-connect/token"
 type Config struct {
 	Cluster *fakes.Cluster
 
-	// Bare serves only BSS and SLS, without the gateway's prefixes /apis/bss and /apis/sls: /boot/v1/…, /v1/….
+	// Bare serves only BSS and SLS, without the gateway's prefixes /apis/bss and /apis/sls:
+	// /boot/v1/…, /v1/….
 	Bare bool
 
 	// OpenCHAMI makes BSS behave like OpenCHAMI/bss instead of hms-bss.
 	OpenCHAMI bool
-	// Version is the version of BSS. An empty one simulates an installation without a version file, which answers 500.
+	// Version is the version of BSS. An empty one simulates an installation without a version file,
+	// which answers 500.
 	Version string
-	// S3 has BSS's access to the object store. Without S3, boot scripts for s3:// images are refused.
+	// S3 has BSS's access to the object store. Without S3, boot scripts for s3:// images are
+	// refused.
 	S3 *S3
-	// ChainURL is the base URL in boot scripts, before /boot/v1; empty means https://api-gw-service-nmn.local/apis/bss.
+	// ChainURL is the base URL in boot scripts, before /boot/v1; empty means
+	// https://api-gw-service-nmn.local/apis/bss.
 	ChainURL string
 	// AdvertiseURL is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
 	AdvertiseURL string
-	// BeforeStore is called in every PATCH and phone-home request between its read and its write, without any lock held, so that a test can cause a lost update. Nil yields the processor. BeforeStore must be safe for concurrent use.
+	// BeforeStore is called in every PATCH and phone-home request between its read and its write,
+	// without any lock held, so that a test can cause a lost update. Nil yields the processor.
+	// BeforeStore must be safe for concurrent use.
 	BeforeStore func()
 
-	// SLS is the hardware in SLS, in the form of its JSON answers; nil means the cluster's own nodes.
+	// SLS is the hardware in SLS, in the form of its JSON answers; nil means the cluster's own
+	// nodes.
 	SLS []byte
 
-	// ClientID and ClientSecret are the credentials for a token. The default ClientID is admin-client. Without a ClientSecret,
-	// no token is issued.
+	// ClientID and ClientSecret are the credentials for a token. The default ClientID is
+	// admin-client. Without a ClientSecret, no token is issued.
 	ClientID     string
 	ClientSecret lifecycle.Secret
 	// TokenTTL is the lifetime of a token; 0 means 5 minutes.
@@ -50,8 +57,8 @@ type Config struct {
 	// RequireToken refuses requests under /apis/ without a valid token.
 	RequireToken bool
 
-	// VaultRole and VaultJWT are the credentials of the service account that may log in to Vault. Without a VaultJWT, logins
-	// are refused.
+	// VaultRole and VaultJWT are the credentials of the service account that may log in to Vault.
+	// Without a VaultJWT, logins are refused.
 	VaultRole string
 	VaultJWT  lifecycle.Secret
 
@@ -75,7 +82,8 @@ type Event struct {
 	Body   string // request body, with possible secrets redacted
 }
 
-// New returns a handler that serves cfg. New does no I/O, and the handler is safe for concurrent use. Without a Cluster, or with malformed SLS data, requests get the status 500 with the reason.
+// New returns a handler that serves cfg. New does no I/O, and the handler is safe for concurrent
+// use. Without a Cluster, or with malformed SLS data, requests get the status 500 with the reason.
 func New(cfg Config) http.Handler {
 	cfg.ChainURL = cmp.Or(cfg.ChainURL, "https://api-gw-service-nmn.local/apis/bss")
 	cfg.AdvertiseURL = cmp.Or(cfg.AdvertiseURL, "http://10.92.100.81:8888")
@@ -86,7 +94,10 @@ func New(cfg Config) http.Handler {
 			writeProblemJSON(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")
 		})
 	}
-	s := &server{Config: cfg, store: cfg.Cluster.BootStore(), tokens: map[string]time.Time{}, vaultTokens: map[string]time.Time{}}
+	s := &server{
+		Config: cfg, store: cfg.Cluster.BootStore(), tokens: map[string]time.Time{},
+		vaultTokens: map[string]time.Time{},
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc(TokenPath, s.handleTokenRequest)
 	routeGoss(mux, cfg.Cluster)

@@ -46,7 +46,8 @@ func sendRequest(h http.Handler, method, path, body string, header ...string) (s
 	return w.Code, w.Body.String()
 }
 
-// TestLostUpdates is section B of the recorded exchanges: every writer gets 200, but some changes are lost.
+// TestLostUpdates is section B of the recorded exchanges: every writer gets 200, but some changes
+// are lost.
 func TestLostUpdates(t *testing.T) {
 	const writers = 200
 	meet := make(chan struct{})
@@ -94,14 +95,16 @@ func TestLostUpdates(t *testing.T) {
 func TestTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := fakehttp.New(fakehttp.Config{
-			Cluster: fakes.New(fakes.Layout{Workers: 1}), ClientSecret: lifecycle.NewSecret("s3cr3t"), TokenTTL: time.Minute, RequireToken: true,
+			Cluster: fakes.New(fakes.Layout{Workers: 1}), ClientSecret: lifecycle.NewSecret("s3cr3t"),
+			TokenTTL: time.Minute, RequireToken: true,
 		})
 		form := func(kv ...string) (int, map[string]any) {
 			values := url.Values{}
 			for i := 0; i < len(kv); i += 2 {
 				values.Set(kv[i], kv[i+1])
 			}
-			status, text := sendRequest(h, http.MethodPost, fakehttp.TokenPath, values.Encode(), "Content-Type", "application/x-www-form-urlencoded")
+			status, text := sendRequest(h, http.MethodPost, fakehttp.TokenPath, values.Encode(), "Content-Type",
+				"application/x-www-form-urlencoded")
 			var answer map[string]any
 			require.NoError(t, json.Unmarshal([]byte(text), &answer))
 			return status, answer
@@ -122,7 +125,8 @@ func TestTokens(t *testing.T) {
 			require.Equal(t, tc.code, answer["error"])
 			require.NotEmpty(t, answer["error_description"])
 		}
-		status, answer := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type", "client_credentials")
+		status, answer := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type",
+			"client_credentials")
 		require.Equal(t, 200, status)
 		require.EqualValues(t, 60, answer["expires_in"])
 		require.Equal(t, "Bearer", answer["token_type"])
@@ -143,12 +147,14 @@ func TestTokens(t *testing.T) {
 		status, _ = sendRequest(h, http.MethodGet, "/meta-data", "", "X-Forwarded-For", "10.252.1.4")
 		require.Equal(t, 200, status, "a node that boots has no token")
 		time.Sleep(time.Minute)
-		status, text := sendRequest(h, http.MethodGet, "/apis/bss"+bootParametersPath, "", "Authorization", "Bearer "+token)
+		status, text := sendRequest(h, http.MethodGet, "/apis/bss"+bootParametersPath, "", "Authorization",
+			"Bearer "+token)
 		require.Equal(t, 401, status)
 		require.Equal(t, "Jwt is expired", text)
 	})
 	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{})})
-	status, _ := sendRequest(h, http.MethodPost, fakehttp.TokenPath, "grant_type=client_credentials&client_id=admin-client&client_secret=",
+	status, _ := sendRequest(h, http.MethodPost, fakehttp.TokenPath,
+		"grant_type=client_credentials&client_id=admin-client&client_secret=",
 		"Content-Type", "application/x-www-form-urlencoded")
 	require.Equal(t, 401, status, "without a configured secret nobody gets a token")
 	status, _ = sendRequest(h, http.MethodGet, fakehttp.TokenPath, "")
@@ -216,8 +222,14 @@ func TestOnEvent(t *testing.T) {
 	const formType = "application/x-www-form-urlencoded"
 	sendRequest(h, "PATCH", "/apis/bss"+bootParametersPath, `{"hosts":["x3000c0s1b0n0"], "params":"a=b"}`)
 	sendRequest(h, "GET", "/apis/bss"+bootParametersPath+"?name=nosuch", "")
-	sendRequest(h, "POST", fakehttp.TokenPath, "client_id=admin-client&client_secret=s3cr3t&grant_type=client_credentials", "Content-Type", formType)
-	sendRequest(h, "PATCH", "/apis/bss"+bootParametersPath, `{"hosts":["x3000c0s1b0n0"],"cloud-init":{"user-data":{"n":12345678901234567890,"users":[{"Passwd":"s3cr3t"}]}}}`)
+	sendRequest(h, "POST", fakehttp.TokenPath,
+		"client_id=admin-client&client_secret=s3cr3t&grant_type=client_credentials", "Content-Type", formType)
+	sendRequest(
+		h,
+		"PATCH",
+		"/apis/bss"+bootParametersPath,
+		`{"hosts":["x3000c0s1b0n0"],"cloud-init":{"user-data":{"n":12345678901234567890,"users":[{"Passwd":"s3cr3t"}]}}}`,
+	)
 	sendRequest(h, "PUT", "/apis/bss"+bootParametersPath, `{"password":"s3cr3t`)
 	var got []string
 	for _, e := range events {
@@ -277,7 +289,8 @@ func TestSLSOfTheCluster(t *testing.T) {
 
 // TestRealSystem loads the dumps of a real system, and checks that the server returns them.
 func TestRealSystem(t *testing.T) {
-	sls, entries := readRecordedFile(t, "data/sls-management-ncns.json"), readRecordedFile(t, "data/bss-bootparameters.json")
+	sls, entries := readRecordedFile(t, "data/sls-management-ncns.json"),
+		readRecordedFile(t, "data/bss-bootparameters.json")
 	nodes, err := fakes.NodesFromSLS(strings.NewReader(string(sls)))
 	require.NoError(t, err)
 	c := fakes.NewCluster(t, fakes.Layout{Nodes: nodes})
@@ -307,16 +320,23 @@ func TestBadConfig(t *testing.T) {
 	require.Contains(t, text, "Config.SLS")
 }
 
-// TestDisabledEndpoint is section C of the recorded exchanges: a node whose BMC HSM does not know is unknown.
+// TestDisabledEndpoint is section C of the recorded exchanges: a node whose BMC HSM does not know
+// is unknown.
 func TestDisabledEndpoint(t *testing.T) {
 	c := fakes.New(fakes.Layout{})
-	require.NoError(t, c.LoadHSM(strings.NewReader(`{"Components":[{"ID":"x3000c0s7b0n0","Type":"Node","State":"Ready","NID":100004}]}`)))
+	require.NoError(t, c.LoadHSM(
+		strings.NewReader(`{"Components":[{"ID":"x3000c0s7b0n0","Type":"Node","State":"Ready","NID":100004}]}`)))
 	h := fakehttp.New(fakehttp.Config{Cluster: c, Bare: true, ChainURL: "http://127.0.0.1:27778"})
-	status, _ := sendRequest(h, http.MethodPut, bootParametersPath, `{"hosts":["x3000c0s7b0n0"],"kernel":"http://127.0.0.1/k"}`)
+	status, _ := sendRequest(h, http.MethodPut, bootParametersPath,
+		`{"hosts":["x3000c0s7b0n0"],"kernel":"http://127.0.0.1/k"}`)
 	require.Equal(t, 200, status)
 	status, script := sendRequest(h, http.MethodGet, "/boot/v1/bootscript?name=x3000c0s7b0n0", "")
 	require.Equal(t, 200, status)
-	require.Regexp(t, `^#!ipxe\nsleep 1\nchain http://127.0.0.1:27778/boot/v1/bootscript\?name=x3000c0s7b0n0&arch=\$\{buildarch\}&ts=\d+\n\n$`, script)
+	require.Regexp(
+		t,
+		`^#!ipxe\nsleep 1\nchain http://127.0.0.1:27778/boot/v1/bootscript\?name=x3000c0s7b0n0&arch=\$\{buildarch\}&ts=\d+\n\n$`,
+		script,
+	)
 	_, text := sendRequest(h, http.MethodGet, "/boot/v1/endpoint-history?name=x3000c0s7b0n0", "")
 	require.Equal(t, "[]\n", text, "a script that makes the node ask again is no boot")
 
@@ -331,12 +351,16 @@ func TestMetaDataOfRole(t *testing.T) {
 		"ncn-worker": {"from": "role", "both": map[string]any{"a": "role", "b": "role"}, "local-hostname": "role"},
 		bss.Global:   {"k": "v"},
 	} {
-		require.NoError(t, c.BSS().Put(t.Context(), bss.Entry{Hosts: []string{host}, CloudInit: bss.CloudInit{MetaData: meta}}))
+		require.NoError(t, c.BSS().Put(t.Context(),
+			bss.Entry{Hosts: []string{host}, CloudInit: bss.CloudInit{MetaData: meta}}))
 	}
-	require.NoError(t, c.BSS().Patch(t.Context(), bss.Patch{Host: "x3000c0s1b0n0", CloudInit: json.RawMessage(`{"meta-data":{"both":{"a":"node"}}}`)}))
+	require.NoError(t, c.BSS().Patch(t.Context(), bss.Patch{
+		Host: "x3000c0s1b0n0", CloudInit: json.RawMessage(`{"meta-data":{"both":{"a":"node"}}}`),
+	}))
 	h := fakehttp.New(fakehttp.Config{Cluster: c})
 	for key, want := range map[string]string{
-		"from": `"role"`, "both": `{"a":"node","b":"role"}`, "local-hostname": `"ncn-w001"`, "shasta-type": `"Management"`, "Global": `{"k":"v"}`,
+		"from": `"role"`, "both": `{"a":"node","b":"role"}`, "local-hostname": `"ncn-w001"`,
+		"shasta-type": `"Management"`, "Global": `{"k":"v"}`,
 	} {
 		status, text := sendRequest(h, http.MethodGet, "/meta-data?key="+key, "", "X-Forwarded-For", "10.252.1.4")
 		require.Equal(t, 200, status, key)
@@ -351,7 +375,10 @@ func TestMetaDataOfRole(t *testing.T) {
 
 func FuzzBootParameters(f *testing.F) {
 	for _, method := range []string{"PUT", "POST", "PATCH", "DELETE"} {
-		f.Add(method, `{"hosts":["x3000c0s1b0n0"],"params":"a=b","cloud-init":{"meta-data":{"a":null,"b":{"c":[1,{}]}},"user-data":null}}`)
+		f.Add(
+			method,
+			`{"hosts":["x3000c0s1b0n0"],"params":"a=b","cloud-init":{"meta-data":{"a":null,"b":{"c":[1,{}]}},"user-data":null}}`,
+		)
 		f.Add(method, `{"macs":["00:00:00:00:00:01"],"nids":[100001,7],"kernel":"s3://k","initrd":"initrd"}`)
 		f.Add(method, `{"hosts":["x3000c0s1b0n0","",null],"cloud-init":{"meta-data":[]}}`)
 		f.Add(method, `null`)
@@ -363,7 +390,8 @@ func FuzzBootParameters(f *testing.F) {
 		}
 		for _, openCHAMI := range []bool{false, true} {
 			h := fakehttp.New(fakehttp.Config{
-				Cluster: fakes.New(fakes.Layout{Workers: 1}), Bare: true, OpenCHAMI: openCHAMI, S3: &fakehttp.S3{Endpoint: "http://s3"},
+				Cluster: fakes.New(fakes.Layout{Workers: 1}), Bare: true, OpenCHAMI: openCHAMI,
+				S3:      &fakehttp.S3{Endpoint: "http://s3"},
 				OnEvent: func(fakehttp.Event) {},
 			})
 			switch status, text := sendRequest(h, method, bootParametersPath, body); status {
@@ -379,8 +407,12 @@ func FuzzBootParameters(f *testing.F) {
 				t.Errorf("status %d: %s", status, text)
 			}
 			// Whatever was stored can be read, and booted.
-			for _, path := range []string{bootParametersPath, "/boot/v1/dumpstate", "/boot/v1/bootscript?name=x3000c0s1b0n0", "/meta-data", "/user-data"} {
-				if status, text := sendRequest(h, "GET", path, "", "X-Forwarded-For", "10.252.1.4"); status != 200 && status != 404 {
+			for _, path := range []string{
+				bootParametersPath, "/boot/v1/dumpstate", "/boot/v1/bootscript?name=x3000c0s1b0n0",
+				"/meta-data", "/user-data",
+			} {
+				if status, text := sendRequest(h, "GET", path, "", "X-Forwarded-For", "10.252.1.4"); status != 200 &&
+					status != 404 {
 					t.Errorf("%s: %d %s", path, status, text)
 				}
 			}

@@ -14,7 +14,9 @@ import (
 
 // routeSLS serves the hardware of hms-sls.
 func (s *server) routeSLS(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/liveness", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+	mux.HandleFunc("GET /v1/liveness", func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	})
 	mux.HandleFunc("GET /v1/health", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"Vault":"Not checked","DBConnection":"Ready"}`)
 	})
@@ -38,8 +40,8 @@ func writeSLSResponse(w http.ResponseWriter, v any) {
 	_, _ = w.Write(text)
 }
 
-// withSLSHardware calls f with the hardware in SLS: the loaded hardware in its original order, or else the cluster's nodes sorted
-// by xname.
+// withSLSHardware calls f with the hardware in SLS: the loaded hardware in its original order, or
+// else the cluster's nodes sorted by xname.
 func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func([]fakes.SLSHardware)) {
 	nodes, err := s.Cluster.Nodes(r.Context())
 	if err != nil {
@@ -61,7 +63,8 @@ func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func(
 	all, err := slices.Clone(s.sls), s.slsErr
 	s.mu.Unlock()
 	if err != nil {
-		writeProblemJSON(w, http.StatusInternalServerError, "fakehttp.Config.SLS is not valid SLS hardware JSON: "+err.Error())
+		writeProblemJSON(w, http.StatusInternalServerError,
+			"fakehttp.Config.SLS is not valid SLS hardware JSON: "+err.Error())
 		return
 	}
 	f(all)
@@ -85,7 +88,8 @@ func sortHardwareByXName(all []fakes.SLSHardware) {
 	slices.SortFunc(all, func(a, b fakes.SLSHardware) int { return strings.Compare(a.XName, b.XName) })
 }
 
-// handleSearchSLSHardware compares properties as text, so properties that are lists never match (hms-sls, SearchGenericHardware).
+// handleSearchSLSHardware compares properties as text, so properties that are lists never match
+// (hms-sls, SearchGenericHardware).
 func (s *server) handleSearchSLSHardware(w http.ResponseWriter, r *http.Request) {
 	wanted := map[string]string{}
 	for key, values := range r.URL.Query() {

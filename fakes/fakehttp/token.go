@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// handleTokenRequest is Keycloak's token endpoint for the client-credentials grant (RFC 6749, sections 4.4 and 5).
+// handleTokenRequest is Keycloak's token endpoint for the client-credentials grant (RFC 6749,
+// sections 4.4 and 5).
 func (s *server) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
@@ -31,7 +32,8 @@ func (s *server) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 	case id != s.ClientID:
 		writeOAuthError(w, http.StatusUnauthorized, "invalid_client", "Invalid client or Invalid client credentials")
 	case want == "" || subtle.ConstantTimeCompare([]byte(secret), []byte(want)) != 1:
-		writeOAuthError(w, http.StatusUnauthorized, "unauthorized_client", "Invalid client or Invalid client credentials")
+		writeOAuthError(w, http.StatusUnauthorized, "unauthorized_client",
+			"Invalid client or Invalid client credentials")
 	case grant != "client_credentials":
 		writeOAuthError(w, http.StatusBadRequest, "unsupported_grant_type", "Unsupported grant_type")
 	default:

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// routeVault serves two parts of Vault: the Kubernetes auth method, and a key-value store (version 1) with the BMCs'
-// credentials at secret/hms-creds. Vault is not behind the gateway.
+// routeVault serves two parts of Vault: the Kubernetes auth method, and a key-value store (version
+// 1) with the BMCs' credentials at secret/hms-creds. Vault is not behind the gateway.
 func (s *server) routeVault(mux *http.ServeMux) {
 	mux.HandleFunc("/v1/auth/kubernetes/login", s.handleVaultLogin)
 	mux.HandleFunc("GET /v1/secret/hms-creds/{xname}", s.handleVaultBMCCredential)
@@ -67,13 +67,14 @@ func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, vaultResponse{RequestID: rand.Text(), Auth: map[string]any{
 			"client_token": token, "accessor": rand.Text(), "policies": []string{"default", s.VaultRole},
 			"token_policies": []string{"default", s.VaultRole}, "metadata": map[string]string{"role": s.VaultRole},
-			"lease_duration": int(s.TokenTTL.Seconds()), "renewable": true, "entity_id": "", "token_type": "service", "orphan": true,
+			"lease_duration": int(s.TokenTTL.Seconds()), "renewable": true, "entity_id": "", "token_type": "service",
+			"orphan": true,
 		}})
 	}
 }
 
-// handleVaultBMCCredential serves GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault sends the same answer as for a token without
-// permission.
+// handleVaultBMCCredential serves GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault
+// sends the same answer as for a token without permission.
 func (s *server) handleVaultBMCCredential(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	expires, ok := s.vaultTokens[r.Header.Get("X-Vault-Token")]

@@ -24,7 +24,8 @@ func (h *Handler) handleAccessReview(w http.ResponseWriter, q *request) error {
 		return methodNotSupportedError(q)
 	}
 	var review authorizationv1.SelfSubjectAccessReview
-	if err := q.decodeBody(&review, authorizationv1.SchemeGroupVersion.WithKind(accessReviewResource.Kind)); err != nil {
+	if err := q.decodeBody(&review,
+		authorizationv1.SchemeGroupVersion.WithKind(accessReviewResource.Kind)); err != nil {
 		return err
 	}
 	review.Status.Allowed = true

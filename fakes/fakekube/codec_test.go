@@ -23,8 +23,10 @@ var (
 	pods    = memkube.APIResource{Version: "v1", Resource: "pods", Kind: "Pod", Namespaced: true}
 	events  = memkube.APIResource{Version: "v1", Resource: "events", Kind: "Event", Namespaced: true}
 	spaces  = memkube.APIResource{Version: "v1", Resource: "namespaces", Kind: "Namespace"}
-	budgets = memkube.APIResource{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Kind: "PodDisruptionBudget", Namespaced: true}
-	born    = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	budgets = memkube.APIResource{
+		Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Kind: "PodDisruptionBudget", Namespaced: true,
+	}
+	born = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 )
 
 func TestRequests(t *testing.T) {
@@ -54,7 +56,9 @@ func TestRequests(t *testing.T) {
 		"GET /api":                                                {},
 		"GET /":                                                   {},
 		"TRACE /api/v1/nodes":                                     {},
-		"GET /apis/policy/v1/namespaces/n/poddisruptionbudgets/b/status?watch=true&x=1": {"get", "n", "poddisruptionbudgets", "b", "status"},
+		"GET /apis/policy/v1/namespaces/n/poddisruptionbudgets/b/status?watch=true&x=1": {
+			"get", "n", "poddisruptionbudgets", "b", "status",
+		},
 	} {
 		t.Run(uri, func(t *testing.T) {
 			var method, path string
@@ -66,7 +70,8 @@ func TestRequests(t *testing.T) {
 			}
 			var got row
 			var ok bool
-			got.Verb, got.Namespace, got.Resource, got.Name, got.Subresource, ok = fakekube.ParseRequestPath(method, path, nodes, pods, budgets, spaces)
+			got.Verb, got.Namespace, got.Resource, got.Name, got.Subresource, ok = fakekube.ParseRequestPath(method,
+				path, nodes, pods, budgets, spaces)
 			require.Equal(t, want != row{}, ok)
 			if ok {
 				require.Empty(t, cmp.Diff(want, got))
@@ -78,8 +83,11 @@ func TestRequests(t *testing.T) {
 func newTestPod(change func(*kube.Pod)) memkube.AnyObject {
 	p := kube.Pod{
 		Meta: kube.Meta{
-			Namespace: "services", Name: "web-0", UID: "u-1", Version: "7", Created: born, Labels: map[string]string{"app": "web", "tier": "front"},
-			Owners: []kube.Owner{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "web", UID: "s-1", Controller: true}},
+			Namespace: "services", Name: "web-0", UID: "u-1", Version: "7", Created: born,
+			Labels: map[string]string{"app": "web", "tier": "front"},
+			Owners: []kube.Owner{
+				{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "web", UID: "s-1", Controller: true},
+			},
 		},
 		Node: "ncn-w001", Phase: kube.Running, EmptyDirs: []string{"cache"}, GracePeriod: 30 * time.Second,
 		Containers: []kube.Container{{Name: "web", Image: "registry.local/web:1", Ready: true}},
@@ -95,7 +103,8 @@ func newTestNode(change func(*kube.Node)) memkube.AnyObject {
 	n := kube.Node{
 		Meta: kube.Meta{
 			Name: "ncn-w001", UID: "n-1", Version: "5", Created: born,
-			Labels: map[string]string{"kubernetes.io/hostname": "ncn-w001"}, Annotations: map[string]string{"note": "old"},
+			Labels:      map[string]string{"kubernetes.io/hostname": "ncn-w001"},
+			Annotations: map[string]string{"note": "old"},
 		},
 		Taints:     []kube.Taint{{Key: "dedicated", Value: "gpu", Effect: "NoSchedule"}},
 		Conditions: []kube.Condition{{Type: "Ready", Status: "True", Reason: "KubeletReady", Since: born}},
@@ -128,7 +137,10 @@ func TestSelectors(t *testing.T) {
 		{nodes, "", "spec.unschedulable=false", newTestNode(nil), true},
 		{nodes, "", "spec.unschedulable=true", newTestNode(func(n *kube.Node) { n.Unschedulable = true }), true},
 		{nodes, "kubernetes.io/hostname", "metadata.name=ncn-w001", newTestNode(nil), true},
-		{events, "", "involvedObject.name=web-0,involvedObject.uid=u-1", memkube.AnyObject{Resource: "events", Object: &kube.Object{}}, false},
+		{
+			events, "", "involvedObject.name=web-0,involvedObject.uid=u-1",
+			memkube.AnyObject{Resource: "events", Object: &kube.Object{}}, false,
+		},
 	} {
 		t.Run(c.kind.Resource+" "+c.labels+" "+c.fields, func(t *testing.T) {
 			got, err := fakekube.MatchesSelectors(c.kind, c.labels, c.fields, c.object)
@@ -148,15 +160,43 @@ func TestPatches(t *testing.T) {
 		patch string
 		want  func(*kube.Node)
 	}{
-		"merge: cordon":         {types.MergePatchType, `{"spec":{"unschedulable":true}}`, func(n *kube.Node) { n.Unschedulable = true }},
-		"merge: a list is all":  {types.MergePatchType, `{"spec":{"taints":[{"key":"a","effect":"NoExecute"}]}}`, func(n *kube.Node) { n.Taints = []kube.Taint{{Key: "a", Effect: "NoExecute"}} }},
-		"merge: null removes":   {types.MergePatchType, `{"metadata":{"annotations":{"note":null,"new":"1"}}}`, func(n *kube.Node) { n.Annotations = map[string]string{"new": "1"} }},
-		"strategic: cordon":     {types.StrategicMergePatchType, `{"spec":{"unschedulable":true}}`, func(n *kube.Node) { n.Unschedulable = true }},
-		"strategic: taints":     {types.StrategicMergePatchType, `{"spec":{"taints":[{"key":"a","effect":"NoExecute"}]}}`, func(n *kube.Node) { n.Taints = []kube.Taint{{Key: "a", Effect: "NoExecute"}} }},
-		"strategic: labels":     {types.StrategicMergePatchType, `{"metadata":{"labels":{"x":"y","kubernetes.io/hostname":null}}}`, func(n *kube.Node) { n.Labels = map[string]string{"x": "y"} }},
-		"json: add":             {types.JSONPatchType, `[{"op":"test","path":"/metadata/uid","value":"n-1"},{"op":"add","path":"/metadata/labels/x","value":"y"},{"op":"remove","path":"/metadata/labels/kubernetes.io~1hostname"}]`, func(n *kube.Node) { n.Labels = map[string]string{"x": "y"} }},
-		"what nobody knows":     {types.MergePatchType, `{"spec":{"providerID":"x","color":"red"},"status":{"nodeInfo":{"bootID":"other"}}}`, func(*kube.Node) {}},
-		"the version it is at":  {types.MergePatchType, `{"metadata":{"resourceVersion":"5"},"spec":{"unschedulable":true}}`, func(n *kube.Node) { n.Unschedulable = true }},
+		"merge: cordon": {
+			types.MergePatchType, `{"spec":{"unschedulable":true}}`, func(n *kube.Node) { n.Unschedulable = true },
+		},
+		"merge: a list is all": {
+			types.MergePatchType, `{"spec":{"taints":[{"key":"a","effect":"NoExecute"}]}}`, func(n *kube.Node) {
+				n.Taints = []kube.Taint{{Key: "a", Effect: "NoExecute"}}
+			},
+		},
+		"merge: null removes": {
+			types.MergePatchType, `{"metadata":{"annotations":{"note":null,"new":"1"}}}`, func(n *kube.Node) {
+				n.Annotations = map[string]string{"new": "1"}
+			},
+		},
+		"strategic: cordon": {
+			types.StrategicMergePatchType, `{"spec":{"unschedulable":true}}`,
+			func(n *kube.Node) { n.Unschedulable = true },
+		},
+		"strategic: taints": {
+			types.StrategicMergePatchType, `{"spec":{"taints":[{"key":"a","effect":"NoExecute"}]}}`,
+			func(n *kube.Node) { n.Taints = []kube.Taint{{Key: "a", Effect: "NoExecute"}} },
+		},
+		"strategic: labels": {
+			types.StrategicMergePatchType, `{"metadata":{"labels":{"x":"y","kubernetes.io/hostname":null}}}`,
+			func(n *kube.Node) { n.Labels = map[string]string{"x": "y"} },
+		},
+		"json: add": {
+			types.JSONPatchType,
+			`[{"op":"test","path":"/metadata/uid","value":"n-1"},{"op":"add","path":"/metadata/labels/x","value":"y"},{"op":"remove","path":"/metadata/labels/kubernetes.io~1hostname"}]`, func(n *kube.Node) { n.Labels = map[string]string{"x": "y"} },
+		},
+		"what nobody knows": {
+			types.MergePatchType, `{"spec":{"providerID":"x","color":"red"},"status":{"nodeInfo":{"bootID":"other"}}}`,
+			func(*kube.Node) {},
+		},
+		"the version it is at": {
+			types.MergePatchType, `{"metadata":{"resourceVersion":"5"},"spec":{"unschedulable":true}}`,
+			func(n *kube.Node) { n.Unschedulable = true },
+		},
 		"an empty patch is one": {types.StrategicMergePatchType, `{}`, func(*kube.Node) {}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -174,16 +214,36 @@ func TestRefusedPatches(t *testing.T) {
 		code  int32
 		want  string
 	}{
-		"another version": {types.MergePatchType, `{"metadata":{"resourceVersion":"4"}}`, 409, `Operation cannot be fulfilled on nodes "ncn-w001": the object has been modified; please apply your changes to the latest version and try again`},
-		"another node":    {types.MergePatchType, `{"metadata":{"uid":"n-2"}}`, 409, `Operation cannot be fulfilled on nodes "ncn-w001": Precondition failed: UID in precondition: n-2, UID in object meta: n-1`},
-		"another name":    {types.MergePatchType, `{"metadata":{"name":"x"}}`, 400, `the name of the object (x) does not match the name on the URL (ncn-w001)`},
-		"a bad effect":    {types.MergePatchType, `{"spec":{"taints":[{"key":"a","effect":"Go"}]}}`, 422, `Node "ncn-w001" is invalid: spec.taints[0].effect: Unsupported value: "Go": supported values: "NoSchedule", "PreferNoSchedule", "NoExecute"`},
-		"a bad label":     {types.MergePatchType, `{"metadata":{"labels":{"a b":"c"}}}`, 422, `Node "ncn-w001" is invalid: metadata.labels: Invalid value: "a b"`},
-		"a failed test":   {types.JSONPatchType, `[{"op":"test","path":"/metadata/uid","value":"n-2"}]`, 422, `the server rejected our request due to an error in our request`},
-		"no JSON patch":   {types.JSONPatchType, `{}`, 400, `cannot unmarshal`},
-		"no JSON":         {types.MergePatchType, `{`, 400, `Invalid JSON`},
-		"another type":    {types.MergePatchType, `{"spec":{"unschedulable":"yes"}}`, 400, `cannot unmarshal string`},
-		"another kind":    {types.MergePatchType, `{"kind":"Pod"}`, 400, `no kind "Pod" is registered for version "v1"`},
+		"another version": {
+			types.MergePatchType, `{"metadata":{"resourceVersion":"4"}}`, 409,
+			`Operation cannot be fulfilled on nodes "ncn-w001": the object has been modified; please apply your changes to the latest version and try again`,
+		},
+		"another node": {
+			types.MergePatchType, `{"metadata":{"uid":"n-2"}}`, 409,
+			`Operation cannot be fulfilled on nodes "ncn-w001": Precondition failed: UID in precondition: n-2, UID in object meta: n-1`,
+		},
+		"another name": {
+			types.MergePatchType, `{"metadata":{"name":"x"}}`, 400,
+			`the name of the object (x) does not match the name on the URL (ncn-w001)`,
+		},
+		"a bad effect": {
+			types.MergePatchType, `{"spec":{"taints":[{"key":"a","effect":"Go"}]}}`, 422,
+			`Node "ncn-w001" is invalid: spec.taints[0].effect: Unsupported value: "Go": supported values: "NoSchedule", "PreferNoSchedule", "NoExecute"`,
+		},
+		"a bad label": {
+			types.MergePatchType, `{"metadata":{"labels":{"a b":"c"}}}`, 422,
+			`Node "ncn-w001" is invalid: metadata.labels: Invalid value: "a b"`,
+		},
+		"a failed test": {
+			types.JSONPatchType, `[{"op":"test","path":"/metadata/uid","value":"n-2"}]`, 422,
+			`the server rejected our request due to an error in our request`,
+		},
+		"no JSON patch": {types.JSONPatchType, `{}`, 400, `cannot unmarshal`},
+		"no JSON":       {types.MergePatchType, `{`, 400, `Invalid JSON`},
+		"another type":  {types.MergePatchType, `{"spec":{"unschedulable":"yes"}}`, 400, `cannot unmarshal string`},
+		"another kind": {
+			types.MergePatchType, `{"kind":"Pod"}`, 400, `no kind "Pod" is registered for version "v1"`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := fakekube.ApplyNodePatch(*newTestNode(nil).Node, c.kind, []byte(c.patch))
@@ -205,7 +265,8 @@ func TestObjects(t *testing.T) {
 	require.Equal(t, "cache", p.Spec.Volumes[0].Name)
 	require.NotNil(t, p.Spec.Volumes[0].EmptyDir)
 	require.True(t, *p.OwnerReferences[0].Controller)
-	require.Equal(t, born.Add(time.Hour+30*time.Second), p.DeletionTimestamp.UTC(), "the API tells when it must have ended")
+	require.Equal(t, born.Add(time.Hour+30*time.Second), p.DeletionTimestamp.UTC(),
+		"the API tells when it must have ended")
 	require.EqualValues(t, 30, *p.DeletionGracePeriodSeconds)
 	require.True(t, p.Status.ContainerStatuses[0].Ready)
 
@@ -216,10 +277,16 @@ func TestObjects(t *testing.T) {
 	require.Equal(t, corev1.ConditionTrue, n.Status.Conditions[0].Status)
 
 	var b policyv1.PodDisruptionBudget
-	encodeAndDecode(t, memkube.AnyObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Budget: &kube.Budget{
-		Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3, AlwaysEvictUnhealthy: true,
-		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}, MatchExpressions: []kube.Requirement{{Key: "tier", Operator: "Exists"}}},
-	}}, &b)
+	encodeAndDecode(t, memkube.AnyObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets",
+		Budget: &kube.Budget{
+			Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1,
+			Healthy: 3, Desired: 2,
+			Expected: 3, AlwaysEvictUnhealthy: true,
+			Selector: &kube.Selector{
+				MatchLabels:      map[string]string{"app": "web"},
+				MatchExpressions: []kube.Requirement{{Key: "tier", Operator: "Exists"}},
+			},
+		}}, &b)
 	require.Equal(t, "50%", b.Spec.MinAvailable.String())
 	require.EqualValues(t, 1, b.Status.DisruptionsAllowed)
 	require.Equal(t, policyv1.AlwaysAllow, *b.Spec.UnhealthyPodEvictionPolicy)
@@ -229,7 +296,9 @@ func TestObjects(t *testing.T) {
 	var c corev1.ConfigMap
 	encodeAndDecode(t, memkube.AnyObject{Version: "v1", Resource: "configmaps", Object: &kube.Object{
 		Meta: kube.Meta{Namespace: "services", Name: "cray", Version: "9", Labels: map[string]string{"fresh": "yes"}},
-		JSON: json.RawMessage(`{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"old","labels":{"stale":"yes"},"generation":3},"data":{"a":"1"}}`),
+		JSON: json.RawMessage(
+			`{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"old","labels":{"stale":"yes"},"generation":3},"data":{"a":"1"}}`,
+		),
 	}}, &c)
 	require.Equal(t, "cray", c.Name)
 	require.Equal(t, "9", c.ResourceVersion)
@@ -268,7 +337,8 @@ func FuzzSelectors(f *testing.F) {
 func FuzzPatches(f *testing.F) {
 	f.Add(0, []byte(`[{"op":"add","path":"/metadata/labels/x","value":"y"}]`))
 	f.Add(1, []byte(`{"spec":{"unschedulable":true}}`))
-	f.Add(2, []byte(`{"spec":{"taints":[{"$patch":"delete","key":"dedicated"}],"$setElementOrder/taints":[{"key":"a"}]}}`))
+	f.Add(2,
+		[]byte(`{"spec":{"taints":[{"$patch":"delete","key":"dedicated"}],"$setElementOrder/taints":[{"key":"a"}]}}`))
 	f.Add(2, []byte(`{"metadata":{"$retainKeys":["name"]}}`))
 	kinds := []types.PatchType{types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType}
 	f.Fuzz(func(t *testing.T, kind int, patch []byte) {
@@ -281,7 +351,8 @@ func FuzzPatches(f *testing.F) {
 		if err != nil {
 			return
 		}
-		after.Labels, after.Annotations, after.Taints, after.Unschedulable = before.Labels, before.Annotations, before.Taints, before.Unschedulable
+		after.Labels, after.Annotations, after.Taints, after.Unschedulable = before.Labels, before.Annotations,
+			before.Taints, before.Unschedulable
 		if diff := cmp.Diff(before, after); diff != "" {
 			t.Fatalf("%s changed what cannot be changed:\n%s", patch, diff)
 		}
@@ -308,14 +379,20 @@ func FuzzRequests(f *testing.F) {
 	f.Add("DELETE", "/apis/policy/v1/namespaces/n/poddisruptionbudgets")
 	f.Fuzz(func(t *testing.T, method, uri string) {
 		verb, namespace, resource, name, _, ok := fakekube.ParseRequestPath(method, uri, nodes, pods, budgets, spaces)
-		if ok && (verb == "" || resource == "" || resource == "nodes" && namespace != "" || resource == "pods" && name != "" && namespace == "") {
+		if ok && (verb == "" || resource == "" || resource == "nodes" && namespace != "" ||
+			resource == "pods" && name != "" && namespace == "") {
 			t.Fatalf("%s %s is %s %s %q %q", method, uri, verb, resource, namespace, name)
 		}
 	})
 }
 
 func FuzzBodies(f *testing.F) {
-	f.Add(false, []byte(`{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"p"},"deleteOptions":{"gracePeriodSeconds":1}}`))
+	f.Add(
+		false,
+		[]byte(
+			`{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"p"},"deleteOptions":{"gracePeriodSeconds":1}}`,
+		),
+	)
 	f.Add(true, []byte("k8s\x00\x0a\x15\x0a\x09policy/v1\x12\x08Eviction\x12\x05\x0a\x03\x0a\x01p"))
 	f.Fuzz(func(t *testing.T, proto bool, b []byte) {
 		contentType := "application/json"

@@ -25,7 +25,8 @@ func apiVersion(kind memkube.APIResource) string {
 	return kind.Group + "/" + kind.Version
 }
 
-// toAPIObjectMeta converts metadata. grace is the grace period of a deletion, which the API adds to the deletion's timestamp.
+// toAPIObjectMeta converts metadata. grace is the grace period of a deletion, which the API adds to
+// the deletion's timestamp.
 func toAPIObjectMeta(m kube.Meta, grace time.Duration) metav1.ObjectMeta {
 	meta := metav1.ObjectMeta{
 		Namespace: m.Namespace, Name: m.Name, UID: types.UID(m.UID), ResourceVersion: m.Version,
@@ -51,38 +52,46 @@ func toAPINode(n kube.Node) *corev1.Node {
 	node := &corev1.Node{
 		TypeMeta:   metav1.TypeMeta{Kind: "Node", APIVersion: "v1"},
 		ObjectMeta: toAPIObjectMeta(n.Meta, 0),
-		Spec:       corev1.NodeSpec{Unschedulable: n.Unschedulable, PodCIDR: fmt.Sprintf("10.32.%d.0/24", hashName(n.Name)%256)},
+		Spec: corev1.NodeSpec{
+			Unschedulable: n.Unschedulable, PodCIDR: fmt.Sprintf("10.32.%d.0/24", hashName(n.Name)%256),
+		},
 		Status: corev1.NodeStatus{
 			Capacity:    newResourceList("64", "528Gi", "200Gi"),
 			Allocatable: newResourceList("63", "510Gi", "180Gi"),
 			Addresses: []corev1.NodeAddress{
-				{Type: corev1.NodeInternalIP, Address: generateNodeIP(n.Name)}, {Type: corev1.NodeHostName, Address: n.Name},
+				{Type: corev1.NodeInternalIP, Address: generateNodeIP(n.Name)},
+				{Type: corev1.NodeHostName, Address: n.Name},
 			},
 			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: 10250}},
 			NodeInfo: corev1.NodeSystemInfo{
-				MachineID: fmt.Sprintf("%08x%08x%08x%08x", hashName(n.Name), hashName(n.Name+"-"), hashName(n.Name+"--"), hashName(n.Name+"---")),
-				BootID:    n.BootID, KubeletVersion: n.KubeletVersion, KernelVersion: "6.4.0-150600.23.65-default",
+				MachineID: fmt.Sprintf("%08x%08x%08x%08x", hashName(n.Name), hashName(n.Name+"-"),
+					hashName(n.Name+"--"), hashName(n.Name+"---")),
+				BootID: n.BootID, KubeletVersion: n.KubeletVersion, KernelVersion: "6.4.0-150600.23.65-default",
 				OSImage: "SUSE Linux Enterprise Server 15 SP6", ContainerRuntimeVersion: "containerd://2.0.5",
 				OperatingSystem: "linux", Architecture: "amd64",
 			},
 		},
 	}
 	for _, name := range n.Volumes {
-		node.Status.VolumesAttached = append(node.Status.VolumesAttached, corev1.AttachedVolume{Name: corev1.UniqueVolumeName(name)})
+		node.Status.VolumesAttached = append(node.Status.VolumesAttached,
+			corev1.AttachedVolume{Name: corev1.UniqueVolumeName(name)})
 	}
 	for _, t := range n.Taints {
-		node.Spec.Taints = append(node.Spec.Taints, corev1.Taint{Key: t.Key, Value: t.Value, Effect: corev1.TaintEffect(t.Effect)})
+		node.Spec.Taints = append(node.Spec.Taints,
+			corev1.Taint{Key: t.Key, Value: t.Value, Effect: corev1.TaintEffect(t.Effect)})
 	}
 	for _, c := range n.Conditions {
 		node.Status.Conditions = append(node.Status.Conditions, corev1.NodeCondition{
-			Type: corev1.NodeConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason, Message: c.Message,
+			Type: corev1.NodeConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason,
+			Message:            c.Message,
 			LastTransitionTime: metav1.NewTime(c.Since), LastHeartbeatTime: metav1.NewTime(c.Since),
 		})
 	}
 	if n.CordonManager != "" {
 		at := metav1.NewTime(n.CordonedAt)
 		node.ManagedFields = []metav1.ManagedFieldsEntry{{
-			Manager: n.CordonManager, Operation: metav1.ManagedFieldsOperationUpdate, APIVersion: "v1", FieldsType: "FieldsV1", Time: &at,
+			Manager: n.CordonManager, Operation: metav1.ManagedFieldsOperationUpdate, APIVersion: "v1",
+			FieldsType: "FieldsV1", Time: &at,
 			FieldsV1: metav1.NewFieldsV1(`{"f:spec":{"f:unschedulable":{}}}`),
 		}}
 	}
@@ -113,13 +122,17 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 		ObjectMeta: toAPIObjectMeta(p.Meta, p.GracePeriod),
 		Spec: corev1.PodSpec{
 			NodeName: p.Node, TerminationGracePeriodSeconds: &grace, RestartPolicy: restartPolicy(p),
-			DNSPolicy: corev1.DNSClusterFirst, SchedulerName: corev1.DefaultSchedulerName, ServiceAccountName: "default",
+			DNSPolicy: corev1.DNSClusterFirst, SchedulerName: corev1.DefaultSchedulerName,
+			ServiceAccountName: "default",
 		},
 		Status: corev1.PodStatus{Phase: corev1.PodPhase(p.Phase), QOSClass: corev1.PodQOSBurstable},
 	}
 	if p.ToleratesCordon {
 		pod.Spec.Tolerations = []corev1.Toleration{
-			{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
+			{
+				Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists,
+				Effect: corev1.TaintEffectNoSchedule,
+			},
 		}
 	}
 	for _, name := range p.EmptyDirs {
@@ -129,19 +142,23 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 	}
 	for _, name := range p.Claims {
 		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{
-			Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}},
+			Name: name, VolumeSource: corev1.VolumeSource{
+				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name},
+			},
 		})
 	}
 	for _, c := range p.Conditions {
 		pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{
-			Type: corev1.PodConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason, Message: c.Message,
+			Type: corev1.PodConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason,
+			Message:            c.Message,
 			LastTransitionTime: metav1.NewTime(c.Since),
 		})
 	}
 	if p.Node != "" {
 		started := metav1.NewTime(p.Created)
 		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, generateNodeIP(p.Node), generatePodIP(p)
-		pod.Status.HostIPs, pod.Status.PodIPs = []corev1.HostIP{{IP: pod.Status.HostIP}}, []corev1.PodIP{{IP: pod.Status.PodIP}}
+		pod.Status.HostIPs, pod.Status.PodIPs = []corev1.HostIP{{IP: pod.Status.HostIP}},
+			[]corev1.PodIP{{IP: pod.Status.PodIP}}
 	}
 	for _, c := range p.Containers {
 		pod.Spec.Containers = append(pod.Spec.Containers, toAPIContainer(p, c))
@@ -166,7 +183,8 @@ func toAPIContainer(p kube.Pod, c kube.Container) corev1.Container {
 		}},
 	}
 	for _, name := range p.EmptyDirs {
-		container.VolumeMounts = append(container.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: "/var/run/" + name})
+		container.VolumeMounts = append(container.VolumeMounts,
+			corev1.VolumeMount{Name: name, MountPath: "/var/run/" + name})
 	}
 	return container
 }
@@ -178,9 +196,13 @@ func toContainerStatus(p kube.Pod, c kube.Container) corev1.ContainerStatus {
 	case kube.Pending:
 		status.State.Waiting = &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
 	case kube.Succeeded:
-		status.State.Terminated = &corev1.ContainerStateTerminated{Reason: "Completed", StartedAt: started, FinishedAt: started}
+		status.State.Terminated = &corev1.ContainerStateTerminated{
+			Reason: "Completed", StartedAt: started, FinishedAt: started,
+		}
 	case kube.Failed:
-		status.State.Terminated = &corev1.ContainerStateTerminated{Reason: "Error", ExitCode: 1, StartedAt: started, FinishedAt: started}
+		status.State.Terminated = &corev1.ContainerStateTerminated{
+			Reason: "Error", ExitCode: 1, StartedAt: started, FinishedAt: started,
+		}
 	default:
 		status.State.Running = &corev1.ContainerStateRunning{StartedAt: started}
 	}
@@ -193,11 +215,15 @@ func toPodDisruptionBudget(b kube.Budget) *policyv1.PodDisruptionBudget {
 		TypeMeta:   metav1.TypeMeta{Kind: "PodDisruptionBudget", APIVersion: "policy/v1"},
 		ObjectMeta: toAPIObjectMeta(b.Meta, 0),
 		Spec: policyv1.PodDisruptionBudgetSpec{
-			MinAvailable: parseIntOrString(b.MinAvailable), MaxUnavailable: parseIntOrString(b.MaxUnavailable), Selector: toLabelSelector(b.Selector),
+			MinAvailable: parseIntOrString(b.MinAvailable), MaxUnavailable: parseIntOrString(b.MaxUnavailable),
+			Selector: toLabelSelector(b.Selector),
 		},
 		Status: policyv1.PodDisruptionBudgetStatus{
-			ObservedGeneration: 1, DisruptionsAllowed: int32(b.Allowed), CurrentHealthy: int32(b.Healthy), //nolint:gosec // small
-			DesiredHealthy: int32(b.Desired), ExpectedPods: int32(b.Expected), //nolint:gosec // small
+			ObservedGeneration: 1,
+			DisruptionsAllowed: int32(b.Allowed),
+			CurrentHealthy:     int32(b.Healthy), //nolint:gosec // small
+			DesiredHealthy:     int32(b.Desired),
+			ExpectedPods:       int32(b.Expected), //nolint:gosec // small
 		},
 	}
 	budget.Generation = 1

@@ -46,7 +46,8 @@ func (q *request) decodeDeleteOptions(into *metav1.DeleteOptions) error {
 }
 
 func unknownKindError(got schema.GroupVersionKind) error {
-	return badRequestError(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", got.Kind, got.GroupVersion()))
+	return badRequestError(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", got.Kind,
+		got.GroupVersion()))
 }
 
 func (q *request) unmarshalBody(into requestBody, kind string) error {
@@ -65,7 +66,8 @@ func (q *request) unmarshalBody(into requestBody, kind string) error {
 	return nil
 }
 
-// unmarshalProto decodes the envelope (Kubernetes API concepts, "Kubernetes Protobuf encoding") and its content.
+// unmarshalProto decodes the envelope (Kubernetes API concepts, "Kubernetes Protobuf encoding") and
+// its content.
 func unmarshalProto(b []byte, into requestBody) error {
 	raw, ok := bytes.CutPrefix(b, []byte("k8s\x00"))
 	if !ok {

@@ -75,7 +75,8 @@ func (h *Handler) toPreconditionConflict(q *request, uid string, err error) erro
 	return err
 }
 
-// getIfPreconditionsMet returns the object, or an error if it does not meet the preconditions of a deletion.
+// getIfPreconditionsMet returns the object, or an error if it does not meet the preconditions of a
+// deletion.
 func (h *Handler) getIfPreconditionsMet(q *request, uid, version string) (memkube.AnyObject, error) {
 	object, err := h.getObject(q)
 	if err != nil {
@@ -84,11 +85,13 @@ func (h *Handler) getIfPreconditionsMet(q *request, uid, version string) (memkub
 	meta, kind := object.Meta(), schema.GroupResource{Group: q.kind.Group, Resource: q.kind.Kind}
 	switch {
 	case uid != "" && uid != meta.UID:
-		err = apierrors.NewConflict(kind, q.name, fmt.Errorf("the UID in the precondition (%s) does not match the UID in record (%s). "+
-			"The object might have been deleted and then recreated", uid, meta.UID))
+		err = apierrors.NewConflict(kind, q.name,
+			fmt.Errorf("the UID in the precondition (%s) does not match the UID in record (%s). "+
+				"The object might have been deleted and then recreated", uid, meta.UID))
 	case version != "" && version != meta.Version:
-		err = apierrors.NewConflict(kind, q.name, fmt.Errorf("the ResourceVersion in the precondition (%s) does not match the ResourceVersion in record (%s). "+
-			"The object might have been modified", version, meta.Version))
+		err = apierrors.NewConflict(kind, q.name, fmt.Errorf(
+			"the ResourceVersion in the precondition (%s) does not match the ResourceVersion in record (%s). "+
+				"The object might have been modified", version, meta.Version))
 	}
 	return object, err
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
-// serveHealthAndVersion answers requests that need no token: for the version and the server's health (ClusterRole system:public-info-viewer).
-// It returns false for other requests.
+// serveHealthAndVersion answers requests that need no token: for the version and the server's
+// health (ClusterRole system:public-info-viewer). It returns false for other requests.
 func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool {
 	switch q.http.URL.Path {
 	case "/healthz", "/livez", "/readyz":
@@ -22,7 +22,8 @@ func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool 
 		_, _ = w.Write([]byte("ok"))
 	case "/version", "/version/":
 		respondJSON(w, http.StatusOK, version.Info{
-			Major: "1", Minor: "32", GitVersion: "v1.32.9", GitTreeState: "clean", GitCommit: "c7a8b5c4c7e5a5a8e4d0e0b6b0e6d9f4a1d2c3b4",
+			Major: "1", Minor: "32", GitVersion: "v1.32.9", GitTreeState: "clean",
+			GitCommit: "c7a8b5c4c7e5a5a8e4d0e0b6b0e6d9f4a1d2c3b4",
 			BuildDate: "2025-09-09T00:00:00Z", GoVersion: runtime.Version(), Compiler: "gc", Platform: "linux/amd64",
 		})
 	default:
@@ -31,8 +32,8 @@ func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool 
 	return true
 }
 
-// serveDiscovery answers discovery requests (Kubernetes API concepts, "Unaggregated discovery"), and returns false for other
-// requests.
+// serveDiscovery answers discovery requests (Kubernetes API concepts, "Unaggregated discovery"),
+// and returns false for other requests.
 func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
 	path := strings.TrimSuffix(q.http.URL.Path, "/")
 	if strings.HasPrefix(path, "/openapi/") {
@@ -43,9 +44,13 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
 	switch parts := strings.Split(strings.TrimPrefix(path, "/"), "/"); {
 	case path == "/api":
 		answer = metav1.APIVersions{TypeMeta: metav1.TypeMeta{Kind: "APIVersions"}, Versions: []string{"v1"},
-			ServerAddressByClientCIDRs: []metav1.ServerAddressByClientCIDR{{ClientCIDR: "0.0.0.0/0", ServerAddress: q.http.Host}}}
+			ServerAddressByClientCIDRs: []metav1.ServerAddressByClientCIDR{
+				{ClientCIDR: "0.0.0.0/0", ServerAddress: q.http.Host},
+			}}
 	case path == "/apis":
-		answer = metav1.APIGroupList{TypeMeta: metav1.TypeMeta{Kind: "APIGroupList", APIVersion: "v1"}, Groups: apiGroups(served)}
+		answer = metav1.APIGroupList{
+			TypeMeta: metav1.TypeMeta{Kind: "APIGroupList", APIVersion: "v1"}, Groups: apiGroups(served),
+		}
 	case parts[0] == "apis" && len(parts) == 2:
 		for _, g := range apiGroups(served) {
 			if g.Name == parts[1] {
@@ -76,7 +81,9 @@ func apiGroups(served []memkube.APIResource) []metav1.APIGroup {
 			continue
 		}
 		v := metav1.GroupVersionForDiscovery{GroupVersion: apiVersion(r), Version: r.Version}
-		list = append(list, metav1.APIGroup{Name: r.Group, Versions: []metav1.GroupVersionForDiscovery{v}, PreferredVersion: v})
+		list = append(list, metav1.APIGroup{
+			Name: r.Group, Versions: []metav1.GroupVersionForDiscovery{v}, PreferredVersion: v,
+		})
 	}
 	return list
 }
@@ -90,7 +97,8 @@ func apiResourceList(served []memkube.APIResource, group, version string) *metav
 		}
 		list.GroupVersion = apiVersion(r)
 		served := metav1.APIResource{
-			Name: r.Resource, SingularName: strings.ToLower(r.Kind), Namespaced: r.Namespaced, Kind: r.Kind, ShortNames: r.Short, Verbs: supportedVerbs(r),
+			Name: r.Resource, SingularName: strings.ToLower(r.Kind), Namespaced: r.Namespaced, Kind: r.Kind,
+			ShortNames: r.Short, Verbs: supportedVerbs(r),
 		}
 		if r.Group == "apps" || r.Group == "" && r.Resource == "pods" {
 			served.Categories = []string{"all"} // kubectl get all
@@ -98,7 +106,8 @@ func apiResourceList(served []memkube.APIResource, group, version string) *metav
 		list.APIResources = append(list.APIResources, served)
 		if r.Group == "" && r.Resource == "pods" {
 			list.APIResources = append(list.APIResources, metav1.APIResource{
-				Name: "pods/eviction", Namespaced: true, Group: "policy", Version: "v1", Kind: "Eviction", Verbs: metav1.Verbs{"create"},
+				Name: "pods/eviction", Namespaced: true, Group: "policy", Version: "v1", Kind: "Eviction",
+				Verbs: metav1.Verbs{"create"},
 			})
 		}
 	}
@@ -123,8 +132,8 @@ func supportedVerbs(r memkube.APIResource) metav1.Verbs {
 	return metav1.Verbs{"get", "list", "watch"}
 }
 
-// serveOpenAPI answers with documents that have only paths and parameters. kubectl needs them before it sends isDryRun or
-// fieldValidation.
+// serveOpenAPI answers with documents that have only paths and parameters. kubectl needs them
+// before it sends isDryRun or fieldValidation.
 func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) bool {
 	served := h.servedResources()
 	if path == "/openapi/v2" {
@@ -133,7 +142,9 @@ func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) b
 			_, _ = w.Write(openAPIv2Proto())
 			return true
 		}
-		respondJSON(w, http.StatusOK, map[string]any{"swagger": "2.0", "info": openAPIInfo(), "paths": map[string]any{}})
+		respondJSON(w, http.StatusOK, map[string]any{
+			"swagger": "2.0", "info": openAPIInfo(), "paths": map[string]any{},
+		})
 		return true
 	}
 	if path == "/openapi/v3" {
@@ -164,8 +175,8 @@ func openAPIInfo() map[string]string {
 	return map[string]string{"title": openAPITitle, "version": openAPIVersion}
 }
 
-// openAPIv2Proto is the same empty document as a message Document: swagger (1), info (2) of title (1) and version (2), and
-// paths (8).
+// openAPIv2Proto is the same empty document as a message Document: swagger (1), info (2) of title
+// (1) and version (2), and paths (8).
 func openAPIv2Proto() []byte {
 	field := func(number byte, text string) string { return string([]byte{number<<3 | 2, byte(len(text))}) + text }
 	info := field(1, openAPITitle) + field(2, openAPIVersion)
@@ -192,14 +203,18 @@ func addOpenAPIPaths(paths map[string]any, r memkube.APIResource) {
 			continue
 		}
 		operation := map[string]any{
-			"responses":                       map[string]any{"200": map[string]string{"description": "OK"}},
-			"x-kubernetes-action":             method,
-			"x-kubernetes-group-version-kind": map[string]string{"group": r.Group, "version": r.Version, "kind": r.Kind},
+			"responses":           map[string]any{"200": map[string]string{"description": "OK"}},
+			"x-kubernetes-action": method,
+			"x-kubernetes-group-version-kind": map[string]string{
+				"group": r.Group, "version": r.Version, "kind": r.Kind,
+			},
 		}
 		if verb != "get" {
 			var parameters []any
 			for _, name := range []string{"dryRun", "fieldManager", "fieldValidation"} {
-				parameters = append(parameters, map[string]any{"name": name, "in": "query", "schema": map[string]any{"type": "string"}})
+				parameters = append(parameters, map[string]any{
+					"name": name, "in": "query", "schema": map[string]any{"type": "string"},
+				})
 			}
 			operation["parameters"] = parameters
 		}

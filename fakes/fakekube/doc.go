@@ -1,6 +1,7 @@
-// Package fakekube serves the Kubernetes API of the cluster of package fakes over HTTP. The API has nodes, pods, disruption
-// budgets and evictions, and is read-only for most other objects. Client-go, its informers, and kubectl get, describe, cordon,
-// uncordon and drain work with this API.
+// Package fakekube serves the Kubernetes API of the cluster of package fakes over HTTP. The API has
+// nodes, pods, disruption budgets and evictions, and is read-only for most other objects.
+// Client-go, its informers, and kubectl get, describe, cordon, uncordon and drain work with this
+// API.
 //
 //	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
 //	api := fakekube.New(fakekube.Config{
@@ -14,20 +15,22 @@
 //	err := os.WriteFile("kubeconfig", fakekube.Kubeconfig(server.URL, lifecycle.NewSecret("s3cr3t"), server.Certificate()), 0o600)
 //	// kubectl --kubeconfig kubeconfig drain ncn-w002 --ignore-daemonsets
 //
-// Errors are Status objects with the reasons, details and texts of the API server. Lists can be read in chunks. Watches can
-// start at a version, with the current objects, or as a streamed list, and send bookmarks. Faults armed on the cluster also
-// apply here. For a lost answer, the connection closes without an answer.
+// Errors are Status objects with the reasons, details and texts of the API server. Lists can be
+// read in chunks. Watches can start at a version, with the current objects, or as a streamed list,
+// and send bookmarks. Faults armed on the cluster also apply here. For a lost answer, the
+// connection closes without an answer.
 //
 // # Limitations
 //
 // Clients can create and delete Leases, ConfigMaps and Endpoints, from JSON and without a dry run.
 // They can change only the labels, annotations, taints and spec.unschedulable of nodes; other
-// changes in a patch are ignored. Nodes and pods can be deleted only one at a time. Fields that the cluster does not have
-// (addresses, capacity, host software, requests) get generated values, which are the same each time. Objects in lists have kind
-// and apiVersion. A deletion answers with a Status, never with the object. There is one user, and no audit, admission,
-// server-side apply, field management, logs, exec or proxy. Answers are JSON (otherwise 406), and bodies JSON or protobuf
-// (otherwise 415). A fault during a watch is reported inside the watch. The OpenAPI documents have paths and parameters, but no
-// schemas, so kubectl explain does not work.
+// changes in a patch are ignored. Nodes and pods can be deleted only one at a time. Fields that the
+// cluster does not have (addresses, capacity, host software, requests) get generated values, which
+// are the same each time. Objects in lists have kind and apiVersion. A deletion answers with a
+// Status, never with the object. There is one user, and no audit, admission, server-side apply,
+// field management, logs, exec or proxy. Answers are JSON (otherwise 406), and bodies JSON or
+// protobuf (otherwise 415). A fault during a watch is reported inside the watch. The OpenAPI
+// documents have paths and parameters, but no schemas, so kubectl explain does not work.
 //
 // See also: package fakes for the cluster, [kube/kubeclient] for a client.
 //

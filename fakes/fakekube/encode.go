@@ -16,7 +16,8 @@ import (
 // cacheBytes is the size of each of the codec's two caches.
 const cacheBytes = 16 << 20
 
-// codec encodes objects and caches the results, so that a change is encoded only once for all watches and lists.
+// codec encodes objects and caches the results, so that a change is encoded only once for all
+// watches and lists.
 type codec struct {
 	limit int
 

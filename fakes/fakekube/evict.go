@@ -18,7 +18,8 @@ func (h *Handler) handleEviction(w http.ResponseWriter, q *request) error {
 		return err
 	}
 	if eviction.Name != q.name {
-		return badRequestError(fmt.Sprintf("name in URL does not match name in Eviction object: %s, %s", q.name, eviction.Name))
+		return badRequestError(fmt.Sprintf("name in URL does not match name in Eviction object: %s, %s", q.name,
+			eviction.Name))
 	}
 	if eviction.Namespace != "" && eviction.Namespace != q.namespace {
 		return badRequestError("the namespace of the provided object does not match the namespace sent on the request")
@@ -34,7 +35,8 @@ func (h *Handler) handleEviction(w http.ResponseWriter, q *request) error {
 		}
 	}
 	dry := q.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
-	err := h.store.Evict(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, gracePeriodOf(options), dry)
+	err := h.store.Evict(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid},
+		gracePeriodOf(options), dry)
 	if err != nil {
 		return h.toPreconditionConflict(q, uid, err)
 	}

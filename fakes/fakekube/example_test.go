@@ -36,7 +36,8 @@ func ExampleNew() {
 		fmt.Println(err)
 		return
 	}
-	nodes, err := clients.CoreV1().Nodes().List(context.Background(), metav1.ListOptions{LabelSelector: "kubernetes.io/hostname=ncn-w002"})
+	nodes, err := clients.CoreV1().Nodes().List(context.Background(),
+		metav1.ListOptions{LabelSelector: "kubernetes.io/hostname=ncn-w002"})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -13,7 +13,9 @@ import (
 )
 
 // ParseRequestPath returns the verb, namespace, resource, name and subresource of a request.
-func ParseRequestPath(method, uri string, served ...memkube.APIResource) (verb, namespace, resource, name, subresource string, ok bool) {
+func ParseRequestPath(
+	method, uri string, served ...memkube.APIResource,
+) (verb, namespace, resource, name, subresource string, ok bool) {
 	u, err := url.ParseRequestURI(uri)
 	if err != nil {
 		return "", "", "", "", "", false
@@ -52,7 +54,8 @@ func NewContinueToken(version int64, namespace, name string) string {
 // EncodeObject returns the object as it is served.
 func EncodeObject(o memkube.AnyObject) ([]byte, error) { return newCodec(1 << 20).encodeObject(o) }
 
-// CachedBytesAfter returns the cache size of a codec with that limit after encoding n versions of an object.
+// CachedBytesAfter returns the cache size of a codec with that limit after encoding n versions of
+// an object.
 func CachedBytesAfter(limit, n int, o memkube.AnyObject) (bytes int, err error) {
 	c := newCodec(limit)
 	for i := range n {

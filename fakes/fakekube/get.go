@@ -43,8 +43,8 @@ func (h *Handler) getObject(q *request) (memkube.AnyObject, error) {
 	return objects[0], nil
 }
 
-// readObjects returns the objects for the request from the cluster. readObjects uses s only to narrow the query, so callers must still apply
-// s to the result.
+// readObjects returns the objects for the request from the cluster. readObjects uses s only to
+// narrow the query, so callers must still apply s to the result.
 func (h *Handler) readObjects(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
 	asked := storeQuery(q)
 	host := ""

@@ -8,9 +8,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Kubeconfig returns a configuration of kubectl and client-go for the server at url. The server's certificate must be one of
-// signers, or signed by one of them. The configuration has one cluster, one user and one context, all named "fake". The text is
-// JSON, which is also YAML, and contains the token: write it with mode 0600.
+// Kubeconfig returns a configuration of kubectl and client-go for the server at url. The server's
+// certificate must be one of signers, or signed by one of them. The configuration has one cluster,
+// one user and one context, all named "fake". The text is JSON, which is also YAML, and contains
+// the token: write it with mode 0600.
 //
 // Client-go ignores the token in a kubeconfig unless url is https. With httptest:
 //
@@ -32,7 +33,11 @@ func Kubeconfig(url string, token lifecycle.Secret, signers ...*x509.Certificate
 		"apiVersion": "v1", "kind": "Config", "current-context": "fake",
 		"clusters": []any{map[string]any{"name": "fake", "cluster": cluster}},
 		"users":    []any{map[string]any{"name": "fake", "user": user}},
-		"contexts": []any{map[string]any{"name": "fake", "context": map[string]string{"cluster": "fake", "user": "fake", "namespace": "default"}}},
+		"contexts": []any{
+			map[string]any{
+				"name": "fake", "context": map[string]string{"cluster": "fake", "user": "fake", "namespace": "default"},
+			},
+		},
 	}, "", "  ")
 	return append(b, '\n')
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
-// handleList answers a request for all objects of a kind, or for a chunk of them (Kubernetes API concepts, "Retrieving large
-// results sets in chunks").
+// handleList answers a request for all objects of a kind, or for a chunk of them (Kubernetes API
+// concepts, "Retrieving large results sets in chunks").
 func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 	s, err := parseSelection(q.kind, q.query)
 	if err != nil {
@@ -48,7 +48,8 @@ func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 	if err != nil {
 		return err
 	}
-	respondRawJSON(w, http.StatusOK, fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":%s,"items":[`, q.kind.Kind+"List", apiVersion(q.kind), meta),
+	respondRawJSON(w, http.StatusOK, fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":%s,"items":[`,
+		q.kind.Kind+"List", apiVersion(q.kind), meta),
 		bytes.Join(items, []byte{','}), []byte("]}\n"))
 	return nil
 }
@@ -100,7 +101,8 @@ func (h *Handler) listAndCheckVersion(q *request, s objectSelector) ([]memkube.A
 	case int64(asked) > version:
 		return nil, 0, versionTooLargeError(int64(asked), version)
 	case match == "Exact" && asked != 0 && int64(asked) < version:
-		return nil, 0, apierrors.NewResourceExpired(fmt.Sprintf("The resourceVersion for the provided list is too old: %d (%d)", asked, version))
+		return nil, 0, apierrors.NewResourceExpired(
+			fmt.Sprintf("The resourceVersion for the provided list is too old: %d (%d)", asked, version))
 	}
 	return objects, version, nil
 }
@@ -113,8 +115,8 @@ func (h *Handler) listMatching(q *request, s objectSelector) ([]memkube.AnyObjec
 	return slices.DeleteFunc(objects, func(o memkube.AnyObject) bool { return !s.matchesObject(&o) }), version, nil
 }
 
-// continueList returns the list that a client has read in part. If the list is no longer stored, the error is 410, with a token to
-// read the rest of the current list.
+// continueList returns the list that a client has read in part. If the list is no longer stored,
+// the error is 410, with a token to read the rest of the current list.
 func (h *Handler) continueList(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
 	at, err := parseContinueToken(q.query.Get("continue"))
 	if err != nil {
@@ -134,9 +136,12 @@ func (h *Handler) continueList(q *request, s objectSelector) ([]memkube.AnyObjec
 	return nil, 0, expired
 }
 
-const expiredContinueMessage = "The provided continue parameter is too old to display a consistent list result. You can start a new list without " +
-	"the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing " +
-	"with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the " +
+const expiredContinueMessage = "The provided continue parameter is too old to display a consistent list result. You " +
+	"can start a new list without " +
+	"the continue parameter, or use the continue token in this response to retrieve the remainder of the " +
+	"results. Continuing " +
+	"with the provided token results in an inconsistent list - objects that were created, modified, or deleted " +
+	"between the " +
 	"time the first chunk was returned and now may show up in the list."
 
 func (s objectSelector) String() string { return s.labels.String() + ";" + s.fields.String() }
@@ -144,7 +149,9 @@ func (s objectSelector) String() string { return s.labels.String() + ";" + s.fie
 // versionTooLargeError returns the error for a version in the future.
 func versionTooLargeError(asked, current int64) error {
 	err := apierrors.NewTimeoutError(fmt.Sprintf("Too large resource version: %d, current: %d", asked, current), 1)
-	err.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: metav1.CauseTypeResourceVersionTooLarge, Message: "Too large resource version"}}
+	err.ErrStatus.Details.Causes = []metav1.StatusCause{
+		{Type: metav1.CauseTypeResourceVersionTooLarge, Message: "Too large resource version"},
+	}
 	return err
 }
 
@@ -212,7 +219,8 @@ type listKey struct {
 	version int64
 }
 
-// listCache stores the last few lists that clients read in chunks, so that all chunks are of the same version.
+// listCache stores the last few lists that clients read in chunks, so that all chunks are of the
+// same version.
 type listCache struct {
 	mu    sync.Mutex
 	order []listKey

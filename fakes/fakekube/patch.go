@@ -23,11 +23,14 @@ import (
 
 // handleNodePatch changes a node by a JSON patch, a merge patch or a strategic merge patch.
 func (h *Handler) handleNodePatch(w http.ResponseWriter, q *request) error {
-	media, err := checkContentType(q, string(types.JSONPatchType), string(types.MergePatchType), string(types.StrategicMergePatchType))
+	media, err := checkContentType(q, string(types.JSONPatchType), string(types.MergePatchType),
+		string(types.StrategicMergePatchType))
 	if err != nil {
 		return err
 	}
-	return h.applyNodeEdit(w, q, func(current []byte) ([]byte, error) { return applyPatch(types.PatchType(media), current, q.body) })
+	return h.applyNodeEdit(w, q, func(current []byte) ([]byte, error) {
+		return applyPatch(types.PatchType(media), current, q.body)
+	})
 }
 
 // handleNodeUpdate replaces a node.
@@ -77,7 +80,8 @@ func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]b
 	return h.respondWithNode(w, node, true)
 }
 
-// fieldManagerOf returns the client's field manager: the parameter fieldManager, or else the name of the program.
+// fieldManagerOf returns the client's field manager: the parameter fieldManager, or else the name
+// of the program.
 func fieldManagerOf(r *http.Request) string {
 	program, _, _ := strings.Cut(r.UserAgent(), "/")
 	return cmp.Or(r.URL.Query().Get("fieldManager"), program, "unknown")
@@ -120,14 +124,17 @@ func editAndValidateNode(n *kube.Node, edit func([]byte) ([]byte, error)) error 
 	return nil
 }
 
-// checkSameNodeAndVersion returns an error if the edited object is another one, or is based on another version.
+// checkSameNodeAndVersion returns an error if the edited object is another one, or is based on
+// another version.
 func checkSameNodeAndVersion(current kube.Meta, node *corev1.Node) error {
 	nodes := schema.GroupResource{Resource: "nodes"}
 	switch {
 	case node.Kind != "" && node.Kind != "Node" || node.APIVersion != "" && node.APIVersion != "v1":
-		return badRequestError(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", node.Kind, node.APIVersion))
+		return badRequestError(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", node.Kind,
+			node.APIVersion))
 	case node.Name != "" && node.Name != current.Name:
-		return badRequestError(fmt.Sprintf("the name of the object (%s) does not match the name on the URL (%s)", node.Name, current.Name))
+		return badRequestError(fmt.Sprintf("the name of the object (%s) does not match the name on the URL (%s)",
+			node.Name, current.Name))
 	case node.ResourceVersion != "" && node.ResourceVersion != current.Version:
 		return apierrors.NewConflict(nodes, current.Name, errModified)
 	case node.UID != "" && string(node.UID) != current.UID:
@@ -149,7 +156,9 @@ func validateNode(node *corev1.Node) field.ErrorList {
 		case corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute:
 		default:
 			errs = append(errs, field.NotSupported(at.Child("effect"), t.Effect,
-				[]corev1.TaintEffect{corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute}))
+				[]corev1.TaintEffect{
+					corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute,
+				}))
 		}
 		if twin := t.Key + ":" + string(t.Effect); seen[twin] {
 			errs = append(errs, field.Duplicate(at, t))
@@ -160,8 +169,8 @@ func validateNode(node *corev1.Node) field.ErrorList {
 	return errs
 }
 
-// applyPatch applies a patch to the JSON of a node (RFC 6902, RFC 7386, Kubernetes API conventions, "Strategic Merge
-// Patch").
+// applyPatch applies a patch to the JSON of a node (RFC 6902, RFC 7386, Kubernetes API conventions,
+// "Strategic Merge Patch").
 func applyPatch(kind types.PatchType, current, patch []byte) (edited []byte, err error) {
 	defer func() { // package strategicpatch panics for some malformed lists
 		if trouble := recover(); trouble != nil {
@@ -175,7 +184,8 @@ func applyPatch(kind types.PatchType, current, patch []byte) (edited []byte, err
 			return nil, badRequestError(err.Error())
 		}
 		if edited, err = operations.Apply(current); err != nil {
-			return nil, apierrors.NewGenericServerResponse(http.StatusUnprocessableEntity, "", schema.GroupResource{}, "", err.Error(), 0, false)
+			return nil, apierrors.NewGenericServerResponse(http.StatusUnprocessableEntity, "", schema.GroupResource{},
+				"", err.Error(), 0, false)
 		}
 		return edited, nil
 	case types.MergePatchType:

@@ -45,7 +45,8 @@ func (q *request) qualifiedResource() string {
 
 func (q *request) isDryRun() bool { return slices.Contains(q.query["dryRun"], "All") }
 
-// parsePath parses the path, and returns false if it is not the path of a resource (Kubernetes API concepts, "Resource URIs").
+// parsePath parses the path, and returns false if it is not the path of a resource (Kubernetes API
+// concepts, "Resource URIs").
 func (q *request) parsePath(served []memkube.APIResource) bool {
 	group, version, rest, ok := splitGroupVersionPath(q.http.URL.Path)
 	if !ok || len(rest) == 0 {
@@ -120,7 +121,8 @@ func requestVerb(method string, named bool, query url.Values) string {
 	return ""
 }
 
-// negotiateMediaType selects the form of the answer: plain JSON, or a Table in JSON. Other forms are refused with 406.
+// negotiateMediaType selects the form of the answer: plain JSON, or a Table in JSON. Other forms
+// are refused with 406.
 func negotiateMediaType(q *request) error {
 	accept := q.http.Header.Get("Accept")
 	if accept == "" {

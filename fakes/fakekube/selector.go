@@ -18,8 +18,8 @@ type objectSelector struct {
 	fields fields.Selector
 }
 
-// selectableFields returns the selectable fields of a resource, besides metadata.name and metadata.namespace (Kubernetes concepts,
-// "Field Selectors").
+// selectableFields returns the selectable fields of a resource, besides metadata.name and
+// metadata.namespace (Kubernetes concepts, "Field Selectors").
 func selectableFields(kind memkube.APIResource) []string {
 	switch kind.Resource {
 	case "nodes":
@@ -30,7 +30,8 @@ func selectableFields(kind memkube.APIResource) []string {
 		return []string{"type"}
 	case "events":
 		return []string{"involvedObject.kind", "involvedObject.namespace", "involvedObject.name", "involvedObject.uid",
-			"involvedObject.apiVersion", "involvedObject.resourceVersion", "involvedObject.fieldPath", "reason", "source", "type"}
+			"involvedObject.apiVersion", "involvedObject.resourceVersion", "involvedObject.fieldPath", "reason",
+			"source", "type"}
 	}
 	return nil
 }
@@ -48,8 +49,10 @@ func parseSelection(kind memkube.APIResource, query url.Values) (objectSelector,
 	known := append(selectableFields(kind), "metadata.name", "metadata.namespace")
 	for _, r := range byField.Requirements() {
 		if !slices.Contains(known, r.Field) || r.Field == "metadata.namespace" && !kind.Namespaced {
-			return objectSelector{}, badRequestError(fmt.Sprintf("Unable to find %q that match label selector %q, field selector %q: field label not supported: %s",
-				kind.Group+"/"+kind.Version+", Resource="+kind.Resource, query.Get("labelSelector"), query.Get("fieldSelector"), r.Field))
+			return objectSelector{}, badRequestError(fmt.Sprintf(
+				"Unable to find %q that match label selector %q, field selector %q: field label not supported: %s",
+				kind.Group+"/"+kind.Version+", Resource="+kind.Resource, query.Get("labelSelector"),
+				query.Get("fieldSelector"), r.Field))
 		}
 	}
 	return objectSelector{byLabel, byField}, nil

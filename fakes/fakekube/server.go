@@ -23,13 +23,14 @@ import (
 type Config struct {
 	Cluster *fakes.Cluster
 
-	// Token is the required bearer token of requests, except those for the version and the server's health. The zero Token
-	// means that no token is required.
+	// Token is the required bearer token of requests, except those for the version and the server's
+	// health. The zero Token means that no token is required.
 	Token lifecycle.Secret
 	// User is the user's name in errors; empty means "lifecycle".
 	User string
-	// Allow decides whether a request is permitted. verb is "get", "list", "watch", "create", "patch", "update" or "delete";
-	// namespace is "" for all namespaces. Nil permits all requests. Allow must be safe for concurrent use.
+	// Allow decides whether a request is permitted. verb is "get", "list", "watch", "create",
+	// "patch", "update" or "delete"; namespace is "" for all namespaces. Nil permits all requests.
+	// Allow must be safe for concurrent use.
 	Allow func(verb, group, resource, subresource, namespace string) bool
 
 	// Latency delays each answer.
@@ -37,7 +38,8 @@ type Config struct {
 	// NoWatchList refuses streamed lists, like servers before Kubernetes 1.32.
 	NoWatchList bool
 
-	// OnEvent is called after the answer to a request, or at the start of a watch. OnEvent must be safe for concurrent use.
+	// OnEvent is called after the answer to a request, or at the start of a watch. OnEvent must be
+	// safe for concurrent use.
 	OnEvent func(Event)
 }
 
@@ -65,7 +67,8 @@ type Handler struct {
 	servers map[*http.Server]context.Context // each context ends when its server is shut down
 }
 
-// New returns a handler that serves cfg, and does no I/O. Without a Cluster, all requests get the status 500 with the reason.
+// New returns a handler that serves cfg, and does no I/O. Without a Cluster, all requests get the
+// status 500 with the reason.
 func New(cfg Config) *Handler {
 	cfg.User = cmp.Or(cfg.User, "lifecycle")
 	h := &Handler{cfg: cfg, codec: newCodec(cacheBytes), servers: map[*http.Server]context.Context{}}
@@ -76,9 +79,9 @@ func New(cfg Config) *Handler {
 	return h
 }
 
-// Close ends all watches, and refuses new ones with 503. Watches also end with their connection, and when their [http.Server]
-// is closed or shut down. Call Close before the Close of an httptest server, which otherwise waits for the watches. Close may
-// be called more than once.
+// Close ends all watches, and refuses new ones with 503. Watches also end with their connection,
+// and when their [http.Server] is closed or shut down. Call Close before the Close of an httptest
+// server, which otherwise waits for the watches. Close may be called more than once.
 func (h *Handler) Close() { h.end() }
 
 const maxBody = 3 << 20 // limit of the API server
@@ -200,7 +203,8 @@ func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 	return methodNotSupportedError(q)
 }
 
-// serverShutdownContext returns a context that ends when the handler is closed or the request's server shut down.
+// serverShutdownContext returns a context that ends when the handler is closed or the request's
+// server shut down.
 func (h *Handler) serverShutdownContext(r *http.Request) context.Context {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if !ok {

@@ -45,8 +45,12 @@ func newTestCluster(t *testing.T) *fakes.Cluster {
 	t.Helper()
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
-	k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second, StopTime: time.Millisecond})
-	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3, Grace: time.Second, StopTime: time.Millisecond,
+	k.AddWorkload(memkube.Workload{
+		Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second,
+		StopTime: time.Millisecond,
+	})
+	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3,
+		Grace: time.Second, StopTime: time.Millisecond,
 		On: []string{"ncn-w001", "ncn-w002", "ncn-w003"}})
 	return w
 }
@@ -103,7 +107,8 @@ func TestGetAndList(t *testing.T) {
 	require.GreaterOrEqual(t, len(all.Items), 7)
 	require.NotEmpty(t, all.ResourceVersion)
 
-	on, err := clients.CoreV1().Pods("services").List(ctx, metav1.ListOptions{LabelSelector: "app=db", FieldSelector: "spec.nodeName=ncn-w002"})
+	on, err := clients.CoreV1().Pods("services").List(ctx,
+		metav1.ListOptions{LabelSelector: "app=db", FieldSelector: "spec.nodeName=ncn-w002"})
 	require.NoError(t, err)
 	require.Len(t, on.Items, 1)
 	require.Equal(t, "db-1", on.Items[0].Name)
@@ -121,7 +126,9 @@ func TestGetAndList(t *testing.T) {
 func TestChunks(t *testing.T) {
 	w := newTestCluster(t)
 	for i := range 25 {
-		w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "many", Name: fmt.Sprintf("p-%02d", i)}, Node: "ncn-w001"})
+		w.Kubernetes().AddPod(kube.Pod{
+			Meta: kube.Meta{Namespace: "many", Name: fmt.Sprintf("p-%02d", i)}, Node: "ncn-w001",
+		})
 	}
 	clients, _, handler := startTestServer(t, fakekube.Config{Cluster: w})
 	ctx := contextWithTimeout(t)
@@ -158,9 +165,12 @@ func TestChunks(t *testing.T) {
 	require.True(t, apierrors.IsBadRequest(err), err)
 
 	// Versions.
-	_, err = pods.List(ctx, metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact})
+	_, err = pods.List(ctx, metav1.ListOptions{
+		ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact,
+	})
 	require.True(t, apierrors.IsResourceExpired(err), err)
-	require.Contains(t, sendRequest(handler, "GET", "/api/v1/pods?resourceVersion=99999999", "").Body.String(), metav1.CauseTypeResourceVersionTooLarge)
+	require.Contains(t, sendRequest(handler, "GET", "/api/v1/pods?resourceVersion=99999999", "").Body.String(),
+		metav1.CauseTypeResourceVersionTooLarge)
 	_, err = pods.List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	require.NoError(t, err)
 }
@@ -179,11 +189,14 @@ func TestChangeNodes(t *testing.T) {
 	ctx := contextWithTimeout(t)
 	nodes := clients.CoreV1().Nodes()
 
-	_, err := nodes.Patch(ctx, "ncn-w001", types.StrategicMergePatchType, []byte(`{"spec":{"unschedulable":true}}`), metav1.PatchOptions{})
+	_, err := nodes.Patch(ctx, "ncn-w001", types.StrategicMergePatchType, []byte(`{"spec":{"unschedulable":true}}`),
+		metav1.PatchOptions{})
 	require.NoError(t, err)
-	_, err = nodes.Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"metadata":{"labels":{"x":"1"}}}`), metav1.PatchOptions{})
+	_, err = nodes.Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"metadata":{"labels":{"x":"1"}}}`),
+		metav1.PatchOptions{})
 	require.NoError(t, err)
-	patched, err := nodes.Patch(ctx, "ncn-w001", types.JSONPatchType, []byte(`[{"op":"replace","path":"/metadata/labels/x","value":"2"}]`), metav1.PatchOptions{})
+	patched, err := nodes.Patch(ctx, "ncn-w001", types.JSONPatchType,
+		[]byte(`[{"op":"replace","path":"/metadata/labels/x","value":"2"}]`), metav1.PatchOptions{})
 	require.NoError(t, err)
 	require.Equal(t, "2", patched.Labels["x"])
 	kept, _ := w.Kubernetes().Node("ncn-w001")
@@ -191,7 +204,8 @@ func TestChangeNodes(t *testing.T) {
 	require.Equal(t, "2", kept.Labels["x"])
 
 	// A dry run answers what would be, and keeps what was.
-	dry, err := nodes.Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"spec":{"unschedulable":null}}`), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+	dry, err := nodes.Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"spec":{"unschedulable":null}}`),
+		metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
 	require.NoError(t, err)
 	require.False(t, dry.Spec.Unschedulable)
 	kept, _ = w.Kubernetes().Node("ncn-w001")
@@ -204,13 +218,18 @@ func TestChangeNodes(t *testing.T) {
 	patched.Labels["x"] = "3"
 	_, err = nodes.Update(ctx, patched, metav1.UpdateOptions{})
 	require.True(t, apierrors.IsConflict(err))
-	require.EqualError(t, err, `Operation cannot be fulfilled on nodes "ncn-w001": the object has been modified; please apply your changes to the latest version and try again`)
+	require.EqualError(
+		t,
+		err,
+		`Operation cannot be fulfilled on nodes "ncn-w001": the object has been modified; please apply your changes to the latest version and try again`,
+	)
 
 	_, err = nodes.Patch(ctx, "ncn-w001", types.ApplyPatchType, []byte(`{}`), metav1.PatchOptions{FieldManager: "x"})
 	require.True(t, apierrors.IsUnsupportedMediaType(err), err)
 	_, err = nodes.Patch(ctx, "ncn-w009", types.MergePatchType, []byte(`{}`), metav1.PatchOptions{})
 	require.True(t, apierrors.IsNotFound(err), err)
-	_, err = clients.CoreV1().Pods("services").Patch(ctx, "db-0", types.MergePatchType, []byte(`{}`), metav1.PatchOptions{})
+	_, err = clients.CoreV1().Pods("services").Patch(ctx, "db-0", types.MergePatchType, []byte(`{}`),
+		metav1.PatchOptions{})
 	require.True(t, apierrors.IsMethodNotSupported(err), err)
 	_, err = clients.CoreV1().Secrets("services").Create(ctx, &corev1.Secret{}, metav1.CreateOptions{})
 	require.True(t, apierrors.IsMethodNotSupported(err), err)
@@ -232,11 +251,13 @@ func TestEvict(t *testing.T) {
 		}
 	}
 
-	require.NoError(t, policy.Evict(ctx, newEviction(web[0], &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})))
+	require.NoError(t, policy.Evict(ctx,
+		newEviction(web[0], &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})))
 	require.True(t, podExists(w, web[0]), "a dry run")
 
 	wrong := types.UID("another")
-	err := policy.Evict(ctx, newEviction(web[0], &metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}}))
+	err := policy.Evict(ctx, newEviction(web[0],
+		&metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}}))
 	require.True(t, apierrors.IsConflict(err), err)
 	require.ErrorContains(t, err, "the UID in the precondition (another) does not match the UID in record (")
 
@@ -245,7 +266,8 @@ func TestEvict(t *testing.T) {
 	err = policy.Evict(ctx, newEviction(web[0], nil))
 	require.True(t, apierrors.IsNotFound(err), err)
 
-	err = clients.PolicyV1beta1().Evictions("services").Evict(ctx, &policyv1beta1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "services", Name: web[1]}})
+	err = clients.PolicyV1beta1().Evictions("services").Evict(ctx,
+		&policyv1beta1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "services", Name: web[1]}})
 	require.True(t, apierrors.IsBadRequest(err), err)
 
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
@@ -255,10 +277,13 @@ func TestEvict(t *testing.T) {
 	require.True(t, apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause), err)
 	require.EqualError(t, err, "Cannot evict pod as it would violate the pod's disruption budget.")
 
-	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "two"}, MinAvailable: "1", Selector: &kube.Selector{}})
+	w.Kubernetes().AddBudget(kube.Budget{
+		Meta: kube.Meta{Namespace: "services", Name: "two"}, MinAvailable: "1", Selector: &kube.Selector{},
+	})
 	err = policy.Evict(ctx, newEviction("db-0", nil))
 	require.True(t, apierrors.IsInternalError(err), err)
-	require.ErrorContains(t, err, "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.")
+	require.ErrorContains(t, err,
+		"This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.")
 	require.True(t, podExists(w, "db-0"))
 }
 
@@ -287,11 +312,14 @@ func TestDelete(t *testing.T) {
 	require.NoError(t, pods.Delete(ctx, "lone", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}}))
 	require.True(t, podExists(w, "lone"))
 	uid, now := types.UID(lone.UID), int64(0)
-	require.NoError(t, pods.Delete(ctx, "lone", metav1.DeleteOptions{GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &uid}}))
+	require.NoError(t, pods.Delete(ctx, "lone", metav1.DeleteOptions{
+		GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &uid},
+	}))
 	require.False(t, podExists(w, "lone"))
 	require.True(t, apierrors.IsNotFound(pods.Delete(ctx, "lone", metav1.DeleteOptions{})))
 
-	err := clients.CoreV1().Nodes().Delete(ctx, "ncn-w003", metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}})
+	err := clients.CoreV1().Nodes().Delete(ctx, "ncn-w003",
+		metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}})
 	require.True(t, apierrors.IsConflict(err), err)
 	_, there := w.Kubernetes().Node("ncn-w003")
 	require.True(t, there)
@@ -320,7 +348,8 @@ func nextNodeEvent(t *testing.T, w watch.Interface) (what string, version string
 	return string(e.Type) + " " + node.Name, node.ResourceVersion
 }
 
-// A watch with a selector reports ADDED for objects that start to match, and DELETED for those that stop.
+// A watch with a selector reports ADDED for objects that start to match, and DELETED for those that
+// stop.
 func TestWatch(t *testing.T) {
 	w := newTestCluster(t)
 	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
@@ -328,10 +357,13 @@ func TestWatch(t *testing.T) {
 	list, err := clients.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	require.NoError(t, err)
 
-	cordoned, err := clients.CoreV1().Nodes().Watch(ctx, metav1.ListOptions{ResourceVersion: list.ResourceVersion, FieldSelector: "spec.unschedulable=true"})
+	cordoned, err := clients.CoreV1().Nodes().Watch(ctx, metav1.ListOptions{
+		ResourceVersion: list.ResourceVersion, FieldSelector: "spec.unschedulable=true",
+	})
 	require.NoError(t, err)
 	defer cordoned.Stop()
-	labelled, err := clients.CoreV1().Nodes().Watch(ctx, metav1.ListOptions{LabelSelector: "kubernetes.io/hostname=ncn-w001"})
+	labelled, err := clients.CoreV1().Nodes().Watch(ctx,
+		metav1.ListOptions{LabelSelector: "kubernetes.io/hostname=ncn-w001"})
 	require.NoError(t, err)
 	defer labelled.Stop()
 	what, _ := nextNodeEvent(t, labelled)
@@ -354,7 +386,9 @@ func TestWatch(t *testing.T) {
 	}
 
 	short := int64(1)
-	ending, err := clients.CoreV1().Pods("").Watch(ctx, metav1.ListOptions{ResourceVersion: list.ResourceVersion, TimeoutSeconds: &short, FieldSelector: "metadata.name=nobody"})
+	ending, err := clients.CoreV1().Pods("").Watch(ctx, metav1.ListOptions{
+		ResourceVersion: list.ResourceVersion, TimeoutSeconds: &short, FieldSelector: "metadata.name=nobody",
+	})
 	require.NoError(t, err)
 	_, open := <-ending.ResultChan()
 	require.False(t, open, "the watch ends when its time is over, without an error")
@@ -380,11 +414,12 @@ func TestInformer(t *testing.T) {
 			w := newTestCluster(t)
 			var mu sync.Mutex
 			asked := map[string]int{}
-			clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w, NoWatchList: plain, OnEvent: func(e fakekube.Event) {
-				mu.Lock()
-				defer mu.Unlock()
-				asked[e.Verb]++
-			}})
+			clients, _, _ := startTestServer(t,
+				fakekube.Config{Cluster: w, NoWatchList: plain, OnEvent: func(e fakekube.Event) {
+					mu.Lock()
+					defer mu.Unlock()
+					asked[e.Verb]++
+				}})
 			ctx, cancel := context.WithCancel(contextWithTimeout(t))
 			factory := informers.NewSharedInformerFactory(clients, 0)
 			pods := factory.Core().V1().Pods()
@@ -399,7 +434,8 @@ func TestInformer(t *testing.T) {
 				return err == nil
 			}, time.Minute, 5*time.Millisecond)
 			now := int64(0)
-			require.NoError(t, clients.CoreV1().Pods("services").Delete(ctx, "late", metav1.DeleteOptions{GracePeriodSeconds: &now}))
+			require.NoError(t, clients.CoreV1().Pods("services").Delete(ctx, "late",
+				metav1.DeleteOptions{GracePeriodSeconds: &now}))
 			require.Eventually(t, func() bool {
 				_, err := pods.Lister().Pods("services").Get("late")
 				return apierrors.IsNotFound(err)
@@ -427,7 +463,8 @@ func TestServerEnds(t *testing.T) {
 			ctx := contextWithTimeout(t)
 			var watches []watch.Interface
 			for range 3 {
-				w, err := clients.CoreV1().Pods("").Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=nobody", AllowWatchBookmarks: true})
+				w, err := clients.CoreV1().Pods("").Watch(ctx,
+					metav1.ListOptions{FieldSelector: "metadata.name=nobody", AllowWatchBookmarks: true})
 				require.NoError(t, err)
 				watches = append(watches, w)
 			}
@@ -452,9 +489,11 @@ func TestToken(t *testing.T) {
 	clients, server, _ := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t), Token: token})
 	_, err := clients.CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
 	require.NoError(t, err)
-	_, err = newClientset(t, server, lifecycle.NewSecret("guess")).CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
+	_, err = newClientset(t, server, lifecycle.NewSecret("guess")).CoreV1().Nodes().List(contextWithTimeout(t),
+		metav1.ListOptions{})
 	require.True(t, apierrors.IsUnauthorized(err), err)
-	_, err = newClientset(t, server, lifecycle.Secret{}).CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
+	_, err = newClientset(t, server, lifecycle.Secret{}).CoreV1().Nodes().List(contextWithTimeout(t),
+		metav1.ListOptions{})
 	require.True(t, apierrors.IsUnauthorized(err), err)
 	_, err = newClientset(t, server, lifecycle.Secret{}).Discovery().ServerVersion()
 	require.NoError(t, err, "the version is for everybody")
@@ -475,9 +514,11 @@ func TestForbidden(t *testing.T) {
 	require.True(t, apierrors.IsForbidden(err))
 	require.EqualError(t, err, `nodes is forbidden: `+user+`list resource "nodes" in API group "" at the cluster scope`)
 	err = clients.PolicyV1().Evictions("services").Evict(ctx, newEviction("db-0", nil))
-	require.EqualError(t, err, `pods "db-0" is forbidden: `+user+`create resource "pods/eviction" in API group "" in the namespace "services"`)
+	require.EqualError(t, err,
+		`pods "db-0" is forbidden: `+user+`create resource "pods/eviction" in API group "" in the namespace "services"`)
 	_, err = clients.PolicyV1().PodDisruptionBudgets("services").Get(ctx, "b", metav1.GetOptions{})
-	require.EqualError(t, err, `poddisruptionbudgets.policy "b" is forbidden: `+user+`get resource "poddisruptionbudgets" in API group "policy" in the namespace "services"`)
+	require.EqualError(t, err, `poddisruptionbudgets.policy "b" is forbidden: `+user+
+		`get resource "poddisruptionbudgets" in API group "policy" in the namespace "services"`)
 }
 
 // Faults armed on the cluster apply to HTTP requests.
@@ -486,7 +527,8 @@ func TestFaults(t *testing.T) {
 	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
 	ctx := contextWithTimeout(t)
 	cordon := func() error {
-		_, err := clients.CoreV1().Nodes().Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"spec":{"unschedulable":true}}`), metav1.PatchOptions{})
+		_, err := clients.CoreV1().Nodes().Patch(ctx, "ncn-w001", types.MergePatchType,
+			[]byte(`{"spec":{"unschedulable":true}}`), metav1.PatchOptions{})
 		return err
 	}
 	w.Fail(fakes.KubePatchNode.On("ncn-w001"), lifecycle.Unavailable)
@@ -513,8 +555,9 @@ func TestDiscovery(t *testing.T) {
 		}
 	}
 	for name, kind := range map[string]string{
-		"v1 nodes": "Node", "v1 pods": "Pod", "v1 pods/eviction": "Eviction", "policy/v1 poddisruptionbudgets": "PodDisruptionBudget",
-		"apps/v1 daemonsets": "DaemonSet", "v1 configmaps": "ConfigMap",
+		"v1 nodes": "Node", "v1 pods": "Pod", "v1 pods/eviction": "Eviction",
+		"policy/v1 poddisruptionbudgets": "PodDisruptionBudget",
+		"apps/v1 daemonsets":             "DaemonSet", "v1 configmaps": "ConfigMap",
 	} {
 		require.Equal(t, kind, found[name], name)
 	}
@@ -574,10 +617,13 @@ func TestContentNegotiation(t *testing.T) {
 		require.Equal(t, 415, answer.Code, path)
 		require.Equal(t, "Status", responseKind(t, answer))
 	}
-	for _, path := range []string{"/api/v2/nodes", "/apis/batch/v1/jobs", "/apis/batch", "/", "/api/v1/namespaces/services/pods/db-0/log"} {
+	for _, path := range []string{
+		"/api/v2/nodes", "/apis/batch/v1/jobs", "/apis/batch", "/", "/api/v1/namespaces/services/pods/db-0/log",
+	} {
 		require.Equal(t, 404, sendRequest(h, "GET", path, "").Code, path)
 	}
-	require.Equal(t, 413, sendRequest(h, "PATCH", "/api/v1/nodes/ncn-w001", strings.Repeat("x", 4<<20), "Content-Type", "application/merge-patch+json").Code)
+	require.Equal(t, 413, sendRequest(h, "PATCH", "/api/v1/nodes/ncn-w001", strings.Repeat("x", 4<<20), "Content-Type",
+		"application/merge-patch+json").Code)
 	require.Equal(t, "ok", sendRequest(h, "GET", "/readyz", "").Body.String())
 	require.Equal(t, 500, sendRequest(fakekube.New(fakekube.Config{}), "GET", "/api/v1/nodes", "").Code)
 }
@@ -613,7 +659,10 @@ func TestTables(t *testing.T) {
 		return heads, rows
 	}
 	heads, rows := read("/api/v1/nodes")
-	require.Empty(t, cmp.Diff([]string{"Name", "Status", "Roles", "Age", "Version", "Internal-IP", "External-IP", "OS-Image", "Kernel-Version", "Container-Runtime"}, heads))
+	require.Empty(t, cmp.Diff([]string{
+		"Name", "Status", "Roles", "Age", "Version", "Internal-IP", "External-IP", "OS-Image", "Kernel-Version",
+		"Container-Runtime",
+	}, heads))
 	require.Equal(t, "Ready,SchedulingDisabled", rows["ncn-w001"][1])
 	require.Equal(t, "Ready", rows["ncn-w002"][1])
 	heads, rows = read("/api/v1/namespaces/services/pods")
@@ -632,7 +681,10 @@ func TestAccessReview(t *testing.T) {
 	}})
 	for verb, want := range map[string]bool{"get": true, "delete": false} {
 		answer := sendRequest(h, "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
-			fmt.Sprintf(`{"kind":"SelfSubjectAccessReview","apiVersion":"authorization.k8s.io/v1","spec":{"resourceAttributes":{"verb":%q,"resource":"pods"}}}`, verb), "Content-Type", "application/json")
+			fmt.Sprintf(
+				`{"kind":"SelfSubjectAccessReview","apiVersion":"authorization.k8s.io/v1","spec":{"resourceAttributes":{"verb":%q,"resource":"pods"}}}`,
+				verb,
+			), "Content-Type", "application/json")
 		require.Equal(t, 201, answer.Code)
 		var review struct{ Status struct{ Allowed bool } }
 		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &review))
@@ -642,7 +694,9 @@ func TestAccessReview(t *testing.T) {
 
 func TestLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := fakekube.New(fakekube.Config{Cluster: fakes.New(fakes.Layout{Masters: 1}), Latency: 300 * time.Millisecond})
+		h := fakekube.New(fakekube.Config{
+			Cluster: fakes.New(fakes.Layout{Masters: 1}), Latency: 300 * time.Millisecond,
+		})
 		start := time.Now()
 		require.Equal(t, 200, sendRequest(h, "GET", "/api/v1/nodes", "").Code)
 		require.Equal(t, 300*time.Millisecond, time.Since(start))
@@ -656,7 +710,8 @@ func TestOnEvent(t *testing.T) {
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Verb, " ", e.Resource, " ", e.Status, " ", e.Body))
 	}})
 	sendRequest(h, "GET", "/api/v1/pods?limit=1", "")
-	sendRequest(h, "POST", "/api/v1/namespaces/services/pods/none/eviction", `{"kind":"Eviction"}`, "Content-Type", "application/json")
+	sendRequest(h, "POST", "/api/v1/namespaces/services/pods/none/eviction", `{"kind":"Eviction"}`, "Content-Type",
+		"application/json")
 	sendRequest(h, "GET", "/apis", "")
 	require.Empty(t, cmp.Diff([]string{
 		"GET /api/v1/pods?limit=1 list pods 200 ",
@@ -665,11 +720,14 @@ func TestOnEvent(t *testing.T) {
 	}, seen))
 }
 
-// A list of 10,000 pods takes well under a second the first time, and less when the pods are cached.
+// A list of 10,000 pods takes well under a second the first time, and less when the pods are
+// cached.
 func BenchmarkList(b *testing.B) {
 	w := fakes.New(fakes.Layout{Masters: 1, Workers: 20})
 	for i := range 10_000 {
-		w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "many", Name: fmt.Sprintf("p-%05d", i)}, Node: fmt.Sprintf("ncn-w%03d", 1+i%20)})
+		w.Kubernetes().AddPod(kube.Pod{
+			Meta: kube.Meta{Namespace: "many", Name: fmt.Sprintf("p-%05d", i)}, Node: fmt.Sprintf("ncn-w%03d", 1+i%20),
+		})
 	}
 	h := fakekube.New(fakekube.Config{Cluster: w})
 	for b.Loop() {

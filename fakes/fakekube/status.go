@@ -18,7 +18,8 @@ import (
 
 var errNoCluster = errors.New("fakekube.Config has no Cluster")
 
-// writeErrorOrDisconnect answers with an error of this package, of the cluster, or of an armed fault.
+// writeErrorOrDisconnect answers with an error of this package, of the cluster, or of an armed
+// fault.
 func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, q *request, err error) {
 	status := toStatusError(q, err)
 	if status == nil {
@@ -28,7 +29,8 @@ func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, q *request, err 
 	writeStatusError(w, status)
 }
 
-// toStatusError returns the API server's error for err; nil means that the client must not get an answer.
+// toStatusError returns the API server's error for err; nil means that the client must not get an
+// answer.
 func toStatusError(q *request, err error) *apierrors.StatusError {
 	var status *apierrors.StatusError
 	if errors.As(err, &status) {
@@ -61,16 +63,18 @@ func toStatusError(q *request, err error) *apierrors.StatusError {
 	return apierrors.NewInternalError(err)
 }
 
-var errModified = errors.New("the object has been modified; please apply your changes to the latest version and try again")
+var errModified = errors.New(
+	"the object has been modified; please apply your changes to the latest version and try again")
 
 const budgetViolationMessage = "Cannot evict pod as it would violate the pod's disruption budget."
 
-// evictionBlockedError returns the error for an eviction that budgets do not allow (API-initiated eviction, "How API-initiated eviction
-// works").
+// evictionBlockedError returns the error for an eviction that budgets do not allow (API-initiated
+// eviction, "How API-initiated eviction works").
 func evictionBlockedError(b *kube.BlockedError) *apierrors.StatusError {
 	if strings.Contains(b.Message, "more than one PodDisruptionBudget") {
 		return &apierrors.StatusError{ErrStatus: metav1.Status{
-			Status: metav1.StatusFailure, Code: http.StatusInternalServerError, Reason: metav1.StatusReasonInternalError, Message: b.Message,
+			Status: metav1.StatusFailure, Code: http.StatusInternalServerError,
+			Reason: metav1.StatusReasonInternalError, Message: b.Message,
 		}}
 	}
 	status := apierrors.NewTooManyRequests(budgetViolationMessage, int(math.Ceil(b.RetryAfter.Seconds())))
@@ -87,7 +91,8 @@ func forbiddenError(q *request, user string) error {
 		where = fmt.Sprintf("in the namespace %q", q.namespace)
 	}
 	return apierrors.NewForbidden(q.groupResource(), q.name,
-		fmt.Errorf("User %q cannot %s resource %q in API group %q %s", user, q.verb, q.qualifiedResource(), q.kind.Group, where))
+		fmt.Errorf("User %q cannot %s resource %q in API group %q %s", user, q.verb, q.qualifiedResource(),
+			q.kind.Group, where))
 }
 
 func methodNotSupportedError(q *request) error {
@@ -102,12 +107,14 @@ func notAcceptableError() error {
 }
 
 func unsupportedMediaTypeError(got string, accepted []string) error {
-	message := "the body of the request was in an unknown format - accepted media types include: " + strings.Join(accepted, ", ")
+	message := "the body of the request was in an unknown format - accepted media types include: " + strings.Join(
+		accepted, ", ")
 	if got == "" {
 		message = "no content type was given - accepted media types include: " + strings.Join(accepted, ", ")
 	}
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
-		Status: metav1.StatusFailure, Code: http.StatusUnsupportedMediaType, Reason: metav1.StatusReasonUnsupportedMediaType, Message: message,
+		Status: metav1.StatusFailure, Code: http.StatusUnsupportedMediaType,
+		Reason: metav1.StatusReasonUnsupportedMediaType, Message: message,
 	}}
 }
 
@@ -127,7 +134,9 @@ func writeSuccessStatus(w http.ResponseWriter, q *request, code int, uid string)
 	if code == http.StatusCreated {
 		status.Code = http.StatusCreated
 	} else {
-		status.Details = &metav1.StatusDetails{Name: q.name, Group: q.kind.Group, Kind: q.kind.Resource, UID: typesUID(uid)}
+		status.Details = &metav1.StatusDetails{
+			Name: q.name, Group: q.kind.Group, Kind: q.kind.Resource, UID: typesUID(uid),
+		}
 	}
 	respondJSON(w, code, status)
 }

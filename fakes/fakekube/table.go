@@ -16,10 +16,12 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// buildTable returns objects as a Table, like the API server for kubectl get (Kubernetes API concepts, "Receiving resources as
-// Tables").
+// buildTable returns objects as a Table, like the API server for kubectl get (Kubernetes API
+// concepts, "Receiving resources as Tables").
 func (c *codec) buildTable(q *request, list []memkube.AnyObject, head bool) (*metav1.Table, error) {
-	table := &metav1.Table{TypeMeta: metav1.TypeMeta{Kind: "Table", APIVersion: "meta.k8s.io/v1"}, Rows: []metav1.TableRow{}}
+	table := &metav1.Table{
+		TypeMeta: metav1.TypeMeta{Kind: "Table", APIVersion: "meta.k8s.io/v1"}, Rows: []metav1.TableRow{},
+	}
 	if head {
 		table.ColumnDefinitions = tableColumns(q.kind)
 	}
@@ -59,14 +61,20 @@ func partialObjectMetadata(o memkube.AnyObject) (runtime.RawExtension, error) {
 	return runtime.RawExtension{Raw: raw}, err
 }
 
-// tableColumns returns the columns of a kind, with the API server's names. Names with an asterisk are for -o wide.
+// tableColumns returns the columns of a kind, with the API server's names. Names with an asterisk
+// are for -o wide.
 func tableColumns(kind memkube.APIResource) []metav1.TableColumnDefinition {
 	names := []string{"Name", "Age"}
 	switch kind.Resource {
 	case "nodes":
-		names = []string{"Name", "Status", "Roles", "Age", "Version", "Internal-IP*", "External-IP*", "OS-Image*", "Kernel-Version*", "Container-Runtime*"}
+		names = []string{
+			"Name", "Status", "Roles", "Age", "Version", "Internal-IP*", "External-IP*", "OS-Image*", "Kernel-Version*",
+			"Container-Runtime*",
+		}
 	case "pods":
-		names = []string{"Name", "Ready", "Status", "Restarts", "Age", "IP*", "Node*", "Nominated Node*", "Readiness Gates*"}
+		names = []string{
+			"Name", "Ready", "Status", "Restarts", "Age", "IP*", "Node*", "Nominated Node*", "Readiness Gates*",
+		}
 	case "poddisruptionbudgets":
 		names = []string{"Name", "Min Available", "Max Unavailable", "Allowed Disruptions", "Age"}
 	case "configmaps":
@@ -93,7 +101,8 @@ func tableCells(o memkube.AnyObject) []any {
 	switch {
 	case o.Node != nil:
 		info := toAPINode(*o.Node).Status.NodeInfo
-		return []any{m.Name, formatNodeStatus(*o.Node), formatNodeRoles(m.Labels), formatAge(m.Created), info.KubeletVersion,
+		return []any{m.Name, formatNodeStatus(*o.Node), formatNodeRoles(m.Labels), formatAge(m.Created),
+			info.KubeletVersion,
 			generateNodeIP(m.Name), "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
 	case o.Pod != nil:
 		ready := 0
@@ -106,15 +115,24 @@ func tableCells(o memkube.AnyObject) []any {
 		if o.Pod.Node != "" {
 			ip, node = generatePodIP(*o.Pod), o.Pod.Node
 		}
-		return []any{m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), formatPodStatus(*o.Pod), "0", formatAge(m.Created), ip, node, "<none>", "<none>"}
+		return []any{
+			m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), formatPodStatus(*o.Pod), "0",
+			formatAge(m.Created), ip, node, "<none>", "<none>",
+		}
 	case o.Budget != nil:
-		return []any{m.Name, orNA(o.Budget.MinAvailable), orNA(o.Budget.MaxUnavailable), strconv.Itoa(o.Budget.Allowed), formatAge(m.Created)}
+		return []any{
+			m.Name, orNA(o.Budget.MinAvailable), orNA(o.Budget.MaxUnavailable), strconv.Itoa(o.Budget.Allowed),
+			formatAge(m.Created),
+		}
 	}
 	switch o.Resource {
 	case "configmaps":
 		return []any{m.Name, strconv.Itoa(countDataEntries(o.Object.JSON)), formatAge(m.Created)}
 	case "secrets":
-		return []any{m.Name, jsonStringField(o.Object.JSON, "type"), strconv.Itoa(countDataEntries(o.Object.JSON)), formatAge(m.Created)}
+		return []any{
+			m.Name, jsonStringField(o.Object.JSON, "type"), strconv.Itoa(countDataEntries(o.Object.JSON)),
+			formatAge(m.Created),
+		}
 	}
 	return []any{m.Name, formatAge(m.Created)}
 }

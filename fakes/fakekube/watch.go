@@ -21,8 +21,8 @@ const (
 	bookmarkInterval = time.Minute
 )
 
-// handleWatch sends changes until the client disconnects, the timeout ends, or the server is closed (Kubernetes API concepts,
-// "Efficient detection of changes").
+// handleWatch sends changes until the client disconnects, the timeout ends, or the server is closed
+// (Kubernetes API concepts, "Efficient detection of changes").
 func (h *Handler) handleWatch(w http.ResponseWriter, q *request) error {
 	s, err := parseSelection(q.kind, q.query)
 	if err != nil {
@@ -57,7 +57,9 @@ func (h *Handler) handleWatch(w http.ResponseWriter, q *request) error {
 }
 
 // watchStore calls on for each change after version.
-func (h *Handler) watchStore(ctx context.Context, q *request, s objectSelector, version int64, on func(memkube.Change) error) error {
+func (h *Handler) watchStore(
+	ctx context.Context, q *request, s objectSelector, version int64, on func(memkube.Change) error,
+) error {
 	asked := storeQuery(q)
 	if asked.Name == "" {
 		asked.Name = s.requiredFieldValue("metadata.name")
@@ -158,8 +160,8 @@ func (o *watchStream) sendInitialEvents(from watchStart) error {
 	return o.flush.Flush()
 }
 
-// sendChange sends a change if it concerns the selection. Objects that begin to match are sent as ADDED, and those that no longer
-// match as DELETED.
+// sendChange sends a change if it concerns the selection. Objects that begin to match are sent as
+// ADDED, and those that no longer match as DELETED.
 func (o *watchStream) sendChange(c memkube.Change) error {
 	before, now := o.s.matchesObject(c.Old), o.s.matchesObject(c.New)
 	o.mu.Lock()
@@ -236,8 +238,9 @@ func (o *watchStream) sendBookmark(listed bool) error {
 	if listed {
 		annotations = fmt.Sprintf(`,"annotations":{%q:"true"}`, metav1.InitialEventsAnnotationKey)
 	}
-	return o.writeRawEvent("BOOKMARK", fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"resourceVersion":%q,"creationTimestamp":null%s}}`,
-		o.q.kind.Kind, apiVersion(o.q.kind), strconv.FormatInt(o.version, 10), annotations))
+	return o.writeRawEvent("BOOKMARK",
+		fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"resourceVersion":%q,"creationTimestamp":null%s}}`,
+			o.q.kind.Kind, apiVersion(o.q.kind), strconv.FormatInt(o.version, 10), annotations))
 }
 
 // sendFinalError sends the error that ends a watch early.

@@ -13,7 +13,9 @@ import (
 
 const apiServerContainer = "5d1c0a7e9b3f4"
 
-// runCrictl simulates `crictl pull [--] IMAGE`, `crictl images`, `crictl pods --quiet` and `crictl --timeout 60s stopp POD`, like version 1.22 with containerd. It also finds and stops the API server.
+// runCrictl simulates `crictl pull [--] IMAGE`, `crictl images`, `crictl pods --quiet` and `crictl
+// --timeout 60s stopp POD`, like version 1.22 with containerd. It also finds and stops the API
+// server.
 func runCrictl(c *invocation) int {
 	switch {
 	case len(c.args) == 0:
@@ -35,7 +37,9 @@ func runCrictl(c *invocation) int {
 		return 0
 	case len(c.args) == 4 && c.argsStartWith("--timeout", "60s", "stopp"):
 		if !slices.Contains(c.sh.m.RunningPodIDs(), c.args[3]) {
-			return printLogrusFatal(c.err, "stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find sandbox: not found")
+			return printLogrusFatal(c.err,
+				"stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find "+
+					"sandbox: not found")
 		}
 		c.sh.m.StopPods()
 		c.printf("Stopped sandbox %s\n", c.args[3])
@@ -60,7 +64,8 @@ func crictlPull(c *invocation) int {
 	return 0
 }
 
-// printLogrusFatal writes a fatal logrus message in the format for non-terminals, and returns the exit status.
+// printLogrusFatal writes a fatal logrus message in the format for non-terminals, and returns the
+// exit status.
 func printLogrusFatal(w io.Writer, message string) int {
 	_, _ = fmt.Fprintf(w, "FATA[0000] %s\n", message)
 	return 1

@@ -51,7 +51,8 @@ func runLsblk(c *invocation) int {
 	return 0
 }
 
-// runBlkid simulates the low-level probe of blkid (util-linux 2.38.1) for TYPE and PTTYPE, or for LABEL. It prints only the value, or exits with status 2 if there is none.
+// runBlkid simulates the low-level probe of blkid (util-linux 2.38.1) for TYPE and PTTYPE, or for
+// LABEL. It prints only the value, or exits with status 2 if there is none.
 func runBlkid(c *invocation) int {
 	if len(c.args) < 6 || !c.argsStartWith("--probe", "--output", "value", "--match-tag") {
 		return c.failUnsupportedArgs()
@@ -130,7 +131,8 @@ func (c *invocation) argsStartWith(args ...string) bool {
 	return true
 }
 
-// failWithError writes the error of a machine's operation, which has the text of the real command, and returns status.
+// failWithError writes the error of a machine's operation, which has the text of the real command,
+// and returns status.
 func (c *invocation) failWithError(status int, err error) int {
 	_, _ = c.err.Write([]byte(err.Error() + "\n"))
 	return status
@@ -174,7 +176,8 @@ func runWipefs(c *invocation) int {
 	return c.failUnsupportedArgs()
 }
 
-// signatureMagic returns the offset and the bytes of a signature. For an unknown signature, the bytes are its name.
+// signatureMagic returns the offset and the bytes of a signature. For an unknown signature, the
+// bytes are its name.
 func signatureMagic(signature string) (offset int, magic []byte) {
 	switch signature {
 	case "gpt":
@@ -214,7 +217,8 @@ func runSgdisk(c *invocation) int {
 // openExclusive is the scripts' program that checks whether a device is in use.
 const openExclusive = `sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die "$ARGV[0]: $!\n"`
 
-// runPerl simulates perl 5.36, but only for the program openExclusive. Like die, perl exits with the number of the error.
+// runPerl simulates perl 5.36, but only for the program openExclusive. Like die, perl exits with
+// the number of the error.
 func runPerl(c *invocation) int {
 	if len(c.args) != 4 || !c.argsStartWith("-MFcntl", "-e", openExclusive) {
 		return c.failUnsupportedArgs()
@@ -269,7 +273,8 @@ func runVgchange(c *invocation) int {
 	return 0
 }
 
-// runVgremove simulates `vgremove --force --yes GROUP`. Like the real command, it fails if volumes are in use.
+// runVgremove simulates `vgremove --force --yes GROUP`. Like the real command, it fails if volumes
+// are in use.
 func runVgremove(c *invocation) int {
 	if len(c.args) != 3 || !c.argsStartWith("--force", "--yes") || strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
@@ -353,7 +358,8 @@ func runWicked(c *invocation) int {
 	return 0
 }
 
-// runSystemctl simulates `systemctl disable|enable --now UNIT`, `systemctl daemon-reload`, and the check whether Ceph is active.
+// runSystemctl simulates `systemctl disable|enable --now UNIT`, `systemctl daemon-reload`, and the
+// check whether Ceph is active.
 func runSystemctl(c *invocation) int {
 	if c.argsEqual("is-active", "--quiet", "ceph-*@*.service") {
 		if c.sh.m.RunsCeph() {
@@ -379,10 +385,12 @@ func runSystemctl(c *invocation) int {
 		c.sh.m.SetServiceEnabled(c.args[1], true)
 		return 0
 	}
-	if c.argsEqual("daemon-reload") || c.argsStartWith("restart") || c.argsStartWith("stop") || c.argsStartWith("start") || c.argsStartWith("is-enabled", "--quiet") {
+	if c.argsEqual("daemon-reload") || c.argsStartWith("restart") || c.argsStartWith("stop") ||
+		c.argsStartWith("start") || c.argsStartWith("is-enabled", "--quiet") {
 		return 0 // other units are not simulated
 	}
-	if len(c.args) != 3 || c.args[0] != "disable" && c.args[0] != "enable" || c.args[1] != "--now" || strings.HasPrefix(c.args[2], "-") {
+	if len(c.args) != 3 || c.args[0] != "disable" && c.args[0] != "enable" || c.args[1] != "--now" ||
+		strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
 	}
 	c.sh.m.SetServiceEnabled(c.args[2], c.args[0] == "enable")

@@ -25,7 +25,8 @@ func runMkdir(c *invocation) int {
 		name := c.absPath(dir)
 		if set["-p"] {
 			for _, above := range parentDirs(name) {
-				if err := c.sh.m.Mkdir(above, c.sh.applyUmask(0o777)|0o300); err != nil && !errors.Is(err, fs.ErrExist) {
+				if err := c.sh.m.Mkdir(above, c.sh.applyUmask(0o777)|0o300); err != nil &&
+					!errors.Is(err, fs.ErrExist) {
 					return c.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
 				}
 			}
@@ -106,7 +107,8 @@ func runMv(c *invocation) int {
 	return 0
 }
 
-// runChmod simulates `chmod 0MODE FILE…`. MODE needs five digits, which also sets the complete mode of a directory.
+// runChmod simulates `chmod 0MODE FILE…`. MODE needs five digits, which also sets the complete mode
+// of a directory.
 func runChmod(c *invocation) int {
 	if len(c.args) < 2 || len(c.args[0]) != 5 {
 		return c.failUnsupportedArgs()
@@ -157,7 +159,8 @@ func runHead(c *invocation) int {
 	return 0
 }
 
-// runStat simulates `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner. The format %.9Y prints the modification time.
+// runStat simulates `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner.
+// The format %.9Y prints the modification time.
 func runStat(c *invocation) int {
 	if len(c.args) != 3 || c.args[0] != "-c" || c.args[1] != "%f:%u:%g" && c.args[1] != "%.9Y" {
 		return c.failUnsupportedArgs()
@@ -194,10 +197,13 @@ func runReadlink(c *invocation) int {
 	return 0
 }
 
-// listTree returns name and all paths under it: each directory before its content, and siblings sorted by name.
+// listTree returns name and all paths under it: each directory before its content, and siblings
+// sorted by name.
 func listTree(m *fakes.Machine, name string) []string {
 	files := m.ListPathsUnder(name)
-	slices.SortStableFunc(files, func(a, b string) int { return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/")) })
+	slices.SortStableFunc(files, func(a, b string) int {
+		return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/"))
+	})
 	return files
 }
 

@@ -13,9 +13,12 @@ import (
 // gossBase is the directory of the goss tests on a CSM node.
 const gossBase = "/opt/cray/tests/install/ncn"
 
-// runGoss simulates `goss -g FILE --vars=FILE validate --format json` (v0.4.10) for the node's suites. The environment must have GOSS_BASE, and SW_ADMIN_PASSWORD if a test needs it. The exit status is 1 if tests fail or a file cannot be read.
+// runGoss simulates `goss -g FILE --vars=FILE validate --format json` (v0.4.10) for the node's
+// suites. The environment must have GOSS_BASE, and SW_ADMIN_PASSWORD if a test needs it. The exit
+// status is 1 if tests fail or a file cannot be read.
 func runGoss(c *invocation) int {
-	if len(c.args) != 6 || !c.argsEqual("-g", c.args[1], "--vars="+gossBase+"/vars/variables-ncn.yaml", "validate", "--format", "json") {
+	if len(c.args) != 6 || !c.argsEqual("-g", c.args[1], "--vars="+gossBase+"/vars/variables-ncn.yaml", "validate",
+		"--format", "json") {
 		return c.failUnsupportedArgs()
 	}
 	env := interp.HandlerCtx(c.ctx).Env
@@ -37,10 +40,12 @@ func runGoss(c *invocation) int {
 	return status
 }
 
-// runRpm simulates `rpm --force -Uvh FILE` and `rpm -q --queryformat '%{NEVRA} ' NAME` (4.14). The format may end with a newline instead of the space.
+// runRpm simulates `rpm --force -Uvh FILE` and `rpm -q --queryformat '%{NEVRA} ' NAME` (4.14). The
+// format may end with a newline instead of the space.
 func runRpm(c *invocation) int {
 	switch {
-	case len(c.args) == 4 && c.args[0] == "-q" && c.args[1] == "--queryformat" && strings.HasPrefix(c.args[2], "%{NEVRA}"):
+	case len(c.args) == 4 && c.args[0] == "-q" && c.args[1] == "--queryformat" &&
+		strings.HasPrefix(c.args[2], "%{NEVRA}"):
 		nevra, ok := c.sh.m.InstalledPackage(c.args[3])
 		if !ok {
 			c.printf("package %s is not installed\n", c.args[3])

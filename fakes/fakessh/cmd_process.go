@@ -8,7 +8,9 @@ import (
 	"mvdan.cc/sh/v3/interp"
 )
 
-// runSetsid simulates `setsid sh FILE [ARG]...`. Like the real setsid in a script, it does not fork, so the background job is the program itself. Like all simulated processes, the program outlives the session and ends when the machine goes down.
+// runSetsid simulates `setsid sh FILE [ARG]...`. Like the real setsid in a script, it does not
+// fork, so the background job is the program itself. Like all simulated processes, the program
+// outlives the session and ends when the machine goes down.
 func runSetsid(c *invocation) int {
 	if len(c.args) < 2 || c.args[0] != "sh" {
 		return c.failUnsupportedArgs()

@@ -58,7 +58,9 @@ func runSSHKeygen(c *invocation) int {
 	}
 	f, err := c.sh.m.Stat(c.args[1])
 	if err == nil {
-		lines := slices.DeleteFunc(strings.Split(string(f.Data), "\n"), func(l string) bool { return strings.HasPrefix(l, c.args[3]+" ") })
+		lines := slices.DeleteFunc(strings.Split(string(f.Data), "\n"), func(l string) bool {
+			return strings.HasPrefix(l, c.args[3]+" ")
+		})
 		f.Data = []byte(strings.Join(lines, "\n"))
 		err = c.sh.m.WriteFile(c.args[1], f)
 	}

@@ -15,7 +15,8 @@ import (
 // runTar simulates GNU tar 1.34, with only the options that the backup and restore scripts use.
 func runTar(c *invocation) int {
 	create := []string{
-		"--create", "--file=-", "--directory=/", "--numeric-owner", "--blocking-factor=128", "--sort=name", "--no-unquote",
+		"--create", "--file=-", "--directory=/", "--numeric-owner", "--blocking-factor=128", "--sort=name",
+		"--no-unquote",
 		"--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
 	}
 	switch {
@@ -65,7 +66,8 @@ func (c *invocation) tarCreate(paths []string) int {
 
 func writeTarMember(w *tar.Writer, name string, f fakes.File) error {
 	h := &tar.Header{
-		Name: strings.TrimPrefix(name, "/"), Mode: int64(f.Mode.Perm()) | specialModeBits(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime,
+		Name: strings.TrimPrefix(name, "/"), Mode: int64(f.Mode.Perm()) | specialModeBits(f.Mode), Uid: f.UID,
+		Gid: f.GID, ModTime: f.ModTime,
 		Format: tar.FormatGNU, Typeflag: tar.TypeReg, Size: int64(len(f.Data)),
 	}
 	switch {

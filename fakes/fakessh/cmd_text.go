@@ -65,7 +65,8 @@ func runSort(c *invocation) int {
 	return 0
 }
 
-// runTr simulates `tr -d SET` and `tr SET1 SET2`, with sets of single characters and the escapes \n, \t and \\.
+// runTr simulates `tr -d SET` and `tr SET1 SET2`, with sets of single characters and the escapes
+// \n, \t and \\.
 func runTr(c *invocation) int {
 	unescape := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\\`, `\`)
 	if len(c.args) != 2 || strings.ContainsAny(c.args[1], "[]-") {
@@ -165,7 +166,8 @@ func (c *invocation) readGrepInput(files []string) ([]string, int) {
 	return nil, c.failUnsupportedArgs()
 }
 
-// compileBasicRegexp translates a basic regular expression (POSIX, XBD 9.3) without groups, intervals and classes.
+// compileBasicRegexp translates a basic regular expression (POSIX, XBD 9.3) without groups,
+// intervals and classes.
 func compileBasicRegexp(pattern string) (*regexp.Regexp, bool) {
 	var out strings.Builder
 	for i := 0; i < len(pattern); i++ {
@@ -193,8 +195,8 @@ func compileBasicRegexp(pattern string) (*regexp.Regexp, bool) {
 	return re, err == nil
 }
 
-// runSha256sum simulates `sha256sum [FILE]...` (coreutils 9.1): a name with a backslash or newline is escaped, and the line begins
-// with a backslash then.
+// runSha256sum simulates `sha256sum [FILE]...` (coreutils 9.1): a name with a backslash or newline
+// is escaped, and the line begins with a backslash then.
 func runSha256sum(c *invocation) int {
 	_, files, ok := c.parseFlags()
 	if !ok {

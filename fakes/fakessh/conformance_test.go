@@ -30,7 +30,9 @@ type commandResult struct {
 }
 
 // runNamedCommand runs a command of package ncn with the given Runner.
-func runNamedCommand(t *testing.T, r lifecycle.Runner, node lifecycle.Node, name string, stdin string, args ...string) commandResult {
+func runNamedCommand(
+	t *testing.T, r lifecycle.Runner, node lifecycle.Node, name string, stdin string, args ...string,
+) commandResult {
 	t.Helper()
 	cmd := lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args}
 	if stdin != "" {
@@ -59,7 +61,10 @@ func TestReadersAgree(t *testing.T) {
 	require.NoError(t, m.WriteFile("/root/.ssh/link", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "id_rsa"}))
 	require.NoError(t, m.Mkdir("/root/empty", 0o711))
 	m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-		return append(disks, &blockdev.Device{Name: "/dev/nvme0n1", Type: "disk", Size: 1 << 40, Tran: "nvme", Model: "with <html> & \"quotes\"", ReadOnly: true})
+		return append(disks, &blockdev.Device{
+			Name: "/dev/nvme0n1", Type: "disk", Size: 1 << 40, Tran: "nvme", Model: "with <html> & \"quotes\"",
+			ReadOnly: true,
+		})
 	})
 	tests := []struct {
 		name string
@@ -67,7 +72,10 @@ func TestReadersAgree(t *testing.T) {
 	}{
 		{"ncn.inspect", nil},
 		{"ncn.disks", nil},
-		{"ncn.checksums", withCountPrefix("root/.ssh/id_rsa", "no/such/file", "root/.ssh/with space", "root/.ssh/$(reboot)", "root/.ssh/link", "root/.ssh")},
+		{
+			"ncn.checksums", withCountPrefix("root/.ssh/id_rsa", "no/such/file", "root/.ssh/with space",
+				"root/.ssh/$(reboot)", "root/.ssh/link", "root/.ssh"),
+		},
 		{"ncn.checksums", withCountPrefix()},
 		{"ncn.backup", withCountPrefix("root/.ssh", "etc/absent", "etc/cray/xname", "root/empty")},
 		{"ncn.backup", withCountPrefix("root/.ssh/link", "root/.ssh/with space")},
@@ -86,7 +94,8 @@ func TestReadersAgree(t *testing.T) {
 	}
 }
 
-// truncatingRunner is a Runner that cuts the standard input of a restore after a number of bytes. 0 means no cut.
+// truncatingRunner is a Runner that cuts the standard input of a restore after a number of bytes. 0
+// means no cut.
 type truncatingRunner struct {
 	lifecycle.Runner
 	l     *sshFixture
@@ -94,14 +103,17 @@ type truncatingRunner struct {
 	after int64
 }
 
-func (r truncatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r truncatingRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.restore" && r.after > 0 {
 		cmd.Stdin = io.LimitReader(cmd.Stdin, r.after)
 	}
 	return r.Runner.Run(ctx, r.l.lookupNode(r.t, node.Name), cmd)
 }
 
-// TestRestoreAgrees backs up and restores a node, in memory and over SSH. A truncated archive changes nothing.
+// TestRestoreAgrees backs up and restores a node, in memory and over SSH. A truncated archive
+// changes nothing.
 func TestRestoreAgrees(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs many scripts over SSH")
@@ -114,7 +126,9 @@ func TestRestoreAgrees(t *testing.T) {
 		t.Run(face.node, func(t *testing.T) {
 			m, site := l.world.Machine(face.node), l.world.Site()
 			put := func(name string, f fakes.File) { require.NoError(t, m.PutFile(name, f)) }
-			put("/root/.ssh/big", fakes.File{Data: bytes.Repeat([]byte("0123456789abcdef"), 1<<14), Mode: 0o600, UID: 3})
+			put("/root/.ssh/big", fakes.File{
+				Data: bytes.Repeat([]byte("0123456789abcdef"), 1<<14), Mode: 0o600, UID: 3,
+			})
 			put("/root/.ssh/link", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "id_rsa"})
 			put("/root/.ssh/sub", fakes.File{Mode: fs.ModeDir | fs.ModeSetgid | 0o750, UID: 5, GID: 6})
 			put("/root/.ssh/sub/file", fakes.File{Data: []byte("f"), Mode: 0o644})
@@ -135,7 +149,8 @@ func TestRestoreAgrees(t *testing.T) {
 			site.Exec = truncatingRunner{face.exec, l, t, 0}
 			require.NoError(t, ncn.Restore(contextWithTimeout(t), site.Host(face.node)))
 			require.Empty(t, cmp.Diff(want, snapshotFiles(t, m, "/root")))
-			require.Equal(t, []string{"/var/lib/lifecycle", "/var/lib/lifecycle/files"}, m.ListPathsUnder("/var/lib/lifecycle"))
+			require.Equal(t, []string{"/var/lib/lifecycle", "/var/lib/lifecycle/files"},
+				m.ListPathsUnder("/var/lib/lifecycle"))
 		})
 	}
 }
@@ -168,7 +183,8 @@ func (w wipeFixture) defaultInput(t *testing.T) map[string][]string {
 	uuid, err := w.workerMachine().ReadFile("/sys/class/dmi/id/product_uuid")
 	require.NoError(t, err)
 	return map[string][]string{
-		"xname": {w.workerMachine().XName()}, "uuid": {strings.TrimSpace(string(uuid))}, "boot": {w.workerMachine().BootID()},
+		"xname": {w.workerMachine().XName()}, "uuid": {strings.TrimSpace(string(uuid))},
+		"boot":    {w.workerMachine().BootID()},
 		"digest":  {fmt.Sprintf("%x", sha256.Sum256([]byte(disks.Stdout)))},
 		"service": {"kubelet.service", "containerd.service"},
 		"umount":  {"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd"},
@@ -201,7 +217,8 @@ func (w wipeFixture) waitForWipeStatus(t *testing.T) string {
 	require.Eventually(t, func() bool {
 		a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-status", "", "run-1")
 		last = a.Stdout
-		ended, alive := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last), strings.Contains(last, "alive\n")
+		ended, alive := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last),
+			strings.Contains(last, "alive\n")
 		if a.Kind != "" || strings.Contains(last, "pid ") && !ended && !alive {
 			wrong = append(wrong, fmt.Sprintf("%+v", a))
 		}
@@ -219,7 +236,10 @@ func TestWipesAgree(t *testing.T) {
 	tests := map[string]func(t *testing.T, w wipeFixture) []string{
 		"erases": func(t *testing.T, w wipeFixture) []string {
 			in := w.defaultInput(t)
-			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t), w.startWipe(t, "1", in), w.startWipe(t, "2", in), w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
+			return []string{
+				w.startWipe(t, "1", in), w.waitForWipeStatus(t), w.startWipe(t, "1", in), w.startWipe(t, "2", in),
+				w.startWipe(t, "1", in), w.waitForWipeStatus(t),
+			}
 		},
 		"wrong xname": func(t *testing.T, w wipeFixture) []string {
 			w.workerMachine().SetXName("x9999c0s0b0n0")
@@ -269,13 +289,15 @@ func TestWipesAgree(t *testing.T) {
 		},
 		"held disk": func(t *testing.T, w wipeFixture) []string {
 			in := w.defaultInput(t)
-			in["umount"] = append(in["umount"], "/metal/recovery", "/run/initramfs/live", "/run/initramfs/overlayfs", "/var/lib/s3fs_cache")
+			in["umount"] = append(in["umount"], "/metal/recovery", "/run/initramfs/live", "/run/initramfs/overlayfs",
+				"/var/lib/s3fs_cache")
 			in["disk"] = []string{"/dev/sda"}
 			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
 		"arrays": func(t *testing.T, w wipeFixture) []string {
 			in := w.defaultInput(t)
-			in["umount"] = append(in["umount"], "/metal/recovery", "/run/initramfs/live", "/run/initramfs/overlayfs", "/var/lib/s3fs_cache")
+			in["umount"] = append(in["umount"], "/metal/recovery", "/run/initramfs/live", "/run/initramfs/overlayfs",
+				"/var/lib/s3fs_cache")
 			in["group"] = []string{"metalvg0"}
 			in["array"] = []string{"/dev/md124", "/dev/md125", "/dev/md126", "/dev/md127"}
 			in["disk"] = []string{"/dev/sda", "/dev/sdb", "/dev/sdc"}
@@ -315,8 +337,10 @@ func TestWipesAgree(t *testing.T) {
 			wire := story(t, wipeFixture{l: w, exec: w.exec, node: w.lookupNode(t, "ncn-w001")})
 			require.Empty(t, cmp.Diff(native, wire))
 			// The world is in the same state, whoever did it.
-			require.Empty(t, cmp.Diff(string(n.world.Machine("ncn-w001").LsblkJSON()), string(w.world.Machine("ncn-w001").LsblkJSON())))
-			require.Equal(t, n.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"), w.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"))
+			require.Empty(t, cmp.Diff(string(n.world.Machine("ncn-w001").LsblkJSON()),
+				string(w.world.Machine("ncn-w001").LsblkJSON())))
+			require.Equal(t, n.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"),
+				w.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"))
 		})
 	}
 }
@@ -341,14 +365,20 @@ func (k addressedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error)
 	return nodes, err
 }
 
-// TestMasterScripts rebuilds the first master with the real scripts: another one is promoted, its LUKS container is closed and
-// erased, and the USB stick of the installation is ejected.
+// TestMasterScripts rebuilds the first master with the real scripts: another one is promoted, its
+// LUKS container is closed and erased, and the USB stick of the installation is ejected.
 func TestMasterScripts(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
+	l := newSSHFixture(t, fakes.Layout{
+		Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond,
+		PowerDelay: time.Millisecond,
+	})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
+	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l},
+		5*time.Millisecond, time.Millisecond
 	l.world.Machine("ncn-m001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-		return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata"})
+		return append(disks, &blockdev.Device{
+			Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata",
+		})
 	})
 	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
 	require.NoError(t, l.world.Machine("ncn-m001").PutFile("/etc/cray/kubernetes/encryption/current.yaml", keys))
@@ -367,7 +397,8 @@ func TestMasterScripts(t *testing.T) {
 	m := l.world.Machine("ncn-m002")
 	uuid, err := m.ReadFile("/sys/class/dmi/id/product_uuid")
 	require.NoError(t, err)
-	a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-m002"), "ncn.etcd-restart", "", m.XName(), strings.TrimSpace(string(uuid)), m.BootID(), "run-1")
+	a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-m002"), "ncn.etcd-restart", "", m.XName(),
+		strings.TrimSpace(string(uuid)), m.BootID(), "run-1")
 	require.Equal(t, commandResult{}, a)
 	members, err = l.world.Etcd().Members(t.Context())
 	require.NoError(t, err)
@@ -379,22 +410,29 @@ func TestMasterScripts(t *testing.T) {
 	require.Contains(t, string(unit), "--initial-cluster-state existing\n")
 }
 
-// TestStorageScripts rebuilds a storage node with the real scripts: its system is replaced, and its OSDs stay.
+// TestStorageScripts rebuilds a storage node with the real scripts: its system is replaced, and its
+// OSDs stay.
 func TestStorageScripts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs many scripts over SSH")
 	}
-	l := newSSHFixture(t, fakes.Layout{Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
+	l := newSSHFixture(t, fakes.Layout{
+		Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond,
+		PowerDelay: time.Millisecond,
+	})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
+	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l},
+		5*time.Millisecond, time.Millisecond
 	m := l.world.Machine("ncn-s001")
 	before := m.ProbeSignature("/dev/sdg")
-	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/ceph", "0.1.110")))
+	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage,
+		ncn.Image("ncn-images/ceph", "0.1.110")))
 	require.Equal(t, 2, m.Generation())
 	require.Equal(t, before, m.ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
 		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
-			Name: "ncn.has-resource", Script: ncn.Scripts()["ncn.has-resource"], Args: []string{what}, HostKeys: []string{m.PublicHostKey()},
+			Name: "ncn.has-resource", Script: ncn.Scripts()["ncn.has-resource"], Args: []string{what},
+			HostKeys: []string{m.PublicHostKey()},
 		})
 		require.NoError(t, err)
 		require.Equal(t, "yes\n", string(out.Stdout), what)

@@ -7,8 +7,9 @@ import (
 	"net"
 	"slices"
 
-	"github.com/ncnkit/lifecycle/fakes"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
 // conn is a connection to a machine during one boot.
@@ -67,15 +68,25 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 	config := &ssh.ServerConfig{
 		ServerVersion: "SSH-2.0-OpenSSH_9.2p1 fakessh",
 		PublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
-			if !slices.ContainsFunc(c.s.cfg.AuthorizedKeys, func(k ssh.PublicKey) bool { return bytes.Equal(k.Marshal(), key.Marshal()) }) {
-				c.s.reportEvent(Event{Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key)})
+			if !slices.ContainsFunc(c.s.cfg.AuthorizedKeys, func(k ssh.PublicKey) bool {
+				return bytes.Equal(k.Marshal(), key.Marshal())
+			}) {
+				c.s.reportEvent(Event{
+					Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key),
+				})
 				return nil, errors.New("unknown key")
 			}
 			return &ssh.Permissions{Extensions: map[string]string{"key": ssh.FingerprintSHA256(key)}}, nil
 		},
-		// Only now has the client proved that it has the key. The callback above may get keys that the client does not have.
-		VerifiedPublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey, perm *ssh.Permissions, _ string) (*ssh.Permissions, error) {
-			c.s.reportEvent(Event{Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key), Accepted: true})
+		// Only now has the client proved that it has the key. The callback above may get keys that
+		// the client does not have.
+		VerifiedPublicKeyCallback: func(
+			meta ssh.ConnMetadata, key ssh.PublicKey, perm *ssh.Permissions, _ string,
+		) (*ssh.Permissions, error) {
+			c.s.reportEvent(Event{
+				Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key),
+				Accepted: true,
+			})
 			return perm, nil
 		},
 	}

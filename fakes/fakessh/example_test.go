@@ -8,11 +8,12 @@ import (
 	"log"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
-	"golang.org/x/crypto/ssh"
 )
 
 func ExampleServe() {

@@ -10,9 +10,10 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"golang.org/x/crypto/ssh"
 )
 
 // exitStatus is the error of a command with a non-zero exit status.
@@ -24,19 +25,23 @@ func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)
 func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	sum := sha256.Sum256([]byte(text))
 	first, _, _ := strings.Cut(text, "\n")
-	e := Event{Type: Exec, Node: c.node, Remote: c.remote, Sum: hex.EncodeToString(sum[:]), FirstLine: first, Name: c.s.cfg.Names[text]}
+	e := Event{
+		Type: Exec, Node: c.node, Remote: c.remote, Sum: hex.EncodeToString(sum[:]), FirstLine: first,
+		Name: c.s.cfg.Names[text],
+	}
 	c.s.reportEvent(e)
 
 	x := &execRequest{c: c, ch: ch}
 	ran := false
-	err := c.s.cfg.Cluster.Intercept(c.alive, fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name}, func(*fakes.Call) error {
-		ran = true
-		_ = req.Reply(true, nil)
-		if status := x.runInNewShell(text); status != 0 {
-			return exitStatus(status)
-		}
-		return nil
-	})
+	err := c.s.cfg.Cluster.Intercept(c.alive, fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name},
+		func(*fakes.Call) error {
+			ran = true
+			_ = req.Reply(true, nil)
+			if status := x.runInNewShell(text); status != 0 {
+				return exitStatus(status)
+			}
+			return nil
+		})
 	var exit exitStatus
 	status, cut := 0, false
 	switch {
@@ -78,7 +83,8 @@ type execRequest struct {
 	in, out, err atomic.Int64
 }
 
-// runInNewShell runs the text, and returns its exit status. After the end of the boot, the status is meaningless.
+// runInNewShell runs the text, and returns its exit status. After the end of the boot, the status
+// is meaningless.
 func (x *execRequest) runInNewShell(text string) int {
 	stdin, feed, err := os.Pipe()
 	if err != nil {
@@ -110,8 +116,8 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// outputPipe is the writing end of standard output or error. A shell that writes after the reader has gone is killed, like by
-// SIGPIPE.
+// outputPipe is the writing end of standard output or error. A shell that writes after the reader
+// has gone is killed, like by SIGPIPE.
 type outputPipe struct {
 	w      io.Writer
 	n      *atomic.Int64

@@ -20,7 +20,10 @@ func TestFeatureScriptsAgree(t *testing.T) {
 		{"ncn-w001", "/opt/cray/shasta/cne/bin/prechecks_for_worker_reboots", "exit 1\n"},
 		{"ncn-w001", "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 0\n"},
 		{"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/prereqs.done", ""},
-		{"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/ncn-m001/state.bak", "[2024-10-24 10:00:00] CSM_SERVICE_UPGRADE\n"},
+		{
+			"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/ncn-m001/state.bak",
+			"[2024-10-24 10:00:00] CSM_SERVICE_UPGRADE\n",
+		},
 	} {
 		require.NoError(t, l.world.Machine(f.node).PutFile(f.name, fakes.File{Data: []byte(f.text), Mode: 0o755}))
 	}

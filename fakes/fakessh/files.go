@@ -11,8 +11,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ncnkit/lifecycle/fakes"
 	"mvdan.cc/sh/v3/interp"
+
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
 // openFile opens a file of the machine's for a redirection.
@@ -30,8 +31,8 @@ func (sh *shell) openFile(ctx context.Context, name string, flag int, _ fs.FileM
 	return &appendWriter{m: sh.m, name: name}, nil
 }
 
-// openFileAsPipe returns the file's content as a real pipe, which the interpreter requires for standard input. Closing the pipe ends
-// the goroutine that writes to it.
+// openFileAsPipe returns the file's content as a real pipe, which the interpreter requires for
+// standard input. Closing the pipe ends the goroutine that writes to it.
 func (sh *shell) openFileAsPipe(name string) (io.ReadWriteCloser, error) {
 	var data []byte
 	if name != "/dev/null" {
@@ -51,7 +52,8 @@ func (sh *shell) openFileAsPipe(name string) (io.ReadWriteCloser, error) {
 	return r, nil
 }
 
-// asPathError returns err as an *fs.PathError, which the interpreter expects for a file that cannot be opened.
+// asPathError returns err as an *fs.PathError, which the interpreter expects for a file that cannot
+// be opened.
 func asPathError(err error, op, name string) error {
 	if pe, ok := err.(*fs.PathError); ok { //nolint:errorlint // the interpreter asserts the type too
 		return pe
@@ -130,8 +132,8 @@ func (i fileInfo) ModTime() time.Time { return i.file.ModTime }
 func (i fileInfo) IsDir() bool        { return i.file.Mode.IsDir() }
 func (i fileInfo) Sys() any           { return nil }
 
-// appendWriter appends to a file of the machine's. A writer still works after Close, because another process may have inherited the
-// file.
+// appendWriter appends to a file of the machine's. A writer still works after Close, because
+// another process may have inherited the file.
 type appendWriter struct {
 	m    *fakes.Machine
 	name string

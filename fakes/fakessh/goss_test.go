@@ -16,13 +16,20 @@ import (
 )
 
 // runNCNScript runs a script of package ncn on a node with the given Runner.
-func (l *sshFixture) runNCNScript(t *testing.T, r lifecycle.Runner, node, name string, stdin []byte, args ...string) commandResult {
+func (l *sshFixture) runNCNScript(
+	t *testing.T, r lifecycle.Runner, node, name string, stdin []byte, args ...string,
+) commandResult {
 	t.Helper()
-	res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node), lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args, Stdin: bytes.NewReader(stdin)})
-	return commandResult{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err), Status: exitStatusOf(t, err)}
+	res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node),
+		lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args, Stdin: bytes.NewReader(stdin)})
+	return commandResult{
+		Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err),
+		Status: exitStatusOf(t, err),
+	}
 }
 
-// TestValidateAgrees runs the script of the upgrade suites in memory and over SSH, with a real shell's quoting.
+// TestValidateAgrees runs the script of the upgrade suites in memory and over SSH, with a real
+// shell's quoting.
 func TestValidateAgrees(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	const password = `it's "$HOME"; reboot`
@@ -36,7 +43,8 @@ func TestValidateAgrees(t *testing.T) {
 		return got.Tests
 	}
 	for _, line := range []string{password + "\n", "\n", "", "another\n"} {
-		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", []byte(line), "ncn-upgrade-tests-worker")
+		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", []byte(line),
+			"ncn-upgrade-tests-worker")
 		wire := l.runNCNScript(t, l.exec, "ncn-w002", "ncn.validate", []byte(line), "ncn-upgrade-tests-worker")
 		require.Zero(t, wire.Status, "tests that fail are no failure of the script: %s", wire.Stderr)
 		require.Empty(t, cmp.Diff(tests(native), tests(wire)))
@@ -88,7 +96,8 @@ func TestDocsAgree(t *testing.T) {
 	require.Equal(t, "installed\n", both("ncn.docs", rpm, "docs-csm", nevra, sum).Stdout)
 	require.Equal(t, "installed\n", look())
 	require.Equal(t, "absent\n", both("ncn.docs-status", nil, "docs-csm", "docs-csm-1.5.13-1.noarch").Stdout)
-	require.Equal(t, 65, both("ncn.docs", rpm, "docs-csm", "docs-csm-1.5.13-1.noarch", sum).Status, "another version than it was said to be")
+	require.Equal(t, 65, both("ncn.docs", rpm, "docs-csm", "docs-csm-1.5.13-1.noarch", sum).Status,
+		"another version than it was said to be")
 	for _, file := range l.world.Machine("ncn-w002").ListPathsUnder("/run/lifecycle/docs") {
 		require.Equal(t, "/run/lifecycle/docs", file, "nothing is left behind")
 	}
@@ -100,13 +109,26 @@ func TestGossAndRPM(t *testing.T) {
 		name, script, stdout, stderr string
 		status                       int
 	}{
-		{"where", "command -v goss rpm || command -v goss; command -v rpm", "/usr/bin/goss\n/usr/bin/rpm\n", "command: fakessh does not imitate these arguments: [\"-v\" \"goss\" \"rpm\"]\n", 0},
+		{
+			"where", "command -v goss rpm || command -v goss; command -v rpm", "/usr/bin/goss\n/usr/bin/rpm\n",
+			"command: fakessh does not imitate these arguments: [\"-v\" \"goss\" \"rpm\"]\n", 0,
+		},
 		{"not installed", "rpm -q --queryformat '%{NEVRA}\\n' docs-csm", "package docs-csm is not installed\n", "", 1},
-		{"no package", "echo hello >/tmp/a && rpm --force -Uvh /tmp/a", "", "error: not an rpm package (or package manifest)\n", 1},
-		{"rpm, drift", "rpm -e docs-csm", "", "rpm: fakessh does not imitate these arguments: [\"-e\" \"docs-csm\"]\n", 64},
+		{
+			"no package", "echo hello >/tmp/a && rpm --force -Uvh /tmp/a", "",
+			"error: not an rpm package (or package manifest)\n", 1,
+		},
+		{
+			"rpm, drift", "rpm -e docs-csm", "",
+			"rpm: fakessh does not imitate these arguments: [\"-e\" \"docs-csm\"]\n", 64,
+		},
 		{"goss, drift", "goss validate", "", "goss: fakessh does not imitate these arguments: [\"validate\"]\n", 64},
-		{"goss without its base", "goss -g a --vars=/opt/cray/tests/install/ncn/vars/variables-ncn.yaml validate --format json", "", "goss: fakessh wants GOSS_BASE in the environment, as the suites do\n", 1},
-		{"goss, no such suite", "GOSS_BASE=/opt/cray/tests/install/ncn goss -g /a --vars=/opt/cray/tests/install/ncn/vars/variables-ncn.yaml validate --format json",
+		{
+			"goss without its base", "goss -g a --vars=/opt/cray/tests/install/ncn/vars/variables-ncn.yaml validate " +
+				"--format json", "", "goss: fakessh wants GOSS_BASE in the environment, as the suites do\n", 1,
+		},
+		{"goss, no such suite", "GOSS_BASE=/opt/cray/tests/install/ncn goss -g /a " +
+			"--vars=/opt/cray/tests/install/ncn/vars/variables-ncn.yaml validate --format json",
 			"Error: file error: open /a: no such file or directory\n", "", 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
-	"github.com/stretchr/testify/require"
-	"golang.org/x/crypto/ssh"
 )
 
 // sshFixture is a cluster with its SSH server, and a client that knows the host keys.
@@ -44,7 +45,8 @@ func (l *sshFixture) recordedEvents() []fakessh.Event {
 // runScript runs a script on ncn-w001.
 func (l *sshFixture) runScript(t *testing.T, script string, args ...string) (lifecycle.Result, error) {
 	t.Helper()
-	return l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "test", Script: script, Args: args})
+	return l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"),
+		lifecycle.Command{Name: "test", Script: script, Args: args})
 }
 
 func contextWithTimeout(t *testing.T) context.Context {

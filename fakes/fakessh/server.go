@@ -7,9 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"golang.org/x/crypto/ssh"
 )
 
 // Config configures a [Server].
@@ -18,12 +19,14 @@ type Config struct {
 	Cluster *fakes.Cluster
 	// Addr is the address of each machine's listener; empty means "127.0.0.1:0".
 	Addr string
-	// AuthorizedKeys are accepted for all user names. If AuthorizedKeys is empty, all logins are refused.
+	// AuthorizedKeys are accepted for all user names. If AuthorizedKeys is empty, all logins are
+	// refused.
 	AuthorizedKeys []ssh.PublicKey
-	// Names maps the complete text of a command to a name, for events and for faults armed with fakes.Exec.Command. Names does
-	// not change the execution of commands.
+	// Names maps the complete text of a command to a name, for events and for faults armed with
+	// fakes.Exec.Command. Names does not change the execution of commands.
 	Names map[string]string
-	// OnEvent is called for each event, one at a time, and may be nil. OnEvent must not call the Server.
+	// OnEvent is called for each event, one at a time, and may be nil. OnEvent must not call the
+	// Server.
 	OnEvent func(Event)
 	// Sleep implements the command sleep. By default, sleep takes at most 5 ms.
 	Sleep func(ctx context.Context, d time.Duration)
@@ -51,8 +54,9 @@ type Server struct {
 	wg        sync.WaitGroup
 }
 
-// Serve starts a listener for each machine of the cluster, and returns when all are listening. Errors are [lifecycle.Invalid]
-// for a missing Cluster, and [lifecycle.Unavailable] for an address that cannot be used.
+// Serve starts a listener for each machine of the cluster, and returns when all are listening.
+// Errors are [lifecycle.Invalid] for a missing Cluster, and [lifecycle.Unavailable] for an address
+// that cannot be used.
 func Serve(cfg Config) (*Server, error) {
 	if cfg.Cluster == nil {
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakessh.Serve", "Config.Cluster is nil")
@@ -69,7 +73,10 @@ func Serve(cfg Config) (*Server, error) {
 	if cfg.Sleep == nil {
 		cfg.Sleep = func(ctx context.Context, d time.Duration) { sleepContext(ctx, min(d, 5*time.Millisecond)) }
 	}
-	s := &Server{cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{}, boots: map[*fakes.Machine]machineBoot{}}
+	s := &Server{
+		cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{},
+		boots: map[*fakes.Machine]machineBoot{},
+	}
 	s.base, s.stop = context.WithCancel(context.Background())
 	for _, m := range cfg.Cluster.Machines() {
 		l, err := (&net.ListenConfig{}).Listen(s.base, "tcp", cfg.Addr)
@@ -113,7 +120,8 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// advanceClusterLoop calls [fakes.Cluster.RunDueTimers] periodically, so that machines boot and go down without requests.
+// advanceClusterLoop calls [fakes.Cluster.RunDueTimers] periodically, so that machines boot and go
+// down without requests.
 func (s *Server) advanceClusterLoop() {
 	for sleepContext(s.base, s.cfg.Tick) {
 		s.cfg.Cluster.RunDueTimers()
@@ -184,8 +192,8 @@ func (s *Server) currentBoot(m *fakes.Machine) (boot machineBoot, up bool) {
 	return s.boots[m], true
 }
 
-// hasEnded reports whether the machine went down, or the server was closed. The context alone is not
-// enough, because another goroutine cancels it.
+// hasEnded reports whether the machine went down, or the server was closed. The context alone is
+// not enough, because another goroutine cancels it.
 func (b machineBoot) hasEnded() bool {
 	select {
 	case <-b.down:
@@ -195,7 +203,8 @@ func (b machineBoot) hasEnded() bool {
 	}
 }
 
-// holdOpenUntilReleased delays the end of Close until release is called. ok is false if the Server is closed.
+// holdOpenUntilReleased delays the end of Close until release is called. ok is false if the Server
+// is closed.
 func (s *Server) holdOpenUntilReleased() (release func(), ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

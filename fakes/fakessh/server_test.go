@@ -10,14 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/power"
-	"github.com/stretchr/testify/require"
-	"golang.org/x/crypto/ssh"
 )
 
 func TestServeNeedsACluster(t *testing.T) {
@@ -36,7 +37,10 @@ func TestEvents(t *testing.T) {
 	_, err := l.runScript(t, "cat; echo 12 >&2; exit 3", "four")
 	require.Error(t, err)
 	require.NoError(t, l.exec.Close())
-	require.Eventually(t, func() bool { events := l.recordedEvents(); return events[len(events)-1].Type == fakessh.Closed }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool {
+		events := l.recordedEvents()
+		return events[len(events)-1].Type == fakessh.Closed
+	}, time.Minute, time.Millisecond)
 
 	events := l.recordedEvents()
 	var types []fakessh.EventType
@@ -46,7 +50,8 @@ func TestEvents(t *testing.T) {
 		require.NotEmpty(t, e.Remote)
 		require.False(t, e.Time.IsZero())
 	}
-	require.Equal(t, []fakessh.EventType{fakessh.Connected, fakessh.Auth, fakessh.Exec, fakessh.Exit, fakessh.Closed}, types)
+	require.Equal(t, []fakessh.EventType{fakessh.Connected, fakessh.Auth, fakessh.Exec, fakessh.Exit, fakessh.Closed},
+		types)
 	require.Equal(t, ssh.FingerprintSHA256(newTestSigner(t, "us").PublicKey()), events[1].Key)
 	require.True(t, events[1].Accepted)
 	require.Equal(t, "root", events[1].User)
@@ -59,7 +64,9 @@ func TestUnknownKeyIsRefused(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{newTestSigner(t, "stranger")}})
 	defer func() { require.NoError(t, r.Close()) }()
-	cmd := lifecycle.Command{Name: "x", Script: "touch", HostKeys: []string{hostKeyLine(t, l.world.Machine("ncn-w001"))}}
+	cmd := lifecycle.Command{
+		Name: "x", Script: "touch", HostKeys: []string{hostKeyLine(t, l.world.Machine("ncn-w001"))},
+	}
 	_, err := r.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), cmd)
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	for _, e := range l.recordedEvents() {
@@ -81,15 +88,21 @@ func TestFaults(t *testing.T) {
 		effect bool
 		stdout string
 	}{
-		"lost reply":      {func(w *fakes.Cluster) { w.LoseReply(on) }, lifecycle.Unknown, true, "out\n"},
-		"unavailable":     {func(w *fakes.Cluster) { w.Fail(on, lifecycle.Unavailable) }, lifecycle.Unavailable, false, ""},
-		"unknown":         {func(w *fakes.Cluster) { w.Fail(on, lifecycle.Unknown) }, lifecycle.Unknown, false, ""},
-		"refused":         {func(w *fakes.Cluster) { w.Fail(on, lifecycle.Precondition) }, lifecycle.Internal, false, ""},
-		"ignored":         {func(w *fakes.Cluster) { w.Ignore(on) }, "", false, ""},
-		"slow":            {func(w *fakes.Cluster) { w.Slow(on, 20*time.Millisecond) }, "", true, "out\n"},
-		"crash":           {func(w *fakes.Cluster) { w.Crash(on) }, lifecycle.Unknown, true, "out\n"},
-		"late is refused": {func(w *fakes.Cluster) { w.DelayEffect(on, time.Millisecond) }, lifecycle.Internal, false, ""},
-		"another host":    {func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.On("ncn-w002")) }, "", true, "out\n"},
+		"lost reply": {func(w *fakes.Cluster) { w.LoseReply(on) }, lifecycle.Unknown, true, "out\n"},
+		"unavailable": {
+			func(w *fakes.Cluster) { w.Fail(on, lifecycle.Unavailable) }, lifecycle.Unavailable, false, "",
+		},
+		"unknown": {func(w *fakes.Cluster) { w.Fail(on, lifecycle.Unknown) }, lifecycle.Unknown, false, ""},
+		"refused": {
+			func(w *fakes.Cluster) { w.Fail(on, lifecycle.Precondition) }, lifecycle.Internal, false, "",
+		},
+		"ignored": {func(w *fakes.Cluster) { w.Ignore(on) }, "", false, ""},
+		"slow":    {func(w *fakes.Cluster) { w.Slow(on, 20*time.Millisecond) }, "", true, "out\n"},
+		"crash":   {func(w *fakes.Cluster) { w.Crash(on) }, lifecycle.Unknown, true, "out\n"},
+		"late is refused": {
+			func(w *fakes.Cluster) { w.DelayEffect(on, time.Millisecond) }, lifecycle.Internal, false, "",
+		},
+		"another host": {func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.On("ncn-w002")) }, "", true, "out\n"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -132,16 +145,20 @@ func TestFaultMatchesCommandByName(t *testing.T) {
 }
 
 func TestPowerLoss(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Workers: 1, POST: 20 * time.Millisecond, Boot: 20 * time.Millisecond, PowerDelay: time.Millisecond})
+	l := newSSHFixture(t, fakes.Layout{
+		Workers: 1, POST: 20 * time.Millisecond, Boot: 20 * time.Millisecond, PowerDelay: time.Millisecond,
+	})
 	m := l.world.Machine("ncn-w001")
 	started, kept := make(chan struct{}), make(chan error, 1)
 	go func() {
 		_, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{
-			Name: "long", Script: "echo started; cat; echo never >/tmp/after", Stdin: blockingReader{t.Context()}, Stdout: signalWriter(started)})
+			Name: "long", Script: "echo started; cat; echo never >/tmp/after", Stdin: blockingReader{t.Context()},
+			Stdout: signalWriter(started)})
 		kept <- err
 	}()
 	<-started
-	_, err := l.runScript(t, "echo 'cat </tmp/fifo; sleep 1; while true; do sleep 1; done' >/tmp/daemon; setsid sh /tmp/daemon </dev/null >/tmp/log 2>&1 &")
+	_, err := l.runScript(t, "echo 'cat </tmp/fifo; sleep 1; while true; do sleep 1; done' >/tmp/daemon; setsid sh "+
+		"/tmp/daemon </dev/null >/tmp/log 2>&1 &")
 	require.NoError(t, err)
 
 	require.NoError(t, l.world.Power().Do(t.Context(), power.BMC{Name: "x", Host: "x3000c0s1b0"}, power.ActionOff))
@@ -185,26 +202,32 @@ func (w *onceWriter) Write(p []byte) (int, error) {
 // A process keeps running after its connection closes. wipe-start.sh relies on that.
 func TestAProcessOutlivesItsConnection(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
-	_, err := l.runScript(t, "echo 'while ! [ -e /tmp/go ]; do sleep 0.001; done; echo $$ >/tmp/pid; while ! [ -e /tmp/stop ]; do sleep 0.001; done; echo over >/tmp/over' >/tmp/d\n"+
+	_, err := l.runScript(t, "echo 'while ! [ -e /tmp/go ]; do sleep 0.001; done; echo $$ >/tmp/pid; while ! [ -e "+
+		"/tmp/stop ]; do sleep 0.001; done; echo over >/tmp/over' >/tmp/d\n"+
 		"setsid sh /tmp/d </dev/null >/tmp/log 2>&1 &\necho started")
 	require.NoError(t, err)
 	require.NoError(t, l.exec.Close())
 
 	other := newClient(t, l)
 	run := func(script string) string {
-		res, err := other.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: script})
+		res, err := other.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"),
+			lifecycle.Command{Name: "x", Script: script})
 		require.NoError(t, err)
 		return string(res.Stdout)
 	}
 	run("echo >/tmp/go")
-	require.Equal(t, "alive\n", run("while ! [ -s /tmp/pid ]; do sleep 0.001; done; kill -0 $(cat /tmp/pid) && echo alive"))
+	require.Equal(t, "alive\n",
+		run("while ! [ -s /tmp/pid ]; do sleep 0.001; done; kill -0 $(cat /tmp/pid) && echo alive"))
 	run("echo >/tmp/stop")
-	require.Equal(t, "over\ngone\n", run("while kill -0 $(cat /tmp/pid) 2>/dev/null; do sleep 0.001; done; cat /tmp/over; echo gone"))
+	require.Equal(t, "over\ngone\n",
+		run("while kill -0 $(cat /tmp/pid) 2>/dev/null; do sleep 0.001; done; cat /tmp/over; echo gone"))
 }
 
 func newClient(t *testing.T, l *sshFixture) *sshrun.Runner {
 	t.Helper()
-	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{newTestSigner(t, "us")}, KnownHosts: t.TempDir() + "/known_hosts"})
+	r := sshrun.New(sshrun.Config{
+		Signers: []ssh.Signer{newTestSigner(t, "us")}, KnownHosts: t.TempDir() + "/known_hosts",
+	})
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
 	for _, m := range l.world.Machines() {
 		require.NoError(t, r.KeepHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
@@ -218,8 +241,9 @@ func TestARouteLeadsToTheOtherMachine(t *testing.T) {
 	l.world.Misroute("ncn-w001", "ncn-w002")
 	_, err := l.runScript(t, "hostname")
 	require.ErrorIs(t, err, lifecycle.Denied)
-	res, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "hostname",
-		HostKeys: []string{hostKeyLine(t, l.world.Machine("ncn-w002"))}})
+	res, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"),
+		lifecycle.Command{Name: "x", Script: "hostname",
+			HostKeys: []string{hostKeyLine(t, l.world.Machine("ncn-w002"))}})
 	require.NoError(t, err)
 	require.Equal(t, "ncn-w002\n", string(res.Stdout))
 }
@@ -232,11 +256,15 @@ func TestCommandTextsAreConstant(t *testing.T) {
 		known[fmt.Sprintf("%x", sha256.Sum256([]byte(text)))] = true
 	}
 	before := l.world.Machine("ncn-w001").ListPathsUnder("/")
-	for _, arg := range []string{"; rm -rf /", "$(rm -rf /)", "`rm -rf /`", `"; rm -rf / #`, `'; rm -rf / #`, "-oProxyCommand=x", "*", "~", "日本語\u202e", strings.Repeat("a", 300), "a b\tc", `\`, "$IFS", ""} {
+	for _, arg := range []string{
+		"; rm -rf /", "$(rm -rf /)", "`rm -rf /`", `"; rm -rf / #`, `'; rm -rf / #`, "-oProxyCommand=x", "*", "~",
+		"日本語\u202e", strings.Repeat("a", 300), "a b\tc", `\`, "$IFS", "",
+	} {
 		for _, name := range []string{"ncn.checksums", "ncn.backup"} {
 			a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), name, "", withCountPrefix(arg+"x")...)
 			require.Empty(t, a.Kind, a.Stderr)
-			require.Contains(t, a.Stdout+a.Stderr, map[string]string{"ncn.checksums": "absent - ", "ncn.backup": "absent "}[name]+arg+"x\n")
+			require.Contains(t, a.Stdout+a.Stderr,
+				map[string]string{"ncn.checksums": "absent - ", "ncn.backup": "absent "}[name]+arg+"x\n")
 		}
 		require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.wipe-status", "", arg+"x").Kind)
 	}
@@ -282,10 +310,12 @@ func TestALongStreamArrivesWhole(t *testing.T) {
 	_, err := io.Copy(sent, input())
 	require.NoError(t, err)
 
-	_, err = l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "cat", Stdin: input(), Stdout: received})
+	_, err = l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"),
+		lifecycle.Command{Name: "x", Script: "cat", Stdin: input(), Stdout: received})
 	require.NoError(t, err)
 	require.Equal(t, sent.Sum(nil), received.Sum(nil))
-	res, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "cat >/tmp/big; sha256sum </tmp/big", Stdin: input()})
+	res, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"),
+		lifecycle.Command{Name: "x", Script: "cat >/tmp/big; sha256sum </tmp/big", Stdin: input()})
 	require.NoError(t, err)
 	require.Equal(t, fmt.Sprintf("%x  -\n", sent.Sum(nil)), string(res.Stdout))
 }

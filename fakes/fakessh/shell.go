@@ -74,7 +74,8 @@ func (sh *shell) runProgram(p program, std streams) int {
 	}
 }
 
-// parseAndSandboxScript parses a POSIX shell program, and refuses features that would access the real machine.
+// parseAndSandboxScript parses a POSIX shell program, and refuses features that would access the
+// real machine.
 func parseAndSandboxScript(text, name string) (*syntax.File, error) {
 	file, err := syntax.NewParser(syntax.Variant(syntax.LangPOSIX)).Parse(strings.NewReader(text), name)
 	if err != nil {
@@ -83,9 +84,10 @@ func parseAndSandboxScript(text, name string) (*syntax.File, error) {
 	return file, sandboxScript(file)
 }
 
-// sandboxScript replaces $$ by the fake process ID, and returns an error for process substitution (which needs a real FIFO), home
-// directories of other users (the real /etc/passwd) and [[ ]] (the real user). A POSIX parser does not return the last three,
-// but the interpreter's parsers for eval and trap do.
+// sandboxScript replaces $$ by the fake process ID, and returns an error for process substitution
+// (which needs a real FIFO), home directories of other users (the real /etc/passwd) and [[ ]] (the
+// real user). A POSIX parser does not return the last three, but the interpreter's parsers for eval
+// and trap do.
 func sandboxScript(file *syntax.File) error {
 	var refused error
 	refuse := func(pos syntax.Pos, what string) {
@@ -125,7 +127,8 @@ func hasTildeUser(text string) bool {
 	return false
 }
 
-// sandboxEvalText checks and rewrites the argument of eval or trap, which the interpreter parses itself.
+// sandboxEvalText checks and rewrites the argument of eval or trap, which the interpreter parses
+// itself.
 func sandboxEvalText(text string) (string, error) {
 	if _, err := parseAndSandboxScript(text, "eval"); err != nil {
 		return "", err
@@ -144,11 +147,12 @@ func sandboxEvalText(text string) (string, error) {
 	return out.String(), nil
 }
 
-// refusedCommand is the name that sandboxBuiltinCommand substitutes for a forbidden command. Scripts cannot contain this name.
+// refusedCommand is the name that sandboxBuiltinCommand substitutes for a forbidden command.
+// Scripts cannot contain this name.
 const refusedCommand = "\x00refused"
 
-// sandboxBuiltinCommand is called before each simple command, including the interpreter's built-in ones. Built-in commands that would access the
-// real machine are replaced or refused.
+// sandboxBuiltinCommand is called before each simple command, including the interpreter's built-in
+// ones. Built-in commands that would access the real machine are replaced or refused.
 func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]string, error) {
 	hc := interp.HandlerCtx(ctx)
 	if isBrokenPipe(hc.Stdout) {
@@ -164,7 +168,8 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 		args = args[1:]
 	}
 	switch name := args[0]; name {
-	case ":", "break", "cd", "continue", "echo", "exec", "exit", "export", "false", "getopts", "printf", "read", "readonly",
+	case ":", "break", "cd", "continue", "echo", "exec", "exit", "export", "false", "getopts", "printf",
+		"read", "readonly",
 		"return", "set", "shift", "true", "unset", "wait":
 		return args, nil
 	case "[", "test":

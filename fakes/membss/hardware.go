@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Component is a node in the boot script service's copy of the hardware inventory (State/Components and Inventory of HSM v2,
-// joined). GET /boot/v1/hosts returns Components.
+// Component is a node in the boot script service's copy of the hardware inventory (State/Components
+// and Inventory of HSM v2, joined). GET /boot/v1/hosts returns Components.
 type Component struct {
 	ID              string      `json:"ID"`
 	Type            string      `json:"Type"`
@@ -35,16 +35,18 @@ type inventory struct {
 	file       bool              // loaded from a file, so there is no HSM
 }
 
-// addNode adds a node with generated data: NIDs from 100001, addresses from 10.252.1.4, and MAC addresses that are the same in each
-// run.
+// addNode adds a node with generated data: NIDs from 100001, addresses from 10.252.1.4, and MAC
+// addresses that are the same in each run.
 func (h *inventory) addNode(n lifecycle.Node) {
 	enabled := true
 	i := len(h.components)
 	sum := sha256.Sum256([]byte("mac " + n.XName))
 	h.components = append(h.components, Component{
 		ID: n.XName, Type: "Node", State: "Ready", Flag: "OK", Enabled: &enabled,
-		Role: "Management", SubRole: FormatSubRole(n.Role), NID: json.Number(fmt.Sprint(100001 + i)), NetType: "Sling", Arch: "X86",
-		FQDN: n.Name, MAC: []string{fmt.Sprintf("98:03:9b:%02x:%02x:%02x", sum[0], sum[1], sum[2])}, EndpointEnabled: true,
+		Role: "Management", SubRole: FormatSubRole(n.Role), NID: json.Number(fmt.Sprint(100001 + i)),
+		NetType: "Sling", Arch: "X86",
+		FQDN: n.Name, MAC: []string{fmt.Sprintf("98:03:9b:%02x:%02x:%02x", sum[0], sum[1], sum[2])},
+		EndpointEnabled: true,
 	})
 	if h.addresses == nil {
 		h.addresses = map[string]string{}
@@ -83,8 +85,8 @@ func (h *inventory) componentByNID(nid int64) (Component, bool) {
 	return h.findComponent(func(c Component) bool { n, err := c.NID.Int64(); return err == nil && n == nid })
 }
 
-// SetInventory replaces the hardware inventory, as the option `-hsm file:` of hms-bss does. addresses maps IP addresses to
-// xnames.
+// SetInventory replaces the hardware inventory, as the option `-hsm file:` of hms-bss does.
+// addresses maps IP addresses to xnames.
 func (s *Store) SetInventory(components []Component, addresses map[string]string) {
 	s.hsm = inventory{components: components, addresses: addresses, file: true}
 }

@@ -7,8 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
-// NodeView gives access to the boot script service's hardware inventory and entries while the service answers a node. A
-// NodeView is valid only inside the function that fakes.BootStore.WithNodeView calls.
+// NodeView gives access to the boot script service's hardware inventory and entries while the
+// service answers a node. A NodeView is valid only inside the function that
+// fakes.BootStore.WithNodeView calls.
 type NodeView struct{ s *Store }
 
 // NodeView returns the NodeView of the store.
@@ -17,7 +18,8 @@ func (s *Store) NodeView() NodeView { return NodeView{s} }
 // Components returns the nodes in the hardware inventory.
 func (v NodeView) Components() []Component { return slices.Clone(v.s.hsm.components) }
 
-// IsInventoryFromFile reports whether the hardware inventory was loaded from a file, so that there is no HSM.
+// IsInventoryFromFile reports whether the hardware inventory was loaded from a file, so that there
+// is no HSM.
 func (v NodeView) IsInventoryFromFile() bool { return v.s.hsm.file }
 
 // ComponentByXName returns the component of that xname.
@@ -37,7 +39,8 @@ func (v NodeView) XNameByIP(ip string) (string, bool) {
 	return xname, ok
 }
 
-// FirstBootData returns the entry of the first name that has one. A name is that of a node or a role, or "Default".
+// FirstBootData returns the entry of the first name that has one. A name is that of a node or a
+// role, or "Default".
 func (v NodeView) FirstBootData(names ...string) BootData {
 	for _, name := range names {
 		if d, ok := v.s.BootData(name); ok && name != "" {
@@ -70,7 +73,8 @@ func cloneViaJSON(m map[string]any) map[string]any {
 // RecordFetch records that the node fetched the endpoint now.
 func (v NodeView) RecordFetch(xname, endpoint string) { v.s.RecordFetch(xname, endpoint) }
 
-// NewInstanceID returns a new instance-id for cloud-init. The ID looks random, but is the same in each run of a test.
+// NewInstanceID returns a new instance-id for cloud-init. The ID looks random, but is the same in
+// each run of a test.
 func (v NodeView) NewInstanceID(prefix string) string {
 	if prefix == "" {
 		prefix = "default"

@@ -6,8 +6,9 @@ import (
 	"maps"
 )
 
-// PrepareHostPatch is PATCH for one host. It reads the entry, and returns a function that stores the merged entry later. As in hms-bss,
-// concurrent writes can overwrite each other's changes without an error.
+// PrepareHostPatch is PATCH for one host. It reads the entry, and returns a function that stores
+// the merged entry later. As in hms-bss, concurrent writes can overwrite each other's changes
+// without an error.
 func (s *Store) PrepareHostPatch(host string, p BootParams) (store func(), err error) {
 	s.AddImages(p)
 	old, err := s.findRecord(host)
@@ -18,15 +19,16 @@ func (s *Store) PrepareHostPatch(host string, p BootParams) (store func(), err e
 	return func() { s.writeIfChanged(host, old, changed) }, nil
 }
 
-// PhoneHomeParams returns the parameters that a node's phone-home call stores: the cloud-init data found under one of the names, with
-// the node's message.
+// PhoneHomeParams returns the parameters that a node's phone-home call stores: the cloud-init data
+// found under one of the names, with the node's message.
 func (s *Store) PhoneHomeParams(message PhoneHome, names ...string) BootParams {
 	p := BootParams{Hosts: names[:1], CloudInit: NodeView{s}.FirstBootData(names...).CloudInit}
 	p.CloudInit.PhoneHome = message
 	return p
 }
 
-// readForPatch returns the records that a PATCH would change. Unlike PUT, PATCH uses hosts, MAC addresses and NIDs together.
+// readForPatch returns the records that a PATCH would change. Unlike PUT, PATCH uses hosts, MAC
+// addresses and NIDs together.
 func (s *Store) readForPatch(p BootParams) (map[string]bootRecord, error) {
 	olds := map[string]bootRecord{}
 	take := func(names ...string) error {
@@ -62,7 +64,8 @@ func (s *Store) readForPatch(p BootParams) (map[string]bootRecord, error) {
 	return olds, nil
 }
 
-// applyPatch returns the record after a PATCH. Empty strings and empty cloud-init objects in the PATCH change nothing.
+// applyPatch returns the record after a PATCH. Empty strings and empty cloud-init objects in the
+// PATCH change nothing.
 func (r bootRecord) applyPatch(p BootParams) bootRecord {
 	r.params, r.kernel, r.initrd = cmp.Or(p.Params, r.params), cmp.Or(p.Kernel, r.kernel), cmp.Or(p.Initrd, r.initrd)
 	ci := r.decodeCloudInit()
@@ -75,7 +78,8 @@ func (r bootRecord) applyPatch(p BootParams) bootRecord {
 	return r
 }
 
-// mergeCloudData merges like hms-bss: if nothing is stored, the result is the patch unchanged, including its nulls.
+// mergeCloudData merges like hms-bss: if nothing is stored, the result is the patch unchanged,
+// including its nulls.
 func mergeCloudData(stored, patch map[string]any) map[string]any {
 	switch {
 	case len(patch) == 0:
@@ -106,8 +110,9 @@ func mergePatch(target, patch map[string]any) map[string]any {
 	return out
 }
 
-// PreparePatch reads the entries that p changes, and returns for each host a function that stores the merged entry. As in
-// hms-bss, that function overwrites changes made in between. A host without an entry is a NotFound [Error].
+// PreparePatch reads the entries that p changes, and returns for each host a function that stores
+// the merged entry. As in hms-bss, that function overwrites changes made in between. A host without
+// an entry is a NotFound [Error].
 func (s *Store) PreparePatch(p BootParams) (map[string]func(), error) {
 	olds, err := s.readForPatch(p)
 	commits := map[string]func(){}

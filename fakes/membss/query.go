@@ -42,7 +42,8 @@ func (s *Store) findMatchingEntries(sel BootParams, stale bool) []BootParams {
 	return found
 }
 
-// isComponentSelected reports whether one of the names, MAC addresses or NIDs is that of component c.
+// isComponentSelected reports whether one of the names, MAC addresses or NIDs is that of component
+// c.
 func isComponentSelected(names []string, sel BootParams, host string, c Component) bool {
 	if slices.ContainsFunc(names, func(n string) bool { return n == c.FQDN && n != "" }) {
 		return true
@@ -60,7 +61,10 @@ func notFoundError(sel BootParams) error {
 	for _, w := range []struct {
 		name  string
 		asked bool
-	}{{"Hosts", len(sel.Hosts) > 0}, {"MACs", len(sel.MACs) > 0}, {"NIDs", len(sel.NIDs) > 0}, {"kernel", sel.Kernel != ""}, {"initrd", sel.Initrd != ""}} {
+	}{
+		{"Hosts", len(sel.Hosts) > 0}, {"MACs", len(sel.MACs) > 0}, {"NIDs", len(sel.NIDs) > 0},
+		{"kernel", sel.Kernel != ""}, {"initrd", sel.Initrd != ""},
+	} {
 		if w.asked {
 			what = append(what, w.name)
 		}
@@ -72,11 +76,15 @@ func notFoundError(sel BootParams) error {
 	case 1:
 		return &Error{lifecycle.NotFound, "Cannot find boot parameters for requested " + what[0]}
 	}
-	return &Error{lifecycle.NotFound, "Cannot find boot parameters for requested " + strings.Join(what[:n-1], ", ") + " or " + what[n-1]}
+	return &Error{
+		lifecycle.NotFound, "Cannot find boot parameters for requested " + strings.Join(what[:n-1],
+			", ") + " or " + what[n-1],
+	}
 }
 
-// ResolveHosts returns the hosts of a PUT or POST: the hosts in p, else those of the MAC addresses, else those of the NIDs. For
-// unknown MAC addresses and NIDs, the entry is stored under the MAC address or NID itself.
+// ResolveHosts returns the hosts of a PUT or POST: the hosts in p, else those of the MAC addresses,
+// else those of the NIDs. For unknown MAC addresses and NIDs, the entry is stored under the MAC
+// address or NID itself.
 func (s *Store) ResolveHosts(p BootParams) []string {
 	var hosts []string
 	switch {
@@ -119,8 +127,8 @@ func (s *Store) FirstExistingName(p BootParams) string {
 	return ""
 }
 
-// Entry returns the entry of a host in the form of [bss.Client], or a NotFound [Error]. If stale is set, Entry returns the
-// state before the last write.
+// Entry returns the entry of a host in the form of [bss.Client], or a NotFound [Error]. If stale is
+// set, Entry returns the state before the last write.
 func (s *Store) Entry(host string, stale bool) (bss.Entry, error) {
 	r, ok := s.readRecord(host, stale)
 	if !ok {
@@ -144,7 +152,8 @@ func (s *Store) All() []BootParams {
 	return all
 }
 
-// Find returns the entries that sel names. An empty result is a NotFound [Error], or an Invalid one for an empty sel.
+// Find returns the entries that sel names. An empty result is a NotFound [Error], or an Invalid one
+// for an empty sel.
 func (s *Store) Find(sel BootParams, stale bool) ([]BootParams, error) {
 	found := s.findMatchingEntries(sel, stale)
 	if found == nil {
@@ -156,13 +165,15 @@ func (s *Store) Find(sel BootParams, stale bool) ([]BootParams, error) {
 // LastFetch returns when the host last fetched the endpoint, in Unix seconds, or 0 if it never did.
 func (s *Store) LastFetch(host, endpoint string) int64 { return s.fetches[fetchKey(host, endpoint)] }
 
-// EndpointHistory returns the fetches of all nodes, of a name, or of a name and an endpoint. An endpoint without a name is an
-// Internal [Error].
+// EndpointHistory returns the fetches of all nodes, of a name, or of a name and an endpoint. An
+// endpoint without a name is an Internal [Error].
 func (s *Store) EndpointHistory(name, endpoint string) ([]EndpointAccess, error) {
 	lines := []EndpointAccess{}
 	switch {
 	case name == "" && endpoint != "":
-		return lines, &Error{lifecycle.Internal, fmt.Sprintf("Failed to search for name: %s, endpoint: %s", name, endpoint)}
+		return lines, &Error{
+			lifecycle.Internal, fmt.Sprintf("Failed to search for name: %s, endpoint: %s", name, endpoint),
+		}
 	case endpoint != "":
 		at, ok := s.fetches[fetchKey(name, endpoint)]
 		if ok || strings.EqualFold(endpoint, "bootscript") || strings.EqualFold(endpoint, "user-data") {

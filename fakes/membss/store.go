@@ -1,8 +1,9 @@
-// Package membss simulates the data store of the boot script service (hms-bss) in memory: boot parameters, cloud-init
-// data, the fetch history and the hardware inventory. Its types have the JSON form of the service's HTTP API.
+// Package membss simulates the data store of the boot script service (hms-bss) in memory: boot
+// parameters, cloud-init data, the fetch history and the hardware inventory. Its types have the
+// JSON form of the service's HTTP API.
 //
-// Package fakes keeps a [Store] in each cluster, and adds locking, injected faults and checks. Tests reach that store
-// through fakes.Cluster.BSS and fakes.Cluster.BootStore.
+// Package fakes keeps a [Store] in each cluster, and adds locking, injected faults and checks.
+// Tests reach that store through fakes.Cluster.BSS and fakes.Cluster.BootStore.
 package membss
 
 import (
@@ -19,8 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
-// Store is the state of the boot script service: the content of the key-value store of hms-bss, and the hardware inventory.
-// A Store is not safe for concurrent use.
+// Store is the state of the boot script service: the content of the key-value store of hms-bss, and
+// the hardware inventory. A Store is not safe for concurrent use.
 type Store struct {
 	now     func() time.Time
 	hosts   map[string]bootRecord
@@ -42,7 +43,8 @@ type bootRecord struct {
 	token                  string
 }
 
-// bootImage is a kernel or initrd from an earlier write, with the parameters for all hosts that boot it.
+// bootImage is a kernel or initrd from an earlier write, with the parameters for all hosts that
+// boot it.
 type bootImage struct{ path, params string }
 
 const (
@@ -54,13 +56,14 @@ const (
 func New(now func() time.Time) *Store {
 	return &Store{
 		now:   now,
-		hosts: map[string]bootRecord{}, before: map[string]*bootRecord{}, images: map[string]bootImage{}, fetches: map[string]int64{},
+		hosts: map[string]bootRecord{}, before: map[string]*bootRecord{}, images: map[string]bootImage{},
+		fetches: map[string]int64{},
 		decoded: map[string]bss.CloudInit{},
 	}
 }
 
-// imageKey returns the key of hms-bss for an image, made of the FNV-1a hash of the path. Images are listed in the order of
-// their keys.
+// imageKey returns the key of hms-bss for an image, made of the FNV-1a hash of the path. Images are
+// listed in the order of their keys.
 func imageKey(kind, path string) string {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(path))
@@ -76,26 +79,31 @@ func (s *Store) AddNode(n lifecycle.Node, params string, image bss.Image) {
 		Params: params,
 		Kernel: image.KernelURL(), Initrd: image.InitrdURL(),
 		CloudInit: CloudInit{
-			MetaData: map[string]any{"local-hostname": n.Name, "shasta-role": "ncn-" + string(n.Role), "xname": n.XName},
+			MetaData: map[string]any{
+				"local-hostname": n.Name, "shasta-role": "ncn-" + string(n.Role), "xname": n.XName,
+			},
 			UserData: map[string]any{"hostname": n.Name},
 		},
 	})
 }
 
-// PutInitialEntry stores an initial entry with a new token. Stale reads never see the state before it.
+// PutInitialEntry stores an initial entry with a new token. Stale reads never see the state before
+// it.
 func (s *Store) PutInitialEntry(host string, p BootParams) {
 	s.Put(host, p, s.NewReferralToken())
 	delete(s.before, host)
 }
 
-// KernelCommandLine returns the host's kernel command line: the host's own parameters, followed by those of its kernel and initrd.
+// KernelCommandLine returns the host's kernel command line: the host's own parameters, followed by
+// those of its kernel and initrd.
 func (s *Store) KernelCommandLine(xname string) (string, bool) {
 	d, ok := s.BootData(xname)
 	return d.CommandLine(), ok
 }
 
-// RecordFetch records that the node fetched the endpoint. The service stores whole seconds. Fake machines can boot twice within a
-// second, so a second fetch in the same second is recorded for the next one.
+// RecordFetch records that the node fetched the endpoint. The service stores whole seconds. Fake
+// machines can boot twice within a second, so a second fetch in the same second is recorded for the
+// next one.
 func (s *Store) RecordFetch(xname, endpoint string) {
 	key := fetchKey(xname, endpoint)
 	s.fetches[key] = max(s.now().Unix(), s.fetches[key]+1)
@@ -105,7 +113,9 @@ func (s *Store) RecordFetch(xname, endpoint string) {
 func (s *Store) findRecord(host string) (bootRecord, error) {
 	r, ok := s.hosts[host]
 	if !ok {
-		return r, &Error{lifecycle.NotFound, fmt.Sprintf("Error looking up %s: Key /params/%s does not exist", host, host)}
+		return r, &Error{
+			lifecycle.NotFound, fmt.Sprintf("Error looking up %s: Key /params/%s does not exist", host, host),
+		}
 	}
 	return r, nil
 }
@@ -154,7 +164,8 @@ func (s *Store) AddImages(p BootParams) {
 	}
 }
 
-// SetImageParams is a write without a host. The parameters are stored for the kernel, or else for the initrd.
+// SetImageParams is a write without a host. The parameters are stored for the kernel, or else for
+// the initrd.
 func (s *Store) SetImageParams(p BootParams) {
 	s.AddImages(p)
 	switch {
@@ -176,7 +187,8 @@ func (s *Store) listImages(kind string) []bootImage {
 	return list
 }
 
-// NewReferralToken returns a new referral token. Tokens look random, but are the same in each run of a test.
+// NewReferralToken returns a new referral token. Tokens look random, but are the same in each run
+// of a test.
 func (s *Store) NewReferralToken() string {
 	s.tokens++
 	return stableid.UUID("bss-referral-token", s.tokens)
@@ -209,11 +221,13 @@ func encodeCloudInit(ci CloudInit) string {
 
 // toParams returns the record in the form of GET.
 func (r bootRecord) toParams(host string) BootParams {
-	return BootParams{Hosts: []string{host}, Params: r.params, Kernel: r.kernel, Initrd: r.initrd, CloudInit: r.decodeCloudInit()}
+	return BootParams{
+		Hosts: []string{host}, Params: r.params, Kernel: r.kernel, Initrd: r.initrd, CloudInit: r.decodeCloudInit(),
+	}
 }
 
-// toEntry returns the record in the form of [bss.Client]. Decoded records are cached, because programs that wait for a node read
-// its entry often.
+// toEntry returns the record in the form of [bss.Client]. Decoded records are cached, because
+// programs that wait for a node read its entry often.
 func (s *Store) toEntry(host string, r bootRecord) bss.Entry {
 	ci, ok := s.decoded[r.cloudInit]
 	if !ok {
@@ -255,7 +269,8 @@ func deepCopyJSONValue(v any) any {
 	return v
 }
 
-// Delete removes the entries and images in p. The error is an Invalid [Error] for the first host without an entry.
+// Delete removes the entries and images in p. The error is an Invalid [Error] for the first host
+// without an entry.
 func (s *Store) Delete(p BootParams) error {
 	var first error
 	hosts := slices.Clone(p.Hosts)

@@ -59,8 +59,8 @@ type EndpointAccess struct {
 	LastEpoch int64  `json:"last_epoch"` // Unix seconds
 }
 
-// Error is an error answer of the boot script service, with the service's text. Other errors of fakes.BootStore are injected
-// faults.
+// Error is an error answer of the boot script service, with the service's text. Other errors of
+// fakes.BootStore are injected faults.
 type Error struct {
 	Kind   lifecycle.Kind
 	Detail string

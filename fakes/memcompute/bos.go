@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
-// BOSSession is a session in the form of version 2 of the API, for HTTP servers. A BOSSession is a plain value.
+// BOSSession is a session in the form of version 2 of the API, for HTTP servers. A BOSSession is a
+// plain value.
 type BOSSession struct {
 	Name       string `json:"name"`
 	Operation  string `json:"operation"`
@@ -51,8 +52,11 @@ type bosSession struct {
 // bosTimeFormat is BOS's format of times, without a time zone.
 const bosTimeFormat = "2006-01-02T15:04:05"
 
-// TemplateGroupsAndValidity returns the groups of a session template, and "Valid" or the reason why it is invalid, for HTTP servers. An unknown template is NotFound.
-func (st Store) TemplateGroupsAndValidity(ctx context.Context, name string) (groups []string, verdict string, err error) {
+// TemplateGroupsAndValidity returns the groups of a session template, and "Valid" or the reason why
+// it is invalid, for HTTP servers. An unknown template is NotFound.
+func (st Store) TemplateGroupsAndValidity(
+	ctx context.Context, name string,
+) (groups []string, verdict string, err error) {
 	c := st.c
 	err = c.env.RunCall(ctx, simenv.Call{Op: OpBOSRead}, func(*simenv.Call) error {
 		var ok bool
@@ -65,7 +69,8 @@ func (st Store) TemplateGroupsAndValidity(ctx context.Context, name string) (gro
 	return groups, verdict, err
 }
 
-// CreateRebootSession creates a session that reboots nodes, for HTTP servers. An existing session of that name is a Conflict.
+// CreateRebootSession creates a session that reboots nodes, for HTTP servers. An existing session
+// of that name is a Conflict.
 func (st Store) CreateRebootSession(ctx context.Context, name, template, limit string) (BOSSession, error) {
 	c := st.c
 	var s BOSSession
@@ -82,13 +87,15 @@ func (st Store) CreateRebootSession(ctx context.Context, name, template, limit s
 		b := &bosSession{BOSSession: BOSSession{Name: name, Operation: "reboot", Template: template, Limit: limit}}
 		b.Status.Start, b.Status.Status = c.env.Now().UTC().Format(bosTimeFormat), "pending"
 		c.sessions[name], s = b, b.BOSSession
-		c.env.ScheduleAfter(max(0, c.bosStalledUntil.Sub(c.env.Now()))+c.env.ScaleByPace(bosPollInterval), func() { c.setUpBOSSession(b) })
+		c.env.ScheduleAfter(max(0, c.bosStalledUntil.Sub(c.env.Now()))+c.env.ScaleByPace(bosPollInterval),
+			func() { c.setUpBOSSession(b) })
 		return nil
 	})
 	return s, err
 }
 
-// setUpBOSSession selects the session's nodes: those of the template that match the limit and are enabled in HSM.
+// setUpBOSSession selects the session's nodes: those of the template that match the limit and are
+// enabled in HSM.
 func (c *Cluster) setUpBOSSession(b *bosSession) {
 	if c.sessions[b.Name] != b { // deleted
 		return
@@ -169,7 +176,8 @@ func (n *computeNode) rebootByBOS(b *bosSession) {
 		tell("powering_on", "power_on_called")
 		if n.fault == NeverBoots {
 			n.c.env.ScheduleAfter(n.c.env.ScaleByPace(bosRetryLimit), ours(func() {
-				end("failed", "The retry limit has been hit for this component, but no services have reported specific errors")
+				end("failed",
+					"The retry limit has been hit for this component, but no services have reported specific errors")
 			}))
 			return
 		}
@@ -233,7 +241,8 @@ func (st Store) BootComponents(ctx context.Context, xnames []string) (all []BOSC
 	return all, err
 }
 
-// DisableBootComponent stops BOS's work on a node, and sets the component's error to why, for HTTP servers. An unknown xname is NotFound.
+// DisableBootComponent stops BOS's work on a node, and sets the component's error to why, for HTTP
+// servers. An unknown xname is NotFound.
 func (st Store) DisableBootComponent(ctx context.Context, xname, why string) error {
 	c := st.c
 	return c.env.RunCall(ctx, simenv.Call{Op: OpBOSChange, Writes: true, Detail: xname}, func(*simenv.Call) error {
@@ -277,7 +286,8 @@ func (f bosClient) Start(ctx context.Context, id, template string, xnames []stri
 	if len(xnames) == 0 {
 		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.BOS", "no nodes are selected")
 	}
-	_, err := f.c.Store().CreateRebootSession(ctx, id+"-"+stableid.UUID(xnames)[:8], template, strings.Join(xnames, ","))
+	_, err := f.c.Store().CreateRebootSession(ctx, id+"-"+stableid.UUID(xnames)[:8], template,
+		strings.Join(xnames, ","))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
 		return nil
 	}

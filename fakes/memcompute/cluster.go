@@ -36,21 +36,22 @@ type Config struct {
 	BSS *membss.Store
 }
 
-// Admin controls the compute nodes of a cluster, with the actions of administrators and with faults.
-// The methods are safe for concurrent use.
+// Admin controls the compute nodes of a cluster, with the actions of administrators and with
+// faults. The methods are safe for concurrent use.
 type Admin struct{ c *Cluster }
 
 // Admin returns the actions of tests and administrators.
 func (c *Cluster) Admin() *Admin { return &Admin{c} }
 
-// Store has the records of BOS and the groups of HSM, for HTTP servers. Injected faults apply to its
-// methods. A Store is safe for concurrent use.
+// Store has the records of BOS and the groups of HSM, for HTTP servers. Injected faults apply to
+// its methods. A Store is safe for concurrent use.
 type Store struct{ c *Cluster }
 
 // Store returns the records of BOS and the groups of HSM.
 func (c *Cluster) Store() Store { return Store{c} }
 
-// Cluster has the compute nodes, and their state in HSM, BOS and Slurm. Only package memcompute creates a Cluster.
+// Cluster has the compute nodes, and their state in HSM, BOS and Slurm. Only package memcompute
+// creates a Cluster.
 type Cluster struct {
 	env simenv.Env
 	cfg Config
@@ -112,10 +113,12 @@ const (
 
 // New returns compute nodes that are up and idle.
 func New(env simenv.Env, cfg Config) *Cluster {
-	c := &Cluster{env: env, cfg: cfg, byID: map[string]*computeNode{}, byName: map[string]*computeNode{}, groups: map[string][]string{},
+	c := &Cluster{env: env, cfg: cfg, byID: map[string]*computeNode{}, byName: map[string]*computeNode{},
+		groups:    map[string][]string{},
 		templates: map[string][]string{}, sessions: map[string]*bosSession{}, templateErrors: map[string]string{}}
 	for i := range cfg.Nodes {
-		n := &computeNode{c: c, nid: i + 1, up: true, since: c.env.Now().Add(-24 * time.Hour).Truncate(time.Second), image: "the first image",
+		n := &computeNode{c: c, nid: i + 1, up: true, since: c.env.Now().Add(-24 * time.Hour).Truncate(time.Second),
+			image: "the first image",
 			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
 		n.name, n.bootTime = fmt.Sprintf("nid%06d", n.nid), c.cfg.Boot
 		n.bos = BOSComponent{ID: n.xname}
@@ -190,12 +193,14 @@ func (w *Admin) BootCount(xname string) (boots int) {
 	return boots
 }
 
-// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured], [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
+// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured],
+// [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
 func (w *Admin) SetBootFault(xname, how string) {
 	w.withNode(xname, func(n *computeNode) { n.fault = how })
 }
 
-// SetBootTime sets how long a node takes from the boot script until the node is up. Default: fakes.Layout.Boot.
+// SetBootTime sets how long a node takes from the boot script until the node is up. Default:
+// fakes.Layout.Boot.
 func (w *Admin) SetBootTime(xname string, d time.Duration) {
 	w.withNode(xname, func(n *computeNode) { n.bootTime = d })
 }
@@ -224,7 +229,8 @@ func (w *Admin) CreateBOSTemplate(name string, groups ...string) {
 	w.withLockedCluster(func(all *Cluster) { all.templates[name] = groups })
 }
 
-// MarkTemplateInvalid makes BOS report a template as invalid with the message why, and refuse sessions with it.
+// MarkTemplateInvalid makes BOS report a template as invalid with the message why, and refuse
+// sessions with it.
 func (w *Admin) MarkTemplateInvalid(name, why string) {
 	w.withLockedCluster(func(all *Cluster) { all.templateErrors[name] = why })
 }
@@ -246,7 +252,8 @@ func (w *Admin) KilledJobs() (jobs []string) {
 	return jobs
 }
 
-// PeakDrainedNodes returns the maximum number of nodes that were drained for upgrades at the same time.
+// PeakDrainedNodes returns the maximum number of nodes that were drained for upgrades at the same
+// time.
 func (w *Admin) PeakDrainedNodes() (most int) {
 	w.withLockedCluster(func(all *Cluster) { most = all.maxUnavailable })
 	return most

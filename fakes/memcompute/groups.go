@@ -28,27 +28,30 @@ func (f groupsClient) Members(ctx context.Context, label string) ([]string, erro
 	return list, err
 }
 
-// SetGroupMembership adds a node to a group, or removes the node, for HTTP servers. Errors: Conflict for adding a member again,
-// NotFound for removing a node that is not a member, and for an unknown group.
+// SetGroupMembership adds a node to a group, or removes the node, for HTTP servers. Errors:
+// Conflict for adding a member again, NotFound for removing a node that is not a member, and for an
+// unknown group.
 func (st Store) SetGroupMembership(ctx context.Context, label, xname string, in bool) error {
 	c := st.c
-	return c.env.RunCall(ctx, simenv.Call{Op: OpGroupChange, Name: label, Writes: true, Detail: xname}, func(*simenv.Call) error {
-		members, ok := c.groups[label]
-		has := slices.Contains(members, xname)
-		switch {
-		case !ok:
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "No such group: %s", label)
-		case in && has:
-			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Groups", "operation would conflict with an existing member in the same group.")
-		case in:
-			c.groups[label] = append(members, xname)
-		case !has:
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "group has no such member.")
-		default:
-			c.groups[label] = slices.DeleteFunc(members, func(x string) bool { return x == xname })
-		}
-		return nil
-	})
+	return c.env.RunCall(ctx, simenv.Call{Op: OpGroupChange, Name: label, Writes: true, Detail: xname},
+		func(*simenv.Call) error {
+			members, ok := c.groups[label]
+			has := slices.Contains(members, xname)
+			switch {
+			case !ok:
+				return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "No such group: %s", label)
+			case in && has:
+				return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Groups",
+					"operation would conflict with an existing member in the same group.")
+			case in:
+				c.groups[label] = append(members, xname)
+			case !has:
+				return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "group has no such member.")
+			default:
+				c.groups[label] = slices.DeleteFunc(members, func(x string) bool { return x == xname })
+			}
+			return nil
+		})
 }
 
 func (f groupsClient) setMembership(ctx context.Context, label string, xnames []string, in bool) error {

@@ -11,13 +11,15 @@ import (
 // BMC returns the address of a compute node's BMC, for sites that boot compute nodes without BOS.
 func (w *Admin) BMC(xname string) power.BMC { return power.BMC{Name: xname, Host: xname + "-bmc"} }
 
-// Power returns the BMCs of the compute nodes. After power-on, a node fetches its boot script, and boots the kernel in its BSS
-// entry.
+// Power returns the BMCs of the compute nodes. After power-on, a node fetches its boot script, and
+// boots the kernel in its BSS entry.
 func (w *Admin) Power() power.Controller { return powerController{w.c} }
 
 type powerController struct{ c *Cluster }
 
-func (f powerController) withNode(ctx context.Context, b power.BMC, call simenv.Call, effect func(*computeNode) error) error {
+func (f powerController) withNode(
+	ctx context.Context, b power.BMC, call simenv.Call, effect func(*computeNode) error,
+) error {
 	call.Host = b.Name
 	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
 		n := f.c.byID[b.Name]

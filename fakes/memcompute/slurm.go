@@ -68,7 +68,8 @@ func (n *computeNode) scheduleNotResponding() {
 	}))
 }
 
-// registerWithSlurm registers the node with slurmctld. BootTime is computed from the uptime, and may differ by a second.
+// registerWithSlurm registers the node with slurmctld. BootTime is computed from the uptime, and
+// may differ by a second.
 func (n *computeNode) registerWithSlurm() {
 	s := &n.slurm
 	s.pings++
@@ -131,7 +132,8 @@ func (s *slurmNode) isDrainedForUpgrade() bool {
 	return s.drained == "DRAIN" && strings.HasPrefix(s.reason, "rolling-upgrade")
 }
 
-// applyScontrolUpdate simulates `scontrol update` for one node, and returns the text of Slurm's error, or "".
+// applyScontrolUpdate simulates `scontrol update` for one node, and returns the text of Slurm's
+// error, or "".
 func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 	s := &n.slurm
 	switch state {
@@ -192,11 +194,16 @@ func (n *computeNode) formatScontrolLine() string {
 	if s.job != "" {
 		alloc, tres = 2, "cpu=2"
 	}
-	text := fmt.Sprintf("NodeName=%s Arch=x86_64 CoresPerSocket=2  CPUAlloc=%d CPUEfctv=2 CPUTot=2 CPULoad=0.01 AvailableFeatures=(null) "+
-		"ActiveFeatures=(null) Gres=(null) NodeAddr=%s NodeHostName=%s Version=22.05.8 OS=Linux 5.14.21-150400.24.46_12.0.72-cray_shasta_c #1 SMP "+
-		"RealMemory=1000 AllocMem=0 FreeMem=900 Sockets=1 Boards=1 State=%s ThreadsPerCore=1 TmpDisk=0 Weight=1 Owner=N/A MCS_label=N/A "+
-		"Partitions=batch  BootTime=%s SlurmdStartTime=%s LastBusyTime=%s CfgTRES=cpu=2,mem=1000M,billing=2 AllocTRES=%s CapWatts=n/a "+
-		"CurrentWatts=0 AveWatts=0 ExtSensorsJoules=n/s ExtSensorsWatts=0 ExtSensorsTemp=n/s", n.name, alloc, n.name, n.name, s.formatState(),
+	text := fmt.Sprintf("NodeName=%s Arch=x86_64 CoresPerSocket=2  CPUAlloc=%d CPUEfctv=2 CPUTot=2 CPULoad=0.01 "+
+		"AvailableFeatures=(null) "+
+		"ActiveFeatures=(null) Gres=(null) NodeAddr=%s NodeHostName=%s Version=22.05.8 OS=Linux "+
+		"5.14.21-150400.24.46_12.0.72-cray_shasta_c #1 SMP "+
+		"RealMemory=1000 AllocMem=0 FreeMem=900 Sockets=1 Boards=1 State=%s ThreadsPerCore=1 TmpDisk=0 Weight=1 "+
+		"Owner=N/A MCS_label=N/A "+
+		"Partitions=batch  BootTime=%s SlurmdStartTime=%s LastBusyTime=%s CfgTRES=cpu=2,mem=1000M,billing=2 "+
+		"AllocTRES=%s CapWatts=n/a "+
+		"CurrentWatts=0 AveWatts=0 ExtSensorsJoules=n/s ExtSensorsWatts=0 ExtSensorsTemp=n/s", n.name, alloc, n.name,
+		n.name, s.formatState(),
 		stamp(s.booted), stamp(n.since), stamp(n.since), tres)
 	if s.reason != "" {
 		text += " Reason=" + s.reason
@@ -204,7 +211,8 @@ func (n *computeNode) formatScontrolLine() string {
 	return text
 }
 
-// RunScontrol simulates the command scontrol: see fakes.Machine.Scontrol. The caller holds the lock.
+// RunScontrol simulates the command scontrol: see fakes.Machine.Scontrol. The caller holds the
+// lock.
 func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status int) {
 	if slices.Equal(args, []string{"--version"}) {
 		fmt.Fprintln(stdout, "slurm-wlm 22.05.8")
@@ -284,14 +292,17 @@ func (c *Cluster) Slurm() crus.WLM { return slurmClient{c} }
 
 type slurmClient struct{ c *Cluster }
 
-func (f slurmClient) forEachNode(ctx context.Context, op string, xnames []string, effect func(*computeNode) string) error {
+func (f slurmClient) forEachNode(
+	ctx context.Context, op string, xnames []string, effect func(*computeNode) string,
+) error {
 	call := simenv.Call{Op: op, Writes: op == OpSlurmUpdate}
 	if call.Writes {
 		call.Detail = strings.Join(xnames, ",")
 	}
 	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
 		if f.c.env.Now().Before(f.c.slurmDownUntil) {
-			return lifecycle.OpErrorf(lifecycle.Unavailable, "fakes.Slurm", "Unable to contact slurm controller (connect failure)")
+			return lifecycle.OpErrorf(lifecycle.Unavailable, "fakes.Slurm",
+				"Unable to contact slurm controller (connect failure)")
 		}
 		var err error
 		for _, x := range xnames {
@@ -344,7 +355,9 @@ func (f slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.No
 
 // Drain implements [crus.WLM].
 func (f slurmClient) Drain(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.applyScontrolUpdate("DRAIN", reason) })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+		return n.applyScontrolUpdate("DRAIN", reason)
+	})
 }
 
 // Resume implements [crus.WLM].
@@ -359,15 +372,20 @@ func (f slurmClient) Resume(ctx context.Context, xnames []string) error {
 
 // Undrain implements [crus.WLM].
 func (f slurmClient) Undrain(ctx context.Context, xnames []string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.applyScontrolUpdate("UNDRAIN", "") })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+		return n.applyScontrolUpdate("UNDRAIN", "")
+	})
 }
 
 // Fail implements [crus.WLM].
 func (f slurmClient) Fail(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.applyScontrolUpdate("FAIL", reason) })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+		return n.applyScontrolUpdate("FAIL", reason)
+	})
 }
 
-// KeepAllNodesBusy keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
+// KeepAllNodesBusy keeps all available nodes busy with jobs of that length, one after the other. A
+// length of 0 starts no more jobs.
 func (w *Admin) KeepAllNodesBusy(length time.Duration) {
 	w.withLockedCluster(func(all *Cluster) {
 		all.jobLength = length
@@ -377,7 +395,8 @@ func (w *Admin) KeepAllNodesBusy(length time.Duration) {
 	})
 }
 
-// RunJobs starts jobs of these lengths on a free node, one after the other, as long as the node is available.
+// RunJobs starts jobs of these lengths on a free node, one after the other, as long as the node is
+// available.
 func (w *Admin) RunJobs(xname string, lengths ...time.Duration) {
 	w.withNode(xname, func(n *computeNode) {
 		n.slurm.queue = lengths
@@ -401,8 +420,8 @@ func (w *Admin) SlurmState(xname string) (state, reason string) {
 	return state, reason
 }
 
-// KillAndRestartSlurmctld kills slurmctld, which restarts after the time away. Drains of the last 5 seconds are lost, and nodes are unknown
-// until they register again. Jobs continue.
+// KillAndRestartSlurmctld kills slurmctld, which restarts after the time away. Drains of the last 5
+// seconds are lost, and nodes are unknown until they register again. Jobs continue.
 func (w *Admin) KillAndRestartSlurmctld(away time.Duration) {
 	w.withLockedCluster(func(all *Cluster) {
 		now := w.c.env.Now()

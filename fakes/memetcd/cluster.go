@@ -1,5 +1,6 @@
-// Package memetcd simulates the membership, health and snapshots of an etcd cluster in memory. Use it on its own to test
-// code that takes an [etcd.Cluster]. Package fakes runs such a cluster on its masters.
+// Package memetcd simulates the membership, health and snapshots of an etcd cluster in memory. Use
+// it on its own to test code that takes an [etcd.Cluster]. Package fakes runs such a cluster on its
+// masters.
 package memetcd
 
 import (
@@ -28,12 +29,13 @@ const (
 	CallSnapshot Call = "snapshot"
 )
 
-// Cluster is an etcd cluster in memory, with a process and a data directory on each node. Like etcd with its strict
-// reconfiguration check, a Cluster refuses unsafe changes of membership. There are no keys, elections or learners. A Cluster is
-// safe for concurrent use.
+// Cluster is an etcd cluster in memory, with a process and a data directory on each node. Like etcd
+// with its strict reconfiguration check, a Cluster refuses unsafe changes of membership. There are
+// no keys, elections or learners. A Cluster is safe for concurrent use.
 type Cluster struct {
-	// Hook is called for each call. Hook can run effect or not, and returns the call's error. To simulate a lost answer, run
-	// effect and return an Unknown error. Nil runs each effect. Set Hook before the first call.
+	// Hook is called for each call. Hook can run effect or not, and returns the call's error. To
+	// simulate a lost answer, run effect and return an Unknown error. Nil runs each effect. Set
+	// Hook before the first call.
 	Hook func(ctx context.Context, call Call, effect func() error) error
 
 	mu      sync.Mutex
@@ -75,9 +77,9 @@ func (c *Cluster) newMemberID() uint64 {
 	return c.ids*0x9e3779b97f4a7c15 | 1<<63 | 1
 }
 
-// Start starts etcd on a node, with the peer URLs of all nodes as its initial cluster and the state "existing". Errors:
-// Precondition if a real process would end at once; Conflict if the member would return without its data under its old ID,
-// which real etcd does not detect.
+// Start starts etcd on a node, with the peer URLs of all nodes as its initial cluster and the state
+// "existing". Errors: Precondition if a real process would end at once; Conflict if the member
+// would return without its data under its old ID, which real etcd does not detect.
 func (c *Cluster) Start(node string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,15 +97,16 @@ func (c *Cluster) Start(node string) error {
 	case n.data == 0 && (i < 0 || len(c.members) != len(c.nodes)):
 		return refuse(lifecycle.Precondition, "error validating peerURLs: member count is unequal")
 	case n.data == 0 && c.members[i].Name != "":
-		return refuse(lifecycle.Conflict, "the member %s starts without its data, and has forgotten its votes", c.members[i])
+		return refuse(lifecycle.Conflict, "the member %s starts without its data, and has forgotten its votes",
+			c.members[i])
 	}
 	c.members[i].Name = node
 	n.data, n.running, n.paused, n.since = c.members[i].ID, true, false, time.Now()
 	return nil
 }
 
-// ReplaceMember removes the member with the node's peer URL, if there is one, and adds a new one. Without a
-// quorum of the other members, nothing changes.
+// ReplaceMember removes the member with the node's peer URL, if there is one, and adds a new one.
+// Without a quorum of the other members, nothing changes.
 func (c *Cluster) ReplaceMember(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +128,8 @@ func (c *Cluster) Erase(node string) error {
 	return c.changeNode(node, func(n *nodeState) { n.running, n.paused, n.data = false, false, 0 })
 }
 
-// Pause stops the process on a node without ending it (SIGSTOP): connections stay open, and nothing answers.
+// Pause stops the process on a node without ending it (SIGSTOP): connections stay open, and nothing
+// answers.
 func (c *Cluster) Pause(node string) error {
 	return c.changeNode(node, func(n *nodeState) { n.paused = true })
 }
@@ -149,7 +153,8 @@ func (c *Cluster) findNode(name string) (*nodeState, error) {
 	if n := c.nodes[name]; n != nil {
 		return n, nil
 	}
-	return nil, lifecycle.Errorf(lifecycle.NotFound, "memetcd", name, "there is no such node; there are %v", slices.Sorted(maps.Keys(c.nodes)))
+	return nil, lifecycle.Errorf(lifecycle.NotFound, "memetcd", name, "there is no such node; there are %v",
+		slices.Sorted(maps.Keys(c.nodes)))
 }
 
 // Members implements [etcd.Cluster].
@@ -215,8 +220,8 @@ func (c *Cluster) Snapshot(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// runIfQuorum runs an effect with the lock held, or returns Unavailable without a quorum. Like a real client, runIfQuorum first waits for
-// paused members.
+// runIfQuorum runs an effect with the lock held, or returns Unavailable without a quorum. Like a
+// real client, runIfQuorum first waits for paused members.
 func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() error) error {
 	hook := c.Hook
 	if hook == nil {
@@ -229,7 +234,8 @@ func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() erro
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if down := c.listDownMembers(); len(c.members)-len(down) < len(c.members)/2+1 {
-			return lifecycle.OpErrorf(lifecycle.Unavailable, "memetcd", "etcd has no quorum; no answer from %s", strings.Join(down, ", "))
+			return lifecycle.OpErrorf(lifecycle.Unavailable, "memetcd", "etcd has no quorum; no answer from %s",
+				strings.Join(down, ", "))
 		}
 		return effect()
 	})
@@ -238,7 +244,9 @@ func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() erro
 // simulatePausedMemberTimeout simulates a client's timeout if there are paused members.
 func (c *Cluster) simulatePausedMemberTimeout(ctx context.Context) error {
 	c.mu.Lock()
-	paused := slices.ContainsFunc(slices.Collect(maps.Values(c.nodes)), func(n *nodeState) bool { return n.running && n.paused })
+	paused := slices.ContainsFunc(slices.Collect(maps.Values(c.nodes)), func(n *nodeState) bool {
+		return n.running && n.paused
+	})
 	c.mu.Unlock()
 	if !paused {
 		return ctx.Err()
@@ -296,7 +304,8 @@ func (c *Cluster) listDownMembers() []string {
 	return down
 }
 
-// countStartedMembers returns the number of members that have ever started, without the member except.
+// countStartedMembers returns the number of members that have ever started, without the member
+// except.
 func (c *Cluster) countStartedMembers(except uint64) int {
 	n := 0
 	for _, m := range c.members {
@@ -307,7 +316,8 @@ func (c *Cluster) countStartedMembers(except uint64) int {
 	return n
 }
 
-// countConnectedMembers returns the number of healthy members that have been connected for long enough, and at least 1 if any is healthy.
+// countConnectedMembers returns the number of healthy members that have been connected for long
+// enough, and at least 1 if any is healthy.
 func (c *Cluster) countConnectedMembers() int {
 	n, up := 0, false
 	for _, m := range c.members {

@@ -10,7 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Admin has the actions of tests and administrators on the Kubernetes part of the cluster. Injected faults do not apply to them. Actions on an unknown node or pod do nothing, and a [kube.PodRef] without UID matches any pod of that name. Admin is safe for concurrent use.
+// Admin has the actions of tests and administrators on the Kubernetes part of the cluster. Injected
+// faults do not apply to them. Actions on an unknown node or pod do nothing, and a [kube.PodRef]
+// without UID matches any pod of that name. Admin is safe for concurrent use.
 type Admin struct{ k *Cluster }
 
 // withLockedCluster calls f with the lock held, and then runs the controllers.
@@ -31,8 +33,9 @@ func (d Admin) withPod(p kube.PodRef, f func(k *Cluster, it *item)) {
 	})
 }
 
-// AddPod adds a pod without a workload, and returns the pod. By default, the pod is in the namespace default, is running and
-// ready, and has a grace period of 30 s. If a pod of that name exists, AddPod returns the existing pod unchanged.
+// AddPod adds a pod without a workload, and returns the pod. By default, the pod is in the
+// namespace default, is running and ready, and has a grace period of 30 s. If a pod of that name
+// exists, AddPod returns the existing pod unchanged.
 func (d Admin) AddPod(p kube.Pod) kube.Pod {
 	d.withLockedCluster(func(k *Cluster) {
 		p.Namespace = cmp.Or(p.Namespace, "default")
@@ -97,8 +100,8 @@ func (d Admin) RemoveBudget(namespace, name string) {
 	})
 }
 
-// SetObject adds or replaces an object. o.JSON must have apiVersion and kind; otherwise, the error is Invalid. Metadata missing
-// in o.Meta are taken from o.JSON.
+// SetObject adds or replaces an object. o.JSON must have apiVersion and kind; otherwise, the error
+// is Invalid. Metadata missing in o.Meta are taken from o.JSON.
 func (d Admin) SetObject(o kube.Object) (err error) {
 	d.withLockedCluster(func(k *Cluster) {
 		t, rec, e := k.parseObject(o)
@@ -165,7 +168,8 @@ func (d Admin) Uncordon(name string) {
 	d.withLockedCluster(func(k *Cluster) { k.UncordonAsAdmin(name) })
 }
 
-// ChangeNode changes a node on behalf of another client. change gets a copy of the node, and may change its maps and slices.
+// ChangeNode changes a node on behalf of another client. change gets a copy of the node, and may
+// change its maps and slices.
 func (d Admin) ChangeNode(name string, change func(*kube.Node)) {
 	d.withLockedCluster(func(k *Cluster) {
 		if it := k.nodes.findItem("", name); it != nil {
@@ -199,7 +203,8 @@ func (d Admin) RemovePod(p kube.PodRef) {
 	d.withPod(p, func(k *Cluster, it *item) { k.deletePod(it, 0) })
 }
 
-// SetFinalizers sets a pod's finalizers, which keep the object after the end of its containers. An empty list lets a deleted pod go.
+// SetFinalizers sets a pod's finalizers, which keep the object after the end of its containers. An
+// empty list lets a deleted pod go.
 func (d Admin) SetFinalizers(p kube.PodRef, finalizers ...string) {
 	d.withPod(p, func(k *Cluster, it *item) {
 		k.updatePod(it, func(p *kube.Pod) { p.Finalizers = slices.Clone(finalizers) })
@@ -209,12 +214,14 @@ func (d Admin) SetFinalizers(p kube.PodRef, finalizers ...string) {
 	})
 }
 
-// SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace period. Default: 2 s.
+// SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace period.
+// Default: 2 s.
 func (d Admin) SetPodStopTime(p kube.PodRef, takes time.Duration) {
 	d.withPod(p, func(_ *Cluster, it *item) { it.stopTime = takes })
 }
 
-// CompactWatchHistory ends all watches, and drops all resource versions so far, like a compaction of etcd.
+// CompactWatchHistory ends all watches, and drops all resource versions so far, like a compaction
+// of etcd.
 func (d Admin) CompactWatchHistory() {
 	d.withLockedCluster(func(k *Cluster) {
 		k.version++
@@ -241,12 +248,14 @@ func (d Admin) StopAPIServer(long time.Duration) {
 	})
 }
 
-// AllowBudgetOverride permits deletions of the namespace's pods against their disruption budgets. By default, such deletions violate I8.
+// AllowBudgetOverride permits deletions of the namespace's pods against their disruption budgets.
+// By default, such deletions violate I8.
 func (d Admin) AllowBudgetOverride(namespace string) {
 	d.withLockedCluster(func(k *Cluster) { k.overrides[namespace] = true })
 }
 
-// NodeOutage reports whether a node is out of service in Kubernetes: cordoned by somebody other than a run, or not ready.
+// NodeOutage reports whether a node is out of service in Kubernetes: cordoned by somebody other
+// than a run, or not ready.
 func (k *Cluster) NodeOutage(name string) (lifecycle.Outage, bool) {
 	it := k.nodes.findItem("", name)
 	if it == nil {
@@ -262,8 +271,8 @@ func (k *Cluster) NodeOutage(name string) (lifecycle.Outage, bool) {
 	return lifecycle.Outage{}, false
 }
 
-// StopKubelet ends a node's kubelet, while the machine and its containers go on. 40 s later, the Node is not ready. Deleted
-// pods on the node do not end. The next boot starts the kubelet again.
+// StopKubelet ends a node's kubelet, while the machine and its containers go on. 40 s later, the
+// Node is not ready. Deleted pods on the node do not end. The next boot starts the kubelet again.
 func (d Admin) StopKubelet(name string) {
 	d.withLockedCluster(func(k *Cluster) { k.HandleKubeletStop(name) })
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// updateBudgetStatus simulates the disruption controller, which updates the status of a budget. The controllers run directly after
-// each change, so each eviction sees the effect of the earlier ones, and the status needs no list of disrupted pods.
+// updateBudgetStatus simulates the disruption controller, which updates the status of a budget. The
+// controllers run directly after each change, so each eviction sees the effect of the earlier ones,
+// and the status needs no list of disrupted pods.
 func (k *Cluster) updateBudgetStatus(it *item) {
 	if !k.isStored(it) {
 		return
@@ -21,14 +22,18 @@ func (k *Cluster) updateBudgetStatus(it *item) {
 	if b.Expected == 0 {
 		b.Allowed = 0
 	}
-	if was := it.rec.Budget; b.Expected == was.Expected && b.Healthy == was.Healthy && b.Desired == was.Desired && b.Allowed == was.Allowed {
+	if was := it.rec.Budget; b.Expected == was.Expected && b.Healthy == was.Healthy && b.Desired == was.Desired &&
+		b.Allowed == was.Allowed {
 		return
 	}
-	k.storeNewVersion(it, &record{AnyObject: AnyObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b}})
+	k.storeNewVersion(it, &record{
+		AnyObject: AnyObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b},
+	})
 }
 
-// countBudgetPods returns a budget's numbers of expected, healthy and required pods. Percentages are of the pods that the controllers
-// want, and are rounded up. Pods without a controller are not counted there.
+// countBudgetPods returns a budget's numbers of expected, healthy and required pods. Percentages
+// are of the pods that the controllers want, and are rounded up. Pods without a controller are not
+// counted there.
 func (k *Cluster) countBudgetPods(b *kube.Budget) (expected, healthy, desired int) {
 	pods, wanted := 0, 0
 	var sets []*workload
@@ -83,12 +88,14 @@ func parseIntOrPercent(text string, n int) int {
 
 // The API server's messages for an eviction that budgets forbid.
 const (
-	multipleBudgetsMessage = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
+	multipleBudgetsMessage = "This pod has more than one PodDisruptionBudget, which the eviction subresource does " +
+		"not support."
 	budgetViolationMessage = "Cannot evict pod as it would violate the pod's disruption budget."
 	budgetCauseFormat      = "The disruption budget %s needs %d healthy pods and has %d currently"
 )
 
-// evictionRefusalReason returns why the pod's budgets forbid its eviction, or "" (pkg/registry/core/pod/storage/eviction.go).
+// evictionRefusalReason returns why the pod's budgets forbid its eviction, or ""
+// (pkg/registry/core/pod/storage/eviction.go).
 func (k *Cluster) evictionRefusalReason(it *item) string {
 	p := it.rec.Pod
 	if !p.Deleting.IsZero() || p.IsFinished() || p.Phase == kube.Pending {
@@ -107,7 +114,8 @@ func (k *Cluster) evictionRefusalReason(it *item) string {
 	switch {
 	case found == nil:
 		return ""
-	case !hasReadyCondition(p.Conditions) && (found.AlwaysEvictUnhealthy || found.Desired > 0 && found.Healthy >= found.Desired):
+	case !hasReadyCondition(p.Conditions) &&
+		(found.AlwaysEvictUnhealthy || found.Desired > 0 && found.Healthy >= found.Desired):
 		return ""
 	case found.Allowed > 0:
 		return ""

@@ -11,16 +11,19 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// checkPodDeletion checks the deletion of a pod. A run may delete only pods on its own node (I2). A StatefulSet's pod must not be
-// removed while its containers may be running, because its successor has the same name (I9).
+// checkPodDeletion checks the deletion of a pod. A run may delete only pods on its own node (I2). A
+// StatefulSet's pod must not be removed while its containers may be running, because its successor
+// has the same name (I9).
 func (k *Cluster) checkPodDeletion(call *simenv.Call, it *item, grace *time.Duration) {
 	p := it.rec.Pod
 	if call.By.Run != "" && p.Node != "" && p.Node != call.By.Target {
 		k.env.AddViolation("I2", "a step of the run for %s ends the pod %s of %s", call.By.Target, p.Ref(), p.Node)
 	}
 	m := k.machines[p.Node]
-	if grace != nil && *grace <= 0 && m != nil && m.State().PoweredOn && !it.ended && !p.IsFinished() && isStatefulSetPod(p) {
-		k.env.AddViolation("I9", "the StatefulSet pod %s was force-deleted while its node %s is on: a duplicate pod may start", p.Ref(), p.Node)
+	if grace != nil && *grace <= 0 && m != nil && m.State().PoweredOn && !it.ended && !p.IsFinished() &&
+		isStatefulSetPod(p) {
+		k.env.AddViolation("I9", "the StatefulSet pod %s was force-deleted while its node %s is on: a duplicate "+
+			"pod may start", p.Ref(), p.Node)
 	}
 }
 
@@ -28,11 +31,13 @@ func (k *Cluster) checkPodDeletion(call *simenv.Call, it *item, grace *time.Dura
 func (k *Cluster) checkOrphanedStatefulPod(it *item) {
 	p := it.rec.Pod
 	if m := k.machines[p.Node]; m != nil && m.kubelet && !it.ended && !p.IsFinished() && isStatefulSetPod(p) {
-		k.env.AddViolation("I9", "the Node %s was deleted while it runs the StatefulSet pod %s: a duplicate pod may start", p.Node, p.Ref())
+		k.env.AddViolation("I9",
+			"the Node %s was deleted while it runs the StatefulSet pod %s: a duplicate pod may start", p.Node, p.Ref())
 	}
 }
 
-// isStatefulSetPod reports whether the pod belongs to a StatefulSet, so that two pods of its name must never run at once.
+// isStatefulSetPod reports whether the pod belongs to a StatefulSet, so that two pods of its name
+// must never run at once.
 func isStatefulSetPod(p *kube.Pod) bool {
 	o := p.ControlledBy()
 	return o != nil && o.Kind == statefulSet
@@ -41,11 +46,13 @@ func isStatefulSetPod(p *kube.Pod) bool {
 // checkDeletionRespectsBudget checks the deletion of a pod against its disruption budgets (I8).
 func (k *Cluster) checkDeletionRespectsBudget(call *simenv.Call, it *item) {
 	if why := k.evictionRefusalReason(it); why != "" && !k.overrides[it.namespace] {
-		k.env.AddViolation("I8", "the pod %s was deleted on %s against its disruption budgets, without an override: %s", it.rec.Pod.Ref(), call.Host, why)
+		k.env.AddViolation("I8", "the pod %s was deleted on %s against its disruption budgets, without an override: %s",
+			it.rec.Pod.Ref(), call.Host, why)
 	}
 }
 
-// handleUncordon passes an uncordon by a run to Config.OnUncordon. Calls without a run are those of an administrator.
+// handleUncordon passes an uncordon by a run to Config.OnUncordon. Calls without a run are those of
+// an administrator.
 func (k *Cluster) handleUncordon(call *simenv.Call, old, changed *kube.Node) {
 	if !old.Unschedulable || changed.Unschedulable {
 		return
@@ -57,7 +64,8 @@ func (k *Cluster) handleUncordon(call *simenv.Call, old, changed *kube.Node) {
 	k.cfg.OnUncordon(call.By.Run, *old)
 }
 
-// LostAdminCordon reports whether the node is schedulable although the administrator by has cordoned it.
+// LostAdminCordon reports whether the node is schedulable although the administrator by has
+// cordoned it.
 func (k *Cluster) LostAdminCordon(name string) (by string, lost bool) {
 	by, cordoned := k.cordons[name]
 	n := k.nodes.findItem("", name)
@@ -77,7 +85,8 @@ func (k *Cluster) ActivePods(node string) (pods []*kube.Pod) {
 	return pods
 }
 
-// AreAllNodesReady reports whether no node is cordoned, and all nodes besides the asking one are ready.
+// AreAllNodesReady reports whether no node is cordoned, and all nodes besides the asking one are
+// ready.
 func (k *Cluster) AreAllNodesReady(asking string) bool {
 	return !slices.ContainsFunc(k.nodes.items, func(it *item) bool {
 		isReady, _ := it.rec.Node.Ready()
@@ -85,8 +94,8 @@ func (k *Cluster) AreAllNodesReady(asking string) bool {
 	})
 }
 
-// DescribeNode describes the node, and the pods that belong to this node. Other pods are left out, because their nodes depend on
-// the scheduler.
+// DescribeNode describes the node, and the pods that belong to this node. Other pods are left out,
+// because their nodes depend on the scheduler.
 func (k *Cluster) DescribeNode(b *strings.Builder, name string) {
 	it := k.nodes.findItem("", name)
 	if it == nil {

@@ -20,7 +20,8 @@ type client struct{ s Store }
 // Node implements [kube.Nodes].
 func (f client) Node(ctx context.Context, name string) (kube.Node, error) {
 	var node *kube.Node
-	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name, func(_ *Cluster, r *record) { node = r.Node })
+	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name,
+		func(_ *Cluster, r *record) { node = r.Node })
 	switch {
 	case err != nil:
 		return kube.Node{}, err
@@ -33,14 +34,17 @@ func (f client) Node(ctx context.Context, name string) (kube.Node, error) {
 // Nodes implements [kube.Nodes].
 func (f client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	var nodes []kube.Node
-	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) { nodes = append(nodes, *r.Node) })
+	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) {
+		nodes = append(nodes, *r.Node)
+	})
 	return nodes, err
 }
 
 // PatchNode implements [kube.Nodes].
 func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	if p.Taints != nil && p.Version == "" {
-		return kube.Node{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", name, "a patch that replaces the taints needs a resource version")
+		return kube.Node{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", name,
+			"a patch that replaces the taints needs a resource version")
 	}
 	return f.s.updateNode(ctx, name, p.Version, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
@@ -112,7 +116,8 @@ func newPodFilter(q kube.PodQuery) (podFilter, error) {
 }
 
 func (f podFilter) matchesPod(p *kube.Pod) bool {
-	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) && labelsel.MatchesAll(f.labels, p.Labels)
+	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) &&
+		labelsel.MatchesAll(f.labels, p.Labels)
 }
 
 // Pods implements [kube.Pods].
@@ -122,11 +127,12 @@ func (f client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error)
 		return kube.PodList{}, err
 	}
 	var list kube.PodList
-	version, err := f.s.forEachObject(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node, func(_ *Cluster, r *record) {
-		if filter.matchesPod(r.Pod) {
-			list.Pods = append(list.Pods, *r.Pod)
-		}
-	})
+	version, err := f.s.forEachObject(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node,
+		func(_ *Cluster, r *record) {
+			if filter.matchesPod(r.Pod) {
+				list.Pods = append(list.Pods, *r.Pod)
+			}
+		})
 	list.Version = strconv.FormatInt(version, 10)
 	return list, err
 }
@@ -139,19 +145,21 @@ func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, 
 	}
 	from, err := strconv.ParseInt(version, 10, 64)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node, "invalid resource version %q: use the version of a list", version)
+		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node,
+			"invalid resource version %q: use the version of a list", version)
 	}
-	return f.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node, func(c Change) error {
-		switch {
-		case c.New != nil && filter.matchesPod(c.New.Pod):
-			return on(kube.PodChange{Pod: *c.New.Pod})
-		case c.Old != nil && filter.matchesPod(c.Old.Pod): // the pod is gone, or no longer matches
-			p := *c.Old.Pod
-			p.Version = strconv.FormatInt(c.Version, 10)
-			return on(kube.PodChange{Deleted: true, Pod: p})
-		}
-		return nil
-	})
+	return f.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node,
+		func(c Change) error {
+			switch {
+			case c.New != nil && filter.matchesPod(c.New.Pod):
+				return on(kube.PodChange{Pod: *c.New.Pod})
+			case c.Old != nil && filter.matchesPod(c.Old.Pod): // the pod is gone, or no longer matches
+				p := *c.Old.Pod
+				p.Version = strconv.FormatInt(c.Version, 10)
+				return on(kube.PodChange{Deleted: true, Pod: p})
+			}
+			return nil
+		})
 }
 
 // Evict implements [kube.Pods].

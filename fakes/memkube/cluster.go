@@ -10,8 +10,9 @@ import (
 )
 
 // Cluster is the API server's store, and the controllers. The controllers run after each change.
-// Delayed effects use the timers of the environment. Only package memkube creates a Cluster, and calls
-// its methods with the environment's lock held. [Admin], [Store] and the API take the lock themselves.
+// Delayed effects use the timers of the environment. Only package memkube creates a Cluster, and
+// calls its methods with the environment's lock held. [Admin], [Store] and the API take the lock
+// themselves.
 type Cluster struct {
 	env            simenv.Env
 	cfg            Config
@@ -52,13 +53,17 @@ type Cluster struct {
 
 // New returns a healthy cluster, with a node for each master and worker, and a few services.
 func New(env simenv.Env, cfg Config) *Cluster {
-	k := &Cluster{env: env, cfg: cfg, podsPerNode: map[string]int{}, cordons: map[string]string{}, overrides: map[string]bool{}}
+	k := &Cluster{
+		env: env, cfg: cfg, podsPerNode: map[string]int{}, cordons: map[string]string{}, overrides: map[string]bool{},
+	}
 	k.uptimes = map[string]kubeletUptime{}
 	k.namespaces = k.addTable(APIResource{"", "v1", "namespaces", "Namespace", false, []string{"ns"}})
 	k.nodes = k.addTable(APIResource{"", "v1", "nodes", "Node", false, []string{"no"}})
 	k.pods = k.addTable(APIResource{"", "v1", "pods", "Pod", true, []string{"po"}})
 	k.endpoints = k.addTable(APIResource{"", "v1", "endpoints", "Endpoints", true, []string{"ep"}})
-	k.budgets = k.addTable(APIResource{"policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget", true, []string{"pdb"}})
+	k.budgets = k.addTable(APIResource{
+		"policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget", true, []string{"pdb"},
+	})
 	for _, r := range []APIResource{
 		{"", "v1", "configmaps", "ConfigMap", true, []string{"cm"}},
 		{"", "v1", "secrets", "Secret", true, nil},
@@ -110,7 +115,8 @@ func (k *Cluster) WakeWatchers() {
 	}
 }
 
-// checkAPIServerUp returns an error if the API server is down. The API server runs on the masters, if the cluster has any.
+// checkAPIServerUp returns an error if the API server is down. The API server runs on the masters,
+// if the cluster has any.
 func (k *Cluster) checkAPIServerUp(host string) error {
 	up := len(k.masters) == 0
 	for _, m := range k.masters {
@@ -119,10 +125,12 @@ func (k *Cluster) checkAPIServerUp(host string) error {
 	if up && !k.env.Now().Before(k.downUntil) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Kube", host, "the API server does not answer: connection refused")
+	return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Kube", host,
+		"the API server does not answer: connection refused")
 }
 
-// notifyControllers notifies the controllers of a change. old is nil for an added object, and rec for a removed one.
+// notifyControllers notifies the controllers of a change. old is nil for an added object, and rec
+// for a removed one.
 func (k *Cluster) notifyControllers(it *item, old, rec *record) {
 	switch it.table {
 	case k.pods:
@@ -150,7 +158,8 @@ func (k *Cluster) handlePodChange(it *item, old, rec *record) {
 		}
 	}
 	for _, b := range k.budgets.inNamespace(it.namespace) {
-		if old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels) || rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels) {
+		if old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels) ||
+			rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels) {
 			k.queueBudgetUpdate(b)
 		}
 	}

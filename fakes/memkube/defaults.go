@@ -37,14 +37,19 @@ func (k *Cluster) addDefaultNodesAndWorkloads() {
 	k.log, k.oldest = nil, k.version
 }
 
-// addReadyNode adds a node with the site's labels. The first worker also gets a taint and an annotation. No kubelet sets these, so
-// they are lost when a deleted node registers again.
+// addReadyNode adds a node with the site's labels. The first worker also gets a taint and an
+// annotation. No kubelet sets these, so they are lost when a deleted node registers again.
 func (k *Cluster) addReadyNode(m *machine, first bool) {
 	m.kubelet = true
 	k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
 	k.updateNode(k.registerNode(m), func(n *kube.Node) {
 		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", m.Node.XName)
-		n.Conditions = []kube.Condition{{Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status", Since: k.now()}}
+		n.Conditions = []kube.Condition{
+			{
+				Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status",
+				Since: k.now(),
+			},
+		}
 		if first {
 			n.Labels["cps-pm-node"] = "True"
 			n.Annotations["site.ncnkit.io/contact"] = "hardware team"
@@ -56,13 +61,20 @@ func (k *Cluster) addReadyNode(m *machine, first bool) {
 // addSystemPods adds the system's pods on each node.
 func (k *Cluster) addSystemPods() {
 	const system = "kube-system"
-	k.addWorkload(Workload{Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"}})
-	k.addWorkload(Workload{Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker", Labels: map[string]string{"component": "speaker"}})
+	k.addWorkload(Workload{
+		Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"},
+	})
+	k.addWorkload(Workload{
+		Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker",
+		Labels: map[string]string{"component": "speaker"},
+	})
 	if len(k.masters) == 0 {
 		return
 	}
 	for _, name := range []string{"kube-apiserver", "kube-controller-manager"} {
-		k.addWorkload(Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{"component": name, "tier": "control-plane"},
+		k.addWorkload(Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{
+			"component": name, "tier": "control-plane",
+		},
 			Containers: []kube.Container{{Name: name, Image: "k8s.gcr.io/" + name + ":v1.32.9"}}})
 	}
 }
@@ -82,21 +94,26 @@ func (k *Cluster) addSampleWorkloads(n int) {
 
 	labels = map[string]string{"app": "etcd", "etcd_cluster": "cray-bos-etcd"}
 	k.addWorkload(Workload{Kind: statefulSet, Namespace: services, Name: "cray-bos-etcd", Replicas: n, Labels: labels,
-		Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"}, Containers: []kube.Container{{
+		Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"},
+		Containers: []kube.Container{{
 			Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}})
 	budget(kube.Budget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
 	if k.cfg.EtcdClusterObjects {
-		k.addObject(k.findTable("etcd.database.coreos.com", "etcdclusters"), kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
-			"spec":   json.RawMessage(fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
-			"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
-		})
+		k.addObject(k.findTable("etcd.database.coreos.com", "etcdclusters"),
+			kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
+				"spec": json.RawMessage(
+					fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
+				"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
+			})
 	}
 	k.addWorkflowHookObjects()
 
 	k.addPatroniCluster(services, "cray-smd-postgres", n)
 
-	k.addObject(k.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"}, map[string]json.RawMessage{"data": json.RawMessage(
-		`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`)})
+	k.addObject(k.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"},
+		map[string]json.RawMessage{"data": json.RawMessage(
+			`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`,
+		)})
 }
 
 // addWorkflowHookObjects adds the objects of Config.Hooks.

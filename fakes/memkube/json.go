@@ -9,7 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// copyObject returns the record for a caller. The caller may change the structs, but not the maps in them.
+// copyObject returns the record for a caller. The caller may change the structs, but not the maps
+// in them.
 func (k *Cluster) copyObject(r *record) AnyObject {
 	o := r.AnyObject
 	switch {
@@ -68,8 +69,9 @@ type ownerRefJSON struct {
 
 func toObjectMetaJSON(m kube.Meta) objectMetaJSON {
 	created := m.Created.UTC().Truncate(time.Second)
-	doc := objectMetaJSON{Name: m.Name, Namespace: m.Namespace, UID: m.UID, ResourceVersion: m.Version, CreationTimestamp: &created,
-		Labels: m.Labels, Annotations: m.Annotations, Finalizers: m.Finalizers}
+	doc := objectMetaJSON{Name: m.Name, Namespace: m.Namespace, UID: m.UID, ResourceVersion: m.Version,
+		CreationTimestamp: &created,
+		Labels:            m.Labels, Annotations: m.Annotations, Finalizers: m.Finalizers}
 	for _, o := range m.Owners {
 		doc.OwnerReferences = append(doc.OwnerReferences, ownerRefJSON(o))
 	}
@@ -89,7 +91,8 @@ func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the object's JSON: %w", err)
 	}
 	if err := json.Unmarshal(o.JSON, &head); err != nil || head.Kind == "" || head.APIVersion == "" {
-		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the object's JSON needs apiVersion and kind (%v)", err)
+		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"the object's JSON needs apiVersion and kind (%v)", err)
 	}
 	m, d := o.Meta, head.Metadata
 	set := func(to *string, from string) {
@@ -115,7 +118,8 @@ func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 	return k.getOrAddTable(head.APIVersion, head.Kind), &record{AnyObject: AnyObject{Object: &o}, body: body}, nil
 }
 
-// getOrAddTable returns the table of a kind. For a new kind, getOrAddTable adds a table, like a custom resource definition.
+// getOrAddTable returns the table of a kind. For a new kind, getOrAddTable adds a table, like a
+// custom resource definition.
 func (k *Cluster) getOrAddTable(apiVersion, kind string) *table {
 	group, version, ok := strings.Cut(apiVersion, "/")
 	if !ok {

@@ -27,7 +27,8 @@ const (
 	unreachableTaint = "node.kubernetes.io/unreachable"
 )
 
-// registerNode simulates a kubelet that creates the machine's Node, with only the labels of the kubelet and kubeadm.
+// registerNode simulates a kubelet that creates the machine's Node, with only the labels of the
+// kubelet and kubeadm.
 func (k *Cluster) registerNode(m *machine) *item {
 	n := kube.Node{
 		Meta: kube.Meta{
@@ -72,7 +73,8 @@ func (k *Cluster) HandleKubeletStop(name string) {
 	})
 }
 
-// markNodeUnreachable simulates the node lifecycle controller after a kubelet has stopped reporting.
+// markNodeUnreachable simulates the node lifecycle controller after a kubelet has stopped
+// reporting.
 func (k *Cluster) markNodeUnreachable(m *machine, was int) {
 	name := m.Node.Name
 	n := k.nodes.findItem("", name)
@@ -80,9 +82,11 @@ func (k *Cluster) markNodeUnreachable(m *machine, was int) {
 		return
 	}
 	k.updateNode(n, func(n *kube.Node) {
-		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "Unknown", Reason: "NodeStatusUnknown",
-			Message: "Kubelet stopped posting node status.", Since: k.now()})
-		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"}, kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
+		n.Conditions = setCondition(n.Conditions,
+			kube.Condition{Type: "Ready", Status: "Unknown", Reason: "NodeStatusUnknown",
+				Message: "Kubelet stopped posting node status.", Since: k.now()})
+		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"},
+			kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
 	})
 	for _, it := range k.podsOn(name) {
 		k.markPodNotReady(it, "", "")
@@ -118,9 +122,12 @@ func (k *Cluster) HandleMachineBoot(name string) {
 		}
 		k.updateNode(n, func(n *kube.Node) {
 			n.BootID = m.State().BootID
-			n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
-				Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:Network plugin returns error: cni plugin not initialized", Since: k.now()})
-			n.Taints = withTaints(withoutTaints(n.Taints, unreachableTaint), kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"})
+			n.Conditions = setCondition(n.Conditions,
+				kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
+					Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady " +
+						"message:Network plugin returns error: cni plugin not initialized", Since: k.now()})
+			n.Taints = withTaints(withoutTaints(n.Taints, unreachableTaint),
+				kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"})
 		})
 	})
 	k.scheduleAfter(k.scaleByPace(kubeletReadyDelay), func() {
@@ -130,7 +137,8 @@ func (k *Cluster) HandleMachineBoot(name string) {
 	})
 }
 
-// markNodeReady simulates a kubelet after its start. The kubelet starts the pods on its node, and ends deleted ones.
+// markNodeReady simulates a kubelet after its start. The kubelet starts the pods on its node, and
+// ends deleted ones.
 func (k *Cluster) markNodeReady(m *machine, n *item) {
 	m.kubelet = true
 	m.OnNodeReady()
@@ -155,7 +163,8 @@ func (k *Cluster) markNodeReady(m *machine, n *item) {
 	k.dirty = true
 }
 
-// deleteNode removes a Node. Some time later, its pods are removed, even if their containers are running.
+// deleteNode removes a Node. Some time later, its pods are removed, even if their containers are
+// running.
 func (k *Cluster) deleteNode(n *item) {
 	name := n.name
 	k.removeItem(n)
@@ -181,7 +190,8 @@ func (k *Cluster) podsOn(node string) []*item {
 	return all
 }
 
-// syncCordonTaints simulates the controller that adds a taint to cordoned nodes, and removes it from others.
+// syncCordonTaints simulates the controller that adds a taint to cordoned nodes, and removes it
+// from others.
 func (k *Cluster) syncCordonTaints() {
 	if !k.needsScheduling {
 		return // no node has changed
@@ -241,7 +251,8 @@ func (k *Cluster) UncordonAsAdmin(name string) {
 	if n == nil || !n.rec.Node.Unschedulable {
 		return
 	}
-	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" }) // like kubectl, leave this module's annotation
+	// like kubectl, leave this module's annotation
+	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" })
 	k.runControllers()
 }
 

@@ -12,7 +12,8 @@ const (
 	podStopTime  = 2 * time.Second  // from a pod's deletion to its end, unless the test says otherwise
 )
 
-// addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits for the scheduler.
+// addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits
+// for the scheduler.
 func (k *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
 	if takes == 0 {
 		takes = k.scaleByPace(podStopTime)
@@ -55,7 +56,8 @@ func (k *Cluster) schedulePods() {
 	k.unbound = left
 }
 
-// chooseLeastLoadedNode chooses the node with the fewest pods of the workload, then with the fewest pods, then by name.
+// chooseLeastLoadedNode chooses the node with the fewest pods of the workload, then with the fewest
+// pods, then by name.
 func (k *Cluster) chooseLeastLoadedNode(it *item) string {
 	siblings := map[string]int{}
 	if it.workload != nil {
@@ -70,7 +72,8 @@ func (k *Cluster) chooseLeastLoadedNode(it *item) string {
 		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) {
 			continue
 		}
-		if best == "" || siblings[n.name] < siblings[best] || siblings[n.name] == siblings[best] && k.podsPerNode[n.name] < k.podsPerNode[best] {
+		if best == "" || siblings[n.name] < siblings[best] ||
+			siblings[n.name] == siblings[best] && k.podsPerNode[n.name] < k.podsPerNode[best] {
 			best = n.name
 		}
 	}
@@ -129,7 +132,9 @@ func (k *Cluster) markPodNotReady(it *item, reason, message string) {
 		return
 	}
 	k.updatePod(it, func(p *kube.Pod) {
-		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "False", Reason: reason, Message: message, Since: k.now()})
+		p.Conditions = setCondition(p.Conditions, kube.Condition{
+			Type: "Ready", Status: "False", Reason: reason, Message: message, Since: k.now(),
+		})
 		p.Containers = slices.Clone(p.Containers)
 		for i := range p.Containers {
 			p.Containers[i].Ready = false
@@ -137,7 +142,8 @@ func (k *Cluster) markPodNotReady(it *item, reason, message string) {
 	})
 }
 
-// setCondition returns the conditions with c added, or in place of the old condition of the same type.
+// setCondition returns the conditions with c added, or in place of the old condition of the same
+// type.
 func setCondition(all []kube.Condition, c kube.Condition) []kube.Condition {
 	all = slices.Clone(all)
 	for i := range all {
@@ -152,14 +158,15 @@ func setCondition(all []kube.Condition, c kube.Condition) []kube.Condition {
 	return append(all, c)
 }
 
-// podHasRunningKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine always have one.
+// podHasRunningKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine
+// always have one.
 func (k *Cluster) podHasRunningKubelet(it *item) bool {
 	m := k.machines[it.rec.Pod.Node]
 	return m == nil || m.kubelet
 }
 
-// deletePod deletes a pod with a grace period. A pod with running containers is removed when the kubelet has ended them, and
-// other pods at once.
+// deletePod deletes a pod with a grace period. A pod with running containers is removed when the
+// kubelet has ended them, and other pods at once.
 func (k *Cluster) deletePod(it *item, grace time.Duration) {
 	p := it.rec.Pod
 	if p.Deleting.IsZero() {

@@ -18,7 +18,8 @@ const (
 	walPosition  = 50331648
 )
 
-// patroniCluster simulates the published state of a Postgres cluster of postgres-operator, which runs Patroni.
+// patroniCluster simulates the published state of a Postgres cluster of postgres-operator, which
+// runs Patroni.
 type patroniCluster struct {
 	k               *Cluster
 	namespace, name string
@@ -34,17 +35,25 @@ type patroniCluster struct {
 func (k *Cluster) addPatroniCluster(namespace, name string, members int) {
 	labels := map[string]string{"application": "spilo", "cluster-name": name}
 	pg := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
-	owner := k.addObject(k.findTable("acid.zalan.do", "postgresqls"), kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
-		map[string]json.RawMessage{"spec": json.RawMessage(pg), "status": json.RawMessage(`{"PostgresClusterStatus":"Running"}`)})
-	owned := []kube.Owner{{APIVersion: "acid.zalan.do/v1", Kind: "postgresql", Name: name, UID: owner.rec.objectMeta().UID}}
-	k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owned, Annotations: map[string]string{
-		"config":     `{"ttl":30,"loop_wait":10,"retry_timeout":10,"maximum_lag_on_failover":33554432,"postgresql":{"use_pg_rewind":true,"use_slots":true}}`,
-		"initialize": "7012345678901234567",
-	}}, nil)
+	owner := k.addObject(k.findTable("acid.zalan.do", "postgresqls"),
+		kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
+		map[string]json.RawMessage{
+			"spec": json.RawMessage(pg), "status": json.RawMessage(`{"PostgresClusterStatus":"Running"}`),
+		})
+	owned := []kube.Owner{
+		{APIVersion: "acid.zalan.do/v1", Kind: "postgresql", Name: name, UID: owner.rec.objectMeta().UID},
+	}
+	k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owned,
+		Annotations: map[string]string{
+			"config":     `{"ttl":30,"loop_wait":10,"retry_timeout":10,"maximum_lag_on_failover":33554432,"postgresql":{"use_pg_rewind":true,"use_slots":true}}`,
+			"initialize": "7012345678901234567",
+		}}, nil)
 	p := &patroniCluster{k: k, namespace: namespace, name: name, timeline: 1, transitions: -1}
 	p.record = k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name, Labels: labels, Owners: owned}, nil)
-	p.set = k.addWorkload(Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members, Labels: labels, Containers: []kube.Container{{
-		Name: "postgres", Image: "artifactory.algol60.net/csm-docker/stable/registry.opensource.zalan.do/acid/spilo-14:2.1-p7"}}})
+	p.set = k.addWorkload(Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members,
+		Labels: labels, Containers: []kube.Container{{
+			Name:  "postgres",
+			Image: "artifactory.algol60.net/csm-docker/stable/registry.opensource.zalan.do/acid/spilo-14:2.1-p7"}}})
 	k.patroni = append(k.patroni, p)
 }
 
@@ -105,8 +114,10 @@ func (p *patroniCluster) publishMemberState(it *item) {
 			pod.Annotations = map[string]string{}
 		}
 		pod.Labels["spilo-role"] = role
-		pod.Annotations["status"] = fmt.Sprintf(`{"conn_url":"postgres://10.44.0.%d:5432/postgres","api_url":"http://10.44.0.%d:8008/patroni",`+
-			`"state":"running","role":%q,"version":"2.1.4","xlog_location":%d,"timeline":%d}`, host, host, role, walPosition, p.timeline)
+		pod.Annotations["status"] = fmt.Sprintf(
+			`{"conn_url":"postgres://10.44.0.%d:5432/postgres","api_url":"http://10.44.0.%d:8008/patroni",`+
+				`"state":"running","role":%q,"version":"2.1.4","xlog_location":%d,"timeline":%d}`, host, host, role,
+			walPosition, p.timeline)
 	})
 }
 
@@ -133,10 +144,10 @@ func (p *patroniCluster) findLeaderCandidate() *item {
 	return nil
 }
 
-// handleSwitchoverRequest simulates a switchover, if the new object is the cluster's failover key. Patroni
-// sees only objects with its labels. In its next loop, the leader hands over if the key names the
-// leader and a healthy member. The key is emptied in any case (Patroni 3.0.2: dcs/kubernetes.py,
-// manual_failover; ha.py, process_manual_failover_from_leader).
+// handleSwitchoverRequest simulates a switchover, if the new object is the cluster's failover key.
+// Patroni sees only objects with its labels. In its next loop, the leader hands over if the key
+// names the leader and a healthy member. The key is emptied in any case (Patroni 3.0.2:
+// dcs/kubernetes.py, manual_failover; ha.py, process_manual_failover_from_leader).
 func (p *patroniCluster) handleSwitchoverRequest(key *item) {
 	k, m := p.k, key.rec.objectMeta()
 	if key.table != p.record.table || m.Namespace != p.namespace || m.Name != p.name+"-failover" ||
@@ -172,7 +183,8 @@ func (p *patroniCluster) promoteMember(it *item) {
 	}
 }
 
-// renewPatroniLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake ones before each read.
+// renewPatroniLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake
+// ones before each read.
 func (k *Cluster) renewPatroniLeaderRecords() {
 	now := formatPatroniTime(k.now().Truncate(patroniLoop))
 	for _, p := range k.patroni {

@@ -46,8 +46,8 @@ func (q Query) matchesNode(r *record) bool {
 	return q.Node == "" || r != nil && r.Pod != nil && r.Pod.Node == q.Node
 }
 
-// Store is the store of the cluster's API server, for HTTP servers. Callers may change returned objects, but not the maps
-// and slices in them. A Store is safe for concurrent use.
+// Store is the store of the cluster's API server, for HTTP servers. Callers may change returned
+// objects, but not the maps and slices in them. A Store is safe for concurrent use.
 type Store struct{ k *Cluster }
 
 // Resources returns the resources in the store.
@@ -68,74 +68,86 @@ type APIResource struct {
 	Short                          []string // "po"
 }
 
-// List returns the objects that match q, sorted by namespace and name, and the version of the store. host is the node for
-// faults and records, and may be empty. An unknown resource is NotFound.
+// List returns the objects that match q, sorted by namespace and name, and the version of the
+// store. host is the node for faults and records, and may be empty. An unknown resource is
+// NotFound.
 func (s Store) List(ctx context.Context, q Query, host string) (objects []AnyObject, version int64, err error) {
-	version, err = s.forEachObject(ctx, q, host, func(k *Cluster, r *record) { objects = append(objects, k.copyObject(r)) })
+	version, err = s.forEachObject(ctx, q, host, func(k *Cluster, r *record) {
+		objects = append(objects, k.copyObject(r))
+	})
 	return objects, version, err
 }
 
 // forEachObject calls each for every object that matches q, with the lock held.
-func (s Store) forEachObject(ctx context.Context, q Query, host string, each func(*Cluster, *record)) (version int64, err error) {
+func (s Store) forEachObject(
+	ctx context.Context, q Query, host string, each func(*Cluster, *record),
+) (version int64, err error) {
 	k := s.k
-	err = s.k.env.RunCall(ctx, simenv.Call{Op: OpRead, Host: host, Name: q.Resource, Detail: q.Name}, func(call *simenv.Call) error {
-		if err := k.checkAPIServerUp(host); err != nil {
-			return err
-		}
-		t := k.findTable(q.Group, q.Resource)
-		if t == nil {
-			return unknownResourceError(q)
-		}
-		var recs []*record
-		recs, version = k.listRecords(t, q.Namespace, q.Name, call.Stale)
-		for _, r := range recs {
-			if q.matchesNode(r) {
-				each(k, r)
+	err = s.k.env.RunCall(ctx, simenv.Call{Op: OpRead, Host: host, Name: q.Resource, Detail: q.Name},
+		func(call *simenv.Call) error {
+			if err := k.checkAPIServerUp(host); err != nil {
+				return err
 			}
-		}
-		return nil
-	})
+			t := k.findTable(q.Group, q.Resource)
+			if t == nil {
+				return unknownResourceError(q)
+			}
+			var recs []*record
+			recs, version = k.listRecords(t, q.Namespace, q.Name, call.Stale)
+			for _, r := range recs {
+				if q.matchesNode(r) {
+					each(k, r)
+				}
+			}
+			return nil
+		})
 	return version, err
 }
 
 func unknownResourceError(q Query) error {
-	return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "the server could not find the requested resource (%s %s)", q.Group, q.Resource)
+	return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube",
+		"the server could not find the requested resource (%s %s)", q.Group, q.Resource)
 }
 
-// UpdateNode applies change to the node, and returns the changed node, or the error of change. version must be the node's
-// current version, or "".
+// UpdateNode applies change to the node, and returns the changed node, or the error of change.
+// version must be the node's current version, or "".
 func (s Store) UpdateNode(ctx context.Context, name, version string, change func(*kube.Node) error) (kube.Node, error) {
 	return s.updateNode(ctx, name, version, "", change)
 }
 
-func (s Store) updateNode(ctx context.Context, name, version, detail string, change func(*kube.Node) error) (kube.Node, error) {
+func (s Store) updateNode(
+	ctx context.Context, name, version, detail string, change func(*kube.Node) error,
+) (kube.Node, error) {
 	var node kube.Node
 	k := s.k
-	err := s.k.env.RunCall(ctx, simenv.Call{Op: OpPatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail}, func(call *simenv.Call) error {
-		it, err := k.getNode(name)
-		if err != nil {
-			return err
-		}
-		old := it.rec.Node
-		node = *old
-		if version != "" && version != old.Version {
-			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", name,
-				"Operation cannot be fulfilled on nodes %q: the object has been modified; please apply your changes to the latest version and try again", name)
-		}
-		n := cloneNode(*old)
-		if err := change(&n); err != nil {
-			return err
-		}
-		n.Namespace, n.Name, n.UID, n.Version, n.Created = "", old.Name, old.UID, old.Version, old.Created
-		if reflect.DeepEqual(n, cloneNode(*old)) {
+	err := s.k.env.RunCall(ctx, simenv.Call{Op: OpPatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail},
+		func(call *simenv.Call) error {
+			it, err := k.getNode(name)
+			if err != nil {
+				return err
+			}
+			old := it.rec.Node
+			node = *old
+			if version != "" && version != old.Version {
+				return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", name,
+					"Operation cannot be fulfilled on nodes %q: the object has been modified; please apply "+
+						"your changes "+
+						"to the latest version and try again", name)
+			}
+			n := cloneNode(*old)
+			if err := change(&n); err != nil {
+				return err
+			}
+			n.Namespace, n.Name, n.UID, n.Version, n.Created = "", old.Name, old.UID, old.Version, old.Created
+			if reflect.DeepEqual(n, cloneNode(*old)) {
+				return nil
+			}
+			k.handleUncordon(call, old, &n)
+			k.updateNode(it, func(to *kube.Node) { *to = n })
+			node = *it.rec.Node
+			k.runControllers()
 			return nil
-		}
-		k.handleUncordon(call, old, &n)
-		k.updateNode(it, func(to *kube.Node) { *to = n })
-		node = *it.rec.Node
-		k.runControllers()
-		return nil
-	})
+		})
 	return node, err
 }
 
@@ -163,18 +175,19 @@ func (k *Cluster) getNode(name string) (*item, error) {
 // DeleteNode deletes a node. uid must be the node's UID, or "".
 func (s Store) DeleteNode(ctx context.Context, name, uid string) error {
 	k := s.k
-	return s.k.env.RunCall(ctx, simenv.Call{Op: OpDeleteNode, Host: name, Name: "nodes", Writes: true}, func(*simenv.Call) error {
-		it, err := k.getNode(name)
-		if err != nil {
-			return err
-		}
-		if err := checkUIDPrecondition(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
-			return err
-		}
-		k.deleteNode(it)
-		k.runControllers()
-		return nil
-	})
+	return s.k.env.RunCall(ctx, simenv.Call{Op: OpDeleteNode, Host: name, Name: "nodes", Writes: true},
+		func(*simenv.Call) error {
+			it, err := k.getNode(name)
+			if err != nil {
+				return err
+			}
+			if err := checkUIDPrecondition(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
+				return err
+			}
+			k.deleteNode(it)
+			k.runControllers()
+			return nil
+		})
 }
 
 func checkUIDPrecondition(want, is, resource, name, host string) error {
@@ -182,11 +195,12 @@ func checkUIDPrecondition(want, is, resource, name, host string) error {
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host,
-		"Operation cannot be fulfilled on %s %q: Precondition failed: UID in precondition: %s, UID in object meta: %s", resource, name, want, is)
+		"Operation cannot be fulfilled on %s %q: Precondition failed: UID in precondition: %s, UID in object meta: %s",
+		resource, name, want, is)
 }
 
-// Evict evicts a pod if its budgets allow that, like the API server. Otherwise, the error is a [kube.BlockedError] of kind
-// Precondition. With dryRun, nothing is changed.
+// Evict evicts a pod if its budgets allow that, like the API server. Otherwise, the error is a
+// [kube.BlockedError] of kind Precondition. With dryRun, nothing is changed.
 func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, dryRun bool) error {
 	k := s.k
 	if err := k.simulateEvictionLatency(ctx, dryRun); err != nil {
@@ -199,13 +213,17 @@ func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, d
 			return err
 		}
 		if why := k.evictionRefusalReason(it); why != "" {
-			return &lifecycle.Error{Op: "fakes.Kube", Host: call.Host, Kind: lifecycle.Precondition, Err: &kube.BlockedError{Pod: p, Message: why}}
+			return &lifecycle.Error{
+				Op: "fakes.Kube", Host: call.Host, Kind: lifecycle.Precondition,
+				Err: &kube.BlockedError{Pod: p, Message: why},
+			}
 		}
 		if !dryRun {
 			k.checkPodDeletion(call, it, grace)
 			k.updatePod(it, func(p *kube.Pod) {
 				p.Conditions = setCondition(p.Conditions, kube.Condition{
-					Type: "DisruptionTarget", Status: "True", Reason: "EvictionByEvictionAPI", Message: "Eviction API: evicting", Since: k.now(),
+					Type: "DisruptionTarget", Status: "True", Reason: "EvictionByEvictionAPI",
+					Message: "Eviction API: evicting", Since: k.now(),
 				})
 			})
 			k.deletePod(it, effectiveGracePeriod(it, grace))
@@ -291,7 +309,8 @@ func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 		case err != nil:
 			return err
 		case kind != t || rec.objectMeta().Name != q.Name:
-			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the manifest does not describe the %s %q", t.Kind, q.Name)
+			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the manifest does not describe the %s %q",
+				t.Kind, q.Name)
 		case t.findItem(q.Namespace, q.Name) != nil:
 			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Kube", "%s %q already exists", q.Resource, q.Name)
 		}
@@ -321,16 +340,19 @@ func (s Store) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string)
 	})
 }
 
-func (s Store) writeObject(ctx context.Context, op string, q kube.ObjectQuery, write func(*Cluster, *table) error) error {
+func (s Store) writeObject(
+	ctx context.Context, op string, q kube.ObjectQuery, write func(*Cluster, *table) error,
+) error {
 	k := s.k
-	return s.k.env.RunCall(ctx, simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true}, func(*simenv.Call) error {
-		if err := k.checkAPIServerUp(""); err != nil {
-			return err
-		}
-		t := k.findTable(q.Group, q.Resource)
-		if t == nil || !t.Writable() || q.Namespace == "" {
-			return unknownResourceError(Query{Group: q.Group, Resource: q.Resource})
-		}
-		return write(k, t)
-	})
+	return s.k.env.RunCall(ctx, simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true},
+		func(*simenv.Call) error {
+			if err := k.checkAPIServerUp(""); err != nil {
+				return err
+			}
+			t := k.findTable(q.Group, q.Resource)
+			if t == nil || !t.Writable() || q.Namespace == "" {
+				return unknownResourceError(Query{Group: q.Group, Resource: q.Resource})
+			}
+			return write(k, t)
+		})
 }

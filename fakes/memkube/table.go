@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// record is one version of an object. A record is never changed, so that lists, watches and the log can share it.
+// record is one version of an object. A record is never changed, so that lists, watches and the log
+// can share it.
 type record struct {
 	AnyObject
 	body map[string]json.RawMessage // of an Object: all fields except apiVersion, kind and metadata
@@ -113,8 +114,13 @@ func (k *Cluster) insertRecord(t *table, rec *record) *item {
 		m.Created = k.now()
 	}
 	if t.Namespaced && t != k.namespaces && k.namespaces.findItem("", m.Namespace) == nil {
-		k.addObject(k.namespaces, kube.Meta{Name: m.Namespace, Labels: map[string]string{"kubernetes.io/metadata.name": m.Namespace}},
-			map[string]json.RawMessage{"spec": json.RawMessage(`{"finalizers":["kubernetes"]}`), "status": json.RawMessage(`{"phase":"Active"}`)})
+		k.addObject(k.namespaces, kube.Meta{
+			Name: m.Namespace, Labels: map[string]string{"kubernetes.io/metadata.name": m.Namespace},
+		},
+			map[string]json.RawMessage{
+				"spec":   json.RawMessage(`{"finalizers":["kubernetes"]}`),
+				"status": json.RawMessage(`{"phase":"Active"}`),
+			})
 	}
 	it := &item{table: t, namespace: m.Namespace, name: m.Name}
 	i, _ := t.searchIndex(m.Namespace, m.Name)
@@ -192,7 +198,8 @@ func (k *Cluster) updateObject(it *item, change func(*record)) {
 	k.storeNewVersion(it, &rec)
 }
 
-// listRecords returns the matching records, sorted. If stale is set, listRecords returns the state before the last change of the kind.
+// listRecords returns the matching records, sorted. If stale is set, listRecords returns the state
+// before the last change of the kind.
 func (k *Cluster) listRecords(t *table, namespace, name string, stale bool) ([]*record, int64) {
 	if t == k.endpoints {
 		k.renewPatroniLeaderRecords()

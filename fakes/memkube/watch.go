@@ -18,9 +18,9 @@ type Change struct {
 	Version  int64 // of the store after the change
 }
 
-// Watch calls on for each change after version from, in order. Watch returns ctx's error or on's error, a [*kube.GoneError] if
-// from is too old, nil when the server ends the watch, and Unavailable when the server goes down. Hooks and faults apply only
-// to the start of a watch.
+// Watch calls on for each change after version from, in order. Watch returns ctx's error or on's
+// error, a [*kube.GoneError] if from is too old, nil when the server ends the watch, and
+// Unavailable when the server goes down. Hooks and faults apply only to the start of a watch.
 func (s Store) Watch(ctx context.Context, q Query, from int64, host string, on func(Change) error) error {
 	var ends int
 	var t *table
@@ -100,7 +100,8 @@ func (s Store) nextChanges(t *table, q Query, from *int64, host string, ends int
 		k.renewPatroniLeaderRecords()
 	}
 	if *from < k.oldest {
-		return nil, watchWaiter{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
+		return nil, watchWaiter{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w",
+			&kube.GoneError{Version: fmt.Sprint(*from)})
 	}
 	changes := k.changesSince(t, q, *from)
 	*from = max(*from, k.version)

@@ -27,7 +27,8 @@ type Workload struct {
 	ToleratesCordon bool             // of the pods; always true for a DaemonSet
 }
 
-// The kinds of a workload. Static pods are those that the kubelet of each master creates from its manifests.
+// The kinds of a workload. Static pods are those that the kubelet of each master creates from its
+// manifests.
 const (
 	deployment  = "Deployment"
 	statefulSet = "StatefulSet"
@@ -55,7 +56,9 @@ func (k *Cluster) addWorkload(w Workload) *workload {
 		w.Labels = map[string]string{"app": w.Name}
 	}
 	if w.Containers == nil {
-		w.Containers = []kube.Container{{Name: w.Name, Image: "artifactory.algol60.net/csm-docker/stable/" + w.Name + ":1.0.0"}}
+		w.Containers = []kube.Container{
+			{Name: w.Name, Image: "artifactory.algol60.net/csm-docker/stable/" + w.Name + ":1.0.0"},
+		}
 	}
 	if w.Grace == 0 {
 		w.Grace = 30 * time.Second
@@ -69,11 +72,13 @@ func (k *Cluster) addWorkload(w Workload) *workload {
 	selector := s.Labels
 	add := func(resource, kind, name string, owners []kube.Owner) kube.Owner {
 		labels, _ := json.Marshal(selector)
-		spec := fmt.Sprintf(`{"replicas":%d,"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`, w.Replicas, labels, labels)
+		spec := fmt.Sprintf(`{"replicas":%d,"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`,
+			w.Replicas, labels, labels)
 		if kind == daemonSet {
 			spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`, labels, labels)
 		}
-		it := k.addObject(k.findTable("apps", resource), kube.Meta{Namespace: w.Namespace, Name: name, Labels: s.Labels, Owners: owners},
+		it := k.addObject(k.findTable("apps", resource),
+			kube.Meta{Namespace: w.Namespace, Name: name, Labels: s.Labels, Owners: owners},
 			map[string]json.RawMessage{"spec": json.RawMessage(spec)})
 		return kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: it.rec.objectMeta().UID, Controller: true}
 	}
@@ -114,7 +119,8 @@ func (s *workload) createMissingPods() {
 		}
 	case staticPods:
 		for _, n := range s.k.nodes.items {
-			if m := s.k.machines[n.name]; s.byNode[n.name] == nil && m != nil && m.Node.Role == lifecycle.Master && m.kubelet {
+			if m := s.k.machines[n.name]; s.byNode[n.name] == nil && m != nil &&
+				m.Node.Role == lifecycle.Master && m.kubelet {
 				s.byNode[n.name] = s.createPod(s.Name+"-"+n.name, n.name)
 			}
 		}
@@ -151,10 +157,18 @@ func (s *workload) nextPresetNode() string {
 
 func (s *workload) createPod(name, node string) *item {
 	p := kube.Pod{
-		Meta: kube.Meta{Namespace: s.Namespace, Name: name, Labels: s.Labels, Annotations: s.Annotations, Owners: []kube.Owner{s.owner}},
+		Meta: kube.Meta{
+			Namespace: s.Namespace, Name: name, Labels: s.Labels, Annotations: s.Annotations,
+			Owners: []kube.Owner{s.owner},
+		},
 		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, GracePeriod: s.Grace,
 		ToleratesCordon: s.ToleratesCordon || s.Kind == daemonSet,
-		Conditions:      []kube.Condition{{Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready", Since: s.k.now()}},
+		Conditions: []kube.Condition{
+			{
+				Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready",
+				Since: s.k.now(),
+			},
+		},
 	}
 	switch s.Kind {
 	case statefulSet:
@@ -163,7 +177,9 @@ func (s *workload) createPod(name, node string) *item {
 	case staticPods:
 		n := s.k.nodes.findItem("", node).rec.Node
 		p.Owners = []kube.Owner{{APIVersion: "v1", Kind: "Node", Name: node, UID: n.UID, Controller: true}}
-		p.Annotations = map[string]string{"kubernetes.io/config.mirror": s.k.nextPodSuffix(), "kubernetes.io/config.source": "file"}
+		p.Annotations = map[string]string{
+			"kubernetes.io/config.mirror": s.k.nextPodSuffix(), "kubernetes.io/config.source": "file",
+		}
 	}
 	return s.k.addPod(p, s, s.StopTime)
 }

@@ -19,12 +19,15 @@ type repeatingRunner struct {
 }
 
 // Run runs a command, twice for the fault [Repeat].
-func (r repeatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r repeatingRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	var stdin []byte
 	if cmd.Stdin != nil {
 		var err error
 		if stdin, err = io.ReadAll(cmd.Stdin); err != nil {
-			return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "sim.Run", node.Name, "standard input: %w", err)
+			return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "sim.Run", node.Name,
+				"standard input: %w", err)
 		}
 		cmd.Stdin = bytes.NewReader(stdin)
 	}
@@ -84,8 +87,8 @@ func newDeterministicBSS(api bss.API, s *simulator) *deterministicBSS {
 	return &deterministicBSS{api, locks, s, map[attemptKey]*attempts{}}
 }
 
-// Lock removes the randomness of the pauses in bss.Update, which the caller cannot set. Lock delays the next attempt until the
-// longest possible pause is over.
+// Lock removes the randomness of the pauses in bss.Update, which the caller cannot set. Lock delays
+// the next attempt until the longest possible pause is over.
 func (b *deterministicBSS) Lock(ctx context.Context, host string) (func(), error) {
 	b.s.mu.Lock()
 	a := b.turns[attemptKey{ctx, host}]
@@ -118,7 +121,9 @@ func (b *deterministicBSS) Lock(ctx context.Context, host string) (func(), error
 type gatedJournal struct{ p *Process }
 
 // callWhenReleased waits at a gate, and then calls the journal.
-func (j gatedJournal) callWhenReleased(ctx context.Context, name, target, run, what, step string, f func() error) error {
+func (j gatedJournal) callWhenReleased(
+	ctx context.Context, name, target, run, what, step string, f func() error,
+) error {
 	g := &blockedCall{p: j.p, op: journalOps + name, host: target, name: what, run: run, step: step}
 	v, err := j.p.s.waitForRelease(ctx, g)
 	if err == nil {
@@ -147,11 +152,15 @@ func (j gatedJournal) Acquire(ctx context.Context, target, run, owner string) (l
 
 func (j gatedJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	what := string(rec.Type) + " " + string(rec.Outcome) + string(rec.State) + " " + string(rec.Kind)
-	return j.callWhenReleased(ctx, "append", lease.Target, lease.Run, what, rec.Step, func() error { return j.p.mem.Append(ctx, lease, rec) })
+	return j.callWhenReleased(ctx, "append", lease.Target, lease.Run, what, rec.Step, func() error {
+		return j.p.mem.Append(ctx, lease, rec)
+	})
 }
 
 func (j gatedJournal) Release(ctx context.Context, lease lifecycle.Lease) error {
-	return j.callWhenReleased(ctx, "release", lease.Target, lease.Run, "", "", func() error { return j.p.mem.Release(ctx, lease) })
+	return j.callWhenReleased(ctx, "release", lease.Target, lease.Run, "", "", func() error {
+		return j.p.mem.Release(ctx, lease)
+	})
 }
 
 func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecycle.Record, err error) {
@@ -163,7 +172,9 @@ func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecy
 }
 
 func (j gatedJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
-	return j.callWhenReleased(ctx, "holds", "", lease.Run, "", "", func() error { return j.p.mem.CheckLease(ctx, lease) })
+	return j.callWhenReleased(ctx, "holds", "", lease.Run, "", "", func() error {
+		return j.p.mem.CheckLease(ctx, lease)
+	})
 }
 
 func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.RunSummary, err error) {
@@ -184,7 +195,9 @@ func (j gatedJournal) Wait(ctx context.Context, run string, seen int64) (int64, 
 }
 
 func (j gatedJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return j.callWhenReleased(ctx, "signal", "", run, req.Action, "", func() error { return j.p.mem.Signal(ctx, run, req) })
+	return j.callWhenReleased(ctx, "signal", "", run, req.Action, "", func() error {
+		return j.p.mem.Signal(ctx, run, req)
+	})
 }
 
 func (j gatedJournal) Signals(ctx context.Context, run string) (asked []lifecycle.Request, err error) {

@@ -45,13 +45,15 @@ func (s *simulator) checkFinalState() {
 		}
 		s.ends = append(s.ends, RunResult{id, status.Target, status.State, status.Message})
 		if step := s.findStepAfterFinally(ctx, id); step != "" {
-			s.addViolation("I12", "run %s of %s began step %s after its Finally steps had begun", id, status.Target, step)
+			s.addViolation("I12", "run %s of %s began step %s after its Finally steps had begun", id,
+				status.Target, step)
 		}
 		switch {
 		case strings.Contains(strings.ReplaceAll(status.Message, "panicked: "+injectedPanic, ""), "panicked: "):
 			s.addViolation("panic", "run %s of %s ended %s: %s", id, status.Target, status.State, status.Message)
 		case status.State == lifecycle.StateOpen:
-			s.addViolation("I12", "run %s of %s is still open, and no controller drives it: %s", id, status.Target, s.describeStalledRun(id))
+			s.addViolation("I12", "run %s of %s is still open, and no controller drives it: %s", id, status.Target,
+				s.describeStalledRun(id))
 		case status.State != lifecycle.StateDone && status.Message == "":
 			s.addViolation("I11", "run %s of %s ended %s without a message", id, status.Target, status.State)
 		case status.State == lifecycle.StateDone:
@@ -80,8 +82,9 @@ func (s *simulator) findStepAfterFinally(ctx context.Context, run string) string
 	return ""
 }
 
-// checkRunsSurviveControllerFaults checks that all runs are done if there were only faults that stop controllers. If several controllers were
-// running, one successful run per node is enough, because another run may have found its work already done.
+// checkRunsSurviveControllerFaults checks that all runs are done if there were only faults that
+// stop controllers. If several controllers were running, one successful run per node is enough,
+// because another run may have found its work already done.
 func (s *simulator) checkRunsSurviveControllerFaults(done map[string]bool) {
 	gentle, alone := s.hadOnlyControllerFaults()
 	if !gentle {
@@ -89,7 +92,8 @@ func (s *simulator) checkRunsSurviveControllerFaults(done map[string]bool) {
 	}
 	for _, e := range s.ends {
 		if e.State != lifecycle.StateDone && (alone || !done[e.Target]) {
-			s.addViolation("I12", "run %s of %s ended %s (%s), although the only faults were stopped controllers", e.Run, e.Target, e.State, e.Message)
+			s.addViolation("I12", "run %s of %s ended %s (%s), although the only faults were stopped controllers",
+				e.Run, e.Target, e.State, e.Message)
 		}
 	}
 }

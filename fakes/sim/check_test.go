@@ -25,7 +25,9 @@ func singleStepWork(step lifecycle.Step) sim.Work {
 		s.ID = "only"
 		do := s.Do
 		s.Do = func(ctx context.Context) error { return do(context.WithValue(ctx, hostKey{}, p.Site.Host(host))) }
-		return &lifecycle.Plan{Kind: "test", Target: host, Args: fmt.Appendf(nil, "%q", host), Steps: []lifecycle.Step{s}}
+		return &lifecycle.Plan{
+			Kind: "test", Target: host, Args: fmt.Appendf(nil, "%q", host), Steps: []lifecycle.Step{s},
+		}
 	}
 	return sim.Plans(1, func(_ context.Context, p *sim.Process, host string) (*lifecycle.Plan, error) {
 		plan := planner(p, host)
@@ -44,11 +46,13 @@ type hostKey struct{}
 func TestFindsSilentWait(t *testing.T) {
 	r := sim.Run(t, sim.Config{
 		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
-		Work: singleStepWork(lifecycle.Step{Effect: lifecycle.Idempotent, Timeout: 1000 * time.Hour, Do: func(ctx context.Context) error {
-			return lifecycle.Wait(ctx, "the cows to come home", time.Minute, 1000*time.Hour, func(context.Context) (bool, string, error) {
-				return false, "none is in sight", nil
-			})
-		}}),
+		Work: singleStepWork(lifecycle.Step{Effect: lifecycle.Idempotent, Timeout: 1000 * time.Hour,
+			Do: func(ctx context.Context) error {
+				return lifecycle.Wait(ctx, "the cows to come home", time.Minute, 1000*time.Hour,
+					func(context.Context) (bool, string, error) {
+						return false, "none is in sight", nil
+					})
+			}}),
 	})
 	require.True(t, r.Violated("I11"), "%v", r.Violations)
 	require.Contains(t, r.Report(), "the cows to come home: none is in sight")
@@ -65,7 +69,8 @@ func TestFindsPanic(t *testing.T) {
 	require.True(t, r.Violated("panic"), "%v", r.Violations)
 }
 
-// A step that leaves a node armed after an error is found, and Shrink reduces the faults to the one that matters.
+// A step that leaves a node armed after an error is found, and Shrink reduces the faults to the one
+// that matters.
 func TestShrink(t *testing.T) {
 	cfg := sim.Config{
 		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 3}, MaxFaults: 8, FaultHorizon: 30,
@@ -117,7 +122,8 @@ func TestKilledControllerMakesNoCalls(t *testing.T) {
 	}
 	for seed := range uint64(runs) {
 		r := sim.Run(t, sim.Config{
-			Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: 2}, MaxFaults: 4, Faults: []sim.Kind{sim.Crash, sim.CrashAfter}, Work: sim.Rebuilds(2, ncn.Spec{}),
+			Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: 2}, MaxFaults: 4,
+			Faults: []sim.Kind{sim.Crash, sim.CrashAfter}, Work: sim.Rebuilds(2, ncn.Spec{}),
 		})
 		dead := map[string]int{}
 		for _, f := range r.Faults {
@@ -135,9 +141,10 @@ func TestKilledControllerMakesNoCalls(t *testing.T) {
 
 // The error of a Work is in the result.
 func TestWorkErrorIsInResult(t *testing.T) {
-	r := sim.Run(t, sim.Config{Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1}, Work: func(ctx context.Context, p *sim.Process) error {
-		return errors.New("not today")
-	}})
+	r := sim.Run(t, sim.Config{Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
+		Work: func(ctx context.Context, p *sim.Process) error {
+			return errors.New("not today")
+		}})
 	require.Empty(t, r.Runs)
 	require.ErrorContains(t, r.Err, "not today")
 }

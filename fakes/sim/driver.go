@@ -60,8 +60,10 @@ type scheduledAction struct {
 
 func newSimulator(cfg Config) *simulator {
 	s := &simulator{
-		Config: cfg.withDefaults(), original: cfg, wake: make(chan struct{}, 1), hash: fnv.New64a(), startTime: time.Now(),
-		outstanding: map[callKey]callOutcome{}, marked: map[context.Context]callOutcome{}, waits: map[string]string{}, source: rand.NewPCG(0, 0),
+		Config: cfg.withDefaults(), original: cfg, wake: make(chan struct{}, 1), hash: fnv.New64a(),
+		startTime:   time.Now(),
+		outstanding: map[callKey]callOutcome{}, marked: map[context.Context]callOutcome{}, waits: map[string]string{},
+		source: rand.NewPCG(0, 0),
 	}
 	s.lastFaultEnd = s.startTime
 	s.cluster = fakes.New(cfg.Layout)
@@ -80,8 +82,8 @@ func (s *simulator) randFor(what string) *rand.Rand {
 	return rand.New(rand.NewPCG(s.Seed, h.Sum64()))
 }
 
-// randForStep returns the random numbers for the current step. They do not depend on earlier steps, so leaving out a fault does not
-// change the steps before it.
+// randForStep returns the random numbers for the current step. They do not depend on earlier steps,
+// so leaving out a fault does not change the steps before it.
 func (s *simulator) randForStep() *rand.Rand {
 	s.source.Seed(s.Seed, uint64(s.step))
 	return rand.New(s.source)
@@ -120,7 +122,8 @@ func (s *simulator) runStep() bool {
 		s.addViolation("I11", "the runs have not ended after %d calls: %s", s.step, s.describeOpenRuns())
 		return false
 	case s.RecoveryTimeout > 0 && time.Since(s.lastFaultEnd) > s.RecoveryTimeout:
-		s.addViolation("I11", "the runs have not ended %v after the last fault: %s", s.RecoveryTimeout, s.describeOpenRuns())
+		s.addViolation("I11", "the runs have not ended %v after the last fault: %s", s.RecoveryTimeout,
+			s.describeOpenRuns())
 		return false
 	case s.allProcessesEnded() && len(s.scheduled) == 0:
 		return false
@@ -229,8 +232,8 @@ func (s *simulator) releaseCall(g *blockedCall) {
 	}
 }
 
-// identicalJournalReads returns g and all indistinguishable reads of the journal, which come from different goroutines. They pass together,
-// because their order is random.
+// identicalJournalReads returns g and all indistinguishable reads of the journal, which come from
+// different goroutines. They pass together, because their order is random.
 func (s *simulator) identicalJournalReads(g *blockedCall) []*blockedCall {
 	if g.op != journalOps+"records" && g.op != journalOps+"holds" {
 		return []*blockedCall{g}
@@ -251,7 +254,9 @@ func (s *simulator) countArrivedCalls() int {
 	return s.seq
 }
 
-// releaseWritesAfterLeaseCheck releases the writes that follow a check of the lease, before another controller can take over. The package documentation explains why a controller is not stopped in between.
+// releaseWritesAfterLeaseCheck releases the writes that follow a check of the lease, before another
+// controller can take over. The package documentation explains why a controller is not stopped in
+// between.
 func (s *simulator) releaseWritesAfterLeaseCheck(look *blockedCall, arrived int) {
 	for _, g := range slices.Clone(s.releasableCalls()) {
 		if g.p == look.p && g.run == look.run && g.writes && g.seq > arrived {

@@ -11,12 +11,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A test of a program that rebuilds a node, and resumes the runs that an earlier controller has left open.
+// A test of a program that rebuilds a node, and resumes the runs that an earlier controller has
+// left open.
 func ExampleCheck() {
 	_ = func(t *testing.T) {
 		for seed := range uint64(200) {
 			sim.Check(t, sim.Config{
-				Seed: seed, Layout: fakes.Layout{Workers: 1}, MaxFaults: 3, Faults: []sim.Kind{sim.Crash, sim.CrashAfter},
+				Seed: seed, Layout: fakes.Layout{Workers: 1}, MaxFaults: 3,
+				Faults: []sim.Kind{sim.Crash, sim.CrashAfter},
 				Work: func(ctx context.Context, p *sim.Process) error {
 					runs, err := p.Journal.Find(ctx, lifecycle.Query{})
 					if err != nil {

@@ -16,34 +16,36 @@ type Kind string
 
 // The kinds of faults. A call is a call to the cluster, unless the journal is mentioned.
 const (
-	Crash            Kind = "crash"        // the controller is killed before a call, or before a write to the journal
-	CrashAfter       Kind = "crash-after"  // the controller is killed after the effect of a call, or of a write to the journal
+	Crash Kind = "crash" // the controller is killed before a call, or before a write to the journal
+	// the controller is killed after the effect of a call, or of a write to the journal
+	CrashAfter       Kind = "crash-after"
 	Pause            Kind = "pause"        // the controller is paused for longer than its lease, and then continues
 	SecondController Kind = "rival"        // a second controller is started
 	JournalFull      Kind = "journal-full" // the journal refuses the controller's writes for a while
 	JournalLost      Kind = "journal-lost" // a record is written, but the reply is lost
 	ClockStep        Kind = "clock-step"   // the controller's wall clock jumps forward or back by up to an hour
 
-	Refuse          Kind = "refuse"       // a call fails without effect
-	LoseReply       Kind = "lose-reply"   // a call has its effect, but the answer is lost
-	Hang            Kind = "hang"         // a call has no effect, and blocks until its caller stops waiting
-	Slow            Kind = "slow"         // a call is slow
-	Late            Kind = "late"         // a write succeeds at once, but has its effect later
-	Ignore          Kind = "ignore"       // a write succeeds, but has no effect
-	Repeat          Kind = "repeat"       // a command is executed twice
-	Stale           Kind = "stale"        // a read returns the state before the last write
-	WrongPowerState Kind = "lie"          // a BMC reports the wrong power state once
-	CorruptObject   Kind = "torn"         // the store damages an object
-	Partition       Kind = "partition"    // a controller cannot reach a host or service for a while, or gets no answers from it
-	NodeCrash       Kind = "node-crash"   // the node loses power after the effect of a call
-	AdminOff        Kind = "admin-off"    // an administrator turns a node off, and perhaps on again
-	AdminReboot     Kind = "admin-boot"   // an administrator reboots a node
-	AdminDisk       Kind = "admin-disk"   // an administrator adds a disk
-	AdminMount      Kind = "admin-mount"  // an administrator mounts a disk
-	AdminDisarm     Kind = "admin-disarm" // an administrator disarms a node
-	Cancel          Kind = "cancel"       // an administrator cancels the run of a node
-	AdminParam      Kind = "admin-param"  // an administrator adds a boot parameter
-	Misroute        Kind = "misroute"     // another node answers at a node's address, with the same host key
+	Refuse          Kind = "refuse"     // a call fails without effect
+	LoseReply       Kind = "lose-reply" // a call has its effect, but the answer is lost
+	Hang            Kind = "hang"       // a call has no effect, and blocks until its caller stops waiting
+	Slow            Kind = "slow"       // a call is slow
+	Late            Kind = "late"       // a write succeeds at once, but has its effect later
+	Ignore          Kind = "ignore"     // a write succeeds, but has no effect
+	Repeat          Kind = "repeat"     // a command is executed twice
+	Stale           Kind = "stale"      // a read returns the state before the last write
+	WrongPowerState Kind = "lie"        // a BMC reports the wrong power state once
+	CorruptObject   Kind = "torn"       // the store damages an object
+	// a controller cannot reach a host or service for a while, or gets no answers from it
+	Partition   Kind = "partition"
+	NodeCrash   Kind = "node-crash"   // the node loses power after the effect of a call
+	AdminOff    Kind = "admin-off"    // an administrator turns a node off, and perhaps on again
+	AdminReboot Kind = "admin-boot"   // an administrator reboots a node
+	AdminDisk   Kind = "admin-disk"   // an administrator adds a disk
+	AdminMount  Kind = "admin-mount"  // an administrator mounts a disk
+	AdminDisarm Kind = "admin-disarm" // an administrator disarms a node
+	Cancel      Kind = "cancel"       // an administrator cancels the run of a node
+	AdminParam  Kind = "admin-param"  // an administrator adds a boot parameter
+	Misroute    Kind = "misroute"     // another node answers at a node's address, with the same host key
 
 	AdminCordon   Kind = "admin-cordon"   // an administrator cordons a node
 	AdminUncordon Kind = "admin-uncordon" // an administrator uncordons a node, regardless of the cordon's owner
@@ -61,20 +63,24 @@ const (
 // Kinds returns all kinds.
 func Kinds() []Kind { return append(baseFaultKinds(), extraFaultKinds()...) }
 
-// extraFaultKinds returns the kinds that are drawn separately, so that old seeds still give the same faults.
+// extraFaultKinds returns the kinds that are drawn separately, so that old seeds still give the
+// same faults.
 func extraFaultKinds() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, Deadline, Panic} }
 
 func baseFaultKinds() []Kind {
 	return []Kind{
-		Crash, CrashAfter, Pause, SecondController, JournalFull, JournalLost, ClockStep, Refuse, LoseReply, Hang, Slow, Late, Ignore,
-		Repeat, Stale, WrongPowerState, CorruptObject, Partition, NodeCrash, AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel,
+		Crash, CrashAfter, Pause, SecondController, JournalFull, JournalLost, ClockStep, Refuse, LoseReply, Hang,
+		Slow, Late, Ignore,
+		Repeat, Stale, WrongPowerState, CorruptObject, Partition, NodeCrash, AdminOff, AdminReboot, AdminDisk,
+		AdminMount, AdminParam, AdminDisarm, Cancel,
 		Misroute, AdminCordon, AdminUncordon, KubeletStop, KubeDown, KubeCompact,
 		Alias,
 	}
 }
 
-// defaultFaultKinds returns the default choice of the older kinds: all except [Stale], because the real boot script service returns the
-// last write. Slow replaces Stale, so that old seeds still give the same faults.
+// defaultFaultKinds returns the default choice of the older kinds: all except [Stale], because the
+// real boot script service returns the last write. Slow replaces Stale, so that old seeds still
+// give the same faults.
 func defaultFaultKinds() []Kind {
 	all := baseFaultKinds()
 	all[slices.Index(all, Stale)] = Slow
@@ -121,7 +127,10 @@ func (s *simulator) generateFaults() []*Fault {
 	rng := s.randFor("faults")
 	var all []*Fault
 	for i := range rng.IntN(s.MaxFaults + 1) {
-		f := &Fault{Number: i, Kind: s.Faults[rng.IntN(len(s.Faults))], Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1}
+		f := &Fault{
+			Number: i, Kind: s.Faults[rng.IntN(len(s.Faults))], Step: 1 + rng.IntN(s.FaultHorizon),
+			randomState: rng.Uint64() | 1,
+		}
 		f.skip = f.randomBelow(4)
 		f.writes = f.Kind == LoseReply && f.randomBelow(2) == 0
 		f.begins = f.Kind == AdminMount && f.randomBelow(2) == 0
@@ -137,12 +146,16 @@ func (s *simulator) generateFaults() []*Fault {
 	return all
 }
 
-// generateExtraFaults returns up to two faults of the newer kinds, with the numbers MaxFaults and MaxFaults+1.
+// generateExtraFaults returns up to two faults of the newer kinds, with the numbers MaxFaults and
+// MaxFaults+1.
 func (s *simulator) generateExtraFaults() []*Fault {
 	rng := s.randFor("newer faults")
 	var all []*Fault
 	for i := range rng.IntN(3) {
-		f := &Fault{Number: s.MaxFaults + i, Kind: extraFaultKinds()[rng.IntN(len(extraFaultKinds()))], Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1}
+		f := &Fault{
+			Number: s.MaxFaults + i, Kind: extraFaultKinds()[rng.IntN(len(extraFaultKinds()))],
+			Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1,
+		}
 		if !slices.Contains(s.SkipFaults, f.Number) {
 			all = append(all, f)
 		}
@@ -156,8 +169,8 @@ func (s *simulator) markFaultFired(f *Fault, format string, args ...any) {
 	s.extendFaultPeriod(0)
 }
 
-// hadOnlyControllerFaults reports whether there were only faults that every run must survive, and whether only one controller was active at a
-// time.
+// hadOnlyControllerFaults reports whether there were only faults that every run must survive, and
+// whether only one controller was active at a time.
 func (s *simulator) hadOnlyControllerFaults() (gentle, alone bool) {
 	alone = true
 	for _, f := range s.faults {
@@ -213,7 +226,8 @@ func faultCanAffectCall(k Kind, g *blockedCall) bool {
 	case JournalRead:
 		return g.op == "journal.records" || g.op == "journal.signals" || g.op == "journal.holds"
 	case Panic: // not for the records by which a rollout starts its hosts
-		return g.op == "journal.append" && strings.HasPrefix(g.name, string(lifecycle.RecordIntent)) && !strings.HasPrefix(g.host, "rollout-")
+		return g.op == "journal.append" && strings.HasPrefix(g.name, string(lifecycle.RecordIntent)) &&
+			!strings.HasPrefix(g.host, "rollout-")
 	case Refuse, LoseReply, Hang, Slow:
 		return g.isClusterCall()
 	case Late:
@@ -251,17 +265,26 @@ func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 		v, _ := s.applyPartitionsToCall(g)
 		return v
 	case JournalLost:
-		return callOutcome{lost: lifecycle.Errorf(lifecycle.Unknown, "journal.Append", g.host, "the record was written, and the reply was lost (injected fault)")}
+		return callOutcome{
+			lost: lifecycle.Errorf(lifecycle.Unknown, "journal.Append", g.host,
+				"the record was written, and the reply was lost (injected fault)"),
+		}
 	case AcquireHeld:
 		held := &lifecycle.LockedError{Resource: g.host, Run: "another", Owner: "another"}
-		return callOutcome{err: lifecycle.Errorf(lifecycle.Conflict, "journal.Acquire", g.host, "%w (injected fault)", held)}
+		return callOutcome{
+			err: lifecycle.Errorf(lifecycle.Conflict, "journal.Acquire", g.host, "%w (injected fault)", held),
+		}
 	case JournalRead:
-		return callOutcome{err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Records", g.host, "no answer (injected fault)")}
+		return callOutcome{
+			err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Records", g.host, "no answer (injected fault)"),
+		}
 	case Panic:
 		f.Detail = g.step
 		return callOutcome{after: func() { panic(injectedPanic) }} //nolint:forbidigo // the fault is a panic
 	case Refuse:
-		kind := [...]lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unavailable, lifecycle.Internal, lifecycle.Timeout}[f.randomBelow(4)]
+		kind := [...]lifecycle.Kind{
+			lifecycle.Unavailable, lifecycle.Unavailable, lifecycle.Internal, lifecycle.Timeout,
+		}[f.randomBelow(4)]
 		f.Detail = string(kind)
 		w.Fail(m, kind)
 	case LoseReply:
@@ -337,10 +360,14 @@ func (s *simulator) addNetworkPartition(c partition, d time.Duration) {
 func (s *simulator) applyPartitionsToCall(g *blockedCall) (callOutcome, string) {
 	for _, c := range s.partitions {
 		switch {
-		case c.p != g.p || !time.Now().Before(c.until) || c.journal && g.op != "journal.append" || !c.journal && !g.isClusterCall():
+		case c.p != g.p || !time.Now().Before(c.until) || c.journal && g.op != "journal.append" ||
+			!c.journal && !g.isClusterCall():
 			continue
 		case c.journal:
-			return callOutcome{err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Append", g.host, "no space left on device (injected fault)")}, "journal full"
+			return callOutcome{
+				err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Append", g.host,
+					"no space left on device (injected fault)"),
+			}, "journal full"
 		case !strings.HasPrefix(g.op, c.prefix) || c.host != "" && c.host != g.host:
 			continue
 		}

@@ -54,7 +54,10 @@ func (s *simulator) blockCallUntilReleased(c fakes.Call) error {
 	if p == nil {
 		return nil // an internal call of the cluster
 	}
-	g := &blockedCall{p: p, op: string(c.Op), host: c.Host, name: c.Name, run: c.By.Run, step: c.By.Step, detail: c.Detail, writes: c.Writes}
+	g := &blockedCall{
+		p: p, op: string(c.Op), host: c.Host, name: c.Name, run: c.By.Run, step: c.By.Step, detail: c.Detail,
+		writes: c.Writes,
+	}
 	v, err := s.waitForRelease(ctx, g)
 	if err != nil {
 		return err
@@ -95,7 +98,8 @@ func (s *simulator) applyOutcomeAfterCall(c fakes.Call) error {
 	return v.lost
 }
 
-// takeLastCallOutcome returns and removes the outcome of the last call with ctx, for the adapters in this package.
+// takeLastCallOutcome returns and removes the outcome of the last call with ctx, for the adapters
+// in this package.
 func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,7 +108,8 @@ func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 	return v
 }
 
-// waitForRelease waits until the simulator lets the call go on, its caller stops waiting, or the process dies.
+// waitForRelease waits until the simulator lets the call go on, its caller stops waiting, or the
+// process dies.
 func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
 	g.caller, _ = ctx.Value(callerNameKey{}).(string)
 	s.mu.Lock()
@@ -153,7 +158,8 @@ func (s *simulator) wakeSimulationLoop() {
 	}
 }
 
-// releasableCalls returns the calls that can pass, in an order that does not depend on the order of goroutines.
+// releasableCalls returns the calls that can pass, in an order that does not depend on the order of
+// goroutines.
 func (s *simulator) releasableCalls() []*blockedCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -181,7 +187,10 @@ func compareCalls(a, b *blockedCall) int {
 	if a.p.number != b.p.number {
 		return a.p.number - b.p.number
 	}
-	for _, pair := range [...][2]string{{a.caller, b.caller}, {a.host, b.host}, {a.run, b.run}, {a.op, b.op}, {a.step, b.step}, {a.name, b.name}, {a.detail, b.detail}} {
+	for _, pair := range [...][2]string{
+		{a.caller, b.caller}, {a.host, b.host}, {a.run, b.run}, {a.op, b.op}, {a.step, b.step}, {a.name, b.name},
+		{a.detail, b.detail},
+	} {
 		if c := strings.Compare(pair[0], pair[1]); c != 0 {
 			return c
 		}

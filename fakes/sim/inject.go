@@ -44,7 +44,8 @@ func (s *simulator) startDueFaults(g *blockedCall) {
 			s.injectStopInFinally(f, g)
 		case Deadline:
 			s.advanceClockPastDeadline(f, g)
-		case AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel, Misroute, AdminCordon, AdminUncordon, KubeletStop, KubeDown, KubeCompact:
+		case AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel, Misroute, AdminCordon,
+			AdminUncordon, KubeletStop, KubeDown, KubeCompact:
 			if f.begins && (g.op != "journal.append" || !strings.HasPrefix(g.name, string(lifecycle.RecordIntent))) {
 				continue
 			}
@@ -119,7 +120,8 @@ func (s *simulator) injectStopInFinally(f *Fault, g *blockedCall) {
 		return
 	}
 	records, err := s.cluster.Journal().Records(context.Background(), g.run)
-	if err != nil || !slices.ContainsFunc(records[0].Plan.Finally, func(step lifecycle.StepRecord) bool { return step.ID == g.step }) {
+	if err != nil || !slices.ContainsFunc(records[0].Plan.Finally,
+		func(step lifecycle.StepRecord) bool { return step.ID == g.step }) {
 		return
 	}
 	d := f.randomDuration(0, 15*time.Minute)
@@ -149,7 +151,8 @@ func (s *simulator) injectPartition(f *Fault, g *blockedCall) {
 	if c.prefix == "" || f.randomBelow(2) == 0 {
 		c.host = s.pickFaultHost(f, g)
 	}
-	s.markFaultFired(f, "%s from %q of %q for %v, one way %v", g.p.Name, c.prefix, c.host, d.Round(time.Second), c.oneWay)
+	s.markFaultFired(f, "%s from %q of %q for %v, one way %v", g.p.Name, c.prefix, c.host,
+		d.Round(time.Second), c.oneWay)
 	s.addNetworkPartition(c, d)
 }
 
@@ -262,7 +265,9 @@ func (s *simulator) cancelOpenRun(m *fakes.Machine) string {
 	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{Target: m.Name(), Open: true})
 	if len(runs) > 0 {
 		id := runs[len(runs)-1].Run
-		req := lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "administrator", Reason: "in a hurry", Time: time.Now()}
+		req := lifecycle.Request{
+			Action: lifecycle.ActionCancel, Actor: "administrator", Reason: "in a hurry", Time: time.Now(),
+		}
 		if err := s.cluster.Journal().Signal(ctx, id, req); err != nil {
 			return err.Error()
 		}

@@ -15,15 +15,16 @@ const Alias Kind = "alias"
 
 const aliasSuffix = "-nmn"
 
-// aliasInventory is the inventory for a process. Like SLS, it has a second name for each node: ncn-w001-nmn.
+// aliasInventory is the inventory for a process. Like SLS, it has a second name for each node:
+// ncn-w001-nmn.
 type aliasInventory struct{ lifecycle.Inventory }
 
 func (a aliasInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	return a.Inventory.Node(ctx, strings.TrimSuffix(name, aliasSuffix))
 }
 
-// startRebuildUnderAlias starts the second program. If the program's run is refused, the program ends. Otherwise, the program completes its
-// run.
+// startRebuildUnderAlias starts the second program. If the program's run is refused, the program
+// ends. Otherwise, the program completes its run.
 func (s *simulator) startRebuildUnderAlias(f *Fault, host string) {
 	id := fmt.Sprintf("alias-%d", f.Number)
 	s.markFaultFired(f, "%s%s is rebuilt as run %s", host, aliasSuffix, id)

@@ -14,8 +14,9 @@ import (
 
 var mutantFlag = flag.String("sim.mutant", "", "the one mutant that TestMutants looks for")
 
-// mutants are the known bugs that seeds must find, and the invariant that each breaks. The museum has a scene for each other one:
-// no-readback needs two lost writes in a row, which seeds find too late.
+// mutants are the known bugs that seeds must find, and the invariant that each breaks. The museum
+// has a scene for each other one: no-readback needs two lost writes in a row, which seeds find too
+// late.
 var mutants = []struct{ name, invariant string }{
 	{"record-before-do", "I14"},
 	{"delete-then-set", "I7"},

@@ -15,8 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Process is a controller process, with its own transports, journal and clock. Use the context of [Work] for all calls: the
-// simulator cannot control calls with other contexts. A Process is safe for concurrent use.
+// Process is a controller process, with its own transports, journal and clock. Use the context of
+// [Work] for all calls: the simulator cannot control calls with other contexts. A Process is safe
+// for concurrent use.
 type Process struct {
 	Name    string // "c1" for the first process, "c2" for the second
 	Cluster *fakes.Cluster
@@ -58,18 +59,25 @@ func (p *Process) Now() time.Time {
 	return time.Now().Add(p.offset)
 }
 
-// Rand returns random numbers that depend only on the seed and on what. All processes get the same numbers.
+// Rand returns random numbers that depend only on the seed and on what. All processes get the same
+// numbers.
 func (p *Process) Rand(what string) *rand.Rand { return p.s.randFor("work " + what) }
 
 type callerNameKey struct{}
 
-// WithCallerName returns a context with a name for its calls. The simulator needs the name to distinguish concurrent calls that are otherwise equal, for example when two goroutines list the runs in the journal. Without the name, the run may not be repeatable. [Process.ForEachHost] uses the host as the name.
+// WithCallerName returns a context with a name for its calls. The simulator needs the name to
+// distinguish concurrent calls that are otherwise equal, for example when two goroutines list the
+// runs in the journal. Without the name, the run may not be repeatable. [Process.ForEachHost] uses
+// the host as the name.
 func WithCallerName(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, callerNameKey{}, name)
 }
 
-// ForEachHost calls f for each host, at most width at a time, waits for all calls, and returns the first error.
-func (p *Process) ForEachHost(ctx context.Context, hosts []string, width int, f func(ctx context.Context, host string) error) error {
+// ForEachHost calls f for each host, at most width at a time, waits for all calls, and returns the
+// first error.
+func (p *Process) ForEachHost(
+	ctx context.Context, hosts []string, width int, f func(ctx context.Context, host string) error,
+) error {
 	slots := make(chan struct{}, max(1, width))
 	errs := make([]error, len(hosts))
 	var wg sync.WaitGroup

@@ -17,22 +17,25 @@ import (
 )
 
 // oracle knows what people have written. It reads the machine, Kubernetes and the checksums in the
-// store, and none of the marks by which package ncn tells installations and backups apart. Its rules:
+// store, and none of the marks by which package ncn tells installations and backups apart. Its
+// rules:
 //
-//   - No file is destroyed (I18): after each action, the newest text of a file is in a backup, or on a
-//     node that is not about to be erased.
+//   - No file is destroyed (I18): after each action, the newest text of a file is in a backup, or
+//     on a node that is not about to be erased.
 //   - A rebuild, rollback or restore that succeeds leaves the newest texts, or those that the
 //     operator asked for. A refusal that asks for a backup offers the right one.
 //   - A rebuild or rollback that succeeds leaves the node in service, with its label and taint.
 //   - etcd and Ceph never lose their quorum, and the last rebuild succeeds.
 //
-// No program can save a text that has no backup in these cases, and the newest saved text then counts:
+// No program can save a text that has no backup in these cases, and the newest saved text then
+// counts:
 //
 //   - A person replaces the disks.
 //   - A person writes to a node that is already wiped or armed, and the node goes down without us.
 //   - The node is down, or has an unknown host key, and the operator consents to its rebuild.
 //
-// A text that the operator gives up by a choice must outlive that command. Later, retention may remove it.
+// A text that the operator gives up by a choice must outlive that command. Later, retention may
+// remove it.
 type oracle struct {
 	files [2]*trackedFile
 	label string                       // value of the label and of the taint; "" for none
@@ -119,7 +122,9 @@ func (w *recoveryModel) usableBackups() []string {
 
 func (w *recoveryModel) isSaved(f *trackedFile, v fileVersion) bool {
 	sum := sha256Hex(v.text)
-	return sum == "" || slices.ContainsFunc(w.listBackups(), func(prefix string) bool { return w.sums[prefix][f.path] == sum })
+	return sum == "" || slices.ContainsFunc(w.listBackups(), func(prefix string) bool {
+		return w.sums[prefix][f.path] == sum
+	})
 }
 
 func (w *recoveryModel) bootParams() bss.Entry {
@@ -131,7 +136,8 @@ func (w *recoveryModel) bootParams() bss.Entry {
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
 func (w *recoveryModel) isBeingErased() bool {
 	e := w.bootParams()
-	return bss.IsDiskWipeArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") || w.readNodeFile(wipedMark) != ""
+	return bss.IsDiskWipeArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") ||
+		w.readNodeFile(wipedMark) != ""
 }
 
 const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh
@@ -144,7 +150,8 @@ func (w *recoveryModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bo
 			continue
 		}
 		if !isUnavoidable(v) {
-			w.recordViolation("file destroyed", "%s of %s is in no backup, and the node has lost it or will", v.text, f.path)
+			w.recordViolation("file destroyed", "%s of %s is in no backup, and the node has lost it or will",
+				v.text, f.path)
 			return
 		}
 		w.counts["texts without a backup that a person destroyed or gave up"]++
@@ -163,7 +170,8 @@ type nodeView struct {
 }
 
 func (w *recoveryModel) observeNode() nodeView {
-	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node}, lifecycle.Command{Name: "ncn.inspect", Script: "true"})
+	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node},
+		lifecycle.Command{Name: "ncn.inspect", Script: "true"})
 	view := nodeView{isUp: w.machine.IsUp(), answers: err == nil}
 	for i, f := range w.files {
 		for _, v := range slices.Backward(f.versions) {
@@ -195,7 +203,8 @@ func (w *recoveryModel) checkCommand(r request, before nodeView, succeeded, wasR
 		case returnsFiles:
 			w.recordViolation("wrong files", "%s has %q, want %q", f.path, got, want)
 		}
-		if last := len(f.versions) - 1; r.backup != "" && !wasRefused && r.chosen[i] != sha256Hex(f.newestVersion().text) {
+		if last := len(f.versions) - 1; r.backup != "" && !wasRefused &&
+			r.chosen[i] != sha256Hex(f.newestVersion().text) {
 			f.versions[last].isGivenUp = true
 		}
 		if returnsFiles {
@@ -232,12 +241,13 @@ func (w *recoveryModel) checkInService(r request) {
 		taint = n.Taints[i].Value
 	}
 	if n.Labels[siteKey] != w.label || taint != w.label {
-		w.recordViolation("wrong labels", "the label is %q and the taint %q, want %q", n.Labels[siteKey], taint, w.label)
+		w.recordViolation("wrong labels", "the label is %q and the taint %q, want %q", n.Labels[siteKey],
+			taint, w.label)
 	}
 }
 
-// chooseBackup is an operator who looks into the candidates, and takes the first with the most of the
-// newest texts. With a guess, the operator takes any.
+// chooseBackup is an operator who looks into the candidates, and takes the first with the most of
+// the newest texts. With a guess, the operator takes any.
 func (w *recoveryModel) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
 	sumIn := func(choice string, f *trackedFile) string {
 		if choice == ncn.CurrentFiles {
@@ -256,8 +266,10 @@ func (w *recoveryModel) chooseBackup(candidates []string, guess int) (choice str
 	byScore := func(a, b string) int { return score(a) - score(b) }
 	all := w.usableBackups()
 	choice = slices.MaxFunc(candidates, byScore)
-	if best := slices.MaxFunc(append(all, choice), byScore); score(best) == len(w.files) && score(choice) < score(best) {
-		w.recordViolation("right backup not offered", "%s has the newest files, and the candidates are %q", best, candidates)
+	if best := slices.MaxFunc(append(all, choice), byScore); score(best) == len(w.files) &&
+		score(choice) < score(best) {
+		w.recordViolation("right backup not offered", "%s has the newest files, and the candidates are %q",
+			best, candidates)
 	}
 	if guess > 0 {
 		choice = candidates[guess%len(candidates)]

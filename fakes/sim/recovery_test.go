@@ -29,7 +29,8 @@ var (
 )
 
 // Whatever verbs, faults and people have done to a node, one rebuild returns it to service with its
-// newest files, labels and taints. The operator answers only typed refusals. See oracle for the rules.
+// newest files, labels and taints. The operator answers only typed refusals. See oracle for the
+// rules.
 func TestRecovery(t *testing.T) {
 	if *recoverySeed != 0 {
 		s := newSequence(*recoverySeed)
@@ -139,12 +140,15 @@ func newSequence(seed uint64) sequence {
 	rng := rand.New(rand.NewPCG(seed, 29))
 	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
 	s.node = fmt.Sprintf("ncn-%c00%d", s.role[0], pickOne(rng, 1, 2)) // the first of a role has duties of its own
-	s.retain = pickOne(rng, nil, &backup.RetentionPolicy{KeepLast: 1}, &backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true})
+	s.retain = pickOne(rng, nil, &backup.RetentionPolicy{KeepLast: 1},
+		&backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true})
 	path := "ncn-images/k8s"
 	if s.role == lifecycle.Storage {
 		path = "ncn-images/ceph"
 	}
-	s.images = [3]bss.Image{{Path: path, Version: "0.1.110"}, {Path: path, Version: "0.1.113"}, {Path: path, Version: "9.9.9"}}
+	s.images = [3]bss.Image{
+		{Path: path, Version: "0.1.110"}, {Path: path, Version: "0.1.113"}, {Path: path, Version: "9.9.9"},
+	}
 	if seed/3%2 == 1 { // a new cluster runs the older generation of images
 		s.images = [3]bss.Image{
 			{Path: "boot-images", Version: "11111111-1111-4111-8111-111111111111"},
@@ -191,9 +195,10 @@ func (s sequence) drawActions(rng *rand.Rand) []action {
 		}
 		return all
 	case n < 62:
-		return []action{s.drawRequest(rng, pickOne(rng, ncn.OpBackup, ncn.OpBackup, ncn.OpRestore, ncn.OpRestore, ncn.OpDrain,
-			ncn.OpPrepareEtcd, ncn.OpWipe, ncn.OpReboot, ncn.OpReboot, ncn.OpPostRebuild, ncn.OpPostRebuildKube,
-			ncn.OpDisarm, ncn.OpUncordon, ncn.OpPowerOn, ncn.OpPowerOff, ncn.OpPowerCycle)).sendTo}
+		return []action{s.drawRequest(rng,
+			pickOne(rng, ncn.OpBackup, ncn.OpBackup, ncn.OpRestore, ncn.OpRestore, ncn.OpDrain,
+				ncn.OpPrepareEtcd, ncn.OpWipe, ncn.OpReboot, ncn.OpReboot, ncn.OpPostRebuild, ncn.OpPostRebuildKube,
+				ncn.OpDisarm, ncn.OpUncordon, ncn.OpPowerOn, ncn.OpPowerOff, ncn.OpPowerCycle)).sendTo}
 	case n < 65:
 		return []action{(*recoveryModel).continueLast}
 	case n < 67:
@@ -217,7 +222,9 @@ func (s sequence) drawRequest(rng *rand.Rand, op ncn.Op) request {
 }
 
 func drawFault(rng *rand.Rand) fault {
-	return fault{pickOne(rng, cancelAfter, cancelAfter, refuse, refuse, loseReply, killBefore, killWithin), rng.Float64()}
+	return fault{
+		pickOne(rng, cancelAfter, cancelAfter, refuse, refuse, loseReply, killBefore, killWithin), rng.Float64(),
+	}
 }
 
 const day = 24 * time.Hour
@@ -226,7 +233,8 @@ func drawManualAction(rng *rand.Rand) action {
 	return pickOne(rng,
 		editFile(0), editFile(0), editFile(0), editFile(0), editFile(1), editFile(1),
 		editNode(true), editNode(true), editNode(false),
-		powerAction(power.ActionOff), powerAction(power.ActionOff, power.ActionOn), powerAction(power.ActionOff, power.ActionOn),
+		powerAction(power.ActionOff), powerAction(power.ActionOff, power.ActionOn),
+		powerAction(power.ActionOff, power.ActionOn),
 		(*recoveryModel).replaceDisks, (*recoveryModel).replaceDisks, (*recoveryModel).replaceBoard,
 		passTime(time.Hour), passTime(180*day),
 		(*recoveryModel).pruneJournal, (*recoveryModel).switchJournal, (*recoveryModel).switchJournal,

@@ -25,7 +25,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// recoveryModel plays a sequence: the cluster, the operator at one of two controllers, and people at the node.
+// recoveryModel plays a sequence: the cluster, the operator at one of two controllers, and people
+// at the node.
 type recoveryModel struct {
 	sequence
 	outcome
@@ -91,7 +92,8 @@ func editFile(i int) action {
 		}
 		f, text := w.files[i], w.newName("text")
 		w.actManually("write "+text+" to "+f.path, false, func() {
-			require.NoError(w.t, w.machine.PutFile(f.path, fakes.File{Mode: 0o600, Data: []byte(text), ModTime: time.Now()}))
+			require.NoError(w.t, w.machine.PutFile(f.path,
+				fakes.File{Mode: 0o600, Data: []byte(text), ModTime: time.Now()}))
 			f.versions = append(f.versions, fileVersion{text: text, onErasedNode: w.isBeingErased()})
 		})
 	}
@@ -292,13 +294,17 @@ func (p *operatorProcess) afterCall(c fakes.Call, tolerance func() (int, int)) e
 	return nil
 }
 
-// runOperatorCommand runs one process, and then applies the oracle. r is the request that the process works on.
+// runOperatorCommand runs one process, and then applies the oracle. r is the request that the
+// process works on.
 func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*operatorProcess) error) error {
 	ctx, cancel := context.WithTimeout(w.ctx, day)
 	defer cancel()
 	controller := w.audit.journals[w.at].Controller(w.newName("process"))
-	p := &operatorProcess{ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); cancel() }}
-	p.site.Journal, p.site.Observer, p.site.Retention, p.site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
+	p := &operatorProcess{
+		ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); cancel() },
+	}
+	p.site.Journal, p.site.Observer, p.site.Retention, p.site.PollInterval = controller, p.handleEvent,
+		w.retain, time.Minute
 	p.site.NewID = func() string { return r.id }
 	p.jobs = job.New(controller, ncn.Kind(p.site)).With(lifecycle.WithObserver(p.handleEvent))
 
@@ -489,7 +495,8 @@ func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
 	}
 }
 
-// rebootPeer asks for the reboot of another node of the role, which the cluster may not be able to spare.
+// rebootPeer asks for the reboot of another node of the role, which the cluster may not be able to
+// spare.
 func (w *recoveryModel) rebootPeer() {
 	peer := w.node[:len(w.node)-1] + "3"
 	_ = w.runOperatorCommand("reboot "+peer, request{id: w.newName("run")}, func(p *operatorProcess) error {

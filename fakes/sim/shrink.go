@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// Shrink repeats a failed run with fewer nodes and faults, as long as the same invariant breaks. Shrink returns the smallest
-// run, with the invariants checked after each call.
+// Shrink repeats a failed run with fewer nodes and faults, as long as the same invariant breaks.
+// Shrink returns the smallest run, with the invariants checked after each call.
 func Shrink(t *testing.T, r Result) Result {
 	t.Helper()
 	if len(r.Violations) == 0 {

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// Config configures a simulation. The same Config gives the same run, as long as the code does not change.
+// Config configures a simulation. The same Config gives the same run, as long as the code does not
+// change.
 type Config struct {
 	Seed   uint64
 	Layout fakes.Layout
@@ -22,28 +23,33 @@ type Config struct {
 	// Prepare changes the cluster before the first controller starts, and may be nil.
 	Prepare func(w *fakes.Cluster)
 
-	// Faults are the kinds of faults to inject; nil means [Kinds]. The seed determines the number of faults, up to MaxFaults,
-	// and their times. If Faults is nil, there are up to two more of the kinds from [AcquireHeld] on. A MaxFaults of 0 means no
-	// faults.
+	// Faults are the kinds of faults to inject; nil means [Kinds]. The seed determines the number
+	// of faults, up to MaxFaults, and their times. If Faults is nil, there are up to two more of
+	// the kinds from [AcquireHeld] on. A MaxFaults of 0 means no faults.
 	Faults    []Kind
 	MaxFaults int
-	// FaultHorizon is the number of calls within which all faults begin. Default: 200 for each node of the layout.
+	// FaultHorizon is the number of calls within which all faults begin. Default: 200 for each node
+	// of the layout.
 	FaultHorizon int
-	// SkipFaults has the numbers of faults to leave out. [Shrink] sets SkipFaults to the irrelevant faults.
+	// SkipFaults has the numbers of faults to leave out. [Shrink] sets SkipFaults to the irrelevant
+	// faults.
 	SkipFaults []int
 
 	// PollInterval is the polling interval of the site. Default: 30 s.
 	PollInterval time.Duration
-	// RecoveryTimeout is the simulated time within which all runs must end after the last fault. Default: 24 h.
+	// RecoveryTimeout is the simulated time within which all runs must end after the last fault.
+	// Default: 24 h.
 	RecoveryTimeout time.Duration
 	// MaxSteps is the maximum number of calls. Default: 50,000.
 	MaxSteps int
-	// CheckEvery is the number of calls between two checks of all invariants. Default: 100. Invariants that a single call can violate are checked at each call anyway.
+	// CheckEvery is the number of calls between two checks of all invariants. Default: 100.
+	// Invariants that a single call can violate are checked at each call anyway.
 	CheckEvery int
 }
 
-// Work is the main function of a controller. Work resumes open runs, starts missing ones, and returns when all have ended. ctx
-// ends when the controller is killed. Several processes may run Work at the same time.
+// Work is the main function of a controller. Work resumes open runs, starts missing ones, and
+// returns when all have ended. ctx ends when the controller is killed. Several processes may run
+// Work at the same time.
 type Work func(ctx context.Context, p *Process) error
 
 // RunResult is the final state of a run in the journal.
@@ -79,8 +85,8 @@ func (r Result) Violated(invariant string) bool {
 	return false
 }
 
-// Run runs a simulation in a new synctest bubble, and returns the result. Run fails t only if the simulation cannot run. t must
-// not be in a bubble.
+// Run runs a simulation in a new synctest bubble, and returns the result. Run fails t only if the
+// simulation cannot run. t must not be in a bubble.
 func Run(t *testing.T, cfg Config) Result {
 	t.Helper()
 	if cfg.Work == nil {
@@ -96,7 +102,8 @@ func Run(t *testing.T, cfg Config) Result {
 	return r
 }
 
-// Check calls [Run]. If an invariant is violated, Check calls [Shrink], and fails the test with the [Result.Report] of the smallest run.
+// Check calls [Run]. If an invariant is violated, Check calls [Shrink], and fails the test with the
+// [Result.Report] of the smallest run.
 func Check(t *testing.T, cfg Config) Result {
 	t.Helper()
 	r := Run(t, cfg)

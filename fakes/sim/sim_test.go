@@ -28,24 +28,30 @@ import (
 )
 
 var (
-	seeds    = flag.Int("sim.seeds", 600/scale, "how many seeds TestSeeds runs; fewer by default under the race detector")
-	seed     = flag.String("sim.seed", "", "the one seed that TestSeeds runs, or the first of -sim.seeds; \"new\" draws it")
+	seeds = flag.Int("sim.seeds", 600/scale,
+		"how many seeds TestSeeds runs; fewer by default under the race detector")
+	seed = flag.String("sim.seed", "",
+		"the one seed that TestSeeds runs, or the first of -sim.seeds; \"new\" draws it")
 	without  = flag.String("sim.without", "", "faults of the seed to leave out, by number")
 	fleets   = flag.Int("sim.fleets", 60/scale, "how many seeds TestFleets runs, from -sim.seed on")
 	upgrades = flag.Int("sim.upgrades", 20/scale, "how many seeds TestUpgrades runs, from -sim.seed on")
 	replays  = flag.Int("sim.replays", 200/scale, "how many seeds TestReplay runs twice")
-	kinds    = flag.String("sim.faults", "", "the kinds of faults that may befall TestSeeds, separated by commas; empty means all")
-	story    = flag.Bool("sim.story", false, "tell what happened, also when nothing broke")
+	kinds    = flag.String("sim.faults", "",
+		"the kinds of faults that may befall TestSeeds, separated by commas; empty means all")
+	story = flag.Bool("sim.story", false, "tell what happened, also when nothing broke")
 )
 
-// workerScenario is what a seed stands for: a few workers, rebuilt, rebooted or power-cycled, and faults.
+// workerScenario is what a seed stands for: a few workers, rebuilt, rebooted or power-cycled, and
+// faults.
 func workerScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	workers := 1 + rng.IntN(3)
 	if rng.IntN(20) == 0 {
 		workers = 5 + rng.IntN(16)
 	}
-	cfg := sim.Config{Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(6)}
+	cfg := sim.Config{
+		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(6),
+	}
 	width := 1 + rng.IntN(workers)
 	image := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
@@ -55,7 +61,9 @@ func workerScenario(seed uint64) sim.Config {
 		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
 		cfg.RecoveryTimeout = 2 * rollout.DefaultOutageDeadline // a rollout may wait that long for a node that is down
-		cfg.Work = sim.Rollout(rollout.Policy{MaxConcurrent: width, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}}}, image)
+		cfg.Work = sim.Rollout(rollout.Policy{
+			MaxConcurrent: width, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}},
+		}, image)
 	default:
 		cfg.Work = sim.Rebuilds(width, image)
 	}
@@ -110,7 +118,8 @@ func powerVerbsWork(width int) sim.Work {
 	}
 }
 
-// runInParallel calls f with every number below n, on all processors, and stops early when stop says so.
+// runInParallel calls f with every number below n, on all processors, and stops early when stop
+// says so.
 func runInParallel(t *testing.T, n int, f func(t *testing.T, i int)) {
 	var next atomic.Int64
 	for w := range runtime.GOMAXPROCS(0) {
@@ -153,7 +162,9 @@ func TestSeeds(t *testing.T) {
 func fleetScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	workers := 5 + rng.IntN(16)
-	policy := rollout.Policy{MaxConcurrent: 1 + rng.IntN(6), Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}}}
+	policy := rollout.Policy{
+		MaxConcurrent: 1 + rng.IntN(6), Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}},
+	}
 	switch rng.IntN(4) {
 	case 0:
 		policy.MaxUnavailable = rollout.IntOrPercent{Count: 2 + rng.IntN(4)}
@@ -166,8 +177,9 @@ func fleetScenario(seed uint64) sim.Config {
 		policy.HostDeadline = 12 * time.Hour
 	}
 	return sim.Config{
-		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8), RecoveryTimeout: 2 * rollout.DefaultOutageDeadline,
-		Work: sim.Rollout(policy, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
+		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8),
+		RecoveryTimeout: 2 * rollout.DefaultOutageDeadline,
+		Work:            sim.Rollout(policy, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 	}
 }
 
@@ -191,11 +203,14 @@ func TestFleets(t *testing.T) {
 	runSeeds(t, list, len(list)-n, fleetScenario)
 }
 
-// upgradeScenario is what a seed stands for in TestUpgrades: a whole cluster is upgraded. Two of three seeds only stop controllers.
+// upgradeScenario is what a seed stands for in TestUpgrades: a whole cluster is upgraded. Two of
+// three seeds only stop controllers.
 func upgradeScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 5))
 	cfg := sim.Config{
-		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2)}, MaxFaults: 1 + rng.IntN(6),
+		Seed: seed, Layout: fakes.Layout{
+			Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2),
+		}, MaxFaults: 1 + rng.IntN(6),
 	}
 	spec := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), OutageDeadline: time.Hour}
@@ -204,7 +219,10 @@ func upgradeScenario(seed uint64) sim.Config {
 	}
 	cfg.Work = sim.Upgrade(spec)
 	if rng.IntN(3) > 0 {
-		cfg.Faults = []sim.Kind{sim.Crash, sim.CrashAfter, sim.JournalFull, sim.JournalLost, sim.JournalRead, sim.AcquireHeld, sim.StopAtEnd}
+		cfg.Faults = []sim.Kind{
+			sim.Crash, sim.CrashAfter, sim.JournalFull, sim.JournalLost, sim.JournalRead, sim.AcquireHeld,
+			sim.StopAtEnd,
+		}
 	}
 	return cfg
 }
@@ -226,7 +244,8 @@ func TestUpgrades(t *testing.T) {
 	runSeeds(t, list, 0, upgradeScenario)
 }
 
-// runSeeds runs the seeds. The first older seeds of the list predate the extra kinds of faults, and get none of those.
+// runSeeds runs the seeds. The first older seeds of the list predate the extra kinds of faults, and
+// get none of those.
 func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.Config) {
 	var sum seedStats
 	start := time.Now()
@@ -348,5 +367,6 @@ func firstDifference(a, b sim.Result) string {
 			return fmt.Sprintf("the runs differ from\n%v\n%v", a.Trace[i], b.Trace[i])
 		}
 	}
-	return fmt.Sprintf("%d and %d calls, ends %v and %v, breaches %v and %v", len(a.Trace), len(b.Trace), a.Runs, b.Runs, a.Violations, b.Violations)
+	return fmt.Sprintf("%d and %d calls, ends %v and %v, breaches %v and %v", len(a.Trace), len(b.Trace), a.Runs,
+		b.Runs, a.Violations, b.Violations)
 }

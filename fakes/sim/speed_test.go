@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// TestSpeed prints how many rebuilds of one node are simulated per second on one processor. It sets no limit.
+// TestSpeed prints how many rebuilds of one node are simulated per second on one processor. It sets
+// no limit.
 func TestSpeed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("only measures speed")
@@ -25,12 +26,16 @@ func TestSpeed(t *testing.T) {
 	start := time.Now()
 	calls := 0
 	for i := range n {
-		r := sim.Run(t, sim.Config{Seed: uint64(i), Layout: fakes.Layout{Workers: 1}, Work: sim.Rebuilds(1, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}})})
+		r := sim.Run(t, sim.Config{
+			Seed: uint64(i), Layout: fakes.Layout{Workers: 1},
+			Work: sim.Rebuilds(1, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
+		})
 		require.Empty(t, r.Violations)
 		require.Len(t, r.Runs, 1)
 		require.Equal(t, lifecycle.StateDone, r.Runs[0].State)
 		calls += r.Steps
 	}
 	took := time.Since(start)
-	t.Logf("%d rebuilds, %d calls in %v: %.0f rebuilds a second", n, calls, took.Round(time.Millisecond), float64(n)/took.Seconds())
+	t.Logf("%d rebuilds, %d calls in %v: %.0f rebuilds a second", n, calls, took.Round(time.Millisecond),
+		float64(n)/took.Seconds())
 }

@@ -53,14 +53,16 @@ func (s *simulator) traceCall(g *blockedCall, fault string) {
 	}
 }
 
-// Report returns the violations, the command to replay them, and the relevant events: those around faults and the first violation, and the writes to the journal.
+// Report returns the violations, the command to replay them, and the relevant events: those around
+// faults and the first violation, and the writes to the journal.
 func (r Result) Report() string {
 	var b strings.Builder
 	for _, breach := range r.Violations {
 		fmt.Fprintln(&b, breach)
 	}
 	fmt.Fprintf(&b, "seed %d, %d calls in %v of simulated time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
-	fmt.Fprintf(&b, "replay: go test ./fakes/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed, r.Config.formatSkipFaultsFlag())
+	fmt.Fprintf(&b, "replay: go test ./fakes/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed,
+		r.Config.formatSkipFaultsFlag())
 	fmt.Fprintf(&b, "or sim.Config{Seed: %d, SkipFaults: %#v, …}\n", r.Config.Seed, r.Config.SkipFaults)
 	for _, f := range r.Faults {
 		fmt.Fprintln(&b, "fault", f)

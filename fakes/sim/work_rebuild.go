@@ -12,16 +12,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Rebuilds returns a [Work] that rebuilds every worker of the layout in single runs, width at a time.
-// The Work sets Op, Hosts and Role of the spec; opts are those of [ncn.Site.Plan]. Like ncnctl, the
-// Work resumes open runs. After a failed run, the Work sometimes tries again, like an operator.
+// Rebuilds returns a [Work] that rebuilds every worker of the layout in single runs, width at a
+// time. The Work sets Op, Hosts and Role of the spec; opts are those of [ncn.Site.Plan]. Like
+// ncnctl, the Work resumes open runs. After a failed run, the Work sometimes tries again, like an
+// operator.
 func Rebuilds(width int, spec ncn.Spec, opts ...ncn.Option) Work {
 	return Plans(width, func(ctx context.Context, p *Process, host string) (*lifecycle.Plan, error) {
 		return planRebuild(ctx, p.Site, host, spec, opts)
 	}, func(p *Process) lifecycle.Planner { return ncn.Planner(p.Site, opts...) })
 }
 
-func planRebuild(ctx context.Context, site *ncn.Site, host string, spec ncn.Spec, opts []ncn.Option) (*lifecycle.Plan, error) {
+func planRebuild(
+	ctx context.Context, site *ncn.Site, host string, spec ncn.Spec, opts []ncn.Option,
+) (*lifecycle.Plan, error) {
 	spec.Op, spec.Hosts, spec.Role = ncn.OpRebuild, []string{host}, ncn.Worker
 	plans, err := site.Plan(ctx, spec, opts...)
 	if err != nil {
@@ -30,9 +33,12 @@ func planRebuild(ctx context.Context, site *ncn.Site, host string, spec ncn.Spec
 	return plans[0], nil
 }
 
-// Plans returns a [Work] that makes and runs a plan for every worker of the layout, width at a time. planner returns the
-// planner for resumed runs.
-func Plans(width int, plan func(ctx context.Context, p *Process, host string) (*lifecycle.Plan, error), planner func(*Process) lifecycle.Planner) Work {
+// Plans returns a [Work] that makes and runs a plan for every worker of the layout, width at a
+// time. planner returns the planner for resumed runs.
+func Plans(
+	width int, plan func(ctx context.Context, p *Process, host string) (*lifecycle.Plan, error),
+	planner func(*Process) lifecycle.Planner,
+) Work {
 	return func(ctx context.Context, p *Process) error {
 		return p.ForEachHost(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
 			t := &hostTask{p: p, host: host, plan: plan, planner: planner(p)}
@@ -105,7 +111,8 @@ func (t *hostTask) runOrResumeUntilDone(ctx context.Context) error {
 func isRetryableError(err error) bool {
 	var held *lifecycle.LockedError
 	switch lifecycle.KindOf(err) {
-	case lifecycle.Unavailable, lifecycle.Unknown, lifecycle.Timeout, lifecycle.Precondition: // Precondition: the run has ended in the meantime
+	case lifecycle.Unavailable, lifecycle.Unknown, lifecycle.Timeout, lifecycle.Precondition:
+		// Precondition: the run has ended in the meantime
 		return true
 	}
 	return err == nil || errors.As(err, &held)

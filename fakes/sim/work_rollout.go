@@ -11,8 +11,9 @@ import (
 
 const rolloutID = "rollout"
 
-// Rollout returns a [Work] that rebuilds every worker of the layout as one [rollout.Rollout] under the policy, and resumes the
-// rollout until it has ended. Nodes that do not answer count as out of service. The spec and opts are as for [Rebuilds].
+// Rollout returns a [Work] that rebuilds every worker of the layout as one [rollout.Rollout] under
+// the policy, and resumes the rollout until it has ended. Nodes that do not answer count as out of
+// service. The spec and opts are as for [Rebuilds].
 func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 	return func(ctx context.Context, p *Process) error {
 		p.s.mu.Lock()
@@ -20,7 +21,8 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 		p.s.mu.Unlock()
 		for {
 			r := rollout.Rollout{
-				ID: rolloutID, Policy: policy, Hosts: workerNames(p.Cluster), Unavailable: p.listDownNodes, Planner: ncn.Planner(p.Site, opts...),
+				ID: rolloutID, Policy: policy, Hosts: workerNames(p.Cluster), Unavailable: p.listDownNodes,
+				Planner: ncn.Planner(p.Site, opts...),
 				Plan: func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 					site := *p.Site // the plan must have the run's ID, which is part of the backup's name
 					site.NewID = func() string { return rolloutID + "-" + host }

@@ -12,9 +12,9 @@ import (
 // maxUpgradeRetries is the maximum number of retries of a failed upgrade.
 const maxUpgradeRetries = 3
 
-// Upgrade returns a [Work] that upgrades every node of the layout as a job, and drives the job until
-// it has ended. The Work sets Op, Hosts and Role of the spec; opts are those of [ncn.Kind]. A failed
-// upgrade is retried a few times, as by an operator.
+// Upgrade returns a [Work] that upgrades every node of the layout as a job, and drives the job
+// until it has ended. The Work sets Op, Hosts and Role of the spec; opts are those of [ncn.Kind]. A
+// failed upgrade is retried a few times, as by an operator.
 func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 	return func(ctx context.Context, p *Process) error {
 		jobs := job.New(p.Journal, ncn.Kind(p.Site, opts...)).With(p.Options()...)
@@ -25,7 +25,8 @@ func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 			}
 			status, look := lifecycle.StatusOf(ctx, p.Journal, rolloutID)
 			switch {
-			case look == nil && (status.State == lifecycle.StateDone || status.State != lifecycle.StateOpen && retried == maxUpgradeRetries):
+			case look == nil && (status.State == lifecycle.StateDone ||
+				status.State != lifecycle.StateOpen && retried == maxUpgradeRetries):
 				return nil
 			case look == nil && status.State != lifecycle.StateOpen:
 				retried++

@@ -27,8 +27,9 @@ var (
 // directories of name. If name exists from the start, Create does not call write. The file gets the
 // permissions perm, and new directories get them with the right to search.
 //
-// tempPrefix is the beginning of the temporary file's path in root, such as ".tmp/" or "dir/.part-".
-// Create removes files with this prefix that are a day old. The file system must support hard links.
+// tempPrefix is the beginning of the temporary file's path in root, such as ".tmp/" or
+// "dir/.part-". Create removes files with this prefix that are a day old. The file system must
+// support hard links.
 func Create(root *os.Root, name, tempPrefix string, perm fs.FileMode, write func(*os.File) error) error {
 	if _, err := root.Lstat(name); err == nil { // saves a useless write; the link decides
 		return ErrExists

@@ -27,7 +27,8 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-var profile = flag.String("bench.profile", "", "file for a processor profile of what is ours: of TestSweep or TestBackup")
+var profile = flag.String("bench.profile", "",
+	"file for a processor profile of what is ours: of TestSweep or TestBackup")
 
 const (
 	bmcs        = 200
@@ -58,14 +59,17 @@ func serveBMCs() error {
 	for i := range bmcs {
 		bmc := power.BMC{Name: fmt.Sprintf("x3000c0s%db0", i)}
 		srv, err := fakebmc.Serve(fakebmc.Config{
-			Addr: bmcHost(i) + ":" + ipmiPort, BMC: bmc, Backend: machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
+			Addr: bmcHost(i) + ":" + ipmiPort, BMC: bmc, Backend: machine, Username: bmcUser,
+			Password: lifecycle.NewSecret(bmcPassword),
 		})
 		if err != nil {
 			return err
 		}
 		defer srv.Close()
 		list.IPMI = append(list.IPMI, srv.Addr())
-		config := fakebmc.RedfishConfig{BMC: bmc, Backend: machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword)}
+		config := fakebmc.RedfishConfig{
+			BMC: bmc, Backend: machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
+		}
 		if certificate != nil {
 			config.Certificate = certificate.Certificate() // making 200 takes longer than all sweeps
 		}
@@ -110,7 +114,8 @@ func sweepPowerStates() error {
 	}
 	var got swept
 	var err error
-	if got.IPMI, err = timeSweeps(ipmi.New(ipmi.Config{Credentials: bmcLogin{}, CipherSuites: []int{bmcSuite}}), list.IPMI); err != nil {
+	if got.IPMI, err = timeSweeps(ipmi.New(ipmi.Config{Credentials: bmcLogin{}, CipherSuites: []int{bmcSuite}}),
+		list.IPMI); err != nil {
 		return err
 	}
 	pins, hosts := map[string][]string{}, []string{}
@@ -150,8 +155,9 @@ func timeSweeps(ctl power.Controller, hosts []string) (ms []float64, err error) 
 	return ms, nil
 }
 
-// TestSweep compares a look at the state of 200 BMCs at once, by one process with this module, by one process of FreeIPMI, and
-// by processes of ipmitool, 32 at a time. The BMCs are the same, in a process of their own.
+// TestSweep compares a look at the state of 200 BMCs at once, by one process with this module, by
+// one process of FreeIPMI, and by processes of ipmitool, 32 at a time. The BMCs are the same, in a
+// process of their own.
 func TestSweep(t *testing.T) {
 	ipmipower, ipmitool := findProgram(t, "ipmipower"), findProgram(t, "ipmitool")
 	list := startBMCs(t)
@@ -168,7 +174,8 @@ func TestSweep(t *testing.T) {
 		got["Redfish"] = append(got["Redfish"], medianOf(ours.Redfish[1:]))
 
 		began := time.Now()
-		out = runProgram(t, nil, ipmipower, "-D", "LAN_2_0", "-h", strings.Join(list.IPMI, ","), "-u", bmcUser, "-p", bmcPassword,
+		out = runProgram(t, nil, ipmipower, "-D", "LAN_2_0", "-h", strings.Join(list.IPMI, ","), "-u", bmcUser,
+			"-p", bmcPassword,
 			"-I", fmt.Sprint(bmcSuite), "--stat")
 		got["ipmipower"] = append(got["ipmipower"], time.Since(began).Seconds()*1000)
 		require.Equal(t, bmcs, strings.Count(string(out), ": on"), "%s", out)
@@ -178,7 +185,8 @@ func TestSweep(t *testing.T) {
 			hosts[i] = bmcHost(i)
 		}
 		began = time.Now()
-		out = runProgram(t, strings.NewReader(strings.Join(hosts, "\n")), "xargs", "-P32", "-I{}", ipmitool, "-I", "lanplus", "-H", "{}",
+		out = runProgram(t, strings.NewReader(strings.Join(hosts, "\n")), "xargs", "-P32", "-I{}", ipmitool, "-I",
+			"lanplus", "-H", "{}",
 			"-p", ipmiPort, "-U", bmcUser, "-P", bmcPassword, "-C", fmt.Sprint(bmcSuite), "power", "status")
 		got["ipmitool"] = append(got["ipmitool"], time.Since(began).Seconds()*1000)
 		require.Equal(t, bmcs, strings.Count(string(out), "Chassis Power is on"), "%s", out)
@@ -213,7 +221,8 @@ func startBMCs(t *testing.T) (list bmcList) {
 	return list
 }
 
-// findProgram returns the path of a program that internal/itest/install.sh installs; without it the test is skipped by its name.
+// findProgram returns the path of a program that internal/itest/install.sh installs; without it the
+// test is skipped by its name.
 func findProgram(t *testing.T, name string) string {
 	t.Helper()
 	for _, dir := range []string{"", "/usr/sbin/", "/sbin/"} {

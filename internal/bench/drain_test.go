@@ -33,7 +33,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// The roles that the test binary plays in processes of its own, so that the memory of each is seen apart.
+// The roles that the test binary plays in processes of its own, so that the memory of each is seen
+// apart.
 var (
 	role       = flag.String("bench.role", "", "what this process is: serve, ours, peer; serve-bmcs, sweep")
 	nodes      = flag.Int("bench.nodes", 1, "how many nodes")
@@ -68,7 +69,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// serveCluster serves a cluster whose nodes have pods, until standard input ends. Three more nodes take the pods that come again.
+// serveCluster serves a cluster whose nodes have pods, until standard input ends. Three more nodes
+// take the pods that come again.
 func serveCluster() error {
 	w := fakes.New(fakes.Layout{Workers: *nodes + 3, EvictTime: evictTime, Pace: 100})
 	k := w.Kubernetes()
@@ -130,7 +132,8 @@ func callName(r *http.Request) string {
 	return r.Method + " " + last
 }
 
-// runDrainClient drains all nodes at once, and prints how long that took and how much memory it needed.
+// runDrainClient drains all nodes at once, and prints how long that took and how much memory it
+// needed.
 func runDrainClient(role string) error {
 	rest, err := clientcmd.BuildConfigFromFlags("", *kubeconfig)
 	if err != nil {
@@ -206,8 +209,8 @@ func newKubectlDrain(clientset kubernetes.Interface) func(context.Context, strin
 	}
 }
 
-// TestDrain compares kube.Drain with k8s.io/kubectl/pkg/drain on the same fake API server, one after the other, each in a
-// process of its own.
+// TestDrain compares kube.Drain with k8s.io/kubectl/pkg/drain on the same fake API server, one
+// after the other, each in a process of its own.
 func TestDrain(t *testing.T) {
 	for _, c := range []struct{ nodes, pods int }{{1, 100}, {50, 30}} {
 		got := map[string][]figure{}
@@ -223,11 +226,13 @@ func TestDrain(t *testing.T) {
 				all = append(all, fmt.Sprintf("%.2f", f.Seconds))
 			}
 			f := got[role][len(got[role])/2]
-			t.Logf("drain of %d x %d, %s: %s s; %d calls; peak %.0f MiB; %v", c.nodes, c.pods, role, strings.Join(all, " / "), f.Calls["all"], f.PeakMiB, f.Calls)
+			t.Logf("drain of %d x %d, %s: %s s; %d calls; peak %.0f MiB; %v", c.nodes, c.pods, role,
+				strings.Join(all, " / "), f.Calls["all"], f.PeakMiB, f.Calls)
 		}
 		mid := len(got["peer"]) / 2
 		t.Logf("drain of %d x %d: %.1f times as fast, %.1f times fewer calls", c.nodes, c.pods,
-			got["peer"][mid].Seconds/got["ours"][mid].Seconds, float64(got["peer"][mid].Calls["all"])/float64(got["ours"][mid].Calls["all"]))
+			got["peer"][mid].Seconds/got["ours"][mid].Seconds,
+			float64(got["peer"][mid].Calls["all"])/float64(got["ours"][mid].Calls["all"]))
 	}
 }
 
@@ -235,7 +240,9 @@ func measureDrain(t *testing.T, role string, nodes, pods int) figure {
 	self, err := os.Executable()
 	require.NoError(t, err)
 	config := filepath.Join(t.TempDir(), "kubeconfig")
-	size := []string{"-bench.nodes=" + strconv.Itoa(nodes), "-bench.pods=" + strconv.Itoa(pods), "-bench.kubeconfig=" + config}
+	size := []string{
+		"-bench.nodes=" + strconv.Itoa(nodes), "-bench.pods=" + strconv.Itoa(pods), "-bench.kubeconfig=" + config,
+	}
 	server := exec.CommandContext(t.Context(), self, append([]string{"-bench.role=serve"}, size...)...)
 	server.Stderr = os.Stderr
 	stdin, err := server.StdinPipe()

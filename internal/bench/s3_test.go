@@ -48,13 +48,15 @@ type backedUp struct {
 	PeakMiB             float64
 }
 
-// TestBackup compares a backup of 1 GiB over SSH into an S3 store with the two pipes that the backup joins, each alone: Debian's ssh
-// with the same tar and cipher into /dev/null, and s3store with the same files. The peer is ssh piped into rclone. The content is
-// random, and cannot be compressed.
+// TestBackup compares a backup of 1 GiB over SSH into an S3 store with the two pipes that the
+// backup joins, each alone: Debian's ssh with the same tar and cipher into /dev/null, and s3store
+// with the same files. The peer is ssh piped into rclone. The content is random, and cannot be
+// compressed.
 //
-// There are three settings. With shared cores, the node, the controller and the store take processor time from each other, so the
-// times of the pipes add up. Behind a link of 400 Mbit/s, the node is the slower pipe. With half a core each, the three are
-// independent, as three machines are.
+// There are three settings. With shared cores, the node, the controller and the store take
+// processor time from each other, so the times of the pipes add up. Behind a link of 400 Mbit/s,
+// the node is the slower pipe. With half a core each, the three are independent, as three machines
+// are.
 func TestBackup(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("SKIPPED sshd: it lets root in, so that this must be root, on a machine that may be lost")
@@ -77,7 +79,8 @@ func TestBackup(t *testing.T) {
 	require.NoError(t, err)
 	_, port, _ := net.SplitHostPort(addr)
 	_, slowPort, _ := net.SplitHostPort(slow)
-	require.NoError(t, os.WriteFile(dir+"/known_hosts", append(known, strings.Replace(string(known), port, slowPort, 1)...), 0o600))
+	require.NoError(t, os.WriteFile(dir+"/known_hosts",
+		append(known, strings.Replace(string(known), port, slowPort, 1)...), 0o600))
 	orders.Addr = slow
 	compareBackups(t, "400 Mbit/s", client, orders)
 	orders.Addr = addr
@@ -95,30 +98,38 @@ func compareBackups(t *testing.T, setting, client string, orders backupOrders) {
 	text, err := json.Marshal(orders)
 	require.NoError(t, err)
 	_, port, _ := net.SplitHostPort(orders.Addr)
-	tar := fmt.Sprintf("ssh -F none -c %s -i %[2]s/id -o IdentitiesOnly=yes -o UserKnownHostsFile=%[2]s/known_hosts -o StrictHostKeyChecking=yes "+
-		"-o BatchMode=yes -p %s root@127.0.0.1 tar --create --file=- --directory=/ --numeric-owner --blocking-factor=128 --sort=name -- %s",
+	tar := fmt.Sprintf("ssh -F none -c %s -i %[2]s/id -o IdentitiesOnly=yes -o UserKnownHostsFile=%[2]s/known_hosts "+
+		"-o StrictHostKeyChecking=yes "+
+		"-o BatchMode=yes -p %s root@127.0.0.1 tar --create --file=- --directory=/ --numeric-owner "+
+		"--blocking-factor=128 --sort=name -- %s",
 		sshCipher, orders.Dir, port, orders.Path)
-	// Without the option, rclone waits a second before each part, for an answer that this gateway does not send.
+	// Without the option, rclone waits a second before each part, for an answer that this gateway
+	// does not send.
 	const rclone = "rclone --config= --expect-continue-timeout=0"
-	object := fmt.Sprintf(`':s3,provider=Other,region=us-east-1,access_key_id=%s,secret_access_key=%s,endpoint="%s":%s/tar'`,
+	object := fmt.Sprintf(
+		`':s3,provider=Other,region=us-east-1,access_key_id=%s,secret_access_key=%s,endpoint="%s":%s/tar'`,
 		orders.User, orders.Secret, orders.Endpoint, peerBucket)
 	for range *rounds {
 		from, fromWork := timeShell(t, tar+" >/dev/null")
 		peer, peerWork := timeShell(t, tar+" | "+rclone+" rcat "+object)
-		timeShell(t, rclone+" deletefile "+object) // or the kernel writes the object to disk during the next measurement
+		// or the kernel writes the object to disk during the next measurement
+		timeShell(t, rclone+" deletefile "+object)
 		var ours backedUp
 		require.NoError(t, json.Unmarshal(runProgram(t, bytes.NewBuffer(text), client, "-profile="+*profile), &ours))
 		require.Greater(t, ours.Bytes, int64(backupFiles*64*mib))
-		t.Logf("backup of 1 GiB, %s: %.2f s, %.2f of the speed of the slower pipe (ssh and tar %.2f s, s3store %.2f s), "+
+		t.Logf("backup of 1 GiB, %s: %.2f s, %.2f of the speed of the slower pipe (ssh and tar %.2f s, "+
+			"s3store %.2f s), "+
 			"%.2f of ssh into rclone (%.2f s); read back in %.2f s; peak %.0f MiB; load %s",
-			setting, ours.Stream, max(from, ours.Put)/ours.Stream, from, ours.Put, peer/ours.Stream, peer, ours.ReadBack, ours.PeakMiB, readLoadAverage())
-		t.Logf("backup of 1 GiB, %s: seconds of all %d cores: the backup %.1f, ssh and tar %.1f, s3store %.1f, ssh into rclone %.1f",
+			setting, ours.Stream, max(from, ours.Put)/ours.Stream, from, ours.Put, peer/ours.Stream, peer,
+			ours.ReadBack, ours.PeakMiB, readLoadAverage())
+		t.Logf("backup of 1 GiB, %s: seconds of all %d cores: the backup %.1f, ssh and tar %.1f, s3store %.1f, ssh "+
+			"into rclone %.1f",
 			setting, runtime.NumCPU(), ours.StreamWork, fromWork, ours.PutWork, peerWork)
 	}
 }
 
-// limitToHalfACore limits a process and its future children until the test ends. The limit is a control group of version 1 beneath
-// the group of the process: see cgroups(7).
+// limitToHalfACore limits a process and its future children until the test ends. The limit is a
+// control group of version 1 beneath the group of the process: see cgroups(7).
 func limitToHalfACore(t *testing.T, pid int) {
 	t.Helper()
 	groups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
@@ -135,14 +146,16 @@ func limitToHalfACore(t *testing.T, pid int) {
 	set := func(file string, n int) { require.NoError(t, os.WriteFile(file, []byte(strconv.Itoa(n)), 0o600)) }
 	t.Cleanup(func() {
 		set(parent+"/cgroup.procs", pid)
-		require.Eventually(t, func() bool { return os.Remove(group) == nil }, 10*time.Second, 10*time.Millisecond, "%s is still in use", group)
+		require.Eventually(t, func() bool { return os.Remove(group) == nil }, 10*time.Second, 10*time.Millisecond,
+			"%s is still in use", group)
 	})
 	set(group+"/cpu.cfs_period_us", 20_000)
 	set(group+"/cpu.cfs_quota_us", 10_000)
 	set(group+"/cgroup.procs", pid)
 }
 
-// timeShell runs a command of the shell, and returns how many seconds it took, and how many of all cores, for all programs.
+// timeShell runs a command of the shell, and returns how many seconds it took, and how many of all
+// cores, for all programs.
 func timeShell(t *testing.T, command string) (seconds, work float64) {
 	t.Helper()
 	began, busy := time.Now(), cores.BusySeconds()
@@ -150,7 +163,8 @@ func timeShell(t *testing.T, command string) (seconds, work float64) {
 	return time.Since(began).Seconds(), cores.BusySeconds() - busy
 }
 
-// slowLink returns an address that leads to addr, over a link that carries so many bytes a second to the client.
+// slowLink returns an address that leads to addr, over a link that carries so many bytes a second
+// to the client.
 func slowLink(t *testing.T, addr string, rate float64) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -202,7 +216,8 @@ func createTestFiles(t *testing.T) string {
 	return dir
 }
 
-// startSSHD starts Debian's server on a port of its own, which lets root in with the key that it leaves in dir.
+// startSSHD starts Debian's server on a port of its own, which lets root in with the key that it
+// leaves in dir.
 func startSSHD(t *testing.T, dir string) (addr string, pid int) {
 	t.Helper()
 	sshd := findProgram(t, "sshd")
@@ -239,9 +254,11 @@ func startGateway(t *testing.T) (url string, pid int) {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
-	gateway, dir, addr := findProgram(t, filepath.Join(cache, "ncnkit-lifecycle", "versitygw-1.8.0")), t.TempDir(), freeAddr(t)
+	gateway, dir, addr := findProgram(t, filepath.Join(cache, "ncnkit-lifecycle", "versitygw-1.8.0")),
+		t.TempDir(), freeAddr(t)
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data", s3Bucket), 0o700))
-	pid = serveUntilEnd(t, addr, gateway, "--port", addr, "--access", s3User, "--secret", s3Secret, "--keep-alive", "--quiet", "posix", filepath.Join(dir, "data"))
+	pid = serveUntilEnd(t, addr, gateway, "--port", addr, "--access", s3User, "--secret", s3Secret, "--keep-alive",
+		"--quiet", "posix", filepath.Join(dir, "data"))
 	return "http://" + addr, pid
 }
 

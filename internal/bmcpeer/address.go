@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// JoinHostPort returns "host:port" for "host" or "host:port", with port as the default. A malformed host name or port is an error.
+// JoinHostPort returns "host:port" for "host" or "host:port", with port as the default. A malformed
+// host name or port is an error.
 func JoinHostPort(host string, port int) (string, error) {
 	h, p, err := net.SplitHostPort(host)
 	if err != nil {

@@ -21,8 +21,11 @@ type CachedCredential struct {
 // Check returns an error if the protocol cannot carry a credential.
 type Check func(name string, c lifecycle.Credential) error
 
-// Load begins an operation by looking up the credential "bmc/<name>", unless it is cached. Errors: Invalid for an error of check, and those of the source.
-func (l *CachedCredential) Load(ctx context.Context, source lifecycle.Credentials, op string, bmc power.BMC, check Check) error {
+// Load begins an operation by looking up the credential "bmc/<name>", unless it is cached. Errors:
+// Invalid for an error of check, and those of the source.
+func (l *CachedCredential) Load(
+	ctx context.Context, source lifecycle.Credentials, op string, bmc power.BMC, check Check,
+) error {
 	name := "bmc/" + bmc.String()
 	if l.wasCached = l.valid && l.name == name; l.wasCached {
 		return nil
@@ -50,7 +53,9 @@ func (l *CachedCredential) fetchCredential(ctx context.Context) error {
 // Invalidate keeps later operations from using a rejected credential.
 func (l *CachedCredential) Invalidate() { l.valid = false }
 
-// RefetchAfterRejection drops a rejected credential, and reports whether the source has a different one. Sending the same credential again could lock the user out. A credential that this operation has already looked up is looked up again only if the source is a cache.
+// RefetchAfterRejection drops a rejected credential, and reports whether the source has a different
+// one. Sending the same credential again could lock the user out. A credential that this operation
+// has already looked up is looked up again only if the source is a cache.
 func (l *CachedCredential) RefetchAfterRejection(ctx context.Context) bool {
 	refused := l.Credential
 	f, isCache := l.source.(lifecycle.Invalidator)

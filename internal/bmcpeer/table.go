@@ -1,4 +1,5 @@
-// Package bmcpeer holds the state that the IPMI and Redfish controllers keep for each BMC: its address, its credential, and a lock, because BMCs allow few sessions.
+// Package bmcpeer holds the state that the IPMI and Redfish controllers keep for each BMC: its
+// address, its credential, and a lock, because BMCs allow few sessions.
 package bmcpeer
 
 import (
@@ -11,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// PeerTable has a [Peer] for each address. The zero PeerTable is ready, and safe for concurrent use.
+// PeerTable has a [Peer] for each address. The zero PeerTable is ready, and safe for concurrent
+// use.
 type PeerTable[S any] struct {
 	peers  sync.Map // address -> *Peer[S]
 	closed atomic.Bool
@@ -26,7 +28,8 @@ type Peer[S any] struct {
 	lock chan struct{}
 }
 
-// Acquire waits for earlier operations on the BMC to end. port is the default port. Errors: Invalid for a bad address or a closed table, and those of [InterruptedError].
+// Acquire waits for earlier operations on the BMC to end. port is the default port. Errors: Invalid
+// for a bad address or a closed table, and those of [InterruptedError].
 func (t *PeerTable[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port int) (*Peer[S], error) {
 	addr, err := JoinHostPort(bmc.Host, port)
 	if err != nil {
@@ -64,8 +67,8 @@ func (t *PeerTable[S]) Close(disconnect func(*S)) {
 	}
 }
 
-// InterruptedError returns the error for a context that ended before a command was sent: Canceled, or
-// else Unavailable.
+// InterruptedError returns the error for a context that ended before a command was sent: Canceled,
+// or else Unavailable.
 func InterruptedError(err error, op string, bmc power.BMC, action string) error {
 	kind := lifecycle.Unavailable
 	if errors.Is(err, context.Canceled) {

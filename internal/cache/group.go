@@ -10,10 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// SingleFlight runs one fetch at a time for each key. The zero SingleFlight is ready, and safe for concurrent use.
+// SingleFlight runs one fetch at a time for each key. The zero SingleFlight is ready, and safe for
+// concurrent use.
 //
-// Unlike singleflight.Group, a SingleFlight keeps no memory for callers that have given up. Anybody can
-// call a boot server, and a read from a dead NFS server never ends.
+// Unlike singleflight.Group, a SingleFlight keeps no memory for callers that have given up. Anybody
+// can call a boot server, and a read from a dead NFS server never ends.
 type SingleFlight[K comparable, V any] struct {
 	Limit int // of running fetches; 0 means no limit
 
@@ -30,7 +31,9 @@ type flight[V any] struct {
 // Do starts fetch, or joins the running fetch of key, and waits for the result or the end of ctx.
 // The fetch goes on when ctx ends, because other callers may wait. Errors: those of fetch and ctx;
 // Unavailable at the limit; Internal if fetch panics.
-func (g *SingleFlight[K, V]) Do(ctx context.Context, key K, fetch func(context.Context) (V, error)) (none V, err error) {
+func (g *SingleFlight[K, V]) Do(
+	ctx context.Context, key K, fetch func(context.Context) (V, error),
+) (none V, err error) {
 	f := g.joinOrStartFetch(ctx, key, fetch)
 	if f == nil {
 		return none, lifecycle.Unavailable.Errorf("%d other files are being read or made: ask again", g.Limit)
@@ -44,7 +47,9 @@ func (g *SingleFlight[K, V]) Do(ctx context.Context, key K, fetch func(context.C
 }
 
 // joinOrStartFetch returns nil at the limit.
-func (g *SingleFlight[K, V]) joinOrStartFetch(ctx context.Context, key K, fetch func(context.Context) (V, error)) *flight[V] {
+func (g *SingleFlight[K, V]) joinOrStartFetch(
+	ctx context.Context, key K, fetch func(context.Context) (V, error),
+) *flight[V] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if f := g.flights[key]; f != nil || g.Limit > 0 && len(g.flights) >= g.Limit {

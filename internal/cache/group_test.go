@@ -10,7 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// singleflight.Group.DoChan fails this test: it keeps a channel for each caller until the fetch ends.
+// singleflight.Group.DoChan fails this test: it keeps a channel for each caller until the fetch
+// ends.
 func TestHungFetchCostsNoMemoryPerCaller(t *testing.T) {
 	var g SingleFlight[string, int]
 	hung := make(chan struct{})

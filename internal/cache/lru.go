@@ -77,7 +77,8 @@ func (c *LRU[K, V]) Remove(key K) {
 	}
 }
 
-// evictOne removes one item. The loop ends, because evictOne clears the mark of each item that it skips.
+// evictOne removes one item. The loop ends, because evictOne clears the mark of each item that it
+// skips.
 func (c *LRU[K, V]) evictOne() {
 	for {
 		it := c.queue.Front().Value.(*item[K, V])

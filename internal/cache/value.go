@@ -25,7 +25,9 @@ func NewValue[T any]() *Value[T] { return &Value[T]{fetchLock: make(chan struct{
 
 // Get returns the cached value, or fetches one. With fresh set, Get returns only a value that
 // arrived after the call began. fetch also returns when its value expires.
-func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(context.Context) (T, time.Time, error)) (T, error) {
+func (v *Value[T]) Get(
+	ctx context.Context, fresh bool, what string, fetch func(context.Context) (T, time.Time, error),
+) (T, error) {
 	value, count, ok := v.cachedValue()
 	if ok && !fresh {
 		return value, nil
@@ -55,7 +57,8 @@ func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(
 	return value, nil
 }
 
-// cachedValue returns the value, the number of values fetched so far, and whether the value is still valid.
+// cachedValue returns the value, the number of values fetched so far, and whether the value is
+// still valid.
 func (v *Value[T]) cachedValue() (value T, fetched int, ok bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

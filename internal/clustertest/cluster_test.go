@@ -57,7 +57,8 @@ func startCluster(t *testing.T) *cluster {
 	}
 	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make cluster`")
 	c := &cluster{dir: t.TempDir()}
-	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\nlink set br0 up", hostIP)
+	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
+		"link set br0 up", hostIP)
 	seeds, err := net.Listen("tcp", hostIP+":80")
 	require.NoError(t, err)
 	t.Cleanup(func() { seeds.Close() })
@@ -66,7 +67,9 @@ func startCluster(t *testing.T) *cluster {
 	private, public := newSSHKey(t)
 	c.writeFile(t, "id", private)
 	c.writeFile(t, "known_hosts", c.startGuest(t, 1, public)+c.startGuest(t, 2, public))
-	c.ssh = sshrun.New(sshrun.Config{User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute})
+	c.ssh = sshrun.New(sshrun.Config{
+		User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute,
+	})
 	t.Cleanup(func() { c.ssh.Close() })
 	c.startControlPlane(t)
 	for _, g := range c.guests {
@@ -103,7 +106,8 @@ write_files:
   content: '{"cniVersion": "0.4.0", "name": "pods", "type": "ptp",
     "ipam": {"type": "host-local", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}'
 `, loginKey, private, public, renderKubeconfig("admin"), pods))
-	g.qemu = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none", "-serial", "stdio",
+	g.qemu = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none",
+		"-serial", "stdio",
 		"-uuid", fmt.Sprint("11111111-0000-0000-0000-00000000000", n), "-device", "virtio-rng-pci",
 		"-drive", "file="+*images+"/disk,format=raw,if=virtio,snapshot=on",
 		"-netdev", "tap,id=net,script=no,downscript=no,ifname="+g.Name,
@@ -111,7 +115,8 @@ write_files:
 		"-kernel", *images+"/kernel", "-initrd", *images+"/initrd",
 		// On a loaded host, the kernel's timer checks and systemd's default timeout fail. With
 		// random addresses, QEMU would translate the libraries again for each process.
-		"-append", "root=/dev/vda rw console=ttyS0 mitigations=off cryptomgr.notests no_timer_check tsc=reliable norandmaps nokaslr init_on_alloc=0 "+
+		"-append", "root=/dev/vda rw console=ttyS0 mitigations=off cryptomgr.notests no_timer_check tsc=reliable "+
+			"norandmaps nokaslr init_on_alloc=0 "+
 			"systemd.default_timeout_start_sec=600 ds=nocloud-net;s=http://"+hostIP+"/"+g.Name+"/")
 	c.guests = append(c.guests, g)
 	return g.Addr + " " + public + "\n"
@@ -120,14 +125,16 @@ write_files:
 func (c *cluster) startControlPlane(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
-	c.writeFile(t, "sa.key", string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
+	c.writeFile(t, "sa.key",
+		string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
 	c.writeFile(t, "tokens", "admin,admin,1,system:masters\nncnctl,ncnctl,2\n")
 	c.writeFile(t, "admin.conf", renderKubeconfig("admin"))
 	c.writeFile(t, "kubeconfig", renderKubeconfig("ncnctl"))
 	c.kube = kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
 	bin := *images + "/bin/"
 	etcd := c.startProcess(t, bin+"etcd", "--unsafe-no-fsync")
-	api := c.startProcess(t, bin+"kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,
+	api := c.startProcess(t, bin+"kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs",
+		"--advertise-address="+hostIP,
 		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24",
 		"--service-account-key-file=sa.key", "--service-account-signing-key-file=sa.key",
 		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")

@@ -76,7 +76,8 @@ func (c *cluster) rebootKilledAndResumed(t *testing.T) {
 
 // The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
 func (c *cluster) runScriptThatReboots(t *testing.T) {
-	id := regexp.MustCompile(`(?m)^[-0-9a-f]{36}$`).FindString(c.runNcnctl(t, "maintain n1 n2 --plugin patch --detach"+confirm))
+	id := regexp.MustCompile(`(?m)^[-0-9a-f]{36}$`).FindString(
+		c.runNcnctl(t, "maintain n1 n2 --plugin patch --detach"+confirm))
 	c.killNcnctlWhen(t, "continue "+id, "the script on n2", func() bool {
 		return strings.Contains(readFile(t, c.guests[1].qemu.log), "patched by root")
 	})

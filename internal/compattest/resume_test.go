@@ -64,7 +64,9 @@ func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, re
 		setUp: func(t *testing.T, c *fakes.Cluster) job.Spec {
 			file := fakes.File{Mode: 0o600, Data: []byte("keep"), ModTime: time.Now()}
 			require.NoError(t, c.Machine(host).PutFile(siteFile, file))
-			return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host}, Role: role, Image: image, Paths: []string{"opt/site"}}
+			return ncn.Spec{
+				Op: ncn.OpRebuild, Hosts: []string{host}, Role: role, Image: image, Paths: []string{"opt/site"},
+			}
 		},
 		verify: func(t *testing.T, c *fakes.Cluster) {
 			m, wipes := c.Machine(host), 0

@@ -1,4 +1,5 @@
-// Package deptest checks the imports of this module's packages, so that heavy dependencies and wrong layering fail a test.
+// Package deptest checks the imports of this module's packages, so that heavy dependencies and
+// wrong layering fail a test.
 package deptest
 
 import (
@@ -21,7 +22,8 @@ type Package struct {
 
 // List returns the packages that match the patterns in dir, as `go list` reports them.
 func List(ctx context.Context, dir string, patterns ...string) ([]Package, error) {
-	cmd := exec.CommandContext(ctx, "go", append([]string{"list", "-json=ImportPath,Imports,Deps,Standard"}, patterns...)...)
+	cmd := exec.CommandContext(ctx, "go",
+		append([]string{"list", "-json=ImportPath,Imports,Deps,Standard"}, patterns...)...)
 	cmd.Dir = dir
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

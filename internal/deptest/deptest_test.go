@@ -56,7 +56,8 @@ func TestAllowedImports(t *testing.T) {
 		"etcd/etcdtest":             {"", "etcd", "internal/conformance"},
 		"etcd/etcdv3":               {"", "etcd", "internal/etcdconn"},
 		"ncn": {
-			"", "backup", "bss", "etcd", "internal/guard", "internal/printable", "internal/randid", "job", "job/rollout", "kube", "ncn/services", "power",
+			"", "backup", "bss", "etcd", "internal/guard", "internal/printable", "internal/randid", "job",
+			"job/rollout", "kube", "ncn/services", "power",
 			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/controlplane", "ncn/internal/disk",
 			"ncn/internal/docs", "ncn/internal/fence", "ncn/internal/files", "ncn/internal/gate",
 			"ncn/internal/goss", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
@@ -110,7 +111,12 @@ func TestAllowedImports(t *testing.T) {
 		"crus/direct":          {"", "journal", "power", "bss", "crus"},
 		"maintenance":          {"", "job", "job/rollout", "ncn", "internal/shell"},
 
-		"fakes": {"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile", "fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel", "fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute", "fakes/blockdev", "fakes/internal/memceph"},
+		"fakes": {
+			"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile",
+			"fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel",
+			"fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute", "fakes/blockdev",
+			"fakes/internal/memceph",
+		},
 
 		"fakes/internal/cmdline":  {},
 		"fakes/internal/labelsel": {"kube"},
@@ -128,12 +134,15 @@ func TestAllowedImports(t *testing.T) {
 		"fakes/fakessh":    {"", "fakes"},
 		"fakes/fakebmc":    {"", "power"},
 		"fakes/fakeetcd":   {"", "etcd", "fakes"},
-		"fakes/sim":        {"", "job", "job/rollout", "journal", "power", "bss", "backup", "ncn", "fakes", "fakes/blockdev"},
+		"fakes/sim": {
+			"", "job", "job/rollout", "journal", "power", "bss", "backup", "ncn", "fakes", "fakes/blockdev",
+		},
 
 		"bootsrv": {
 			"", "internal/atomicfile", "internal/cache", "internal/printable",
 			"bootsrv/internal/fileinfo", "bootsrv/internal/installer", "bootsrv/internal/nodekey",
-			"bootsrv/internal/packages", "bootsrv/internal/ratelimit", "bootsrv/internal/redact", "bootsrv/internal/render",
+			"bootsrv/internal/packages", "bootsrv/internal/ratelimit", "bootsrv/internal/redact",
+			"bootsrv/internal/render",
 		},
 		"bootsrv/internal/fileinfo":  {},
 		"bootsrv/internal/installer": {"", "bootsrv/internal/packages", "bootsrv/internal/render"},
@@ -187,8 +196,9 @@ func TestAllowedImports(t *testing.T) {
 func TestForbiddenDependencies(t *testing.T) {
 	for name, p := range listPackages(t) {
 		for what, why := range map[string]string{
-			"k8s.io":                      "only kube/kubeclient and fakes/fakekube may reach the Kubernetes client",
-			"go.etcd.io":                  "only etcd/etcdv3, its fake and journal/etcdjournal may reach the etcd client",
+			"k8s.io": "only kube/kubeclient and fakes/fakekube may reach the Kubernetes client",
+			"go.etcd.io": "only etcd/etcdv3, its fake and journal/etcdjournal may reach " +
+				"the etcd client",
 			"github.com/aws":              "only backup/s3store and bootsrv/s3content may reach the AWS SDK",
 			"github.com/coreos":           "only bootsrv/ignconf may reach Ignition, and etcd/etcdv3 what etcd needs",
 			"github.com/go-git":           "only bootsrv/gitsource may reach git",
@@ -208,12 +218,14 @@ func TestForbiddenDependencies(t *testing.T) {
 }
 
 var exempt = map[string][]string{
-	"testing":                     {"fakes/sim", "bootsrv/ignconf"}, // a bubble needs one; packages of Butane link it
-	"github.com/bougou/go-ipmi":   {"power/ipmi", "fakes/fakebmc"},
-	"golang.org/x/crypto/ssh":     {"ncn/sshrun", "fakes/fakessh", "bootsrv/gitsource"},
-	"mvdan.cc/sh/v3":              {"fakes/fakessh"},
-	"github.com/aws":              {"internal/s3client", "backup/s3store", "bootsrv/s3content", "bootsrv/ignconf"}, // Ignition reads ARNs
-	"github.com/coreos":           {"bootsrv/ignconf", "etcd/etcdv3", "journal/etcdjournal", "internal/etcdconn"},  // etcd's client has its versions and its journal from there
+	"testing":                   {"fakes/sim", "bootsrv/ignconf"}, // a bubble needs one; packages of Butane link it
+	"github.com/bougou/go-ipmi": {"power/ipmi", "fakes/fakebmc"},
+	"golang.org/x/crypto/ssh":   {"ncn/sshrun", "fakes/fakessh", "bootsrv/gitsource"},
+	"mvdan.cc/sh/v3":            {"fakes/fakessh"},
+	// Ignition reads ARNs
+	"github.com/aws": {"internal/s3client", "backup/s3store", "bootsrv/s3content", "bootsrv/ignconf"},
+	// etcd's client has its versions and its journal from there
+	"github.com/coreos":           {"bootsrv/ignconf", "etcd/etcdv3", "journal/etcdjournal", "internal/etcdconn"},
 	"github.com/go-git":           {"bootsrv/gitsource"},
 	"github.com/stretchr/testify": {"bootsrv/ignconf"}, // packages of Butane link it
 	"github.com/sassoftware":      {"bootsrv/rpmtar"},
@@ -221,7 +233,8 @@ var exempt = map[string][]string{
 	"go.etcd.io":                  {"etcd/etcdv3", "journal/etcdjournal", "internal/etcdconn", "fakes/fakeetcd"},
 }
 
-// The third-party packages behind each package, as they were last looked at. Run with -update after a look.
+// The third-party packages behind each package, as they were last looked at. Run with -update after
+// a look.
 func TestDependencyList(t *testing.T) {
 	std, err := deptest.List(t.Context(), "../..", "std")
 	require.NoError(t, err)
@@ -236,7 +249,8 @@ func TestDependencyList(t *testing.T) {
 		}
 		seen := map[string]bool{}
 		for _, dep := range p.Deps {
-			if standard[dep] || deptest.IsUnder(dep, module) || strings.HasPrefix(dep, "vendor/") || strings.HasPrefix(dep, "runtime/") {
+			if standard[dep] || deptest.IsUnder(dep, module) || strings.HasPrefix(dep, "vendor/") ||
+				strings.HasPrefix(dep, "runtime/") {
 				continue
 			}
 			seen[moduleOf(dep)] = true
@@ -259,7 +273,8 @@ func TestDependencyList(t *testing.T) {
 	}
 }
 
-// moduleOf shortens an import path to what is downloaded as one, well enough for a list that people read.
+// moduleOf shortens an import path to what is downloaded as one, well enough for a list that people
+// read.
 func moduleOf(path string) string {
 	parts := strings.Split(path, "/")
 	n := 2
@@ -269,8 +284,8 @@ func moduleOf(path string) string {
 	return strings.Join(parts[:min(n, len(parts))], "/")
 }
 
-// A program that imports only power, or only ncn: after go mod tidy, neither its go.mod nor its dependencies name the
-// heavy clients.
+// A program that imports only power, or only ncn: after go mod tidy, neither its go.mod nor its
+// dependencies name the heavy clients.
 func TestImportingIsLight(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
@@ -280,14 +295,20 @@ func TestImportingIsLight(t *testing.T) {
 			write := func(file, text string) {
 				require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o644))
 			}
-			write("go.mod", "module example.com/user\n\ngo 1.26.0\n\nrequire "+module+" v0.1.0\n\nreplace "+module+" => "+root+"\n")
+			write("go.mod", "module example.com/user\n\ngo 1.26.0\n\nrequire "+module+" v0.1.0\n\nreplace "+module+
+				" => "+root+"\n")
 			write("main.go", "package main\n\nimport _ \""+module+"/"+name+"\"\n\nfunc main() {}\n")
 			runCommand(t, dir, "go", "mod", "tidy")
 			mod, err := os.ReadFile(filepath.Join(dir, "go.mod"))
 			require.NoError(t, err)
 			deps := runCommand(t, dir, "go", "list", "-deps", ".")
-			for _, heavy := range []string{"k8s.io", "go.etcd.io", "github.com/aws", "github.com/bougou", "golang.org/x/crypto", "github.com/coreos", "github.com/go-git"} {
-				linked := slices.ContainsFunc(strings.Fields(deps), func(dep string) bool { return deptest.IsUnder(dep, heavy) })
+			for _, heavy := range []string{
+				"k8s.io", "go.etcd.io", "github.com/aws", "github.com/bougou", "golang.org/x/crypto",
+				"github.com/coreos", "github.com/go-git",
+			} {
+				linked := slices.ContainsFunc(strings.Fields(deps), func(dep string) bool {
+					return deptest.IsUnder(dep, heavy)
+				})
 				require.False(t, linked, "%s links %s", name, heavy)
 				require.NotContains(t, string(mod), heavy)
 			}

@@ -27,7 +27,8 @@ var errorKinds = []struct {
 	{rpctypes.ErrInvalidAuthToken, lifecycle.Unauthenticated},
 }
 
-// ClassifyError adds a kind to an error of the client. A connection error is Unavailable; after a write, the caller must treat it as Unknown.
+// ClassifyError adds a kind to an error of the client. A connection error is Unavailable; after a
+// write, the caller must treat it as Unknown.
 func (l Login) ClassifyError(err error) error {
 	if err == nil || lifecycle.KindOf(err) != lifecycle.Internal {
 		return err
@@ -43,10 +44,12 @@ func (l Login) ClassifyError(err error) error {
 	}
 	switch {
 	case strings.Contains(text, "x509: "):
-		return lifecycle.Denied.Errorf("the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", l.CA, text)
+		return lifecycle.Denied.Errorf(
+			"the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", l.CA, text)
 	case strings.Contains(text, "remote error: tls: "):
 		return lifecycle.Unauthenticated.Errorf("the server does not accept the credential %q: %s", l.Client, text)
-	case GRPCCode(err) == codes.Unavailable || GRPCCode(err) == codes.DeadlineExceeded || GRPCCode(err) == codes.Canceled:
+	case GRPCCode(err) == codes.Unavailable || GRPCCode(err) == codes.DeadlineExceeded ||
+		GRPCCode(err) == codes.Canceled:
 		return lifecycle.Unavailable.Errorf("%s", text)
 	}
 	return err

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// NewFailFastConfig returns a configuration without the retries of etcd's client, which would hide the
-// reason of a failure behind a timeout.
+// NewFailFastConfig returns a configuration without the retries of etcd's client, which would hide
+// the reason of a failure behind a timeout.
 func NewFailFastConfig(endpoints ...string) clientv3.Config {
 	failFast := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn,
 		invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
@@ -35,7 +35,8 @@ type Login struct {
 	CA          string // Password is the certificate of the servers' CA, as PEM
 }
 
-// LoadTLSConfig returns the configuration for TLS, with the credentials as they are now; nil if no endpoint needs it.
+// LoadTLSConfig returns the configuration for TLS, with the credentials as they are now; nil if no
+// endpoint needs it.
 func (l Login) LoadTLSConfig(ctx context.Context, endpoints []string) (*tls.Config, error) {
 	if len(endpoints) == 0 {
 		return nil, lifecycle.Invalid.Errorf("there is no endpoint: set Endpoints, such as https://ncn-m001.nmn:2379")
@@ -46,7 +47,8 @@ func (l Login) LoadTLSConfig(ctx context.Context, endpoints []string) (*tls.Conf
 		case IsHTTPS(endpoint):
 			secure++
 		case !strings.HasPrefix(endpoint, "http://"):
-			return nil, lifecycle.Invalid.Errorf("the endpoint %q is not a URL: want one such as https://ncn-m001.nmn:2379", endpoint)
+			return nil, lifecycle.Invalid.Errorf(
+				"the endpoint %q is not a URL: want one such as https://ncn-m001.nmn:2379", endpoint)
 		}
 	}
 	if secure == 0 {
@@ -65,7 +67,8 @@ func (l Login) LoadTLSConfig(ctx context.Context, endpoints []string) (*tls.Conf
 	}
 	pair, err := tls.X509KeyPair([]byte(client.Username), []byte(client.Password.Reveal()))
 	if err != nil {
-		return nil, lifecycle.Invalid.Errorf("the credential %q is not a certificate with its key in PEM: %w", l.Client, err)
+		return nil, lifecycle.Invalid.Errorf("the credential %q is not a certificate with its key in PEM: %w",
+			l.Client, err)
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM([]byte(ca.Password.Reveal())) {

@@ -1,4 +1,5 @@
-// Package guard turns a panic in a caller's function into an error, so that the program goes on and releases its locks.
+// Package guard turns a panic in a caller's function into an error, so that the program goes on and
+// releases its locks.
 package guard
 
 import (
@@ -19,7 +20,8 @@ func Call(what string, f func() error) (err error) {
 	return f()
 }
 
-// formatPanicStack returns the calls between Call and the panic that it recovers, in one line, the innermost first.
+// formatPanicStack returns the calls between Call and the panic that it recovers, in one line, the
+// innermost first.
 func formatPanicStack() string {
 	pc := make([]uintptr, 64)
 	frames := runtime.CallersFrames(pc[:runtime.Callers(3, pc)])

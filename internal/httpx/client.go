@@ -14,12 +14,13 @@ import (
 
 // Config configures a [Client].
 type Config struct {
-	Service  string                // name of the service in errors: "BSS"
-	URL      string                // base URL, with any prefix: "https://api-gw-service-nmn.local/apis/bss"
-	HTTP     *http.Client          // for a CA bundle, proxy or tracing; default: a plain client
-	Tokens   lifecycle.TokenSource // default: no token is sent
-	Timeout  time.Duration         // limit for one attempt, including the body; default: the timeout of HTTP, or else 30 s
-	MaxBytes int64                 // limit for a response body; default: 8 MiB
+	Service string                // name of the service in errors: "BSS"
+	URL     string                // base URL, with any prefix: "https://api-gw-service-nmn.local/apis/bss"
+	HTTP    *http.Client          // for a CA bundle, proxy or tracing; default: a plain client
+	Tokens  lifecycle.TokenSource // default: no token is sent
+	// limit for one attempt, including the body; default: the timeout of HTTP, or else 30 s
+	Timeout  time.Duration
+	MaxBytes int64 // limit for a response body; default: 8 MiB
 }
 
 // Client sends requests to one service. A Client is safe for concurrent use.
@@ -42,8 +43,10 @@ func New(cfg Config) *Client {
 // parseBaseURL never quotes the URL in errors, because the URL may contain a password.
 func parseBaseURL(cfg Config) (*url.URL, error) {
 	u, err := url.Parse(cfg.URL)
-	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "" {
-		return nil, lifecycle.Invalid.Errorf("the URL of %s is missing or not of the form https://host[:port][/prefix]: correct the configuration", cfg.Service)
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" ||
+		u.Fragment != "" {
+		return nil, lifecycle.Invalid.Errorf("the URL of %s is missing or not of the form "+
+			"https://host[:port][/prefix]: correct the configuration", cfg.Service)
 	}
 	return u, nil
 }
@@ -71,13 +74,15 @@ type Response struct {
 	Body   []byte
 }
 
-// Do sends r and decodes the answer into out with [json.Decoder.UseNumber]; with a nil out the answer must be empty or
-// JSON. Errors have no Op; the caller wraps them. Their kinds:
+// Do sends r and decodes the answer into out with [json.Decoder.UseNumber]; with a nil out the
+// answer must be empty or JSON. Errors have no Op; the caller wraps them. Their kinds:
 //
-//   - Invalid: a bad configuration or request, 400, 405, 413, 415 and 422, a redirect, an answer that is not JSON;
+//   - Invalid: a bad configuration or request, 400, 405, 413, 415 and 422, a redirect, an answer
+//     that is not JSON;
 //   - Unauthenticated 401, Denied 403, NotFound 404 and 410, Conflict 409, 412 and 423;
 //   - Unavailable: 408, 429, 5xx, no connection; for a read also an answer that was cut or late;
-//   - Unknown: a write was sent and its answer lost, or a gateway answered 502, 503 or 504 in the service's stead;
+//   - Unknown: a write was sent and its answer lost, or a gateway answered 502, 503 or 504 in the
+//     service's stead;
 //   - Canceled and Timeout when ctx ended and nothing was changed.
 //
 // A [StatusError] is in the chain when the service answered.
@@ -96,13 +101,15 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 		return Response{}, c.statusError(r, resp, token)
 	}
 	if err := decodeJSON(resp.Body, out); err != nil {
-		return Response{}, lifecycle.Invalid.Errorf("%s answered %d, but not as %s does (%w): check that its URL leads to the service",
+		return Response{}, lifecycle.Invalid.Errorf(
+			"%s answered %d, but not as %s does (%w): check that its URL leads to the service",
 			c.describeRequest(r), resp.Status, c.cfg.Service, err)
 	}
 	return resp, nil
 }
 
-// sendWithToken sends r with a token. After a 401, the request has had no effect, and is sent once more with a fresh token.
+// sendWithToken sends r with a token. After a 401, the request has had no effect, and is sent once
+// more with a fresh token.
 func (c *Client) sendWithToken(ctx context.Context, r Request) (resp Response, token lifecycle.Secret, err error) {
 	body, contentType, err := r.encodeBody()
 	if err != nil {
@@ -136,7 +143,8 @@ func (r Request) encodeBody() (body []byte, contentType string, err error) {
 	return nil, "", nil
 }
 
-// describeRequest formats a request for errors, without the query and user information, which may contain secrets.
+// describeRequest formats a request for errors, without the query and user information, which may
+// contain secrets.
 func (c *Client) describeRequest(r Request) string {
 	u := url.URL{Scheme: c.base.Scheme, Host: c.base.Host, Path: c.base.JoinPath(r.Path).Path}
 	return fmt.Sprintf("%s %s", r.Method, u.String())

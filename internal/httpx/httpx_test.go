@@ -39,11 +39,15 @@ func (t *fakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func newResponse(status int, kind, body string) *http.Response {
-	return &http.Response{StatusCode: status, Header: http.Header{"Content-Type": {kind}}, Body: io.NopCloser(strings.NewReader(body))}
+	return &http.Response{
+		StatusCode: status, Header: http.Header{"Content-Type": {kind}}, Body: io.NopCloser(strings.NewReader(body)),
+	}
 }
 
 func newFixedTransport(status int, kind, body string) *fakeTransport {
-	return &fakeTransport{do: func(int, *http.Request) (*http.Response, error) { return newResponse(status, kind, body), nil }}
+	return &fakeTransport{
+		do: func(int, *http.Request) (*http.Response, error) { return newResponse(status, kind, body), nil },
+	}
 }
 
 func newTestClient(t *fakeTransport) *httpx.Client {
@@ -81,7 +85,8 @@ func TestErrorKinds(t *testing.T) {
 	} {
 		t.Run(http.StatusText(tc.status), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, err := newTestClient(newFixedTransport(tc.status, "text/plain", "words of the service")).Do(t.Context(), get, nil)
+				_, err := newTestClient(newFixedTransport(tc.status, "text/plain", "words of the service")).Do(
+					t.Context(), get, nil)
 				require.Equal(t, tc.read, lifecycle.KindOf(err), "%v", err)
 				var se *httpx.StatusError
 				require.ErrorAs(t, err, &se)
@@ -93,7 +98,8 @@ func TestErrorKinds(t *testing.T) {
 			})
 		})
 	}
-	_, err := newTestClient(newFixedTransport(503, "application/problem+json", `{"title":"maintenance"}`)).Do(t.Context(), post, nil)
+	_, err := newTestClient(newFixedTransport(503, "application/problem+json", `{"title":"maintenance"}`)).Do(
+		t.Context(), post, nil)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "the service itself turned it away")
 }
 
@@ -156,7 +162,11 @@ func TestOnlySafeRequestsAreRetried(t *testing.T) {
 		{"write, not sent", func() (*http.Response, error) { return nil, dial }, post, 3, ""},
 		{"write, turned away", func() (*http.Response, error) { return newResponse(429, "", ""), nil }, post, 3, ""},
 		{"write, reset", func() (*http.Response, error) { return nil, reset }, post, 1, lifecycle.Unknown},
-		{"write, 500", func() (*http.Response, error) { return newResponse(500, "", ""), nil }, post, 1, lifecycle.Unavailable},
+		{
+			"write, 500", func() (*http.Response, error) {
+				return newResponse(500, "", ""), nil
+			}, post, 1, lifecycle.Unavailable,
+		},
 		{"write, answer cut", func() (*http.Response, error) {
 			r := newResponse(200, "", "")
 			r.Body = io.NopCloser(failingReader{})
@@ -270,7 +280,9 @@ func TestRedirects(t *testing.T) {
 	mux.Handle("/loop", http.RedirectHandler("/loop", http.StatusFound))
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	c := httpx.New(httpx.Config{Service: "BSS", URL: server.URL, HTTP: server.Client(), Tokens: staticToken("canary-token")})
+	c := httpx.New(httpx.Config{
+		Service: "BSS", URL: server.URL, HTTP: server.Client(), Tokens: staticToken("canary-token"),
+	})
 	var out []int
 	_, err := c.Do(t.Context(), httpx.Request{Method: http.MethodGet, Path: "/near"}, &out)
 	require.NoError(t, err)
@@ -301,7 +313,9 @@ func (failingTokens) Token(context.Context, bool) (lifecycle.Secret, error) {
 
 func TestTokens(t *testing.T) {
 	tr := newFixedTransport(401, "text/plain", "token canary-token is bad")
-	c := httpx.New(httpx.Config{Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: staticToken("canary-token")})
+	c := httpx.New(httpx.Config{
+		Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: staticToken("canary-token"),
+	})
 	_, err := c.Do(t.Context(), post, nil)
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	require.EqualValues(t, 2, tr.n.Load(), "one fresh token, no more")
@@ -309,7 +323,9 @@ func TestTokens(t *testing.T) {
 	require.ErrorContains(t, err, "[redacted]")
 
 	tr = newFixedTransport(200, "", "")
-	c = httpx.New(httpx.Config{Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: failingTokens{}})
+	c = httpx.New(httpx.Config{
+		Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: failingTokens{},
+	})
 	_, err = c.Do(t.Context(), post, nil)
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	require.Zero(t, tr.n.Load())
@@ -322,10 +338,14 @@ func TestRequestEncoding(t *testing.T) {
 		b, _ := io.ReadAll(r.Body)
 		mu.Lock()
 		defer mu.Unlock()
-		got = append(got, strings.Join([]string{r.Method, r.URL.String(), r.Header.Get("Content-Type"), r.Header.Get("Authorization"), string(b)}, "|"))
+		got = append(got, strings.Join([]string{
+			r.Method, r.URL.String(), r.Header.Get("Content-Type"), r.Header.Get("Authorization"), string(b),
+		}, "|"))
 	}))
 	defer server.Close()
-	c := httpx.New(httpx.Config{Service: "BSS", URL: server.URL + "/apis/bss/", HTTP: server.Client(), Tokens: staticToken("tok")})
+	c := httpx.New(httpx.Config{
+		Service: "BSS", URL: server.URL + "/apis/bss/", HTTP: server.Client(), Tokens: staticToken("tok"),
+	})
 	for _, r := range []httpx.Request{get, post, form} {
 		_, err := c.Do(t.Context(), r, nil)
 		require.NoError(t, err)
@@ -343,30 +363,41 @@ func TestSecretsStayOutOfErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, do := range map[string]func() *fakeTransport{
 			"echoed": func() *fakeTransport {
-				return newFixedTransport(400, "text/plain", "bad: canary-form canary-pw "+strings.Repeat("x", 280)+"canary-form")
+				return newFixedTransport(400, "text/plain",
+					"bad: canary-form canary-pw "+strings.Repeat("x", 280)+"canary-form")
 			},
 			"OAuth": func() *fakeTransport {
-				return newFixedTransport(400, "application/json", `{"error":"invalid_client","error_description":"canary-form"}`)
+				return newFixedTransport(400, "application/json",
+					`{"error":"invalid_client","error_description":"canary-form"}`)
 			},
 			"no answer": func() *fakeTransport {
-				return &fakeTransport{do: func(int, *http.Request) (*http.Response, error) { return nil, errors.New("eof") }}
+				return &fakeTransport{
+					do: func(int, *http.Request) (*http.Response, error) { return nil, errors.New("eof") },
+				}
 			},
 			"wrong body": func() *fakeTransport { return newFixedTransport(200, "application/json", `canary-form`) },
 		} {
-			c := httpx.New(httpx.Config{Service: "S", URL: "https://user:canary-pw@gw.test/", HTTP: &http.Client{Transport: do()}})
+			c := httpx.New(httpx.Config{
+				Service: "S", URL: "https://user:canary-pw@gw.test/", HTTP: &http.Client{Transport: do()},
+			})
 			r := httpx.Request{Method: http.MethodPost, Path: "/t", Query: url.Values{"secret": {"canary-query"}},
-				Form: url.Values{"client_secret": {"canary-form"}}, Secrets: []lifecycle.Secret{lifecycle.NewSecret("canary-form")}}
+				Form:    url.Values{"client_secret": {"canary-form"}},
+				Secrets: []lifecycle.Secret{lifecycle.NewSecret("canary-form")}}
 			_, err := c.Do(t.Context(), r, nil)
 			require.Error(t, err)
 			require.NotContains(t, err.Error(), "canary", name)
 		}
 	})
-	for _, bad := range []string{"", "gw.test/canary", "ftp://canary", "https://gw?token=canary", "https://gw/#canary", "https://u:canary@%zz", "https:///canary"} {
+	for _, bad := range []string{
+		"", "gw.test/canary", "ftp://canary", "https://gw?token=canary", "https://gw/#canary", "https://u:canary@%zz",
+		"https:///canary",
+	} {
 		_, err := httpx.New(httpx.Config{Service: "S", URL: bad}).Do(t.Context(), get, nil)
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), bad)
 		require.NotContains(t, err.Error(), "canary")
 	}
-	_, err := newTestClient(newFixedTransport(200, "", "")).Do(t.Context(), httpx.Request{Method: "GET", JSON: make(chan int)}, nil)
+	_, err := newTestClient(newFixedTransport(200, "", "")).Do(t.Context(),
+		httpx.Request{Method: "GET", JSON: make(chan int)}, nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 

@@ -31,7 +31,9 @@ const (
 
 var errTooLarge = errors.New("the answer exceeds the size limit")
 
-// withTimeoutAndRedirectPolicy returns a copy of hc that has a timeout, and follows redirects only for reads on the same host and scheme. Most redirects would turn a write into a read that looks like a success.
+// withTimeoutAndRedirectPolicy returns a copy of hc that has a timeout, and follows redirects only
+// for reads on the same host and scheme. Most redirects would turn a write into a read that looks
+// like a success.
 func withTimeoutAndRedirectPolicy(hc *http.Client, timeout time.Duration) *http.Client {
 	if hc == nil {
 		hc = &http.Client{}
@@ -57,7 +59,9 @@ func withTimeoutAndRedirectPolicy(hc *http.Client, timeout time.Duration) *http.
 	return &own
 }
 
-// NewRetryClient returns a retrying client on top of hc. The client logs nothing, backs off with jitter for at most 5 s, and returns the last response when it gives up. Its CheckRetry is retryablehttp's default, which is safe only for reads.
+// NewRetryClient returns a retrying client on top of hc. The client logs nothing, backs off with
+// jitter for at most 5 s, and returns the last response when it gives up. Its CheckRetry is
+// retryablehttp's default, which is safe only for reads.
 func NewRetryClient(hc *http.Client) *retryablehttp.Client {
 	return &retryablehttp.Client{
 		HTTPClient:   hc,
@@ -77,7 +81,9 @@ func jitteredBackoff(lo, hi time.Duration, attempt int, resp *http.Response) tim
 }
 
 // sendWithRetry sends r, retries where that is safe, and returns the response whatever its status.
-func (c *Client) sendWithRetry(ctx context.Context, r Request, body []byte, contentType string, token lifecycle.Secret) (Response, error) {
+func (c *Client) sendWithRetry(
+	ctx context.Context, r Request, body []byte, contentType string, token lifecycle.Secret,
+) (Response, error) {
 	var seen attemptTracker
 	req, err := retryablehttp.NewRequestWithContext(seen.withTrace(ctx), r.Method, c.requestURL(r), body)
 	if err != nil {
@@ -128,7 +134,8 @@ func (c *Client) readResponse(resp *http.Response) (Response, error) {
 	return Response{Status: resp.StatusCode, Header: resp.Header, Body: body}, err
 }
 
-// transportError returns the error for a request without a response. The *url.Error is unwrapped, because it quotes the query.
+// transportError returns the error for a request without a response. The *url.Error is unwrapped,
+// because it quotes the query.
 func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTracker, err error) error {
 	var ue *url.Error
 	for errors.As(err, &ue) {
@@ -136,11 +143,14 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 	}
 	switch {
 	case !r.isSafeToRepeat() && !seen.wasNothingSent(err):
-		return lifecycle.Unknown.Errorf("%s was sent and its answer lost (%w): check whether it took effect before sending it again", c.describeRequest(r), err)
+		return lifecycle.Unknown.Errorf("%s was sent and its answer lost (%w): check whether it took effect before "+
+			"sending it again", c.describeRequest(r), err)
 	case ctx.Err() != nil:
-		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for the answer to %s: %w", c.describeRequest(r), err)
+		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for the answer to %s: %w",
+			c.describeRequest(r), err)
 	case errors.Is(err, errTooLarge):
-		return lifecycle.Invalid.Errorf("%s: %w: check that the URL leads to %s", c.describeRequest(r), err, c.cfg.Service)
+		return lifecycle.Invalid.Errorf("%s: %w: check that the URL leads to %s", c.describeRequest(r), err,
+			c.cfg.Service)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return lifecycle.Unavailable.Errorf("%s: %w: give the HTTP client the site's CA", c.describeRequest(r), err)
 	}
@@ -163,7 +173,8 @@ func (a *attemptTracker) reset() {
 	a.got.Store(false)
 }
 
-// wasNothingSent reports whether nothing was sent for certain: a connection was requested but not obtained. With a transport that calls no trace hooks, only a dial error counts.
+// wasNothingSent reports whether nothing was sent for certain: a connection was requested but not
+// obtained. With a transport that calls no trace hooks, only a dial error counts.
 func (a *attemptTracker) wasNothingSent(err error) bool {
 	if a.asked.Load() {
 		return !a.got.Load()
@@ -172,7 +183,8 @@ func (a *attemptTracker) wasNothingSent(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// retryPolicy decides whether to retry. An unsafe request is retried only if nothing was sent, or the server answered 429.
+// retryPolicy decides whether to retry. An unsafe request is retried only if nothing was sent, or
+// the server answered 429.
 func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 	return func(ctx context.Context, resp *http.Response, err error) (bool, error) {
 		switch {
@@ -187,7 +199,8 @@ func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 	}
 }
 
-// decodeJSON decodes exactly one JSON value, and keeps numbers as text. If out is nil, the body may be empty.
+// decodeJSON decodes exactly one JSON value, and keeps numbers as text. If out is nil, the body may
+// be empty.
 func decodeJSON(body []byte, out any) error {
 	body = bytes.TrimSpace(body)
 	if out == nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-// StatusError is the cause of an error that the service, or a gateway in front of it, answered with.
+// StatusError is the cause of an error that the service, or a gateway in front of it, answered
+// with.
 type StatusError struct {
 	Request string // method and URL, without query and user information
 	Status  int
@@ -28,7 +29,8 @@ func (e *StatusError) Error() string {
 	return s
 }
 
-// KindOfStatus returns the error kind for an HTTP status, as listed at [Client.Do], without regard to the method.
+// KindOfStatus returns the error kind for an HTTP status, as listed at [Client.Do], without regard
+// to the method.
 func KindOfStatus(status int) lifecycle.Kind {
 	switch status {
 	case http.StatusUnauthorized:
@@ -68,7 +70,8 @@ func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) e
 }
 
 func isGatewayStatus(status int) bool {
-	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable ||
+		status == http.StatusGatewayTimeout
 }
 
 func (c *Client) adviceForStatus(kind lifecycle.Kind, status int) string {
@@ -89,7 +92,8 @@ func (c *Client) adviceForStatus(kind lifecycle.Kind, status int) string {
 	return "correct the request"
 }
 
-// parseErrorDetail extracts the service's error message: RFC 9457, OAuth 2.0 (RFC 6749 section 5.2), or a short text.
+// parseErrorDetail extracts the service's error message: RFC 9457, OAuth 2.0 (RFC 6749 section
+// 5.2), or a short text.
 func parseErrorDetail(resp Response) (detail string, problem bool) {
 	media, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	switch media {
@@ -117,7 +121,8 @@ func parseErrorDetail(resp Response) (detail string, problem bool) {
 	return "", false
 }
 
-// redactAndShorten turns s into one short printable line. Secrets are redacted first, so that truncation leaves no part of one.
+// redactAndShorten turns s into one short printable line. Secrets are redacted first, so that
+// truncation leaves no part of one.
 func redactAndShorten(s string, secrets []lifecycle.Secret) string {
 	for _, secret := range secrets {
 		s = secret.Redact(s)

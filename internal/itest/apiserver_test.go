@@ -31,8 +31,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubetest"
 )
 
-// TestAPIServer runs the suite of package kube on the API server of Kubernetes itself, with only the rights that the documented
-// ClusterRole gives. 1.20 is what CSM 1.2 has: the server knows neither evictions nor disruption budgets of policy/v1.
+// TestAPIServer runs the suite of package kube on the API server of Kubernetes itself, with only
+// the rights that the documented ClusterRole gives. 1.20 is what CSM 1.2 has: the server knows
+// neither evictions nor disruption budgets of policy/v1.
 func TestAPIServer(t *testing.T) {
 	binary := filepath.Join(t.TempDir(), "etcdmember")
 	out, err := exec.Command("go", "build", "-o", binary, "./etcdmember").CombinedOutput()
@@ -40,7 +41,10 @@ func TestAPIServer(t *testing.T) {
 	for _, version := range []string{"1.20.3", "1.34.3"} {
 		t.Run(version, func(t *testing.T) {
 			s := startAPIServer(t, binary, version)
-			harness := kubetest.Harness{API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget, Timeout: patience}
+			harness := kubetest.Harness{
+				API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget,
+				Timeout: patience,
+			}
 			for _, check := range kubetest.Checks() {
 				t.Run(check.Name, func(t *testing.T) { check.Run(t, harness) })
 			}
@@ -51,7 +55,8 @@ func TestAPIServer(t *testing.T) {
 	}
 }
 
-// apiServer is a kube-apiserver with the disruption controller. The test plays the kubelet of ncn-w001.
+// apiServer is a kube-apiserver with the disruption controller. The test plays the kubelet of
+// ncn-w001.
 type apiServer struct {
 	url   string
 	admin *kubernetes.Clientset
@@ -61,8 +66,10 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	t.Helper()
 	bin := findKubernetesBinaries(t, version)
 	dir := t.TempDir()
-	etcd, peer, port := "http://127.0.0.1:"+freePort(t, "tcp"), "http://127.0.0.1:"+freePort(t, "tcp"), freePort(t, "tcp")
-	startProcess(t, filepath.Join(dir, "etcd.log"), etcdmember, "--data-dir", filepath.Join(dir, "etcd"), "--listen-client-urls", etcd,
+	etcd, peer, port := "http://127.0.0.1:"+freePort(t, "tcp"), "http://127.0.0.1:"+freePort(t, "tcp"),
+		freePort(t, "tcp")
+	startProcess(t, filepath.Join(dir, "etcd.log"), etcdmember, "--data-dir", filepath.Join(dir, "etcd"),
+		"--listen-client-urls", etcd,
 		"--advertise-client-urls", etcd, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
 		"--initial-cluster", "default="+peer, "--unsafe-no-fsync")
 
@@ -70,11 +77,15 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	accounts, tokens := filepath.Join(dir, "accounts.key"), filepath.Join(dir, "tokens.csv")
 	require.NoError(t, os.WriteFile(accounts, []byte(key), 0o600))
 	require.NoError(t, os.WriteFile(tokens, []byte("admin,admin,1,system:masters\nrestricted,restricted,2\n"), 0o600))
-	server := startProcess(t, filepath.Join(dir, "apiserver.log"), filepath.Join(bin, "kube-apiserver"), "--etcd-servers", etcd,
-		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port, "--cert-dir", filepath.Join(dir, "certs"),
+	server := startProcess(t, filepath.Join(dir, "apiserver.log"), filepath.Join(bin, "kube-apiserver"),
+		"--etcd-servers", etcd,
+		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port, "--cert-dir",
+		filepath.Join(dir, "certs"),
 		"--token-auth-file", tokens, "--authorization-mode", "RBAC", "--service-cluster-ip-range", "10.0.0.0/24",
-		"--service-account-issuer", "https://kubernetes", "--service-account-key-file", accounts, "--service-account-signing-key-file", accounts,
-		"--disable-admission-plugins", "ServiceAccount,TaintNodesByCondition") // no controller makes accounts, or takes the taint away
+		"--service-account-issuer", "https://kubernetes", "--service-account-key-file", accounts,
+		"--service-account-signing-key-file", accounts,
+		// no controller makes accounts, or takes the taint away
+		"--disable-admission-plugins", "ServiceAccount,TaintNodesByCondition")
 
 	s := &apiServer{url: "https://127.0.0.1:" + port}
 	s.admin = s.newClientset(t, "admin")
@@ -90,12 +101,15 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	}, 5*time.Minute, 100*time.Millisecond)
 
 	kubeconfig := filepath.Join(dir, "kubeconfig")
-	require.NoError(t, os.WriteFile(kubeconfig, fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
+	require.NoError(t, os.WriteFile(kubeconfig,
+		fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
 		"clusters": [{"name": "c", "cluster": {"server": %q, "insecure-skip-tls-verify": true}}],
 		"users": [{"name": "c", "user": {"token": "admin"}}],
 		"contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}]}`, s.url), 0o600))
-	startProcess(t, filepath.Join(dir, "controllers.log"), filepath.Join(bin, "kube-controller-manager"), "--kubeconfig", kubeconfig,
-		"--controllers", "disruption", "--leader-elect=false", "--secure-port", freePort(t, "tcp"), "--bind-address", "127.0.0.1")
+	startProcess(t, filepath.Join(dir, "controllers.log"), filepath.Join(bin, "kube-controller-manager"),
+		"--kubeconfig", kubeconfig,
+		"--controllers", "disruption", "--leader-elect=false", "--secure-port", freePort(t, "tcp"),
+		"--bind-address", "127.0.0.1")
 
 	s.createBaseObjects(t)
 	kubelet, stop := context.WithCancel(context.Background())
@@ -105,7 +119,8 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	return s
 }
 
-// findKubernetesBinaries returns the folder with the programs of that version, which install.sh fetches.
+// findKubernetesBinaries returns the folder with the programs of that version, which install.sh
+// fetches.
 func findKubernetesBinaries(t *testing.T, version string) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
@@ -118,7 +133,8 @@ func findKubernetesBinaries(t *testing.T, version string) string {
 	if slices.Contains(strings.Fields(string(record)), "kubernetes-"+version) {
 		t.Skipf("SKIPPED kube-apiserver %s: install.sh could not download it", version)
 	}
-	t.Fatalf("kube-apiserver %s is missing: run `bash internal/itest/install.sh` from the root of the repository", version)
+	t.Fatalf("kube-apiserver %s is missing: run `bash internal/itest/install.sh` from the root of the repository",
+		version)
 	return ""
 }
 
@@ -142,7 +158,9 @@ func (s *apiServer) newClient(t *testing.T, token string) *kubeclient.Client {
 func (s *apiServer) createBaseObjects(t *testing.T) {
 	t.Helper()
 	ctx := testContext(t)
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "ncn-w001", Labels: map[string]string{corev1.LabelHostname: "ncn-w001"}}}
+	node := &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: "ncn-w001", Labels: map[string]string{corev1.LabelHostname: "ncn-w001"}},
+	}
 	node, err := s.admin.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{})
 	require.NoError(t, err)
 	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
@@ -179,7 +197,8 @@ func (s *apiServer) runFakeKubelet(ctx context.Context) {
 		}
 		for change := range changes.ResultChan() {
 			if p, ok := change.Object.(*corev1.Pod); ok && change.Type != watch.Deleted && p.DeletionTimestamp != nil {
-				_ = s.admin.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, metav1.DeleteOptions{GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &p.UID}})
+				_ = s.admin.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name,
+					metav1.DeleteOptions{GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &p.UID}})
 			}
 		}
 		changes.Stop()
@@ -188,21 +207,31 @@ func (s *apiServer) runFakeKubelet(ctx context.Context) {
 
 func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: want.Namespace, Name: want.Name, Labels: want.Labels, Annotations: want.Annotations},
-		Spec:       corev1.PodSpec{NodeName: want.Node, Containers: []corev1.Container{{Name: "main", Image: "pause"}}},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: want.Namespace, Name: want.Name, Labels: want.Labels, Annotations: want.Annotations,
+		},
+		Spec: corev1.PodSpec{NodeName: want.Node, Containers: []corev1.Container{{Name: "main", Image: "pause"}}},
 	}
 	for _, o := range want.Owners {
-		p.OwnerReferences = append(p.OwnerReferences, metav1.OwnerReference{APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: types.UID(o.UID), Controller: &o.Controller})
+		p.OwnerReferences = append(p.OwnerReferences, metav1.OwnerReference{
+			APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: types.UID(o.UID), Controller: &o.Controller,
+		})
 	}
 	for _, name := range want.EmptyDirs {
-		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{
+			Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
+		})
 	}
 	for _, name := range want.Claims {
 		claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}
-		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}})
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{
+			Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim},
+		})
 	}
 	if want.ToleratesCordon {
-		p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists}}
+		p.Spec.Tolerations = []corev1.Toleration{
+			{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists},
+		}
 	}
 	p, err := s.admin.CoreV1().Pods(want.Namespace).Create(ctx, p, metav1.CreateOptions{})
 	if err != nil {
@@ -222,10 +251,15 @@ func (s *apiServer) addBudget(ctx context.Context, want kube.Budget) error {
 	var err error
 	for _, version := range []string{"v1", "v1beta1"} {
 		body, _ := json.Marshal(map[string]any{
-			"apiVersion": "policy/" + version, "kind": "PodDisruptionBudget", "metadata": map[string]string{"name": want.Name},
-			"spec": map[string]any{"minAvailable": json.RawMessage(want.MinAvailable), "selector": map[string]any{"matchLabels": want.Selector.MatchLabels}},
+			"apiVersion": "policy/" + version, "kind": "PodDisruptionBudget",
+			"metadata": map[string]string{"name": want.Name},
+			"spec": map[string]any{
+				"minAvailable": json.RawMessage(want.MinAvailable),
+				"selector":     map[string]any{"matchLabels": want.Selector.MatchLabels},
+			},
 		})
-		err = s.admin.RESTClient().Post().AbsPath("/apis/policy", version, "namespaces", want.Namespace, "poddisruptionbudgets").Body(body).
+		err = s.admin.RESTClient().Post().AbsPath("/apis/policy", version, "namespaces", want.Namespace,
+			"poddisruptionbudgets").Body(body).
 			SetHeader("Content-Type", "application/json").Do(ctx).Error()
 		if err == nil {
 			return s.waitForBudgetStatus(ctx, version, want)
@@ -240,18 +274,19 @@ func (s *apiServer) addBudget(ctx context.Context, want kube.Budget) error {
 // waitForBudgetStatus waits until the disruption controller has processed the budget. Until then,
 // the API server refuses every eviction of the budget's pods.
 func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b kube.Budget) error {
-	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, patience, true, func(ctx context.Context) (bool, error) {
-		body, err := s.admin.RESTClient().Get().
-			AbsPath("/apis/policy", version, "namespaces", b.Namespace, "poddisruptionbudgets", b.Name).DoRaw(ctx)
-		if err != nil {
-			return false, err
-		}
-		var budget struct {
-			Status struct{ ObservedGeneration int }
-		}
-		err = json.Unmarshal(body, &budget)
-		return budget.Status.ObservedGeneration > 0, err
-	})
+	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, patience, true,
+		func(ctx context.Context) (bool, error) {
+			body, err := s.admin.RESTClient().Get().
+				AbsPath("/apis/policy", version, "namespaces", b.Namespace, "poddisruptionbudgets", b.Name).DoRaw(ctx)
+			if err != nil {
+				return false, err
+			}
+			var budget struct {
+				Status struct{ ObservedGeneration int }
+			}
+			err = json.Unmarshal(body, &budget)
+			return budget.Status.ObservedGeneration > 0, err
+		})
 }
 
 // testDrain drains the node against a budget that keeps one of three pods, and then past it.
@@ -260,17 +295,22 @@ func (s *apiServer) testDrain(t *testing.T) {
 	labels := map[string]string{"app": "web"}
 	owner := kube.Owner{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "1", Controller: true}
 	for _, name := range []string{"web-0", "web-1", "web-2"} {
-		require.NoError(t, s.addPod(ctx, kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name, Labels: labels, Owners: []kube.Owner{owner}},
-			Node: "ncn-w001", Phase: kube.Running}))
+		require.NoError(t, s.addPod(ctx,
+			kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name, Labels: labels, Owners: []kube.Owner{owner}},
+				Node: "ncn-w001", Phase: kube.Running}))
 	}
-	require.NoError(t, s.addBudget(ctx, kube.Budget{Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1", Selector: &kube.Selector{MatchLabels: labels}}))
+	require.NoError(t, s.addBudget(ctx, kube.Budget{
+		Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
+		Selector: &kube.Selector{MatchLabels: labels},
+	}))
 	c := s.newClient(t, "restricted")
 	require.Eventually(t, func() bool {
 		budgets, err := c.Budgets(ctx, "default")
 		return err == nil && len(budgets) == 1 && budgets[0].Allowed == 2
 	}, patience, 10*time.Millisecond, "the controller counts the three pods")
 	here := map[string]kube.Rule{"kubetest": {Action: kube.Skip}} // what the suite has left
-	err := kube.Drain(ctx, c, "ncn-w001", kube.WithTimeout(10*time.Second), kube.WithPolicy(kube.Policy{Namespaces: here}))
+	err := kube.Drain(ctx, c, "ncn-w001", kube.WithTimeout(10*time.Second),
+		kube.WithPolicy(kube.Policy{Namespaces: here}))
 	require.ErrorIs(t, err, lifecycle.Timeout)
 	require.ErrorContains(t, err, "default/web")
 	left, err := c.Pods(ctx, kube.PodQuery{Node: "ncn-w001", Namespace: "default"})
@@ -303,8 +343,11 @@ func (s *apiServer) testNodeState(t *testing.T) {
 	_, err = s.admin.CoreV1().Nodes().PatchStatus(ctx, "ncn-w001",
 		[]byte(`{"status":{"volumesAttached":[{"name":"kubernetes.io/csi/rbd^1"}]}}`))
 	require.NoError(t, err)
-	s.createObject(t, "/apis/storage.k8s.io/v1/volumeattachments",
-		`{"metadata":{"name":"csi-2"},"spec":{"attacher":"rbd","nodeName":"ncn-w001","source":{"persistentVolumeName":"pv-2"}}}`)
+	s.createObject(
+		t,
+		"/apis/storage.k8s.io/v1/volumeattachments",
+		`{"metadata":{"name":"csi-2"},"spec":{"attacher":"rbd","nodeName":"ncn-w001","source":{"persistentVolumeName":"pv-2"}}}`,
+	)
 	_, err = s.admin.StorageV1().VolumeAttachments().Patch(ctx, "csi-2", types.MergePatchType,
 		[]byte(`{"status":{"attached":true}}`), metav1.PatchOptions{}, "status")
 	require.NoError(t, err)

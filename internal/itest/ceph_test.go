@@ -21,8 +21,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// cephLab is a Ceph cluster on loopback: four storage nodes with two OSDs each, which keep their data in memory, and three monitors.
-// Its orchestrator is the real one, and its hosts are played (testdata/remoto).
+// cephLab is a Ceph cluster on loopback: four storage nodes with two OSDs each, which keep their
+// data in memory, and three monitors. Its orchestrator is the real one, and its hosts are played
+// (testdata/remoto).
 type cephLab struct {
 	t    *testing.T
 	dir  string
@@ -44,8 +45,10 @@ func startCeph(t *testing.T) *cephLab {
 	t.Setenv("CEPH_CONF", l.filePath("ceph.conf"))
 	t.Setenv("CEPH_HOSTS", l.filePath("hosts"))
 	t.Setenv("TMPDIR", l.dir) // cephadm leaves its keys there
-	for _, module := range strings.Fields("balancer cephadm crash devicehealth mgr_module.py mgr_util.py orchestrator pg_autoscaler progress rbd_support status telemetry volumes") {
-		require.NoError(t, os.Symlink("/usr/share/ceph/mgr/"+module, filepath.Join(modules, module))) // all would take a minute to load
+	for _, module := range strings.Fields("balancer cephadm crash devicehealth mgr_module.py mgr_util.py " +
+		"orchestrator pg_autoscaler progress rbd_support status telemetry volumes") {
+		// all would take a minute to load
+		require.NoError(t, os.Symlink("/usr/share/ceph/mgr/"+module, filepath.Join(modules, module)))
 	}
 	remoto, err := filepath.Abs("testdata/remoto")
 	require.NoError(t, err)
@@ -91,16 +94,20 @@ osd objectstore = memstore
 	l.runCommand(findProgram(t, "monmaptool", "ceph-mon"), append(monmap, l.filePath("monmap"))...)
 	conf = strings.Replace(conf, "[global]\n", "[global]\nmon host = "+strings.Join(mons, " ")+"\n", 1)
 	require.NoError(t, os.WriteFile(l.filePath("ceph.conf"), []byte(conf), 0o600))
-	l.runCommand("ceph-authtool", "--create-keyring", l.filePath("keyring"), "--gen-key", "-n", "mon.", "--cap", "mon", "allow *")
+	l.runCommand("ceph-authtool", "--create-keyring", l.filePath("keyring"), "--gen-key", "-n", "mon.", "--cap",
+		"mon", "allow *")
 	for _, name := range []string{"client.admin", "mgr.x"} {
-		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", name, "--cap", "mon", "allow *", "--cap", "osd", "allow *", "--cap", "mgr", "allow *", "--cap", "mds", "allow *")
+		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", name, "--cap", "mon", "allow *",
+			"--cap", "osd", "allow *", "--cap", "mgr", "allow *", "--cap", "mds", "allow *")
 	}
 	for i := range cephOSDs {
-		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", fmt.Sprintf("osd.%d", i), "--cap", "mon", "allow profile osd", "--cap", "osd", "allow *", "--cap", "mgr", "allow profile osd")
+		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", fmt.Sprintf("osd.%d", i), "--cap",
+			"mon", "allow profile osd", "--cap", "osd", "allow *", "--cap", "mgr", "allow profile osd")
 	}
 	for i := 1; i <= 3; i++ {
 		id := fmt.Sprintf("ncn-s00%d", i)
-		l.runCommand(findProgram(t, "ceph-mon", "ceph-mon"), "--mkfs", "-i", id, "--monmap", l.filePath("monmap"), "--keyring", l.filePath("keyring"))
+		l.runCommand(findProgram(t, "ceph-mon", "ceph-mon"), "--mkfs", "-i", id, "--monmap", l.filePath("monmap"),
+			"--keyring", l.filePath("keyring"))
 		l.startMonitor(i)
 	}
 	findProgram(t, "ceph", "ceph-common")
@@ -132,7 +139,8 @@ func (l *cephLab) makeOSDs(hosts ...int) {
 		data := l.filePath(fmt.Sprintf("osd.%d", i))
 		require.NoError(l.t, errors.Join(os.RemoveAll(data), os.Mkdir(data, 0o700)))
 		all.Go(func() {
-			mkfs := exec.CommandContext(l.t.Context(), "ceph-osd", "-i", fmt.Sprint(i), "--mkfs", "--osd-uuid", osdUUID(i))
+			mkfs := exec.CommandContext(l.t.Context(), "ceph-osd", "-i", fmt.Sprint(i), "--mkfs",
+				"--osd-uuid", osdUUID(i))
 			if out, err := mkfs.CombinedOutput(); err != nil {
 				l.t.Errorf("%v: %s", err, out)
 			}
@@ -150,13 +158,20 @@ func osdUUID(osd int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d
 func (l *cephLab) createHostsAndPool(fsid string) {
 	for i := 1; i <= cephHosts; i++ {
 		var daemons []string
-		for _, name := range []string{fmt.Sprintf("mon.ncn-s00%d", i), fmt.Sprintf("osd.%d", 2*i-2), fmt.Sprintf("osd.%d", 2*i-1)} {
-			daemons = append(daemons, fmt.Sprintf(`{"style": "cephadm:v1", "name": %q, "fsid": %q, "state": "running", "version": "16.2.15",
+		for _, name := range []string{
+			fmt.Sprintf("mon.ncn-s00%d", i), fmt.Sprintf("osd.%d", 2*i-2), fmt.Sprintf("osd.%d", 2*i-1),
+		} {
+			daemons = append(daemons,
+				fmt.Sprintf(`{"style": "cephadm:v1", "name": %q, "fsid": %q, "state": "running", "version": "16.2.15",
 				"container_id": "0f2a7c1d9e44", "container_image_id": "4a5b6c7d8e9f"}`, name, fsid))
 		}
-		require.NoError(l.t, os.WriteFile(l.filePath(fmt.Sprintf("hosts/10.252.1.%d", i)), []byte("["+strings.Join(daemons, ",")+"]"), 0o600))
+		require.NoError(l.t, os.WriteFile(l.filePath(fmt.Sprintf("hosts/10.252.1.%d", i)),
+			[]byte("["+strings.Join(daemons, ",")+"]"), 0o600))
 	}
-	waitForCeph(l.t, "the orchestrator", func() bool { _, _, status := l.runCeph("orch", "set", "backend", "cephadm"); return status == 0 })
+	waitForCeph(l.t, "the orchestrator", func() bool {
+		_, _, status := l.runCeph("orch", "set", "backend", "cephadm")
+		return status == 0
+	})
 	l.mustRunCeph("config", "set", "mgr", "mgr/cephadm/warn_on_stray_hosts", "false")
 	l.mustRunCeph("config", "set", "mgr", "mgr/cephadm/warn_on_stray_daemons", "false")
 	l.mustRunCeph("cephadm", "generate-key")
@@ -171,7 +186,10 @@ func (l *cephLab) createHostsAndPool(fsid string) {
 // waitHealthy waits until Ceph is.
 func (l *cephLab) waitHealthy() {
 	l.t.Helper()
-	waitForCeph(l.t, "Ceph to be healthy", func() bool { out, _, _ := l.runCeph("health"); return out == "HEALTH_OK\n" })
+	waitForCeph(l.t, "Ceph to be healthy", func() bool {
+		out, _, _ := l.runCeph("health")
+		return out == "HEALTH_OK\n"
+	})
 }
 
 func waitForCeph(t *testing.T, what string, holds func() bool) {
@@ -250,7 +268,8 @@ func (l *cephLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command
 	return lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes()}, err
 }
 
-// cephNodes are the nodes of a fake cluster whose Ceph is a real one: the scripts that ask or change Ceph run there, too.
+// cephNodes are the nodes of a fake cluster whose Ceph is a real one: the scripts that ask or
+// change Ceph run there, too.
 type cephNodes struct {
 	lifecycle.Runner
 	lifecycle.HostKeyKeeper
@@ -281,13 +300,19 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 	return out, err
 }
 
-// Storage nodes are upgraded, and rebuilt with new OSDs, while a real Ceph is asked. The nodes themselves are fakes.
+// Storage nodes are upgraded, and rebuilt with new OSDs, while a real Ceph is asked. The nodes
+// themselves are fakes.
 func TestCeph(t *testing.T) {
 	l := startCeph(t)
-	w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
+	w := fakes.New(fakes.Layout{
+		Release: fakes.CSM12, Masters: 1, Storage: 4, POST: time.Millisecond, Boot: 4 * time.Millisecond,
+		Erase: time.Millisecond, PowerDelay: time.Millisecond,
+	})
 	site := w.Site()
 	exec := site.Exec
-	site.Exec, site.PollInterval, site.SettleTime = cephNodes{exec, exec.(lifecycle.HostKeyKeeper), l}, 50*time.Millisecond, time.Millisecond
+	site.Exec, site.PollInterval, site.SettleTime = cephNodes{
+		exec, exec.(lifecycle.HostKeyKeeper), l,
+	}, 50*time.Millisecond, time.Millisecond
 	site.Observer = func(e lifecycle.Event) { t.Log(e.Time.Format(time.TimeOnly), e.Type, e.Step, e.Detail) }
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
@@ -320,7 +345,8 @@ func readOSDUUID(l *cephLab, osd string) string {
 	return ""
 }
 
-var recordCeph = flag.String("ceph.record", "", "file to which the answers of a real Ceph are written, for the fake one")
+var recordCeph = flag.String("ceph.record", "",
+	"file to which the answers of a real Ceph are written, for the fake one")
 
 // cephSession is what is asked while recording. A line that begins with # changes the cluster.
 const cephSession = `
@@ -401,7 +427,10 @@ func TestRecordCeph(t *testing.T) {
 			case "up":
 				l.bringHostUp(int(words[2][len(words[2])-1] - '0'))
 			case "moved":
-				waitForCeph(t, "the data to move", func() bool { _, _, status := l.runCeph("osd", "safe-to-destroy", "0", "1"); return status == 0 })
+				waitForCeph(t, "the data to move", func() bool {
+					_, _, status := l.runCeph("osd", "safe-to-destroy", "0", "1")
+					return status == 0
+				})
 				l.waitHealthy()
 			}
 		default:

@@ -30,7 +30,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 )
 
-var idleMachine = flag.Bool("controllers.idle", false, "the machine is idle: each takeover must take at most two lease times")
+var idleMachine = flag.Bool("controllers.idle", false,
+	"the machine is idle: each takeover must take at most two lease times")
 
 const (
 	controllerLease = 2 * time.Second // the shortest that etcd grants with its default election timeout
@@ -69,8 +70,9 @@ func testTakeovers(c *controllers) {
 		c.awaitDone(ids...)
 		took = append(took, delay)
 
-		// The paused driver wakes up with an old answer, while its successor works. Nothing can fence a
-		// pause between the check of the lease and a command, so the pause comes during a read.
+		// The paused driver wakes up with an old answer, while its successor works. Nothing can
+		// fence a pause between the check of the lease and a command, so the pause comes during a
+		// read.
 		moment = c.holdAt(paused, after, isUnfencedRead)
 		id := c.submitRebuild(i%3, paused)
 		driver, delay = c.replaceDriver(paused, moment, syscall.SIGSTOP)
@@ -82,7 +84,8 @@ func testTakeovers(c *controllers) {
 
 	slices.Sort(took)
 	fastest, slowest := took[0], took[len(took)-1]
-	c.Logf("%d takeovers with a lease of %v: %v to %v, median %v", len(took), controllerLease, fastest, slowest, took[len(took)/2])
+	c.Logf("%d takeovers with a lease of %v: %v to %v, median %v", len(took), controllerLease, fastest, slowest,
+		took[len(took)/2])
 	if *idleMachine {
 		require.LessOrEqual(c, slowest, 2*controllerLease)
 	}
@@ -175,7 +178,9 @@ func startControllers(t *testing.T, member, server string, workers int) *control
 	require.NoError(t, err)
 	site, config := c.readFile("site.yaml"), c.readFile("server.yaml")
 	delete(site, "journal")
-	site["journalEtcd"] = map[string]any{"endpoints": cfg.Endpoints, "prefix": cfg.Prefix, "lease": controllerLease.String()}
+	site["journalEtcd"] = map[string]any{
+		"endpoints": cfg.Endpoints, "prefix": cfg.Prefix, "lease": controllerLease.String(),
+	}
 	site["poll"] = "100ms"
 	for i := range c.servers {
 		own := fmt.Sprintf("known_hosts-%d", i)
@@ -205,7 +210,8 @@ func (c *controllers) writeFile(name string, content map[string]any) {
 
 func (c *controllers) fetchToken(tokenURL string, login map[string]any) string {
 	resp, err := c.client.PostForm(tokenURL, url.Values{
-		"grant_type": {"client_credentials"}, "client_id": {login["username"].(string)}, "client_secret": {login["password"].(string)},
+		"grant_type": {"client_credentials"}, "client_id": {login["username"].(string)},
+		"client_secret": {login["password"].(string)},
 	})
 	require.NoError(c, err)
 	defer resp.Body.Close()
@@ -290,8 +296,8 @@ func (c *controllers) findRun(host string) lifecycle.RunSummary {
 	return heads[0]
 }
 
-// countFirstRecords counts the records of a host's run, without those that a takeover has added. On a
-// busy machine, any run can lose its lease.
+// countFirstRecords counts the records of a host's run, without those that a takeover has added. On
+// a busy machine, any run can lose its lease.
 func (c *controllers) countFirstRecords(host string) int64 {
 	records, err := c.journal.Records(c.Context(), c.findRun(host).Run)
 	require.NoError(c, err)
@@ -363,7 +369,9 @@ func (c *controllers) replaceDriver(host string, moment *hold, signal syscall.Si
 	c.waitUntil("the takeover", func() bool {
 		records, err := c.journal.Records(c.Context(), run.Run)
 		require.NoError(c, err)
-		i := slices.IndexFunc(records, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResume && r.Rev > run.Rev })
+		i := slices.IndexFunc(records, func(r lifecycle.Record) bool {
+			return r.Type == lifecycle.RecordResume && r.Rev > run.Rev
+		})
 		if i >= 0 {
 			took = records[i].Time.Sub(signaled).Round(time.Millisecond)
 		}

@@ -55,9 +55,12 @@ func (a *authority) issueCertificate(name string, isCA bool) (cert, key string) 
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(a.t, err)
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: isCA, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: isCA,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	parent, signer := a.cert, a.key
 	if parent == nil {
@@ -67,7 +70,8 @@ func (a *authority) issueCertificate(name string, isCA bool) (cert, key string) 
 	require.NoError(a.t, err)
 	secret, err := x509.MarshalECPrivateKey(private)
 	require.NoError(a.t, err)
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: secret}))
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), string(
+		pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: secret}))
 }
 
 // secrets is Credentials by name.
@@ -80,7 +84,8 @@ func (s secrets) Credential(_ context.Context, name string) (lifecycle.Credentia
 	return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "secrets", "%s", name)
 }
 
-// etcdNode is a machine with etcd. Clients with certificates use its https URL, and the test's writer its http URL.
+// etcdNode is a machine with etcd. Clients with certificates use its https URL, and the test's
+// writer its http URL.
 type etcdNode struct {
 	name, peer, https, http, dir string
 	process                      *process
@@ -156,7 +161,8 @@ func (e *etcdNodes) startMember(n *etcdNode, state string) {
 		"--listen-peer-urls", n.peer, "--initial-advertise-peer-urls", n.peer,
 		"--listen-client-urls", n.https + "," + n.http, "--advertise-client-urls", n.https,
 		"--initial-cluster", strings.Join(all, ","), "--initial-cluster-state", state,
-		"--client-cert-auth", "--trusted-ca-file", e.certs + "/ca.crt", "--cert-file", e.certs + "/server.crt", "--key-file", e.certs + "/server.key",
+		"--client-cert-auth", "--trusted-ca-file", e.certs + "/ca.crt", "--cert-file", e.certs + "/server.crt",
+		"--key-file", e.certs + "/server.key",
 		"--unsafe-no-fsync", // no machine loses its power here
 	}, e.flags...)...)
 }
@@ -172,7 +178,9 @@ func (e *etcdNodes) Start(name string) error {
 		// check is a linearizable read, so a healthy peer has.
 		waitUntil(e.t, "the other members know "+name, func() bool {
 			members, err := e.cluster.Members(e.t.Context())
-			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return !m.Healthy && m.Peer != n.peer })
+			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool {
+				return !m.Healthy && m.Peer != n.peer
+			})
 		})
 	}
 	e.startMember(n, "existing")
@@ -209,13 +217,16 @@ func (e *etcdNodes) waitHealthy() []etcd.Member {
 	return members
 }
 
-// I1: each member is rebuilt, one after another, while another process writes: no acknowledged write is lost.
+// I1: each member is rebuilt, one after another, while another process writes: no acknowledged
+// write is lost.
 func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 	members := e.waitHealthy()
 	urls := []string{e.nodes[0].http, e.nodes[1].http, e.nodes[2].http}
-	writer := startProcess(t, filepath.Join(t.TempDir(), "acknowledged"), e.binary, append([]string{"write"}, urls...)...)
+	writer := startProcess(t, filepath.Join(t.TempDir(), "acknowledged"), e.binary,
+		append([]string{"write"}, urls...)...)
 	for _, m := range members {
-		joined, err := etcd.PrepareMemberRejoin(t.Context(), e.cluster, m.Name, m.Peer, func(context.Context) error { return e.Erase(m.Name) })
+		joined, err := etcd.PrepareMemberRejoin(t.Context(), e.cluster, m.Name, m.Peer,
+			func(context.Context) error { return e.Erase(m.Name) })
 		require.NoError(t, err)
 		require.NotEqual(t, m.ID, joined.ID)
 		require.NoError(t, e.Start(m.Name))

@@ -33,11 +33,15 @@ func idleKind() job.Kind {
 	plan := func(_ context.Context, host string) (*lifecycle.Plan, error) {
 		p := &lifecycle.Plan{Kind: "idle.run", Target: host}
 		for _, id := range []string{"drain", "reboot", "wait", "check", "resume"} {
-			p.Steps = append(p.Steps, lifecycle.Step{ID: id, Summary: id + " " + host, Effect: lifecycle.Idempotent, Do: lifecycle.CheckLease})
+			p.Steps = append(p.Steps, lifecycle.Step{
+				ID: id, Summary: id + " " + host, Effect: lifecycle.Idempotent, Do: lifecycle.CheckLease,
+			})
 		}
 		return p, nil
 	}
-	return job.Define(job.Definition[idleSpec, struct{}]{Rollout: func(_ string, spec idleSpec, _ struct{}) (*rollout.Rollout, error) {
+	return job.Define(job.Definition[idleSpec, struct{}]{Rollout: func(
+		_ string, spec idleSpec, _ struct{},
+	) (*rollout.Rollout, error) {
 		return &rollout.Rollout{
 			Hosts: spec.Hosts, Policy: rollout.Policy{MaxConcurrent: 100}, Plan: plan,
 			Planner: func(ctx context.Context, _ string, _, _ json.RawMessage) (*lifecycle.Plan, error) {

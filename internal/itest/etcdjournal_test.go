@@ -88,7 +88,9 @@ func (e *etcdNodes) waitUnlocked(t *testing.T, cfg etcdjournal.Config) {
 }
 
 func planRecord(target string, facts ...byte) lifecycle.Record {
-	return lifecycle.Record{Type: lifecycle.RecordPlan, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target, Facts: facts}}
+	return lifecycle.Record{
+		Type: lifecycle.RecordPlan, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target, Facts: facts},
+	}
 }
 
 // beginRun acquires a target for the run of the same name, and writes the plan.
@@ -216,7 +218,9 @@ func (r *etcdRelay) closeConnections() {
 }
 
 // loseAnswer calls write, whose request has the marker, and calls then once etcd has applied it.
-func (r *etcdRelay) loseAnswer(t *testing.T, marker string, write func() error, isApplied func() bool, then func()) error {
+func (r *etcdRelay) loseAnswer(
+	t *testing.T, marker string, write func() error, isApplied func() bool, then func(),
+) error {
 	t.Helper()
 	r.marker.Store(&marker)
 	result := make(chan error, 1)
@@ -259,7 +263,9 @@ func testLostAnswers(t *testing.T, e *etcdNodes) {
 	require.Equal(t, 3, countRecords(t, other, "r1"))
 
 	countRequests := func() int { requests, _ := other.Signals(ctx, "r1"); return len(requests) }
-	require.NoError(t, r.loseAnswer(t, "lunch", func() error { return j.Signal(ctx, "r1", lifecycle.Request{Reason: "lunch"}) },
+	require.NoError(t, r.loseAnswer(t, "lunch", func() error {
+		return j.Signal(ctx, "r1", lifecycle.Request{Reason: "lunch"})
+	},
 		func() bool { return countRequests() > 0 }, r.closeConnections))
 	require.Equal(t, 1, countRequests())
 }
@@ -303,7 +309,10 @@ func testFailedRelease(t *testing.T, e *etcdNodes) {
 	require.ErrorIs(t, err, lifecycle.Conflict)
 
 	r.isDown.Store(false)
-	waitUntil(t, "the release", func() bool { _, err := other.Acquire(t.Context(), "r1", "r1", "second"); return err == nil })
+	waitUntil(t, "the release", func() bool {
+		_, err := other.Acquire(t.Context(), "r1", "r1", "second")
+		return err == nil
+	})
 	require.NoError(t, j.CheckLease(t.Context(), kept), "the lease of the process has not expired")
 }
 
@@ -359,7 +368,8 @@ func testDamagedKeys(t *testing.T, e *etcdNodes) {
 	require.NoError(t, j.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordResume}))
 	first := cfg.Prefix + "run/r1/record/0000000001"
 	for value, kind := range map[string]lifecycle.Kind{
-		`{`: lifecycle.Internal, `{"v":1,"run":"r1","rev":1,"new":1}`: lifecycle.Internal, `{"v":99}`: lifecycle.Precondition,
+		`{`: lifecycle.Internal, `{"v":1,"run":"r1","rev":1,"new":1}`: lifecycle.Internal,
+		`{"v":99}`: lifecycle.Precondition,
 	} {
 		_, putRecord := c.Put(ctx, first, value)
 		_, putHead := c.Put(ctx, cfg.Prefix+"live/open/r1", value)
@@ -400,7 +410,9 @@ func testSharedHostKeys(t *testing.T, e *etcdNodes) {
 
 func testWrongCertificate(t *testing.T, e *etcdNodes) {
 	cfg := e.journalConfig()
-	cfg.Credentials.(secrets)[etcdjournal.CACredential] = lifecycle.Credential{Password: lifecycle.NewSecret(newAuthority(t).pem)}
+	cfg.Credentials.(secrets)[etcdjournal.CACredential] = lifecycle.Credential{
+		Password: lifecycle.NewSecret(newAuthority(t).pem),
+	}
 	_, err := openJournal(t, cfg).Find(t.Context(), lifecycle.Query{})
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.ErrorContains(t, err, etcdjournal.CACredential)

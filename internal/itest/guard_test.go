@@ -10,9 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// guard stands, under the name of each program that erases, in front of the real one on the PATH of a node that is played on this
-// machine. It lets pass what the wipe's script may say, on one loop device that is backed by a file of the test's, and nothing
-// else: what it does not know, it refuses. The kernel is asked by the number of the device, not by its name. Its requests and
+// guard stands, under the name of each program that erases, in front of the real one on the PATH of
+// a node that is played on this machine. It lets pass what the wipe's script may say, on one loop
+// device that is backed by a file of the test's, and nothing else: what it does not know, it
+// refuses. The kernel is asked by the number of the device, not by its name. Its requests and
 // refusals are logged next to the images.
 const guard = `#!/bin/sh
 set -eu
@@ -94,9 +95,12 @@ done
 exec "$real/$name" "$@"
 `
 
-// guarded are the programs that a wipe may call and that change something. All but the first four are refused whatever
-// they are told: neither volume groups nor arrays exist here.
-var guarded = []string{"wipefs", "sgdisk", "umount", "perl", "vgchange", "vgremove", "mdadm", "sfdisk", "fdisk", "parted", "blkdiscard", "dd", "shred", "dmsetup", "swapoff", "reboot"}
+// guarded are the programs that a wipe may call and that change something. All but the first four
+// are refused whatever they are told: neither volume groups nor arrays exist here.
+var guarded = []string{
+	"wipefs", "sgdisk", "umount", "perl", "vgchange", "vgremove", "mdadm", "sfdisk", "fdisk", "parted", "blkdiscard",
+	"dd", "shred", "dmsetup", "swapoff", "reboot",
+}
 
 // installGuard puts the guard into bin, in front of the programs in actual.
 func installGuard(t *testing.T, bin, images, actual string) {
@@ -119,7 +123,8 @@ func TestGuard(t *testing.T) {
 		require.NoError(t, os.Mkdir(d, 0o700))
 	}
 	for _, name := range guarded {
-		require.NoError(t, os.WriteFile(filepath.Join(actual, name), []byte("#!/bin/sh\nprintf '%s\\n' \"would run ${0##*/} $*\"\n"), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(actual, name),
+			[]byte("#!/bin/sh\nprintf '%s\\n' \"would run ${0##*/} $*\"\n"), 0o700))
 	}
 	installGuard(t, bin, images, actual)
 
@@ -140,23 +145,37 @@ func TestGuard(t *testing.T) {
 		return strings.TrimSpace(string(out)), err
 	}
 	const unused = `sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die "$ARGV[0]: $!\n"`
-	for _, words := range [][]string{{"wipefs", "--all", mine}, {"wipefs", "--no-act", mine}, {"sgdisk", "--zap-all", mine}, {"perl", "-MFcntl", "-e", unused, mine}} {
+	for _, words := range [][]string{
+		{"wipefs", "--all", mine}, {"wipefs", "--no-act", mine}, {"sgdisk", "--zap-all", mine},
+		{"perl", "-MFcntl", "-e", unused, mine},
+	} {
 		out, err := ask(words...)
 		require.NoError(t, err, words)
 		require.Equal(t, "would run "+strings.Join(words, " "), out)
 	}
 	for _, words := range [][]string{
-		{"wipefs"}, {"wipefs", "--all"}, {"wipefs", mine}, {"wipefs", "--all", "--force", mine}, {"wipefs", "-af", mine}, {"wipefs", "--all", ""},
-		{"wipefs", "--all", other}, {"wipefs", "--all", gone}, {"wipefs", "--all", mine, other}, {"wipefs", "--all", other, mine},
-		{"wipefs", "--all", mine, mine}, {"wipefs", "--all", dir + "/link"}, {"wipefs", "--all", images + "/file"}, {"wipefs", "--all", images + "/a"},
-		{"wipefs", "--all", "/dev/vda"}, {"wipefs", "--all", "/dev/sda"}, {"wipefs", "--all", "/dev/null"}, {"wipefs", "--all", "/dev/loop-control"},
-		{"wipefs", "--all", "/dev/../" + mine}, {"wipefs", "--all", "/dev/./" + filepath.Base(mine)}, {"wipefs", "--all", filepath.Base(mine)}, {"wipefs", "--all", mine + "\n/dev/vda"},
-		{"sgdisk", "--zap-all", other}, {"sgdisk", "--zap", mine}, {"sgdisk", "-Z", mine}, {"sgdisk", "--zap-all", "--all", mine},
-		{"vgremove", "--force", "--yes", "metalvg0"}, {"vgchange", "--activate", "n", "metalvg0"}, {"mdadm", "--stop", mine},
-		{"perl", "-MFcntl", "-e", unused, other}, {"perl", "-MFcntl", "-e", unused, mine, other}, {"perl", "-MFcntl", "-e", unused + ";", mine},
-		{"perl", "-e", unused, mine}, {"perl", "-MFcntl", "-e", strings.Replace(unused, "RDONLY", "RDWR", 1), mine}, {"perl"},
-		{"umount", "--recursive", "/"}, {"umount", "--recursive", "/proc"}, {"umount", "--recursive", dir}, {"umount", "/"}, {"umount", "-a"}, {"umount"},
-		{"sfdisk", "--delete", mine}, {"blkdiscard", mine}, {"dd", "of=" + mine}, {"dd", "if=" + other, "of=/dev/null", "count=1"}, {"dd", "if=/dev/zero", "of=" + mine}, {"dmsetup", "remove_all"}, {"swapoff", "-a"}, {"reboot"},
+		{"wipefs"}, {"wipefs", "--all"}, {"wipefs", mine}, {"wipefs", "--all", "--force", mine},
+		{"wipefs", "-af", mine}, {"wipefs", "--all", ""},
+		{"wipefs", "--all", other}, {"wipefs", "--all", gone}, {"wipefs", "--all", mine, other},
+		{"wipefs", "--all", other, mine},
+		{"wipefs", "--all", mine, mine}, {"wipefs", "--all", dir + "/link"}, {"wipefs", "--all", images + "/file"},
+		{"wipefs", "--all", images + "/a"},
+		{"wipefs", "--all", "/dev/vda"}, {"wipefs", "--all", "/dev/sda"}, {"wipefs", "--all", "/dev/null"},
+		{"wipefs", "--all", "/dev/loop-control"},
+		{"wipefs", "--all", "/dev/../" + mine}, {"wipefs", "--all", "/dev/./" + filepath.Base(mine)},
+		{"wipefs", "--all", filepath.Base(mine)}, {"wipefs", "--all", mine + "\n/dev/vda"},
+		{"sgdisk", "--zap-all", other}, {"sgdisk", "--zap", mine}, {"sgdisk", "-Z", mine},
+		{"sgdisk", "--zap-all", "--all", mine},
+		{"vgremove", "--force", "--yes", "metalvg0"}, {"vgchange", "--activate", "n", "metalvg0"},
+		{"mdadm", "--stop", mine},
+		{"perl", "-MFcntl", "-e", unused, other}, {"perl", "-MFcntl", "-e", unused, mine, other},
+		{"perl", "-MFcntl", "-e", unused + ";", mine},
+		{"perl", "-e", unused, mine}, {"perl", "-MFcntl", "-e", strings.Replace(unused, "RDONLY", "RDWR", 1), mine},
+		{"perl"},
+		{"umount", "--recursive", "/"}, {"umount", "--recursive", "/proc"}, {"umount", "--recursive", dir},
+		{"umount", "/"}, {"umount", "-a"}, {"umount"},
+		{"sfdisk", "--delete", mine}, {"blkdiscard", mine}, {"dd", "of=" + mine}, {"dd", "if=" + other, "of=/dev/null",
+			"count=1"}, {"dd", "if=/dev/zero", "of=" + mine}, {"dmsetup", "remove_all"}, {"swapoff", "-a"}, {"reboot"},
 	} {
 		out, err := ask(words...)
 		var exit *exec.ExitError

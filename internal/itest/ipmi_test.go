@@ -40,8 +40,9 @@ func newCredential(user, password string) fixedCredential {
 	return fixedCredential{Username: user, Password: lifecycle.NewSecret(password)}
 }
 
-// chassis is what ipmi_sim calls for a machine: "get <what>…" prints "<what>:<value>", "set <what> <value>…" does it. This
-// machine shuts down when it is asked to, and a reset changes nothing, whether it is on or off.
+// chassis is what ipmi_sim calls for a machine: "get <what>…" prints "<what>:<value>", "set <what>
+// <value>…" does it. This machine shuts down when it is asked to, and a reset changes nothing,
+// whether it is on or off.
 const chassis = `#!/bin/sh
 set -eu
 dir=$1
@@ -70,7 +71,8 @@ type ipmiSimulator struct {
 	dir string // where its state is: "did" has a line for all that was done to the machine
 }
 
-// startSimulator starts one whose machine is off. Its GUID is boardUUID in the byte order of IPMI v2.0 §20.8.
+// startSimulator starts one whose machine is off. Its GUID is boardUUID in the byte order of IPMI
+// v2.0 §20.8.
 func startSimulator(t *testing.T) ipmiSimulator {
 	t.Helper()
 	bin := findProgram(t, "ipmi_sim", "openipmi")
@@ -81,7 +83,8 @@ func startSimulator(t *testing.T) ipmiSimulator {
 	write("chassis.sh", chassis, 0o700)
 	write("power", "0", 0o600)
 	write("boot", "default", 0o600)
-	write("bmc.emu", "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nsel_enable 0x20 1000 0x0a\nmc_enable 0x20\n", 0o600)
+	write("bmc.emu", "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nsel_enable 0x20 1000 "+
+		"0x0a\nmc_enable 0x20\n", 0o600)
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "state"), 0o700))
 	for try := range 3 { // the port may be taken in the meantime
 		port := freePort(t, "udp")
@@ -100,7 +103,8 @@ chassis_control "`+dir+`/chassis.sh `+dir+`"
 startnow false
 user 2 true "`+bmcUser+`" "`+bmcPassword+`" admin 10 none md2 md5 straight
 `, 0o600)
-		p := startProcess(t, fmt.Sprintf("%s/log-%d", dir, try), bin, "-c", dir+"/lan.conf", "-f", dir+"/bmc.emu", "-s", dir+"/state", "-n")
+		p := startProcess(t, fmt.Sprintf("%s/log-%d", dir, try), bin, "-c", dir+"/lan.conf", "-f", dir+"/bmc.emu", "-s",
+			dir+"/state", "-n")
 		bmc := power.BMC{Name: bmcName, Host: "127.0.0.1:" + port}
 		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), Timeout: 2 * time.Second})
 		waitUntil(t, "ipmi_sim answers", func() bool {
@@ -115,9 +119,9 @@ user 2 true "`+bmcUser+`" "`+bmcPassword+`" admin 10 none md2 md5 straight
 	return ipmiSimulator{}
 }
 
-// Against an implementation of IPMI that is not ours, the adapter passes the suite. Its known differences: it does not speak
-// suite 17, a cycle turns on a machine that is off, a reset of one is ignored (by the script above), and the flags of the
-// boot override are never marked valid.
+// Against an implementation of IPMI that is not ours, the adapter passes the suite. Its known
+// differences: it does not speak suite 17, a cycle turns on a machine that is off, a reset of one
+// is ignored (by the script above), and the flags of the boot override are never marked valid.
 func TestIPMISimulator(t *testing.T) {
 	bmc := startSimulator(t).BMC
 	silent, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -133,7 +137,8 @@ func TestIPMISimulator(t *testing.T) {
 			})
 		})
 	}
-	_, err = ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{17}}).State(testContext(t), bmc)
+	_, err = ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{17}}).State(
+		testContext(t), bmc)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "refuses cipher suite 17")
 }
@@ -175,7 +180,8 @@ func startFakeBMC(t *testing.T, initial power.State) *fakeBMC {
 	f := &fakeBMC{machine: &powertest.Machine{Initial: initial, UUID: boardUUID}}
 	var err error
 	f.srv, err = fakebmc.Serve(fakebmc.Config{
-		BMC: power.BMC{Name: bmcName}, Backend: f.machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
+		BMC: power.BMC{Name: bmcName}, Backend: f.machine, Username: bmcUser,
+		Password: lifecycle.NewSecret(bmcPassword),
 		OnEvent: func(e fakebmc.Event) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -216,7 +222,9 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 	for _, suite := range []int{3, 17} {
 		t.Run(fmt.Sprint("suite ", suite), func(t *testing.T) {
 			f := startFakeBMC(t, power.Off)
-			common := []string{"-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword, "-C", fmt.Sprint(suite)}
+			common := []string{
+				"-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword, "-C", fmt.Sprint(suite),
+			}
 			ipmitool := func(words string) string {
 				t.Helper()
 				return commandOutput(t, tool, append(common[:len(common):len(common)], strings.Fields(words)...)...)
@@ -244,7 +252,9 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, power.Boot{Device: power.PXE, EFI: true, Persistent: true}, kept)
 
-			require.Empty(t, cmp.Diff([]power.Action{power.ActionOn, power.ActionCycle, power.ActionReset, power.ActionSoftOff, power.ActionOff}, f.machine.RecordedActions()))
+			require.Empty(t, cmp.Diff([]power.Action{
+				power.ActionOn, power.ActionCycle, power.ActionReset, power.ActionSoftOff, power.ActionOff,
+			}, f.machine.RecordedActions()))
 			require.Equal(t, map[int]bool{suite: true}, f.usedCipherSuites())
 			require.Zero(t, f.srv.SessionCount(), "every session was closed")
 
@@ -254,7 +264,8 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 		})
 	}
 	f := startFakeBMC(t, power.On)
-	out, err := exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", "wrong", "-C", "17",
+	out, err := exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser,
+		"-P", "wrong", "-C", "17",
 		"power", "off").CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "Unable to establish IPMI v2 / RMCP+ session")
@@ -274,7 +285,8 @@ func TestIPMIToolReadsWhatWeWrote(t *testing.T) {
 		"8000000000": {Device: power.DeviceNone}, // valid flags that name no device
 	} {
 		require.NoError(t, power.SetBoot(testContext(t), ctl, bmc, boot))
-		got := commandOutput(t, tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword, "-C", "17", "chassis", "bootparam", "get", "5")
+		got := commandOutput(t, tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword,
+			"-C", "17", "chassis", "bootparam", "get", "5")
 		require.Contains(t, got, "Boot parameter data: "+want, "%v", boot)
 	}
 }

@@ -35,7 +35,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// asKubectl makes the test binary a kubectl: it has global state and calls os.Exit, so that it gets a process of its own.
+// asKubectl makes the test binary a kubectl: it has global state and calls os.Exit, so that it gets
+// a process of its own.
 const asKubectl = "LIFECYCLE_ITEST_KUBECTL"
 
 func init() {
@@ -79,7 +80,8 @@ func (k kubectl) mustRun(args ...string) string {
 	return stdout
 }
 
-// serveKube serves a cluster, and returns the path of a kubeconfig, and clients without a rate limit.
+// serveKube serves a cluster, and returns the path of a kubeconfig, and clients without a rate
+// limit.
 func serveKube(t *testing.T, cfg fakekube.Config) (config string, clients *kubernetes.Clientset) {
 	t.Helper()
 	cfg.Token = lifecycle.NewSecret("s3cr3t")
@@ -111,8 +113,13 @@ func newServiceCluster(t *testing.T) (*fakes.Cluster, kubectl) {
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
 	on := []string{"ncn-w001", "ncn-w002"}
-	k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 2, On: on, EmptyDirs: []string{"cache"}, StopTime: time.Millisecond})
-	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 2, On: on, StopTime: time.Millisecond})
+	k.AddWorkload(memkube.Workload{
+		Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 2, On: on, EmptyDirs: []string{"cache"},
+		StopTime: time.Millisecond,
+	})
+	k.AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 2, On: on, StopTime: time.Millisecond,
+	})
 	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent"})
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "web"}, MaxUnavailable: "1",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
@@ -143,18 +150,23 @@ func TestKubectlReads(t *testing.T) {
 	require.Contains(t, k.mustRun("get", "node", "ncn-w001", "-o", "yaml"), "kind: Node\n")
 
 	pods := k.mustRun("get", "pods", "-A", "-o", "wide")
-	require.Equal(t, "NAMESPACE NAME READY STATUS RESTARTS AGE IP NODE NOMINATED NODE READINESS GATES", tableRow(t, pods, "NAMESPACE"))
+	require.Equal(t, "NAMESPACE NAME READY STATUS RESTARTS AGE IP NODE NOMINATED NODE READINESS GATES",
+		tableRow(t, pods, "NAMESPACE"))
 	require.Regexp(t, `^services db-0 1/1 Running 0 \S+ 10\.\S+ ncn-w001 <none> <none>$`, tableRow(t, pods, "db-0"))
-	require.Equal(t, "pod/db-1\n", k.mustRun("get", "pods", "-A", "-l", "app=db", "--field-selector", "spec.nodeName=ncn-w002", "-o", "name"))
+	require.Equal(t, "pod/db-1\n",
+		k.mustRun("get", "pods", "-A", "-l", "app=db", "--field-selector", "spec.nodeName=ncn-w002", "-o", "name"))
 	require.Contains(t, k.mustRun("get", "pods", "-A", "--chunk-size=2", "-o", "json"), `"name": "db-1"`)
-	require.Contains(t, k.mustRun("get", "all", "-n", "services", "--ignore-not-found", "-o", "name"), "statefulset.apps/db")
+	require.Contains(t, k.mustRun("get", "all", "-n", "services", "--ignore-not-found", "-o", "name"),
+		"statefulset.apps/db")
 
 	budgets := k.mustRun("get", "pdb", "-A")
 	require.Regexp(t, `^services web N/A 1 1 \S+$`, tableRow(t, budgets, "web"))
 	require.Contains(t, k.mustRun("describe", "pdb", "-n", "services", "web"), "Allowed disruptions:")
 
 	node := k.mustRun("describe", "node", "ncn-w001")
-	for _, want := range []string{"Unschedulable:      false", "KubeletReady", "Hostname:    ncn-w001", "Non-terminated Pods:", "db-0", "Events:"} {
+	for _, want := range []string{
+		"Unschedulable:      false", "KubeletReady", "Hostname:    ncn-w001", "Non-terminated Pods:", "db-0", "Events:",
+	} {
 		require.Contains(t, node, want)
 	}
 	require.NotContains(t, node, "db-1")
@@ -193,7 +205,8 @@ func TestKubectlChanges(t *testing.T) {
 	k.mustRun("label", "node", "ncn-w001", "rack=r1")
 	k.mustRun("annotate", "node", "ncn-w001", "note=kept")
 	k.mustRun("taint", "node", "ncn-w001", "dedicated=gpu:NoSchedule")
-	k.mustRun("patch", "node", "ncn-w001", "--type=json", "-p", `[{"op":"add","path":"/metadata/labels/row","value":"3"}]`)
+	k.mustRun("patch", "node", "ncn-w001", "--type=json", "-p",
+		`[{"op":"add","path":"/metadata/labels/row","value":"3"}]`)
 	require.Equal(t, "r1", node().Labels["rack"])
 	require.Equal(t, "3", node().Labels["row"])
 	require.Equal(t, "kept", node().Annotations["note"])
@@ -241,7 +254,8 @@ func TestKubectlIsBlocked(t *testing.T) {
 	w, k := newServiceCluster(t)
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
-	_, stderr, err := k.tryRun("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=4s") // kubectl retries after 5 s
+	// kubectl retries after 5 s
+	_, stderr, err := k.tryRun("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=4s")
 	require.Error(t, err)
 	require.Contains(t, stderr, "Cannot evict pod as it would violate the pod's disruption budget.")
 	require.Contains(t, stderr, "global timeout reached: 4s")
@@ -251,7 +265,8 @@ func podsOn(w *fakes.Cluster, node string) []kube.Pod {
 	return slices.DeleteFunc(w.Kubernetes().Pods(), func(p kube.Pod) bool { return p.Node != node })
 }
 
-// addRandomPods puts pods on a node, drawn from a seed, and says whether data in emptyDirs may be lost.
+// addRandomPods puts pods on a node, drawn from a seed, and says whether data in emptyDirs may be
+// lost.
 func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 	r := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // a schedule, not a secret
 	k := w.Kubernetes()
@@ -266,8 +281,10 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent", EmptyDirs: dirs()})
 	for i := range 1 + r.IntN(4) {
 		set := memkube.Workload{
-			Kind: []string{"Deployment", "StatefulSet"}[r.IntN(2)], Namespace: "services", Name: fmt.Sprintf("set-%d", i), Replicas: 1 + r.IntN(3),
-			EmptyDirs: dirs(), On: []string{node, "ncn-w002"}, Grace: time.Second, StopTime: time.Duration(r.IntN(300)) * time.Millisecond,
+			Kind: []string{"Deployment", "StatefulSet"}[r.IntN(2)], Namespace: "services",
+			Name: fmt.Sprintf("set-%d", i), Replicas: 1 + r.IntN(3),
+			EmptyDirs: dirs(), On: []string{node, "ncn-w002"}, Grace: time.Second,
+			StopTime: time.Duration(r.IntN(300)) * time.Millisecond,
 		}
 		k.AddWorkload(set)
 		if maybe(50) {
@@ -280,12 +297,16 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 		}
 	}
 	lone := func(name string, change func(*kube.Pod)) kube.Pod {
-		p := kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name}, Node: node, EmptyDirs: dirs(), GracePeriod: time.Second}
+		p := kube.Pod{
+			Meta: kube.Meta{Namespace: "default", Name: name}, Node: node, EmptyDirs: dirs(), GracePeriod: time.Second,
+		}
 		change(&p)
 		return k.AddPod(p)
 	}
 	for i := range r.IntN(3) {
-		lone(fmt.Sprintf("mirror-%d", i), func(p *kube.Pod) { p.Annotations = map[string]string{"kubernetes.io/config.mirror": "h"} })
+		lone(fmt.Sprintf("mirror-%d", i), func(p *kube.Pod) {
+			p.Annotations = map[string]string{"kubernetes.io/config.mirror": "h"}
+		})
 	}
 	for i := range r.IntN(3) {
 		phase := []kube.Phase{kube.Succeeded, kube.Failed}[r.IntN(2)]
@@ -323,8 +344,9 @@ func listUndeletedPods(w *fakes.Cluster) map[string]bool {
 	return uids
 }
 
-// outcomeOf looks when nothing ends any more: what the mix has deleted before, too, comes again a little later. After a
-// refusal only the pods of before count: kubectl leaves the node cordoned then, so that what comes again goes elsewhere.
+// outcomeOf looks when nothing ends any more: what the mix has deleted before, too, comes again a
+// little later. After a refusal only the pods of before count: kubectl leaves the node cordoned
+// then, so that what comes again goes elsewhere.
 func outcomeOf(ctx context.Context, w *fakes.Cluster, node string, before map[string]bool, err error) outcome {
 	ending := func() bool {
 		return slices.ContainsFunc(w.Kubernetes().Pods(), func(p kube.Pod) bool { return !p.Deleting.IsZero() })
@@ -358,7 +380,8 @@ func outcomeOf(ctx context.Context, w *fakes.Cluster, node string, before map[st
 // drainWithKubectl drains as kubectl does.
 func drainWithKubectl(ctx context.Context, clients kubernetes.Interface, node string, emptyDir bool) error {
 	helper := &drain.Helper{
-		Ctx: ctx, Client: clients, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir, Timeout: 40 * time.Second,
+		Ctx: ctx, Client: clients, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir,
+		Timeout:              40 * time.Second,
 		EvictErrorRetryDelay: 50 * time.Millisecond, Out: io.Discard, ErrOut: io.Discard,
 	}
 	n, err := clients.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
@@ -381,13 +404,16 @@ func TestClassifiesPodsLikeKubectl(t *testing.T) {
 		return []kube.Owner{{APIVersion: api, Kind: kind, Name: "agent", UID: "u", Controller: controls}}
 	}
 	for i, owners := range [][]kube.Owner{
-		nil, owner("apps/v1", "ReplicaSet", true), owner("apps/v1", "ReplicaSet", false), owner("apps/v1", "DaemonSet", true),
+		nil, owner("apps/v1", "ReplicaSet", true), owner("apps/v1", "ReplicaSet", false),
+		owner("apps/v1", "DaemonSet", true),
 		owner("apps.kruise.io/v1alpha1", "DaemonSet", true), owner("apps/v1", "DaemonSet", false),
 	} {
 		for j, phase := range []kube.Phase{kube.Pending, kube.Running, kube.Succeeded, kube.Failed} {
 			for l, dirs := range [][]string{nil, {"scratch"}} {
 				for m, notes := range []map[string]string{nil, {"kubernetes.io/config.mirror": "h"}} {
-					k.AddPod(kube.Pod{Meta: kube.Meta{Name: fmt.Sprintf("p-%d-%d-%d-%d", i, j, l, m), Owners: owners, Annotations: notes},
+					k.AddPod(kube.Pod{Meta: kube.Meta{
+						Name: fmt.Sprintf("p-%d-%d-%d-%d", i, j, l, m), Owners: owners, Annotations: notes,
+					},
 						Node: node, Phase: phase, EmptyDirs: dirs})
 				}
 			}
@@ -395,14 +421,18 @@ func TestClassifiesPodsLikeKubectl(t *testing.T) {
 	}
 	_, clients := serveKube(t, fakekube.Config{Cluster: w})
 	for _, emptyDir := range []bool{false, true} {
-		helper := &drain.Helper{Ctx: t.Context(), Client: clients, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir, Out: io.Discard, ErrOut: io.Discard}
+		helper := &drain.Helper{
+			Ctx: t.Context(), Client: clients, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir, Out: io.Discard,
+			ErrOut: io.Discard,
+		}
 		list, errs := helper.GetPodsForDeletion(node)
 		refused := strings.FieldsFunc(fmt.Sprint(errs), func(r rune) bool { return strings.ContainsRune(" ,[]", r) })
 		theirs, ours := map[string]kube.DrainBehavior{}, map[string]kube.DrainBehavior{}
 		for _, p := range list.Pods() {
 			theirs[p.Namespace+"/"+p.Name] = kube.BehaviorEvict
 		}
-		forecast, err := kube.PredictDrain(t.Context(), kubeclient.New(clients), node, kube.WithPolicy(kube.Policy{EmptyDir: emptyDir}))
+		forecast, err := kube.PredictDrain(t.Context(), kubeclient.New(clients), node,
+			kube.WithPolicy(kube.Policy{EmptyDir: emptyDir}))
 		require.NoError(t, err)
 		for _, f := range forecast.Pods {
 			name := f.Pod.String()
@@ -427,9 +457,9 @@ type drained struct {
 	emptyDir, emptyToo bool
 }
 
-// 30 mixes of pods, each drained by kubectl's own package in one world and by ours in another one that is the same: the
-// same is refused, and the same is left. Unlike kubectl, a drain of ours that was refused leaves the node uncordoned. They
-// spend their time waiting, and do so all at once.
+// 30 mixes of pods, each drained by kubectl's own package in one world and by ours in another one
+// that is the same: the same is refused, and the same is left. Unlike kubectl, a drain of ours that
+// was refused leaves the node uncordoned. They spend their time waiting, and do so all at once.
 func TestDrainsLikeKubectl(t *testing.T) {
 	const node, mixes = "ncn-w001", 30
 	layout := fakes.Layout{Masters: 1, Workers: 3}
@@ -450,7 +480,8 @@ func TestDrainsLikeKubectl(t *testing.T) {
 		wg.Go(func() {
 			before := listUndeletedPods(ours)
 			r.ourErr = kube.Drain(ctx, kubeclient.New(ourClients), node,
-				kube.WithPolicy(kube.Policy{EmptyDir: r.emptyDir}), kube.WithTimeout(40*time.Second), kube.WithPollInterval(50*time.Millisecond))
+				kube.WithPolicy(kube.Policy{EmptyDir: r.emptyDir}), kube.WithTimeout(40*time.Second),
+				kube.WithPollInterval(50*time.Millisecond))
 			r.ours = outcomeOf(ctx, ours, node, before, r.ourErr)
 		})
 	}

@@ -37,8 +37,9 @@ const (
 	rakp3       = 0x14
 )
 
-// startLossyRelay loses one in twelve datagrams, repeats one in six and delays one in four, each way, by chance. Of what a client
-// sends, only session setup is repeated: see TestRepeatedCommand. While recovered is true, all datagrams pass; nil means never.
+// startLossyRelay loses one in twelve datagrams, repeats one in six and delays one in four, each
+// way, by chance. Of what a client sends, only session setup is repeated: see TestRepeatedCommand.
+// While recovered is true, all datagrams pass; nil means never.
 func startLossyRelay(t *testing.T, seed uint64, target string, recovered *atomic.Bool) string {
 	t.Helper()
 	var mu sync.Mutex
@@ -65,12 +66,14 @@ func startLossyRelay(t *testing.T, seed uint64, target string, recovered *atomic
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		require.NoError(t, relay.Close())
-		t.Logf("seed %d: of %d datagrams %d were lost, %d repeated, %d late; again with -network-seed=%[1]d", seed, met["all"], met["lost"], met["repeated"], met["late"])
+		t.Logf("seed %d: of %d datagrams %d were lost, %d repeated, %d late; again with -network-seed=%[1]d", seed,
+			met["all"], met["lost"], met["repeated"], met["late"])
 	})
 	return relay.Addr()
 }
 
-// runForEachSeed runs a test for each seed, all at once, beside the other tests that call it: they wait, most of the time.
+// runForEachSeed runs a test for each seed, all at once, beside the other tests that call it: they
+// wait, most of the time.
 func runForEachSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
 	t.Parallel()
 	seeds := []uint64{1, 2, 3, 4}
@@ -99,13 +102,15 @@ func (s ipmiSimulator) recordedActions(t *testing.T) []string {
 
 // effects are what the simulator does for an action.
 var effects = map[power.Action][]string{
-	power.ActionOn: {"power 1"}, power.ActionOff: {"power 0"}, power.ActionReset: {"reset 1"}, power.ActionSoftOff: {"shutdown 1"},
-	power.ActionCycle: {"power 0", "power 1"},
+	power.ActionOn: {"power 1"}, power.ActionOff: {"power 0"}, power.ActionReset: {"reset 1"},
+	power.ActionSoftOff: {"shutdown 1"},
+	power.ActionCycle:   {"power 0", "power 1"},
 }
 
-// On a network that loses, delays, repeats and reorders datagrams, what our client answers is true: nil says that it was
-// done, once; Unknown that it was done once or not at all; and any other kind that it was not done. A question is answered
-// rightly or not at all. No session stays behind at the simulator, but for the time after which it forgets one.
+// On a network that loses, delays, repeats and reorders datagrams, what our client answers is true:
+// nil says that it was done, once; Unknown that it was done once or not at all; and any other kind
+// that it was not done. A question is answered rightly or not at all. No session stays behind at
+// the simulator, but for the time after which it forgets one.
 func TestBadNetworkToIPMISimulator(t *testing.T) {
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
@@ -156,24 +161,26 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 	})
 }
 
-// requireNoSessions requires that the simulator has no session, soon: those that it was not told of the end of it forgets.
+// requireNoSessions requires that the simulator has no session, soon: those that it was not told of
+// the end of it forgets.
 func requireNoSessions(t *testing.T, s ipmiSimulator) {
 	t.Helper()
 	host, port, _ := strings.Cut(s.Host, ":")
 	tool := findProgram(t, "ipmitool", "ipmitool")
 	active := func() string { // the fourth byte counts, this one too (IPMI v2.0, table 22-25)
-		return strings.Fields(commandOutput(t, tool, "-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P", bmcPassword, "-C", "3", "raw", "0x06", "0x3d", "0x00"))[2]
+		return strings.Fields(commandOutput(t, tool, "-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P",
+			bmcPassword, "-C", "3", "raw", "0x06", "0x3d", "0x00"))[2]
 	}
 	began := time.Now()
 	require.Eventually(t, func() bool { return active() == "01" }, patience, time.Second, "sessions stay behind")
 	t.Logf("no session after %.0f s", time.Since(began).Seconds())
 }
 
-// The verbs get over such a network: the machine ends in the state that was asked for, and the BMC's own cycle is done at
-// most once, whatever became of the answer.
+// The verbs get over such a network: the machine ends in the state that was asked for, and the
+// BMC's own cycle is done at most once, whatever became of the answer.
 //
-// Random losses can outlast any deadline, and can hit all three sends of a command. So the network recovers during each verb, in
-// time for the last send and for one whole session.
+// Random losses can outlast any deadline, and can hit all three sends of a command. So the network
+// recovers during each verb, in time for the last send and for one whole session.
 func TestBadNetworkPowerVerbs(t *testing.T) {
 	const badFor = 25 * time.Second
 	var early atomic.Int32
@@ -185,7 +192,9 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 		s := startSimulator(t)
 		var recovered atomic.Bool
 		far := power.BMC{Name: bmcName, Host: startLossyRelay(t, seed, s.Host, &recovered)}
-		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second})
+		ctl := ipmi.New(ipmi.Config{
+			Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second,
+		})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		poll := power.WithPollInterval(50*time.Millisecond, 200*time.Millisecond)
@@ -195,10 +204,19 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 		}{
 			{"on", "power 1", func() error { return power.TurnOn(ctx, ctl, far, poll) }},
 			{"native cycle", "power 1", func() error {
-				return power.Cycle(ctx, ctl, far, poll, power.WithNativeCycle(), power.WithTimeout(badFor+15*time.Second))
+				return power.Cycle(ctx, ctl, far, poll, power.WithNativeCycle(),
+					power.WithTimeout(badFor+15*time.Second))
 			}},
-			{"cycle", "power 1", func() error { return power.Cycle(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond)) }},
-			{"off", "power 0", func() error { return power.TurnOff(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond)) }},
+			{
+				"cycle", "power 1", func() error {
+					return power.Cycle(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond))
+				},
+			},
+			{
+				"off", "power 0", func() error {
+					return power.TurnOff(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond))
+				},
+			},
 		} {
 			before := len(s.recordedActions(t))
 			recovered.Store(false)
@@ -211,7 +229,10 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 			all := s.recordedActions(t)
 			t.Logf("%s: %v, %v", v.name, all[before:], err)
 			if v.name == "native cycle" {
-				waitUntil(t, "the cycle is over", func() bool { all = s.recordedActions(t); return all[len(all)-1] == "power 1" })
+				waitUntil(t, "the cycle is over", func() bool {
+					all = s.recordedActions(t)
+					return all[len(all)-1] == "power 1"
+				})
 				require.LessOrEqual(t, countEqual(all[before:], "power 0"), 1)
 				switch lifecycle.KindOf(err) {
 				case "", lifecycle.Unknown: // the time off may not have been seen
@@ -228,9 +249,10 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 	})
 }
 
-// A datagram that the network repeats is the same one, with the same number, and a BMC drops it (IPMI v2.0 §6.12.11). Two
-// known differences from that: neither ipmi_sim nor go-ipmi's server does. Ours sends one all the same; a network that
-// repeats it between there and such a BMC is out of a client's reach.
+// A datagram that the network repeats is the same one, with the same number, and a BMC drops it
+// (IPMI v2.0 §6.12.11). Two known differences from that: neither ipmi_sim nor go-ipmi's server
+// does. Ours sends one all the same; a network that repeats it between there and such a BMC is out
+// of a client's reach.
 func TestRepeatedCommand(t *testing.T) {
 	logDuration(t)
 	for name, start := range map[string]func() (bmc string, done func() int){
@@ -272,13 +294,16 @@ func TestRepeatedCommand(t *testing.T) {
 	}
 }
 
-// A datagram of session setup that the network repeats may spoil the session: the BMC answers the second RAKP message 1 with
-// another random number, and takes what follows for the wrong password, or even for the wrong name. Nothing is done then, and
-// the credential is not blamed. Here every one is repeated, also of the second try.
+// A datagram of session setup that the network repeats may spoil the session: the BMC answers the
+// second RAKP message 1 with another random number, and takes what follows for the wrong password,
+// or even for the wrong name. Nothing is done then, and the credential is not blamed. Here every
+// one is repeated, also of the second try.
 func TestRepeatedSetup(t *testing.T) {
 	logDuration(t)
 	sim, fake := startSimulator(t), startFakeBMC(t, power.On)
-	for name, bmc := range map[string]struct{ host, says string }{"ipmi_sim": {sim.Host, "off"}, "go-ipmi's server": {fake.srv.Addr(), "on"}} {
+	for name, bmc := range map[string]struct{ host, says string }{
+		"ipmi_sim": {sim.Host, "off"}, "go-ipmi's server": {fake.srv.Addr(), "on"},
+	} {
 		for message, kinds := range map[byte][]lifecycle.Kind{
 			openSession: {""},
 			rakp1:       {"", lifecycle.Unavailable},
@@ -305,9 +330,10 @@ func TestRepeatedSetup(t *testing.T) {
 	}
 }
 
-// Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it answers rightly or says that
-// it cannot, what was done was done once, and no session stays behind. It is told not to repeat
-// commands: those that it repeats it numbers anew, and they have their effect again, at every BMC.
+// Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it
+// answers rightly or says that it cannot, what was done was done once, and no session stays behind.
+// It is told not to repeat commands: those that it repeats it numbers anew, and they have their
+// effect again, at every BMC.
 func TestBadNetworkFromIPMITool(t *testing.T) {
 	tool := findProgram(t, "ipmitool", "ipmitool")
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
@@ -316,7 +342,10 @@ func TestBadNetworkFromIPMITool(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		ipmitool := func(words ...string) (string, error) {
-			out, err := exec.CommandContext(ctx, tool, append([]string{"-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P", bmcPassword, "-C", "17", "-N", "1", "-R", "1", "power"}, words...)...).Output()
+			out, err := exec.CommandContext(ctx, tool, append([]string{
+				"-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P", bmcPassword, "-C", "17", "-N", "1",
+				"-R", "1", "power",
+			}, words...)...).Output()
 			return strings.TrimSpace(string(out)), err
 		}
 		succeeded, failed := 0, 0
@@ -345,7 +374,8 @@ func TestBadNetworkFromIPMITool(t *testing.T) {
 		}
 		t.Logf("%d commands succeeded, %d failed", succeeded, failed)
 		began := time.Now()
-		require.Eventually(t, func() bool { return f.srv.SessionCount() == 0 }, patience, time.Second, "sessions stay behind")
+		require.Eventually(t, func() bool { return f.srv.SessionCount() == 0 }, patience, time.Second,
+			"sessions stay behind")
 		t.Logf("no session after %.0f s", time.Since(began).Seconds())
 	})
 }

@@ -19,7 +19,8 @@ import (
 )
 
 // applyServerManifest creates the objects of the REST server's manifest. Its pod must pass the
-// namespace's restricted Pod Security level, and its account must have only the rights that it needs.
+// namespace's restricted Pod Security level, and its account must have only the rights that it
+// needs.
 func (s *apiServer) applyServerManifest(t *testing.T) {
 	text, err := os.ReadFile("../../examples/server/deploy/kubernetes.yaml")
 	require.NoError(t, err)
@@ -37,22 +38,28 @@ func (s *apiServer) applyServerManifest(t *testing.T) {
 		if object.Namespace != "" {
 			url += "/namespaces/" + object.Namespace
 		}
-		post := s.admin.RESTClient().Post().AbsPath(url, strings.ToLower(object.Kind)+"s").Param("fieldValidation", "Strict")
-		require.NoError(t, post.SetHeader("Content-Type", "application/json").Body(body).Do(t.Context()).Error(), document)
+		post := s.admin.RESTClient().Post().AbsPath(url, strings.ToLower(object.Kind)+"s").Param("fieldValidation",
+			"Strict")
+		require.NoError(t, post.SetHeader("Content-Type", "application/json").Body(body).Do(t.Context()).Error(),
+			document)
 		if object.Kind == "Deployment" {
 			var d appsv1.Deployment
 			require.NoError(t, yaml.Unmarshal(body, &d))
 			pod := &corev1.Pod{ObjectMeta: d.ObjectMeta, Spec: d.Spec.Template.Spec}
-			_, err := s.admin.CoreV1().Pods(d.Namespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{"All"}})
+			_, err := s.admin.CoreV1().Pods(d.Namespace).Create(t.Context(), pod,
+				metav1.CreateOptions{DryRun: []string{"All"}})
 			require.NoError(t, err)
 		}
 	}
 
 	type request = authorizationv1.ResourceAttributes
 	isAllowed := func(r request) bool {
-		review, err := s.admin.AuthorizationV1().SubjectAccessReviews().Create(t.Context(), &authorizationv1.SubjectAccessReview{
-			Spec: authorizationv1.SubjectAccessReviewSpec{User: "system:serviceaccount:lifecycle:lifecycle", ResourceAttributes: &r},
-		}, metav1.CreateOptions{})
+		review, err := s.admin.AuthorizationV1().SubjectAccessReviews().Create(t.Context(),
+			&authorizationv1.SubjectAccessReview{
+				Spec: authorizationv1.SubjectAccessReviewSpec{
+					User: "system:serviceaccount:lifecycle:lifecycle", ResourceAttributes: &r,
+				},
+			}, metav1.CreateOptions{})
 		return assert.NoError(t, err) && review.Status.Allowed
 	}
 	for _, r := range []request{

@@ -41,7 +41,8 @@ func writeToImage(t *testing.T, image string, at int64, data []byte) {
 	require.NoError(t, f.Close())
 }
 
-// createGPT gives an image a partition table with partitions of that many MiB each, after the first MiB.
+// createGPT gives an image a partition table with partitions of that many MiB each, after the first
+// MiB.
 func createGPT(t *testing.T, image string, sizes ...int) {
 	t.Helper()
 	var lines strings.Builder
@@ -62,7 +63,8 @@ func createFilesystem(t *testing.T, kind, image string, at, size int64) {
 	createSparseFile(t, single, size)
 	switch kind {
 	case "ext4": // nothing is left to be written later, by the kernel
-		commandOutput(t, findProgram(t, "mkfs.ext4", "e2fsprogs"), "-q", "-F", "-L", "CONLIB", "-E", "lazy_itable_init=0,lazy_journal_init=0", single)
+		commandOutput(t, findProgram(t, "mkfs.ext4", "e2fsprogs"), "-q", "-F", "-L", "CONLIB", "-E",
+			"lazy_itable_init=0,lazy_journal_init=0", single)
 	case "xfs":
 		commandOutput(t, findProgram(t, "mkfs.xfs", "xfsprogs"), "-q", "-L", "CONLIB", single)
 	default:
@@ -81,8 +83,9 @@ func createFilesystem(t *testing.T, kind, image string, at, size int64) {
 	}
 }
 
-// writeLVMLabel writes the label of an LVM2 physical volume (lib/format_text/layout.h, "label_header" in lib/label/label.h).
-// The kernel here may have no device mapper, so that LVM itself cannot make one.
+// writeLVMLabel writes the label of an LVM2 physical volume (lib/format_text/layout.h,
+// "label_header" in lib/label/label.h). The kernel here may have no device mapper, so that LVM
+// itself cannot make one.
 func writeLVMLabel(t *testing.T, image string, at int64) {
 	t.Helper()
 	label := make([]byte, 512) // the second sector
@@ -91,14 +94,15 @@ func writeLVMLabel(t *testing.T, image string, at int64) {
 	binary.LittleEndian.PutUint32(label[20:], 32) // offset of what follows
 	copy(label[24:], "LVM2 001")
 	copy(label[32:], "itestAAAABBBBCCCCDDDDEEEEFFFFGGG")
-	// LVM's checksum is CRC-32 that starts at 0xf597a6cf and is not inverted at the end, of everything after itself.
+	// LVM's checksum is CRC-32 that starts at 0xf597a6cf and is not inverted at the end, of
+	// everything after itself.
 	sum := ^crc32.Update(^uint32(0xf597a6cf), crc32.IEEETable, label[20:])
 	binary.LittleEndian.PutUint32(label[16:], sum)
 	writeToImage(t, image, at+512, label)
 }
 
-// writeMDSuperblock writes the superblock of a member of an MD array, version 1.2 (struct mdp_superblock_1 of the kernel's
-// include/uapi/linux/raid/md_p.h).
+// writeMDSuperblock writes the superblock of a member of an MD array, version 1.2 (struct
+// mdp_superblock_1 of the kernel's include/uapi/linux/raid/md_p.h).
 func writeMDSuperblock(t *testing.T, image string, at int64) {
 	t.Helper()
 	sb := make([]byte, 256+2)
@@ -122,13 +126,15 @@ func writeMDSuperblock(t *testing.T, image string, at int64) {
 	writeToImage(t, image, at+4096, sb)
 }
 
-// requireLoopDevices skips a test, by name, on a machine whose kernel gives no loop devices or mount namespaces: in a container, say.
+// requireLoopDevices skips a test, by name, on a machine whose kernel gives no loop devices or
+// mount namespaces: in a container, say.
 func requireLoopDevices(t *testing.T) {
 	t.Helper()
 	if _, err := os.Stat("/dev/loop-control"); err != nil {
 		t.Skipf("SKIPPED %s: this machine has no loop devices: %v", t.Name(), err)
 	}
-	if out, err := exec.Command(findProgram(t, "unshare", "util-linux"), "--mount", "true").CombinedOutput(); err != nil {
+	if out, err := exec.Command(findProgram(t, "unshare", "util-linux"), "--mount",
+		"true").CombinedOutput(); err != nil {
 		t.Skipf("SKIPPED %s: this machine gives no mount namespaces: %s", t.Name(), out)
 	}
 }
@@ -162,9 +168,10 @@ func detachLoop(t *testing.T, dev, image string) {
 	waitUntil(t, dev+" is free again", func() bool { return !behind() })
 }
 
-// enter makes the mounts of a node that is played on this machine, and becomes the program that follows. In its own mount
-// namespace it has an /etc, a /run and a /var/lib of its own, what DMI says, and block devices only when they are shown:
-// the others of this machine have no node in its /dev, and lsblk does not list them.
+// enter makes the mounts of a node that is played on this machine, and becomes the program that
+// follows. In its own mount namespace it has an /etc, a /run and a /var/lib of its own, what DMI
+// says, and block devices only when they are shown: the others of this machine have no node in its
+// /dev, and lsblk does not list them.
 const enter = `set -eu
 dir=$1
 xname=$2
@@ -198,7 +205,8 @@ mount -t tmpfs -o mode=755 none /var/lib
 exec "$@"
 `
 
-// show makes a loop device a disk of the node, with its partitions and with what udev would know of it.
+// show makes a loop device a disk of the node, with its partitions and with what udev would know of
+// it.
 const show = `set -eu
 name=$1
 wwn=$2
@@ -214,14 +222,16 @@ printf 'E:ID_WWN=%s\nE:ID_MODEL=itest\n' "$wwn" >"/run/udev/data/b$(cat "$at/dev
 ln -sfn "$at" "/sys/block/$name"
 `
 
-// lsblk says that the node's loop devices are disks. Everything else that it prints is the real one's.
+// lsblk says that the node's loop devices are disks. Everything else that it prints is the real
+// one's.
 const lsblk = `#!/bin/sh
 set -eu
 out=$(@real@/lsblk "$@")
 printf '%s\n' "$out" | sed -e 's/"type": *"loop"/"type": "disk"/' -e 's/^loop *$/disk/'
 `
 
-// crictl knows the node's pods by the processes in them, which the test has started: their numbers are in the file pods.
+// crictl knows the node's pods by the processes in them, which the test has started: their numbers
+// are in the file pods.
 const crictl = `#!/bin/sh
 set -eu
 printf '%s\n' "crictl $*" >>@images@/asked
@@ -236,7 +246,8 @@ case "$*" in
 esac
 `
 
-// node is a worker that is played on this machine: a real SSH server with the node's files and, for disks, loop devices.
+// node is a worker that is played on this machine: a real SSH server with the node's files and, for
+// disks, loop devices.
 type node struct {
 	*sshd
 	xname  string
@@ -265,16 +276,24 @@ func startNode(t *testing.T) *node {
 	for _, d := range []string{n.images, bin, actual, dir + "/etc", dir + "/dev"} {
 		require.NoError(t, os.Mkdir(d, 0o755))
 	}
-	for name, pkg := range map[string]string{"wipefs": "util-linux", "sgdisk": "gdisk", "umount": "mount", "lsblk": "util-linux", "perl": "perl-base", "dd": "coreutils"} {
+	for name, pkg := range map[string]string{
+		"wipefs": "util-linux", "sgdisk": "gdisk", "umount": "mount", "lsblk": "util-linux", "perl": "perl-base",
+		"dd": "coreutils",
+	} {
 		require.NoError(t, os.Symlink(findProgram(t, name, pkg), actual+"/"+name))
 	}
 	installGuard(t, bin, n.images, actual)
 	for name, text := range map[string]string{
-		"lsblk":     strings.ReplaceAll(lsblk, "@real@", actual),
-		"crictl":    strings.ReplaceAll(crictl, "@images@", n.images),
-		"pvs":       "#!/bin/sh\necho '           '\n", // LVM 2.03.16 about a physical volume in no group; the kernel here may have no device mapper
-		"sync":      "#!/bin/sh\nprintf '%s\\n' \"sync $*\" >>" + n.images + "/asked\nexec " + findProgram(t, "sync", "coreutils") + " \"$@\"\n",
-		"systemctl": "#!/bin/sh\ncase $1 in is-*) exit 3 ;; esac\nprintf '%s\\n' \"systemctl $*\" >>" + n.images + "/asked\n", // this machine's services are not the node's
+		"lsblk":  strings.ReplaceAll(lsblk, "@real@", actual),
+		"crictl": strings.ReplaceAll(crictl, "@images@", n.images),
+		// LVM 2.03.16 about a physical volume in no group; the kernel here may have no device
+		// mapper
+		"pvs": "#!/bin/sh\necho '           '\n",
+		"sync": "#!/bin/sh\nprintf '%s\\n' \"sync $*\" >>" + n.images + "/asked\nexec " + findProgram(t, "sync",
+			"coreutils") + " \"$@\"\n",
+		// this machine's services are not the node's
+		"systemctl": "#!/bin/sh\ncase $1 in is-*) exit 3 ;; esac\nprintf '%s\\n' \"systemctl $*\" >>" +
+			n.images + "/asked\n",
 	} {
 		require.NoError(t, os.WriteFile(bin+"/"+name, []byte(text), 0o755))
 	}
@@ -283,7 +302,10 @@ func startNode(t *testing.T) *node {
 	n.xname = it.XName
 	n.sshd = newSSHD(t, "SetEnv HOME="+dir+" PATH="+bin+":/usr/sbin:/usr/bin:/sbin:/bin")
 	require.NoError(t, os.WriteFile(dir+"/enter", []byte(enter), 0o600))
-	n.through = []string{findProgram(t, "unshare", "util-linux"), "--mount", "--propagation", "private", "/bin/sh", dir + "/enter", dir, it.XName, nodeUUID}
+	n.through = []string{
+		findProgram(t, "unshare", "util-linux"), "--mount", "--propagation", "private", "/bin/sh", dir + "/enter", dir,
+		it.XName, nodeUUID,
+	}
 	t.Cleanup(func() { // after the node has ended, with all that it has mounted
 		for _, l := range n.loops {
 			detachLoop(t, l.dev, l.image)
@@ -298,7 +320,9 @@ func startNode(t *testing.T) *node {
 	}
 	bootID, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	require.NoError(t, err)
-	n.world.Kubernetes().ChangeNode("ncn-w001", func(node *kube.Node) { node.BootID = strings.TrimSpace(string(bootID)) })
+	n.world.Kubernetes().ChangeNode("ncn-w001", func(node *kube.Node) {
+		node.BootID = strings.TrimSpace(string(bootID))
+	})
 	n.site.Inventory, n.site.Exec = n, withFakeS3{n.exec, n.world.Exec()}
 	n.site.PollInterval = 20 * time.Millisecond
 	n.site.Journal = nil
@@ -333,7 +357,8 @@ func (n *node) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 func (n *node) runInNamespace(t *testing.T, script string, args ...string) string {
 	t.Helper()
 	mounts := fmt.Sprintf("--mount=/proc/%d/ns/mnt", n.cmd.Process.Pid)
-	return commandOutput(t, findProgram(t, "nsenter", "util-linux"), append([]string{mounts, "/bin/sh", "-c", script, "sh"}, args...)...)
+	return commandOutput(t, findProgram(t, "nsenter", "util-linux"),
+		append([]string{mounts, "/bin/sh", "-c", script, "sh"}, args...)...)
 }
 
 // imagePath is the path of a file that may be behind a disk.
@@ -351,7 +376,8 @@ func (n *node) attachImage(t *testing.T, name string, readOnly bool) loop {
 // plugDisk gives the node another disk.
 func (n *node) plugDisk(t *testing.T, l loop) {
 	t.Helper()
-	// A kernel that knows no partition tables is told of them. Without a table there is nothing to tell.
+	// A kernel that knows no partition tables is told of them. Without a table there is nothing to
+	// tell.
 	_ = exec.CommandContext(testContext(t), findProgram(t, "partx", "util-linux"), "--update", l.dev).Run()
 	n.runInNamespace(t, show, filepath.Base(l.dev), l.wwn)
 }
@@ -412,8 +438,10 @@ func (n *node) imageChecksums(t *testing.T) map[string]string {
 // readSignatures are what blkid and wipefs, asked directly, find on a device or in an image.
 func readSignatures(t *testing.T, at string) string {
 	t.Helper()
-	found := commandOutput(t, findProgram(t, "wipefs", "util-linux"), "--no-act", "--noheadings", "--output", "TYPE", at)
-	out, err := exec.CommandContext(testContext(t), findProgram(t, "blkid", "util-linux"), "--probe", "--output", "value", "--match-tag", "TYPE", "--match-tag", "PTTYPE", at).Output()
+	found := commandOutput(t, findProgram(t, "wipefs", "util-linux"), "--no-act", "--noheadings",
+		"--output", "TYPE", at)
+	out, err := exec.CommandContext(testContext(t), findProgram(t, "blkid", "util-linux"), "--probe", "--output",
+		"value", "--match-tag", "TYPE", "--match-tag", "PTTYPE", at).Output()
 	if err != nil {
 		require.Empty(t, out)
 	}

@@ -19,8 +19,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// TestMain lets tests that wait for most of their time, and say so by t.Parallel, wait beside one another. The program is
-// also the child of TestSSHDGigabyte.
+// TestMain lets tests that wait for most of their time, and say so by t.Parallel, wait beside one
+// another. The program is also the child of TestSSHDGigabyte.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if *streamFrom != "" {
@@ -30,8 +30,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// findProgram returns the path of a program of a Debian package. When install.sh could not download the package, the test is
-// skipped by the program's name.
+// findProgram returns the path of a program of a Debian package. When install.sh could not download
+// the package, the test is skipped by the program's name.
 func findProgram(t *testing.T, name, pkg string) string {
 	t.Helper()
 	for _, candidate := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
@@ -56,14 +56,16 @@ func buildCommand(t *testing.T, pkg string) string {
 	return binary
 }
 
-// requireRoot refuses a user who may not do what these tests do, and a machine on which they must not be done.
+// requireRoot refuses a user who may not do what these tests do, and a machine on which they must
+// not be done.
 func requireRoot(t *testing.T) {
 	t.Helper()
 	require.Zero(t, os.Geteuid(), "these tests log in as root: run them as root, on a machine that may be lost")
 	require.NoFileExists(t, "/etc/cray/xname", "this is a management node: run these tests elsewhere")
 }
 
-// patience bounds each wait whose duration is not the subject of a test. Only a failing test waits so long.
+// patience bounds each wait whose duration is not the subject of a test. Only a failing test waits
+// so long.
 const patience = 3 * time.Minute
 
 // testContext returns a context for one test.
@@ -161,7 +163,8 @@ func (p *process) countInLog(t *testing.T, text string) int {
 	return strings.Count(string(log), text)
 }
 
-// parentPID returns the parent of a process; 0 when there is no such process, or it has ended and nobody has looked yet.
+// parentPID returns the parent of a process; 0 when there is no such process, or it has ended and
+// nobody has looked yet.
 func parentPID(pid int) int {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
@@ -190,7 +193,8 @@ func (p *process) listChildren(t *testing.T) []int {
 	return pids
 }
 
-// killChild ends one child of p. The handle is taken before the look at whose child it is, so that no other process is meant.
+// killChild ends one child of p. The handle is taken before the look at whose child it is, so that
+// no other process is meant.
 func (p *process) killChild(t *testing.T, child int) {
 	t.Helper()
 	handle, err := os.FindProcess(child)

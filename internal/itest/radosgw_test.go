@@ -19,7 +19,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
 
-// rgwConfig is the smallest cluster that radosgw runs on: one monitor, one OSD in memory, no manager.
+// rgwConfig is the smallest cluster that radosgw runs on: one monitor, one OSD in memory, no
+// manager.
 const rgwConfig = `[global]
 fsid = %[2]s
 mon host = %[3]s
@@ -112,12 +113,18 @@ func TestRGW(t *testing.T) {
 		return s3store.New(cfg)
 	}
 	allow := func(principal, action, keys string) string {
-		return fmt.Sprintf(`{"Effect": "Allow", "Principal": %s, "Action": [%q], "Resource": ["arn:aws:s3:::%s", "arn:aws:s3:::%[3]s/%s"]}`,
-			principal, action, s3Bucket, keys)
+		return fmt.Sprintf(
+			`{"Effect": "Allow", "Principal": %s, "Action": [%q], "Resource": ["arn:aws:s3:::%s", "arn:aws:s3:::%[3]s/%s"]}`,
+			principal,
+			action,
+			s3Bucket,
+			keys,
+		)
 	}
 	oneUser := allow(`{"AWS": ["arn:aws:iam:::user/backups"]}`, "s3:*", "*")
 	setPolicy := func(t *testing.T, statements ...string) {
-		g.sendSignedRequest(t, http.MethodPut, "policy", nil, `{"Version": "2012-10-17", "Statement": [`+strings.Join(statements, ",")+`]}`)
+		g.sendSignedRequest(t, http.MethodPut, "policy", nil,
+			`{"Version": "2012-10-17", "Statement": [`+strings.Join(statements, ",")+`]}`)
 	}
 
 	t.Run("a policy for one user", func(t *testing.T) {

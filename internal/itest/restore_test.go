@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ncn.Backup and ncn.Restore themselves, unchanged: a node's files go through the real SSH server and the real tar into the
-// real S3 server. They are lost, and changed in every way that a restore must see, and come back as they were.
+// ncn.Backup and ncn.Restore themselves, unchanged: a node's files go through the real SSH server
+// and the real tar into the real S3 server. They are lost, and changed in every way that a restore
+// must see, and come back as they were.
 func TestBackupAndRestoreOfANode(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -49,7 +50,8 @@ chmod 2770 .ssh/keys`)
 	require.Empty(t, told, "there is nothing to restore")
 
 	for _, damage := range []string{
-		"rm -r /root/.ssh", "chmod 700 /root/.ssh/keys", "chown 0 /root/.ssh/keys", "chmod 600 /root/.ssh/keys/id", "rmdir /root/.ssh/empty",
+		"rm -r /root/.ssh", "chmod 700 /root/.ssh/keys", "chown 0 /root/.ssh/keys", "chmod 600 /root/.ssh/keys/id",
+		"rmdir /root/.ssh/empty",
 		"ln -sfn large /root/.ssh/id", "rm /root/.ssh/absolute; touch /root/.ssh/absolute", "echo x >>/root/.ssh/large",
 	} {
 		n.runInNamespace(t, damage)

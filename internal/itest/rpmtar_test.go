@@ -25,8 +25,10 @@ import (
 func buildRPM(ctx context.Context, t *testing.T, spec, payload string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.CommandContext(ctx, findProgram(t, "rpmbuild", "rpm"), "-bb", "--define", "_topdir "+dir, "--define", "_rpmdir "+dir,
-		"--define", "_rpmfilename made.rpm", "--define", "_binary_payload "+payload, "--define", "__os_install_post %{nil}", spec)
+	cmd := exec.CommandContext(ctx, findProgram(t, "rpmbuild", "rpm"), "-bb", "--define", "_topdir "+dir, "--define",
+		"_rpmdir "+dir,
+		"--define", "_rpmfilename made.rpm", "--define", "_binary_payload "+payload, "--define",
+		"__os_install_post %{nil}", spec)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return filepath.Join(dir, "made.rpm")
@@ -49,11 +51,13 @@ func readTarGz(t *testing.T, r io.Reader) map[string]string {
 		require.NoError(t, err)
 		name := strings.TrimPrefix(h.Name, "./")
 		require.NotContains(t, all, name)
-		all[name] = fmt.Sprintf("%c %04o %s:%s %d -> %s %d %x", h.Typeflag, h.Mode, h.Uname, h.Gname, h.ModTime.Unix(), strings.TrimPrefix(h.Linkname, "./"), size, sum.Sum(nil))
+		all[name] = fmt.Sprintf("%c %04o %s:%s %d -> %s %d %x", h.Typeflag, h.Mode, h.Uname, h.Gname, h.ModTime.Unix(),
+			strings.TrimPrefix(h.Linkname, "./"), size, sum.Sum(nil))
 	}
 }
 
-// The converted package agrees with the output of rpm2archive, entry by entry. It has no capabilities there.
+// The converted package agrees with the output of rpm2archive, entry by entry. It has no
+// capabilities there.
 func TestRPMArchive(t *testing.T) {
 	logDuration(t)
 	archive := findProgram(t, "rpm2archive", "rpm")
@@ -116,6 +120,7 @@ printf abc >z
 		_, rest, _ := strings.Cut(line, " -> ")
 		got[name] = kind + " " + rest[:strings.LastIndexByte(rest, ' ')]
 	}
-	require.Empty(t, cmp.Diff(map[string]string{"opt/large/": "5  0", "opt/large/a": "0  6", "opt/large/b": "1 opt/large/a 0",
-		"opt/large/huge": "0  4294967297", "opt/large/l": "2 a 0", "opt/large/z": "0  3"}, got))
+	require.Empty(t,
+		cmp.Diff(map[string]string{"opt/large/": "5  0", "opt/large/a": "0  6", "opt/large/b": "1 opt/large/a 0",
+			"opt/large/huge": "0  4294967297", "opt/large/l": "2 a 0", "opt/large/z": "0  3"}, got))
 }

@@ -27,7 +27,8 @@ func (g *s3Server) contentConfig(t *testing.T) s3content.Config {
 	t.Helper()
 	store := g.storeConfig(t)
 	return s3content.Config{
-		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil, Credentials: store.Credentials, HTTP: store.HTTP,
+		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil, Credentials: store.Credentials,
+		HTTP:     store.HTTP,
 		CacheTTL: 10 * time.Millisecond, SpoolDir: t.TempDir(),
 	}
 }
@@ -40,19 +41,21 @@ func (g *s3Server) putObject(ctx context.Context, s *s3store.Store, name string,
 	return s.Put(ctx, name, strings.NewReader(string(data)))
 }
 
-// The suite of contents, over a real server. Names that a backup's key cannot have are written where the server keeps them.
+// The suite of contents, over a real server. Names that a backup's key cannot have are written
+// where the server keeps them.
 func TestS3ContentConformance(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
 			g := startGatewayWith(t, secure)
 			s := g.newStore(t)
-			return bootsrvtest.ContentHarness{Content: s3content.New(g.contentConfig(t)), Put: func(ctx context.Context, name string, data []byte) error {
-				if backup.CheckKey(name) == nil {
-					return g.putObject(ctx, s, name, data)
-				}
-				path := filepath.Join(g.dir, name)
-				return errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
-			}}
+			return bootsrvtest.ContentHarness{Content: s3content.New(g.contentConfig(t)),
+				Put: func(ctx context.Context, name string, data []byte) error {
+					if backup.CheckKey(name) == nil {
+						return g.putObject(ctx, s, name, data)
+					}
+					path := filepath.Join(g.dir, name)
+					return errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
+				}}
 		})
 	}
 }
@@ -109,7 +112,8 @@ func TestS3ContentLargeObject(t *testing.T) {
 	require.ErrorContains(t, err, "changed")
 }
 
-// The head of a cluster whose bucket or keys are wrong tells nodes to ask again, and its operator why.
+// The head of a cluster whose bucket or keys are wrong tells nodes to ask again, and its operator
+// why.
 func TestS3ContentRefused(t *testing.T) {
 	g := startGateway(t)
 	for why, change := range map[string]func(*s3content.Config){
@@ -124,7 +128,8 @@ func TestS3ContentRefused(t *testing.T) {
 		require.ErrorContains(t, err, why)
 		_, err = c.List(testContext(t), "kickstarts")
 		requireKind(t, lifecycle.Unavailable, err)
-		requireKind(t, lifecycle.Unavailable, c.Store(testContext(t), "clientpkgs/tar/a.tar.gz", func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
+		requireKind(t, lifecycle.Unavailable, c.Store(testContext(t), "clientpkgs/tar/a.tar.gz",
+			func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
 	}
 	require.Empty(t, g.listFiles(t))
 }

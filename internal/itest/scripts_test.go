@@ -63,8 +63,8 @@ type device struct {
 	Children []device `json:"children"`
 }
 
-// The listing on which a wipe is decided is lsblk's JSON and one probe of every device in it, and does not change while
-// nothing changes.
+// The listing on which a wipe is decided is lsblk's JSON and one probe of every device in it, and
+// does not change while nothing changes.
 func TestScriptDisks(t *testing.T) {
 	s := startSSHD(t)
 	r := s.newRunner(t)
@@ -172,7 +172,8 @@ func (tr tree) relativePath(path string) string {
 	return strings.TrimPrefix(tr.absolutePath(path), "/")
 }
 
-// describeFiles describes everything in the tree: type, mode, owner, links, content, and for files the time of change.
+// describeFiles describes everything in the tree: type, mode, owner, links, content, and for files
+// the time of change.
 func (tr tree) describeFiles(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -192,7 +193,8 @@ func (tr tree) describeFiles(t *testing.T) map[string]string {
 			if err != nil {
 				return err
 			}
-			text += fmt.Sprintf(" %d links, %s, %x", stat.Nlink, info.ModTime().UTC().Format(time.DateTime), sha256.Sum256(content))
+			text += fmt.Sprintf(" %d links, %s, %x", stat.Nlink, info.ModTime().UTC().Format(time.DateTime),
+				sha256.Sum256(content))
 		case info.Mode().Type() == fs.ModeSymlink:
 			target, err := os.Readlink(path)
 			if err != nil {
@@ -207,8 +209,8 @@ func (tr tree) describeFiles(t *testing.T) map[string]string {
 	return all
 }
 
-// A node's files go through the real tar, over the real SSH server, into a store, and what is changed afterwards is seen.
-// TestBackupAndRestoreOfANode restores.
+// A node's files go through the real tar, over the real SSH server, into a store, and what is
+// changed afterwards is seen. TestBackupAndRestoreOfANode restores.
 func TestScriptsBackup(t *testing.T) {
 	s := startSSHD(t)
 	r := s.newRunner(t)
@@ -224,7 +226,8 @@ func TestScriptsBackup(t *testing.T) {
 	create := func(opts ...backup.Option) (backup.Manifest, error) {
 		return backup.Create(ctx, store, prefix, backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
 			func(ctx context.Context, tar io.Writer) ([]string, error) {
-				cmd := scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath(""), "nonexistent/lifecycle itest")...)
+				cmd := scriptCommand(t, "ncn.backup",
+					prefixWithCount(tr.relativePath(""), "nonexistent/lifecycle itest")...)
 				cmd.Stdout = tar
 				_, err := r.Run(ctx, s.asNode(), cmd)
 				return []string{"nonexistent/lifecycle itest"}, err
@@ -232,7 +235,8 @@ func TestScriptsBackup(t *testing.T) {
 	}
 	_, err := create()
 	require.ErrorContains(t, err, "etc/tool", "a file that runs as its owner")
-	out, err := r.Run(ctx, s.asNode(), scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath("etc/empty"), "nonexistent/lifecycle itest")...))
+	out, err := r.Run(ctx, s.asNode(),
+		scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath("etc/empty"), "nonexistent/lifecycle itest")...))
 	require.NoError(t, err)
 	require.Equal(t, "absent nonexistent/lifecycle itest\n", string(out.Stderr))
 	out, err = r.Run(ctx, s.asNode(), scriptCommand(t, "ncn.backup", prefixWithCount("nonexistent/lifecycle itest")...))
@@ -251,8 +255,10 @@ func TestScriptsBackup(t *testing.T) {
 
 	damageTree(t, tr)
 	requireSums(t, r, s, verified, map[string]bool{
-		tr.relativePath("etc/ceph.conf"): true, tr.relativePath("etc/secret/id_ed25519"): true, tr.relativePath("var lib/keyring"): true,
-		tr.relativePath("var lib/big"): true, tr.relativePath("etc/empty"): true, tr.relativePath("etc/no newline"): true,
+		tr.relativePath("etc/ceph.conf"): true, tr.relativePath("etc/secret/id_ed25519"): true,
+		tr.relativePath("var lib/keyring"): true,
+		tr.relativePath("var lib/big"):     true, tr.relativePath("etc/empty"): true,
+		tr.relativePath("etc/no newline"): true,
 	})
 }
 
@@ -260,7 +266,8 @@ func TestScriptsBackup(t *testing.T) {
 func damageTree(t *testing.T, tr tree) {
 	t.Helper()
 	require.NoError(t, os.Remove(tr.absolutePath("etc/ceph.conf")))
-	require.NoError(t, os.WriteFile(tr.absolutePath("etc/ceph.conf"), []byte("other"), 0o600)) // is no link to "hard" any more
+	// is no link to "hard" any more
+	require.NoError(t, os.WriteFile(tr.absolutePath("etc/ceph.conf"), []byte("other"), 0o600))
 	require.NoError(t, os.RemoveAll(tr.absolutePath("etc/secret")))
 	require.NoError(t, os.RemoveAll(tr.absolutePath("var lib")))
 	require.NoError(t, os.WriteFile(tr.absolutePath("etc/empty"), []byte("not any more"), 0o600))
@@ -271,15 +278,16 @@ func damageTree(t *testing.T, tr tree) {
 	require.NoError(t, os.Chmod(tr.dir, 0o711))
 }
 
-// requireSums compares what ncn.checksums says of everything in a manifest with what the kernel says, and the sums of files with
-// those of the manifest: those named may, and must, differ.
+// requireSums compares what ncn.checksums says of everything in a manifest with what the kernel
+// says, and the sums of files with those of the manifest: those named may, and must, differ.
 func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, differ map[string]bool) {
 	t.Helper()
 	var paths []string
 	for _, e := range m.Entries {
 		paths = append(paths, e.Path)
 	}
-	got := strings.Split(strings.TrimSuffix(string(mustRun(t, r, s, scriptCommand(t, "ncn.checksums", prefixWithCount(paths...)...)).Stdout), "\n"), "\n")
+	got := strings.Split(strings.TrimSuffix(
+		string(mustRun(t, r, s, scriptCommand(t, "ncn.checksums", prefixWithCount(paths...)...)).Stdout), "\n"), "\n")
 	require.Len(t, got, len(paths))
 	for i, e := range m.Entries {
 		what, rest, _ := strings.Cut(got[i], " ")
@@ -300,16 +308,18 @@ func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, dif
 	}
 }
 
-// Missing files are reported, even if tar leaves out many; and a file that has less in it than it should, as when it is cut while
-// it is read, makes the backup fail.
+// Missing files are reported, even if tar leaves out many; and a file that has less in it than it
+// should, as when it is cut while it is read, makes the backup fail.
 func TestScriptBackupReports(t *testing.T) {
 	s := startSSHD(t)
 	r := s.newRunner(t)
 	tr := createTestTree(t)
 	for i := range 400 {
-		require.NoError(t, syscall.Mknod(tr.absolutePath(fmt.Sprintf("%s-%d", strings.Repeat("socket", 35), i)), syscall.S_IFSOCK|0o600, 0))
+		require.NoError(t, syscall.Mknod(tr.absolutePath(fmt.Sprintf("%s-%d", strings.Repeat("socket", 35), i)),
+			syscall.S_IFSOCK|0o600, 0))
 	}
-	out := mustRun(t, r, s, scriptCommand(t, "ncn.backup", prefixWithCount("nonexistent/lifecycle-itest", tr.relativePath(""))...))
+	out := mustRun(t, r, s, scriptCommand(t, "ncn.backup",
+		prefixWithCount("nonexistent/lifecycle-itest", tr.relativePath(""))...))
 	require.Equal(t, "absent nonexistent/lifecycle-itest\n", string(out.Stderr))
 
 	const short = "sys/kernel/mm/transparent_hugepage/enabled" // is a page long for stat(2), and has one line in it
@@ -323,8 +333,9 @@ func TestScriptBackupReports(t *testing.T) {
 	require.Contains(t, string(out.Stderr), ": File shrank by ")
 }
 
-// wipeDriver is what a driver says to a node, here to this machine. No disk is ever named, and the machine's identity, which is
-// compared first, cannot be the one that is given: nothing would be erased even if the script were wrong.
+// wipeDriver is what a driver says to a node, here to this machine. No disk is ever named, and the
+// machine's identity, which is compared first, cannot be the one that is given: nothing would be
+// erased even if the script were wrong.
 type wipeDriver struct {
 	s   *sshd
 	r   *sshrun.Runner
@@ -363,7 +374,8 @@ func (w *wipeDriver) readStatus(t *testing.T) string {
 	return string(mustRun(t, w.r, w.s, scriptCommand(t, "ncn.wipe-status", w.run)).Stdout)
 }
 
-// requireRefused waits until the process on the node has ended, and requires that it refused this machine's xname.
+// requireRefused waits until the process on the node has ended, and requires that it refused this
+// machine's xname.
 func (w *wipeDriver) requireRefused(t *testing.T) string {
 	t.Helper()
 	var seen string
@@ -372,12 +384,13 @@ func (w *wipeDriver) requireRefused(t *testing.T) string {
 		return strings.Contains(seen, "\nrefused ") && !strings.Contains(seen, "\nalive\n")
 	})
 	t.Logf("\n%s", seen)
-	require.Regexp(t, "^xname \nuuid .*\nboot "+bootID(t)+"\npid [0-9]+\nrefused this machine's xname is , the plan's is x0c0s0b0n0-itest\nend\n$", seen)
+	require.Regexp(t, "^xname \nuuid .*\nboot "+bootID(
+		t)+"\npid [0-9]+\nrefused this machine's xname is , the plan's is x0c0s0b0n0-itest\nend\n$", seen)
 	return seen
 }
 
-// A wipe of another machine than this refuses before it looks at a disk; it leaves a token, so that a second one does
-// nothing; and a driver that was overtaken is told so.
+// A wipe of another machine than this refuses before it looks at a disk; it leaves a token, so that
+// a second one does nothing; and a driver that was overtaken is told so.
 func TestScriptWipeRefuses(t *testing.T) {
 	w := newWipe(t)
 	require.Regexp(t, "^xname \nuuid .*\nboot "+bootID(t)+"\nabsent\n$", w.readStatus(t))
@@ -385,7 +398,9 @@ func TestScriptWipeRefuses(t *testing.T) {
 	seen := w.requireRefused(t)
 	require.DirExists(t, w.dir+"/token")
 
-	for _, step := range []struct{ epoch, answer string }{{"7", "already"}, {"8", "already"}, {"7", "stale"}, {"10", "already"}, {"9", "stale"}} {
+	for _, step := range []struct{ epoch, answer string }{
+		{"7", "already"}, {"8", "already"}, {"7", "stale"}, {"10", "already"}, {"9", "stale"},
+	} {
 		require.Equal(t, step.answer, w.startWipe(t, step.epoch), "epoch %s", step.epoch)
 		require.Equal(t, seen, w.readStatus(t), "epoch %s", step.epoch)
 	}
@@ -394,8 +409,9 @@ func TestScriptWipeRefuses(t *testing.T) {
 	require.Equal(t, fs.FileMode(0o700), info.Mode().Perm())
 }
 
-// Of several simultaneous processes, one takes the token (I5), and reads the list that came with it: not that of a driver who is
-// still sending his own (I3). A mkdir that waits holds the first process where it has not taken the token.
+// Of several simultaneous processes, one takes the token (I5), and reads the list that came with
+// it: not that of a driver who is still sending his own (I3). A mkdir that waits holds the first
+// process where it has not taken the token.
 func TestScriptWipeConcurrently(t *testing.T) {
 	bin := t.TempDir()
 	require.NoError(t, os.WriteFile(bin+"/mkdir", []byte(`#!/bin/sh

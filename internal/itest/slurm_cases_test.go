@@ -146,7 +146,8 @@ func (refusingBoot) Start(context.Context, string, string, []string) error { ret
 func TestAdminDrain(t *testing.T) {
 	t.Parallel()
 	for name, reason := range map[string]string{
-		"plain": "ticket 4711", "lines": "ticket 4711\nState=IDLE second line", "keys": "ticket 4711 job=42 State=IDLE [me@site]",
+		"plain": "ticket 4711", "lines": "ticket 4711\nState=IDLE second line",
+		"keys": "ticket 4711 job=42 State=IDLE [me@site]",
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startCase(t)
@@ -184,8 +185,8 @@ func TestMaintenanceReservation(t *testing.T) {
 	c.requireInService()
 }
 
-// BOS turns a node off some polls after its session was created. Meanwhile somebody resumes the node,
-// and a job begins before the session looks again.
+// BOS turns a node off some polls after its session was created. Meanwhile somebody resumes the
+// node, and a job begins before the session looks again.
 func TestResumedBeforePowerOff(t *testing.T) {
 	c := startCase(t)
 	wlm := &pausableWLM{WLM: c.session.WLM}

@@ -28,8 +28,8 @@ var slurmPorts atomic.Int32
 func nextSlurmPort() int32 { return 12_000 + slurmPorts.Add(1) }
 
 // slurmLab is a slurmctld with a slurmd for each node, all on this machine, with Slurm's defaults
-// where they work here. The lab is a lifecycle.Runner and a crus.Boot: a slurmd that is started with
-// -b says that its machine has just booted.
+// where they work here. The lab is a lifecycle.Runner and a crus.Boot: a slurmd that is started
+// with -b says that its machine has just booted.
 type slurmLab struct {
 	t     *testing.T
 	dir   string
@@ -51,11 +51,13 @@ type slurmLab struct {
 	running  sync.WaitGroup
 }
 
-// startSlurm starts a lab, and waits for its nodes. In the lines for slurm.conf, @ is the lab's folder.
+// startSlurm starts a lab, and waits for its nodes. In the lines for slurm.conf, @ is the lab's
+// folder.
 func startSlurm(t *testing.T, names []string, lines ...string) *slurmLab {
 	t.Helper()
 	for _, name := range names {
-		lines = append(lines, fmt.Sprintf("NodeName=%s NodeHostname=localhost NodeAddr=127.0.0.1 Port=%d CPUs=1 RealMemory=100", name, nextSlurmPort()))
+		lines = append(lines, fmt.Sprintf("NodeName=%s NodeHostname=localhost NodeAddr=127.0.0.1 Port=%d CPUs=1 "+
+			"RealMemory=100", name, nextSlurmPort()))
 	}
 	l := startSlurmctld(t, lines...)
 	for _, name := range names {
@@ -76,13 +78,17 @@ func startSlurmctld(t *testing.T, lines ...string) *slurmLab {
 	dir, err := os.MkdirTemp("", "slurm") // short enough for sockets
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	l := &slurmLab{t: t, dir: dir, names: map[string]string{}, slurmds: map[string]*process{}, statuses: map[string]crus.BootState{}}
+	l := &slurmLab{
+		t: t, dir: dir, names: map[string]string{}, slurmds: map[string]*process{},
+		statuses: map[string]crus.BootState{},
+	}
 	require.NoError(t, os.Mkdir(l.filePath("jobs"), 0o700))
 	l.writeFile("munge.key", rand.Text()+rand.Text())
 	l.writeFile("cgroup.conf", "CgroupPlugin=autodetect\n")
 	l.writeFile("reboot", "#!/bin/sh\ntouch @/reboot.$LAB_NODE\n")
 	l.writeFile("epilog", "#!/bin/sh\nf=@/jobs/$SLURMD_NODENAME.epilog\necho $$ >$f\nsleep 8\nrm $f\n")
-	defaults := strings.Fields(fmt.Sprintf(`ClusterName=itest SlurmctldHost=localhost(127.0.0.1) SlurmctldPort=%d SlurmUser=root
+	defaults := strings.Fields(
+		fmt.Sprintf(`ClusterName=itest SlurmctldHost=localhost(127.0.0.1) SlurmctldPort=%d SlurmUser=root
 		AuthInfo=socket=@/munge.socket StateSaveLocation=@ SlurmdSpoolDir=@/%%n SlurmctldPidFile=@/slurmctld.pid SlurmdPidFile=@/%%n.pid
 		ProctrackType=proctrack/linuxproc MpiDefault=none MailProg=/bin/true RebootProgram=@/reboot SlurmdParameters=config_overrides
 		SelectType=select/cons_tres SelectTypeParameters=CR_Core SchedulerParameters=sched_interval=1,batch_sched_delay=0`, nextSlurmPort()))
@@ -99,8 +105,10 @@ func startSlurmctld(t *testing.T, lines ...string) *slurmLab {
 	for _, line := range byKey {
 		l.conf += line + "\n"
 	}
-	startProcess(t, l.filePath("munged.log"), findProgram(t, "munged", "munge"), "--foreground", "--force", "--key-file="+l.filePath("munge.key"),
-		"--socket="+l.filePath("munge.socket"), "--pid-file="+l.filePath("munged.pid"), "--seed-file="+l.filePath("munge.seed"))
+	startProcess(t, l.filePath("munged.log"), findProgram(t, "munged", "munge"), "--foreground", "--force",
+		"--key-file="+l.filePath("munge.key"),
+		"--socket="+l.filePath("munge.socket"), "--pid-file="+l.filePath("munged.pid"),
+		"--seed-file="+l.filePath("munge.seed"))
 	l.waitUntil("munged", func() bool { _, err := os.Stat(l.filePath("munge.socket")); return err == nil })
 	l.restartController()
 	return l
@@ -127,11 +135,14 @@ func (l *slurmLab) restartController() {
 	}
 	l.life++
 	l.writeFile("slurm.conf", fmt.Sprintf("%sFirstJobId=%d\n", l.conf, l.life*10_000))
-	l.ctld = startProcess(l.t, l.filePath("slurmctld.log"), findProgram(l.t, "slurmctld", "slurmctld"), "-D", "-f", l.filePath("slurm.conf"))
+	l.ctld = startProcess(l.t, l.filePath("slurmctld.log"), findProgram(l.t, "slurmctld", "slurmctld"), "-D", "-f",
+		l.filePath("slurm.conf"))
 }
 
 func (l *slurmLab) startNode(name string, flags ...string) {
-	args := append([]string{"LAB_NODE=" + name, findProgram(l.t, "slurmd", "slurmd"), "-D", "-N", name, "-f", l.filePath("slurm.conf")}, flags...)
+	args := append([]string{
+		"LAB_NODE=" + name, findProgram(l.t, "slurmd", "slurmd"), "-D", "-N", name, "-f", l.filePath("slurm.conf"),
+	}, flags...)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.slurmds[name] = startProcess(l.t, l.filePath(name+".log"), "env", args...)
@@ -172,8 +183,8 @@ func (l *slurmLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comman
 	return lifecycle.Result{}, err
 }
 
-// submitJob queues a job of some seconds, which ends early when the test does. While the job runs, a
-// file says where.
+// submitJob queues a job of some seconds, which ends early when the test does. While the job runs,
+// a file says where.
 func (l *slurmLab) submitJob(ctx context.Context, seconds int, flags ...string) error {
 	cmd := l.newCommand(ctx, "sbatch", append([]string{"-p", "batch", "-o", "/dev/null"}, flags...)...)
 	cmd.Stdin = strings.NewReader(fmt.Sprintf("#!/bin/sh\nf=%[1]s/jobs/$SLURMD_NODENAME.$SLURM_JOB_ID\necho $$ >$f\n"+

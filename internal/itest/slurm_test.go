@@ -24,8 +24,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// TestUpgradeUnderSlurm upgrades 6 nodes, 3 at a time, while jobs run. One node never comes back; slurmctld is killed twice, and the
-// process that drives the session ten times.
+// TestUpgradeUnderSlurm upgrades 6 nodes, 3 at a time, while jobs run. One node never comes back;
+// slurmctld is killed twice, and the process that drives the session ten times.
 func TestUpgradeUnderSlurm(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
@@ -54,7 +54,9 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	load.Go(func() {
 		for n := 1; submitting.Err() == nil; n++ {
 			_ = l.submitJob(submitting, 1) // slurmctld may be dead
-			if n%20 == 0 {                 // a job that ended while slurmctld was dead runs for ever, until its node registers again
+			// a job that ended while slurmctld was dead runs for ever, until its node registers
+			// again
+			if n%20 == 0 {
 				_ = l.newCommand(submitting, "scontrol", "reconfigure").Run()
 			}
 			time.Sleep(200 * time.Millisecond)
@@ -62,8 +64,12 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	})
 	broken := xnames[4]
 	l.broken = names[4]
-	session := crus.Session{ID: "c926acf6-b5c6-411e-ba6c-ea0448cab2ee", Groups: groups, Boot: l, WLM: wlm, PollInterval: 500 * time.Millisecond, ReadyTimeout: 40 * time.Second,
-		Spec: crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3, MaxFailed: 6, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}}
+	session := crus.Session{ID: "c926acf6-b5c6-411e-ba6c-ea0448cab2ee", Groups: groups, Boot: l, WLM: wlm,
+		PollInterval: 500 * time.Millisecond, ReadyTimeout: 40 * time.Second,
+		Spec: crus.Spec{
+			StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3, MaxFailed: 6,
+			UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
+		}}
 	var events strings.Builder
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -77,9 +83,12 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 		if life <= 10 {
 			time.AfterFunc(time.Duration(700+life*470)*time.Millisecond, func() { controller.Kill(); kill() })
 		}
-		err = crus.Run(living, session, lifecycle.WithJournal(controller), lifecycle.WithObserver(func(e lifecycle.Event) {
-			fmt.Fprintf(&events, "%5.1fs life %d %s %s %s %s\n", time.Since(began).Seconds(), life, e.Type, e.Target, e.Step, e.Detail)
-		}))
+		err = crus.Run(living, session, lifecycle.WithJournal(controller),
+			lifecycle.WithObserver(func(e lifecycle.Event) {
+				fmt.Fprintf(&events, "%5.1fs life %d %s %s %s %s\n", time.Since(began).Seconds(), life,
+					e.Type, e.Target,
+					e.Step, e.Detail)
+			}))
 		kill()
 		if life > 10 {
 			break
@@ -91,7 +100,8 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	stopJobs()
 	load.Wait()
 	require.Empty(t, l.killed, "jobs that a reboot ended")
-	const ofSlurm = "Duplicate jobid" // Slurm drains a node itself when a job begins there that the killed slurmctld has forgotten
+	// Slurm drains a node itself when a job begins there that the killed slurmctld has forgotten
+	const ofSlurm = "Duplicate jobid"
 	failure, ok := errors.AsType[*crus.NodesError](err)
 	require.True(t, ok, "%v", err)
 	require.Contains(t, c.GroupMembers("failed"), broken)
@@ -106,8 +116,11 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	require.Greater(t, len(finished), 20, "jobs ran all the time")
 	var nodes []crus.Node
 	require.Eventually(t, func() bool {
-		nodes, err = wlm.NodeStates(t.Context(), slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return x == broken }))
-		return err == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !n.AcceptsJobs() && n.Reason != ofSlurm })
+		nodes, err = wlm.NodeStates(t.Context(),
+			slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return x == broken }))
+		return err == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool {
+			return !n.AcceptsJobs() && n.Reason != ofSlurm
+		})
 	}, patience, time.Second, "%+v", &nodes)
 	t.Logf("%d jobs ended meanwhile; %v", len(finished), time.Since(began))
 }
@@ -115,7 +128,8 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 // TestDrainTakesOneCall drains 500 of 10,000 nodes, and returns them to service.
 func TestDrainTakesOneCall(t *testing.T) {
 	t.Parallel()
-	l := startSlurmctld(t, "NodeName=nid[000001-010000] NodeHostname=localhost NodeAddr=127.0.0.1 Port=[20001-30000] CPUs=1 RealMemory=100 State=UNKNOWN\n")
+	l := startSlurmctld(t, "NodeName=nid[000001-010000] NodeHostname=localhost NodeAddr=127.0.0.1 Port=[20001-30000] "+
+		"CPUs=1 RealMemory=100 State=UNKNOWN\n")
 	wlm := slurm.New(slurm.Config{Runner: l})
 	var all []string
 	for i := range 10_000 {

@@ -92,8 +92,8 @@ func (s *sshd) newKey(t *testing.T, name string) ssh.Signer {
 	return signer
 }
 
-// start starts the server, on the port that it had before if there is one. Root's own start-up files are none of its
-// business: bash reads .bashrc for commands over SSH.
+// start starts the server, on the port that it had before if there is one. Root's own start-up
+// files are none of its business: bash reads .bashrc for commands over SSH.
 func (s *sshd) start(t *testing.T) {
 	t.Helper()
 	tries := 1
@@ -104,7 +104,8 @@ func (s *sshd) start(t *testing.T) {
 		if tries > 1 {
 			s.port = freePort(t, "tcp")
 		}
-		s.writeFile(t, "config", "Include "+s.dir+"/extra\nListenAddress 127.0.0.1:"+s.port+"\nHostKey "+s.dir+"/host\nAuthorizedKeysFile "+s.dir+`/authorized_keys
+		s.writeFile(t, "config", "Include "+s.dir+"/extra\nListenAddress 127.0.0.1:"+s.port+"\nHostKey "+s.dir+
+			"/host\nAuthorizedKeysFile "+s.dir+`/authorized_keys
 PidFile none
 UsePAM no
 UseDNS no
@@ -118,7 +119,8 @@ MaxStartups 100
 LogLevel VERBOSE
 `)
 		log := filepath.Join(s.dir, fmt.Sprintf("log-%d-%d", time.Now().UnixNano(), try))
-		argv := append(s.through[:len(s.through):len(s.through)], findProgram(t, "sshd", "openssh-server"), "-D", "-e", "-f", s.dir+"/config")
+		argv := append(s.through[:len(s.through):len(s.through)], findProgram(t, "sshd", "openssh-server"), "-D", "-e",
+			"-f", s.dir+"/config")
 		s.process = startProcess(t, log, argv[0], argv[1:]...)
 		waitUntil(t, "sshd listens", func() bool { return s.hasExited() || s.countInLog(t, "Server listening on") > 0 })
 		if !s.hasExited() {
@@ -191,9 +193,12 @@ func TestSSHDArgumentsAreData(t *testing.T) {
 	canary := filepath.Join(t.TempDir(), "canary")
 	require.NoError(t, os.WriteFile(canary, []byte("alive"), 0o600))
 	args := []string{
-		"; rm -rf " + canary, "$(rm " + canary + ")", "`rm " + canary + "`", "' ; rm " + canary + " ; '", `" ; rm ` + canary + ` ; "`,
-		"&& rm " + canary, "| rm " + canary, "> " + canary, "$HOME ${PATH} $1 $$", `'`, `"`, `\`, `\n \\ \0`, "*", "~", "!!", "#", "-n", "--help", "%s%d%n",
-		"", " ", "  two  blanks  ", "\ttab\t", "carriage\r", "bell\a escape\x1b[31m", "größer 中文 🙂 \u202e", "\xff\xfe no UTF-8", strings.Repeat("x", 200_000),
+		"; rm -rf " + canary, "$(rm " + canary + ")", "`rm " + canary + "`", "' ; rm " + canary + " ; '",
+		`" ; rm ` + canary + ` ; "`,
+		"&& rm " + canary, "| rm " + canary, "> " + canary, "$HOME ${PATH} $1 $$", `'`, `"`, `\`, `\n \\ \0`, "*", "~",
+		"!!", "#", "-n", "--help", "%s%d%n",
+		"", " ", "  two  blanks  ", "\ttab\t", "carriage\r", "bell\a escape\x1b[31m", "größer 中文 🙂 \u202e",
+		"\xff\xfe no UTF-8", strings.Repeat("x", 200_000),
 	}
 	rest := make([]byte, 1<<20)
 	_, _ = mathrand.NewChaCha8([32]byte{1}).Read(rest)
@@ -210,7 +215,8 @@ exec cat`,
 	out, err := s.newRunner(t).Run(testContext(t), s.asNode(), echo)
 	require.NoError(t, err)
 	want := strings.Join(args, "\n") + "\n" + string(rest)
-	require.True(t, bytes.Equal([]byte(want), out.Stdout), "got %d bytes back that differ from the %d that were sent", len(out.Stdout), len(want))
+	require.True(t, bytes.Equal([]byte(want), out.Stdout), "got %d bytes back that differ from the %d that were sent",
+		len(out.Stdout), len(want))
 	require.FileExists(t, canary)
 	text, err := os.ReadFile(canary)
 	require.NoError(t, err)
@@ -238,7 +244,8 @@ func TestSSHDExitStatus(t *testing.T) {
 	require.Equal(t, 1, s.countLogins(t), "one connection serves all")
 }
 
-// A host that is not known, or not by this key, gets neither our key nor a command; and a host that does not know us says so.
+// A host that is not known, or not by this key, gets neither our key nor a command; and a host that
+// does not know us says so.
 func TestSSHDTrust(t *testing.T) {
 	s := startSSHD(t)
 	_, stranger := newKey(t)
@@ -250,11 +257,24 @@ func TestSSHDTrust(t *testing.T) {
 		kind   lifecycle.Kind
 		says   string
 	}{
-		"wrong key":    {func(c *sshrun.Config) { c.KnownHosts = s.writeKnownHosts(t, stranger.PublicKey()) }, nil, lifecycle.Denied, "key mismatch"},
-		"unknown host": {func(c *sshrun.Config) { c.KnownHosts = nobody }, nil, lifecycle.Denied, "the host is unknown"},
-		"no file":      {func(c *sshrun.Config) { c.KnownHosts = nobody + "-not" }, nil, lifecycle.Denied, "the host is unknown"},
-		"wrong pin":    {func(*sshrun.Config) {}, []string{formatPublicKey(stranger.PublicKey())}, lifecycle.Denied, "none of the 1 keys"},
-		"wrong user":   {func(c *sshrun.Config) { c.Signers = []ssh.Signer{stranger} }, nil, lifecycle.Unauthenticated, "authorized_keys"},
+		"wrong key": {
+			func(c *sshrun.Config) { c.KnownHosts = s.writeKnownHosts(t, stranger.PublicKey()) }, nil, lifecycle.Denied,
+			"key mismatch",
+		},
+		"unknown host": {
+			func(c *sshrun.Config) { c.KnownHosts = nobody }, nil, lifecycle.Denied, "the host is unknown",
+		},
+		"no file": {
+			func(c *sshrun.Config) { c.KnownHosts = nobody + "-not" }, nil, lifecycle.Denied, "the host is unknown",
+		},
+		"wrong pin": {
+			func(*sshrun.Config) {}, []string{formatPublicKey(stranger.PublicKey())}, lifecycle.Denied,
+			"none of the 1 keys",
+		},
+		"wrong user": {
+			func(c *sshrun.Config) { c.Signers = []ssh.Signer{stranger} }, nil, lifecycle.Unauthenticated,
+			"authorized_keys",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cmd := hello
@@ -269,7 +289,8 @@ func TestSSHDTrust(t *testing.T) {
 	requireHello(t, s.newRunner(t), s)
 }
 
-// A node that was installed again has another host key: it is refused until that key is kept, and then only that is good.
+// A node that was installed again has another host key: it is refused until that key is kept, and
+// then only that is good.
 func TestSSHDKeepHostKeys(t *testing.T) {
 	s := startSSHD(t)
 	known := s.writeKnownHosts(t, s.host.PublicKey())
@@ -307,8 +328,9 @@ func TestSSHDKeepHostKeys(t *testing.T) {
 func (s *sshd) signHostKey(t *testing.T, ca ssh.Signer, principal string, until time.Time) {
 	t.Helper()
 	cert := &ssh.Certificate{
-		Key: s.host.PublicKey(), Serial: 1, CertType: ssh.HostCert, KeyId: "itest", ValidPrincipals: []string{principal},
-		ValidAfter: uint64(time.Now().Add(-2 * time.Hour).Unix()), ValidBefore: uint64(until.Unix()),
+		Key: s.host.PublicKey(), Serial: 1, CertType: ssh.HostCert, KeyId: "itest",
+		ValidPrincipals: []string{principal},
+		ValidAfter:      uint64(time.Now().Add(-2 * time.Hour).Unix()), ValidBefore: uint64(until.Unix()),
 	}
 	require.NoError(t, cert.SignCert(rand.Reader, ca))
 	s.writeFile(t, "host-cert.pub", formatPublicKey(cert)+"\n")
@@ -336,15 +358,17 @@ func TestSSHDHostCertificates(t *testing.T) {
 			s.writeFile(t, "extra", "HostCertificate "+s.dir+"/host-cert.pub\n")
 			s.stop(t)
 			s.start(t)
-			r := s.newRunner(t, func(c *sshrun.Config) { c.KnownHosts, c.HostCAs = "", []ssh.PublicKey{ca.PublicKey()} })
+			r := s.newRunner(t, func(c *sshrun.Config) {
+				c.KnownHosts, c.HostCAs = "", []ssh.PublicKey{ca.PublicKey()}
+			})
 			_, err := r.Run(testContext(t), s.asNode(), hello)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})
 	}
 }
 
-// Commands share a connection, as many at a time as the server lets, and the rest wait their turn. That four of them run
-// at once is proved by themselves: each waits for three others.
+// Commands share a connection, as many at a time as the server lets, and the rest wait their turn.
+// That four of them run at once is proved by themselves: each waits for three others.
 func TestSSHDParallelCommands(t *testing.T) {
 	for _, sessions := range []int{4, 8} { // as many as the server has, and more
 		t.Run(fmt.Sprint(sessions), func(t *testing.T) {
@@ -415,8 +439,8 @@ func (l *lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A connection whose server dies in the middle of a command leaves its outcome unknown. The command is not sent again;
-// the next one gets a new connection.
+// A connection whose server dies in the middle of a command leaves its outcome unknown. The command
+// is not sent again; the next one gets a new connection.
 func TestSSHDSessionIsKilled(t *testing.T) {
 	s := startSSHD(t)
 	r := s.newRunner(t)
@@ -465,7 +489,8 @@ func waitForError(t *testing.T, ctx context.Context, failed <-chan error) error 
 	}
 }
 
-// A server that is not there is Unavailable, also to a Runner that has just talked to it: nothing was sent.
+// A server that is not there is Unavailable, also to a Runner that has just talked to it: nothing
+// was sent.
 func TestSSHDStopped(t *testing.T) {
 	s := startSSHD(t)
 	r := s.newRunner(t)
@@ -564,15 +589,19 @@ func TestSSHDFilesOfOpenSSH(t *testing.T) {
 	run("ssh-keygen", "-q", "-s", "ca", "-I", "itest", "-n", "root", "id.pub")
 	jump, node := startSSHD(t, "TrustedUserCAKeys "+dir+"/ca.pub"), startSSHD(t, "TrustedUserCAKeys "+dir+"/ca.pub")
 	known := "pdsh@ncn-m001: ncn-w009: ssh exited with exit code 255\nother ssh-ed25519 AAAAC3Nza=192.0.2.9\n" +
-		"[127.0.0.1]:" + jump.port + " " + formatPublicKey(jump.host.PublicKey()) + "\r\n127.0.0.1 " + formatPublicKey(node.host.PublicKey())
-	config := "IdentityFile id\nUserKnownHostsFile known_hosts\nStrictHostKeyChecking yes\nUpdateHostKeys no\nBatchMode yes\n"
+		"[127.0.0.1]:" + jump.port + " " + formatPublicKey(jump.host.PublicKey()) + "\r\n127.0.0.1 " + formatPublicKey(
+		node.host.PublicKey())
+	config := "IdentityFile id\nUserKnownHostsFile known_hosts\nStrictHostKeyChecking yes\nUpdateHostKeys no\n" +
+		"BatchMode yes\n"
 	require.NoError(t, os.WriteFile(dir+"/known_hosts", []byte(known), 0o600))
 	require.NoError(t, os.WriteFile(dir+"/config", []byte(config), 0o600))
 
-	require.Equal(t, "hello\n", run("ssh", "-F", "config", "-J", "root@127.0.0.1:"+jump.port, "-p", node.port, "root@127.0.0.1", hello.Script))
+	require.Equal(t, "hello\n",
+		run("ssh", "-F", "config", "-J", "root@127.0.0.1:"+jump.port, "-p", node.port, "root@127.0.0.1", hello.Script))
 	requireHello(t, node.newRunner(t, func(c *sshrun.Config) {
 		*c = sshrun.Config{
-			KeyFile: dir + "/id", AgentSocket: dir + "/agent", KnownHosts: dir + "/known_hosts", ProxyJump: "127.0.0.1:" + jump.port,
+			KeyFile: dir + "/id", AgentSocket: dir + "/agent", KnownHosts: dir + "/known_hosts",
+			ProxyJump: "127.0.0.1:" + jump.port,
 		}
 	}), node)
 	waitUntil(t, "both logins went through the jump host", func() bool { return jump.countLogins(t) == 2 })

@@ -26,7 +26,8 @@ import (
 
 // Environment variables for the child process of TestSSHDGigabyte.
 var (
-	streamFrom  = flag.String("stream-from", "", "for the tests' own use: be a client that hashes a stream from the SSH server at this address")
+	streamFrom = flag.String("stream-from", "",
+		"for the tests' own use: be a client that hashes a stream from the SSH server at this address")
 	streamKeys  = flag.String("stream-keys", "", "with -stream-from: the directory of the key and of known_hosts")
 	streamFile  = flag.String("stream-file", "", "with -stream-from: the file that is sent")
 	streamTimes = flag.Int("stream-times", 1, "with -stream-from: how often")
@@ -63,7 +64,9 @@ done`,
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	_ = json.NewEncoder(os.Stdout).Encode(streamed{to.n, fmt.Sprintf("%x", sum.Sum(nil)), time.Since(began).Seconds(), before, peakRSS()})
+	_ = json.NewEncoder(os.Stdout).Encode(streamed{
+		to.n, fmt.Sprintf("%x", sum.Sum(nil)), time.Since(began).Seconds(), before, peakRSS(),
+	})
 	return 0
 }
 
@@ -79,8 +82,8 @@ func peakRSS() int64 {
 	return n
 }
 
-// More than a gigabyte, so that keys are exchanged anew on the way (RFC 4253, section 9), arrives whole, in a memory that
-// does not grow with it.
+// More than a gigabyte, so that keys are exchanged anew on the way (RFC 4253, section 9), arrives
+// whole, in a memory that does not grow with it.
 func TestSSHDGigabyte(t *testing.T) {
 	logDuration(t)
 	s := startSSHD(t)
@@ -97,10 +100,12 @@ func TestSSHDGigabyte(t *testing.T) {
 	require.NoError(t, err)
 	s.writeFile(t, "known_hosts", string(known))
 
-	out := commandOutput(t, os.Args[0], "-stream-from="+s.asNode().Addr, "-stream-keys="+s.dir, "-stream-file="+file, "-stream-times="+strconv.Itoa(times))
+	out := commandOutput(t, os.Args[0], "-stream-from="+s.asNode().Addr, "-stream-keys="+s.dir, "-stream-file="+file,
+		"-stream-times="+strconv.Itoa(times))
 	var got streamed
 	require.NoError(t, json.Unmarshal([]byte(out), &got), out)
-	t.Logf("%d MiB in %.1f s: %.0f MiB/s, hashed; peak memory %d MiB, of which %d MiB before", got.Bytes/mib, got.Seconds,
+	t.Logf("%d MiB in %.1f s: %.0f MiB/s, hashed; peak memory %d MiB, of which %d MiB before",
+		got.Bytes/mib, got.Seconds,
 		float64(got.Bytes)/mib/got.Seconds, got.After/1024, got.Before/1024)
 	require.EqualValues(t, part*times, got.Bytes)
 	require.Equal(t, fmt.Sprintf("%x", want.Sum(nil)), got.SHA256)
@@ -123,8 +128,8 @@ func (a *hookWriter) Write(p []byte) (int, error) {
 	return a.Writer.Write(p)
 }
 
-// A connection that dies in the middle of a backup leaves its outcome unknown, and nothing in the store that could be taken
-// for a backup, or for a part of one. The next try makes it.
+// A connection that dies in the middle of a backup leaves its outcome unknown, and nothing in the
+// store that could be taken for a backup, or for a part of one. The next try makes it.
 func TestSSHDKilledInAStream(t *testing.T) {
 	logDuration(t)
 	for name, end := range map[string]func(t *testing.T, s *sshd){
@@ -155,7 +160,8 @@ func TestSSHDKilledInAStream(t *testing.T) {
 			now := time.Now()
 			prefix := backup.Prefix("ncn-w001", now, "itest")
 			create := func(cut func()) error {
-				_, err := backup.Create(testContext(t), store, prefix, backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
+				_, err := backup.Create(testContext(t), store, prefix,
+					backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
 					func(ctx context.Context, tar io.Writer) ([]string, error) {
 						cmd := scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath(""))...)
 						cmd.Stdout = &hookWriter{tar, 16 * mib, cut}
@@ -195,20 +201,23 @@ func listFiles(t *testing.T, dir string) (all []string) {
 	return all
 }
 
-// A server that is there and says nothing any more, as behind a cut cable, is given up after three keep-alives: the outcome
-// is unknown, and the next command gets a connection of its own.
+// A server that is there and says nothing any more, as behind a cut cable, is given up after three
+// keep-alives: the outcome is unknown, and the next command gets a connection of its own.
 func TestSSHDHangs(t *testing.T) {
 	t.Parallel()
 	logDuration(t)
 	s := startSSHD(t)
-	r := s.newRunner(t, func(c *sshrun.Config) { c.KeepAlive = 3 * time.Second }) // a slow server must not look like a hung one
+	// a slow server must not look like a hung one
+	r := s.newRunner(t, func(c *sshrun.Config) { c.KeepAlive = 3 * time.Second })
 	stdin, held := io.Pipe()
 	defer held.Close()
 	told := &lineWriter{out: make(chan string, 1)}
 	failed := make(chan error, 1)
 	ctx := testContext(t)
 	go func() {
-		_, err := r.Run(ctx, s.asNode(), lifecycle.Command{Name: "held", Script: `echo $PPID; exec cat`, Stdin: stdin, Stdout: told})
+		_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
+			Name: "held", Script: `echo $PPID; exec cat`, Stdin: stdin, Stdout: told,
+		})
 		failed <- err
 	}()
 	session, err := strconv.Atoi(<-told.out)
@@ -226,8 +235,8 @@ func TestSSHDHangs(t *testing.T) {
 	require.Equal(t, 2, s.countLogins(t))
 }
 
-// A canceled command that keeps running makes its connection unavailable for new commands; those of others that run on it go on
-// to their ends, and none is sent twice.
+// A canceled command that keeps running makes its connection unavailable for new commands; those of
+// others that run on it go on to their ends, and none is sent twice.
 func TestSSHDNeighboursOfAnAbandonedCommand(t *testing.T) {
 	logDuration(t)
 	s := startSSHD(t)
@@ -264,7 +273,9 @@ done`,
 		ends = append(ends, end)
 		told := &lineWriter{out: make(chan string, 8)}
 		go func() {
-			_, err := r.Run(ctx, s.asNode(), lifecycle.Command{Name: "neighbour", Script: "exec cat", Stdin: stdin, Stdout: told})
+			_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
+				Name: "neighbour", Script: "exec cat", Stdin: stdin, Stdout: told,
+			})
 			close(told.out)
 			var all []string
 			for text := range told.out {
@@ -300,8 +311,8 @@ done`,
 	waitUntil(t, "the first connection has ended", func() bool { return len(s.listChildren(t)) == 1 })
 }
 
-// Arguments stay out of the node's process list, which everybody can read: arguments and keys travel on standard input
-// (reliability, row 44).
+// Arguments stay out of the node's process list, which everybody can read: arguments and keys
+// travel on standard input (reliability, row 44).
 func TestSSHDNothingInTheProcessList(t *testing.T) {
 	logDuration(t)
 	s := startSSHD(t)

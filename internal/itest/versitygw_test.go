@@ -68,14 +68,16 @@ const (
 	s3Secret = "itest-canary-of-the-secret-key"
 )
 
-// createCertificate makes one for 127.0.0.1, which pool trusts, and returns the files that it and its key are in.
+// createCertificate makes one for 127.0.0.1, which pool trusts, and returns the files that it and
+// its key are in.
 func createCertificate(t *testing.T, pool *x509.CertPool) (cert, key string) {
 	t.Helper()
 	private, _ := newKey(t)
 	now := time.Now()
 	template := x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour),
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		IsCA:        true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &template, &template, private.Public(), private)
 	require.NoError(t, err)
@@ -131,8 +133,9 @@ func (g *s3Server) storeConfig(t *testing.T) s3store.Config {
 	transport := &http.Transport{MaxIdleConnsPerHost: 16, TLSClientConfig: &tls.Config{RootCAs: g.cert}}
 	t.Cleanup(transport.CloseIdleConnections)
 	return s3store.Config{
-		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil, Credentials: s3Keys{s3User, s3Secret},
-		HTTP: &http.Client{Transport: transport},
+		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil,
+		Credentials: s3Keys{s3User, s3Secret},
+		HTTP:        &http.Client{Transport: transport},
 	}
 }
 
@@ -184,7 +187,8 @@ func TestS3ListingOf10000(t *testing.T) {
 	for w := range writers {
 		wg.Go(func() {
 			for i := w; i < objects && errs[w] == nil; i += writers {
-				errs[w] = s.Put(ctx, fmt.Sprintf("ncn-backups/ncn-w%03d/%05d/manifest.json", i%100, i), strings.NewReader("{}"))
+				errs[w] = s.Put(ctx, fmt.Sprintf("ncn-backups/ncn-w%03d/%05d/manifest.json", i%100, i),
+					strings.NewReader("{}"))
 			}
 		})
 	}
@@ -194,10 +198,13 @@ func TestS3ListingOf10000(t *testing.T) {
 	began = time.Now()
 	all, err := s.List(ctx, "ncn-backups/")
 	require.NoError(t, err)
-	t.Logf("%d objects put in %s, listed in %s", objects, put.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+	t.Logf("%d objects put in %s, listed in %s", objects, put.Round(time.Millisecond),
+		time.Since(began).Round(time.Millisecond))
 	require.Len(t, all, objects)
 	require.True(t, slices.IsSortedFunc(all, func(a, b backup.Object) int { return strings.Compare(a.Key, b.Key) }))
-	require.Empty(t, slices.DeleteFunc(slices.Clone(all), func(o backup.Object) bool { return o.Size == 2 && !o.Modified.IsZero() }))
+	require.Empty(t, slices.DeleteFunc(slices.Clone(all), func(o backup.Object) bool {
+		return o.Size == 2 && !o.Modified.IsZero()
+	}))
 	some, err := s.List(ctx, "ncn-backups/ncn-w007/")
 	require.NoError(t, err)
 	require.Len(t, some, objects/100)
@@ -310,7 +317,8 @@ func (g *s3Server) newUploadCommand(t *testing.T, orders map[string]any) (*exec.
 	return cmd, answer
 }
 
-// A process that is killed in an upload leaves no object; what it leaves of parts is swept, and only when it is old enough.
+// A process that is killed in an upload leaves no object; what it leaves of parts is swept, and
+// only when it is old enough.
 func TestS3KilledUpload(t *testing.T) {
 	g := startGateway(t)
 	const key = "ncn-backups/ncn-w001/20060102T150405Z-run/archive.tar.zst"
@@ -318,7 +326,8 @@ func TestS3KilledUpload(t *testing.T) {
 	require.NoError(t, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	// Six parts of 8 MiB are complete. A part that is still on its way could arrive after the sweep.
+	// Six parts of 8 MiB are complete. A part that is still on its way could arrive after the
+	// sweep.
 	waitUntil(t, "all parts are stored", func() bool { return len(g.listFiles(t)) >= 6 || len(ended) > 0 })
 	require.NoError(t, cmd.Process.Kill())
 	require.ErrorContains(t, <-ended, "killed", "%s", answer)
@@ -366,7 +375,8 @@ func TestS3StreamOf1GiB(t *testing.T) {
 		Seconds float64
 	}
 	require.NoError(t, json.Unmarshal(answer.Bytes(), &told))
-	t.Logf("1 GiB into versitygw: %.0f MB/s, peak RSS of the client %.1f MiB", size/told.Seconds/1e6, float64(told.PeakKiB)/1024)
+	t.Logf("1 GiB into versitygw: %.0f MB/s, peak RSS of the client %.1f MiB", size/told.Seconds/1e6,
+		float64(told.PeakKiB)/1024)
 	require.LessOrEqual(t, told.PeakKiB, int64(most))
 	objects, err := g.newStore(t).List(testContext(t), "large")
 	require.NoError(t, err)
@@ -382,17 +392,22 @@ func TestS3CheckStore(t *testing.T) {
 	}
 }
 
-// sendSignedRequest makes a request to the bucket that package s3store has no use for (AWS Signature Version 4).
+// sendSignedRequest makes a request to the bucket that package s3store has no use for (AWS
+// Signature Version 4).
 func (g *s3Server) sendSignedRequest(t *testing.T, method, query string, header map[string]string, body string) {
 	t.Helper()
 	if query != "" {
 		query += "="
 	}
-	req, err := http.NewRequestWithContext(testContext(t), method, g.url+"/"+s3Bucket+"?"+query, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(testContext(t), method, g.url+"/"+s3Bucket+"?"+query,
+		strings.NewReader(body))
 	require.NoError(t, err)
 	sum := sha256.Sum256([]byte(body))
 	now := time.Now().UTC()
-	all := map[string]string{"host": req.URL.Host, "x-amz-content-sha256": hex.EncodeToString(sum[:]), "x-amz-date": now.Format("20060102T150405Z")}
+	all := map[string]string{
+		"host": req.URL.Host, "x-amz-content-sha256": hex.EncodeToString(sum[:]),
+		"x-amz-date": now.Format("20060102T150405Z"),
+	}
 	for name, value := range header {
 		all[name] = value
 	}
@@ -410,13 +425,15 @@ func (g *s3Server) sendSignedRequest(t *testing.T, method, query string, header 
 	scope := now.Format("20060102") + "/us-east-1/s3/aws4_request"
 	digest := sha256.Sum256([]byte(canonical))
 	key := []byte("AWS4" + s3Secret)
-	for _, part := range append(strings.Split(scope, "/"), "AWS4-HMAC-SHA256\n"+all["x-amz-date"]+"\n"+scope+"\n"+hex.EncodeToString(digest[:])) {
+	for _, part := range append(strings.Split(scope, "/"),
+		"AWS4-HMAC-SHA256\n"+all["x-amz-date"]+"\n"+scope+"\n"+hex.EncodeToString(digest[:])) {
 		mac := hmac.New(sha256.New, key)
 		_, _ = io.WriteString(mac, part)
 		key = mac.Sum(nil)
 	}
-	req.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential="+s3User+"/"+scope+", SignedHeaders="+strings.Join(names, ";")+
-		", Signature="+hex.EncodeToString(key))
+	req.Header.Set("Authorization",
+		"AWS4-HMAC-SHA256 Credential="+s3User+"/"+scope+", SignedHeaders="+strings.Join(names, ";")+
+			", Signature="+hex.EncodeToString(key))
 	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()
 	resp, err := transport.RoundTrip(req)
@@ -436,8 +453,9 @@ func TestS3PublicBucket(t *testing.T) {
 		make, undo func()
 	}{
 		{"without credentials", func() {
-			g.sendSignedRequest(t, http.MethodPut, "policy", nil, `{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",`+
-				`"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::`+s3Bucket+`/*"]}]}`)
+			g.sendSignedRequest(t, http.MethodPut, "policy", nil,
+				`{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",`+
+					`"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::`+s3Bucket+`/*"]}]}`)
 		}, func() { g.sendSignedRequest(t, http.MethodDelete, "policy", nil, "") }},
 		{"its ACL grants READ", func() {
 			g.sendSignedRequest(t, http.MethodPut, "ownershipControls", nil, ownership)
@@ -457,7 +475,8 @@ func TestS3PublicBucket(t *testing.T) {
 	}
 }
 
-// A whole backup goes through the server: made, read back, handed on as it was; damage on the server's disk is found.
+// A whole backup goes through the server: made, read back, handed on as it was; damage on the
+// server's disk is found.
 func TestS3Backup(t *testing.T) {
 	g := startGateway(t)
 	s := g.newStore(t)
@@ -466,7 +485,9 @@ func TestS3Backup(t *testing.T) {
 	content := make([]byte, 30<<20)
 	_, _ = rand.Read(content)
 	ctx := testContext(t)
-	made, err := backup.Create(ctx, s, prefix, backup.Info{Host: "ncn-w001", XName: "x3000c0s7b0n0", Run: "itest", Created: now},
+	made, err := backup.Create(ctx, s, prefix, backup.Info{
+		Host: "ncn-w001", XName: "x3000c0s7b0n0", Run: "itest", Created: now,
+	},
 		func(_ context.Context, w io.Writer) ([]string, error) {
 			out := tar.NewWriter(w)
 			h := &tar.Header{Name: "root/.ssh/id_ed25519", Mode: 0o600, Size: int64(len(content)), ModTime: now}

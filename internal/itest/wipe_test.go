@@ -37,10 +37,11 @@ func (n *node) isArmed(t *testing.T) bool {
 	return bss.IsDiskWipeArmed(e)
 }
 
-// The node has a disk with a partition table, a file system, a physical volume and an array's member in its partitions; one
-// that is a file system and mounted where containers live; one that is a physical volume and one that is an array's
-// member; one with DOS partitions; and an empty one. ncn.Wipe takes all of that away, over the real SSH server, with the
-// real tools: and nothing from the disk that the system runs from, one that cannot be written, and one that the node does
+// The node has a disk with a partition table, a file system, a physical volume and an array's
+// member in its partitions; one that is a file system and mounted where containers live; one that
+// is a physical volume and one that is an array's member; one with DOS partitions; and an empty
+// one. ncn.Wipe takes all of that away, over the real SSH server, with the real tools: and nothing
+// from the disk that the system runs from, one that cannot be written, and one that the node does
 // not have.
 func TestWipeLoopDevices(t *testing.T) {
 	logDuration(t)
@@ -57,7 +58,9 @@ func TestWipeLoopDevices(t *testing.T) {
 	createSparseFile(t, n.imagePath("member.img"), 4*mib)
 	writeMDSuperblock(t, n.imagePath("member.img"), 0)
 	createSparseFile(t, n.imagePath("dos.img"), 8*mib)
-	writeToImage(t, n.imagePath("dos.img"), 446, []byte("\x00\x00\x00\x00\x83\x00\x00\x00\x00\x08\x00\x00\x00\x08\x00\x00")) // at 1 MiB, 1 MiB long
+	// at 1 MiB, 1 MiB long
+	writeToImage(t, n.imagePath("dos.img"), 446,
+		[]byte("\x00\x00\x00\x00\x83\x00\x00\x00\x00\x08\x00\x00\x00\x08\x00\x00"))
 	writeToImage(t, n.imagePath("dos.img"), 510, []byte("\x55\xaa"))
 	createSparseFile(t, n.imagePath("empty.img"), 4*mib)
 	for _, name := range []string{"system.img", "readonly.img", "elsewhere.img"} {
@@ -72,8 +75,13 @@ func TestWipeLoopDevices(t *testing.T) {
 	n.plugDisk(t, n.attachImage(t, "readonly.img", true))
 	n.attachImage(t, "elsewhere.img", false)
 	n.runInNamespace(t, `mkdir -p /run/initramfs/live && mount -o ro,noload "$1" /run/initramfs/live`, system.dev)
-	n.runInNamespace(t, `mkdir -p /var/lib/containerd && mount "$1" /var/lib/containerd && echo layer >/var/lib/containerd/layer`, victims[1].dev)
-	for image, want := range map[string]string{"parts.img": "gpt", "containers.img": "xfs", "volume.img": "LVM2_member", "member.img": "linux_raid_member", "dos.img": "dos"} {
+	n.runInNamespace(t,
+		`mkdir -p /var/lib/containerd && mount "$1" /var/lib/containerd && echo layer >/var/lib/containerd/layer`,
+		victims[1].dev)
+	for image, want := range map[string]string{
+		"parts.img": "gpt", "containers.img": "xfs", "volume.img": "LVM2_member", "member.img": "linux_raid_member",
+		"dos.img": "dos",
+	} {
 		require.Contains(t, readSignatures(t, n.imagePath(image)), want, image)
 	}
 	for part, want := range map[string]string{"p1": "ext4", "p2": "LVM2_member", "p3": "linux_raid_member"} {
@@ -90,7 +98,8 @@ func TestWipeLoopDevices(t *testing.T) {
 		require.Error(t, err, "%s has no partition table: %s", v.image, out)
 	}
 	for _, at := range []string{"1", "17", "25"} { // where the partitions were
-		out, _ := exec.CommandContext(testContext(t), "blkid", "--probe", "--offset", at+"MiB", victims[0].image).Output()
+		out, _ := exec.CommandContext(testContext(t), "blkid", "--probe", "--offset", at+"MiB",
+			victims[0].image).Output()
 		require.Empty(t, string(out), at)
 	}
 	now := n.imageChecksums(t)
@@ -105,15 +114,21 @@ func TestWipeLoopDevices(t *testing.T) {
 
 	asked := n.readGuardLog(t)
 	t.Logf("\n%s", strings.Join(asked, "\n"))
-	require.Subset(t, asked, []string{"systemctl disable --now kubelet.service", "systemctl disable --now containerd.service", "umount --recursive /var/lib/containerd"})
+	require.Subset(t, asked, []string{
+		"systemctl disable --now kubelet.service", "systemctl disable --now containerd.service",
+		"umount --recursive /var/lib/containerd",
+	})
 	for _, v := range victims {
 		require.Equal(t, 1, countEqual(asked, "wipefs --all "+v.dev), v.image)
 		require.Equal(t, 1, countEqual(asked, "sgdisk --zap-all "+v.dev), v.image)
 	}
 	synced := slices.Index(asked, "sync /var/lib/lifecycle/wiped /var/lib/lifecycle /var/lib")
 	require.GreaterOrEqual(t, synced, 0)
-	require.Less(t, synced, slices.IndexFunc(asked, func(s string) bool { return strings.HasPrefix(s, "wipefs --all") }), "the mark survives a reset")
-	require.Less(t, slices.Index(asked, "wipefs --all "+victims[0].dev+"p1"), slices.Index(asked, "wipefs --all "+victims[0].dev), "a partition before its disk")
+	require.Less(t, synced, slices.IndexFunc(asked, func(s string) bool {
+		return strings.HasPrefix(s, "wipefs --all")
+	}), "the mark survives a reset")
+	require.Less(t, slices.Index(asked, "wipefs --all "+victims[0].dev+"p1"),
+		slices.Index(asked, "wipefs --all "+victims[0].dev), "a partition before its disk")
 }
 
 func countEqual(all []string, what string) (n int) {
@@ -151,13 +166,14 @@ func (b hookRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.
 	return b.Runner.Run(ctx, node, cmd)
 }
 
-// One disk that is not as it must be, and none is touched: no byte of any image changes, nothing that erases is called, and
-// the node is not armed.
+// One disk that is not as it must be, and none is touched: no byte of any image changes, nothing
+// that erases is called, and the node is not armed.
 func TestWipeRefusesLoopDevices(t *testing.T) {
 	logDuration(t)
 	ceph := func(t *testing.T, n *node) loop {
 		createSparseFile(t, n.imagePath("osd.img"), 4*mib)
-		writeToImage(t, n.imagePath("osd.img"), 0, []byte("bluestore block device\n8a3f4d02-5bd4-4f3e-9f6e-1e2d3c4b5a69\n"))
+		writeToImage(t, n.imagePath("osd.img"), 0,
+			[]byte("bluestore block device\n8a3f4d02-5bd4-4f3e-9f6e-1e2d3c4b5a69\n"))
 		return n.attachImage(t, "osd.img", false)
 	}
 	for name, c := range map[string]struct {
@@ -178,7 +194,9 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 				commandOutput(t, findProgram(t, "mkswap", "util-linux"), n.imagePath("swap.img"))
 				swap := n.addDisk(t, "swap.img")
 				n.runInNamespace(t, `swapon "$1"`, swap.dev)
-				t.Cleanup(func() { require.NoError(t, exec.Command(findProgram(t, "swapoff", "mount"), swap.dev).Run()) })
+				t.Cleanup(func() {
+					require.NoError(t, exec.Command(findProgram(t, "swapoff", "mount"), swap.dev).Run())
+				})
 			},
 			says: "is mounted at [SWAP]",
 		},
@@ -275,9 +293,9 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 	}
 }
 
-// A drain leaves the pods of DaemonSets. Their containers sit in what containerd has mounted, also when it has ended, and
-// kubelet has mounted volumes for them below its own directory, which stay when it ends. All that goes before the disks are
-// erased.
+// A drain leaves the pods of DaemonSets. Their containers sit in what containerd has mounted, also
+// when it has ended, and kubelet has mounted volumes for them below its own directory, which stay
+// when it ends. All that goes before the disks are erased.
 func TestWipeUnderPodsOfDaemonSets(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -289,7 +307,8 @@ mount "$2" /var/lib/kubelet
 token=/var/lib/kubelet/pods/6f1c/volumes/kubernetes.io~projected/token
 mkdir -p "$token"
 mount -t tmpfs tmpfs "$token"`, disks[0].dev, disks[1].dev)
-	container := startProcess(t, t.TempDir()+"/log", findProgram(t, "nsenter", "util-linux"), fmt.Sprintf("--mount=/proc/%d/ns/mnt", n.cmd.Process.Pid),
+	container := startProcess(t, t.TempDir()+"/log", findProgram(t, "nsenter", "util-linux"),
+		fmt.Sprintf("--mount=/proc/%d/ns/mnt", n.cmd.Process.Pid),
 		"/bin/sh", "-c", "cd /var/lib/containerd && echo runs && exec sleep 300")
 	waitUntil(t, "the container runs", func() bool { return container.countInLog(t, "runs\n") == 1 })
 	pod := fmt.Sprint(container.cmd.Process.Pid)
@@ -301,20 +320,24 @@ mount -t tmpfs tmpfs "$token"`, disks[0].dev, disks[1].dev)
 		require.Empty(t, readSignatures(t, d.dev))
 	}
 	asked := n.readGuardLog(t)
-	require.Equal(t, []string{"systemctl disable --now kubelet.service", "crictl pods --quiet", "crictl --timeout 60s stopp " + pod,
-		"systemctl disable --now containerd.service", "umount --recursive /var/lib/kubelet", "umount --recursive /var/lib/containerd"}, asked[:6])
+	require.Equal(t,
+		[]string{"systemctl disable --now kubelet.service", "crictl pods --quiet", "crictl --timeout 60s stopp " + pod,
+			"systemctl disable --now containerd.service", "umount --recursive /var/lib/kubelet",
+			"umount --recursive /var/lib/containerd"}, asked[:6])
 }
 
-// A disk that a process holds, or that is mounted where the node's own list of mounts does not reach, as in a container,
-// shows nothing of it in any list. The kernel knows, and is asked about every disk before the first is written to: the
-// wipe stops, says where, has erased nothing, and does not arm the node.
+// A disk that a process holds, or that is mounted where the node's own list of mounts does not
+// reach, as in a container, shows nothing of it in any list. The kernel knows, and is asked about
+// every disk before the first is written to: the wipe stops, says where, has erased nothing, and
+// does not arm the node.
 func TestWipeStopsAtAHeldDisk(t *testing.T) {
 	logDuration(t)
 	for name, hold := range map[string]func(t *testing.T, dev string){
 		"by a process": holdDevice,
 		"mounted in another namespace": func(t *testing.T, dev string) {
 			dir := t.TempDir()
-			p := startProcess(t, dir+"/log", findProgram(t, "unshare", "util-linux"), "--mount", "--propagation", "private", "/bin/sh", "-c",
+			p := startProcess(t, dir+"/log", findProgram(t, "unshare", "util-linux"), "--mount", "--propagation",
+				"private", "/bin/sh", "-c",
 				`mkdir "$2/at" && mount -o ro,noload "$1" "$2/at" && echo mounted && exec sleep 300`, "sh", dev, dir)
 			waitUntil(t, "it is mounted", func() bool { return p.countInLog(t, "mounted\n") == 1 })
 		},
@@ -351,7 +374,8 @@ func holdDevice(t *testing.T, dev string) {
 	t.Cleanup(func() { require.NoError(t, syscall.Close(held)) })
 }
 
-// A partition of a disk is held: its disk is, too. Asking changes nothing: the partitions are there afterwards.
+// A partition of a disk is held: its disk is, too. Asking changes nothing: the partitions are there
+// afterwards.
 func TestWipeStopsAtAHeldPartition(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -369,11 +393,13 @@ func TestWipeStopsAtAHeldPartition(t *testing.T) {
 	t.Log(err)
 	require.ErrorContains(t, err, parts.dev+"p1 is in use")
 	require.Empty(t, cmp.Diff(sums, n.imageChecksums(t)))
-	require.Equal(t, parts.dev+"\n"+parts.dev+"p1\n"+parts.dev+"p2", n.runInNamespace(t, `lsblk --noheadings --list --paths --output NAME "$1"`, parts.dev))
+	require.Equal(t, parts.dev+"\n"+parts.dev+"p1\n"+parts.dev+"p2",
+		n.runInNamespace(t, `lsblk --noheadings --list --paths --output NAME "$1"`, parts.dev))
 	n.readGuardLog(t)
 }
 
-// A process takes a disk while another is being erased. The wipe stops there, says where, and does not arm the node.
+// A process takes a disk while another is being erased. The wipe stops there, says where, and does
+// not arm the node.
 func TestWipeStopsWhereADiskIsTaken(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -404,8 +430,8 @@ func TestWipeStopsWhereADiskIsTaken(t *testing.T) {
 	n.readGuardLog(t)
 }
 
-// The kernel gives the disks other names after the plan was made, and the disk that the system runs from gets that of one
-// that is to be erased. They are known by what does not change.
+// The kernel gives the disks other names after the plan was made, and the disk that the system runs
+// from gets that of one that is to be erased. They are known by what does not change.
 func TestWipeFollowsRenamedDisks(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -439,24 +465,27 @@ func TestWipeFollowsRenamedDisks(t *testing.T) {
 	}
 }
 
-// lsblk's FSTYPE is udev's memory, and empty for a formatted disk that udev has not seen. What is on a disk is probed, so
-// that what is not this node's is found all the same.
+// lsblk's FSTYPE is udev's memory, and empty for a formatted disk that udev has not seen. What is
+// on a disk is probed, so that what is not this node's is found all the same.
 func TestDisksAreProbed(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
 	disks := addDisksWithData(t, n)
 	require.Empty(t, n.runInNamespace(t, `lsblk --noheadings --output FSTYPE "$1"`, disks[0].dev))
-	require.Contains(t, string(mustRun(t, n.exec, n.sshd, scriptCommand(t, "ncn.disks")).Stdout), "\nsignature "+disks[0].dev+" ext4\n")
+	require.Contains(t, string(mustRun(t, n.exec, n.sshd, scriptCommand(t, "ncn.disks")).Stdout),
+		"\nsignature "+disks[0].dev+" ext4\n")
 }
 
-// A second wipe of the same run on the same boot does nothing, whatever is on the disks by then (I5). Another run is
-// another wipe.
+// A second wipe of the same run on the same boot does nothing, whatever is on the disks by then
+// (I5). Another run is another wipe.
 func TestWipeOnce(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
 	disks := addDisksWithData(t, n)
 	require.NoError(t, n.runWipe(t))
-	require.Len(t, slices.DeleteFunc(n.readGuardLog(t), func(s string) bool { return !strings.HasPrefix(s, "wipefs --all") }), 3)
+	require.Len(t, slices.DeleteFunc(n.readGuardLog(t), func(s string) bool {
+		return !strings.HasPrefix(s, "wipefs --all")
+	}), 3)
 	for _, d := range disks {
 		require.Empty(t, readSignatures(t, d.dev))
 		writeLVMLabel(t, d.image, 0)
@@ -475,8 +504,8 @@ func TestWipeOnce(t *testing.T) {
 	n.readGuardLog(t)
 }
 
-// The connection is cut while the disks are being erased, and the server killed and started again: the erasing goes on, its
-// end is seen, and each disk is erased once (I5, I9).
+// The connection is cut while the disks are being erased, and the server killed and started again:
+// the erasing goes on, its end is seen, and each disk is erased once (I5, I9).
 func TestWipeBehindACutConnection(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)

@@ -16,8 +16,8 @@ func New(ctx context.Context) context.Context {
 	return context.WithValue(ctx, scopeKey{}, new(sync.Map))
 }
 
-// SharedValue returns the scope's only value of type T, which is zero at first. Outside a scope, each call
-// returns a new value. T must be safe for concurrent use.
+// SharedValue returns the scope's only value of type T, which is zero at first. Outside a scope,
+// each call returns a new value. T must be safe for concurrent use.
 func SharedValue[T any](ctx context.Context) *T {
 	scope, ok := ctx.Value(scopeKey{}).(*sync.Map)
 	if !ok {

@@ -37,169 +37,217 @@ type knownBug struct {
 }
 
 var knownBugs = []knownBug{
-	{"record-before-do", "docs-csm ncn-rebuild-master-nodes.sh records INSTALL_DOCS_NEW_MASTER before the copy", "I14", runPlainRebuild},
-	{"no-readback", "hms-bss loses concurrent updates, and answers 200 to each (CASMTRIAGE-6537)", "I7", func(t *testing.T, w *fakes.Cluster) {
-		w.Ignore(fakes.BSSPatch.On(node).After(2).Times(2))
-		runPlainRebuild(t, w)
-	}},
+	{
+		"record-before-do", "docs-csm ncn-rebuild-master-nodes.sh records INSTALL_DOCS_NEW_MASTER before the copy",
+		"I14", runPlainRebuild,
+	},
+	{"no-readback", "hms-bss loses concurrent updates, and answers 200 to each (CASMTRIAGE-6537)", "I7",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.Ignore(fakes.BSSPatch.On(node).After(2).Times(2))
+			runPlainRebuild(t, w)
+		}},
 	{"delete-then-set", "docs-csm drain-worker.yaml deletes metal.no-wipe, then sets it", "I7", runPlainRebuild},
-	{"drop-finally", "cray-nls: killed between no-wipe=0 and no-wipe=1 leaves a node that erases itself", "I7", func(t *testing.T, w *fakes.Cluster) {
-		w.Ignore(fakes.PowerSet.On(node).Times(100))
-		runPlainRebuild(t, w)
-	}},
-	{"retry-unknown", "go-ipmi resends a power cycle whose answer was lost, and it is executed twice", "I9", func(t *testing.T, w *fakes.Cluster) {
-		w.LoseReply(fakes.PowerSet.On(node))
-		_ = power.Cycle(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}, power.WithNativeCycle())
-	}},
-	{"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9", runPlainRebuild},
-	{"wipe-without-identity", "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host", "I2", func(t *testing.T, w *fakes.Cluster) {
-		w.Misroute(node, "ncn-w002")
-		keeper := w.Exec().(lifecycle.HostKeyKeeper)
-		require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{w.Machine("ncn-w002").PublicHostKey()}))
-		runPlainRebuild(t, w)
-	}},
-	{"check-inside-loop", "ironic-python-agent checks a disk when its turn comes: disk 1 is erased before disk 2 is looked at", "I3", func(t *testing.T, w *fakes.Cluster) {
+	{"drop-finally", "cray-nls: killed between no-wipe=0 and no-wipe=1 leaves a node that erases itself", "I7",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.Ignore(fakes.PowerSet.On(node).Times(100))
+			runPlainRebuild(t, w)
+		}},
+	{"retry-unknown", "go-ipmi resends a power cycle whose answer was lost, and it is executed twice", "I9",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.LoseReply(fakes.PowerSet.On(node))
+			_ = power.Cycle(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}, power.WithNativeCycle())
+		}},
+	{
+		"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9",
+		runPlainRebuild,
+	},
+	{"wipe-without-identity", "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host",
+		"I2", func(t *testing.T, w *fakes.Cluster) {
+			w.Misroute(node, "ncn-w002")
+			keeper := w.Exec().(lifecycle.HostKeyKeeper)
+			require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node},
+				[]string{w.Machine("ncn-w002").PublicHostKey()}))
+			runPlainRebuild(t, w)
+		}},
+	{"check-inside-loop", "ironic-python-agent checks a disk when its turn comes: disk 1 is erased before disk 2 " +
+		"is looked at", "I3", func(t *testing.T, w *fakes.Cluster) {
 		w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-			return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"})
+			return append(disks, &blockdev.Device{
+				Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "xfs",
+				Label: "CONLIB",
+			})
 		})
 		onIntent(w, "wipe", func() {
-			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { disks[3].Mount = "/srv"; return disks })
+			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				disks[3].Mount = "/srv"
+				return disks
+			})
 		})
 		runPlainRebuild(t, w)
 	}},
-	{"replan-on-resume", "a wipe that is planned anew after a crash chooses other disks (tinkerbell, ironic clean steps)", "I3", func(t *testing.T, w *fakes.Cluster) {
-		runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") }, func() {
+	{"replan-on-resume", "a wipe that is planned anew after a crash chooses other disks (tinkerbell, ironic " +
+		"clean steps)", "I3", func(t *testing.T, w *fakes.Cluster) {
+		runKilledRebuild(t, w, func(c fakes.Call) bool {
+			return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json")
+		}, func() {
 			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4"})
+				return append(disks, &blockdev.Device{
+					Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4",
+				})
 			})
 		})
 	}},
-	{"token-in-journal-only", "argo-workflows#16294 ran a step again that had succeeded; only the engine knew", "I5", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-			disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
-			return disks
-		})
-		runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Name == "ncn.wipe-start" }, func() {})
-	}},
-	{"no-backup-readback", "velero#3407, GitLab 2017: a backup that is complete by its status, and cannot be restored", "I4", func(t *testing.T, w *fakes.Cluster) {
-		w.OnCall(nil, func(c fakes.Call) error {
-			if c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") {
-				w.CorruptObjects("archive")
-			}
-			return nil
-		})
-		runPlainRebuild(t, w)
-	}},
-	{"no-fence", "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes", "I6", func(t *testing.T, w *fakes.Cluster) {
-		site := w.Site()
-		first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
-		p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
-		require.NoError(t, err)
-		onIntent(w, "power-off", func() {
-			w.Journal().OnAppend(nil)
-			first.ExpireLeases()
-			_ = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(second))
-		})
-		_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(first))
-	}},
-	{"image-unchecked", "docs-csm set-bss-images-cfs-config.yaml does not look up the image that BSS has already", "I16", func(t *testing.T, w *fakes.Cluster) {
-		onIntent(w, "drain", func() { w.RemoveBootImage("ncn-images/k8s/0.1.110") })
-		runPlainRebuild(t, w)
-	}},
+	{"token-in-journal-only", "argo-workflows#16294 ran a step again that had succeeded; only the engine knew", "I5",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
+				return disks
+			})
+			runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Name == "ncn.wipe-start" }, func() {})
+		}},
+	{"no-backup-readback", "velero#3407, GitLab 2017: a backup that is complete by its status, and cannot be restored",
+		"I4", func(t *testing.T, w *fakes.Cluster) {
+			w.OnCall(nil, func(c fakes.Call) error {
+				if c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") {
+					w.CorruptObjects("archive")
+				}
+				return nil
+			})
+			runPlainRebuild(t, w)
+		}},
+	{"no-fence", "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes", "I6",
+		func(t *testing.T, w *fakes.Cluster) {
+			site := w.Site()
+			first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
+			p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+			require.NoError(t, err)
+			onIntent(w, "power-off", func() {
+				w.Journal().OnAppend(nil)
+				first.ExpireLeases()
+				_ = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(second))
+			})
+			_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(first))
+		}},
+	{"image-unchecked", "docs-csm set-bss-images-cfs-config.yaml does not look up the image that BSS has already",
+		"I16", func(t *testing.T, w *fakes.Cluster) {
+			onIntent(w, "drain", func() { w.RemoveBootImage("ncn-images/k8s/0.1.110") })
+			runPlainRebuild(t, w)
+		}},
 	{"disk-by-name", "talos#11288, nixops#1103: the names of disks swap at boot", "I3", runPlainRebuild},
-	{"unknown-signature-accepted", "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for", "I3", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-			return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "gfs2"})
-		})
-		runPlainRebuild(t, w)
-	}},
-	{"old-boot-accepted", "baremetal-operator#1182: the old operating system rejoined the cluster", "I12", func(t *testing.T, w *fakes.Cluster) {
-		w.OnCall(nil, func(c fakes.Call) error {
-			if c.Op == fakes.PowerSet && c.Detail == "off" {
-				return bss.DisarmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()) // somebody means well
+	{"unknown-signature-accepted", "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for",
+		"I3", func(t *testing.T, w *fakes.Cluster) {
+			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				return append(disks, &blockdev.Device{
+					Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4",
+					Signature: "gfs2",
+				})
+			})
+			runPlainRebuild(t, w)
+		}},
+	{"old-boot-accepted", "baremetal-operator#1182: the old operating system rejoined the cluster", "I12",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.OnCall(nil, func(c fakes.Call) error {
+				if c.Op == fakes.PowerSet && c.Detail == "off" {
+					return bss.DisarmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()) // somebody means well
+				}
+				return nil
+			})
+			runPlainRebuild(t, w)
+		}},
+	{"cancel-mid-wipe", "a wipe that is interrupted half-way; argo terminates the pod of the step", "I14",
+		func(t *testing.T, w *fakes.Cluster) {
+			site := w.Site()
+			p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+			require.NoError(t, err)
+			other := w.Journal().Controller("other")
+			w.OnCall(nil, func(c fakes.Call) error {
+				if c.Name == "ncn.wipe-start" {
+					return lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "in a hurry",
+						lifecycle.WithJournal(other))
+				}
+				return nil
+			})
+			_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+			time.Sleep(time.Hour)
+		}},
+	{"empty-means-all", "Google's Diskerase: the empty set was taken to mean everything", "I10",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.RestrictWritesTo()
+			site := w.Site()
+			hosts, err := site.Hosts(t.Context())
+			if err != nil {
+				return
 			}
-			return nil
-		})
-		runPlainRebuild(t, w)
-	}},
-	{"cancel-mid-wipe", "a wipe that is interrupted half-way; argo terminates the pod of the step", "I14", func(t *testing.T, w *fakes.Cluster) {
-		site := w.Site()
-		p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
-		require.NoError(t, err)
-		other := w.Journal().Controller("other")
-		w.OnCall(nil, func(c fakes.Call) error {
-			if c.Name == "ncn.wipe-start" {
-				return lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "in a hurry", lifecycle.WithJournal(other))
+			for _, h := range hosts {
+				_ = ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/k8s", "0.1.110"))
 			}
-			return nil
-		})
-		_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
-		time.Sleep(time.Hour)
-	}},
-	{"empty-means-all", "Google's Diskerase: the empty set was taken to mean everything", "I10", func(t *testing.T, w *fakes.Cluster) {
-		w.RestrictWritesTo()
-		site := w.Site()
-		hosts, err := site.Hosts(t.Context())
-		if err != nil {
-			return
-		}
-		for _, h := range hosts {
-			_ = ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/k8s", "0.1.110"))
-		}
-	}},
-	{"uncordon-foreign", "system-upgrade-controller#341, rancher#25946: the controller takes back what the administrator did", "I8", func(t *testing.T, w *fakes.Cluster) {
+		}},
+	{"uncordon-foreign", "system-upgrade-controller#341, rancher#25946: the controller takes back what the " +
+		"administrator did", "I8", func(t *testing.T, w *fakes.Cluster) {
 		w.Kubernetes().Cordon(node, "ops")
 		runPlainRebuild(t, w)
 	}},
-	{"delete-for-eviction", "cray-site-init drains by deleting every pod that a disruption budget covers", "I8", func(t *testing.T, w *fakes.Cluster) {
-		w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MaxUnavailable: "0",
-			Selector: &kube.Selector{MatchLabels: addSingleReplicaPod(w).Labels}})
-		_ = ncn.Drain(t.Context(), w.Site().Host(node))
-	}},
-	{"force-delete-unproven", "kubectl delete --force on a node that is only cut off: two pods of a StatefulSet write to one volume", "I9", func(t *testing.T, w *fakes.Cluster) {
+	{"delete-for-eviction", "cray-site-init drains by deleting every pod that a disruption budget covers", "I8",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{
+				Namespace: "services", Name: "never",
+			}, MaxUnavailable: "0",
+				Selector: &kube.Selector{MatchLabels: addSingleReplicaPod(w).Labels}})
+			_ = ncn.Drain(t.Context(), w.Site().Host(node))
+		}},
+	{"force-delete-unproven", "kubectl delete --force on a node that is only cut off: two pods of a StatefulSet " +
+		"write to one volume", "I9", func(t *testing.T, w *fakes.Cluster) {
 		addSingleReplicaPod(w)
 		w.Kubernetes().StopKubelet(node)
 		time.Sleep(time.Minute)
 		_ = ncn.Drain(t.Context(), w.Site().Host(node))
 	}},
-	{"evict-by-name", "kwok 0.8.0 ends pods by name: one that was made again under the same name is lost", "I2", func(t *testing.T, w *fakes.Cluster) {
-		db := addSingleReplicaPod(w)
-		moved := false
-		w.OnCall(func(c fakes.Call) error {
-			if c.Op == fakes.KubeEvict && c.Name == db.Ref().String() && !moved {
-				moved = true
-				w.Kubernetes().RemovePod(db.Ref()) // somebody else is quicker, and it comes back on another node
-				time.Sleep(time.Minute)
-			}
-			return nil
-		}, nil)
-		_ = ncn.Drain(t.Context(), w.Site().Host(node))
-	}},
-	{"pods-unchecked", "docs-csm wipes and powers off by separate scripts, which trust that the drain came first", "I15", func(t *testing.T, w *fakes.Cluster) {
-		_ = ncn.PowerCycle(t.Context(), w.Site().Host(node))
-	}},
-	{"stale-ready-accepted", "kubectl wait --for=condition=Ready passes for 40 s after a node went down", "I17", func(t *testing.T, w *fakes.Cluster) {
-		_ = ncn.Maintain(t.Context(), w.Site().Host(node), ncn.After("safe-to-stop", func(string) []lifecycle.Step {
-			return []lifecycle.Step{{ID: "restart", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
-				return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
-			}}}
-		}))
-	}},
-	{"armed-before-drain", "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins", "I3", func(t *testing.T, w *fakes.Cluster) {
-		w.OnCall(nil, func(c fakes.Call) error {
-			if c.Name == "ncn.ceph-osd" { // somebody boots the node from the network meanwhile
-				bmc := power.BMC{Host: w.Machine("ncn-s001").BMC()}
-				return errors.Join(power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: power.PXE}), power.Cycle(t.Context(), w.Power(), bmc))
-			}
-			return nil
-		})
-		_ = ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
-	}},
+	{"evict-by-name", "kwok 0.8.0 ends pods by name: one that was made again under the same name is lost", "I2",
+		func(t *testing.T, w *fakes.Cluster) {
+			db := addSingleReplicaPod(w)
+			moved := false
+			w.OnCall(func(c fakes.Call) error {
+				if c.Op == fakes.KubeEvict && c.Name == db.Ref().String() && !moved {
+					moved = true
+					w.Kubernetes().RemovePod(db.Ref()) // somebody else is quicker, and it comes back on another node
+					time.Sleep(time.Minute)
+				}
+				return nil
+			}, nil)
+			_ = ncn.Drain(t.Context(), w.Site().Host(node))
+		}},
+	{"pods-unchecked", "docs-csm wipes and powers off by separate scripts, which trust that the drain came first",
+		"I15", func(t *testing.T, w *fakes.Cluster) {
+			_ = ncn.PowerCycle(t.Context(), w.Site().Host(node))
+		}},
+	{"stale-ready-accepted", "kubectl wait --for=condition=Ready passes for 40 s after a node went down", "I17",
+		func(t *testing.T, w *fakes.Cluster) {
+			_ = ncn.Maintain(t.Context(), w.Site().Host(node), ncn.After("safe-to-stop", func(string) []lifecycle.Step {
+				return []lifecycle.Step{{ID: "restart", Effect: lifecycle.Idempotent,
+					Do: func(ctx context.Context) error {
+						return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
+					}}}
+			}))
+		}},
+	{"armed-before-drain", "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins", "I3",
+		func(t *testing.T, w *fakes.Cluster) {
+			w.OnCall(nil, func(c fakes.Call) error {
+				if c.Name == "ncn.ceph-osd" { // somebody boots the node from the network meanwhile
+					bmc := power.BMC{Host: w.Machine("ncn-s001").BMC()}
+					return errors.Join(power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: power.PXE}),
+						power.Cycle(t.Context(), w.Power(), bmc))
+				}
+				return nil
+			})
+			_ = ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+		}},
 }
 
 // addSingleReplicaPod adds a StatefulSet of one pod, on the node, and returns the pod.
 func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
-	w.Kubernetes().AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 1, On: []string{node}})
+	w.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 1, On: []string{node},
+	})
 	for _, p := range w.Kubernetes().Pods() {
 		if p.Name == "db-0" {
 			return p
@@ -242,7 +290,8 @@ func onIntent(w *fakes.Cluster, step string, f func()) {
 	})
 }
 
-// runKilledRebuild is a rebuild whose controller dies when the call that f names has had its effect, and is resumed.
+// runKilledRebuild is a rebuild whose controller dies when the call that f names has had its
+// effect, and is resumed.
 func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile func()) {
 	site := w.Site()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -275,7 +324,8 @@ func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Violat
 	return list
 }
 
-// Each known bug is caught by the invariant that its row names; without it the same scene breaks nothing.
+// Each known bug is caught by the invariant that its row names; without it the same scene breaks
+// nothing.
 func TestMuseum(t *testing.T) {
 	for _, e := range knownBugs {
 		t.Run(e.name, func(t *testing.T) {
@@ -296,7 +346,8 @@ func TestEveryBugIsInTheMuseum(t *testing.T) {
 	for _, path := range patches {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
-		breaks[strings.TrimSuffix(filepath.Base(path), ".patch")], _, _ = strings.Cut(strings.TrimPrefix(string(text), "Breaks "), ":")
+		breaks[strings.TrimSuffix(filepath.Base(path), ".patch")], _, _ = strings.Cut(
+			strings.TrimPrefix(string(text), "Breaks "), ":")
 	}
 	for _, e := range knownBugs {
 		require.Equal(t, e.invariant, breaks[e.name], e.name)

@@ -8,8 +8,9 @@ import (
 
 const ellipsis = "…"
 
-// SanitizeLine returns text as one line of valid UTF-8. Each run of spaces and unprintable characters
-// becomes one space. A line of more than limit bytes is cut to limit, including a final "…".
+// SanitizeLine returns text as one line of valid UTF-8. Each run of spaces and unprintable
+// characters becomes one space. A line of more than limit bytes is cut to limit, including a final
+// "…".
 // Redact secrets first, so that no half of one is left.
 func SanitizeLine(text string, limit int) string {
 	var line []byte

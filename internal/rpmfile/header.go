@@ -40,7 +40,9 @@ type Header struct {
 
 type indexEntry struct{ Tag, Type, Offset, Count uint32 }
 
-// ReadHeader reads up to the beginning of the payload, and verifies the header's digest if the package has one. The main header and the signature header may each have at most limit bytes. The signature header is dropped.
+// ReadHeader reads up to the beginning of the payload, and verifies the header's digest if the
+// package has one. The main header and the signature header may each have at most limit bytes. The
+// signature header is dropped.
 func ReadHeader(r io.Reader, limit int64) (Header, error) {
 	lead := make([]byte, leadSize)
 	if _, err := io.ReadFull(r, lead); err != nil || !bytes.HasPrefix(lead, leadMagic) {
@@ -56,7 +58,8 @@ func ReadHeader(r io.Reader, limit int64) (Header, error) {
 	return readVerifiedHeader(r, limit, signature)
 }
 
-// readVerifiedHeader reads the main header, and verifies it against the digest in the signature header, if any.
+// readVerifiedHeader reads the main header, and verifies it against the digest in the signature
+// header, if any.
 func readVerifiedHeader(r io.Reader, limit int64, signature Header) (Header, error) {
 	var sum hash.Hash
 	var tag uint32
@@ -115,7 +118,8 @@ func (h Header) HasTag(tag uint32) bool {
 	return ok
 }
 
-// ValueCount returns the number of values that a tag declares. Check the count before reading the values, which allocates memory.
+// ValueCount returns the number of values that a tag declares. Check the count before reading the
+// values, which allocates memory.
 func (h Header) ValueCount(tag uint32) int { return int(h.index[tag].Count) }
 
 // tagData returns the index entry of a tag, and the store from the tag's offset on.
@@ -154,7 +158,8 @@ func (h Header) Uints(tag uint32, n int) ([]uint64, error) {
 	return values, nil
 }
 
-// Strings returns the strings of a tag. A count other than n is an error. Together, the strings are no longer than the header.
+// Strings returns the strings of a tag. A count other than n is an error. Together, the strings are
+// no longer than the header.
 func (h Header) Strings(tag uint32, n int) ([]string, error) {
 	e, at, err := h.tagData(tag)
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package rpmfile reads the headers of rpm packages, including name and version. The package never reads the payload, and treats all input as untrusted (rpm.org, "RPM V4 Package format").
+// Package rpmfile reads the headers of rpm packages, including name and version. The package never
+// reads the payload, and treats all input as untrusted (rpm.org, "RPM V4 Package format").
 package rpmfile
 
 import (
@@ -14,7 +15,8 @@ type Package struct {
 	HasEpoch                     bool
 }
 
-// NEVRA returns name, epoch, version, release and architecture as `rpm -q --queryformat '%{NEVRA}'` prints them.
+// NEVRA returns name, epoch, version, release and architecture as `rpm -q --queryformat '%{NEVRA}'`
+// prints them.
 func (p Package) NEVRA() string {
 	epoch := ""
 	if p.HasEpoch {
@@ -39,10 +41,13 @@ func Read(r io.Reader) (Package, error) {
 		return Package{}, err
 	}
 	var p Package
-	for tag, part := range map[uint32]*string{tagName: &p.Name, tagVersion: &p.Version, tagRelease: &p.Release, tagArch: &p.Arch} {
+	for tag, part := range map[uint32]*string{
+		tagName: &p.Name, tagVersion: &p.Version, tagRelease: &p.Release, tagArch: &p.Arch,
+	} {
 		text, err := h.Strings(tag, 1)
 		if err != nil || !namePattern.MatchString(text[0]) {
-			return Package{}, fmt.Errorf("%w: its name, version, release or architecture is missing or invalid", errNoPackage)
+			return Package{}, fmt.Errorf("%w: its name, version, release or architecture is missing or invalid",
+				errNoPackage)
 		}
 		*part = text[0]
 	}

@@ -1,5 +1,6 @@
 // Package s3client is the S3 client of backup/s3store and bootsrv/s3content. It has the settings
-// that older stores need, renews refused credentials, ends stalled requests, and gives errors a kind.
+// that older stores need, renews refused credentials, ends stalled requests, and gives errors a
+// kind.
 package s3client
 
 import (
@@ -52,13 +53,15 @@ func (cfg Config) Check() error {
 	return CheckURL("Endpoint", cfg.Endpoint, cfg.PlainHTTP)
 }
 
-// CheckURL checks an optional base URL. The error does not quote the URL, which may have a password.
+// CheckURL checks an optional base URL. The error does not quote the URL, which may have a
+// password.
 func CheckURL(field, text string, plainHTTP bool) error {
 	u, err := url.Parse(text)
 	switch {
 	case text == "":
 		return nil
-	case err != nil, u.Scheme != "http" && u.Scheme != "https", u.Host == "", u.User != nil, u.RawQuery+u.Fragment != "":
+	case err != nil, u.Scheme != "http" && u.Scheme != "https", u.Host == "", u.User != nil,
+		u.RawQuery+u.Fragment != "":
 		return fmt.Errorf("%s is not of the form https://host[:port]", field)
 	case u.Scheme == "http" && !plainHTTP:
 		return fmt.Errorf("%s is http://, over which objects can be read and changed on the way: "+
@@ -70,8 +73,8 @@ func CheckURL(field, text string, plainHTTP bool) error {
 // Client is an S3 client, safe for concurrent use. Send each request through [CallWithKeyRefresh].
 type Client struct {
 	*s3.Client
-	// FetchKeys returns the keys that sign requests; refused is true after the store has refused the
-	// last ones. Default: the credential "s3" of Config.Credentials.
+	// FetchKeys returns the keys that sign requests; refused is true after the store has refused
+	// the last ones. Default: the credential "s3" of Config.Credentials.
 	FetchKeys  func(ctx context.Context, refused bool) (aws.Credentials, error)
 	MaxBackoff time.Duration
 
@@ -93,7 +96,8 @@ func New(cfg Config) *Client {
 			keys, _ := ctx.Value(signingKeys{}).(aws.Credentials)
 			return keys, nil
 		}),
-		// Older Ceph RGW and MinIO, and proxies, break on the checksums that newer clients send unasked.
+		// Older Ceph RGW and MinIO, and proxies, break on the checksums that newer clients send
+		// unasked.
 		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenRequired,
 		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
 	}
@@ -119,9 +123,12 @@ func (c *Client) newRetryer(attempts int) aws.Retryer {
 	})
 }
 
-// CallWithKeyRefresh makes one request. If the store refuses the keys and there are other keys, CallWithKeyRefresh repeats the
-// request. The errors are those of [ClassifyError] and of the source of the keys.
-func CallWithKeyRefresh[T any](ctx context.Context, c *Client, request func(context.Context) (T, error)) (out T, err error) {
+// CallWithKeyRefresh makes one request. If the store refuses the keys and there are other keys,
+// CallWithKeyRefresh repeats the request. The errors are those of [ClassifyError] and of the source
+// of the keys.
+func CallWithKeyRefresh[T any](
+	ctx context.Context, c *Client, request func(context.Context) (T, error),
+) (out T, err error) {
 	send := func(keys aws.Credentials) (T, error) {
 		out, err := request(context.WithValue(ctx, signingKeys{}, keys))
 		return out, ClassifyError(ctx, err, keys.SecretAccessKey, keys.SessionToken)
@@ -147,13 +154,14 @@ func CallWithKeyRefresh[T any](ctx context.Context, c *Client, request func(cont
 }
 
 func (c *Client) cachedAccessKeys(ctx context.Context, refused bool) (aws.Credentials, error) {
-	return c.keys.Get(ctx, refused, "the keys of the store", func(ctx context.Context) (aws.Credentials, time.Time, error) {
-		keys, err := c.FetchKeys(ctx, refused)
-		if keys.CanExpire {
-			return keys, keys.Expires.Add(-expiryMargin), err
-		}
-		return keys, time.Now().Add(staticKeysAge), err
-	})
+	return c.keys.Get(ctx, refused, "the keys of the store",
+		func(ctx context.Context) (aws.Credentials, time.Time, error) {
+			keys, err := c.FetchKeys(ctx, refused)
+			if keys.CanExpire {
+				return keys, keys.Expires.Add(-expiryMargin), err
+			}
+			return keys, time.Now().Add(staticKeysAge), err
+		})
 }
 
 func (c *Client) fetchStaticKeys(ctx context.Context, refused bool) (none aws.Credentials, err error) {
@@ -166,7 +174,8 @@ func (c *Client) fetchStaticKeys(ctx context.Context, refused bool) (none aws.Cr
 	}
 	if got.Username == "" || got.Password.IsZero() {
 		return none, lifecycle.Unauthenticated.Errorf(
-			"the credentials %q lack the access key ID (user name) or the secret key (password): put them in", credentialName)
+			"the credentials %q lack the access key ID (user name) or the secret key (password): put them in",
+			credentialName)
 	}
 	return aws.Credentials{AccessKeyID: got.Username, SecretAccessKey: got.Password.Reveal()}, nil
 }

@@ -47,39 +47,63 @@ type errorClass struct {
 }
 
 var (
-	classBadKeys       = errorClass{lifecycle.Unauthenticated, "check the credentials: the access key ID and the secret key, or the token"}
-	classCorrupted     = errorClass{lifecycle.Unavailable, "the data was damaged on the way, several times: check the network and proxies"}
+	classBadKeys = errorClass{
+		lifecycle.Unauthenticated, "check the credentials: the access key ID and the secret key, or the token",
+	}
+	classCorrupted = errorClass{
+		lifecycle.Unavailable, "the data was damaged on the way, several times: check the network and proxies",
+	}
 	classBusy          = errorClass{lifecycle.Unavailable, "try again later, or look at the store"}
 	classFull          = errorClass{lifecycle.Unavailable, "remove old backups, or raise the quota"}
 	classExists        = errorClass{lifecycle.Conflict, "another process has written or changed the object"}
 	classNoBucket      = errorClass{lifecycle.Invalid, "make the bucket, private, or correct Config.Bucket"}
-	classWrongEndpoint = errorClass{lifecycle.Invalid, "correct Config.Region or Config.Endpoint: the bucket is elsewhere"}
-	classNotFound      = errorClass{lifecycle.NotFound, "check the key"}
-	classDenied        = errorClass{lifecycle.Denied, "check the credentials and their rights; without s3:ListBucket, missing objects are denied as well"}
-	classUnsupported   = errorClass{lifecycle.Invalid, "the server does not support the request: look at the store's version and configuration"}
+	classWrongEndpoint = errorClass{
+		lifecycle.Invalid, "correct Config.Region or Config.Endpoint: the bucket is elsewhere",
+	}
+	classNotFound = errorClass{lifecycle.NotFound, "check the key"}
+	classDenied   = errorClass{
+		lifecycle.Denied,
+		"check the credentials and their rights; without s3:ListBucket, missing objects are denied as well",
+	}
+	classUnsupported = errorClass{
+		lifecycle.Invalid, "the server does not support the request: look at the store's version and configuration",
+	}
 )
 
-// classByCode maps the error codes of servers to kinds and advice (S3 API reference, "Error responses"; STS, "Common errors"; extensions of versitygw, Ceph RGW and MinIO).
+// classByCode maps the error codes of servers to kinds and advice (S3 API reference, "Error
+// responses"; STS, "Common errors"; extensions of versitygw, Ceph RGW and MinIO).
 var classByCode = map[string]errorClass{
 	"NoSuchKey": classNotFound, "NotFound": classNotFound,
 	"NoSuchBucket": classNoBucket,
 	"NoSuchUpload": {lifecycle.Unavailable, "somebody has aborted the upload: try again"},
-	"InvalidPart":  {lifecycle.Unavailable, "the store has lost a part of the upload: try again, and check the store's health"},
+	"InvalidPart": {
+		lifecycle.Unavailable, "the store has lost a part of the upload: try again, and check the store's health",
+	},
 
 	"AccessDenied": classDenied, "AllAccessDisabled": classDenied, "AccountProblem": classDenied,
-	"InvalidAccessKeyId": classBadKeys, "XAdminUserNotFound": classBadKeys, "SignatureDoesNotMatch": classBadKeys, "InvalidSecurity": classBadKeys,
-	"InvalidToken": classBadKeys, "ExpiredToken": classBadKeys, "ExpiredTokenException": classBadKeys, "TokenRefreshRequired": classBadKeys,
-	"InvalidClientTokenId": classBadKeys, "InvalidIdentityToken": classBadKeys, "IDPRejectedClaim": classBadKeys, "AuthFailure": classBadKeys,
-	"RequestTimeTooSkewed": {lifecycle.Unauthenticated, "set the clocks: this machine's and the store's differ too much"},
+	"InvalidAccessKeyId": classBadKeys, "XAdminUserNotFound": classBadKeys, "SignatureDoesNotMatch": classBadKeys,
+	"InvalidSecurity": classBadKeys,
+	"InvalidToken":    classBadKeys, "ExpiredToken": classBadKeys, "ExpiredTokenException": classBadKeys,
+	"TokenRefreshRequired": classBadKeys,
+	"InvalidClientTokenId": classBadKeys, "InvalidIdentityToken": classBadKeys, "IDPRejectedClaim": classBadKeys,
+	"AuthFailure": classBadKeys,
+	"RequestTimeTooSkewed": {
+		lifecycle.Unauthenticated, "set the clocks: this machine's and the store's differ too much",
+	},
 
 	"PreconditionFailed": classExists, "ConditionalRequestConflict": classExists, "OperationAborted": classExists,
 
-	"BadDigest": classCorrupted, "XAmzContentSHA256Mismatch": classCorrupted, "IncompleteBody": classCorrupted, "InvalidDigest": classCorrupted,
-	"SlowDown": classBusy, "ServiceUnavailable": classBusy, "InternalError": classBusy, "RequestTimeout": classBusy, "Throttling": classBusy,
+	"BadDigest": classCorrupted, "XAmzContentSHA256Mismatch": classCorrupted, "IncompleteBody": classCorrupted,
+	"InvalidDigest": classCorrupted,
+	"SlowDown":      classBusy, "ServiceUnavailable": classBusy, "InternalError": classBusy,
+	"RequestTimeout":  classBusy,
+	"Throttling":      classBusy,
 	"TooManyRequests": classBusy, "IDPCommunicationError": classBusy,
-	"QuotaExceeded": classFull, "InsufficientStorage": classFull, "XMinioStorageFull": classFull, "InsufficientCapacity": classFull,
+	"QuotaExceeded": classFull, "InsufficientStorage": classFull, "XMinioStorageFull": classFull,
+	"InsufficientCapacity": classFull,
 
-	"PermanentRedirect": classWrongEndpoint, "TemporaryRedirect": classWrongEndpoint, "Redirect": classWrongEndpoint, "MovedPermanently": classWrongEndpoint,
+	"PermanentRedirect": classWrongEndpoint, "TemporaryRedirect": classWrongEndpoint, "Redirect": classWrongEndpoint,
+	"MovedPermanently":             classWrongEndpoint,
 	"AuthorizationHeaderMalformed": classWrongEndpoint, "IllegalLocationConstraintException": classWrongEndpoint,
 }
 
@@ -106,7 +130,8 @@ func errorClassForStatus(status int) errorClass {
 	return classBusy
 }
 
-// ClassifyError adds a kind and the next thing to do to an error of the client, and removes URLs and secrets.
+// ClassifyError adds a kind and the next thing to do to an error of the client, and removes URLs
+// and secrets.
 func ClassifyError(ctx context.Context, err error, secrets ...string) error {
 	var known *lifecycle.Error
 	switch {
@@ -126,9 +151,11 @@ func ClassifyError(ctx context.Context, err error, secrets ...string) error {
 	}
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {
-		return lifecycle.Unavailable.Errorf("the store's certificate is not trusted: %w; give Config.HTTP the site's CA bundle", certificate)
+		return lifecycle.Unavailable.Errorf(
+			"the store's certificate is not trusted: %w; give Config.HTTP the site's CA bundle", certificate)
 	}
-	return lifecycle.Unavailable.Errorf("the store cannot be reached, or its answer cannot be read: %w; check Config.Endpoint and the network", unwrapTransportError(err))
+	return lifecycle.Unavailable.Errorf("the store cannot be reached, or its answer cannot be read: %w; check "+
+		"Config.Endpoint and the network", unwrapTransportError(err))
 }
 
 func parseServerError(err error, secrets []string) *ServerError {
@@ -193,7 +220,8 @@ func HTTPStatusOf(err error) int {
 	return 0
 }
 
-// isRetryable reports more errors as retryable than the client does: damaged bodies and truncated answers.
+// isRetryable reports more errors as retryable than the client does: damaged bodies and truncated
+// answers.
 func isRetryable(err error) aws.Ternary {
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {

@@ -9,9 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// newIdleTimeoutClient returns the caller's client with three changes. A request without progress ends.
-// Redirects are not followed, because a signature is valid for one host only. There is no limit for
-// the whole request, because uploads may take long.
+// newIdleTimeoutClient returns the caller's client with three changes. A request without progress
+// ends. Redirects are not followed, because a signature is valid for one host only. There is no
+// limit for the whole request, because uploads may take long.
 func newIdleTimeoutClient(cfg Config) *http.Client {
 	own := http.Client{}
 	if cfg.HTTP != nil {
@@ -43,12 +43,13 @@ func (w *idleTimeoutTransport) CloseIdleConnections() {
 func (w *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	idle := w.idle
 	if req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
-		// For CompleteMultipartUpload, some servers copy the parts, and send nothing in the meantime. A retry during that time
-		// has destroyed objects (minio/minio issue 17858).
+		// For CompleteMultipartUpload, some servers copy the parts, and send nothing in the
+		// meantime. A retry during that time has destroyed objects (minio/minio issue 17858).
 		idle *= 10
 	}
 	ctx, cancel := context.WithCancelCause(req.Context())
-	stalled := lifecycle.Unavailable.Errorf("%s made no progress for %s: check the network and the store", req.URL.Host, idle)
+	stalled := lifecycle.Unavailable.Errorf("%s made no progress for %s: check the network and the store",
+		req.URL.Host, idle)
 	timer := time.AfterFunc(idle, func() { cancel(stalled) })
 	req = req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
@@ -63,7 +64,9 @@ func (w *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, err
 		cancel(nil)
 		return nil, err
 	}
-	resp.Body = &idleTimeoutResponseBody{ReadCloser: resp.Body, timer: timer, idle: idle, ctx: ctx, stalled: stalled, cancel: cancel}
+	resp.Body = &idleTimeoutResponseBody{
+		ReadCloser: resp.Body, timer: timer, idle: idle, ctx: ctx, stalled: stalled, cancel: cancel,
+	}
 	return resp, nil
 }
 
@@ -79,7 +82,8 @@ func (b *idleTimeoutRequestBody) Read(p []byte) (int, error) {
 	return b.ReadCloser.Read(p)
 }
 
-// idleTimeoutResponseBody is a response's body. The time between two reads of the caller does not count.
+// idleTimeoutResponseBody is a response's body. The time between two reads of the caller does not
+// count.
 type idleTimeoutResponseBody struct {
 	io.ReadCloser
 	timer   *time.Timer

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// AddEndedRuns adds n ended runs to a journal. Half of them are jobs, each with one run of 2.7 KB on
-// a host that no test uses.
+// AddEndedRuns adds n ended runs to a journal. Half of them are jobs, each with one run of 2.7 KB
+// on a host that no test uses.
 func AddEndedRuns(ctx context.Context, j lifecycle.Journal, n int) error {
 	step := lifecycle.Step{ID: "work", Summary: strings.Repeat("x", 2000), Effect: lifecycle.Idempotent}
 	step.Do = func(context.Context) error { return nil }
@@ -32,8 +32,9 @@ func AddEndedRuns(ctx context.Context, j lifecycle.Journal, n int) error {
 	return nil
 }
 
-// CreateJournalWithOldRuns creates a directory journal with the runs of [AddEndedRuns]. To save the fsync of
-// each record, CreateJournalWithOldRuns writes the files itself, and then lets the journal index them.
+// CreateJournalWithOldRuns creates a directory journal with the runs of [AddEndedRuns]. To save the
+// fsync of each record, CreateJournalWithOldRuns writes the files itself, and then lets the journal
+// index them.
 func CreateJournalWithOldRuns(ctx context.Context, dir string, n int) error {
 	source := journal.NewMemory()
 	if err := AddEndedRuns(ctx, source, n); err != nil {
@@ -64,8 +65,8 @@ func CreateJournalWithOldRuns(ctx context.Context, dir string, n int) error {
 	return j.Release(ctx, lease)
 }
 
-// PointSiteAtOldJournal gives the site file of a lab a journal with n ended runs. The journal is not the one
-// that the lab watches, so that the lab's own reads are not measured.
+// PointSiteAtOldJournal gives the site file of a lab a journal with n ended runs. The journal is
+// not the one that the lab watches, so that the lab's own reads are not measured.
 func PointSiteAtOldJournal(ctx context.Context, file string, n int) error {
 	text, err := os.ReadFile(file)
 	if err != nil {

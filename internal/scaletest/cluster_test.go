@@ -44,7 +44,9 @@ func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 		spec.Policy.MaxConcurrent = width
 		require.NoError(t, job.New(j, ncn.Kind(s)).Run(t.Context(), spec))
 		perHost := func(n *atomic.Int64) float64 { return float64(n.Load()*10/int64(workers)) / 10 }
-		cost = hostCost{perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists), perHost(&k.objects)}
+		cost = hostCost{
+			perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists), perHost(&k.objects),
+		}
 	})
 	return cost
 }
@@ -80,5 +82,7 @@ func TestWaitingSessionDoesNotListAllNodes(t *testing.T) {
 }
 
 func newSession(at time.Time) maintenance.Session {
-	return maintenance.Session{Hosts: workerNames(1), State: "MAINTENANCE", StartAt: maintenance.Time{Time: at}, Workflow: "default"}
+	return maintenance.Session{
+		Hosts: workerNames(1), State: "MAINTENANCE", StartAt: maintenance.Time{Time: at}, Workflow: "default",
+	}
 }

@@ -44,8 +44,9 @@ func TestEndedRunsOfOtherHostsAreNotRead(t *testing.T) {
 			return errOf(j.Submit(ctx, newSession(time.Now())))
 		},
 		"create a CRUS session": func(ctx context.Context, _ *ncn.Site, j *job.Service) error {
-			return errOf(j.Submit(ctx, crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed",
-				UpgradeStepSize: 1, UpgradeTemplateID: "new", WorkloadManagerType: "slurm"}))
+			return errOf(j.Submit(ctx,
+				crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed",
+					UpgradeStepSize: 1, UpgradeTemplateID: "new", WorkloadManagerType: "slurm"}))
 		},
 		"list maintenance sessions": func(ctx context.Context, _ *ncn.Site, j *job.Service) error {
 			return errOf(j.List(ctx, job.Filter{Kind: maintenance.Session{}.JobKind()}))

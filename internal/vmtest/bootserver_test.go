@@ -23,20 +23,23 @@ initrd --name initrd {{.base}}/kickstart/initrd
 boot
 `
 
-// TestBootServer boots a machine without disks from package bootsrv: the script for its firmware, kernel, initrd, and a ZTP script
-// that was rendered for it, and tells its name.
+// TestBootServer boots a machine without disks from package bootsrv: the script for its firmware,
+// kernel, initrd, and a ZTP script that was rendered for it, and tells its name.
 func TestBootServer(t *testing.T) {
 	t.Parallel()
 	images := findImages(t)
 	dir := t.TempDir()
 	files := filepath.Join(dir, "kickstarts")
 	require.NoError(t, os.Mkdir(files, 0o700))
-	out, err := exec.Command("cp", filepath.Join(images, "kernel"), filepath.Join(images, "initrd"), files).CombinedOutput()
+	out, err := exec.Command("cp", filepath.Join(images, "kernel"), filepath.Join(images, "initrd"),
+		files).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.NoError(t, os.WriteFile(filepath.Join(files, "boot.ipxe.tmpl"), []byte(bootScript), 0o600))
-	require.NoError(t, os.WriteFile(filepath.Join(files, "up.sh.tmpl"), []byte("curl --silent --data {{.name}} {{.base}}/up\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(files, "up.sh.tmpl"),
+		[]byte("curl --silent --data {{.name}} {{.base}}/up\n"), 0o600))
 	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
-		Name: "n042", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Attributes: map[string]string{bootsrv.AttrBootConfig: "ztp:up.sh"},
+		Name: "n042", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+		Attributes: map[string]string{bootsrv.AttrBootConfig: "ztp:up.sh"},
 	}})
 	require.NoError(t, err)
 
@@ -58,7 +61,10 @@ func TestBootServer(t *testing.T) {
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close(); _ = s.Close(t.Context()) })
 
-	vm := &machine{dir: t.TempDir(), ssh: freePort(t), mac: "52:54:00:12:34:56", bootsFrom: url + "/kickstart/boot.ipxe", down: func() {}}
+	vm := &machine{
+		dir: t.TempDir(), ssh: freePort(t), mac: "52:54:00:12:34:56", bootsFrom: url + "/kickstart/boot.ipxe",
+		down: func() {},
+	}
 	t.Cleanup(func() { vm.turnOff(); vm.showConsole(t) })
 	require.NoError(t, vm.makeDisks())
 	began := time.Now()

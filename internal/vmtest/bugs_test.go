@@ -20,7 +20,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestMutants puts back what real disks have shown. Each bug makes a scene fail, which runs in a process of its own.
+// TestMutants puts back what real disks have shown. Each bug makes a scene fail, which runs in a
+// process of its own.
 func TestMutants(t *testing.T) {
 	for _, bug := range []struct{ name, scene, says string }{
 		{"mount-unknown", "a_rebuild", "is mounted at /run/lib-containerd"},

@@ -47,7 +47,8 @@ type boot struct {
 	Key     string `json:"pub_key_ed25519"`
 }
 
-// nodeFixture is what the labs of all scenes of a node share: the images, the machine's disks, and who we are.
+// nodeFixture is what the labs of all scenes of a node share: the images, the machine's disks, and
+// who we are.
 type nodeFixture struct {
 	virtualNode
 	images, dir string
@@ -71,7 +72,8 @@ type lab struct {
 	installing bool // the machine has fetched an image since it came up
 }
 
-// newNodeFixture returns the machine as it was right after its installation. The first test with these images installs it.
+// newNodeFixture returns the machine as it was right after its installation. The first test with
+// these images installs it.
 func newNodeFixture(t *testing.T, n virtualNode) *nodeFixture {
 	t.Helper()
 	seed := sha256.Sum256([]byte("the snapshot has its public half, so that it must stay the same"))
@@ -108,7 +110,8 @@ func findImages(t *testing.T) string {
 	return strings.TrimSpace(string(out))
 }
 
-// installNode makes the snapshot "installed", and tells in installed.json what the node said of itself.
+// installNode makes the snapshot "installed", and tells in installed.json what the node said of
+// itself.
 func (h *nodeFixture) installNode(t *testing.T) {
 	t.Helper()
 	began := time.Now()
@@ -168,9 +171,15 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 		require.NoError(t, first.Remove(fakes.DocsRPM))
 	}
 	l.machine = l.Machine(h.name)
-	l.exec = sshrun.New(sshrun.Config{Signers: []ssh.Signer{h.us}, KnownHosts: filepath.Join(h.dir, "known_hosts"), Timeout: 20 * time.Second})
+	l.exec = sshrun.New(sshrun.Config{
+		Signers: []ssh.Signer{h.us}, KnownHosts: filepath.Join(h.dir, "known_hosts"), Timeout: 20 * time.Second,
+	})
 	t.Cleanup(func() { _ = l.exec.Close() })
-	l.machine.ConnectHardware(fakes.RealHardware{Exec: l.exec, Power: ipmi.New(ipmi.Config{Credentials: lifecycle.StaticCredentials{"bmc/" + strings.TrimSuffix(xname, "n0"): login}})})
+	l.machine.ConnectHardware(fakes.RealHardware{
+		Exec: l.exec, Power: ipmi.New(ipmi.Config{
+			Credentials: lifecycle.StaticCredentials{"bmc/" + strings.TrimSuffix(xname, "n0"): login},
+		}),
+	})
 
 	l.site = l.Site()
 	l.site.SettleTime, l.site.PollInterval = time.Second, time.Second
@@ -190,7 +199,8 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 	err = bss.Update(t.Context(), l.site.BSS, xname, func(e *bss.Entry) error {
 		image := "ncn-images/" + h.image + "/0.1.109"
 		e.Kernel, e.Initrd = "s3://"+image+"/kernel", "s3://"+image+"/initrd"
-		e.Params = "console=ttyS0 net.ifnames=0 panic=10 quiet mitigations=off init_on_alloc=0 hostname=" + h.name + " metal.no-wipe=1 metal.server=" + url + "/" + image
+		e.Params = "console=ttyS0 net.ifnames=0 panic=10 quiet mitigations=off init_on_alloc=0 hostname=" + h.name +
+			" metal.no-wipe=1 metal.server=" + url + "/" + image
 		return nil
 	})
 	require.NoError(t, err)
@@ -201,10 +211,12 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 	return l
 }
 
-// newServiceHandler is what the node finds on its network: the site's services, images, and our key.
+// newServiceHandler is what the node finds on its network: the site's services, images, and our
+// key.
 func (l *lab) newServiceHandler(url string) http.Handler {
 	site := fakehttp.New(fakehttp.Config{
-		Cluster: l.Cluster, ChainURL: url + "/apis/bss", AdvertiseURL: url, S3: &fakehttp.S3{Endpoint: url, AccessKey: "BSS"},
+		Cluster: l.Cluster, ChainURL: url + "/apis/bss", AdvertiseURL: url,
+		S3: &fakehttp.S3{Endpoint: url, AccessKey: "BSS"},
 	})
 	mux := http.NewServeMux()
 	mux.Handle("/", site)

@@ -31,16 +31,25 @@ type virtualNode struct {
 }
 
 var (
-	worker  = virtualNode{"ncn-w003", lifecycle.Worker, "k8s", []string{"2G", "2G", "4G"}, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2}}
-	master  = virtualNode{"ncn-m003", lifecycle.Master, "k8s", []string{"2G", "2G", "2G"}, fakes.Layout{Release: fakes.CSM12, Masters: 2}}
-	storage = virtualNode{"ncn-s003", lifecycle.Storage, "ceph", []string{"2G", "2G", "2100M", "2100M"}, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 2}}
+	worker = virtualNode{
+		"ncn-w003", lifecycle.Worker, "k8s", []string{"2G", "2G", "4G"},
+		fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2},
+	}
+	master = virtualNode{
+		"ncn-m003", lifecycle.Master, "k8s", []string{"2G", "2G", "2G"}, fakes.Layout{Release: fakes.CSM12, Masters: 2},
+	}
+	storage = virtualNode{
+		"ncn-s003", lifecycle.Storage, "ceph", []string{"2G", "2G", "2100M", "2100M"},
+		fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 2},
+	}
 )
 
 // boardUUID is the UUID that DMI and the BMC report.
 const boardUUID = "3f1c0c5e-7d1e-4a4b-9a4e-0000000000a1"
 
-// machine is a virtual machine with the disks of a small node, and the chassis behind its BMC: a [power.Controller] for
-// itself. Its firmware boots from the network, whatever the boot override says: no disk has a boot loader.
+// machine is a virtual machine with the disks of a small node, and the chassis behind its BMC: a
+// [power.Controller] for itself. Its firmware boots from the network, whatever the boot override
+// says: no disk has a boot loader.
 type machine struct {
 	disks     []string // sizes
 	dir       string   // holds its disks and console.log
@@ -88,16 +97,21 @@ func (m *machine) startEmulator(snapshot string) error {
 		return nil
 	}
 	args := []string{
-		"-machine", "q35,usb=off", "-accel", "tcg,tb-size=256", "-cpu", "qemu64", "-smp", "1", "-m", "640", "-uuid", boardUUID,
+		"-machine", "q35,usb=off", "-accel", "tcg,tb-size=256", "-cpu", "qemu64", "-smp", "1", "-m", "640",
+		"-uuid", boardUUID,
 		"-nodefaults", "-no-user-config", "-display", "none",
-		"-chardev", "file,id=console,append=on,path=" + filepath.Join(m.dir, "console.log"), "-serial", "chardev:console",
+		"-chardev", "file,id=console,append=on,path=" + filepath.Join(m.dir, "console.log"), "-serial",
+		"chardev:console",
 		"-chardev", "socket,id=monitor,fd=3", "-mon", "chardev=monitor,mode=control",
 		"-netdev", "user,id=net0,hostfwd=tcp:" + m.ssh + "-:22,bootfile=" + m.bootsFrom,
-		"-device", "virtio-net-pci,netdev=net0,bootindex=1,mac=" + m.mac, "-device", "virtio-rng-pci", "-device", "ahci,id=ahci0",
+		"-device", "virtio-net-pci,netdev=net0,bootindex=1,mac=" + m.mac, "-device", "virtio-rng-pci", "-device",
+		"ahci,id=ahci0",
 	}
 	for i := range m.disks {
-		args = append(args, "-drive", fmt.Sprintf("if=none,id=disk%d,format=qcow2,cache=unsafe,discard=unmap,file=%s", i, m.diskPath(i)),
-			"-device", fmt.Sprintf("ide-hd,drive=disk%d,bus=ahci0.%d,serial=SATA%d,wwn=0x5000c500a0b0c%03[3]d,model=SAMSUNG MZ7LH480",
+		args = append(args, "-drive",
+			fmt.Sprintf("if=none,id=disk%d,format=qcow2,cache=unsafe,discard=unmap,file=%s", i, m.diskPath(i)),
+			"-device", fmt.Sprintf(
+				"ide-hd,drive=disk%d,bus=ahci0.%d,serial=SATA%d,wwn=0x5000c500a0b0c%03[3]d,model=SAMSUNG MZ7LH480",
 				i, i, 10*m.diskSet+i))
 	}
 	args = append(args, "-drive", "if=none,id=stick,format=qcow2,cache=unsafe,file="+m.diskPath(len(m.disks)),
@@ -138,7 +152,8 @@ func (m *machine) setNetworkLink(state string) error {
 
 // hashDisk hashes what was written to a disk.
 func (m *machine) hashDisk(disk int) (string, error) {
-	if err := m.qemu.sendCommand("human-monitor-command", map[string]string{"command-line": fmt.Sprintf("qemu-io disk%d flush", disk)}); err != nil {
+	if err := m.qemu.sendCommand("human-monitor-command",
+		map[string]string{"command-line": fmt.Sprintf("qemu-io disk%d flush", disk)}); err != nil {
 		return "", err
 	}
 	out, err := exec.Command("qemu-img", "map", "--force-share", "--output=json", m.diskPath(disk)).Output()
@@ -245,7 +260,9 @@ func startQEMU(down func(), args ...string) (*qemu, error) {
 	ours, theirs := os.NewFile(uintptr(pair[0]), "monitor"), os.NewFile(uintptr(pair[1]), "monitor")
 	defer ours.Close()
 	defer theirs.Close()
-	q := &qemu{cmd: exec.Command("qemu-system-x86_64", args...), answers: make(chan qmpMessage), ended: make(chan struct{})}
+	q := &qemu{
+		cmd: exec.Command("qemu-system-x86_64", args...), answers: make(chan qmpMessage), ended: make(chan struct{}),
+	}
 	if q.monitor, err = net.FileConn(ours); err != nil {
 		return nil, err
 	}
@@ -286,7 +303,8 @@ func (q *qemu) readMessages(down func()) {
 	}
 }
 
-// sendCommand sends a command to the monitor, and waits for its answer. Commands of the human monitor print nothing but errors.
+// sendCommand sends a command to the monitor, and waits for its answer. Commands of the human
+// monitor print nothing but errors.
 func (q *qemu) sendCommand(command string, arguments any) error {
 	message := map[string]any{"execute": command}
 	if arguments != nil {

@@ -26,8 +26,8 @@ func (l *lab) rebuildOnBlankDisks() {
 	require.Equal(l.t, "kept", l.runShell("cat /root/.ssh/config"))
 }
 
-// rollBackBrokenImage installs an image that does not mount. The operator sees the failure on the console, cancels the
-// rebuild, and rolls the node back.
+// rollBackBrokenImage installs an image that does not mount. The operator sees the failure on the
+// console, cancels the rebuild, and rolls the node back.
 func (l *lab) rollBackBrokenImage() {
 	before := l.runShell(layout)
 	l.runShell("echo kept >/root/.ssh/config")

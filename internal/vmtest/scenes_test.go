@@ -72,14 +72,15 @@ func runScenes(t *testing.T, n virtualNode, scenes ...scene) {
 // layout lists what is on the disks, without names that change from boot to boot.
 const layout = `lsblk --noheadings --raw --output TYPE,FSTYPE,LABEL,MOUNTPOINT | sort`
 
-// compareWithFakes leaves out what the two name differently: partition tables, which lsblk does not show, and the labels of the
-// members of arrays.
+// compareWithFakes leaves out what the two name differently: partition tables, which lsblk does not
+// show, and the labels of the members of arrays.
 func (l *lab) compareWithFakes() {
 	var want, got []string
 	var list func([]*blockdev.Device) []*blockdev.Device
 	list = func(devices []*blockdev.Device) []*blockdev.Device {
 		for _, d := range devices {
-			want = append(want, strings.Join([]string{d.Type, strings.TrimPrefix(d.Signature, "gpt"), d.Label, d.Mount}, " "))
+			want = append(want, strings.Join([]string{d.Type, strings.TrimPrefix(d.Signature, "gpt"), d.Label, d.Mount},
+				" "))
 			list(d.Children)
 		}
 		return devices
@@ -122,7 +123,8 @@ func (l *lab) rebuildMaster() {
 	l.requireRebuilt(before)
 }
 
-// rebuildStorage upgrades the node as CSM does: the bytes of its OSDs stay, and its own installation does not.
+// rebuildStorage upgrades the node as CSM does: the bytes of its OSDs stay, and its own
+// installation does not.
 func (l *lab) rebuildStorage(image ncn.Option) {
 	before, osds := l.runShell(layout), l.hashOSDDisks()
 	l.runShell("echo lost >/root/other")
@@ -133,7 +135,8 @@ func (l *lab) rebuildStorage(image ncn.Option) {
 		return nil
 	})
 	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Storage, image))
-	l.runShell("curl --fail http://127.0.0.1/ && systemctl is-active keepalived.service && ls /etc/systemd/system/*.wants/ceph-*@osd.*")
+	l.runShell("curl --fail http://127.0.0.1/ && systemctl is-active keepalived.service && ls " +
+		"/etc/systemd/system/*.wants/ceph-*@osd.*")
 	require.Equal(l.t, "600", l.runShell("stat -c %a /etc/kubernetes/admin.conf"))
 	l.requireRebuilt(before)
 	require.Equal(l.t, osds, l.hashOSDDisks())
@@ -162,8 +165,9 @@ func (l *lab) hashOSDDisks() []string {
 	return sums
 }
 
-// resetWhileErasing resets the node when one partition of three is erased. The run must end, and say that the result is unknown.
-// The node comes back without that partition, and a second rebuild mends it.
+// resetWhileErasing resets the node when one partition of three is erased. The run must end, and
+// say that the result is unknown. The node comes back without that partition, and a second rebuild
+// mends it.
 func (l *lab) resetWhileErasing() {
 	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "sleep infinity")
@@ -184,7 +188,8 @@ func (l *lab) resetWhileErasing() {
 	l.requireRebuilt(before)
 }
 
-// cutWhileErasing takes the node's network away. The node erases the rest meanwhile, and the run learns it afterwards.
+// cutWhileErasing takes the node's network away. The node erases the rest meanwhile, and the run
+// learns it afterwards.
 func (l *lab) cutWhileErasing() {
 	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "until ip -oneline link show eth0 | grep -q NO-CARRIER; do sleep 0.1; done")
@@ -210,7 +215,8 @@ func (l *lab) cutWhileErasing() {
 	l.requireRebuilt(before)
 }
 
-// killedWhileErasing ends the process that drives the run, as far as the cluster can tell, right after the erasing began.
+// killedWhileErasing ends the process that drives the run, as far as the cluster can tell, right
+// after the erasing began.
 func (l *lab) killedWhileErasing() {
 	before := l.runShell(layout)
 	first := l.Journal().Controller("first")
@@ -238,8 +244,8 @@ func (l *lab) killedWhileErasing() {
 	l.requireRebuilt(before)
 }
 
-// testBusyMount has a process work in a directory that the wipe must unmount: the wipe stops before it erases, and puts back what it
-// stopped.
+// testBusyMount has a process work in a directory that the wipe must unmount: the wipe stops before
+// it erases, and puts back what it stopped.
 func (l *lab) testBusyMount() {
 	before := l.runShell(layout)
 	l.runShell("(cd /var/lib/kubelet && exec setsid sleep infinity) </dev/null >/dev/null 2>&1 &")
@@ -293,10 +299,13 @@ func (l *lab) wipeThirdDisk() {
 	l.AllowArmed(l.node.Name)
 	require.NoError(l.t, ncn.Drain(l.t.Context(), l.ncnHost()))
 	require.NoError(l.t, ncn.Wipe(l.t.Context(), l.ncnHost(), ncn.Worker))
-	require.Equal(l.t, "disk", l.runShell("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE --output NAME | tail -n 1) | xargs"))
+	require.Equal(l.t, "disk",
+		l.runShell("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE "+
+			"--output NAME | tail -n 1) | xargs"))
 }
 
-// testForeignOSD puts an OSD of Ceph onto the third disk, whose volume group is not active: no list shows a volume.
+// testForeignOSD puts an OSD of Ceph onto the third disk, whose volume group is not active: no list
+// shows a volume.
 func (l *lab) testForeignOSD() {
 	l.runShell(clearThirdDisk + `vgcreate --quiet ceph-8f54f12c $disk
 lvcreate --quiet --yes --name osd-block-6187f807 --extents 100%FREE ceph-8f54f12c
@@ -331,7 +340,8 @@ touch /run/pause`)
 func (l *lab) waitPaused() {
 	l.t.Helper()
 	l.waitUntil("the erasing gets that far", func() bool {
-		out, err := l.exec.Run(l.t.Context(), l.node, lifecycle.Command{Name: "vmtest", Script: "test -e /run/paused && echo yes || echo no"})
+		out, err := l.exec.Run(l.t.Context(), l.node,
+			lifecycle.Command{Name: "vmtest", Script: "test -e /run/paused && echo yes || echo no"})
 		return err == nil && string(out.Stdout) == "yes\n"
 	})
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// The actions of requests to a rollout, besides [lifecycle.ActionCancel]. The last three are followed by a space and the host's name.
+// The actions of requests to a rollout, besides [lifecycle.ActionCancel]. The last three are
+// followed by a space and the host's name.
 const (
 	ActionPause  = "pause"
 	ActionResume = "resume"
@@ -18,9 +19,12 @@ const (
 	ActionSkip   = "skip"
 )
 
-// Control pauses, resumes and cancels a rollout, and holds or skips its hosts, also while another process drives the rollout. A request is durable when the method returns, and takes effect within one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
+// Control pauses, resumes and cancels a rollout, and holds or skips its hosts, also while another
+// process drives the rollout. A request is durable when the method returns, and takes effect within
+// one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
 //
-// Errors: [lifecycle.Invalid] (the reason is empty), [lifecycle.NotFound] (unknown rollout), [lifecycle.Precondition] (the rollout has ended).
+// Errors: [lifecycle.Invalid] (the reason is empty), [lifecycle.NotFound] (unknown rollout),
+// [lifecycle.Precondition] (the rollout has ended).
 type Control struct {
 	Rollout string // the rollout's ID
 	Journal lifecycle.Journal
@@ -38,8 +42,9 @@ func (c Control) Resume(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, ActionResume, "", because)
 }
 
-// Cancel ends the rollout. No further host is started. The runs of hosts are canceled at their next safe point, which is between
-// two steps, or where a step waits before its effect ([lifecycle.SafePoint]), and their Finally steps run.
+// Cancel ends the rollout. No further host is started. The runs of hosts are canceled at their next
+// safe point, which is between two steps, or where a step waits before its effect
+// ([lifecycle.SafePoint]), and their Finally steps run.
 func (c Control) Cancel(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, lifecycle.ActionCancel, "", because)
 }
@@ -50,8 +55,8 @@ func (c Control) Delete(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, ActionDelete, "", because)
 }
 
-// Hold keeps a host that has not begun from being started, until [Control.Unhold] or [Control.Skip]. A host that has begun
-// is [lifecycle.Precondition].
+// Hold keeps a host that has not begun from being started, until [Control.Unhold] or
+// [Control.Skip]. A host that has begun is [lifecycle.Precondition].
 func (c Control) Hold(ctx context.Context, host, because string) error {
 	return c.recordRequestInJournal(ctx, ActionHold, host, because)
 }
@@ -62,7 +67,8 @@ func (c Control) Unhold(ctx context.Context, host, because string) error {
 }
 
 // Skip leaves out a host that has not begun, or has failed. A host that runs or is done is
-// [lifecycle.Precondition]. Skip works after the rollout has failed or was canceled too, for [Reopen].
+// [lifecycle.Precondition]. Skip works after the rollout has failed or was canceled too, for
+// [Reopen].
 func (c Control) Skip(ctx context.Context, host, because string) error {
 	return c.recordRequestInJournal(ctx, ActionSkip, host, because)
 }
@@ -85,7 +91,8 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, becau
 	if host != "" {
 		action += " " + host
 	}
-	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout, lifecycle.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), op, host)
+	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout,
+		lifecycle.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), op, host)
 }
 
 // checkActionApplicable refuses a request that can have no effect.

@@ -17,7 +17,8 @@ func (r *Rollout) Check() error {
 	return lifecycle.WrapOp(err, "rollout.Check")
 }
 
-// Create records the rollout without running it. [Rollout.Run] with the same ID then drives it. After an error with [lifecycle.StateOpen], the rollout may exist.
+// Create records the rollout without running it. [Rollout.Run] with the same ID then drives it.
+// After an error with [lifecycle.StateOpen], the rollout may exist.
 func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	d := r.newDriver(opts)
 	err := d.createRollout(ctx)
@@ -29,21 +30,27 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	return lifecycle.WrapOp(err, "rollout.Create")
 }
 
-// Reopen reopens an ended rollout whose status is old. Its failed hosts then start again (see [Rollout.Replan]), and older requests to cancel are ignored. If replacement is not nil, it supplies new hosts, a new policy and a new job; hosts that have begun must stay.
+// Reopen reopens an ended rollout whose status is old. Its failed hosts then start again (see
+// [Rollout.Replan]), and older requests to cancel are ignored. If replacement is not nil, it
+// supplies new hosts, a new policy and a new job; hosts that have begun must stay.
 //
-// admit receives the status that the rollout would have, and can refuse before anything is written. If the rollout has changed since old was read, the error is a [lifecycle.Conflict].
-func Reopen(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error, opts ...lifecycle.Option) error {
+// admit receives the status that the rollout would have, and can refuse before anything is written.
+// If the rollout has changed since old was read, the error is a [lifecycle.Conflict].
+func Reopen(
+	ctx context.Context, old Status, replacement *Rollout, admit func(Status) error, opts ...lifecycle.Option,
+) error {
 	const op = "rollout.Reopen"
 	d := (&Rollout{ID: old.Run}).newDriver(opts)
-	err := lifecycle.Wait(ctx, "the last driver of job "+old.Run, time.Second, 10*time.Second, func(ctx context.Context) (_ bool, _ string, err error) {
-		d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
-		if errors.As(err, new(*lifecycle.LockedError)) {
-			if now, unread := Load(ctx, d.Journal, old.Run); unread == nil && now.rev == old.rev {
-				return false, err.Error(), nil // that driver has ended the rollout, and is about to release it
+	err := lifecycle.Wait(ctx, "the last driver of job "+old.Run, time.Second, 10*time.Second,
+		func(ctx context.Context) (_ bool, _ string, err error) {
+			d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
+			if errors.As(err, new(*lifecycle.LockedError)) {
+				if now, unread := Load(ctx, d.Journal, old.Run); unread == nil && now.rev == old.rev {
+					return false, err.Error(), nil // that driver has ended the rollout, and is about to release it
+				}
 			}
-		}
-		return err == nil, "", err
-	})
+			return err == nil, "", err
+		})
 	if err != nil {
 		return lifecycle.WrapOp(err, op)
 	}
@@ -94,7 +101,8 @@ func (r *Rollout) replacementPlanRecord(old Status) (*lifecycle.PlanRecord, erro
 		}
 	}
 	if r.ReadOnly != old.ReadOnly {
-		return nil, lifecycle.Invalid.Errorf("job %s cannot change between reading and writing; submit a new one", old.Run)
+		return nil, lifecycle.Invalid.Errorf("job %s cannot change between reading and writing; submit a new one",
+			old.Run)
 	}
 	return a.toPlanRecord(old.Run)
 }

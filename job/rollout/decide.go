@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// State is the state of a rollout: everything that [Decide] uses besides the policy and the time. Copies of a State share the
-// slice Hosts.
+// State is the state of a rollout: everything that [Decide] uses besides the policy and the time.
+// Copies of a State share the slice Hosts.
 type State struct {
 	Hosts        []HostState        // in start order
 	OtherOutages []lifecycle.Outage // unavailable hosts that are not among Hosts
@@ -80,8 +80,9 @@ type Decision struct {
 
 // BlockReason is one reason why no further host is started now.
 type BlockReason struct {
-	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window", "canary", "wave", "soak", "health",
-	// "stagger", "max-concurrent", "unavailable", "per-group", "serial", "held", "out" or "driver".
+	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window",
+	// "canary", "wave", "soak", "health", "stagger", "max-concurrent", "unavailable", "per-group",
+	// "serial", "held", "out" or "driver".
 	Rule    string
 	Current int       // for "max-concurrent" and "unavailable": the current number
 	Limit   int       // for "max-concurrent" and "unavailable": the limit
@@ -102,11 +103,15 @@ func (b BlockReason) String() string {
 	return b.Detail
 }
 
-// Decide returns what a rollout does next, given its policy, its state and the time. Decide is a pure function, and takes time in proportion to the number of hosts. After carrying out Start, CheckHealth or Stop, update the state and call Decide again.
+// Decide returns what a rollout does next, given its policy, its state and the time. Decide is a
+// pure function, and takes time in proportion to the number of hosts. After carrying out Start,
+// CheckHealth or Stop, update the state and call Decide again.
 //
-// If the clock was set back, the state may contain times after now. Decide treats them as now; set them to now in the state too.
+// If the clock was set back, the state may contain times after now. Decide treats them as now; set
+// them to now in the state too.
 //
-// An invalid policy is a decision to halt. Each call reads the time zone data of the policy's windows.
+// An invalid policy is a decision to halt. Each call reads the time zone data of the policy's
+// windows.
 func Decide(p Policy, s State, now time.Time) Decision {
 	r, err := newScheduler(p, s.Hosts)
 	if err != nil {
@@ -115,7 +120,8 @@ func Decide(p Policy, s State, now time.Time) Decision {
 	return r.decideNext(&s, now)
 }
 
-// scheduler is a policy, prepared for the hosts of one rollout. A scheduler is not safe for concurrent use.
+// scheduler is a policy, prepared for the hosts of one rollout. A scheduler is not safe for
+// concurrent use.
 type scheduler struct {
 	Policy
 	width          int
@@ -162,7 +168,10 @@ func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &scheduler{Policy: p, width: max(1, p.MaxConcurrent), windows: ws, wave: p.assignWaves(len(hosts)), group: make([]int, len(hosts))}
+	r := &scheduler{
+		Policy: p, width: max(1, p.MaxConcurrent), windows: ws, wave: p.assignWaves(len(hosts)),
+		group: make([]int, len(hosts)),
+	}
 	r.maxUnavailable = r.width
 	if p.MaxUnavailable != (IntOrPercent{}) {
 		r.maxUnavailable = p.MaxUnavailable.HostCount(len(hosts))
@@ -236,7 +245,9 @@ func (r *scheduler) finalState(s *State, halted string) lifecycle.State {
 	return lifecycle.StateDone
 }
 
-// dependsOnOutages reports whether the decision needs a fresh result of [Rollout.Unavailable], which lists the whole cluster. A rollout that is full, paused or waiting for its start time starts no host anyway.
+// dependsOnOutages reports whether the decision needs a fresh result of [Rollout.Unavailable],
+// which lists the whole cluster. A rollout that is full, paused or waiting for its start time
+// starts no host anyway.
 func (d *Decision) dependsOnOutages() bool {
 	if len(d.Start) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
@@ -370,7 +381,8 @@ func (r *scheduler) haltReason(s *State) string {
 	}
 	for w := range r.perWave[:c.lastOpenedWave+1] {
 		if over := r.describeFailureBudgetExcess(r.Budget.PerWave, r.perWave[w]); over != "" {
-			return fmt.Sprintf("too many hosts of wave %d of %d failed: %s%s", w+1, r.waves, over, r.formatFailedHosts(s, w))
+			return fmt.Sprintf("too many hosts of wave %d of %d failed: %s%s", w+1, r.waves, over,
+				r.formatFailedHosts(s, w))
 		}
 	}
 	return ""
@@ -407,7 +419,9 @@ func (r *scheduler) formatFailedHosts(s *State, wave int) string {
 // decideHostsToStart chooses the hosts to start, and adds the reasons when there are none.
 func (r *scheduler) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	if s.OutageError != "" {
-		d.addBlockReason(BlockReason{Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutageError})
+		d.addBlockReason(BlockReason{
+			Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutageError,
+		})
 		d.Blocked = r.counts.running == 0
 		return
 	}
@@ -428,7 +442,8 @@ func (r *scheduler) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	}
 }
 
-// isTooEarlyToStart reports whether NotBefore, a window or the stagger forbids every start now, and adds the reasons.
+// isTooEarlyToStart reports whether NotBefore, a window or the stagger forbids every start now, and
+// adds the reasons.
 func (r *scheduler) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later bool) {
 	if now.Before(r.NotBefore) {
 		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
@@ -450,13 +465,15 @@ func (r *scheduler) isTooEarlyToStart(s *State, now time.Time, d *Decision) (lat
 
 // nextStaggeredStart returns the earliest time of the next start; the zero time means no limit.
 func (r *scheduler) nextStaggeredStart(s *State, now time.Time) time.Time {
-	if r.Stagger == 0 || s.LastStarted == 0 || s.Hosts[s.LastStarted-1].isWaiting() { // the host failed, and waits for its retry
+	// the host failed, and waits for its retry
+	if r.Stagger == 0 || s.LastStarted == 0 || s.Hosts[s.LastStarted-1].isWaiting() {
 		return time.Time{}
 	}
 	return earlierTime(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
 }
 
-// isOutsideTimeWindows reports whether all windows are closed, and until when. The caller has called countHosts.
+// isOutsideTimeWindows reports whether all windows are closed, and until when. The caller has
+// called countHosts.
 func (r *scheduler) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
 	if len(r.windows) == 0 {
 		return false, time.Time{}
@@ -468,7 +485,8 @@ func (r *scheduler) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
 	return !r.isOpen, r.openUntil
 }
 
-// lastStartableWave returns the last wave whose hosts may be started. If there is none, the reason is added to d.
+// lastStartableWave returns the last wave whose hosts may be started. If there is none, the reason
+// is added to d.
 func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
 	c := &r.counts
 	switch {
@@ -478,7 +496,10 @@ func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true
 	case c.running > 0:
-		d.addBlockReason(BlockReason{Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.lastOpenedWave+1, r.waves, c.running)})
+		d.addBlockReason(BlockReason{
+			Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.lastOpenedWave+1,
+				r.waves, c.running),
+		})
 		return 0, false
 	case c.canaryOpen:
 		r.addBlockedHostReasons(s, d)
@@ -486,7 +507,9 @@ func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 		return 0, false
 	}
 	if soaked := earlierTime(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
-		d.addBlockReason(BlockReason{Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked})
+		d.addBlockReason(BlockReason{
+			Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked,
+		})
 		d.wakeNoLaterThan(soaked)
 		return 0, false
 	}
@@ -505,15 +528,17 @@ func (r *scheduler) requestHealthCheckOrHalt(s *State, now time.Time, d *Decisio
 	}
 	deadline := since.Add(limit)
 	if !now.Before(deadline) {
-		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.counts.nextWave+1, r.waves, limit,
+		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.counts.nextWave+1,
+			r.waves, limit,
 			cmp.Or(s.Unhealthy, "Health has not been called"))
 		d.Done, d.State = true, lifecycle.StateFailed // nothing runs between two waves
 		return
 	}
 	d.CheckHealth = true
 	d.wakeNoLaterThan(deadline)
-	d.addBlockReason(BlockReason{Rule: "health", Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
-		r.waves, cmp.Or(s.Unhealthy, "Health has not been called yet"))})
+	d.addBlockReason(BlockReason{Rule: "health",
+		Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
+			r.waves, cmp.Or(s.Unhealthy, "Health has not been called yet"))})
 }
 
 // selectHostsToStart takes the first hosts that no rule blocks.
@@ -558,10 +583,14 @@ func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 		d.Blocked = r.counts.running+len(d.Start) == 0
 	}
 	if grouped > 0 {
-		d.addBlockReason(BlockReason{Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String())})
+		d.addBlockReason(BlockReason{
+			Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String()),
+		})
 	}
 	if serial > 0 {
-		d.addBlockReason(BlockReason{Rule: "serial", Detail: fmt.Sprintf("%d hosts wait for another group to end", serial)})
+		d.addBlockReason(BlockReason{
+			Rule: "serial", Detail: fmt.Sprintf("%d hosts wait for another group to end", serial),
+		})
 	}
 }
 
@@ -578,7 +607,8 @@ func (r *scheduler) currentSerialGroup(s *State, wave int) int {
 		last = r.group[s.LastStarted-1]
 	}
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; r.wave[i] > wave || !h.isWaiting() || h.isBlockedFromStarting() || r.waitsForEarlierGroup(i) {
+		if h := &s.Hosts[i]; r.wave[i] > wave || !h.isWaiting() || h.isBlockedFromStarting() ||
+			r.waitsForEarlierGroup(i) {
 			continue
 		}
 		if r.group[i] == last {
@@ -591,7 +621,8 @@ func (r *scheduler) currentSerialGroup(s *State, wave int) int {
 	return first
 }
 
-// unavailableBlockReason names the unavailable hosts, beginning with those that others took out of service.
+// unavailableBlockReason names the unavailable hosts, beginning with those that others took out of
+// service.
 func (r *scheduler) unavailableBlockReason(s *State, unavailable int) BlockReason {
 	var names nameList
 	for i := range s.Hosts {
@@ -626,13 +657,19 @@ func (r *scheduler) addBlockedHostReasons(s *State, d *Decision) {
 		}
 	}
 	if barred.n > 0 {
-		d.addBlockReason(BlockReason{Rule: "serial", Detail: barred.String() + " must wait until the hosts before have ended"})
+		d.addBlockReason(BlockReason{
+			Rule: "serial", Detail: barred.String() + " must wait until the hosts before have ended",
+		})
 	}
 	if held.n > 0 {
-		d.addBlockReason(BlockReason{Rule: "held", Detail: fmt.Sprintf("%d held, to unhold or skip: %s", held.n, held.String())})
+		d.addBlockReason(BlockReason{
+			Rule: "held", Detail: fmt.Sprintf("%d held, to unhold or skip: %s", held.n, held.String()),
+		})
 	}
 	if out.n > 0 {
-		d.addBlockReason(BlockReason{Rule: "out", Detail: fmt.Sprintf("%d out, to return or skip: %s", out.n, out.String())})
+		d.addBlockReason(BlockReason{
+			Rule: "out", Detail: fmt.Sprintf("%d out, to return or skip: %s", out.n, out.String()),
+		})
 		d.Blocked = r.counts.running == 0
 	}
 }

@@ -22,8 +22,8 @@ var (
 	decideSeed = flag.Uint64("decide-seed", 0, "the one seed that TestDecide goes through; 0 means 1 to -decide-runs")
 )
 
-// The oracle is a second implementation of the rules, which shares no code with the package. From the events so far, in whole
-// seconds since the beginning, it computes which hosts may be started.
+// The oracle is a second implementation of the rules, which shares no code with the package. From
+// the events so far, in whole seconds since the beginning, it computes which hosts may be started.
 
 const never = int64(-1)
 
@@ -52,7 +52,8 @@ type modelEvent struct {
 	apply func()
 }
 
-// rolloutModel is a rollout without I/O. The seed determines all events; Decide determines which hosts start when.
+// rolloutModel is a rollout without I/O. The seed determines all events; Decide determines which
+// hosts start when.
 type rolloutModel struct {
 	rng    *rand.Rand
 	policy rollout.Policy
@@ -100,12 +101,33 @@ var windowSets = []struct {
 	base    time.Time
 	windows []rollout.Window
 }{
-	{mustParseTime("2026-03-27T12:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}},
-	{mustParseTime("2026-03-28T20:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "02:30", End: "04:00"}}},
-	{mustParseTime("2026-10-24T15:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:30"}}},
-	{mustParseTime("2026-10-24T15:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "02:15", End: "02:45"}, {Location: "UTC", Start: "12:00", End: "13:00"}}},
-	{mustParseTime("2026-11-20T09:00:00Z"), []rollout.Window{{Start: "00:00", End: "00:00", Days: []time.Weekday{time.Saturday, time.Sunday}}}},
-	{mustParseTime("2026-11-01T00:00:00Z"), []rollout.Window{{Location: "America/New_York", Start: "01:00", End: "03:00"}, {Location: "Asia/Kolkata", Start: "23:45", End: "06:10"}}},
+	{
+		mustParseTime("2026-03-27T12:00:00Z"),
+		[]rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}},
+	},
+	{
+		mustParseTime("2026-03-28T20:00:00Z"),
+		[]rollout.Window{{Location: "Europe/Zurich", Start: "02:30", End: "04:00"}},
+	},
+	{
+		mustParseTime("2026-10-24T15:00:00Z"),
+		[]rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:30"}},
+	},
+	{
+		mustParseTime("2026-10-24T15:00:00Z"), []rollout.Window{
+			{Location: "Europe/Zurich", Start: "02:15", End: "02:45"}, {Location: "UTC", Start: "12:00", End: "13:00"},
+		},
+	},
+	{
+		mustParseTime("2026-11-20T09:00:00Z"),
+		[]rollout.Window{{Start: "00:00", End: "00:00", Days: []time.Weekday{time.Saturday, time.Sunday}}},
+	},
+	{
+		mustParseTime("2026-11-01T00:00:00Z"), []rollout.Window{
+			{Location: "America/New_York", Start: "01:00", End: "03:00"},
+			{Location: "Asia/Kolkata", Start: "23:45", End: "06:10"},
+		},
+	},
 }
 
 func mustParseTime(text string) time.Time {
@@ -115,8 +137,9 @@ func mustParseTime(text string) time.Time {
 
 const windowDays = 60
 
-// openMinutes tells, for each set and minute since its beginning, whether a window is open. The clocks are read minute by minute:
-// a window opens when they first show its start or a later time on a day, and closes when they next show its end or a later time.
+// openMinutes tells, for each set and minute since its beginning, whether a window is open. The
+// clocks are read minute by minute: a window opens when they first show its start or a later time
+// on a day, and closes when they next show its end or a later time.
 var openMinutes = sync.OnceValue(func() (all [][]bool) {
 	for _, set := range windowSets {
 		open := make([]bool, windowDays*24*60)
@@ -146,9 +169,11 @@ func markOpenMinutes(base time.Time, w rollout.Window, open []bool) {
 			seen[day] = true
 			closeDay := day
 			if w.End <= w.Start {
-				closeDay = time.Date(local.Year(), local.Month(), local.Day()+1, 0, 0, 0, 0, time.UTC).Format("2006-01-02")
+				closeDay = time.Date(local.Year(), local.Month(), local.Day()+1, 0, 0, 0, 0, time.UTC).Format(
+					"2006-01-02")
 			}
-			if m > -lead && (len(w.Days) == 0 || slices.Contains(w.Days, local.Weekday())) && day+clock < closeDay+w.End {
+			if m > -lead && (len(w.Days) == 0 || slices.Contains(w.Days, local.Weekday())) &&
+				day+clock < closeDay+w.End {
 				isOpen, closeKey = true, closeDay+w.End
 			}
 		}
@@ -160,7 +185,10 @@ func markOpenMinutes(base time.Time, w rollout.Window, open []bool) {
 
 func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	rng := rand.New(rand.NewPCG(seed, 1))
-	w := &rolloutModel{rng: rng, shuffle: rand.New(rand.NewPCG(seed, shuffle)), zone: -1, last: -1, base: mustParseTime("2026-11-20T00:00:00Z")}
+	w := &rolloutModel{
+		rng: rng, shuffle: rand.New(rand.NewPCG(seed, shuffle)), zone: -1, last: -1,
+		base: mustParseTime("2026-11-20T00:00:00Z"),
+	}
 	n := 10 + rng.IntN(20)
 	if withProbability(rng, 25) {
 		n = 10 + rng.IntN(191)
@@ -177,7 +205,9 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 		p.Waves = rollout.Waves{First: randomIntOrPercent(rng, n), Growth: []float64{0, 1, 1.5, 2, 3}[rng.IntN(5)]}
 		p.Waves.Soak = time.Duration(rng.IntN(3)*rng.IntN(900)) * time.Second
 	}
-	p.Budget = rollout.Budget{Total: randomIntOrPercent(rng, n), PerWave: randomIntOrPercent(rng, n), MinTried: rng.IntN(10)}
+	p.Budget = rollout.Budget{
+		Total: randomIntOrPercent(rng, n), PerWave: randomIntOrPercent(rng, n), MinTried: rng.IntN(10),
+	}
 	if withProbability(rng, 50) {
 		p.Budget.Total = rollout.IntOrPercent{Percent: 100}
 	}
@@ -201,7 +231,10 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	span := int64(max(1, n/max(1, p.MaxConcurrent))) * 1200
 	w.state.Hosts = make([]rollout.HostState, n)
 	for i := range n {
-		f := modelHost{started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse), fails: withProbability(rng, failing), lags: rng.Int64N(300)}
+		f := modelHost{
+			started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse),
+			fails: withProbability(rng, failing), lags: rng.Int64N(300),
+		}
 		if p.Serial {
 			f.group = i * groups / n
 		}
@@ -261,13 +294,18 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 		}
 	}
 	if withProbability(rng, 20) {
-		pair(-1, func() { w.others++; w.state.OtherOutages = []lifecycle.Outage{{Host: "x"}} }, func() { w.others--; w.state.OtherOutages = nil })
+		pair(-1, func() { w.others++; w.state.OtherOutages = []lifecycle.Outage{{Host: "x"}} }, func() {
+			w.others--
+			w.state.OtherOutages = nil
+		})
 	}
 	if withProbability(rng, 20) {
 		pair(-1, func() { w.paused, w.state.Paused = true, "by ops" }, func() { w.paused, w.state.Paused = false, "" })
 	}
 	if withProbability(rng, 10) {
-		pair(-1, func() { w.unknown, w.state.OutageError = true, "no answer" }, func() { w.unknown, w.state.OutageError = false, "" })
+		pair(-1, func() { w.unknown, w.state.OutageError = true, "no answer" }, func() {
+			w.unknown, w.state.OutageError = false, ""
+		})
 	}
 	if withProbability(rng, 3) {
 		add(at(), -1, func() { w.canceled, w.state.Canceled = true, "by ops" })
@@ -302,7 +340,8 @@ func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 	return out
 }
 
-// assignWaves gives every host its wave: canaries, then first, first*growth, first*growth*growth, ...
+// assignWaves gives every host its wave: canaries, then first, first*growth, first*growth*growth,
+// ...
 func (w *rolloutModel) assignWaves() {
 	n, p := len(w.hosts), w.policy
 	wave := 0
@@ -441,7 +480,8 @@ func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 	return ""
 }
 
-// firstStartableHost returns the first host that may be started now, or -1; and whether Health has to be asked first.
+// firstStartableHost returns the first host that may be started now, or -1; and whether Health has
+// to be asked first.
 func (w *rolloutModel) firstStartableHost() (host int, ask bool) {
 	if w.ruleBlockingAllStarts() != "" {
 		return -1, false
@@ -464,7 +504,9 @@ func (w *rolloutModel) firstStartableHost() (host int, ask bool) {
 
 // ruleBlockingAllStarts returns the rule that forbids every start.
 func (w *rolloutModel) ruleBlockingAllStarts() string {
-	for why, on := range map[string]bool{"canceled": w.canceled, "halted": w.halted, "paused": w.paused, "nobody knows who is out": w.unknown} {
+	for why, on := range map[string]bool{
+		"canceled": w.canceled, "halted": w.halted, "paused": w.paused, "nobody knows who is out": w.unknown,
+	} {
 		if on {
 			return why
 		}
@@ -493,7 +535,8 @@ func (w *rolloutModel) isBudgetExceeded() bool {
 				return true
 			}
 		}
-		return a.Percent > 0 && tried >= w.policy.Budget.MinTried && tried > 0 && float64(failed)/float64(tried) > float64(a.Percent)/100+1e-9
+		return a.Percent > 0 && tried >= w.policy.Budget.MinTried && tried > 0 &&
+			float64(failed)/float64(tried) > float64(a.Percent)/100+1e-9
 	}
 	for i := range min(w.policy.Canary, len(w.hosts)) {
 		if w.hosts[i].failed || w.hosts[i].late {
@@ -556,7 +599,9 @@ func (w *rolloutModel) decideAll() rollout.Decision {
 		w.turns++
 		d := w.decide(w.timeAt(w.now))
 		w.countDecision(d)
-		for since, on := range map[*time.Time]bool{&w.state.BlockedSince: d.Blocked, &w.state.GateSince: d.CheckHealth} {
+		for since, on := range map[*time.Time]bool{
+			&w.state.BlockedSince: d.Blocked, &w.state.GateSince: d.CheckHealth,
+		} {
 			if !on {
 				*since = time.Time{}
 			} else if since.IsZero() {
@@ -636,7 +681,8 @@ func (w *rolloutModel) startHost(name string) {
 	if want, _ := w.firstStartableHost(); want != i {
 		s := w.summarizeHosts()
 		w.findCurrentGroup(&s)
-		w.reportViolation("%s is started, against: %s%s; may be started: %d", name, w.ruleBlockingAllStarts(), w.ruleBlockingHost(&s, i), want)
+		w.reportViolation("%s is started, against: %s%s; may be started: %d", name, w.ruleBlockingAllStarts(),
+			w.ruleBlockingHost(&s, i), want)
 		return
 	}
 	f := &w.hosts[i]
@@ -678,7 +724,9 @@ func (w *rolloutModel) checkHalt(d rollout.Decision) {
 		w.reportViolation("it halts for no reason: %s", d.Halt)
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
 		w.reportViolation("it gives up while hosts run")
-	case gaveUp && w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.OutageDeadline, w.policy.HealthDeadline)).After(w.timeAt(w.now)):
+	case gaveUp &&
+		w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.OutageDeadline, w.policy.HealthDeadline)).After(
+			w.timeAt(w.now)):
 		w.reportViolation("it gives up too early: %s", d.Halt)
 	}
 	if d.Halt != "" {
@@ -705,7 +753,8 @@ func (w *rolloutModel) checkEnd(d rollout.Decision) {
 	}
 }
 
-// advanceClock moves the clock to the next event or possible start, and reports whether no event happened.
+// advanceClock moves the clock to the next event or possible start, and reports whether no event
+// happened.
 func (w *rolloutModel) advanceClock(waitUntil time.Time) (byTime bool) {
 	next := int64(1) << 40
 	consider := func(at int64) {
@@ -792,7 +841,8 @@ func (w *rolloutModel) endHost(i int) {
 	}
 }
 
-// For random policies and events, Decide starts only hosts that may start, lets none wait without need, and ends the rollout.
+// For random policies and events, Decide starts only hosts that may start, lets none wait without
+// need, and ends the rollout.
 func TestDecide(t *testing.T) {
 	if *decideSeed != 0 {
 		w := newRolloutModel(*decideSeed, 1)
@@ -812,12 +862,14 @@ func TestDecide(t *testing.T) {
 		w.seen = seen
 		ends[w.run()]++
 		if w.problem != "" {
-			t.Fatalf("seed %d (%d hosts, %+v): %s\nreplay: go test -run TestDecide$ -decide-seed %d", seed, len(w.hosts), w.policy, w.problem, seed)
+			t.Fatalf("seed %d (%d hosts, %+v): %s\nreplay: go test -run TestDecide$ -decide-seed %d", seed,
+				len(w.hosts), w.policy, w.problem, seed)
 		}
 		turns += w.turns
 		hosts += len(w.hosts)
 	}
-	t.Logf("%d rollouts, %d hosts, %d decisions in %v: %v, %v", runs, hosts, turns, time.Since(began).Round(time.Millisecond), ends, seen)
+	t.Logf("%d rollouts, %d hosts, %d decisions in %v: %v, %v", runs, hosts, turns,
+		time.Since(began).Round(time.Millisecond), ends, seen)
 	for _, state := range []lifecycle.State{lifecycle.StateDone, lifecycle.StateFailed, lifecycle.StateCanceled} {
 		require.NotZero(t, ends[state], "no rollout ended %s: the test looks at less than it says", state)
 	}
@@ -825,7 +877,8 @@ func TestDecide(t *testing.T) {
 		return // too few for what is rare
 	}
 	for _, what := range []string{
-		"halted", "paused", "out-unknown", "window", "canary", "wave", "soak", "health", "stagger", "max-concurrent", "unavailable", "per-group", "serial",
+		"halted", "paused", "out-unknown", "window", "canary", "wave", "soak", "health", "stagger", "max-concurrent",
+		"unavailable", "per-group", "serial",
 		"held", "out", "stop", "halt: too many", "halt: the canary", "halt: the health", "halt: nothing could",
 	} {
 		require.NotZero(t, seen[what], "%s never came up: the test looks at less than it says", what)

@@ -11,12 +11,16 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Run a plan on five workers: first on one canary, then on two at a time. After a crash, the same call continues the rollout.
+// Run a plan on five workers: first on one canary, then on two at a time. After a crash, the same
+// call continues the rollout.
 func ExampleRollout() {
 	steps := func(host string) *lifecycle.Plan {
 		args, _ := json.Marshal(host)
 		return &lifecycle.Plan{Kind: "greet", Target: host, Args: args, Steps: []lifecycle.Step{
-			{ID: "greet", Summary: "greet " + host, Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }},
+			{
+				ID: "greet", Summary: "greet " + host, Effect: lifecycle.Idempotent,
+				Do: func(context.Context) error { return nil },
+			},
 		}}
 	}
 	r := rollout.Rollout{
@@ -29,7 +33,8 @@ func ExampleRollout() {
 			err := json.Unmarshal(args, &host)
 			return steps(host), err
 		},
-		Unavailable: func(context.Context) ([]lifecycle.Outage, error) { return nil, nil }, // ask the cluster who is down or cordoned
+		// ask the cluster who is down or cordoned
+		Unavailable: func(context.Context) ([]lifecycle.Outage, error) { return nil, nil },
 	}
 	journal := journal.NewMemory()
 	fmt.Println(r.Run(context.Background(), lifecycle.WithJournal(journal), lifecycle.WithActor("ops")))

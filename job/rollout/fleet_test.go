@@ -17,8 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// testFleet is a set of simulated hosts. A host's plan has three steps that take time, of which the second is one-shot, and a Finally
-// step.
+// testFleet is a set of simulated hosts. A host's plan has three steps that take time, of which the
+// second is one-shot, and a Finally step.
 type testFleet struct {
 	takes func(host string) time.Duration // all steps together; nil means 30 minutes
 	fail  map[string]error                // by host: what its second step ends with
@@ -36,7 +36,8 @@ type testFleet struct {
 
 func newTestFleet() *testFleet {
 	return &testFleet{
-		fail: map[string]error{}, at: map[string]bool{}, started: map[string]time.Time{}, wiped: map[string]int{}, tidied: map[string]int{},
+		fail: map[string]error{}, at: map[string]bool{}, started: map[string]time.Time{}, wiped: map[string]int{},
+		tidied: map[string]int{},
 	}
 }
 

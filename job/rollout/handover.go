@@ -36,7 +36,8 @@ func (r *Rollout) markHostsForOtherDriver(s *State) {
 	}
 }
 
-// checkNeedsOtherDriver returns a host's CheckDriver error if this process has nothing left to do or to wait for. next is the last decision.
+// checkNeedsOtherDriver returns a host's CheckDriver error if this process has nothing left to do
+// or to wait for. next is the last decision.
 func (r *scheduler) checkNeedsOtherDriver(s *State, next Decision) (refusal error) {
 	if s.Canceled != "" || next.Done || len(next.Start) > 0 {
 		return nil
@@ -48,7 +49,8 @@ func (r *scheduler) checkNeedsOtherDriver(s *State, next Decision) (refusal erro
 		case h.Outcome != "":
 		case h.driverErr != nil:
 			refusal = h.driverErr
-			blocksOthers = blocksOthers || h.isRunning() || i < r.Canary && waitsForCanary || h.Outage != nil && next.Blocked
+			blocksOthers = blocksOthers || h.isRunning() || i < r.Canary && waitsForCanary ||
+				h.Outage != nil && next.Blocked
 		case h.isRunning():
 			return nil
 		case !r.waitsForEarlierGroup(i):

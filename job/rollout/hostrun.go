@@ -11,7 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// maxHostAttempts limits how often a host's run is resumed after it stopped by itself, for example because its journal failed. The delay between attempts grows from PollInterval to maxHostRetryDelay, so that a run survives a journal outage of about 25 minutes. Meanwhile, other hosts may have to wait for this one.
+// maxHostAttempts limits how often a host's run is resumed after it stopped by itself, for example
+// because its journal failed. The delay between attempts grows from PollInterval to
+// maxHostRetryDelay, so that a run survives a journal outage of about 25 minutes. Meanwhile, other
+// hosts may have to wait for this one.
 const (
 	maxHostAttempts   = 10
 	maxHostRetryDelay = 5 * time.Minute
@@ -101,7 +104,9 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 			detail = "waits for another run: " + err.Error()
 		}
 		if detail != told {
-			h.d.notifyObservers(lifecycle.Event{Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Target: h.name, Detail: detail})
+			h.d.notifyObservers(lifecycle.Event{
+				Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Target: h.name, Detail: detail,
+			})
 		}
 		told = detail
 		h.sleepBeforeRetry(ctx, attempt)
@@ -130,7 +135,8 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name, "Rollout.Plan returned no plan")
 	}
 	if p.Target != h.name { // an alias: the rollout may also contain the host's real name
-		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name, "the plan is for %s: use the name %s in Rollout.Hosts", p.Target, p.Target)
+		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name,
+			"the plan is for %s: use the name %s in Rollout.Hosts", p.Target, p.Target)
 	}
 	p.ID = h.id
 	err = lifecycle.Run(ctx, p, h.runOptions()...)
@@ -156,14 +162,18 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, "rollout", h.name)
 	case status.State == lifecycle.StateDone:
 		return false, nil
-	case status.State != lifecycle.StateOpen && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil: // it ended before this start
+	case status.State != lifecycle.StateOpen && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil:
+		// it ended before this start
 		take = lifecycle.Retry
 	case status.State != lifecycle.StateOpen:
-		return false, lifecycle.Wrap(&lifecycle.StateError{Run: h.id, State: status.State, Err: errors.New(status.Message)}, "rollout", h.name)
+		return false, lifecycle.Wrap(&lifecycle.StateError{
+			Run: h.id, State: status.State, Err: errors.New(status.Message),
+		}, "rollout", h.name)
 	}
 	if h.d.rollout.Planner == nil {
-		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout", h.name, "run %s was interrupted, and the rollout has no Planner: resume that run "+
-			"by itself", h.id)
+		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout", h.name,
+			"run %s was interrupted, and the rollout has no Planner: resume that run "+
+				"by itself", h.id)
 	}
 	h.isBegun = true
 	err = take(ctx, h.id, h.d.rollout.Planner, h.runOptions()...)
@@ -172,12 +182,14 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 
 func (h *hostRun) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
-		lifecycle.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts), lifecycle.WithObserver(h.d.notifyObservers), lifecycle.WithClock(h.d.Now),
+		lifecycle.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts),
+		lifecycle.WithObserver(h.d.notifyObservers), lifecycle.WithClock(h.d.Now),
 		lifecycle.WithActor(h.d.Actor), lifecycle.WithRequestID(h.d.Request), lifecycle.WithOwner(h.d.Owner),
 	}
 }
 
-// isLockedError reports whether another driver has locked the host, for the same rollout or for another run.
+// isLockedError reports whether another driver has locked the host, for the same rollout or for
+// another run.
 func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
 
 // checkLockedByOtherRun returns the error with which another run's lock refuses this run, or nil.
@@ -196,7 +208,8 @@ func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
 	return nil
 }
 
-// isUnfinishedAndLockedElsewhere reports whether the host's own run is open while another driver holds the host.
+// isUnfinishedAndLockedElsewhere reports whether the host's own run is open while another driver
+// holds the host.
 func (h *hostRun) isUnfinishedAndLockedElsewhere(err error) bool {
 	var held *lifecycle.LockedError
 	return errors.As(err, &held) && (held.Run == h.id || h.isBegun)
@@ -229,8 +242,8 @@ func (h *hostRun) sleepBeforeRetry(ctx context.Context, attempt int) {
 	}
 }
 
-// hostJournal is the journal for the run of one host. A hostJournal adds the rollout's own requests to the run, and is safe for
-// concurrent use.
+// hostJournal is the journal for the run of one host. A hostJournal adds the rollout's own requests
+// to the run, and is safe for concurrent use.
 type hostJournal struct {
 	lifecycle.Journal
 	rollout lifecycle.Lease
@@ -239,7 +252,8 @@ type hostJournal struct {
 	requests []lifecycle.Request
 }
 
-// Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to its end.
+// Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to
+// its end.
 func (j *hostJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	if rec.Type == lifecycle.RecordPlan {
 		if err := j.CheckLease(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {
@@ -263,7 +277,8 @@ func (j *hostJournal) cancelCause() error {
 	if len(j.requests) == 0 {
 		return nil
 	}
-	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "canceled by %s: %s", j.requests[0].Actor, j.requests[0].Reason)
+	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "canceled by %s: %s", j.requests[0].Actor,
+		j.requests[0].Reason)
 }
 
 // Signals returns the journal's requests, and the rollout's.

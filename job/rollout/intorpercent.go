@@ -8,13 +8,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// IntOrPercent is a number of hosts, a percentage of the hosts, or both, in which case the smaller result applies. Each field of this type documents its zero value. The text and JSON forms are "3", "25%" and "3,25%".
+// IntOrPercent is a number of hosts, a percentage of the hosts, or both, in which case the smaller
+// result applies. Each field of this type documents its zero value. The text and JSON forms are
+// "3", "25%" and "3,25%".
 type IntOrPercent struct {
 	Count   int // number of hosts
 	Percent int // percentage of the hosts, 1 to 100
 }
 
-// HostCount returns the number of hosts that a selects out of n. Percentages are rounded down, but to no less than 1: a limit of 0 would stop the rollout.
+// HostCount returns the number of hosts that a selects out of n. Percentages are rounded down, but
+// to no less than 1: a limit of 0 would stop the rollout.
 func (a IntOrPercent) HostCount(n int) int {
 	share := max(1, n*a.Percent/100)
 	switch {
@@ -64,7 +67,8 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 		}
 		n, err := strconv.ParseUint(number, 10, 31)
 		if err != nil || *field != 0 {
-			return IntOrPercent{}, lifecycle.OpErrorf(lifecycle.Invalid, "rollout.ParseIntOrPercent", "%q is not an amount of hosts: want 3, 25%% or 3,25%%", text)
+			return IntOrPercent{}, lifecycle.OpErrorf(lifecycle.Invalid, "rollout.ParseIntOrPercent",
+				"%q is not an amount of hosts: want 3, 25%% or 3,25%%", text)
 		}
 		*field = int(n)
 	}
@@ -73,7 +77,8 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 
 func (a IntOrPercent) validate(what string) error {
 	if a.Count < 0 || a.Percent < 0 || a.Percent > 100 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "rollout.IntOrPercent", "%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
+		return lifecycle.OpErrorf(lifecycle.Invalid, "rollout.IntOrPercent",
+			"%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
 			fmt.Sprintf("%d hosts and %d percent", a.Count, a.Percent))
 	}
 	return nil

@@ -110,7 +110,8 @@ func (j timedJournal) Signals(ctx context.Context, run string) ([]lifecycle.Requ
 	return j.Controller.Signals(ctx, run)
 }
 
-// watchHeap measures the heap until the returned function is called, which returns the maximum in bytes.
+// watchHeap measures the heap until the returned function is called, which returns the maximum in
+// bytes.
 func watchHeap() func() uint64 {
 	stop, peak := make(chan struct{}), make(chan uint64)
 	go func() {
@@ -130,8 +131,9 @@ func watchHeap() func() uint64 {
 	return func() uint64 { close(stop); return <-peak }
 }
 
-// A rollout of 10,000 hosts, whose controller is killed 20 times, takes the time that Preview computed, and little memory and
-// journal. The real time spent in the journal must be a small part of the simulated time of the rollout.
+// A rollout of 10,000 hosts, whose controller is killed 20 times, takes the time that Preview
+// computed, and little memory and journal. The real time spent in the journal must be a small part
+// of the simulated time of the rollout.
 func TestRolloutLarge(t *testing.T) {
 	const width, kills = 100, 20
 	hosts := hostNames(*largeHosts)
@@ -153,7 +155,10 @@ func TestRolloutLarge(t *testing.T) {
 	peakHeap, began := watchHeap(), realTime()
 	var makespan, preview, previewTook time.Duration
 	synctest.Test(t, func(t *testing.T) {
-		m := &fakeMachines{begun: map[string]time.Time{}, at: map[string]bool{}, perStep: func(h string) time.Duration { return takes(h) / 3 }}
+		m := &fakeMachines{
+			begun: map[string]time.Time{}, at: map[string]bool{},
+			perStep: func(h string) time.Duration { return takes(h) / 3 },
+		}
 		rollout := func() *rollout.Rollout {
 			return &rollout.Rollout{
 				ID: "large", Policy: rollout.Policy{MaxConcurrent: width}, Hosts: hosts,
@@ -184,14 +189,16 @@ func TestRolloutLarge(t *testing.T) {
 			die()
 		}
 		require.Equal(t, kills, killed)
-		require.NoError(t, rollout().Run(t.Context(), lifecycle.WithJournal(timedJournal{j.Controller("last"), &spent, &calls})))
+		require.NoError(t, rollout().Run(t.Context(),
+			lifecycle.WithJournal(timedJournal{j.Controller("last"), &spent, &calls})))
 		makespan = time.Since(start)
 		require.Equal(t, width, m.peak)
 		require.Zero(t, m.redone, "effects that were had twice")
 		require.Len(t, m.begun, 3*len(hosts))
 	})
 	peak, took := peakHeap(), realTime()-began
-	t.Logf("makespan %v (work/width %v, longest %v), preview %v (computed in %v), real time %v, journal %v in %d calls (%.2f%% of the run), peak heap %d MiB",
+	t.Logf("makespan %v (work/width %v, longest %v), preview %v (computed in %v), real time %v, journal %v in %d "+
+		"calls (%.2f%% of the run), peak heap %d MiB",
 		makespan, work/width, longest, preview, previewTook, took, time.Duration(spent.Load()), calls.Load(),
 		100*float64(spent.Load())/float64(makespan), peak>>20)
 	require.LessOrEqual(t, makespan, work/width+longest)

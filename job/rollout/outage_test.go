@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// Unavailable lists the whole cluster. A rollout calls Unavailable right before each start, and not while it is full
-// or waits for its time.
+// Unavailable lists the whole cluster. A rollout calls Unavailable right before each start, and not
+// while it is full or waits for its time.
 func TestUnavailableIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls, starts []time.Time

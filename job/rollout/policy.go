@@ -7,42 +7,55 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Policy limits how a [Rollout] goes through its hosts. The zero Policy takes one host at a time and halts at the first failure.
-// Durations are nanoseconds in JSON.
+// Policy limits how a [Rollout] goes through its hosts. The zero Policy takes one host at a time
+// and halts at the first failure. Durations are nanoseconds in JSON.
 type Policy struct {
 	// MaxConcurrent is the number of hosts that run at once, also called the width. Default: 1.
 	MaxConcurrent int `json:"maxConcurrent,omitempty"`
-	// MaxUnavailable limits the number of unavailable hosts: the running hosts, and those that [Rollout.Unavailable] returns, even if they do not belong to this rollout. A host that is both counts once. A percentage refers to the rollout's hosts.
+	// MaxUnavailable limits the number of unavailable hosts: the running hosts, and those that
+	// [Rollout.Unavailable] returns, even if they do not belong to this rollout. A host that is
+	// both counts once. A percentage refers to the rollout's hosts.
 	//
-	// Default: MaxConcurrent, so that hosts that others took out of service reduce the number that the rollout runs at once. With the default, a host that has failed and was then skipped does not count.
+	// Default: MaxConcurrent, so that hosts that others took out of service reduce the number that
+	// the rollout runs at once. With the default, a host that has failed and was then skipped does
+	// not count.
 	MaxUnavailable IntOrPercent `json:"maxUnavailable,omitzero"`
-	// Canary is the number of hosts, from the first, that must all succeed or be skipped before any other host starts. The
-	// canaries are the first wave. When a canary fails, the rollout halts, whatever the budget.
+	// Canary is the number of hosts, from the first, that must all succeed or be skipped before any
+	// other host starts. The canaries are the first wave. When a canary fails, the rollout halts,
+	// whatever the budget.
 	Canary int `json:"canary,omitempty"`
 	// Waves divide the hosts after the canaries into groups that run one after the other.
 	Waves Waves `json:"waves,omitzero"`
 	// Budget is the tolerated number of failed hosts. Default: none.
 	Budget Budget `json:"budget,omitzero"`
-	// MaxPerGroup limits how many hosts of one group run at once: see [Rollout.Group]. Default: no limit.
+	// MaxPerGroup limits how many hosts of one group run at once: see [Rollout.Group]. Default: no
+	// limit.
 	MaxPerGroup int `json:"maxPerGroup,omitempty"`
 	// MaxByGroup overrides MaxPerGroup for the named groups, for example masters 1, workers 5.
 	MaxByGroup map[string]int `json:"maxByGroup,omitempty"`
-	// Serial finishes one group before the next begins. Hosts that are held or were taken out of service do not delay the next group.
+	// Serial finishes one group before the next begins. Hosts that are held or were taken out of
+	// service do not delay the next group.
 	Serial bool `json:"serial,omitempty"`
-	// After maps a group to earlier groups that must end before the group starts. Unlike Serial, After also waits for hosts that are held or were taken out of service.
+	// After maps a group to earlier groups that must end before the group starts. Unlike Serial,
+	// After also waits for hosts that are held or were taken out of service.
 	After map[string][]string `json:"after,omitempty"`
-	// Windows are the times at which hosts may be started. Default: always. Hosts that run when a window closes run to their end.
+	// Windows are the times at which hosts may be started. Default: always. Hosts that run when a
+	// window closes run to their end.
 	Windows []Window `json:"windows,omitempty"`
 	// NotBefore is the earliest start of the first host. Default: at once.
 	NotBefore time.Time `json:"notBefore,omitzero"`
 	// Stagger is the minimum time between two starts. Default: none.
 	Stagger time.Duration `json:"stagger,omitempty"`
-	// HostDeadline limits the run of one host. A host that takes longer counts as failed, and is canceled at its next safe point. Until its run has ended, the host still counts as running. The time starts again when the rollout is resumed. Default: no limit besides the timeouts of the steps.
+	// HostDeadline limits the run of one host. A host that takes longer counts as failed, and is
+	// canceled at its next safe point. Until its run has ended, the host still counts as running.
+	// The time starts again when the rollout is resumed. Default: no limit besides the timeouts of
+	// the steps.
 	HostDeadline time.Duration `json:"hostDeadline,omitempty"`
-	// HealthDeadline limits the wait for [Rollout.Health] between two waves; after that the rollout halts. Default:
-	// [DefaultHealthDeadline].
+	// HealthDeadline limits the wait for [Rollout.Health] between two waves; after that the rollout
+	// halts. Default: [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
-	// OutageDeadline limits how long outages from [Rollout.Unavailable] can block every host; after that the rollout halts. Default: [DefaultOutageDeadline].
+	// OutageDeadline limits how long outages from [Rollout.Unavailable] can block every host; after
+	// that the rollout halts. Default: [DefaultOutageDeadline].
 	OutageDeadline time.Duration `json:"outageDeadline,omitempty"`
 }
 
@@ -52,21 +65,30 @@ const (
 	DefaultOutageDeadline = 24 * time.Hour
 )
 
-// Waves divide a rollout into batches. A wave begins when the previous wave has ended, the soak time is over, and [Rollout.Health] returns nil. Hosts that are held or were taken out of service do not delay the next wave, and start once they are released.
+// Waves divide a rollout into batches. A wave begins when the previous wave has ended, the soak
+// time is over, and [Rollout.Health] returns nil. Hosts that are held or were taken out of service
+// do not delay the next wave, and start once they are released.
 type Waves struct {
-	First  IntOrPercent  `json:"first,omitzero"`   // size of the first wave; percentages are of all hosts; zero means no waves
-	Growth float64       `json:"growth,omitempty"` // size of each further wave relative to the wave before, at least 1; default: 1
-	Soak   time.Duration `json:"soak,omitempty"`   // pause after each wave, canaries included
+	// size of the first wave; percentages are of all hosts; zero means no waves
+	First IntOrPercent `json:"first,omitzero"`
+	// size of each further wave relative to the wave before, at least 1; default: 1
+	Growth float64       `json:"growth,omitempty"`
+	Soak   time.Duration `json:"soak,omitempty"` // pause after each wave, canaries included
 }
 
-// Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further host is started, running hosts finish, and the rollout ends with [lifecycle.StateFailed]. Percentages refer to the hosts that were tried: those that have ended or exceeded their deadline, without skipped hosts.
+// Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further
+// host is started, running hosts finish, and the rollout ends with [lifecycle.StateFailed].
+// Percentages refer to the hosts that were tried: those that have ended or exceeded their deadline,
+// without skipped hosts.
 type Budget struct {
-	Total    IntOrPercent `json:"total,omitzero"`     // limit for the whole rollout; default: no host may fail
-	PerWave  IntOrPercent `json:"perWave,omitzero"`   // limit for each wave; default: only Total applies
-	MinTried int          `json:"minTried,omitempty"` // percentages apply only after this many hosts, of the wave or in total, were tried
+	Total   IntOrPercent `json:"total,omitzero"`   // limit for the whole rollout; default: no host may fail
+	PerWave IntOrPercent `json:"perWave,omitzero"` // limit for each wave; default: only Total applies
+	// percentages apply only after this many hosts, of the wave or in total, were tried
+	MinTried int `json:"minTried,omitempty"`
 }
 
-// Check returns a [lifecycle.Invalid] error for an invalid policy. To check the windows, Check reads the system's time zone data.
+// Check returns a [lifecycle.Invalid] error for an invalid policy. To check the windows, Check
+// reads the system's time zone data.
 func (p Policy) Check() error {
 	_, err := p.validateAndParseWindows()
 	return err
@@ -75,8 +97,9 @@ func (p Policy) Check() error {
 func (p Policy) validate() error {
 	const op = "rollout.Policy"
 	for what, n := range map[string]int64{
-		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
-		"Waves.Soak": int64(p.Waves.Soak), "Stagger": int64(p.Stagger), "HostDeadline": int64(p.HostDeadline),
+		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup),
+		"Budget.MinTried": int64(p.Budget.MinTried),
+		"Waves.Soak":      int64(p.Waves.Soak), "Stagger": int64(p.Stagger), "HostDeadline": int64(p.HostDeadline),
 		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutageDeadline),
 	} {
 		if n < 0 {
@@ -89,7 +112,8 @@ func (p Policy) validate() error {
 		}
 	}
 	for what, a := range map[string]IntOrPercent{
-		"MaxUnavailable": p.MaxUnavailable, "Waves.First": p.Waves.First, "Budget.Total": p.Budget.Total, "Budget.PerWave": p.Budget.PerWave,
+		"MaxUnavailable": p.MaxUnavailable, "Waves.First": p.Waves.First, "Budget.Total": p.Budget.Total,
+		"Budget.PerWave": p.Budget.PerWave,
 	} {
 		if err := a.validate(what); err != nil {
 			return err

@@ -32,7 +32,8 @@ func TestIntOrPercent(t *testing.T) {
 		require.NoError(t, err, text)
 		require.Equal(t, want.amount, got)
 		require.Equal(t, text, got.String())
-		require.Equal(t, want.of, [4]int{got.HostCount(1), got.HostCount(10), got.HostCount(99), got.HostCount(10000)}, text)
+		require.Equal(t, want.of, [4]int{got.HostCount(1), got.HostCount(10), got.HostCount(99), got.HostCount(10000)},
+			text)
 	}
 	for _, text := range []string{"x", "-1", "101%", "3,4", "5%,6%", "3;5%", " 3", "3,", "%", "1e3", "99999999999"} {
 		_, err := rollout.ParseIntOrPercent(text)
@@ -61,13 +62,16 @@ func FuzzParseAmount(f *testing.F) {
 func TestPolicyJSON(t *testing.T) {
 	p := rollout.Policy{
 		MaxConcurrent: 5, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
-		Waves:   rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 1.5, Soak: time.Minute},
-		Budget:  rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}, MinTried: 5},
-		Windows: []rollout.Window{{Location: "Europe/Zurich", Days: []time.Weekday{time.Saturday}, Start: "22:00", End: "05:00"}},
+		Waves:  rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 1.5, Soak: time.Minute},
+		Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}, MinTried: 5},
+		Windows: []rollout.Window{
+			{Location: "Europe/Zurich", Days: []time.Weekday{time.Saturday}, Start: "22:00", End: "05:00"},
+		},
 	}
 	text, err := json.Marshal(p)
 	require.NoError(t, err)
-	require.JSONEq(t, `{"maxConcurrent":5,"maxUnavailable":"25%","canary":1,"waves":{"first":"2","growth":1.5,"soak":60000000000},
+	require.JSONEq(t,
+		`{"maxConcurrent":5,"maxUnavailable":"25%","canary":1,"waves":{"first":"2","growth":1.5,"soak":60000000000},
 		"budget":{"total":"3,10%","minTried":5},"windows":[{"location":"Europe/Zurich","days":[6],"start":"22:00","end":"05:00"}]}`, string(text))
 	var again rollout.Policy
 	require.NoError(t, json.Unmarshal(text, &again))
@@ -88,14 +92,22 @@ func TestWindow(t *testing.T) {
 		open   bool
 		until  string
 	}{
-		"before it opens":                {night, "2026-11-20T20:59:59Z", false, "2026-11-20T21:00:00Z"},
-		"as it opens":                    {night, "2026-11-20T21:00:00Z", true, "2026-11-21T04:00:00Z"},
-		"after midnight":                 {night, "2026-11-21T03:59:59Z", true, "2026-11-21T04:00:00Z"},
-		"at its end":                     {night, "2026-11-21T04:00:00Z", false, "2026-11-21T21:00:00Z"},
-		"the day on which it opens":      {in("22:00", "05:00", time.Friday), "2026-11-21T01:00:00Z", true, "2026-11-21T04:00:00Z"},
-		"not that on which it ends":      {in("22:00", "05:00", time.Saturday), "2026-11-21T01:00:00Z", false, "2026-11-21T21:00:00Z"},
-		"next week":                      {in("22:00", "05:00", time.Friday), "2026-11-21T04:00:00Z", false, "2026-11-27T21:00:00Z"},
-		"a whole day":                    {in("00:00", "00:00", time.Saturday), "2026-11-20T23:00:00Z", true, "2026-11-21T23:00:00Z"},
+		"before it opens": {night, "2026-11-20T20:59:59Z", false, "2026-11-20T21:00:00Z"},
+		"as it opens":     {night, "2026-11-20T21:00:00Z", true, "2026-11-21T04:00:00Z"},
+		"after midnight":  {night, "2026-11-21T03:59:59Z", true, "2026-11-21T04:00:00Z"},
+		"at its end":      {night, "2026-11-21T04:00:00Z", false, "2026-11-21T21:00:00Z"},
+		"the day on which it opens": {
+			in("22:00", "05:00", time.Friday), "2026-11-21T01:00:00Z", true, "2026-11-21T04:00:00Z",
+		},
+		"not that on which it ends": {
+			in("22:00", "05:00", time.Saturday), "2026-11-21T01:00:00Z", false, "2026-11-21T21:00:00Z",
+		},
+		"next week": {
+			in("22:00", "05:00", time.Friday), "2026-11-21T04:00:00Z", false, "2026-11-27T21:00:00Z",
+		},
+		"a whole day": {
+			in("00:00", "00:00", time.Saturday), "2026-11-20T23:00:00Z", true, "2026-11-21T23:00:00Z",
+		},
 		"spring: an hour less":           {night, "2026-03-28T21:00:00Z", true, "2026-03-29T03:00:00Z"},
 		"spring: opens when skipped":     {in("02:30", "04:00"), "2026-03-29T00:59:59Z", false, "2026-03-29T01:00:00Z"},
 		"spring: open behind the skip":   {in("02:30", "04:00"), "2026-03-29T01:00:00Z", true, "2026-03-29T02:00:00Z"},
@@ -107,7 +119,9 @@ func TestWindow(t *testing.T) {
 		"autumn: opens the first time":   {in("02:30", "04:00"), "2026-10-25T00:30:00Z", true, "2026-10-25T03:00:00Z"},
 		"autumn: open the second time":   {in("02:30", "04:00"), "2026-10-25T01:15:00Z", true, "2026-10-25T03:00:00Z"},
 		"autumn: within the double hour": {in("02:15", "02:45"), "2026-10-25T00:20:00Z", true, "2026-10-25T00:45:00Z"},
-		"UTC":                            {rollout.Window{Start: "12:00", End: "13:00"}, "2026-10-25T12:59:00Z", true, "2026-10-25T13:00:00Z"},
+		"UTC": {
+			rollout.Window{Start: "12:00", End: "13:00"}, "2026-10-25T12:59:00Z", true, "2026-10-25T13:00:00Z",
+		},
 	} {
 		open, until, err := rollout.WindowAt(mustParseTime(c.at), c.window)
 		require.NoError(t, err)
@@ -136,12 +150,17 @@ func TestPreviewMatchesRun(t *testing.T) {
 		return time.Duration(20+(int(host[3]-'0')*7+int(host[2]-'0')*3)%25) * time.Minute
 	}
 	for name, p := range map[string]rollout.Policy{
-		"width":   {MaxConcurrent: 7},
-		"limit":   {MaxConcurrent: 7, MaxUnavailable: rollout.IntOrPercent{Percent: 10}},
-		"waves":   {MaxConcurrent: 9, Canary: 2, Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 3}, Growth: 2, Soak: 15 * time.Minute}},
-		"groups":  {MaxConcurrent: 9, MaxPerGroup: 2, Stagger: 90 * time.Second},
-		"serial":  {MaxConcurrent: 4, Serial: true},
-		"windows": {MaxConcurrent: 3, Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "01:00"}}},
+		"width": {MaxConcurrent: 7},
+		"limit": {MaxConcurrent: 7, MaxUnavailable: rollout.IntOrPercent{Percent: 10}},
+		"waves": {
+			MaxConcurrent: 9, Canary: 2,
+			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 3}, Growth: 2, Soak: 15 * time.Minute},
+		},
+		"groups": {MaxConcurrent: 9, MaxPerGroup: 2, Stagger: 90 * time.Second},
+		"serial": {MaxConcurrent: 4, Serial: true},
+		"windows": {
+			MaxConcurrent: 3, Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "01:00"}},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -174,14 +193,17 @@ func TestPreviewMatchesRun(t *testing.T) {
 }
 
 func TestPreviewOfImpossibleRollout(t *testing.T) {
-	r := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 4}}, hostNames(6))
+	r := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 4}},
+		hostNames(6))
 	hour := func(string) time.Duration { return time.Hour }
 	start := mustParseTime("2026-11-20T12:00:00Z")
-	schedule, err := r.Preview(hour, start, lifecycle.Outage{Host: "w002", By: "ops", Reason: "cordoned"}, lifecycle.Outage{Host: "far"})
+	schedule, err := r.Preview(hour, start, lifecycle.Outage{Host: "w002", By: "ops", Reason: "cordoned"},
+		lifecycle.Outage{Host: "far"})
 	require.NoError(t, err)
 	require.Equal(t, []string{"w002"}, schedule.NotStarted)
 	require.Contains(t, schedule.Reason, "w002 (cordoned by ops)")
-	require.Empty(t, cmp.Diff(rollout.Moment{Time: start, Hosts: []string{"w001", "w002", "w003", "far"}}, schedule.Peak))
+	require.Empty(t, cmp.Diff(rollout.Moment{Time: start, Hosts: []string{"w001", "w002", "w003", "far"}},
+		schedule.Peak))
 
 	r.Policy.HostDeadline = time.Minute
 	schedule, err = r.Preview(hour, start)
@@ -198,7 +220,8 @@ func TestPreviewOfImpossibleRollout(t *testing.T) {
 // A zero start time means now.
 func TestPreviewWithoutStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		schedule, err := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 1}, hostNames(3)).Preview(func(string) time.Duration { return time.Hour }, time.Time{})
+		schedule, err := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 1}, hostNames(3)).Preview(
+			func(string) time.Duration { return time.Hour }, time.Time{})
 		require.NoError(t, err)
 		require.Equal(t, time.Now(), schedule.Start)
 		require.Len(t, schedule.Hosts, 3)
@@ -207,7 +230,11 @@ func TestPreviewWithoutStart(t *testing.T) {
 
 // Decide is a pure function.
 func TestDecideIsPure(t *testing.T) {
-	state := rollout.State{Hosts: []rollout.HostState{{Host: "a"}, {Host: "b", Outage: &lifecycle.Outage{Host: "b", By: "ops"}}, {Host: "c"}}}
+	state := rollout.State{
+		Hosts: []rollout.HostState{
+			{Host: "a"}, {Host: "b", Outage: &lifecycle.Outage{Host: "b", By: "ops"}}, {Host: "c"},
+		},
+	}
 	now := mustParseTime("2026-11-20T12:00:00Z")
 	p := rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 2}}
 	first := rollout.Decide(p, state, now)
@@ -246,10 +273,12 @@ func TestRolloutInFiles(t *testing.T) {
 		stop := make(chan struct{})
 		time.AfterFunc(15*time.Minute, func() { close(stop) })
 		j := journal.NewDir(dir)
-		err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
+		err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)).Run(t.Context(), lifecycle.WithJournal(j),
+			lifecycle.WithStop(stop))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		other := journal.NewDir(dir)
-		require.NoError(t, rollout.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004", "it is gone"))
+		require.NoError(t, rollout.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004",
+			"it is gone"))
 		require.NoError(t, f.newRollout(rollout.Policy{}, nil).Run(t.Context(), lifecycle.WithJournal(other)))
 		require.Equal(t, 2, f.peak)
 		f.assertEachHostRanOnce(t, hostNames(3))
@@ -257,16 +286,21 @@ func TestRolloutInFiles(t *testing.T) {
 	})
 }
 
-// A rollout refuses a journal with another run of its ID, and a Control refuses a journal that takes no requests.
+// A rollout refuses a journal with another run of its ID, and a Control refuses a journal that
+// takes no requests.
 func TestRolloutRefusesJournals(t *testing.T) {
 	ctx, f, j := t.Context(), newTestFleet(), journal.NewMemory()
 	step := lifecycle.Step{ID: "a", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}
-	require.NoError(t, lifecycle.Run(ctx, &lifecycle.Plan{ID: "r1", Kind: "toy", Target: "x", Steps: []lifecycle.Step{step}}, lifecycle.WithJournal(j)))
-	require.ErrorIs(t, f.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, lifecycle.WithJournal(j)), lifecycle.Invalid)
+	require.NoError(t, lifecycle.Run(ctx, &lifecycle.Plan{
+		ID: "r1", Kind: "toy", Target: "x", Steps: []lifecycle.Step{step},
+	}, lifecycle.WithJournal(j)))
+	require.ErrorIs(t, f.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, lifecycle.WithJournal(j)),
+		lifecycle.Invalid)
 	_, err := rollout.Load(ctx, j, "r1")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = rollout.Load(ctx, j, "r2")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.ErrorIs(t, rollout.Control{Rollout: "r1"}.Pause(ctx, "x"), lifecycle.Invalid)
-	require.ErrorIs(t, rollout.Control{Rollout: "r1", Journal: struct{ lifecycle.Journal }{j}}.Pause(ctx, "x"), lifecycle.Invalid)
+	require.ErrorIs(t, rollout.Control{Rollout: "r1", Journal: struct{ lifecycle.Journal }{j}}.Pause(ctx, "x"),
+		lifecycle.Invalid)
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Schedule is the expected course of a rollout, if every host takes its expected time and none fails.
+// Schedule is the expected course of a rollout, if every host takes its expected time and none
+// fails.
 type Schedule struct {
 	Hosts      []Slot     `json:"hosts"` // in the order in which they are started
 	Waves      []WaveSlot `json:"waves"` // waves with at least one started host
@@ -27,7 +28,8 @@ type Slot struct {
 	End   time.Time `json:"end"`
 }
 
-// WaveSlot is the time of a wave, from the start of its first host to the end of its last. Waves count from 1.
+// WaveSlot is the time of a wave, from the start of its first host to the end of its last. Waves
+// count from 1.
 type WaveSlot struct {
 	Wave  int       `json:"wave"`
 	Hosts int       `json:"hosts"`
@@ -35,19 +37,26 @@ type WaveSlot struct {
 	End   time.Time `json:"end"`
 }
 
-// Moment is a time, and the hosts that are unavailable at that time, including those that others took out.
+// Moment is a time, and the hosts that are unavailable at that time, including those that others
+// took out.
 type Moment struct {
 	Time  time.Time `json:"time"`
 	Hosts []string  `json:"hosts"`
 }
 
-// Preview computes the schedule of [Rollout.Run] with the same decisions, and changes nothing. durations returns the expected time of each host, and out lists hosts that stay out of service throughout. Health is assumed to pass. A zero start means now. Hosts that cannot be started because of out are in the schedule's NotStarted.
+// Preview computes the schedule of [Rollout.Run] with the same decisions, and changes nothing.
+// durations returns the expected time of each host, and out lists hosts that stay out of service
+// throughout. Health is assumed to pass. A zero start means now. Hosts that cannot be started
+// because of out are in the schedule's NotStarted.
 //
 // An invalid policy or list of hosts is [lifecycle.Invalid].
-func (r *Rollout) Preview(durations func(host string) time.Duration, start time.Time, out ...lifecycle.Outage) (Schedule, error) {
+func (r *Rollout) Preview(
+	durations func(host string) time.Duration, start time.Time, out ...lifecycle.Outage,
+) (Schedule, error) {
 	const op = "rollout.Preview"
 	if durations == nil {
-		return Schedule{}, lifecycle.OpErrorf(lifecycle.Invalid, op, "durations is nil: give a function that returns how long each host takes")
+		return Schedule{}, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"durations is nil: give a function that returns how long each host takes")
 	}
 	a, err := r.buildPlanArgs()
 	if err != nil {
@@ -56,7 +65,9 @@ func (r *Rollout) Preview(durations func(host string) time.Duration, start time.
 	if start.IsZero() {
 		start = time.Now()
 	}
-	p := simulation{state: a.initialState(), durations: durations, now: start, Schedule: Schedule{Start: start, End: start}}
+	p := simulation{
+		state: a.initialState(), durations: durations, now: start, Schedule: Schedule{Start: start, End: start},
+	}
 	if p.rules, err = newScheduler(a.Policy, p.state.Hosts); err != nil {
 		return Schedule{}, lifecycle.WrapOp(err, op)
 	}
@@ -157,7 +168,10 @@ func (p *simulation) advanceClock(until time.Time) bool {
 		h := &p.state.Hosts[heap.Pop(&p.ends).(hostEnd).host]
 		rec := lifecycle.Record{Outcome: lifecycle.OutcomeDone}
 		if h.Overdue {
-			rec = lifecycle.Record{Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Timeout, Message: "the host would exceed its deadline"}
+			rec = lifecycle.Record{
+				Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Timeout,
+				Message: "the host would exceed its deadline",
+			}
 		}
 		h.markEnded(rec, p.now)
 		p.End = p.now

@@ -27,73 +27,99 @@ const DefaultPollInterval = 10 * time.Second
 // pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Health].
 const pollTimeout = 30 * time.Second
 
-// Rollout runs a plan on each of many hosts, under a [Policy]. Each host is planned when it starts, and has its own run: see [RunID]. The rollout itself is a run too, whose kind is "job/" plus Job.Kind (default: "job/rollout"). [lifecycle.StatusOf] and [Load] return its state. [Control] pauses, resumes and cancels it, and holds or skips hosts.
+// Rollout runs a plan on each of many hosts, under a [Policy]. Each host is planned when it starts,
+// and has its own run: see [RunID]. The rollout itself is a run too, whose kind is "job/" plus
+// Job.Kind (default: "job/rollout"). [lifecycle.StatusOf] and [Load] return its state. [Control]
+// pauses, resumes and cancels it, and holds or skips hosts.
 //
-// If another run has locked the next host, the rollout waits, and tells its observers the ID of that run.
+// If another run has locked the next host, the rollout waits, and tells its observers the ID of
+// that run.
 //
-// A Rollout must not be copied or changed while it runs. Its functions are called concurrently, except Unavailable and Health, which a single goroutine calls.
+// A Rollout must not be copied or changed while it runs. Its functions are called concurrently,
+// except Unavailable and Health, which a single goroutine calls.
 //
 // [Rollout.Preview] computes the schedule. [lifecycle.DryRun] checks the plan of one host.
 type Rollout struct {
-	// ID identifies the rollout's run, and must be unique and usable as a file name. If ID is empty, Run generates and sets it.
+	// ID identifies the rollout's run, and must be unique and usable as a file name. If ID is
+	// empty, Run generates and sets it.
 	ID string
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host; see
 	// [lifecycle.Status]. A plan that writes still locks its host.
 	ReadOnly bool
 	// Job is set by package job.
 	Job Job
-	// Hosts are the hosts in their order, and Policy limits how they run. A resumed rollout takes both from the journal.
+	// Hosts are the hosts in their order, and Policy limits how they run. A resumed rollout takes
+	// both from the journal.
 	Policy Policy
 	Hosts  []string
-	// Plan makes the plan of one host, in at most [lifecycle.DefaultStepTimeout]. The plan's Target must be the host's name in
-	// Hosts, else the host fails as [lifecycle.Invalid]. Otherwise a host with two names in Hosts could run twice. The plan's ID
-	// is replaced by that of the host's run.
+	// Plan makes the plan of one host, in at most [lifecycle.DefaultStepTimeout]. The plan's Target
+	// must be the host's name in Hosts, else the host fails as [lifecycle.Invalid]. Otherwise a
+	// host with two names in Hosts could run twice. The plan's ID is replaced by that of the host's
+	// run.
 	Plan func(ctx context.Context, host string) (*lifecycle.Plan, error)
-	// Replan makes a new plan for a host whose run has failed or was canceled, after [Reopen]. earlier
-	// has the IDs of the host's runs, oldest first. The plan gets a new run, so no name in Hosts may
-	// have an underscore: see [lifecycle.JobOfRun]. Default: the old run continues at the step that
-	// failed, as with [lifecycle.Retry].
+	// Replan makes a new plan for a host whose run has failed or was canceled, after [Reopen].
+	// earlier has the IDs of the host's runs, oldest first. The plan gets a new run, so no name in
+	// Hosts may have an underscore: see [lifecycle.JobOfRun]. Default: the old run continues at the
+	// step that failed, as with [lifecycle.Retry].
 	Replan func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error)
-	// ShouldRetry reports whether a failed run continues at its failed step although Replan is set. Default: false.
+	// ShouldRetry reports whether a failed run continues at its failed step although Replan is set.
+	// Default: false.
 	ShouldRetry func(failed lifecycle.Status) bool
-	// Required lists hosts without which the rollout is not done, such as a final action. If such a host is refused or skipped, the other hosts continue, and the rollout then ends with [lifecycle.StateFailed]. After [Reopen], the host is tried again.
+	// Required lists hosts without which the rollout is not done, such as a final action. If such a
+	// host is refused or skipped, the other hosts continue, and the rollout then ends with
+	// [lifecycle.StateFailed]. After [Reopen], the host is tried again.
 	Required []string
-	// CheckDriver returns an error for a host that this process must not work on, such as its own machine, and does no I/O. The rollout finishes all hosts that need not wait for that host. It then stops with that error, and stays open for another process. Default: this process may work on all hosts.
+	// CheckDriver returns an error for a host that this process must not work on, such as its own
+	// machine, and does no I/O. The rollout finishes all hosts that need not wait for that host. It
+	// then stops with that error, and stays open for another process. Default: this process may
+	// work on all hosts.
 	CheckDriver func(host string) error
-	// Planner restores the steps of a host's interrupted run. Without Planner, an interrupted run keeps the rollout open.
+	// Planner restores the steps of a host's interrupted run. Without Planner, an interrupted run
+	// keeps the rollout open.
 	Planner lifecycle.Planner
 	// Group returns the group of a host, such as its rack. Default: one group for all hosts.
 	Group func(host string) string
-	// Unavailable returns the hosts that are out of service, and who took them out. A host that this rollout is running counts only once. Unavailable is called before every start, and at every poll unless the rollout is full, paused or waiting for its start time. While Unavailable fails, no host is started. Default: all hosts are available.
+	// Unavailable returns the hosts that are out of service, and who took them out. A host that
+	// this rollout is running counts only once. Unavailable is called before every start, and at
+	// every poll unless the rollout is full, paused or waiting for its start time. While
+	// Unavailable fails, no host is started. Default: all hosts are available.
 	Unavailable func(ctx context.Context) ([]lifecycle.Outage, error)
-	// Health returns nil when the next wave may begin. Health is called between waves, at every poll. Default: no health check.
+	// Health returns nil when the next wave may begin. Health is called between waves, at every
+	// poll. Default: no health check.
 	Health func(ctx context.Context) error
-	// Admit is called before every decision, and at least once per PollInterval. Admit may set Deferred on waiting hosts, so that later hosts start first, and must change nothing else. Preview does not call Admit. Default: hosts start in their order.
+	// Admit is called before every decision, and at least once per PollInterval. Admit may set
+	// Deferred on waiting hosts, so that later hosts start first, and must change nothing else.
+	// Preview does not call Admit. Default: hosts start in their order.
 	Admit func(ctx context.Context, s *State)
-	// Confirm is called right before the first host starts, and again after a retry and after a hold has
-	// ended. An error halts the rollout; a temporary one stops it. Package job sets Confirm.
+	// Confirm is called right before the first host starts, and again after a retry and after a
+	// hold has ended. An error halts the rollout; a temporary one stops it. Package job sets
+	// Confirm.
 	Confirm func(ctx context.Context) error
 	// Options apply to every run, before the options of Run: the journal, observers, the actor.
 	Options []lifecycle.Option
-	// PollInterval is the polling interval for Unavailable, Health and the journal's requests. Default: [DefaultPollInterval].
+	// PollInterval is the polling interval for Unavailable, Health and the journal's requests.
+	// Default: [DefaultPollInterval].
 	PollInterval time.Duration
 }
 
-// Run starts the rollout, or resumes it when the journal knows its ID: hosts that have ended stay as they are, and hosts that
-// had begun continue. Run returns when every host has ended, or when the rollout was halted, canceled or stopped. Without a
-// journal the rollout leaves no record, and takes no requests.
+// Run starts the rollout, or resumes it when the journal knows its ID: hosts that have ended stay
+// as they are, and hosts that had begun continue. Run returns when every host has ended, or when
+// the rollout was halted, canceled or stopped. Without a journal the rollout leaves no record, and
+// takes no requests.
 //
-// The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or failed within the budget.
-// Otherwise it carries a [lifecycle.StateError] with the state:
+// The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or
+// failed within the budget. Otherwise it carries a [lifecycle.StateError] with the state:
 //   - [lifecycle.StateFailed]: the policy halted the rollout, and the error says why;
 //   - [lifecycle.StateCanceled]: the rollout was canceled;
-//   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it again to resume.
+//   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it
+//     again to resume.
 //
-// A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of hosts,
-// [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a [lifecycle.LockedError] while another driver
-// holds it.
+// A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of
+// hosts, [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a
+// [lifecycle.LockedError] while another driver holds it.
 //
-// Observers are told of the rollout, whose steps are the hosts, and of every run; one event at a time.
+// Observers are told of the rollout, whose steps are the hosts, and of every run; one event at a
+// time.
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	const op = "rollout.Run"
 	if r.Plan == nil {
@@ -124,7 +150,8 @@ func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
 		results: make(chan hostResult), stopHosts: make(chan struct{})}
 }
 
-// planArgs is the part of a rollout that the journal stores. A resumed rollout uses the stored values, not the program's.
+// planArgs is the part of a rollout that the journal stores. A resumed rollout uses the stored
+// values, not the program's.
 type planArgs struct {
 	Policy Policy   `json:"policy"`
 	Hosts  []string `json:"hosts"`
@@ -137,7 +164,8 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	const op = "rollout"
 	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if len(a.Hosts) == 0 {
-		return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "no hosts are selected: name at least one; an empty selection never means all")
+		return a, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"no hosts are selected: name at least one; an empty selection never means all")
 	}
 	seen := make(map[string]bool, len(a.Hosts))
 	for _, h := range a.Hosts {
@@ -146,7 +174,8 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 		}
 		seen[h] = true
 		if r.Replan != nil && strings.Contains(h, "_") {
-			return a, lifecycle.Invalid.Errorf("the host %q has an underscore, which Rollout.Replan forbids; rename it", h)
+			return a, lifecycle.Invalid.Errorf("the host %q has an underscore, which Rollout.Replan forbids; rename it",
+				h)
 		}
 		if err := lifecycle.CheckRunID(RunID(r.ID, h)); err != nil {
 			return a, err
@@ -243,7 +272,8 @@ func (d *driver) createRollout(ctx context.Context) error {
 	}
 	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
-			err = lifecycle.OpErrorf(lifecycle.Conflict, "rollout", "another process has begun rollout %s: run this one again to resume it", d.rollout.ID)
+			err = lifecycle.OpErrorf(lifecycle.Conflict, "rollout",
+				"another process has begun rollout %s: run this one again to resume it", d.rollout.ID)
 		}
 		return errors.Join(err, d.releaseLease(ctx))
 	}
@@ -252,7 +282,10 @@ func (d *driver) createRollout(ctx context.Context) error {
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the rollout is then open
 			state = lifecycle.StateOpen
 		}
-		err = &lifecycle.Error{Op: "rollout", Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err}}
+		err = &lifecycle.Error{
+			Op: "rollout", Kind: lifecycle.KindOf(err),
+			Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+		}
 		return errors.Join(err, d.releaseLease(ctx))
 	}
 	return nil
@@ -277,7 +310,10 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 	err = d.replayRecords(records)
 	if err == nil {
 		if err = d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordResume}); err != nil {
-			err = &lifecycle.Error{Op: "rollout", Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err}}
+			err = &lifecycle.Error{
+				Op: "rollout", Kind: lifecycle.KindOf(err),
+				Err: &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err},
+			}
 		}
 	}
 	if err != nil {
@@ -288,7 +324,8 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 
 func (d *driver) replayRecords(records []lifecycle.Record) error {
 	if end := records[len(records)-1]; end.Type == lifecycle.RecordEnd {
-		return lifecycle.OpErrorf(lifecycle.Precondition, "rollout", "rollout %s has ended %s: make a new one, with another ID", d.rollout.ID, end.State)
+		return lifecycle.OpErrorf(lifecycle.Precondition, "rollout",
+			"rollout %s has ended %s: make a new one, with another ID", d.rollout.ID, end.State)
 	}
 	a, err := decodePlanArgs(records)
 	if err != nil {
@@ -353,10 +390,13 @@ func (d *driver) driveRollout(ctx context.Context, op string) error {
 	if err == nil {
 		return nil
 	}
-	return &lifecycle.Error{Op: op, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err}}
+	return &lifecycle.Error{
+		Op: op, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+	}
 }
 
-// runHosts runs the hosts to their ends, and returns the rollout's final state unless it was stopped.
+// runHosts runs the hosts to their ends, and returns the rollout's final state unless it was
+// stopped.
 func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for _, i := range d.open {
 		// A canceled run has only its Finally steps left, which must not wait for another driver.
@@ -378,7 +418,8 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	return state, d.finalError(state)
 }
 
-// decideAndWait makes one decision, applies it, and waits for the next event. The result is [lifecycle.StateOpen] until all hosts have ended.
+// decideAndWait makes one decision, applies it, and waits for the next event. The result is
+// [lifecycle.StateOpen] until all hosts have ended.
 func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	d.pollControlRequests(ctx)
 	d.callAdmitHook(ctx)
@@ -440,7 +481,8 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 		return d.stopCause == nil
 	}
 	for _, host := range next.Start {
-		if closed, _ := d.rules.isOutsideTimeWindows(d.Now()); closed { // writing the records of other starts may have taken long
+		// writing the records of other starts may have taken long
+		if closed, _ := d.rules.isOutsideTimeWindows(d.Now()); closed {
 			return true
 		}
 		seen := d.handledRequests
@@ -473,7 +515,9 @@ func (d *driver) callConfirmHookOnce(ctx context.Context) bool {
 
 // recordHalt records that the rollout halted, so that no further host starts after a resume either.
 func (d *driver) recordHalt(ctx context.Context, why string) {
-	if d.appendRecordOrStop(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why}) {
+	if d.appendRecordOrStop(ctx, lifecycle.Record{
+		Type: lifecycle.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why,
+	}) {
 		d.state.Halted = why
 		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + why})
 	}
@@ -501,7 +545,8 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 	if !d.appendRecordOrStop(ctx, intent) {
 		return false
 	}
-	// Until the intent was durable, a request to hold or cancel could release the host to another job.
+	// Until the intent was durable, a request to hold or cancel could release the host to another
+	// job.
 	d.pollControlRequests(ctx)
 	if !h.isWaiting() { // skipped
 		return true
@@ -520,7 +565,8 @@ func (r *Rollout) needsNewPlan(records []lifecycle.Record) bool {
 	return r.Replan != nil && hasFailed && (r.ShouldRetry == nil || !r.ShouldRetry(run))
 }
 
-// appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be resumed.
+// appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
+// resumed.
 func (d *driver) appendRecordOrStop(ctx context.Context, rec lifecycle.Record) bool {
 	err := d.appendRecord(ctx, rec)
 	if err != nil {
@@ -544,7 +590,8 @@ func (d *driver) refreshOutages(ctx context.Context) {
 	}
 }
 
-// BlockReasons returns the reasons why a recorded rollout starts no further host now. BlockReasons calls Unavailable.
+// BlockReasons returns the reasons why a recorded rollout starts no further host now. BlockReasons
+// calls Unavailable.
 func (r *Rollout) BlockReasons(ctx context.Context, s Status, now time.Time) []BlockReason {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
@@ -661,7 +708,9 @@ func (d *driver) waitForRunningHosts(ctx context.Context) {
 				names.addName(d.state.Hosts[i].Host)
 			}
 		}
-		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "stopping: waiting for a safe point of " + names.String()})
+		d.emitEvent(lifecycle.Event{
+			Type: lifecycle.EventWait, Detail: "stopping: waiting for a safe point of " + names.String(),
+		})
 	}
 	for len(d.running) > 0 {
 		d.handleHostResult(ctx, <-d.results)
@@ -705,7 +754,9 @@ func (d *driver) recordHostResult(ctx context.Context, rec lifecycle.Record) {
 	}
 	i := d.index[rec.Step]
 	d.state.Hosts[i].markEnded(rec, d.Now())
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventResult, Step: rec.Step, Index: i + 1, Outcome: rec.Outcome, Detail: rec.Message})
+	d.emitEvent(lifecycle.Event{
+		Type: lifecycle.EventResult, Step: rec.Step, Index: i + 1, Outcome: rec.Outcome, Detail: rec.Message,
+	})
 }
 
 // markStarted applies the intent with which the rollout starts the host.
@@ -743,8 +794,8 @@ func (d *driver) finalError(state lifecycle.State) error {
 	}
 }
 
-// haltedError is the cause of a failed rollout. It unwraps to the error of each failed host, in the order of the hosts. A host that
-// failed in an earlier process has only its text.
+// haltedError is the cause of a failed rollout. It unwraps to the error of each failed host, in the
+// order of the hosts. A host that failed in an earlier process has only its text.
 type haltedError struct {
 	text  string
 	hosts map[int]error
@@ -761,10 +812,12 @@ func (e *haltedError) Unwrap() []error {
 	return errs
 }
 
-// firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when no host failed.
+// firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when
+// no host failed.
 func (d *driver) firstHostErrorKind() lifecycle.Kind {
 	for i := range d.state.Hosts {
-		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" && h.Kind != lifecycle.Canceled {
+		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" &&
+			h.Kind != lifecycle.Canceled {
 			return h.Kind
 		}
 	}
@@ -787,14 +840,16 @@ func (d *driver) formatSummary() string {
 			done++
 		}
 	}
-	text := fmt.Sprintf("of %d hosts %d are done, %d failed, %d were skipped, %d are left", len(d.state.Hosts), done, failed.n, skipped, left)
+	text := fmt.Sprintf("of %d hosts %d are done, %d failed, %d were skipped, %d are left", len(d.state.Hosts), done,
+		failed.n, skipped, left)
 	if failed.n > 0 {
 		text = failed.String() + "; " + text
 	}
 	return text
 }
 
-// reportBlockReasons tells the observers why no host is started, if the reasons have changed. Reaching MaxConcurrent is not reported.
+// reportBlockReasons tells the observers why no host is started, if the reasons have changed.
+// Reaching MaxConcurrent is not reported.
 func (d *driver) reportBlockReasons(why []BlockReason) {
 	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(why)
@@ -860,8 +915,9 @@ func (d *driver) applyControlRequest(ctx context.Context, req lifecycle.Request)
 	case s.consumeRecordedSkip(req, d.index):
 	case !s.applyControlRequest(req, d.index):
 		if !known || req.Time.After(s.Hosts[i].Started) { // else the request took effect before the host began
-			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
-				req.Action, formatActorAndReason(req))})
+			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
+				Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
+					req.Action, formatActorAndReason(req))})
 		}
 	case isCancelRequest(req):
 		for i := range d.running {
@@ -870,6 +926,9 @@ func (d *driver) applyControlRequest(ctx context.Context, req lifecycle.Request)
 	case action == ActionUnhold:
 		d.isConfirmed = false
 	case action == ActionSkip && s.Hosts[i].canSkip():
-		d.recordHostResult(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)})
+		d.recordHostResult(ctx, lifecycle.Record{
+			Type: lifecycle.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped,
+			Message: "skipped " + formatActorAndReason(req),
+		})
 	}
 }

@@ -62,18 +62,37 @@ func TestRolloutWithoutJournal(t *testing.T) {
 func TestRolloutRefuses(t *testing.T) {
 	plan := func(context.Context, string) (*lifecycle.Plan, error) { return nil, errors.New("not called") }
 	for name, r := range map[string]*rollout.Rollout{
-		"no plan":           {ID: "r", Hosts: hostNames(1)},
-		"no hosts":          {ID: "r", Plan: plan},
-		"a host twice":      {ID: "r", Plan: plan, Hosts: []string{"a", "a"}},
-		"a host unnamed":    {ID: "r", Plan: plan, Hosts: []string{""}},
-		"no file name":      {ID: "r", Plan: plan, Hosts: []string{"a/b"}},
-		"negative":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxConcurrent: -1}},
-		"too much":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Percent: 101}}},
-		"shrinking waves":   {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}}},
-		"no such zone":      {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Mars/Base", Start: "01:00", End: "02:00"}}}},
-		"this machine zone": {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Local", Start: "01:00", End: "02:00"}}}},
-		"no such time":      {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Start: "25:00", End: "02:00"}}}},
-		"no such day":       {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Start: "01:00", End: "02:00", Days: []time.Weekday{7}}}}},
+		"no plan":        {ID: "r", Hosts: hostNames(1)},
+		"no hosts":       {ID: "r", Plan: plan},
+		"a host twice":   {ID: "r", Plan: plan, Hosts: []string{"a", "a"}},
+		"a host unnamed": {ID: "r", Plan: plan, Hosts: []string{""}},
+		"no file name":   {ID: "r", Plan: plan, Hosts: []string{"a/b"}},
+		"negative":       {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxConcurrent: -1}},
+		"too much": {
+			ID: "r", Plan: plan, Hosts: hostNames(1),
+			Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Percent: 101}},
+		},
+		"shrinking waves": {
+			ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}},
+		},
+		"no such zone": {
+			ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{
+				Windows: []rollout.Window{{Location: "Mars/Base", Start: "01:00", End: "02:00"}},
+			},
+		},
+		"this machine zone": {
+			ID: "r", Plan: plan, Hosts: hostNames(1),
+			Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Local", Start: "01:00", End: "02:00"}}},
+		},
+		"no such time": {
+			ID: "r", Plan: plan, Hosts: hostNames(1),
+			Policy: rollout.Policy{Windows: []rollout.Window{{Start: "25:00", End: "02:00"}}},
+		},
+		"no such day": {
+			ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{
+				Windows: []rollout.Window{{Start: "01:00", End: "02:00", Days: []time.Weekday{7}}},
+			},
+		},
 	} {
 		j := journal.NewMemory()
 		require.ErrorIs(t, r.Run(t.Context(), lifecycle.WithJournal(j)), lifecycle.Invalid, name)
@@ -83,19 +102,22 @@ func TestRolloutRefuses(t *testing.T) {
 	}
 }
 
-// When an administrator takes 7 of 10 hosts out, no host is started from the next poll on, the reason is reported, and the
-// rollout goes on when the hosts return.
+// When an administrator takes 7 of 10 hosts out, no host is started from the next poll on, the
+// reason is reported, and the rollout goes on when the hosts return.
 func TestRolloutCountsOutages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, began := newTestFleet(), time.Now()
-		r := f.newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 3}, Stagger: 7 * time.Minute}, hostNames(10))
+		r := f.newRollout(rollout.Policy{
+			MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 3}, Stagger: 7 * time.Minute,
+		}, hostNames(10))
 		ended := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, 2, f.countStartedHosts())
 		f.markUnavailable("ops", "cordoned", hostNames(10)[:7]...) // two of which run
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		require.True(t, f.hasEventText("7 of 10 are unavailable, the limit is 3: w003 (cordoned by ops), w004 (cordoned by ops)"))
+		require.True(t,
+			f.hasEventText("7 of 10 are unavailable, the limit is 3: w003 (cordoned by ops), w004 (cordoned by ops)"))
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 2, f.countStartedHosts(), "started meanwhile")
 		f.markUnavailable("ops", "cordoned")
@@ -108,7 +130,8 @@ func TestRolloutCountsOutages(t *testing.T) {
 	})
 }
 
-// Without MaxUnavailable, hosts that others took out reduce the number of running hosts. Broken hosts are started.
+// Without MaxUnavailable, hosts that others took out reduce the number of running hosts. Broken
+// hosts are started.
 func TestRolloutOfBrokenHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
@@ -132,8 +155,10 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 		began := time.Now()
 		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-		require.ErrorContains(t, err, "nothing could be started for 1h0m0s: cannot determine which hosts are out of service: connection refused")
-		require.True(t, f.hasEventText("no new start: cannot determine which hosts are out of service: connection refused"))
+		require.ErrorContains(t, err,
+			"nothing could be started for 1h0m0s: cannot determine which hosts are out of service: connection refused")
+		require.True(t,
+			f.hasEventText("no new start: cannot determine which hosts are out of service: connection refused"))
 		require.Zero(t, f.countStartedHosts())
 		require.Equal(t, time.Hour, time.Since(began))
 	})
@@ -145,7 +170,8 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		ask := rollout.Control{Rollout: "r1", Journal: j.Controller("another process"), Actor: "ops"}
 		ctx := t.Context()
 		require.ErrorIs(t, ask.Pause(ctx, "x"), lifecycle.NotFound)
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)), lifecycle.WithJournal(j.Controller("driver")))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)),
+			lifecycle.WithJournal(j.Controller("driver")))
 		time.Sleep(time.Minute)
 
 		require.ErrorIs(t, ask.Pause(ctx, ""), lifecycle.Invalid, "no reason")
@@ -189,7 +215,8 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 func TestRolloutCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5)), lifecycle.WithJournal(j))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5)),
+			lifecycle.WithJournal(j))
 		time.Sleep(5 * time.Minute) // in the first step of three
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		err := ended()
@@ -215,13 +242,30 @@ func TestRolloutBudget(t *testing.T) {
 		begun  int // how many hosts were
 		says   string
 	}{
-		"none accepted":        {fail: []int{2}, begun: 2, says: "too many hosts failed: 1 of 1 tried failed, 0 accepted: w002"},
-		"within":               {budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}, fail: []int{2, 5}, begun: 10},
-		"a count":              {budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 1}}, fail: []int{2, 5}, begun: 6, says: "2 of 5 tried failed, 1 accepted: w002, w005"},
-		"a share":              {budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}, fail: []int{3}, begun: 4, says: "1 of 3 tried failed, 30% accepted"},
-		"a share, not so soon": {budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}, MinTried: 5}, fail: []int{3}, begun: 10},
-		"a wave":               {budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 9}, PerWave: rollout.IntOrPercent{Count: 1}}, canary: 1, fail: []int{2, 4}, begun: 5, says: "too many hosts of wave 2 of 2 failed: 2 of 3 tried failed"},
-		"a canary":             {budget: unlimitedFailures, canary: 2, fail: []int{2}, begun: 2, says: "the canary w002 failed"},
+		"none accepted": {
+			fail: []int{2}, begun: 2, says: "too many hosts failed: 1 of 1 tried failed, 0 accepted: w002",
+		},
+		"within": {
+			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}, fail: []int{2, 5}, begun: 10,
+		},
+		"a count": {
+			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 1}}, fail: []int{2, 5}, begun: 6,
+			says: "2 of 5 tried failed, 1 accepted: w002, w005",
+		},
+		"a share": {
+			budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}, fail: []int{3}, begun: 4,
+			says: "1 of 3 tried failed, 30% accepted",
+		},
+		"a share, not so soon": {
+			budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}, MinTried: 5}, fail: []int{3}, begun: 10,
+		},
+		"a wave": {
+			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 9}, PerWave: rollout.IntOrPercent{Count: 1}},
+			canary: 1, fail: []int{2, 4}, begun: 5, says: "too many hosts of wave 2 of 2 failed: 2 of 3 tried failed",
+		},
+		"a canary": {
+			budget: unlimitedFailures, canary: 2, fail: []int{2}, begun: 2, says: "the canary w002 failed",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -232,7 +276,8 @@ func TestRolloutBudget(t *testing.T) {
 				for _, i := range c.fail {
 					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.OpErrorf(lifecycle.Denied, "wipe", "no")
 				}
-				err := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: c.budget, Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
+				err := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: c.budget,
+					Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
 				status, read := lifecycle.StatusOf(t.Context(), j, "r1")
 				require.NoError(t, read)
 				require.Equal(t, lifecycle.StateOf(err), status.State)
@@ -261,7 +306,8 @@ func TestRolloutStaysHalted(t *testing.T) {
 		ctx, die := context.WithCancel(t.Context())
 		first := j.Controller("first")
 		time.AfterFunc(91*time.Minute, func() { first.Kill(); die() })
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, lifecycle.WithJournal(first))))
+		require.Equal(t, lifecycle.StateOpen,
+			lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, lifecycle.WithJournal(first))))
 		err := f.startRollout(t, f.newRollout(p, hostNames(8)), lifecycle.WithJournal(j))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "1 of 1 tried failed, 30% accepted: w001")
@@ -273,7 +319,10 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
 		f.takes = func(string) time.Duration { return time.Hour }
-		p := rollout.Policy{MaxConcurrent: 10, Canary: 1, Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: 10 * time.Minute}}
+		p := rollout.Policy{
+			MaxConcurrent: 10, Canary: 1,
+			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: 10 * time.Minute},
+		}
 		r := f.newRollout(p, hostNames(10))
 		var sick atomic.Bool
 		sick.Store(true)
@@ -287,7 +336,8 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		ended := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))
 		time.Sleep(90 * time.Minute)
 		require.Equal(t, 1, f.countStartedHosts())
-		require.True(t, f.hasEventText("no new start: the health gate before wave 2 of 4 has not passed: 2 pods are pending"))
+		require.True(t,
+			f.hasEventText("no new start: the health gate before wave 2 of 4 has not passed: 2 pods are pending"))
 		sick.Store(false)
 		require.NoError(t, ended())
 		var got []time.Duration
@@ -296,7 +346,9 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		}
 		second := 90 * time.Minute
 		third, fourth := second+70*time.Minute, second+140*time.Minute
-		require.Empty(t, cmp.Diff([]time.Duration{0, second, second, third, third, third, third, fourth, fourth, fourth}, got))
+		require.Empty(t, cmp.Diff([]time.Duration{
+			0, second, second, third, third, third, third, fourth, fourth, fourth,
+		}, got))
 	})
 }
 
@@ -308,7 +360,8 @@ func TestRolloutHealthDeadline(t *testing.T) {
 		began := time.Now()
 		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-		require.ErrorContains(t, err, "the health gate before wave 2 of 2 did not pass within 20m0s: 2 pods are pending")
+		require.ErrorContains(t, err,
+			"the health gate before wave 2 of 2 did not pass within 20m0s: 2 pods are pending")
 		require.Equal(t, 50*time.Minute, time.Since(began))
 	})
 }
@@ -355,7 +408,9 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 			return 30 * time.Minute
 		}
 		began := time.Now()
-		p := rollout.Policy{MaxConcurrent: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: unlimitedFailures}
+		p := rollout.Policy{
+			MaxConcurrent: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: unlimitedFailures,
+		}
 		require.NoError(t, f.startRollout(t, f.newRollout(p, hostNames(4)), lifecycle.WithJournal(j))())
 		var got []time.Duration
 		for _, h := range hostNames(4) {
@@ -381,7 +436,8 @@ func TestRolloutWindow(t *testing.T) {
 	zurich, err := time.LoadLocation("Europe/Zurich")
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(time.Date(2000, 3, 25, 12, 0, 0, 0, zurich))) // the clocks change in the night that follows
+		// the clocks change in the night that follows
+		time.Sleep(time.Until(time.Date(2000, 3, 25, 12, 0, 0, 0, zurich)))
 		f := newTestFleet()
 		f.takes = func(string) time.Duration { return time.Hour }
 		p := rollout.Policy{Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}}
@@ -392,7 +448,9 @@ func TestRolloutWindow(t *testing.T) {
 		for _, h := range hostNames(8) {
 			got = append(got, f.started[h].In(zurich).Format("02 15:04"))
 		}
-		require.Equal(t, []string{"25 22:00", "25 23:00", "26 00:00", "26 01:00", "26 03:00", "26 04:00", "26 22:00", "26 23:00"}, got)
+		require.Equal(t, []string{
+			"25 22:00", "25 23:00", "26 00:00", "26 01:00", "26 03:00", "26 04:00", "26 22:00", "26 23:00",
+		}, got)
 	})
 }
 
@@ -435,9 +493,11 @@ func TestRolloutStops(t *testing.T) {
 func TestRolloutHasOneDriver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)), lifecycle.WithJournal(j.Controller("first")))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)),
+			lifecycle.WithJournal(j.Controller("first")))
 		time.Sleep(time.Minute)
-		err := f.newRollout(rollout.Policy{}, hostNames(3)).Run(t.Context(), lifecycle.WithJournal(j.Controller("second")))
+		err := f.newRollout(rollout.Policy{}, hostNames(3)).Run(t.Context(),
+			lifecycle.WithJournal(j.Controller("second")))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held)
 		require.ErrorIs(t, err, lifecycle.Conflict)
@@ -445,12 +505,14 @@ func TestRolloutHasOneDriver(t *testing.T) {
 	})
 }
 
-// A driver whose lease has expired stops at the next safe point. The next driver waits until the hosts are released.
+// A driver whose lease has expired stops at the next safe point. The next driver waits until the
+// hosts are released.
 func TestRolloutIsTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		first := j.Controller("first")
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)), lifecycle.WithJournal(first))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)),
+			lifecycle.WithJournal(first))
 		time.Sleep(5 * time.Minute)
 		first.ExpireLeases()
 		second := f.newRollout(rollout.Policy{}, nil)
@@ -496,7 +558,8 @@ func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 				failed = true
 				return lifecycle.OpErrorf(lifecycle.Unavailable, "test", "here")
 			}}
-			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)), lifecycle.WithJournal(in))())
+			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)),
+				lifecycle.WithJournal(in))())
 			require.True(t, failed)
 			for _, id := range []string{"r1", "r1-w001", "r1-w002"} {
 				records, err := j.Records(t.Context(), id)
@@ -536,7 +599,8 @@ func TestRolloutKills(t *testing.T) {
 			if kill > 0 {
 				require.Error(t, err, "killed at %d of %d", kill, appends)
 				second := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hosts)
-				require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))), "killed at %d", kill)
+				require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))),
+					"killed at %d", kill)
 			} else {
 				require.NoError(t, err)
 			}
@@ -607,7 +671,8 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 		stop := make(chan struct{})
 		time.AfterFunc(5*time.Minute, func() { close(stop) })
 		r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4))
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
+		require.Equal(t, lifecycle.StateOpen,
+			lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		at := time.Now()
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j))))
@@ -621,7 +686,8 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 func TestRolloutIsStoppedAtOnce(t *testing.T) {
 	f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 	close(stop)
-	err := f.newRollout(rollout.Policy{}, hostNames(2)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
+	err := f.newRollout(rollout.Policy{}, hostNames(2)).Run(t.Context(), lifecycle.WithJournal(j),
+		lifecycle.WithStop(stop))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.Zero(t, f.countStartedHosts())
 }
@@ -641,7 +707,8 @@ func TestRolloutWithoutPlanner(t *testing.T) {
 	})
 }
 
-// The rollout waits for a host with an open run, also while another run holds the host, and never counts it as failed.
+// The rollout waits for a host with an open run, also while another run holds the host, and never
+// counts it as failed.
 func TestRolloutWaitsForHeldHost(t *testing.T) {
 	for name, c := range map[string]struct {
 		held  time.Duration
@@ -657,12 +724,14 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 				r := f.newRollout(rollout.Policy{}, hostNames(2))
 				require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
 				free := time.Now().Add(c.held)
-				err := r.Run(t.Context(), lifecycle.WithJournal(&faultyJournal{Memory: j, acquire: func(target string) error {
-					if target != "w001" || !time.Now().Before(free) {
-						return nil
-					}
-					return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w", &lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
-				}}))
+				err := r.Run(t.Context(),
+					lifecycle.WithJournal(&faultyJournal{Memory: j, acquire: func(target string) error {
+						if target != "w001" || !time.Now().Before(free) {
+							return nil
+						}
+						return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w",
+							&lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
+					}}))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				loaded, err := rollout.Load(t.Context(), j, "r1")
 				state := loaded.Hosts
@@ -673,8 +742,8 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 	}
 }
 
-// A host that another run drives for hours is no failure, also if it cannot be planned meanwhile. The rollout waits for the host until
-// somebody cancels the rollout.
+// A host that another run drives for hours is no failure, also if it cannot be planned meanwhile.
+// The rollout waits for the host until somebody cancels the rollout.
 func TestRolloutWaitsForAnotherRun(t *testing.T) {
 	for name, c := range map[string]struct {
 		cancel bool
@@ -743,7 +812,8 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 	})
 }
 
-// When a controller whose clock was a month ahead is replaced, stagger, soak time and the interval of Health are not prolonged.
+// When a controller whose clock was a month ahead is replaced, stagger, soak time and the interval
+// of Health are not prolonged.
 func TestRolloutAfterClockWentBack(t *testing.T) {
 	for name, p := range map[string]rollout.Policy{
 		"stagger": {Stagger: time.Hour},
@@ -814,7 +884,9 @@ func TestHostIsPlannedAgainAfterAJournalOutage(t *testing.T) {
 		r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 			if isDown {
 				isDown = false
-				return nil, &lifecycle.StateError{State: lifecycle.StateRefused, Err: &lifecycle.JournalOutageError{Err: errors.New("no quorum")}}
+				return nil, &lifecycle.StateError{
+					State: lifecycle.StateRefused, Err: &lifecycle.JournalOutageError{Err: errors.New("no quorum")},
+				}
 			}
 			return plan(ctx, host)
 		}

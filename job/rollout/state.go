@@ -43,7 +43,9 @@ func RunID(rollout, host string, earlier ...string) string {
 	return rollout + "-" + host + "_" + strconv.Itoa(len(earlier)+1)
 }
 
-// Load returns the state of a rollout, from its records and requests. Outages and the result of Health are missing, because only the driver knows them. An unknown rollout, and a deleted one that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
+// Load returns the state of a rollout, from its records and requests. Outages and the result of
+// Health are missing, because only the driver knows them. An unknown rollout, and a deleted one
+// that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 	s, err := loadStatus(ctx, j, id)
 	return s, lifecycle.WrapOp(err, "rollout.Load")
@@ -111,10 +113,12 @@ func decodePlanArgs(records []lifecycle.Record) (planArgs, error) {
 		return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "run %s is not a rollout: use another ID", records[0].Run)
 	}
 	if err := json.Unmarshal(plan.Args, &a); err != nil {
-		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the policy of rollout %s is damaged: %w", records[0].Run, err)
+		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the policy of rollout %s is damaged: %w",
+			records[0].Run, err)
 	}
 	if len(a.Groups) > 0 && len(a.Groups) != len(a.Hosts) {
-		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the record of rollout %s is damaged: %d hosts, %d groups", records[0].Run, len(a.Hosts), len(a.Groups))
+		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the record of rollout %s is damaged: %d hosts, %d groups",
+			records[0].Run, len(a.Hosts), len(a.Groups))
 	}
 	return a, nil
 }
@@ -185,13 +189,15 @@ func (s *State) resetFailedHosts() {
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isRequiredButSkipped() {
 			*h = HostState{
-				Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns, skips: h.skips,
+				Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns,
+				skips: h.skips,
 			}
 		}
 	}
 }
 
-// describeSkippedRequiredHosts names the required hosts that were refused or skipped, with the reasons, or returns "".
+// describeSkippedRequiredHosts names the required hosts that were refused or skipped, with the
+// reasons, or returns "".
 func (s *State) describeSkippedRequiredHosts() string {
 	var hosts nameList
 	for i := range s.Hosts {
@@ -209,8 +215,8 @@ func findHostToSkip(req lifecycle.Request, index map[string]int) (int, bool) {
 	return i, isSkip && known
 }
 
-// consumeRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such a
-// request must not skip a required host again after a retry.
+// consumeRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such
+// a request must not skip a required host again after a retry.
 func (s *State) consumeRecordedSkip(req lifecycle.Request, index map[string]int) bool {
 	i, ok := findHostToSkip(req, index)
 	if !ok || s.Hosts[i].skips == 0 {
@@ -230,7 +236,8 @@ func countRequestsBeforeRetry(records []lifecycle.Record) int {
 	return 0
 }
 
-// clampFutureTimes sets every time after now to now, because the clock was set back. Waits then start again.
+// clampFutureTimes sets every time after now to now, because the clock was set back. Waits then
+// start again.
 func (s *State) clampFutureTimes(now time.Time) {
 	limit := func(t *time.Time) {
 		if t.After(now) {
@@ -260,8 +267,8 @@ func (s *State) updateDeadlineTimers(d Decision, now time.Time) {
 	since(&s.GateSince, d.CheckHealth)
 }
 
-// applyControlRequest applies a request to the state, and reports whether the state changed. Hosts that have begun cannot be held,
-// and can be skipped only after a failure.
+// applyControlRequest applies a request to the state, and reports whether the state changed. Hosts
+// that have begun cannot be held, and can be skipped only after a failure.
 func (s *State) applyControlRequest(req lifecycle.Request, index map[string]int) bool {
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := index[host]
@@ -278,7 +285,8 @@ func (s *State) applyControlRequest(req lifecycle.Request, index map[string]int)
 	case action == ActionUnhold && known:
 		s.Hosts[i].Held = ""
 	case action == ActionSkip && known && s.Hosts[i].canSkip():
-	case action == ActionSkip && known && s.Hosts[i].Outcome == lifecycle.OutcomeSkipped: // the skip is recorded already
+	case action == ActionSkip && known && s.Hosts[i].Outcome == lifecycle.OutcomeSkipped:
+		// the skip is recorded already
 	default:
 		return false
 	}
@@ -290,7 +298,8 @@ func isCancelRequest(req lifecycle.Request) bool {
 	return req.Action == lifecycle.ActionCancel || req.Action == ActionDelete
 }
 
-// formatActorAndReason returns the actor and the reason of a request: "by ops: the DIMM is being replaced".
+// formatActorAndReason returns the actor and the reason of a request: "by ops: the DIMM is being
+// replaced".
 func formatActorAndReason(req lifecycle.Request) string {
 	text := "by " + cmp.Or(req.Actor, "somebody")
 	if req.Reason != "" {

@@ -6,9 +6,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Window is a time of day in which hosts may be started, on some days of the week. The window opens at Start on each of the Days,
-// and closes at End, which is on the next day if End is not after Start. Both are local times at Location. A time that the clocks
-// skip in spring means the moment of the change; a time that they show twice in autumn means the first.
+// Window is a time of day in which hosts may be started, on some days of the week. The window opens
+// at Start on each of the Days, and closes at End, which is on the next day if End is not after
+// Start. Both are local times at Location. A time that the clocks skip in spring means the moment
+// of the change; a time that they show twice in autumn means the first.
 type Window struct {
 	Location string         `json:"location,omitempty"` // IANA time zone: "Europe/Zurich"; empty means UTC
 	Days     []time.Weekday `json:"days,omitempty"`     // on which the window opens, 0 is Sunday; default: every day
@@ -28,8 +29,9 @@ func (w Window) parseWindow() (parsedWindow, error) {
 	var out parsedWindow
 	var err error
 	if out.zone, err = time.LoadLocation(w.Location); err != nil || w.Location == "Local" {
-		return out, lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not a known time zone: want an IANA name such as Europe/Zurich, and "+
-			"the zone data installed (or the program built with the package time/tzdata)", w.Location)
+		return out, lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"%q is not a known time zone: want an IANA name such as Europe/Zurich, and "+
+				"the zone data installed (or the program built with the package time/tzdata)", w.Location)
 	}
 	for _, d := range w.Days {
 		if d < time.Sunday || d > time.Saturday {
@@ -65,7 +67,8 @@ func (w parsedWindow) boundsOnDay(year int, month time.Month, day int) (opens, c
 	return opens, firstInstantAtClockTime(year, month, day, w.end, w.zone)
 }
 
-// firstInstantAtClockTime returns the first moment at which clocks in zone show that time of that day, or a later time.
+// firstInstantAtClockTime returns the first moment at which clocks in zone show that time of that
+// day, or a later time.
 func firstInstantAtClockTime(year int, month time.Month, day, minutes int, zone *time.Location) time.Time {
 	t := time.Date(year, month, day, 0, minutes, 0, 0, zone)
 	want := time.Date(year, month, day, 0, minutes, 0, 0, time.UTC).Unix()
@@ -86,10 +89,12 @@ func firstInstantAtClockTime(year int, month time.Month, day, minutes int, zone 
 	return t
 }
 
-// windowSet are a policy's windows. Starts are allowed while one is open, or always if there are none.
+// windowSet are a policy's windows. Starts are allowed while one is open, or always if there are
+// none.
 type windowSet []parsedWindow
 
-// maxSearchDays limits the search for the next opening. Every window opens once a week, unless a change of the clocks skips it.
+// maxSearchDays limits the search for the next opening. Every window opens once a week, unless a
+// change of the clocks skips it.
 const maxSearchDays = 22
 
 // isOpenAt reports whether a window is open, and a time until which the answer is valid.

@@ -73,7 +73,9 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLoc
 	if err != nil {
 		return err
 	}
-	isUnchanged := func(key string, rev int64) clientv3.Cmp { return clientv3.Compare(clientv3.ModRevision(key), "=", rev) }
+	isUnchanged := func(key string, rev int64) clientv3.Cmp {
+		return clientv3.Compare(clientv3.ModRevision(key), "=", rev)
+	}
 	resp, err := c.Txn(ctx).If(
 		isUnchanged(j.keys.lastLeaseKey(l.Target), now.targetRev), isUnchanged(j.keys.summaryKey(l.Run), now.headRev),
 		cmpKeyAbsent(j.keys.runLockKey(l.Run)),
@@ -99,7 +101,8 @@ type lockState struct {
 
 func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target, run string) (s lockState, err error) {
 	kvs, err := getKeysAtomically(ctx, c,
-		j.keys.lastLeaseKey(target), j.keys.targetLockKey(target), j.keys.runLockKey(run), j.keys.summaryKey(run), j.keys.openRunKey(run))
+		j.keys.lastLeaseKey(target), j.keys.targetLockKey(target), j.keys.runLockKey(run), j.keys.summaryKey(run),
+		j.keys.openRunKey(run))
 	if err != nil {
 		return s, err
 	}
@@ -138,7 +141,8 @@ func getKeysAtomically(ctx context.Context, c *clientv3.Client, keys ...string) 
 	return kvs, nil
 }
 
-// checkCanAcquire refuses a target that is driven or has another open run, and a run of another target.
+// checkCanAcquire refuses a target that is driven or has another open run, and a run of another
+// target.
 func (j *Journal) checkCanAcquire(ctx context.Context, c *clientv3.Client, l *heldLock, now lockState) error {
 	if now.targetNonce != "" {
 		return contract.LockedByOwnerError(l.Target, now.last.Run, now.last.Owner)
@@ -212,7 +216,8 @@ func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	return lifecycle.Wrap(err, "etcdjournal.CheckLease", contract.TargetNameIfValid(lease.Target))
 }
 
-// Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns nil, and the journal unlocks the target as soon as etcd answers again.
+// Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns
+// nil, and the journal unlocks the target as soon as etcd answers again.
 func (j *Journal) Release(ctx context.Context, lease lifecycle.Lease) error {
 	j.mu.Lock()
 	l := j.held[lease]

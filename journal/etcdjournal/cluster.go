@@ -12,8 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// Members returns the members of the journal's etcd, without their health. Package ncn calls Members
-// to refuse plans that would take a member down, so a wrapper of the journal must pass it on.
+// Members returns the members of the journal's etcd, without their health. Package ncn calls
+// Members to refuse plans that would take a member down, so a wrapper of the journal must pass it
+// on.
 func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error) {
 	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		list, err := c.MemberList(ctx)
@@ -34,7 +35,10 @@ func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error
 // defaultQuota is the default of etcd's --quota-backend-bytes.
 const defaultQuota = 2 << 30
 
-// SizeAndQuota returns the size of one member's database, and its quota, in bytes. etcd before 3.6 does not report its quota, so SizeAndQuota then returns etcd's default of 2 GiB. While etcd rejects writes because of its quota, SizeAndQuota returns the sizes together with the error of such a write.
+// SizeAndQuota returns the size of one member's database, and its quota, in bytes. etcd before 3.6
+// does not report its quota, so SizeAndQuota then returns etcd's default of 2 GiB. While etcd
+// rejects writes because of its quota, SizeAndQuota returns the sizes together with the error of
+// such a write.
 func (j *Journal) SizeAndQuota(ctx context.Context) (size, quota int64, err error) {
 	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		server := etcdserverpb.NewMaintenanceClient(c.ActiveConnection())

@@ -6,8 +6,8 @@
 //	site.Journal = j
 //	err := job.New(j, ncn.Kind(site)).Serve(ctx)
 //
-// The etcd cluster must not run on the managed nodes. Package ncn refuses to take one of its members
-// down: see [Journal.Members].
+// The etcd cluster must not run on the managed nodes. Package ncn refuses to take one of its
+// members down: see [Journal.Members].
 //
 // # Keys
 //

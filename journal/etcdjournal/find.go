@@ -64,7 +64,8 @@ func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) 
 			size = min(size, limit-len(heads))
 		}
 		err := j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
-			resp, err := c.Get(ctx, next, clientv3.WithRange(clientv3.GetPrefixRangeEnd(index)), clientv3.WithLimit(int64(size)))
+			resp, err := c.Get(ctx, next, clientv3.WithRange(clientv3.GetPrefixRangeEnd(index)),
+				clientv3.WithLimit(int64(size)))
 			if err != nil {
 				return err
 			}
@@ -95,8 +96,11 @@ func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.RunSummary {
 	return heads
 }
 
-// refreshOpenRunSummaries replaces the summaries of open runs, because an index has their state at the time of opening.
-func (j *Journal) refreshOpenRunSummaries(ctx context.Context, c *clientv3.Client, heads []lifecycle.RunSummary, revision int64) error {
+// refreshOpenRunSummaries replaces the summaries of open runs, because an index has their state at
+// the time of opening.
+func (j *Journal) refreshOpenRunSummaries(
+	ctx context.Context, c *clientv3.Client, heads []lifecycle.RunSummary, revision int64,
+) error {
 	if !slices.ContainsFunc(heads, func(h lifecycle.RunSummary) bool { return h.State == lifecycle.StateOpen }) {
 		return nil
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// KeepHostKeys replaces the SSH host keys of a node for all controllers. With [Journal.HostKeys], it
-// makes the journal a store for sshrun.Config.SharedKeys. The keys have the authorized_keys form.
+// KeepHostKeys replaces the SSH host keys of a node for all controllers. With [Journal.HostKeys],
+// it makes the journal a store for sshrun.Config.SharedKeys. The keys have the authorized_keys
+// form.
 func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	err := lifecycle.CheckName(node.Name)
 	if err == nil {

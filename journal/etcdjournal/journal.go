@@ -42,9 +42,11 @@ type Config struct {
 	// Credentials are needed for https. The client certificate is read for each new connection, so
 	// it may rotate. While it cannot be read, the last one is used. The CA is read once.
 	Credentials lifecycle.Credentials
-	// Prefix is the prefix of all keys, and must end in "/". Each managed cluster needs its own prefix, and no prefix may begin with another. Default: [DefaultPrefix].
+	// Prefix is the prefix of all keys, and must end in "/". Each managed cluster needs its own
+	// prefix, and no prefix may begin with another. Default: [DefaultPrefix].
 	Prefix string
-	// Lease is the time, in whole seconds, after which an unresponsive process loses its runs. etcd raises it to at least 1.5 election timeouts. Default: [DefaultLease].
+	// Lease is the time, in whole seconds, after which an unresponsive process loses its runs. etcd
+	// raises it to at least 1.5 election timeouts. Default: [DefaultLease].
 	Lease time.Duration
 	// Timeout limits the retries of one request. Default: [DefaultTimeout].
 	Timeout time.Duration
@@ -55,7 +57,8 @@ func (c Config) Check() error {
 	isNotHTTP := func(endpoint string) bool { return !strings.HasPrefix(endpoint, "http://") }
 	isNotHTTPS := func(endpoint string) bool { return !etcdconn.IsHTTPS(endpoint) }
 	switch {
-	case len(c.Endpoints) == 0 || slices.ContainsFunc(c.Endpoints, isNotHTTP) && slices.ContainsFunc(c.Endpoints, isNotHTTPS):
+	case len(c.Endpoints) == 0 ||
+		slices.ContainsFunc(c.Endpoints, isNotHTTP) && slices.ContainsFunc(c.Endpoints, isNotHTTPS):
 		return lifecycle.Invalid.Errorf(
 			"the endpoints are %q: want URLs with one scheme, such as https://etcd-1.example:2379", c.Endpoints)
 	case c.Prefix != "" && !strings.HasSuffix(c.Prefix, "/"):
@@ -88,7 +91,8 @@ type Journal struct {
 
 var _ lifecycle.Journal = (*Journal)(nil)
 
-// New returns a Journal, and does no I/O. If cfg is invalid, every call of the Journal returns the error of [Config.Check].
+// New returns a Journal, and does no I/O. If cfg is invalid, every call of the Journal returns the
+// error of [Config.Check].
 func New(cfg Config) *Journal {
 	cfg.Endpoints = slices.Clone(cfg.Endpoints)
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
@@ -182,7 +186,8 @@ const retryInterval = 100 * time.Millisecond
 // errStaleRead makes withRetry repeat an attempt whose reads are out of date.
 var errStaleRead = errors.New("the keys changed during each attempt")
 
-// withRetry calls attempt until it succeeds, fails permanently, or Timeout has passed. The first attempt is short, so that a hanging member does not cost the lease. Later attempts get more time.
+// withRetry calls attempt until it succeeds, fails permanently, or Timeout has passed. The first
+// attempt is short, so that a hanging member does not cost the lease. Later attempts get more time.
 func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *clientv3.Client) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -209,7 +214,8 @@ func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *
 			return j.classifyError(err)
 		}
 		if time.Now().After(deadline) {
-			return outageError("etcd at %s: %v; check it with etcdctl endpoint health", strings.Join(j.cfg.Endpoints, ","), err)
+			return outageError("etcd at %s: %v; check it with etcdctl endpoint health",
+				strings.Join(j.cfg.Endpoints, ","), err)
 		}
 		select {
 		case <-time.After(retryInterval):
@@ -241,9 +247,11 @@ func (j *Journal) classifyError(err error) error {
 	return j.login.ClassifyError(err)
 }
 
-// getWithRetry is one linearizable read. Reads use no transaction, which some versions of etcd refuse when
-// the quota is full.
-func (j *Journal) getWithRetry(ctx context.Context, key string, opts ...clientv3.OpOption) (resp *clientv3.GetResponse, err error) {
+// getWithRetry is one linearizable read. Reads use no transaction, which some versions of etcd
+// refuse when the quota is full.
+func (j *Journal) getWithRetry(
+	ctx context.Context, key string, opts ...clientv3.OpOption,
+) (resp *clientv3.GetResponse, err error) {
 	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		resp, err = c.Get(ctx, key, opts...)
 		return err
@@ -251,9 +259,11 @@ func (j *Journal) getWithRetry(ctx context.Context, key string, opts ...clientv3
 	return resp, err
 }
 
-// commitTxn retries a transaction that may be applied twice. isUncertain reports that an attempt may
-// have been applied without an answer, or may still be.
-func (j *Journal) commitTxn(ctx context.Context, txn clientv3.Op) (resp *clientv3.TxnResponse, isUncertain bool, err error) {
+// commitTxn retries a transaction that may be applied twice. isUncertain reports that an attempt
+// may have been applied without an answer, or may still be.
+func (j *Journal) commitTxn(
+	ctx context.Context, txn clientv3.Op,
+) (resp *clientv3.TxnResponse, isUncertain bool, err error) {
 	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		result, err := c.Do(ctx, txn)
 		if err == nil {
@@ -262,7 +272,8 @@ func (j *Journal) commitTxn(ctx context.Context, txn clientv3.Op) (resp *clientv
 		}
 		// Even a write that fails for the quota may have been applied.
 		refusals := []lifecycle.Kind{lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated}
-		isUncertain = isUncertain || j.isRetryableError(err) || !slices.Contains(refusals, lifecycle.KindOf(j.classifyError(err)))
+		isUncertain = isUncertain || j.isRetryableError(err) ||
+			!slices.Contains(refusals, lifecycle.KindOf(j.classifyError(err)))
 		return err
 	})
 	return resp, isUncertain, err

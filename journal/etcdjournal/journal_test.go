@@ -70,7 +70,8 @@ func newCredentials(t *testing.T, serial int64) credentialsFunc {
 	}
 }
 
-// The certificate may be in a Secret of the managed cluster, whose outage must not stop the journal.
+// The certificate may be in a Secret of the managed cluster, whose outage must not stop the
+// journal.
 func TestLastCertificateOutlastsItsSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newCredentials(t, 1)

@@ -48,9 +48,10 @@ func (k keyspace) allSummaryKeys(h lifecycle.RunSummary) []string {
 	return keys
 }
 
-// newestFirstSortKey sorts runs newest first, and then by descending ID. The order is inverted in the key,
-// because etcd reads a whole range to return its last keys.
+// newestFirstSortKey sorts runs newest first, and then by descending ID. The order is inverted in
+// the key, because etcd reads a whole range to return its last keys.
 func newestFirstSortKey(h lifecycle.RunSummary) string {
 	mirrored := strings.Map(func(r rune) rune { return '!' + '~' - r }, h.Run)
-	return fmt.Sprintf("%016x%08x%s~/%s", uint64(1<<62-h.Began.Unix()), 999_999_999-h.Began.Nanosecond(), mirrored, h.Run)
+	return fmt.Sprintf("%016x%08x%s~/%s", uint64(1<<62-h.Began.Unix()), 999_999_999-h.Began.Nanosecond(),
+		mirrored, h.Run)
 }

@@ -11,7 +11,8 @@ import (
 
 // Append implements [lifecycle.Journal].
 func (j *Journal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "etcdjournal.Append", contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "etcdjournal.Append",
+		contract.TargetNameIfValid(lease.Target))
 }
 
 func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
@@ -72,7 +73,8 @@ func summaryAfterRecord(l *heldLock, rec lifecycle.Record) lifecycle.RunSummary 
 	return head
 }
 
-// buildSummaryUpdateOps returns the writes of a run's new summary. While the run stays open, only one key changes.
+// buildSummaryUpdateOps returns the writes of a run's new summary. While the run stays open, only
+// one key changes.
 func (j *Journal) buildSummaryUpdateOps(l *heldLock, head lifecycle.RunSummary) ([]clientv3.Op, error) {
 	value, err := encodeValue(storedSummary{lifecycle.JournalVersion, head, l.Target})
 	ops := []clientv3.Op{clientv3.OpDelete(j.keys.openRunKey(l.Run))}

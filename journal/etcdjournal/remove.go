@@ -10,7 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Remove implements [lifecycle.Journal]. etcd reuses the space after its next compaction. If an answer of etcd is lost, Remove may remove the run and return NotFound.
+// Remove implements [lifecycle.Journal]. etcd reuses the space after its next compaction. If an
+// answer of etcd is lost, Remove may remove the run and return NotFound.
 func (j *Journal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	err := lifecycle.CheckRunID(h.Run)
 	if err == nil {
@@ -40,7 +41,8 @@ func (j *Journal) tryRemoveRun(ctx context.Context, c *clientv3.Client, h lifecy
 		ops = append(ops, clientv3.OpDelete(key))
 	}
 	resp, err := c.Txn(ctx).If(
-		clientv3.Compare(clientv3.ModRevision(j.keys.summaryKey(h.Run)), "=", head.ModRevision), cmpKeyAbsent(j.keys.runLockKey(h.Run)),
+		clientv3.Compare(clientv3.ModRevision(j.keys.summaryKey(h.Run)), "=", head.ModRevision),
+		cmpKeyAbsent(j.keys.runLockKey(h.Run)),
 	).Then(ops...).Commit()
 	if err == nil && !resp.Succeeded {
 		return errStaleRead

@@ -42,7 +42,8 @@ func (j *Journal) forgetEtcdLease(id clientv3.LeaseID) {
 	}
 }
 
-// runPeriodically runs a task four times in each lease time, until Close. The next round retries a failure.
+// runPeriodically runs a task four times in each lease time, until Close. The next round retries a
+// failure.
 func (j *Journal) runPeriodically(task func(context.Context, *clientv3.Client, clientv3.LeaseID) error) {
 	ticker := time.NewTicker(j.cfg.Lease / 4)
 	defer ticker.Stop()
@@ -60,7 +61,8 @@ func (j *Journal) runPeriodically(task func(context.Context, *clientv3.Client, c
 	}
 }
 
-// renewEtcdLease does not use KeepAliveOnce, which retries without a pause while there is no leader.
+// renewEtcdLease does not use KeepAliveOnce, which retries without a pause while there is no
+// leader.
 func (j *Journal) renewEtcdLease(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
 	stream, err := etcdserverpb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
 	if err != nil {
@@ -74,7 +76,9 @@ func (j *Journal) renewEtcdLease(ctx context.Context, c *clientv3.Client, id cli
 	return err
 }
 
-// removeStrayLocks removes this session's unused locks: those of a failed Release, and of an Acquire that etcd applied after the call had failed. Otherwise, they would last as long as the process.
+// removeStrayLocks removes this session's unused locks: those of a failed Release, and of an
+// Acquire that etcd applied after the call had failed. Otherwise, they would last as long as the
+// process.
 func (j *Journal) removeStrayLocks(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
 	for _, prefix := range []string{j.keys.runLockKey(""), j.keys.targetLockKey("")} {
 		locks, err := c.Get(ctx, prefix, clientv3.WithPrefix())

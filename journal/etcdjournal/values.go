@@ -32,8 +32,8 @@ type storedRequest struct {
 	lifecycle.Request
 }
 
-// Values above compressAbove bytes are compressed. etcd accepts 1.5 MiB, and the plan of a job takes
-// 100 to 200 bytes for each host.
+// Values above compressAbove bytes are compressed. etcd accepts 1.5 MiB, and the plan of a job
+// takes 100 to 200 bytes for each host.
 const (
 	compressAbove = 64 << 10
 	gzipMagic     = "\x1f\x8b"
@@ -91,7 +91,8 @@ func gunzipIfCompressed(value []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// decodeSummary decodes the summary of a run. An unreadable summary becomes an open run with an Err.
+// decodeSummary decodes the summary of a run. An unreadable summary becomes an open run with an
+// Err.
 func decodeSummary(kv *mvccpb.KeyValue) lifecycle.RunSummary {
 	var stored storedSummary
 	if err := decodeValue(kv, &stored); err != nil {

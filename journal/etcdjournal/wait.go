@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Wait implements [lifecycle.Journal] with an etcd watch. Wait returns after Config.Lease at the latest, because a watch on a hanging member stays silent.
+// Wait implements [lifecycle.Journal] with an etcd watch. Wait returns after Config.Lease at the
+// latest, because a watch on a hanging member stays silent.
 func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, err := j.waitForChange(ctx, run, seen)
 	if err != nil {
@@ -51,7 +52,8 @@ func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revisi
 	return resp.Count, resp.Header.Revision, nil
 }
 
-// computeKeysChecksum returns a checksum of the open runs and their drivers, which serves as their version.
+// computeKeysChecksum returns a checksum of the open runs and their drivers, which serves as their
+// version.
 func (j *Journal) computeKeysChecksum(ctx context.Context, prefix string) (version, revision int64, err error) {
 	resp, err := j.getWithRetry(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
@@ -64,8 +66,8 @@ func (j *Journal) computeKeysChecksum(ctx context.Context, prefix string) (versi
 	return int64(sum.Sum32()), resp.Header.Revision, nil
 }
 
-// watchForNextWrite returns after the first write since revision, or when ctx ends. A watch that fails,
-// for a compaction or a lost leader, counts as a write.
+// watchForNextWrite returns after the first write since revision, or when ctx ends. A watch that
+// fails, for a compaction or a lost leader, counts as a write.
 func (j *Journal) watchForNextWrite(ctx context.Context, prefix string, revision int64) error {
 	client, err := j.ensureClient(ctx)
 	if err != nil {

@@ -1,6 +1,7 @@
 // Package journaltest is a test suite for implementations of [lifecycle.Journal].
 //
-// The package does not import testing, so that a command can run the suite against a real store too. In a test:
+// The package does not import testing, so that a command can run the suite against a real store
+// too. In a test:
 //
 //	func TestJournal(t *testing.T) {
 //		run := func(name string, f func(journaltest.TB)) { t.Run(name, func(t *testing.T) { f(t) }) }

@@ -170,7 +170,9 @@ func (s *journalSuite) testWait() {
 	}
 	expectWakeup("", 0, func() { s.appendAndExpect(j, lease, newPlanRecord(target)) })
 	seen := expectWakeup("r1", 0, func() {})
-	seen = expectWakeup("r1", seen, func() { s.requireNoError(j.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"})) })
+	seen = expectWakeup("r1", seen, func() {
+		s.requireNoError(j.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"}))
+	})
 	expectWakeup("r1", seen, func() { s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone)) })
 	_, err := j.Wait(s.ctx, "../r1", 0)
 	s.expectErrorKind(err, lifecycle.Invalid)

@@ -14,14 +14,17 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Store opens the journals under test, and simulates failures. Its functions are never called concurrently.
+// Store opens the journals under test, and simulates failures. Its functions are never called
+// concurrently.
 type Store struct {
-	// Open returns a journal on the store, as in a process that has just started. Two journals share nothing but the store.
+	// Open returns a journal on the store, as in a process that has just started. Two journals
+	// share nothing but the store.
 	Open func() lifecycle.Journal
-	// Crash simulates the sudden death of the process that uses j, without Release. Crash returns when the store can have
-	// noticed, for example when j's leases have expired.
+	// Crash simulates the sudden death of the process that uses j, without Release. Crash returns
+	// when the store can have noticed, for example when j's leases have expired.
 	Crash func(j lifecycle.Journal)
-	// Expire ends j's leases without killing its process. Leave Expire nil for a store whose leases do not expire.
+	// Expire ends j's leases without killing its process. Leave Expire nil for a store whose leases
+	// do not expire.
 	Expire func(j lifecycle.Journal)
 }
 
@@ -67,7 +70,8 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 			tb.Helper()
 			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 			defer cancel()
-			// The garbage collector would close the files of a dropped journal, and so end its leases.
+			// The garbage collector would close the files of a dropped journal, and so end its
+			// leases.
 			var opened sync.Map
 			defer opened.Clear()
 			store := start(tb)
@@ -136,7 +140,8 @@ func recordsWithAllFields() []lifecycle.Record {
 		{
 			Time: noon, Type: lifecycle.RecordPlan, Actor: "admin", Request: "req-1",
 			Plan: &lifecycle.PlanRecord{
-				Kind: "ncn.rebuild", Target: target, Args: json.RawMessage(`{"a":"<b>"}`), Facts: json.RawMessage(`[1,2.50,null]`),
+				Kind: "ncn.rebuild", Target: target, Args: json.RawMessage(`{"a":"<b>"}`),
+				Facts: json.RawMessage(`[1,2.50,null]`),
 				Steps: []lifecycle.StepRecord{step}, Finally: []lifecycle.StepRecord{step},
 			},
 		},
@@ -233,7 +238,8 @@ func (s *journalSuite) testUnfinishedRunBlocksTarget() {
 	s.appendAndExpect(j, s.mustAcquire(j, target, "r2", alice), newPlanRecord(target))
 }
 
-// testRetriedRunIsOpen checks that the last record decides whether a run is open, and that an end in state Open does not end the run.
+// testRetriedRunIsOpen checks that the last record decides whether a run is open, and that an end
+// in state Open does not end the run.
 func (s *journalSuite) testRetriedRunIsOpen() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
@@ -313,7 +319,8 @@ func (s *journalSuite) testForeignLeaseIsRefused() {
 	s.expectEqualJSON("records", len(s.mustReadRecords(other, "r1")), 2)
 }
 
-// testRefusedAcquireLocksNothing checks that refused attempts do not block the run that may have the target.
+// testRefusedAcquireLocksNothing checks that refused attempts do not block the run that may have
+// the target.
 func (s *journalSuite) testRefusedAcquireLocksNothing() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
@@ -638,8 +645,11 @@ func (s *journalSuite) mustAcquire(j lifecycle.Journal, target, run, owner strin
 	return lease
 }
 
-// appendAndExpect appends rec, and expects the given error kind, or success. CheckLease must agree with Append.
-func (s *journalSuite) appendAndExpect(j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind) {
+// appendAndExpect appends rec, and expects the given error kind, or success. CheckLease must agree
+// with Append.
+func (s *journalSuite) appendAndExpect(
+	j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind,
+) {
 	s.Helper()
 	holds := j.CheckLease(s.ctx, lease)
 	err := j.Append(s.ctx, lease, rec)

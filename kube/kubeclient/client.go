@@ -14,7 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Config configures a [Client]. Exactly one of Clientset, REST, Kubeconfig and InCluster is required.
+// Config configures a [Client]. Exactly one of Clientset, REST, Kubeconfig and InCluster is
+// required.
 type Config struct {
 	Clientset  kubernetes.Interface // a real clientset; client-go's fake is Invalid, because it has no REST client
 	REST       *rest.Config         // Load copies it
@@ -22,11 +23,14 @@ type Config struct {
 	Context    string               // context in the kubeconfig; default: its current context
 	InCluster  bool                 // use the service account of the pod in which this program runs
 
-	Timeout          time.Duration // for one call with its retries, and for the first answer to a watch; default: 30 s
-	WatchIdleTimeout time.Duration // a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of bookmarks
-	MaxEvictions     int           // limit of simultaneous evictions in all drains; default: 128
+	Timeout time.Duration // for one call with its retries, and for the first answer to a watch; default: 30 s
+	// a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of
+	// bookmarks
+	WatchIdleTimeout time.Duration
+	MaxEvictions     int // limit of simultaneous evictions in all drains; default: 128
 
-	// Limits is a client-side rate limit. Default: that of REST, or none. A Clientset keeps its own.
+	// Limits is a client-side rate limit. Default: that of REST, or none. A Clientset keeps its
+	// own.
 	Limits *Limits
 }
 
@@ -36,17 +40,19 @@ type Limits struct {
 	Burst int     // maximum burst of requests
 }
 
-// Client implements [kube.API] and [kube.Limiter] for real clusters, and is safe for concurrent use. Share one Client: Slots
-// limits only evictions through the same Client.
+// Client implements [kube.API] and [kube.Limiter] for real clusters, and is safe for concurrent
+// use. Share one Client: Slots limits only evictions through the same Client.
 //
-// Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for 409, and for 410 with a
-// [kube.GoneError]; Invalid for other 4xx, for an invalid Config, and for an answer that is not from an API server; Precondition
-// with a [kube.BlockedError] for an eviction that disruption budgets refuse; Unavailable for other 429, for 5xx in answer to a
-// read, and when there is no answer; Unknown for a write that was answered by 5xx, or whose answer was lost. The end of ctx is
-// Canceled or Timeout, or Unknown when a write had been sent by then.
+// Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for
+// 409, and for 410 with a [kube.GoneError]; Invalid for other 4xx, for an invalid Config, and for
+// an answer that is not from an API server; Precondition with a [kube.BlockedError] for an eviction
+// that disruption budgets refuse; Unavailable for other 429, for 5xx in answer to a read, and when
+// there is no answer; Unknown for a write that was answered by 5xx, or whose answer was lost. The
+// end of ctx is Canceled or Timeout, or Unknown when a write had been sent by then.
 //
-// Reads are retried a few times if the server sends Retry-After; writes never. After 401 or 403, a call is retried for 5 s,
-// because an API server that has just started does not know roles and service accounts yet. Refused calls have no effect.
+// Reads are retried a few times if the server sends Retry-After; writes never. After 401 or 403, a
+// call is retried for 5 s, because an API server that has just started does not know roles and
+// service accounts yet. Refused calls have no effect.
 type Client struct {
 	cfg Config
 
@@ -65,7 +71,8 @@ var (
 // New returns a Client that uses the clientset with its limits and connections, and does no I/O.
 func New(clientset kubernetes.Interface) *Client { return NewFromConfig(Config{Clientset: clientset}) }
 
-// NewFromConfig returns a Client for cfg, and does no I/O. With an invalid cfg or kubeconfig file, every call returns Invalid.
+// NewFromConfig returns a Client for cfg, and does no I/O. With an invalid cfg or kubeconfig file,
+// every call returns Invalid.
 func NewFromConfig(cfg Config) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 30 * time.Second
@@ -79,11 +86,12 @@ func NewFromConfig(cfg Config) *Client {
 	return &Client{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}
 }
 
-// EvictionSemaphore limits the evictions that run at the same time: a send takes a slot, a receive frees it.
+// EvictionSemaphore limits the evictions that run at the same time: a send takes a slot, a receive
+// frees it.
 func (c *Client) EvictionSemaphore() chan struct{} { return c.slots }
 
-// restClient returns the REST client, and makes it at the first call. After a failure, the next call tries again, because the
-// kubeconfig may have been repaired.
+// restClient returns the REST client, and makes it at the first call. After a failure, the next
+// call tries again, because the kubeconfig may have been repaired.
 func (c *Client) restClient() (rest.Interface, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +113,8 @@ func (c *Client) restClient() (rest.Interface, error) {
 	}
 	core := clientset.CoreV1().RESTClient()
 	if r, ok := core.(*rest.RESTClient); core == nil || ok && r == nil {
-		return nil, errors.New("the clientset has no REST client (client-go's fake has none): use fakes/fakekube and a real one")
+		return nil, errors.New(
+			"the clientset has no REST client (client-go's fake has none): use fakes/fakekube and a real one")
 	}
 	c.rest = core
 	return core, nil

@@ -36,7 +36,9 @@ func (rec *requestRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
-	rec.seen = append(rec.seen, recordedRequest{r.Method + " " + r.URL.RequestURI(), r.Header.Get("Content-Type"), string(body)})
+	rec.seen = append(rec.seen, recordedRequest{
+		r.Method + " " + r.URL.RequestURI(), r.Header.Get("Content-Type"), string(body),
+	})
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = io.WriteString(w, `{"kind":"Something","apiVersion":"v1","metadata":{"name":"x"}}`)
 }
@@ -52,18 +54,34 @@ func TestRequests(t *testing.T) {
 		do   func() error
 		want recordedRequest
 	}{
-		{"node", func() error { _, err := c.Node(ctx, "w1"); return err }, recordedRequest{Line: "GET /api/v1/nodes/w1"}},
-		{"nodes", func() error { _, err := c.Nodes(ctx); return err }, recordedRequest{Line: "GET /api/v1/nodes?limit=500"}},
+		{
+			"node", func() error { _, err := c.Node(ctx, "w1"); return err },
+			recordedRequest{Line: "GET /api/v1/nodes/w1"},
+		},
+		{
+			"nodes", func() error { _, err := c.Nodes(ctx); return err },
+			recordedRequest{Line: "GET /api/v1/nodes?limit=500"},
+		},
 		{"pods of a node", func() error { _, err := c.Pods(ctx, kube.PodQuery{Node: "w1"}); return err },
 			recordedRequest{Line: "GET /api/v1/pods?fieldSelector=spec.nodeName%3Dw1"}},
-		{"pods by label", func() error { _, err := c.Pods(ctx, kube.PodQuery{Namespace: "a", Labels: "app=b,c!=d"}); return err },
+		{"pods by label", func() error {
+			_, err := c.Pods(ctx, kube.PodQuery{Namespace: "a", Labels: "app=b,c!=d"})
+			return err
+		},
 			recordedRequest{Line: "GET /api/v1/namespaces/a/pods?labelSelector=app%3Db%2Cc%21%3Dd&limit=500"}},
-		{"cordon", func() error { _, err := c.PatchNode(ctx, "w1", kube.NodePatch{Unschedulable: ptrTo(true)}); return err },
-			recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json", `{"metadata":{},"spec":{"unschedulable":true}}`}},
+		{"cordon", func() error {
+			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Unschedulable: ptrTo(true)})
+			return err
+		},
+			recordedRequest{
+				"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json",
+				`{"metadata":{},"spec":{"unschedulable":true}}`,
+			}},
 		{"patch", func() error {
 			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{
-				Version: "12", Labels: map[string]*string{"a": ptrTo("b"), "c": nil}, Annotations: map[string]*string{"d": nil},
-				Taints: &[]kube.Taint{{Key: "k", Value: "v", Effect: "NoSchedule"}},
+				Version: "12", Labels: map[string]*string{"a": ptrTo("b"), "c": nil},
+				Annotations: map[string]*string{"d": nil},
+				Taints:      &[]kube.Taint{{Key: "k", Value: "v", Effect: "NoSchedule"}},
 			})
 			return err
 		}, recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json",
@@ -72,7 +90,10 @@ func TestRequests(t *testing.T) {
 		{"no taints", func() error {
 			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Version: "12", Taints: &[]kube.Taint{}})
 			return err
-		}, recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json", `{"metadata":{"resourceVersion":"12"},"spec":{"taints":[]}}`}},
+		}, recordedRequest{
+			"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json",
+			`{"metadata":{"resourceVersion":"12"},"spec":{"taints":[]}}`,
+		}},
 		{"delete a node", func() error { return c.DeleteNode(ctx, "w1", "u-9") },
 			recordedRequest{"DELETE /api/v1/nodes/w1", "application/json",
 				`{"kind":"DeleteOptions","apiVersion":"v1","preconditions":{"uid":"u-9"}}`}},
@@ -97,7 +118,9 @@ func TestRequests(t *testing.T) {
 			return err
 		}, recordedRequest{Line: "GET /api/v1/namespaces/a/secrets/b"}},
 		{"objects of a group", func() error {
-			_, err := c.Objects(ctx, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b"})
+			_, err := c.Objects(ctx, kube.ObjectQuery{
+				Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b",
+			})
 			return err
 		}, recordedRequest{Line: "GET /apis/acid.zalan.do/v1/postgresqls?labelSelector=a%3Db&limit=500"}},
 	} {
@@ -110,7 +133,8 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// Lists across the cluster are read page by page, and at once if the server has dropped their version.
+// Lists across the cluster are read page by page, and at once if the server has dropped their
+// version.
 func TestPages(t *testing.T) {
 	var lines []string
 	forget := false
@@ -118,7 +142,8 @@ func TestPages(t *testing.T) {
 		lines = append(lines, r.URL.RawQuery)
 		item := func(version, next, name string) {
 			w.Header().Set("Content-Type", "application/json")
-			_, _ = io.WriteString(w, `{"kind":"PodList","apiVersion":"v1","metadata":{"resourceVersion":"`+version+`","continue":"`+next+
+			_, _ = io.WriteString(w, `{"kind":"PodList","apiVersion":"v1","metadata":{"resourceVersion":"`+version+
+				`","continue":"`+next+
 				`"},"items":[{"metadata":{"name":"`+name+`"}}]}`)
 		}
 		switch q := r.URL.Query(); {
@@ -174,28 +199,43 @@ func TestInvalid(t *testing.T) {
 		"client-go's fake watch": func() error {
 			return kubeclient.New(fake.NewClientset()).WatchPods(ctx, kube.PodQuery{}, "1", nil)
 		},
-		"context of nothing":      first(kubeclient.Config{REST: cfg.REST, Context: "site"}),
-		"limits of nothing":       first(kubeclient.Config{REST: cfg.REST, Limits: &kubeclient.Limits{QPS: 5}}),
-		"no such file":            first(kubeclient.Config{Kubeconfig: filepath.Join(t.TempDir(), "none")}),
-		"not a kubeconfig":        first(kubeclient.Config{Kubeconfig: broken("users: [{name: a, user: {token: tok-1234}}")}),
-		"no such context":         first(kubeclient.Config{Kubeconfig: broken(kubeconfigFor(srv.URL)), Context: "elsewhere"}),
+		"context of nothing": first(kubeclient.Config{REST: cfg.REST, Context: "site"}),
+		"limits of nothing":  first(kubeclient.Config{REST: cfg.REST, Limits: &kubeclient.Limits{QPS: 5}}),
+		"no such file":       first(kubeclient.Config{Kubeconfig: filepath.Join(t.TempDir(), "none")}),
+		"not a kubeconfig": first(kubeclient.Config{
+			Kubeconfig: broken("users: [{name: a, user: {token: tok-1234}}"),
+		}),
+		"no such context": first(kubeclient.Config{
+			Kubeconfig: broken(kubeconfigFor(srv.URL)), Context: "elsewhere",
+		}),
 		"an address that is none": first(kubeclient.Config{REST: &rest.Config{Host: "http://a b"}}),
 
-		"no node":              func() error { _, err := good.Node(ctx, ""); return err },
-		"a path for a node":    func() error { _, err := good.Node(ctx, "../secrets"); return err },
-		"patch of no node":     func() error { _, err := good.PatchNode(ctx, "", kube.NodePatch{}); return err },
-		"taints of no version": func() error { _, err := good.PatchNode(ctx, "w1", kube.NodePatch{Taints: &[]kube.Taint{}}); return err },
+		"no node":           func() error { _, err := good.Node(ctx, ""); return err },
+		"a path for a node": func() error { _, err := good.Node(ctx, "../secrets"); return err },
+		"patch of no node":  func() error { _, err := good.PatchNode(ctx, "", kube.NodePatch{}); return err },
+		"taints of no version": func() error {
+			_, err := good.PatchNode(ctx, "w1", kube.NodePatch{Taints: &[]kube.Taint{}})
+			return err
+		},
 		"deletion of no node":  func() error { return good.DeleteNode(ctx, "", "u") },
 		"any node of the name": func() error { return good.DeleteNode(ctx, "w1", "") },
 		"deletion of all pods": func() error { return good.DeletePod(ctx, kube.PodRef{Namespace: "default"}, nil) },
 		"eviction of no pod":   func() error { return good.Evict(ctx, kube.PodRef{Namespace: "default"}, nil) },
 		"pod of no namespace":  func() error { return good.Evict(ctx, kube.PodRef{Name: "web-0"}, nil) },
-		"a path for a pod":     func() error { return good.Evict(ctx, kube.PodRef{Namespace: "a/b", Name: "web-0"}, nil) },
-		"pods of a path":       func() error { _, err := good.Pods(ctx, kube.PodQuery{Namespace: ".."}); return err },
-		"budgets of a path":    func() error { _, err := good.Budgets(ctx, ".."); return err },
-		"no resource":          func() error { _, err := good.Objects(ctx, kube.ObjectQuery{Version: "v1"}); return err },
-		"no version":           func() error { _, err := good.Objects(ctx, kube.ObjectQuery{Resource: "secrets"}); return err },
-		"watch of no version":  func() error { return good.WatchPods(ctx, kube.PodQuery{}, "", nil) },
+		"a path for a pod": func() error {
+			return good.Evict(ctx, kube.PodRef{Namespace: "a/b", Name: "web-0"}, nil)
+		},
+		"pods of a path":    func() error { _, err := good.Pods(ctx, kube.PodQuery{Namespace: ".."}); return err },
+		"budgets of a path": func() error { _, err := good.Budgets(ctx, ".."); return err },
+		"no resource": func() error {
+			_, err := good.Objects(ctx, kube.ObjectQuery{Version: "v1"})
+			return err
+		},
+		"no version": func() error {
+			_, err := good.Objects(ctx, kube.ObjectQuery{Resource: "secrets"})
+			return err
+		},
+		"watch of no version": func() error { return good.WatchPods(ctx, kube.PodQuery{}, "", nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := do()
@@ -229,7 +269,8 @@ func TestKubeconfig(t *testing.T) {
 	}))
 	t.Cleanup(srv.Close)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
-	current, other := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file}), kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, Context: "other"})
+	current, other := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file}),
+		kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, Context: "other"})
 	require.ErrorIs(t, read(t.Context(), current), lifecycle.Invalid)
 	require.NoError(t, os.WriteFile(file, []byte(kubeconfigFor(srv.URL)), 0o600))
 	require.NoError(t, read(t.Context(), current))
@@ -283,7 +324,8 @@ func TestToleratesCordon(t *testing.T) {
 		`{"key":"node.kubernetes.io/unschedulable","value":"x"}`:         false,
 		`{"key":"node.kubernetes.io/unschedulable","operator":"Exists"}`: true,
 	} {
-		c, _, err := kubeclient.PodChange("ADDED", json.RawMessage(`{"spec":{"tolerations":[{"key":"other"},`+toleration+`]}}`))
+		c, _, err := kubeclient.PodChange("ADDED",
+			json.RawMessage(`{"spec":{"tolerations":[{"key":"other"},`+toleration+`]}}`))
 		require.NoError(t, err)
 		require.Equal(t, want, c.Pod.ToleratesCordon, toleration)
 	}
@@ -291,7 +333,8 @@ func TestToleratesCordon(t *testing.T) {
 
 // CordonManager is the client that the server recorded, whatever the annotations are.
 func TestCordonManager(t *testing.T) {
-	_, cfg := startTestServer(t, textHandler(200, `{"kind":"Node","apiVersion":"v1","spec":{"unschedulable":true},"metadata":{"name":"w1","managedFields":[
+	_, cfg := startTestServer(t, textHandler(200,
+		`{"kind":"Node","apiVersion":"v1","spec":{"unschedulable":true},"metadata":{"name":"w1","managedFields":[
 		{"manager":"lifecycle","time":"2026-11-20T09:00:00Z","fieldsV1":{"f:metadata":{"f:annotations":{}}}},
 		{"manager":"kubectl","time":"2026-11-20T10:00:00Z","fieldsV1":{"f:spec":{"f:unschedulable":{}}}},
 		{"manager":"kubelet","time":"2026-11-20T11:00:00Z","fieldsV1":{"f:status":{}}}]}}`))

@@ -35,7 +35,9 @@ func runConformanceSuite(t *testing.T, world *fakes.Cluster, c *kubeclient.Clien
 
 func TestConformance(t *testing.T) {
 	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-	runConformanceSuite(t, world, c, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images"})
+	runConformanceSuite(t, world, c, kube.ObjectQuery{
+		Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
+	})
 }
 
 // formatPermission formats one RBAC permission, such as "list policy/poddisruptionbudgets".
@@ -72,20 +74,21 @@ func TestClusterRole(t *testing.T) {
 	var mu sync.Mutex
 	used, lacking := map[string]bool{}, map[string]bool{}
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-	s := startAPIServer(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, _ string) bool {
-		if subresource != "" {
-			resource += "/" + subresource
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		r := formatPermission(verb, group, resource)
-		if !slices.Contains(granted, r) {
-			lacking[r] = true
-			return false
-		}
-		used[r] = true
-		return true
-	}})
+	s := startAPIServer(t,
+		fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, _ string) bool {
+			if subresource != "" {
+				resource += "/" + subresource
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			r := formatPermission(verb, group, resource)
+			if !slices.Contains(granted, r) {
+				lacking[r] = true
+				return false
+			}
+			used[r] = true
+			return true
+		}})
 	c := s.newClient(t)
 
 	runConformanceSuite(t, world, c, kube.ObjectQuery{})
@@ -127,7 +130,8 @@ func runRebuildChecks(t *testing.T, c *kubeclient.Client) {
 	require.NoError(t, err)
 }
 
-// drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is therefore deleted.
+// drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is
+// therefore deleted.
 func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 	t.Helper()
 	ctx, k := t.Context(), world.Kubernetes()
@@ -137,10 +141,13 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c *kubeclient.Client
 	k.AllowBudgetOverride("default")
 	p, err := kube.PredictDrain(ctx, c, "ncn-w002")
 	require.NoError(t, err)
-	require.True(t, slices.ContainsFunc(p.BlockedPods(), func(f kube.PodForecast) bool { return strings.HasPrefix(f.Pod.Name, "web-") }))
+	require.True(t, slices.ContainsFunc(p.BlockedPods(), func(f kube.PodForecast) bool {
+		return strings.HasPrefix(f.Pod.Name, "web-")
+	}))
 	m, err := kube.SnapshotNode(ctx, c, "ncn-w002")
 	require.NoError(t, err)
-	require.NoError(t, kube.Drain(ctx, c, "ncn-w002", kube.WithTimeout(time.Minute), kube.WithPollInterval(100*time.Millisecond),
+	require.NoError(t, kube.Drain(ctx, c, "ncn-w002", kube.WithTimeout(time.Minute),
+		kube.WithPollInterval(100*time.Millisecond),
 		kube.WithPolicy(kube.Policy{
 			EmptyDir: true, Default: kube.Rule{Action: kube.Skip},
 			Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "a test"}},
@@ -167,10 +174,11 @@ func readNodeState(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 func TestPostgresRole(t *testing.T) {
 	everywhere, local := rolePermissions(t, 0), rolePermissions(t, 1)
 	world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
-	c := startAPIServer(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
-		r := formatPermission(verb, group, resource)
-		return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
-	}}).newClient(t)
+	c := startAPIServer(t,
+		fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
+			r := formatPermission(verb, group, resource)
+			return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
+		}}).newClient(t)
 	leaderNode := func() string {
 		list, err := c.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
 		require.NoError(t, err)

@@ -57,13 +57,15 @@ func convertNode(n corev1.Node) kube.Node {
 	}
 	for _, c := range n.Status.Conditions {
 		out.Conditions = append(out.Conditions, kube.Condition{
-			Type: string(c.Type), Status: string(c.Status), Reason: c.Reason, Message: c.Message, Since: c.LastTransitionTime.UTC(),
+			Type: string(c.Type), Status: string(c.Status), Reason: c.Reason, Message: c.Message,
+			Since: c.LastTransitionTime.UTC(),
 		})
 	}
 	return out
 }
 
-// findCordonFieldManager returns the client that manages spec.unschedulable, and since when. If several do, this module has precedence.
+// findCordonFieldManager returns the client that manages spec.unschedulable, and since when. If
+// several do, this module has precedence.
 func findCordonFieldManager(fields []metav1.ManagedFieldsEntry) (manager string, since time.Time) {
 	for _, f := range fields {
 		var owned struct {
@@ -87,15 +89,17 @@ const defaultGrace = 30 * time.Second
 
 func convertPod(p corev1.Pod) kube.Pod {
 	out := kube.Pod{
-		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase), GracePeriod: defaultGrace,
-		Containers: convertContainers(p), ToleratesCordon: slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon),
+		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase),
+		GracePeriod: defaultGrace,
+		Containers:  convertContainers(p), ToleratesCordon: slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon),
 	}
 	if s := p.Spec.TerminationGracePeriodSeconds; s != nil {
 		out.GracePeriod = time.Duration(*s) * time.Second
 	}
 	for _, c := range p.Status.Conditions {
 		out.Conditions = append(out.Conditions, kube.Condition{
-			Type: string(c.Type), Status: string(c.Status), Reason: c.Reason, Message: c.Message, Since: c.LastTransitionTime.UTC(),
+			Type: string(c.Type), Status: string(c.Status), Reason: c.Reason, Message: c.Message,
+			Since: c.LastTransitionTime.UTC(),
 		})
 	}
 	for _, v := range p.Spec.Volumes {
@@ -113,8 +117,10 @@ func convertPod(p corev1.Pod) kube.Pod {
 
 // toleratesCordon reports whether t tolerates the taint of a cordoned node, which has no value.
 func toleratesCordon(t corev1.Toleration) bool {
-	return (t.Key == "" || t.Key == corev1.TaintNodeUnschedulable) && (t.Effect == "" || t.Effect == corev1.TaintEffectNoSchedule) &&
-		(t.Operator == corev1.TolerationOpExists || t.Value == "" && (t.Operator == "" || t.Operator == corev1.TolerationOpEqual))
+	return (t.Key == "" || t.Key == corev1.TaintNodeUnschedulable) &&
+		(t.Effect == "" || t.Effect == corev1.TaintEffectNoSchedule) &&
+		(t.Operator == corev1.TolerationOpExists ||
+			t.Value == "" && (t.Operator == "" || t.Operator == corev1.TolerationOpEqual))
 }
 
 func convertContainers(p corev1.Pod) []kube.Container {

@@ -11,8 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// DeleteNode removes the Node object with that name and UID. An empty UID is Invalid, because a node that has joined again has
-// the same name. NotFound: there is no node of that name. Conflict: the node has another UID.
+// DeleteNode removes the Node object with that name and UID. An empty UID is Invalid, because a
+// node that has joined again has the same name. NotFound: there is no node of that name. Conflict:
+// the node has another UID.
 func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
 	const op = "kubeclient.DeleteNode"
 	p, err := nodePath(name)
@@ -29,8 +30,9 @@ func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
 	return c.doRequest(ctx, r, nil)
 }
 
-// DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0 removes the object even if its
-// containers still run; nil means the pod's own grace period. NotFound and Conflict as for [Client.Evict].
+// DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0
+// removes the object even if its containers still run; nil means the pod's own grace period.
+// NotFound and Conflict as for [Client.Evict].
 func (c *Client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	const op = "kubeclient.DeletePod"
 	where, err := podPath(p, "")

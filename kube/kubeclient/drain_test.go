@@ -34,7 +34,9 @@ var testPodsPolicy = kube.WithPolicy(kube.Policy{
 
 // newWorkload returns a workload whose first pods are on the given nodes.
 func newWorkload(name string, replicas int, on ...string) memkube.Workload {
-	return memkube.Workload{Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, StopTime: shortInterval, On: on}
+	return memkube.Workload{
+		Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, StopTime: shortInterval, On: on,
+	}
 }
 
 func repeatString(s string, n int) []string {
@@ -80,7 +82,8 @@ func TestDrain(t *testing.T) {
 	require.False(t, n.Unschedulable)
 }
 
-// progressRecorder records when an eviction was first refused, and when a blocker was first reported.
+// progressRecorder records when an eviction was first refused, and when a blocker was first
+// reported.
 type progressRecorder struct {
 	mu             sync.Mutex
 	refused, named time.Time
@@ -102,11 +105,14 @@ func (p *progressRecorder) recordProgress(now kube.Progress) {
 	}
 }
 
-// A budget that never allows a disruption is named within one polling interval and at the deadline, and the node is uncordoned.
+// A budget that never allows a disruption is named within one polling interval and at the deadline,
+// and the node is uncordoned.
 func TestDrainBlocked(t *testing.T) {
 	for name, budgets := range map[string][]kube.Budget{
-		"one budget":  {{Meta: kube.Meta{Name: "keep"}, MinAvailable: "2"}},
-		"two budgets": {{Meta: kube.Meta{Name: "keep"}, MinAvailable: "0"}, {Meta: kube.Meta{Name: "too"}, MinAvailable: "0"}},
+		"one budget": {{Meta: kube.Meta{Name: "keep"}, MinAvailable: "2"}},
+		"two budgets": {
+			{Meta: kube.Meta{Name: "keep"}, MinAvailable: "0"}, {Meta: kube.Meta{Name: "too"}, MinAvailable: "0"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -122,7 +128,8 @@ func TestDrainBlocked(t *testing.T) {
 			before := k.Pods()
 			node, _ := k.Node("ncn-w001")
 			const poll, deadline = 4 * time.Second, 10 * time.Second
-			err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy, kube.WithPollInterval(poll), kube.WithProgress(told.recordProgress))
+			err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy,
+				kube.WithPollInterval(poll), kube.WithProgress(told.recordProgress))
 			require.ErrorIs(t, err, lifecycle.Timeout)
 			pod := podsToEvict(world, "ncn-w001", "default")[0]
 			require.ErrorContains(t, err, pod.Name)
@@ -130,7 +137,8 @@ func TestDrainBlocked(t *testing.T) {
 				require.ErrorContains(t, err, b.Name)
 			}
 			require.False(t, told.named.IsZero(), "the blocker was named")
-			require.Less(t, told.named.Sub(told.refused), 2*poll, "within one poll of its refusal; the rest is for a busy machine")
+			require.Less(t, told.named.Sub(told.refused), 2*poll,
+				"within one poll of its refusal; the rest is for a busy machine")
 			require.Empty(t, cmp.Diff(before, k.Pods()), "nothing else was changed")
 			n, _ := k.Node("ncn-w001")
 			require.False(t, n.Unschedulable)
@@ -157,7 +165,8 @@ func TestDrainOverARestart(t *testing.T) {
 	world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
 	drained := make(chan error, 1)
 	go func() {
-		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond),
+		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
+			kube.WithPollInterval(100*time.Millisecond),
 			kube.WithMaxParallelEvictions(2))
 	}()
 	<-kill
@@ -206,7 +215,8 @@ func TestDrainOfADeletedNode(t *testing.T) {
 	w.StopTime = time.Second
 	k.AddWorkload(w)
 	var once sync.Once
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond),
+	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
+		kube.WithPollInterval(100*time.Millisecond),
 		kube.WithProgress(func(p kube.Progress) {
 			if p.Evicting > 0 {
 				once.Do(func() { k.RemoveNode("ncn-w001") })
@@ -229,7 +239,8 @@ func TestDrainHeldByAFinalizer(t *testing.T) {
 	k.AddWorkload(w)
 	stuck := podsToEvict(world, "ncn-w001", "default")[0]
 	k.SetFinalizers(stuck.Ref(), "example.com/hold")
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond))
+	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy,
+		kube.WithPollInterval(100*time.Millisecond))
 	require.ErrorIs(t, err, lifecycle.Timeout)
 	require.ErrorContains(t, err, stuck.Name)
 	require.ErrorContains(t, err, "the pod is ending")
@@ -237,7 +248,8 @@ func TestDrainHeldByAFinalizer(t *testing.T) {
 	require.Len(t, left, 1)
 	require.Equal(t, stuck.UID, left[0].UID)
 	k.SetFinalizers(stuck.Ref())
-	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond)))
+	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy,
+		kube.WithPollInterval(100*time.Millisecond)))
 }
 
 // requestCounter counts the requests.
@@ -266,16 +278,19 @@ func TestDrainOf500Pods(t *testing.T) {
 	s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: seen.countRequest})
 	world.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
 	began := time.Now()
-	require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
-	t.Logf("500 pods in %s: %d evictions, %d lists, %d watches, %d other calls", time.Since(began).Round(time.Millisecond),
+	require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute),
+		testPodsPolicy))
+	t.Logf("500 pods in %s: %d evictions, %d lists, %d watches, %d other calls",
+		time.Since(began).Round(time.Millisecond),
 		seen.evictions.Load(), seen.lists.Load(), seen.watches.Load(), seen.others.Load())
 	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
 	require.EqualValues(t, 500, seen.evictions.Load())
 	require.LessOrEqual(t, seen.lists.Load()+seen.watches.Load()+seen.others.Load(), int32(10))
 }
 
-// One process drains 1,000 nodes with three pods each at once (100 with the race detector), with a limited number of goroutines.
-// Client and server run in the same process, and are counted together.
+// One process drains 1,000 nodes with three pods each at once (100 with the race detector), with a
+// limited number of goroutines. Client and server run in the same process, and are counted
+// together.
 func TestDrainOfManyNodesAtOnce(t *testing.T) {
 	nodes := 1000 / raceSlowdown
 	if testing.Short() {
@@ -287,8 +302,10 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 		names = append(names, fmt.Sprintf("ncn-w%03d", i+1))
 		for j := range 3 {
 			world.Kubernetes().AddPod(kube.Pod{Node: names[i], Meta: kube.Meta{
-				Name:   fmt.Sprintf("web-%d-%d", i, j),
-				Owners: []kube.Owner{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "r", Controller: true}},
+				Name: fmt.Sprintf("web-%d-%d", i, j),
+				Owners: []kube.Owner{
+					{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "r", Controller: true},
+				},
 			}})
 		}
 	}
@@ -369,10 +386,12 @@ func TestWebhookRefusesEviction(t *testing.T) {
 			defer server.Close()
 			s := &apiServer{address: server.Listener.Addr().String(), server: server}
 			policy := kube.Policy{
-				Default: kube.Rule{Action: kube.Skip}, Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "test"}},
+				Default:    kube.Rule{Action: kube.Skip},
+				Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "test"}},
 			}
 			require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithPolicy(policy),
-				kube.WithPollInterval(10*time.Millisecond), kube.WithTimeout(time.Minute), kube.WithProgress(func(p kube.Progress) {
+				kube.WithPollInterval(10*time.Millisecond), kube.WithTimeout(time.Minute),
+				kube.WithProgress(func(p kube.Progress) {
 					if strings.Contains(p.String(), "guard.example") {
 						named.Store(true)
 					}

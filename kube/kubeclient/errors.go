@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// multipleBudgetsText is in the text of the plain 500 with which the API server refuses an eviction because several disruption budgets
-// cover the pod (pkg/registry/core/pod/storage/eviction.go).
+// multipleBudgetsText is in the text of the plain 500 with which the API server refuses an eviction
+// because several disruption budgets cover the pod (pkg/registry/core/pod/storage/eviction.go).
 const multipleBudgetsText = "more than one PodDisruptionBudget"
 
 // The API server marks the results of admission webhooks only in its message; code and reason of a
@@ -29,7 +29,8 @@ var (
 	webhookFailed = regexp.MustCompile(`failed calling (admission )?webhook "`)
 )
 
-// classifyError converts the server's refusal or the connection's failure into an error with a kind. ctx is the caller's context, and limited is the context with the deadline of the call.
+// classifyError converts the server's refusal or the connection's failure into an error with a
+// kind. ctx is the caller's context, and limited is the context with the deadline of the call.
 func (r request) classifyError(ctx, limited context.Context, t *requestTrace, err error) error {
 	var refusal *apierrors.StatusError
 	if errors.As(err, &refusal) {
@@ -57,16 +58,19 @@ func (r request) classifyError(ctx, limited context.Context, t *requestTrace, er
 func (r request) statusError(s metav1.Status) error {
 	err := error(&apierrors.StatusError{ErrStatus: s})
 	if r.evictedPod != nil && isBlockedByBudget(s) {
-		return r.errorf(lifecycle.Precondition, "%w", &kube.BlockedError{Pod: *r.evictedPod, Message: s.Message, RetryAfter: retryAfter(s)})
+		return r.errorf(lifecycle.Precondition, "%w",
+			&kube.BlockedError{Pod: *r.evictedPod, Message: s.Message, RetryAfter: retryAfter(s)})
 	}
 	switch code := int(s.Code); {
 	case r.evictedPod != nil && webhookDenied.MatchString(s.Message):
-		// Operators deny an eviction while they move the pod themselves. This is not a BlockedError, because a drain may bypass a pod's budgets, but never its operator.
+		// Operators deny an eviction while they move the pod themselves. This is not a
+		// BlockedError, because a drain may bypass a pod's budgets, but never its operator.
 		return r.errorf(lifecycle.Unavailable, "a webhook keeps the pod for now: %w", err)
 	case code == http.StatusInternalServerError && webhookFailed.MatchString(s.Message):
 		return r.errorf(lifecycle.Unavailable, "a webhook does not answer, and nothing was changed: %w", err)
 	case code == http.StatusUnauthorized:
-		return r.errorf(lifecycle.Unauthenticated, "the API server does not accept the credentials; renew them: %w", err)
+		return r.errorf(lifecycle.Unauthenticated, "the API server does not accept the credentials; renew them: %w",
+			err)
 	case code == http.StatusForbidden && r.evictedPod != nil && hasStatusCause(s, corev1.NamespaceTerminatingCause):
 		return r.errorf(lifecycle.Unavailable, "the namespace is being deleted; wait until it is gone: %w", err)
 	case code == http.StatusForbidden:
@@ -93,14 +97,16 @@ func (r request) errorf(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, r.op, r.host, "cannot %s: %w", r.action, fmt.Errorf(format, args...))
 }
 
-// isAuthError reports whether the client lacks credentials or a permission. Refusals by a webhook, or in a namespace that is being deleted, do not count.
+// isAuthError reports whether the client lacks credentials or a permission. Refusals by a webhook,
+// or in a namespace that is being deleted, do not count.
 func isAuthError(err error) bool {
 	var s apierrors.APIStatus
 	if !errors.As(err, &s) || webhookDenied.MatchString(s.Status().Message) {
 		return false
 	}
 	code := s.Status().Code
-	return code == http.StatusUnauthorized || code == http.StatusForbidden && !hasStatusCause(s.Status(), corev1.NamespaceTerminatingCause)
+	return code == http.StatusUnauthorized ||
+		code == http.StatusForbidden && !hasStatusCause(s.Status(), corev1.NamespaceTerminatingCause)
 }
 
 func isBlockedByBudget(s metav1.Status) bool {

@@ -22,7 +22,9 @@ import (
 )
 
 // statusHandler answers with a Status, as the API server does.
-func statusHandler(code int, reason metav1.StatusReason, message string, details *metav1.StatusDetails) http.HandlerFunc {
+func statusHandler(
+	code int, reason metav1.StatusReason, message string, details *metav1.StatusDetails,
+) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
@@ -61,7 +63,10 @@ func truncatingHandler(n int) http.HandlerFunc {
 type clientCall func(context.Context, *kubeclient.Client) error
 
 var (
-	read         clientCall = func(ctx context.Context, c *kubeclient.Client) error { _, err := c.Node(ctx, "w1"); return err }
+	read clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+		_, err := c.Node(ctx, "w1")
+		return err
+	}
 	listAllPages clientCall = func(ctx context.Context, c *kubeclient.Client) error {
 		_, err := c.Pods(ctx, kube.PodQuery{})
 		return err
@@ -75,9 +80,11 @@ var (
 		return err
 	}
 	remove clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.DeleteNode(ctx, "w1", "u-9") }
-	end    clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.DeletePod(ctx, webPodRef, zeroGrace) }
-	evict  clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.Evict(ctx, webPodRef, nil) }
-	watch  clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+	end    clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+		return c.DeletePod(ctx, webPodRef, zeroGrace)
+	}
+	evict clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.Evict(ctx, webPodRef, nil) }
+	watch clientCall = func(ctx context.Context, c *kubeclient.Client) error {
 		return c.WatchPods(ctx, kube.PodQuery{Node: "w1"}, "5", func(kube.PodChange) error { return nil })
 	}
 )
@@ -85,8 +92,13 @@ var (
 // Each answer of the server has the right error kind.
 func TestErrorKinds(t *testing.T) {
 	type uses map[string]clientCall
-	reads, writes := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch}, uses{"patch": patch, "remove": remove, "end": end, "evict": evict}
-	all := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch, "patch": patch, "remove": remove, "end": end, "evict": evict}
+	reads, writes := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch}, uses{
+		"patch": patch, "remove": remove, "end": end, "evict": evict,
+	}
+	all := uses{
+		"read": read, "list": listAllPages, "object": convertObject, "watch": watch, "patch": patch, "remove": remove,
+		"end": end, "evict": evict,
+	}
 	for _, tt := range []struct {
 		name   string
 		answer http.HandlerFunc
@@ -94,51 +106,109 @@ func TestErrorKinds(t *testing.T) {
 		want   lifecycle.Kind
 		say    string
 	}{
-		{"401", statusHandler(401, metav1.StatusReasonUnauthorized, "Unauthorized", nil), all, lifecycle.Unauthenticated, "renew"},
-		{"403", statusHandler(403, metav1.StatusReasonForbidden, "pods is forbidden", nil), all, lifecycle.Denied, "pods is forbidden"},
+		{
+			"401", statusHandler(401, metav1.StatusReasonUnauthorized, "Unauthorized", nil), all,
+			lifecycle.Unauthenticated, "renew",
+		},
+		{
+			"403", statusHandler(403, metav1.StatusReasonForbidden, "pods is forbidden", nil), all, lifecycle.Denied,
+			"pods is forbidden",
+		},
 		{"403 of a proxy", textHandler(403, "no"), all, lifecycle.Denied, "ClusterRole"},
-		{"404", statusHandler(404, metav1.StatusReasonNotFound, `nodes "w1" not found`, &metav1.StatusDetails{Name: "w1", Kind: "nodes"}),
+		{"404", statusHandler(404, metav1.StatusReasonNotFound, `nodes "w1" not found`,
+			&metav1.StatusDetails{Name: "w1", Kind: "nodes"}),
 			all, lifecycle.NotFound, "not found"},
-		{"404 without a Status", textHandler(404, "404 page not found"), uses{"read": read, "list": listAllPages, "watch": watch, "patch": patch,
-			"remove": remove, "end": end, "evict": evict}, lifecycle.Invalid, "check the address"},
-		{"404 of a resource that is not served", textHandler(404, "404 page not found"), uses{"object": convertObject}, lifecycle.NotFound, "configmaps"},
-		{"409", statusHandler(409, metav1.StatusReasonConflict, "the UID in the precondition (u-1) does not match", nil), writes,
+		{"404 without a Status", textHandler(404, "404 page not found"),
+			uses{"read": read, "list": listAllPages, "watch": watch, "patch": patch,
+				"remove": remove, "end": end, "evict": evict}, lifecycle.Invalid, "check the address"},
+		{
+			"404 of a resource that is not served", textHandler(404, "404 page not found"),
+			uses{"object": convertObject}, lifecycle.NotFound, "configmaps",
+		},
+		{"409", statusHandler(409, metav1.StatusReasonConflict,
+			"the UID in the precondition (u-1) does not match", nil), writes,
 			lifecycle.Conflict, "precondition"},
-		{"410", statusHandler(410, metav1.StatusReasonExpired, "too old resource version", nil), all, lifecycle.Conflict, ""},
-		{"422", statusHandler(422, metav1.StatusReasonInvalid, "spec.taints: Invalid value", nil), writes, lifecycle.Invalid, "spec.taints"},
-		{"400", statusHandler(400, metav1.StatusReasonBadRequest, "unable to parse the selector", nil), all, lifecycle.Invalid, "selector"},
-		{"405", statusHandler(405, metav1.StatusReasonMethodNotAllowed, "not allowed", nil), all, lifecycle.Invalid, "not allowed"},
-		{"429 of the priority levels", textHandler(429, "Too many requests, please try again later."), all, lifecycle.Unavailable, "too busy"},
-		{"429 of a budget", statusHandler(429, metav1.StatusReasonTooManyRequests, "Cannot evict pod", statusDetails(policyv1.DisruptionBudgetCause, 0)),
+		{
+			"410", statusHandler(410, metav1.StatusReasonExpired, "too old resource version", nil), all,
+			lifecycle.Conflict, "",
+		},
+		{
+			"422", statusHandler(422, metav1.StatusReasonInvalid, "spec.taints: Invalid value", nil), writes,
+			lifecycle.Invalid, "spec.taints",
+		},
+		{
+			"400", statusHandler(400, metav1.StatusReasonBadRequest, "unable to parse the selector", nil), all,
+			lifecycle.Invalid, "selector",
+		},
+		{
+			"405", statusHandler(405, metav1.StatusReasonMethodNotAllowed, "not allowed", nil), all, lifecycle.Invalid,
+			"not allowed",
+		},
+		{
+			"429 of the priority levels", textHandler(429, "Too many requests, please try again later."), all,
+			lifecycle.Unavailable, "too busy",
+		},
+		{"429 of a budget", statusHandler(429, metav1.StatusReasonTooManyRequests, "Cannot evict pod",
+			statusDetails(policyv1.DisruptionBudgetCause, 0)),
 			uses{"evict": evict}, lifecycle.Precondition, "cannot evict default/web-0: Cannot evict pod"},
-		{"429 with the cause of a budget, not of an eviction", statusHandler(429, metav1.StatusReasonTooManyRequests, "odd",
-			statusDetails(policyv1.DisruptionBudgetCause, 0)), uses{"end": end}, lifecycle.Unavailable, "too busy"},
+		{"429 with the cause of a budget, not of an eviction",
+			statusHandler(429, metav1.StatusReasonTooManyRequests, "odd",
+				statusDetails(policyv1.DisruptionBudgetCause, 0)), uses{"end": end}, lifecycle.Unavailable, "too busy"},
 		{"500 of two budgets", statusHandler(500, metav1.StatusReasonInternalError,
 			"This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.", nil),
 			uses{"evict": evict}, lifecycle.Precondition, "more than one"},
-		{"403 in a namespace that ends", statusHandler(403, metav1.StatusReasonForbidden, "unable to create new content",
-			statusDetails(corev1.NamespaceTerminatingCause, 0)), uses{"evict": evict}, lifecycle.Unavailable, "namespace"},
-		{"500 for a read", statusHandler(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil), reads,
+		{"403 in a namespace that ends",
+			statusHandler(403, metav1.StatusReasonForbidden, "unable to create new content",
+				statusDetails(corev1.NamespaceTerminatingCause, 0)), uses{"evict": evict},
+			lifecycle.Unavailable, "namespace"},
+		{"500 for a read", statusHandler(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil),
+			reads,
 			lifecycle.Unavailable, "leader changed"},
-		{"500 for a write", statusHandler(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil), writes,
+		{"500 for a write", statusHandler(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil),
+			writes,
 			lifecycle.Unknown, "check before"},
 		{"502 for a read", textHandler(502, "bad gateway"), reads, lifecycle.Unavailable, "502"},
 		{"502 for a write", textHandler(502, "bad gateway"), writes, lifecycle.Unknown, "502"},
-		{"503 for a read", statusHandler(503, metav1.StatusReasonServiceUnavailable, "apiserver is shutting down", nil), reads,
+		{"503 for a read", statusHandler(503, metav1.StatusReasonServiceUnavailable, "apiserver is shutting down", nil),
+			reads,
 			lifecycle.Unavailable, "shutting down"},
-		{"503 for a write", statusHandler(503, metav1.StatusReasonServiceUnavailable, "apiserver is shutting down", nil), writes,
+		{"503 for a write", statusHandler(503, metav1.StatusReasonServiceUnavailable,
+			"apiserver is shutting down", nil), writes,
 			lifecycle.Unknown, "shutting down"},
-		{"504 for a read", statusHandler(504, metav1.StatusReasonTimeout, "request did not complete", nil), reads, lifecycle.Unavailable, ""},
-		{"504 for a write", statusHandler(504, metav1.StatusReasonTimeout, "request did not complete", nil), writes, lifecycle.Unknown, ""},
-		{"a page of login for a read", textHandler(200, "<html>sign in</html>"), reads, lifecycle.Invalid, "not from an API server"},
-		{"a page of login for a write", textHandler(200, "<html>sign in</html>"), writes, lifecycle.Unknown, "not from an API server"},
-		{"another service for a read", textHandler(200, `{"hello":"world"}`), uses{"read": read, "list": listAllPages, "object": convertObject},
+		{
+			"504 for a read", statusHandler(504, metav1.StatusReasonTimeout, "request did not complete", nil), reads,
+			lifecycle.Unavailable, "",
+		},
+		{
+			"504 for a write", statusHandler(504, metav1.StatusReasonTimeout, "request did not complete", nil), writes,
+			lifecycle.Unknown, "",
+		},
+		{
+			"a page of login for a read", textHandler(200, "<html>sign in</html>"), reads, lifecycle.Invalid,
+			"not from an API server",
+		},
+		{
+			"a page of login for a write", textHandler(200, "<html>sign in</html>"), writes, lifecycle.Unknown,
+			"not from an API server",
+		},
+		{"another service for a read", textHandler(200, `{"hello":"world"}`), uses{
+			"read": read, "list": listAllPages, "object": convertObject,
+		},
 			lifecycle.Invalid, "not from an API server"},
-		{"half an answer to a read", truncatingHandler(20), uses{"read": read, "list": listAllPages, "object": convertObject}, lifecycle.Unavailable, "unexpected EOF"},
+		{
+			"half an answer to a read", truncatingHandler(20), uses{"read": read, "list": listAllPages,
+				"object": convertObject}, lifecycle.Unavailable, "unexpected EOF",
+		},
 		{"half an answer to a write", truncatingHandler(20), writes, lifecycle.Unknown, "unexpected EOF"},
 		{"half an event", truncatingHandler(20), uses{"watch": watch}, lifecycle.Unavailable, "unexpected EOF"},
-		{"no answer to a read", truncatingHandler(0), uses{"read": read, "list": listAllPages, "object": convertObject}, lifecycle.Unavailable, ""},
-		{"no answer to a write", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, writes, lifecycle.Unknown, "EOF"},
+		{
+			"no answer to a read", truncatingHandler(0),
+			uses{"read": read, "list": listAllPages, "object": convertObject}, lifecycle.Unavailable, "",
+		},
+		{
+			"no answer to a write", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, writes,
+			lifecycle.Unknown, "EOF",
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for name, do := range tt.uses {
@@ -156,14 +226,18 @@ func TestErrorKinds(t *testing.T) {
 }
 
 func TestErrorDetails(t *testing.T) {
-	_, cfg := startTestServer(t, statusHandler(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
-		statusDetails(policyv1.DisruptionBudgetCause, 60)))
+	_, cfg := startTestServer(t,
+		statusHandler(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
+			statusDetails(policyv1.DisruptionBudgetCause, 60)))
 	began := time.Now()
 	err := evict(t.Context(), kubeclient.NewFromConfig(cfg))
 	var blocked *kube.BlockedError
 	require.ErrorAs(t, err, &blocked)
-	require.Equal(t, &kube.BlockedError{Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", RetryAfter: time.Minute}, blocked)
-	require.Less(t, time.Since(began), 50*time.Second, "what blocks is told at once; client-go would sleep for Retry-After")
+	require.Equal(t, &kube.BlockedError{
+		Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", RetryAfter: time.Minute,
+	}, blocked)
+	require.Less(t, time.Since(began), 50*time.Second,
+		"what blocks is told at once; client-go would sleep for Retry-After")
 
 	_, cfg = startTestServer(t, statusHandler(410, metav1.StatusReasonExpired, "too old resource version: 5 (9)", nil))
 	var gone *kube.GoneError
@@ -226,7 +300,9 @@ func TestNoAnswer(t *testing.T) {
 				ctx, cancel = context.WithTimeout(ctx, 2*time.Second) // by then it is sent
 				defer cancel()
 			}
-			c := kubeclient.NewFromConfig(kubeclient.Config{REST: &rest.Config{Host: tt.host, Transport: newTestTransport(t)}, Timeout: tt.timeout})
+			c := kubeclient.NewFromConfig(kubeclient.Config{
+				REST: &rest.Config{Host: tt.host, Transport: newTestTransport(t)}, Timeout: tt.timeout,
+			})
 			err := tt.do(ctx, c)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			if tt.end && tt.want == lifecycle.Canceled {
@@ -285,7 +361,10 @@ func walkErrorChain(err error, f func(error)) {
 
 // Refusals by an API server that has just started are retried.
 func TestServerThatHasJustStarted(t *testing.T) {
-	for name, use := range map[string]clientCall{"read": read, "list": listAllPages, "watch": watch, "patch": patch, "remove": remove, "end": end, "evict": evict} {
+	for name, use := range map[string]clientCall{
+		"read": read, "list": listAllPages, "watch": watch, "patch": patch, "remove": remove, "end": end,
+		"evict": evict,
+	} {
 		for _, code := range []int{401, 403} {
 			asked := 0
 			_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
@@ -297,7 +376,8 @@ func TestServerThatHasJustStarted(t *testing.T) {
 			})
 			err := use(t.Context(), kubeclient.NewFromConfig(cfg))
 			if name == "watch" { // what is answered is no event
-				require.NotContains(t, []lifecycle.Kind{lifecycle.Denied, lifecycle.Unauthenticated}, lifecycle.KindOf(err))
+				require.NotContains(t, []lifecycle.Kind{lifecycle.Denied, lifecycle.Unauthenticated},
+					lifecycle.KindOf(err))
 				continue
 			}
 			require.NoError(t, err, "%s %d", name, code)
@@ -330,6 +410,7 @@ func TestRetryAfter(t *testing.T) {
 	pause.Store("60")
 	cfg.Timeout = 50 * time.Second
 	began := time.Now()
-	require.ErrorContains(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), "too busy", "the answer is told when there is no time to wait")
+	require.ErrorContains(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), "too busy",
+		"the answer is told when there is no time to wait")
 	require.Less(t, time.Since(began), 40*time.Second)
 }

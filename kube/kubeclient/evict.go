@@ -14,9 +14,13 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Evict requests the eviction of the pod with that UID. A nil grace means the pod's own grace period. Evict returns nil when the server accepts the eviction; the pod terminates later.
+// Evict requests the eviction of the pod with that UID. A nil grace means the pod's own grace
+// period. Evict returns nil when the server accepts the eviction; the pod terminates later.
 //
-// Errors: NotFound if no pod has that name; Conflict if the pod has a different UID; Precondition with a [kube.BlockedError] if disruption budgets refuse the eviction; Unavailable if an admission webhook refuses it with any status, or if the namespace is being deleted, because the pod is then about to terminate anyway.
+// Errors: NotFound if no pod has that name; Conflict if the pod has a different UID; Precondition
+// with a [kube.BlockedError] if disruption budgets refuse the eviction; Unavailable if an admission
+// webhook refuses it with any status, or if the namespace is being deleted, because the pod is then
+// about to terminate anyway.
 func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	const op = "kubeclient.Evict"
 	where, err := podPath(p, "eviction")
@@ -32,7 +36,9 @@ func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration)
 		ObjectMeta:    metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
 		DeleteOptions: newDeleteOptions(p.UID, grace),
 	}
-	r := request{op: op, action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body}
+	r := request{
+		op: op, action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body,
+	}
 	err = c.doRequest(ctx, r, nil)
 	if form == evictionV1 && isBadRequest(err) && c.serverUsesBetaEvictions(ctx) {
 		c.betaEvictions.Store(true) // later servers accept this form too
@@ -42,7 +48,8 @@ func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration)
 	return err
 }
 
-// The two forms of an eviction have the same fields. Kubernetes before 1.22 knows only the older one.
+// The two forms of an eviction have the same fields. Kubernetes before 1.22 knows only the older
+// one.
 const (
 	evictionV1      = "policy/v1"
 	evictionV1beta1 = "policy/v1beta1"
@@ -50,11 +57,14 @@ const (
 
 // serverUsesBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
 func (c *Client) serverUsesBetaEvictions(ctx context.Context) bool {
-	r := request{op: "kubeclient.Evict", action: "read the resources of the server", method: http.MethodGet, path: "/api/v1"}
+	r := request{
+		op: "kubeclient.Evict", action: "read the resources of the server", method: http.MethodGet, path: "/api/v1",
+	}
 	var served metav1.APIResourceList
-	return c.doRequest(ctx, r, &served) == nil && slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool {
-		return a.Name == "pods/eviction" && a.Group+"/"+a.Version == evictionV1beta1
-	})
+	return c.doRequest(ctx, r, &served) == nil &&
+		slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool {
+			return a.Name == "pods/eviction" && a.Group+"/"+a.Version == evictionV1beta1
+		})
 }
 
 func isBadRequest(err error) bool {

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// Kubernetes 1.20, which CSM 1.2 has, knows neither evictions nor disruption budgets of policy/v1. The refusal is recorded from
-// 1.20.3; internal/itest runs the whole suite on that server.
+// Kubernetes 1.20, which CSM 1.2 has, knows neither evictions nor disruption budgets of policy/v1.
+// The refusal is recorded from 1.20.3; internal/itest runs the whole suite on that server.
 func TestKubernetesBeforeV1Policies(t *testing.T) {
 	var asked []string
 	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
@@ -21,16 +21,34 @@ func TestKubernetesBeforeV1Policies(t *testing.T) {
 		asked = append(asked, r.Method+" "+r.URL.Path+" "+body.APIVersion)
 		switch {
 		case r.URL.Path == "/api/v1":
-			textHandler(200, `{"kind":"APIResourceList","groupVersion":"v1","resources":[{"name":"pods/eviction","group":"policy","version":"v1beta1","kind":"Eviction"}]}`)(w, r)
+			textHandler(
+				200,
+				`{"kind":"APIResourceList","groupVersion":"v1","resources":[{"name":"pods/eviction","group":"policy","version":"v1beta1","kind":"Eviction"}]}`,
+			)(
+				w,
+				r,
+			)
 		case r.URL.Path == "/apis/policy/v1beta1/poddisruptionbudgets":
-			textHandler(200, `{"kind":"PodDisruptionBudgetList","apiVersion":"policy/v1beta1","metadata":{},"items":[{"metadata":{"name":"none"},"spec":{"selector":{}}}]}`)(w, r)
+			textHandler(
+				200,
+				`{"kind":"PodDisruptionBudgetList","apiVersion":"policy/v1beta1","metadata":{},"items":[{"metadata":{"name":"none"},"spec":{"selector":{}}}]}`,
+			)(
+				w,
+				r,
+			)
 		case r.Method == http.MethodGet:
 			textHandler(404, "404 page not found\n")(w, r)
 		case body.APIVersion == "policy/v1beta1":
 			textHandler(201, `{"kind":"Status","apiVersion":"v1","status":"Success"}`)(w, r)
 		default:
-			textHandler(400, `{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"BadRequest","code":400,"message":"Eviction in version \"v1\" cannot be`+
-				` handled as a Eviction: no kind \"Eviction\" is registered for version \"policy/v1\" in scheme \"k8s.io/kubernetes/pkg/api/legacyscheme/scheme.go:30\""}`)(w, r)
+			textHandler(
+				400,
+				`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"BadRequest","code":400,"message":"Eviction in version \"v1\" cannot be`+
+					` handled as a Eviction: no kind \"Eviction\" is registered for version \"policy/v1\" in scheme \"k8s.io/kubernetes/pkg/api/legacyscheme/scheme.go:30\""}`,
+			)(
+				w,
+				r,
+			)
 		}
 	})
 	c := kubeclient.NewFromConfig(cfg)
@@ -41,5 +59,6 @@ func TestKubernetesBeforeV1Policies(t *testing.T) {
 
 	budgets, err := c.Budgets(t.Context(), "")
 	require.NoError(t, err)
-	require.Equal(t, []kube.Budget{{Meta: kube.Meta{Name: "none"}}}, budgets, "an empty selector of v1beta1 selects nothing")
+	require.Equal(t, []kube.Budget{{Meta: kube.Meta{Name: "none"}}}, budgets,
+		"an empty selector of v1beta1 selects nothing")
 }

@@ -12,7 +12,8 @@ import (
 
 // An event is a change, an error or a bookmark.
 func FuzzPodChange(f *testing.F) {
-	f.Add("ADDED", `{"metadata":{"name":"a","deletionTimestamp":"2026-11-20T10:00:00Z","deletionGracePeriodSeconds":30}}`)
+	f.Add("ADDED",
+		`{"metadata":{"name":"a","deletionTimestamp":"2026-11-20T10:00:00Z","deletionGracePeriodSeconds":30}}`)
 	f.Add("DELETED", `{"spec":{"terminationGracePeriodSeconds":-1,"volumes":[{"name":"v","emptyDir":{}}]}}`)
 	f.Add("BOOKMARK", `{}`)
 	f.Add("ERROR", `{"kind":"Status","code":410}`)

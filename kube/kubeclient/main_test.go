@@ -17,7 +17,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// startTestServer returns a server and a client configuration for it. The connections close with the server.
+// startTestServer returns a server and a client configuration for it. The connections close with
+// the server.
 func startTestServer(t *testing.T, handler http.HandlerFunc) (*httptest.Server, kubeclient.Config) {
 	t.Helper()
 	srv := httptest.NewServer(handler)

@@ -30,7 +30,9 @@ func (c *Client) Node(ctx context.Context, name string) (kube.Node, error) {
 func (c *Client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	r := request{op: "kubeclient.Nodes", action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
 	var all []kube.Node
-	_, err := listAllPages(ctx, c, r, true, func() { all = nil }, func(n corev1.Node) { all = append(all, convertNode(n)) })
+	_, err := listAllPages(ctx, c, r, true, func() { all = nil }, func(n corev1.Node) {
+		all = append(all, convertNode(n))
+	})
 	if err != nil {
 		return nil, err
 	}

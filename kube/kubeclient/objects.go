@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Objects returns the objects that match the query. If the query has a Name and there is no such object, the error is NotFound. A
-// resource that the server does not serve is NotFound too.
+// Objects returns the objects that match the query. If the query has a Name and there is no such
+// object, the error is NotFound. A resource that the server does not serve is NotFound too.
 func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	const op = "kubeclient.Objects"
 	t := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
@@ -30,7 +30,9 @@ func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 	}
 	r.params = map[string]string{"labelSelector": q.Labels}
 	var all []kube.Object
-	_, err = listAllPages(ctx, c, r, true, func() { all = nil }, func(raw json.RawMessage) { all = append(all, convertObject(raw)) })
+	_, err = listAllPages(ctx, c, r, true, func() { all = nil }, func(raw json.RawMessage) {
+		all = append(all, convertObject(raw))
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +59,9 @@ func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 // is no object of that name. Conflict: the object has another UID.
 func (c *Client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	const op = "kubeclient.DeleteObject"
-	p, err := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}.urlPath()
+	p, err := resourceRef{
+		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,
+	}.urlPath()
 	if err != nil {
 		return invalidError(op, "", "%w", err)
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// mergePatch is a change of a node as a JSON merge patch (RFC 7396). null removes a key; absent keys stay unchanged.
+// mergePatch is a change of a node as a JSON merge patch (RFC 7396). null removes a key; absent
+// keys stay unchanged.
 type mergePatch struct {
 	Metadata struct {
 		Version     string             `json:"resourceVersion,omitempty"`
@@ -23,9 +24,10 @@ type mergePatch struct {
 	} `json:"spec"`
 }
 
-// PatchNode changes a node by a JSON merge patch, and returns the changed node. The patch replaces all taints, so a change of
-// taints without p.Version is Invalid: a taint that somebody else has just set could be lost. The timeAdded of taints is not
-// kept. Conflict: the node's version is no longer p.Version.
+// PatchNode changes a node by a JSON merge patch, and returns the changed node. The patch replaces
+// all taints, so a change of taints without p.Version is Invalid: a taint that somebody else has
+// just set could be lost. The timeAdded of taints is not kept. Conflict: the node's version is no
+// longer p.Version.
 func (c *Client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	const op = "kubeclient.PatchNode"
 	where, err := nodePath(name)
@@ -33,7 +35,8 @@ func (c *Client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 		return kube.Node{}, invalidError(op, name, "%w", err)
 	}
 	if p.Taints != nil && p.Version == "" {
-		return kube.Node{}, invalidError(op, name, "a change of taints replaces all of them: read the node, and give its Version")
+		return kube.Node{}, invalidError(op, name,
+			"a change of taints replaces all of them: read the node, and give its Version")
 	}
 	var body mergePatch
 	body.Metadata.Version, body.Metadata.Labels, body.Metadata.Annotations = p.Version, p.Labels, p.Annotations

@@ -48,7 +48,9 @@ func (c *Client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, 
 
 func (c *Client) listBudgets(ctx context.Context, namespace, version string) ([]kube.Budget, error) {
 	const op = "kubeclient.Budgets"
-	p, err := resourceRef{group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets"}.urlPath()
+	p, err := resourceRef{
+		group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets",
+	}.urlPath()
 	if err != nil {
 		return nil, invalidError(op, "", "%w", err)
 	}
@@ -76,7 +78,8 @@ func newPodListRequest(op, about string, q kube.PodQuery) (request, error) {
 	return r, nil
 }
 
-// podPath returns the path of a pod, and refuses an incomplete reference: a path without a name would mean all pods.
+// podPath returns the path of a pod, and refuses an incomplete reference: a path without a name
+// would mean all pods.
 func podPath(p kube.PodRef, sub string) (string, error) {
 	if p.Namespace == "" || p.Name == "" {
 		return "", errors.New("the pod's namespace or name is empty: give both")

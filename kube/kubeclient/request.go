@@ -45,7 +45,8 @@ var (
 	errNotAPIServer = errors.New("the response is not from an API server: check the address and any proxies")
 )
 
-// doRequest sends the request and decodes the response into into. If into is nil, doRequest only checks that the response is an API object.
+// doRequest sends the request and decodes the response into into. If into is nil, doRequest only
+// checks that the response is an API object.
 func (c *Client) doRequest(ctx context.Context, r request, into any) error {
 	core, err := c.restClient()
 	if err != nil {
@@ -68,11 +69,12 @@ func (c *Client) doRequest(ctx context.Context, r request, into any) error {
 	}
 }
 
-// waitForRetryAfter waits for the time of the server's Retry-After, and reports whether to retry. It returns false if the server sent none,
-// or if ctx ends earlier.
+// waitForRetryAfter waits for the time of the server's Retry-After, and reports whether to retry.
+// It returns false if the server sent none, or if ctx ends earlier.
 func waitForRetryAfter(ctx context.Context, err error) bool {
 	var refusal *apierrors.StatusError
-	if !errors.As(err, &refusal) || refusal.ErrStatus.Code != http.StatusTooManyRequests && refusal.ErrStatus.Code < 500 {
+	if !errors.As(err, &refusal) ||
+		refusal.ErrStatus.Code != http.StatusTooManyRequests && refusal.ErrStatus.Code < 500 {
 		return false
 	}
 	after := retryAfter(refusal.ErrStatus)
@@ -101,7 +103,9 @@ func (r request) sendAndReadBody(ctx context.Context, core rest.Interface) ([]by
 	return io.ReadAll(body)
 }
 
-// maxAuthAttempts is the number of 401 or 403 responses after which the refusal is final. A server that has just started does not know roles and service accounts yet. Refused requests have no effect, so retrying them is safe.
+// maxAuthAttempts is the number of 401 or 403 responses after which the refusal is final. A server
+// that has just started does not know roles and service accounts yet. Refused requests have no
+// effect, so retrying them is safe.
 const maxAuthAttempts = 6
 
 var authRetryDelay = time.Second
@@ -116,8 +120,8 @@ func (r request) sendWithAuthRetry(ctx context.Context, core rest.Interface) (io
 	}
 }
 
-// sendOnce sends the request once. It uses Request.Stream of client-go because, unlike Do, Stream neither retries after a broken
-// connection nor logs.
+// sendOnce sends the request once. It uses Request.Stream of client-go because, unlike Do, Stream
+// neither retries after a broken connection nor logs.
 func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadCloser, error) {
 	req := core.Verb(r.method).AbsPath(r.path).SetHeader("Accept", "application/json")
 	for name, value := range r.params {
@@ -166,7 +170,8 @@ func (t resourceRef) urlPath() (string, error) {
 		return "", errors.New("the resource or its version is empty: set both")
 	}
 	for _, part := range []struct{ what, value string }{
-		{"group", t.group}, {"version", t.version}, {"namespace", t.namespace}, {"resource", t.resource}, {"name", t.name},
+		{"group", t.group}, {"version", t.version}, {"namespace", t.namespace}, {"resource", t.resource},
+		{"name", t.name},
 	} {
 		if why := rest.IsValidPathSegmentName(part.value); len(why) > 0 {
 			return "", fmt.Errorf("%q is not a valid %s: %s", part.value, part.what, why[0])
@@ -182,7 +187,8 @@ func (t resourceRef) urlPath() (string, error) {
 	return path.Join(p, t.resource, t.name, t.sub), nil
 }
 
-// pageSize limits the number of objects in one answer to a list across the cluster, and so the memory on both sides.
+// pageSize limits the number of objects in one answer to a list across the cluster, and so the
+// memory on both sides.
 const pageSize = "500"
 
 // A listPage is a part of a list.
@@ -191,9 +197,12 @@ type listPage[T any] struct {
 	Items    []T             `json:"items"`
 }
 
-// listAllPages calls add for each object of a list, and returns the list's version. With paged, the list is read page by page. If the
-// server has dropped the version of the first page, which happens after five minutes, the whole list is read at once.
-func listAllPages[T any](ctx context.Context, c *Client, r request, paged bool, begin func(), add func(T)) (string, error) {
+// listAllPages calls add for each object of a list, and returns the list's version. With paged, the
+// list is read page by page. If the server has dropped the version of the first page, which happens
+// after five minutes, the whole list is read at once.
+func listAllPages[T any](
+	ctx context.Context, c *Client, r request, paged bool, begin func(), add func(T),
+) (string, error) {
 	params := map[string]string{}
 	for name, value := range r.params {
 		params[name] = value
@@ -226,7 +235,8 @@ func listAllPages[T any](ctx context.Context, c *Client, r request, paged bool, 
 			return version, nil
 		}
 		if p.Metadata.Continue == params["continue"] {
-			return "", lifecycle.Errorf(lifecycle.Unavailable, r.op, r.host, "cannot %s: the server keeps returning the same page: check the server and any proxies", r.action)
+			return "", lifecycle.Errorf(lifecycle.Unavailable, r.op, r.host,
+				"cannot %s: the server keeps returning the same page: check the server and any proxies", r.action)
 		}
 		params["continue"] = p.Metadata.Continue
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// SecretCredentials need only the right to get the single Secrets, which the cluster role does not include, and use a rotated
-// password at once.
+// SecretCredentials need only the right to get the single Secrets, which the cluster role does not
+// include, and use a rotated password at once.
 func TestSecretCredentials(t *testing.T) {
 	for _, r := range append(rolePermissions(t, 0), rolePermissions(t, 1)...) {
 		require.NotContains(t, r, "secrets")
@@ -20,12 +20,16 @@ func TestSecretCredentials(t *testing.T) {
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1})
 	put := func(namespace, password string) {
 		t.Helper()
-		require.NoError(t, world.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion":"v1","kind":"Secret","type":"Opaque",` +
-			`"metadata":{"name":"login","namespace":"` + namespace + `"},"data":{"username":"cm9vdA==","password":"` + password + `"}}`)}))
+		require.NoError(t, world.Kubernetes().SetObject(
+			kube.Object{JSON: []byte(`{"apiVersion":"v1","kind":"Secret","type":"Opaque",` +
+				`"metadata":{"name":"login","namespace":"` + namespace +
+				`"},"data":{"username":"cm9vdA==","password":"` +
+				password + `"}}`)}))
 	}
-	s := startAPIServer(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
-		return verb == "get" && group == "" && resource == "secrets" && subresource == "" && namespace == "default"
-	}})
+	s := startAPIServer(t,
+		fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
+			return verb == "get" && group == "" && resource == "secrets" && subresource == "" && namespace == "default"
+		}})
 	creds := kube.NewSecretCredentials(s.newClient(t), map[string]kube.SecretRef{
 		"ours":   {Namespace: "default", Name: "login"},
 		"absent": {Namespace: "default", Name: "none"},

@@ -16,16 +16,17 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// watchTimeout is the time after which the server ends a watch, so that connections through a load balancer move to other servers
-// now and then.
+// watchTimeout is the time after which the server ends a watch, so that connections through a load
+// balancer move to other servers now and then.
 const watchTimeout = 5 * time.Minute
 
 var errIdle = errors.New("the watch received no events")
 
-// WatchPods calls on for each change after version, in order, in the caller's goroutine. WatchPods returns an error when ctx has
-// ended, on's error, and a [kube.GoneError] when the server no longer knows the version. It returns nil when the server ends the
-// watch, after five minutes at the latest, or has been silent for [Config].WatchIdleTimeout: then list the pods again. A broken connection is
-// Unavailable.
+// WatchPods calls on for each change after version, in order, in the caller's goroutine. WatchPods
+// returns an error when ctx has ended, on's error, and a [kube.GoneError] when the server no longer
+// knows the version. It returns nil when the server ends the watch, after five minutes at the
+// latest, or has been silent for [Config].WatchIdleTimeout: then list the pods again. A broken
+// connection is Unavailable.
 func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	const op = "kubeclient.WatchPods"
 	r, err := newPodListRequest(op, "watch pods", q)
@@ -76,8 +77,11 @@ func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 // A handlerError is an error of on, to distinguish it from errors of the connection.
 type handlerError struct{ error }
 
-// readWatchEvents reads events until there are no more, and calls listen before and after each read.
-func readWatchEvents(ctx context.Context, events *json.Decoder, listen func(bool), on func(kube.PodChange) error) error {
+// readWatchEvents reads events until there are no more, and calls listen before and after each
+// read.
+func readWatchEvents(
+	ctx context.Context, events *json.Decoder, listen func(bool), on func(kube.PodChange) error,
+) error {
 	for ctx.Err() == nil {
 		var e struct {
 			Type   string          `json:"type"`

@@ -53,7 +53,8 @@ func scriptedWatchHandler(stay bool, events ...string) http.HandlerFunc {
 	}
 }
 
-// forEachHTTPVersion runs f against the handler over HTTP/1.1 and over HTTP/2, which is what an API server speaks.
+// forEachHTTPVersion runs f against the handler over HTTP/1.1 and over HTTP/2, which is what an API
+// server speaks.
 func forEachHTTPVersion(t *testing.T, handler http.HandlerFunc, f func(t *testing.T, cfg kubeclient.Config)) {
 	t.Helper()
 	for _, two := range []bool{false, true} {
@@ -87,17 +88,20 @@ func collectPodNames(changes *[]string) func(kube.PodChange) error {
 }
 
 func TestWatchReportsPodChanges(t *testing.T) {
-	full := scriptedWatchHandler(false, watchEventJSON("ADDED", "a"), bookmark, watchEventJSON("MODIFIED", "b"), watchEventJSON("DELETED", "a"))
+	full := scriptedWatchHandler(false, watchEventJSON("ADDED", "a"), bookmark, watchEventJSON("MODIFIED", "b"),
+		watchEventJSON("DELETED", "a"))
 	forEachHTTPVersion(t, func(w http.ResponseWriter, r *http.Request) {
-		if got, want := r.URL.RequestURI(), "/api/v1/namespaces/ns/pods?allowWatchBookmarks=true&fieldSelector=spec.nodeName%3Dw1"+
-			"&labelSelector=app%3Dx&resourceVersion=5&timeoutSeconds=300&watch=true"; got != want {
+		if got, want := r.URL.RequestURI(),
+			"/api/v1/namespaces/ns/pods?allowWatchBookmarks=true&fieldSelector=spec.nodeName%3Dw1"+
+				"&labelSelector=app%3Dx&resourceVersion=5&timeoutSeconds=300&watch=true"; got != want {
 			t.Errorf("asked for %s, want %s", got, want)
 		}
 		full(w, r)
 	}, func(t *testing.T, cfg kubeclient.Config) {
 		var seen []string
 		q := kube.PodQuery{Namespace: "ns", Node: "w1", Labels: "app=x"}
-		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), q, "5", collectPodNames(&seen)), "the server's end is no error")
+		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), q, "5", collectPodNames(&seen)),
+			"the server's end is no error")
 		require.Empty(t, cmp.Diff([]string{"a", "b", "-a"}, seen))
 	})
 }
@@ -111,13 +115,18 @@ func TestWatchErrors(t *testing.T) {
 		"forgotten version": {[]string{watchEventJSON("ADDED", "a"), expired}, lifecycle.Conflict, true},
 		"error":             {[]string{watchEventJSON("ADDED", "a"), timedOut}, lifecycle.Unavailable, false},
 		"unknown event":     {[]string{watchEventJSON("ADDED", "a"), `{"type":"HELLO"}`}, lifecycle.Invalid, false},
-		"no object":         {[]string{watchEventJSON("ADDED", "a"), `{"type":"ADDED","object":[]}`}, lifecycle.Invalid, false},
-		"half an event":     {[]string{watchEventJSON("ADDED", "a"), `{"type":"ADDED","object":{`}, lifecycle.Unavailable, false},
+		"no object": {
+			[]string{watchEventJSON("ADDED", "a"), `{"type":"ADDED","object":[]}`}, lifecycle.Invalid, false,
+		},
+		"half an event": {
+			[]string{watchEventJSON("ADDED", "a"), `{"type":"ADDED","object":{`}, lifecycle.Unavailable, false,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachHTTPVersion(t, scriptedWatchHandler(false, tt.events...), func(t *testing.T, cfg kubeclient.Config) {
 				var seen []string
-				err := kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen))
+				err := kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5",
+					collectPodNames(&seen))
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 				require.Equal(t, []string{"a"}, seen)
 				var gone *kube.GoneError
@@ -129,24 +138,29 @@ func TestWatchErrors(t *testing.T) {
 
 // The caller's own error is returned unchanged.
 func TestWatchReturnsTheCallersError(t *testing.T) {
-	forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
-		mine := fmt.Errorf("mine: %w", io.EOF)
-		err := kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return mine })
-		require.Equal(t, mine, err)
-	})
+	forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a")),
+		func(t *testing.T, cfg kubeclient.Config) {
+			mine := fmt.Errorf("mine: %w", io.EOF)
+			err := kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5",
+				func(kube.PodChange) error { return mine })
+			require.Equal(t, mine, err)
+		})
 }
 
 // The end of ctx ends a watch at once, whether it is silent or flooded.
 func TestWatchEndsWithItsContext(t *testing.T) {
 	flood := strings.Split(strings.Repeat(watchEventJSON("MODIFIED", "a")+" ", 5000), " ")
-	for name, handler := range map[string]http.HandlerFunc{"silent": scriptedWatchHandler(true), "flooded": scriptedWatchHandler(true, flood[:5000]...)} {
+	for name, handler := range map[string]http.HandlerFunc{
+		"silent": scriptedWatchHandler(true), "flooded": scriptedWatchHandler(true, flood[:5000]...),
+	} {
 		t.Run(name, func(t *testing.T) {
 			forEachHTTPVersion(t, handler, func(t *testing.T, cfg kubeclient.Config) {
 				ctx, cancel := context.WithCancel(t.Context())
 				var ended time.Time
 				stop := time.AfterFunc(50*time.Millisecond, func() { ended = time.Now(); cancel() })
 				defer stop.Stop()
-				err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(kube.PodChange) error { return nil })
+				err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5",
+					func(kube.PodChange) error { return nil })
 				require.ErrorIs(t, err, lifecycle.Canceled)
 				require.ErrorIs(t, err, context.Canceled)
 				require.Less(t, time.Since(ended), 30*time.Second)
@@ -154,26 +168,29 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		})
 	}
 	t.Run("while the caller is at work", func(t *testing.T) {
-		forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
-			ctx, cancel := context.WithCancel(t.Context())
-			var seen []string
-			err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(c kube.PodChange) error {
-				cancel()
-				return collectPodNames(&seen)(c)
+		forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")),
+			func(t *testing.T, cfg kubeclient.Config) {
+				ctx, cancel := context.WithCancel(t.Context())
+				var seen []string
+				err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(c kube.PodChange) error {
+					cancel()
+					return collectPodNames(&seen)(c)
+				})
+				require.ErrorIs(t, err, lifecycle.Canceled)
+				require.Equal(t, []string{"a"}, seen)
 			})
-			require.ErrorIs(t, err, lifecycle.Canceled)
-			require.Equal(t, []string{"a"}, seen)
-		})
 	})
 }
 
-// A silent watch ends, and a watch with bookmarks does not. The time in which the caller handles an event does not count.
+// A silent watch ends, and a watch with bookmarks does not. The time in which the caller handles an
+// event does not count.
 func TestWatchNoticesSilence(t *testing.T) {
 	const idle = 100 * time.Millisecond
 	forEachHTTPVersion(t, scriptedWatchHandler(true), func(t *testing.T, cfg kubeclient.Config) {
 		cfg.WatchIdleTimeout = idle
 		began := time.Now()
-		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return nil }))
+		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5",
+			func(kube.PodChange) error { return nil }))
 		require.GreaterOrEqual(t, time.Since(began), idle)
 	})
 	a, b := watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")
@@ -184,12 +201,16 @@ func TestWatchNoticesSilence(t *testing.T) {
 		takes    time.Duration
 	}{
 		"silence after an event": {scriptedWatchTransport{0, []string{a}}, 0, []string{"a"}, idle},
-		"bookmarks":              {scriptedWatchTransport{idle / 2, []string{bookmark, bookmark, bookmark, a}}, 0, []string{"a"}, 3 * idle},
-		"slow caller":            {scriptedWatchTransport{0, []string{a, b}}, 2 * idle, []string{"a", "b"}, 5 * idle},
+		"bookmarks": {
+			scriptedWatchTransport{idle / 2, []string{bookmark, bookmark, bookmark, a}}, 0, []string{"a"}, 3 * idle,
+		},
+		"slow caller": {scriptedWatchTransport{0, []string{a, b}}, 2 * idle, []string{"a", "b"}, 5 * idle},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := kubeclient.NewFromConfig(kubeclient.Config{REST: &rest.Config{Host: "http://api.test", Transport: tt.stream}, WatchIdleTimeout: idle})
+				c := kubeclient.NewFromConfig(kubeclient.Config{
+					REST: &rest.Config{Host: "http://api.test", Transport: tt.stream}, WatchIdleTimeout: idle,
+				})
 				var seen []string
 				began := time.Now()
 				require.NoError(t, c.WatchPods(t.Context(), kube.PodQuery{}, "5", func(change kube.PodChange) error {
@@ -203,7 +224,8 @@ func TestWatchNoticesSilence(t *testing.T) {
 	}
 }
 
-// scriptedWatchTransport answers a watch without a network. It pauses before each event, and is silent after the last.
+// scriptedWatchTransport answers a watch without a network. It pauses before each event, and is
+// silent after the last.
 type scriptedWatchTransport struct {
 	pause  time.Duration
 	events []string
@@ -222,7 +244,8 @@ func (s scriptedWatchTransport) RoundTrip(r *http.Request) (*http.Response, erro
 	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: body, Request: r}, nil
 }
 
-// A watch needs one goroutine over HTTP/2. Over HTTP/1.1 it needs its own connection with two goroutines.
+// A watch needs one goroutine over HTTP/2. Over HTTP/1.1 it needs its own connection with two
+// goroutines.
 func TestWatchGoroutines(t *testing.T) {
 	const watches = 100
 	var arrived sync.WaitGroup

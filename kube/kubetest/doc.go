@@ -1,4 +1,5 @@
-// Package kubetest tests implementations of kube.API. The test of an implementation runs the suite on a test cluster:
+// Package kubetest tests implementations of kube.API. The test of an implementation runs the suite
+// on a test cluster:
 //
 //	func TestConforms(t *testing.T) {
 //		kubetest.Run(t, kubetest.Harness{
@@ -9,7 +10,7 @@
 //		})
 //	}
 //
-// The suite changes the node's cordon, labels, annotations and taints, and restores them. Objects that the suite adds stay in its
-// namespace, except for short-lived Leases in kube-system.
+// The suite changes the node's cordon, labels, annotations and taints, and restores them. Objects
+// that the suite adds stay in its namespace, except for short-lived Leases in kube-system.
 // Each effect must be visible within [Harness.Timeout].
 package kubetest

@@ -23,15 +23,18 @@ type Harness struct {
 	Node string
 	// Namespace is where the suite adds pods and budgets; "" means kubetest.
 	Namespace string
-	// AddPod creates a pod, which is running and ready unless its phase and conditions say otherwise. The pod should terminate soon after its deletion.
+	// AddPod creates a pod, which is running and ready unless its phase and conditions say
+	// otherwise. The pod should terminate soon after its deletion.
 	AddPod func(ctx context.Context, p kube.Pod) error
 	// AddBudget creates a disruption budget, and returns when the budget's status is known.
 	AddBudget func(ctx context.Context, b kube.Budget) error
 	// Object selects an existing object. The zero query skips the check that reads objects.
 	Object kube.ObjectQuery
-	// Compact makes the server discard all resource versions up to now. Nil skips the check of expired versions.
+	// Compact makes the server discard all resource versions up to now. Nil skips the check of
+	// expired versions.
 	Compact func()
-	// Timeout is the time limit for effects, and PollInterval the polling interval. Defaults: 10 s and 10 ms.
+	// Timeout is the time limit for effects, and PollInterval the polling interval. Defaults: 10 s
+	// and 10 ms.
 	Timeout, PollInterval time.Duration
 }
 
@@ -105,7 +108,10 @@ func (s *suite) uniqueName(n string) string { return s.prefix + "-" + n }
 func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 	s.Helper()
 	p := kube.Pod{
-		Meta: kube.Meta{Namespace: s.Namespace, Name: s.uniqueName(name), Labels: map[string]string{"check": s.prefix, "name": name}},
+		Meta: kube.Meta{
+			Namespace: s.Namespace, Name: s.uniqueName(name),
+			Labels: map[string]string{"check": s.prefix, "name": name},
+		},
 		Node: s.Node, Phase: kube.Running,
 	}
 	for _, f := range change {

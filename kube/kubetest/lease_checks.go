@@ -11,9 +11,11 @@ import (
 func testCreateAndDeleteObject(s *suite) {
 	ctx := s.Context()
 	q := kube.ObjectQuery{
-		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: kube.LockNamespace, Name: s.uniqueName("lease"),
+		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: kube.LockNamespace,
+		Name: s.uniqueName("lease"),
 	}
-	manifest := fmt.Appendf(nil, `{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":%q}}`, q.Name)
+	manifest := fmt.Appendf(nil, `{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":%q}}`,
+		q.Name)
 	s.assertNoError("CreateObject", s.API.CreateObject(ctx, q, manifest))
 	s.assertErrorKind("CreateObject again", s.API.CreateObject(ctx, q, manifest), lifecycle.Conflict)
 	s.assertErrorKind("DeleteObject without a UID", s.API.DeleteObject(ctx, q, ""), lifecycle.Invalid)
@@ -33,7 +35,8 @@ func testContestedLock(s *suite) {
 	var wg sync.WaitGroup
 	for i := range seen {
 		wg.Go(func() {
-			seen[i], errs[i] = kube.TryLock(ctx, s.API, name, kube.LockHolder{Owner: fmt.Sprint("run-", i), Node: s.Node})
+			seen[i], errs[i] = kube.TryLock(ctx, s.API, name,
+				kube.LockHolder{Owner: fmt.Sprint("run-", i), Node: s.Node})
 		})
 	}
 	wg.Wait()

@@ -15,7 +15,9 @@ import (
 var errStopWatch = errors.New("enough")
 
 // collectPodChanges collects changes after a version until enough returns true.
-func (s *suite) collectPodChanges(q kube.PodQuery, version string, enough func([]kube.PodChange) bool) []kube.PodChange {
+func (s *suite) collectPodChanges(
+	q kube.PodQuery, version string, enough func([]kube.PodChange) bool,
+) []kube.PodChange {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)
 	defer cancel()
@@ -71,14 +73,19 @@ func testWatchFromOldVersion(s *suite) {
 	from := s.listPods(s.ownPodsQuery()).Version
 	a := s.createPod("a")
 	b := s.createPod("b")
-	seen := s.collectPodChanges(s.ownPodsQuery(), from, func(c []kube.PodChange) bool { return lastChange(c).Pod.UID == b.UID })
+	seen := s.collectPodChanges(s.ownPodsQuery(), from, func(c []kube.PodChange) bool {
+		return lastChange(c).Pod.UID == b.UID
+	})
 	if seen[0].Pod.UID != a.UID || seen[0].Deleted {
 		s.Errorf("want a and then b, got %s", formatChanges(seen))
 	}
 	// A watch from the version of a change reports the later changes.
-	again := s.collectPodChanges(s.ownPodsQuery(), seen[0].Pod.Version, func(c []kube.PodChange) bool { return lastChange(c).Pod.UID == b.UID })
+	again := s.collectPodChanges(s.ownPodsQuery(), seen[0].Pod.Version, func(c []kube.PodChange) bool {
+		return lastChange(c).Pod.UID == b.UID
+	})
 	if len(again) != len(seen)-1 {
-		s.Errorf("WatchPods from the first of %d changes reported %d changes: %s", len(seen), len(again), formatChanges(again))
+		s.Errorf("WatchPods from the first of %d changes reported %d changes: %s", len(seen), len(again),
+			formatChanges(again))
 	}
 }
 
@@ -98,7 +105,10 @@ func testWatchSelector(s *suite) {
 	q.Node = "absent"
 	ctx, cancel := context.WithTimeout(s.Context(), 10*s.PollInterval)
 	defer cancel()
-	err := s.API.WatchPods(ctx, q, from, func(c kube.PodChange) error { s.Errorf("a change of %s elsewhere", c.Pod.Name); return nil })
+	err := s.API.WatchPods(ctx, q, from, func(c kube.PodChange) error {
+		s.Errorf("a change of %s elsewhere", c.Pod.Name)
+		return nil
+	})
 	s.assertErrorKind("WatchPods when its time is over", err, lifecycle.Timeout)
 }
 
@@ -106,7 +116,8 @@ func testWatchReturnsCallerError(s *suite) {
 	from := s.listPods(s.ownPodsQuery()).Version
 	s.createPod("a")
 	mine := errors.New("mine")
-	if err := s.API.WatchPods(s.Context(), s.ownPodsQuery(), from, func(kube.PodChange) error { return mine }); !errors.Is(err, mine) {
+	if err := s.API.WatchPods(s.Context(), s.ownPodsQuery(), from,
+		func(kube.PodChange) error { return mine }); !errors.Is(err, mine) {
 		s.Errorf("WatchPods: want the caller's error, got %v", err)
 	}
 	ctx, cancel := context.WithCancel(s.Context())
@@ -163,7 +174,10 @@ func testEvictPod(s *suite) {
 func testEvictionIsIdempotent(s *suite) {
 	p := s.createPod("a")
 	s.createBudget("none", kube.Budget{MinAvailable: "0"})
-	s.waitUntil("the budget has counted its pod", func() bool { b, _ := s.findBudget(s.uniqueName("none")); return b.Allowed == 1 })
+	s.waitUntil("the budget has counted its pod", func() bool {
+		b, _ := s.findBudget(s.uniqueName("none"))
+		return b.Allowed == 1
+	})
 	s.assertNoError("Evict", s.API.Evict(s.Context(), p.Ref(), nil))
 	err := s.API.Evict(s.Context(), p.Ref(), nil)
 	blocked := errors.As(err, new(*kube.BlockedError)) // Kubernetes 1.20 counts a pod that is ending against its budget
@@ -178,9 +192,11 @@ func testBudgetBlocksEviction(s *suite) {
 	s.createBudget("all", kube.Budget{MinAvailable: "1"})
 	s.waitUntil("the budget has counted its pod", func() bool {
 		b, _ := s.findBudget(s.uniqueName("all"))
-		return b.Expected == 1 && b.Healthy == 1 && b.Desired == 1 && b.Allowed == 0 && b.MinAvailable == "1" && b.Selector != nil
+		return b.Expected == 1 && b.Healthy == 1 && b.Desired == 1 && b.Allowed == 0 && b.MinAvailable == "1" &&
+			b.Selector != nil
 	})
-	if b := s.assertEvictionBlocked(s.API.Evict(s.Context(), p.Ref(), nil)); b.Pod.Name != p.Name || b.Pod.Namespace != p.Namespace {
+	if b := s.assertEvictionBlocked(s.API.Evict(s.Context(), p.Ref(), nil)); b.Pod.Name != p.Name ||
+		b.Pod.Namespace != p.Namespace {
 		s.Errorf("the BlockedError names %v, want %v", b.Pod, p.Ref())
 	}
 	if list := s.listPods(s.ownPodsQuery()); len(list.Pods) != 1 || !list.Pods[0].Deleting.IsZero() {
@@ -202,7 +218,10 @@ func testConcurrentEvictionsRespectBudget(s *suite) {
 		refs[i] = s.createPod(strconv.Itoa(i)).Ref()
 	}
 	s.createBudget("four", kube.Budget{MinAvailable: strconv.Itoa(keep)})
-	s.waitUntil("the budget allows two", func() bool { b, _ := s.findBudget(s.uniqueName("four")); return b.Allowed == pods-keep })
+	s.waitUntil("the budget allows two", func() bool {
+		b, _ := s.findBudget(s.uniqueName("four"))
+		return b.Allowed == pods-keep
+	})
 	var wg sync.WaitGroup
 	errs := make([]error, pods)
 	for i := range refs {

@@ -41,14 +41,17 @@ func testMissingObjectIsNotFound(s *suite) {
 	s.assertErrorKind("DeleteNode", s.API.DeleteNode(ctx, "absent", "0"), lifecycle.NotFound)
 	s.assertErrorKind("Evict", s.API.Evict(ctx, absent, nil), lifecycle.NotFound)
 	s.assertErrorKind("DeletePod", s.API.DeletePod(ctx, absent, nil), lifecycle.NotFound)
-	_, err = s.API.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "default", Name: "absent"})
+	_, err = s.API.Objects(ctx, kube.ObjectQuery{
+		Version: "v1", Resource: "configmaps", Namespace: "default", Name: "absent",
+	})
 	s.assertErrorKind("Objects", err, lifecycle.NotFound)
 	_, err = s.API.Objects(ctx, kube.ObjectQuery{Group: "absent.example.com", Version: "v1", Resource: "things"})
 	if lifecycle.KindOf(err) != lifecycle.Denied { // the answer to a client that may not read everything
 		s.assertErrorKind("Objects of an unknown resource", err, lifecycle.NotFound)
 	}
 	if list := s.listPods(kube.PodQuery{Namespace: "absent"}); len(list.Pods) != 0 || list.Version == "" {
-		s.Errorf("Pods of a missing namespace: %d pods, version %q; want no pods and a version", len(list.Pods), list.Version)
+		s.Errorf("Pods of a missing namespace: %d pods, version %q; want no pods and a version",
+			len(list.Pods), list.Version)
 	}
 }
 
@@ -64,10 +67,12 @@ func testCanceledContext(s *suite) {
 	_, err = s.API.Budgets(ctx, "")
 	s.assertErrorKind("Budgets", err, lifecycle.Canceled)
 	cordon := true
-	if _, err := s.API.PatchNode(ctx, s.Node, kube.NodePatch{Unschedulable: &cordon}); err == nil || s.getNode().Unschedulable {
+	if _, err := s.API.PatchNode(ctx, s.Node, kube.NodePatch{Unschedulable: &cordon}); err == nil ||
+		s.getNode().Unschedulable {
 		s.Errorf("PatchNode with a canceled context: %v, cordoned %v", err, s.getNode().Unschedulable)
 	}
-	err = s.API.WatchPods(ctx, kube.PodQuery{}, s.listPods(kube.PodQuery{}).Version, func(kube.PodChange) error { return nil })
+	err = s.API.WatchPods(ctx, kube.PodQuery{}, s.listPods(kube.PodQuery{}).Version,
+		func(kube.PodChange) error { return nil })
 	s.assertErrorKind("WatchPods", err, lifecycle.Canceled)
 }
 
@@ -114,7 +119,8 @@ func testPodFields(s *suite) {
 	if p.UID == "" || p.Version == "" || p.Created.IsZero() || !p.Deleting.IsZero() {
 		s.Errorf("metadata: %+v", p.Meta)
 	}
-	if p.Node != s.Node || p.GracePeriod <= 0 || len(p.Containers) == 0 || p.Annotations["note"] != "some text" || !slices.Equal(p.EmptyDirs, []string{"scratch"}) || !p.ToleratesCordon {
+	if p.Node != s.Node || p.GracePeriod <= 0 || len(p.Containers) == 0 || p.Annotations["note"] != "some text" ||
+		!slices.Equal(p.EmptyDirs, []string{"scratch"}) || !p.ToleratesCordon {
 		s.Errorf("got %+v", p)
 	}
 	if s.createPod("plain").ToleratesCordon {
@@ -133,11 +139,19 @@ func testPatchNode(s *suite) {
 		{kube.NodePatch{Unschedulable: &yes}, func(n kube.Node) bool {
 			return n.Unschedulable && n.CordonManager == kube.FieldManager && !n.CordonedAt.IsZero()
 		}},
-		{kube.NodePatch{Labels: map[string]*string{label: &one}}, func(n kube.Node) bool { return n.Unschedulable && n.Labels[label] == one }},
-		{kube.NodePatch{Labels: map[string]*string{label: &two}, Annotations: map[string]*string{note: &one}}, func(n kube.Node) bool {
+		{
+			kube.NodePatch{Labels: map[string]*string{label: &one}}, func(n kube.Node) bool {
+				return n.Unschedulable && n.Labels[label] == one
+			},
+		},
+		{kube.NodePatch{
+			Labels: map[string]*string{label: &two}, Annotations: map[string]*string{note: &one},
+		}, func(n kube.Node) bool {
 			return n.Labels[label] == two && n.Annotations[note] == one
 		}},
-		{kube.NodePatch{Labels: map[string]*string{label: nil, "absent": nil}, Annotations: map[string]*string{note: nil}}, func(n kube.Node) bool {
+		{kube.NodePatch{
+			Labels: map[string]*string{label: nil, "absent": nil}, Annotations: map[string]*string{note: nil},
+		}, func(n kube.Node) bool {
 			_, labeled := n.Labels[label]
 			_, noted := n.Annotations[note]
 			return !labeled && !noted && n.Unschedulable
@@ -153,7 +167,8 @@ func testPatchNode(s *suite) {
 			s.Errorf("PatchNode, step %d: answered %+v", i+1, n)
 		}
 	}
-	if after := s.getNode(); after.UID != before.UID || len(after.Labels) != len(before.Labels) || len(after.Annotations) != len(before.Annotations) {
+	if after := s.getNode(); after.UID != before.UID || len(after.Labels) != len(before.Labels) ||
+		len(after.Annotations) != len(before.Annotations) {
 		s.Errorf("after all patches were undone the node is\n%+v, it was\n%+v", after, before)
 	}
 }
@@ -162,10 +177,12 @@ func testStalePatchConflicts(s *suite) {
 	old := s.getNode()
 	yes, no, value := true, false, "x"
 	key := "kubetest.ncnkit.io/" + s.prefix
-	_, err := s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
+	_, err := s.API.PatchNode(s.Context(), s.Node,
+		kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
 	for lifecycle.KindOf(err) == lifecycle.Conflict { // the kubelet changed the node first
 		old = s.getNode()
-		_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
+		_, err = s.API.PatchNode(s.Context(), s.Node,
+			kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
 	}
 	s.assertNoError("PatchNode", err)
 	_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Unschedulable: &yes})
@@ -173,7 +190,8 @@ func testStalePatchConflicts(s *suite) {
 	if s.getNode().Unschedulable {
 		s.Errorf("a refused patch was applied")
 	}
-	_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Unschedulable: &no, Annotations: map[string]*string{key: nil}})
+	_, err = s.API.PatchNode(s.Context(), s.Node,
+		kube.NodePatch{Unschedulable: &no, Annotations: map[string]*string{key: nil}})
 	s.assertNoError("PatchNode", err)
 }
 
@@ -200,7 +218,9 @@ func testReadObjects(s *suite) {
 	if s.Object.Resource == "" {
 		return
 	}
-	all, err := s.API.Objects(s.Context(), kube.ObjectQuery{Group: s.Object.Group, Version: s.Object.Version, Resource: s.Object.Resource, Namespace: s.Object.Namespace})
+	all, err := s.API.Objects(s.Context(), kube.ObjectQuery{
+		Group: s.Object.Group, Version: s.Object.Version, Resource: s.Object.Resource, Namespace: s.Object.Namespace,
+	})
 	s.assertNoError("Objects", err)
 	one, err := s.API.Objects(s.Context(), s.Object)
 	if err != nil || len(one) != 1 {
@@ -216,7 +236,8 @@ func testReadObjects(s *suite) {
 	if err := json.Unmarshal(one[0].JSON, &doc); err != nil {
 		s.Fatalf("the object is not JSON: %v", err)
 	}
-	if doc.Kind == "" || doc.APIVersion == "" || doc.Metadata.Name != s.Object.Name || doc.Metadata.UID != one[0].UID || one[0].Version == "" {
+	if doc.Kind == "" || doc.APIVersion == "" || doc.Metadata.Name != s.Object.Name || doc.Metadata.UID != one[0].UID ||
+		one[0].Version == "" {
 		s.Errorf("got %s with metadata %+v", one[0].JSON, one[0].Meta)
 	}
 	q := s.Object

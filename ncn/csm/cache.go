@@ -12,14 +12,15 @@ import (
 // defaultCacheTTL is how long a [Cache] keeps a credential by default.
 const defaultCacheTTL = time.Minute
 
-// Cache is a [lifecycle.Credentials] that caches the credentials of another source for a short time, because SCSD and Vault are
-// slow for a whole site:
+// Cache is a [lifecycle.Credentials] that caches the credentials of another source for a short
+// time, because SCSD and Vault are slow for a whole site:
 //
 //	creds := csm.NewCache(csm.Chain{csm.NewVault(…), csm.NewSCSD(cfg)}, 0)
 //
-// By default, credentials are cached for a minute. Errors are not cached. When a secret is refused, call [Cache.Invalidate], as
-// [Tokens], ncn/sshrun and the packages under power do; otherwise, the cache returns the old secret until it expires. A Cache
-// is safe for concurrent use; a call during a request for the same name waits for its answer.
+// By default, credentials are cached for a minute. Errors are not cached. When a secret is refused,
+// call [Cache.Invalidate], as [Tokens], ncn/sshrun and the packages under power do; otherwise, the
+// cache returns the old secret until it expires. A Cache is safe for concurrent use; a call during
+// a request for the same name waits for its answer.
 type Cache struct {
 	source lifecycle.Credentials
 	ttl    time.Duration
@@ -33,8 +34,8 @@ var (
 	_ lifecycle.Invalidator = (*Cache)(nil)
 )
 
-// NewCache returns a cache that keeps the credentials of source for keep; 0 means one minute. NewCache does no I/O, and the
-// first use reports a nil source, or a negative keep, as Invalid.
+// NewCache returns a cache that keeps the credentials of source for keep; 0 means one minute.
+// NewCache does no I/O, and the first use reports a nil source, or a negative keep, as Invalid.
 func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 	if keep == 0 {
 		keep = defaultCacheTTL
@@ -42,8 +43,9 @@ func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 	return &Cache{source: source, ttl: keep, entries: map[string]*cache.Value[lifecycle.Credential]{}}
 }
 
-// Credential returns the credential of that name from the cache, or else from the source. Its errors are those of the source,
-// Invalid, and Canceled or Timeout when ctx ends while another caller asks for the same name.
+// Credential returns the credential of that name from the cache, or else from the source. Its
+// errors are those of the source, Invalid, and Canceled or Timeout when ctx ends while another
+// caller asks for the same name.
 func (c *Cache) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.WrapOp(err, "csm.Cache.Credential")
@@ -56,14 +58,16 @@ func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecyc
 	case c.ttl < 0:
 		return none, lifecycle.Invalid.Errorf("the cache lifetime %v is negative: pass a positive duration", c.ttl)
 	}
-	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's lookup", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
-		asked := time.Now()
-		cred, err := c.source.Credential(ctx, name)
-		return cred, asked.Add(c.ttl), err
-	})
+	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's lookup",
+		func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
+			asked := time.Now()
+			cred, err := c.source.Credential(ctx, name)
+			return cred, asked.Add(c.ttl), err
+		})
 }
 
-// getOrCreateEntry returns the cache entry of a name. When entry adds one, it removes expired entries that are not in use.
+// getOrCreateEntry returns the cache entry of a name. When entry adds one, it removes expired
+// entries that are not in use.
 func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,8 +85,9 @@ func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential]
 	return k
 }
 
-// Invalidate removes a refused credential from the cache, and does not cache the answer to a request in progress. The next call
-// asks the source again. If the source is a [lifecycle.Invalidator], its copy is invalidated first.
+// Invalidate removes a refused credential from the cache, and does not cache the answer to a
+// request in progress. The next call asks the source again. If the source is a
+// [lifecycle.Invalidator], its copy is invalidated first.
 func (c *Cache) Invalidate(name string) {
 	if f, ok := c.source.(lifecycle.Invalidator); ok {
 		f.Invalidate(name) // first, or else the source could return its old secret to this cache

@@ -12,9 +12,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// CFS is the [services.Configuration] of the Configuration Framework Service (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
+// CFS is the [services.Configuration] of the Configuration Framework Service
+// (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET
+// {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
-// Config.CFSVersion selects the version. By default, a CFS tries v3 and then v2, and remembers the version that answered. A CFS is safe for concurrent use.
+// Config.CFSVersion selects the version. By default, a CFS tries v3 and then v2, and remembers the
+// version that answered. A CFS is safe for concurrent use.
 type CFS struct {
 	http            *httpx.Client
 	version         int
@@ -35,7 +38,8 @@ func NewCFS(cfg Config) *CFS {
 //
 //   - NotFound: CFS itself does not know the component.
 //   - Invalid: xname is not a node's xname, or the gateway has no CFS.
-//   - Internal: the answer violates the CFS API, for example with an unknown status. A guess could mistake an unconfigured node for a configured one.
+//   - Internal: the answer violates the CFS API, for example with an unknown status. A guess could
+//     mistake an unconfigured node for a configured one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *CFS) Component(ctx context.Context, xname string) (services.Component, error) {
 	comp, err := c.getComponent(ctx, xname)
@@ -44,14 +48,16 @@ func (c *CFS) Component(ctx context.Context, xname string) (services.Component, 
 
 func (c *CFS) getComponent(ctx context.Context, xname string) (services.Component, error) {
 	if !nodeXNamePattern.MatchString(xname) { // xname becomes part of the URL path
-		return services.Component{}, lifecycle.Invalid.Errorf("%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
+		return services.Component{}, lifecycle.Invalid.Errorf(
+			"%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
 	switch {
 	case c.version == 2 || c.version == 3:
 		versions = []int{c.version}
 	case c.version != 0:
-		return services.Component{}, lifecycle.Invalid.Errorf("version %d of the CFS API is not supported: set CFSVersion to 2, 3 or 0", c.version)
+		return services.Component{}, lifecycle.Invalid.Errorf(
+			"version %d of the CFS API is not supported: set CFSVersion to 2, 3 or 0", c.version)
 	case c.detectedVersion.Load() != 0:
 		versions = []int{int(c.detectedVersion.Load())}
 	}
@@ -65,7 +71,8 @@ func (c *CFS) getComponent(ctx context.Context, xname string) (services.Componen
 		}
 		return comp, err
 	}
-	return services.Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): check that CFS is installed, the gateway's URL, and CFSVersion", formatCFSVersions(versions))
+	return services.Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): "+
+		"check that CFS is installed, the gateway's URL, and CFSVersion", formatCFSVersions(versions))
 }
 
 func formatCFSVersions(versions []int) string {
@@ -97,14 +104,15 @@ func (c *CFS) getComponentViaAPIVersion(ctx context.Context, version int, xname 
 	return answer.toComponent(xname)
 }
 
-// isComponentNotFound reports whether a 404 is about the component: CFS names it then ("Component x… could not be found"), while
-// its web framework's own 404, and a gateway's, do not.
+// isComponentNotFound reports whether a 404 is about the component: CFS names it then ("Component
+// x… could not be found"), while its web framework's own 404, and a gateway's, do not.
 func isComponentNotFound(err error, xname string) bool {
 	var status *httpx.StatusError
 	return errors.As(err, &status) && strings.HasPrefix(status.Detail, "Component "+xname+" ")
 }
 
-// componentV3 holds the needed fields of a component in version 3 of the API (V3ComponentData). Optional fields are pointers.
+// componentV3 holds the needed fields of a component in version 3 of the API (V3ComponentData).
+// Optional fields are pointers.
 type componentV3 struct {
 	ID      string  `json:"id"`
 	Status  *string `json:"configuration_status"`
@@ -125,7 +133,8 @@ type componentV2 struct {
 // toComponent validates an answer and converts it.
 func (a componentV3) toComponent(xname string) (services.Component, error) {
 	fail := func(format string, args ...any) (services.Component, error) {
-		return services.Component{}, lifecycle.Internal.Errorf("CFS answered for %s "+format, append([]any{xname}, args...)...)
+		return services.Component{}, lifecycle.Internal.Errorf("CFS answered for %s "+format,
+			append([]any{xname}, args...)...)
 	}
 	switch {
 	case a.ID != xname:
@@ -141,7 +150,8 @@ func (a componentV3) toComponent(xname string) (services.Component, error) {
 	switch comp.Status {
 	case services.Unconfigured, services.Configuring, services.FailedConfig, services.FullyConfigured:
 	default:
-		return fail("with the unknown status %.64q: set the component's desired configuration again, or update this program", *a.Status)
+		return fail("with the unknown status %.64q: set the component's desired configuration again, or update "+
+			"this program", *a.Status)
 	}
 	if a.Desired != nil {
 		comp.Desired = *a.Desired
@@ -177,6 +187,7 @@ func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) 
 	if c.detectedVersion.Load() == 2 {
 		path, body = "/v2/components/", map[string]any{"enabled": enabled, "desiredConfig": name}
 	}
-	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true}, nil)
+	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true},
+		nil)
 	return lifecycle.WrapOp(err, op)
 }

@@ -53,7 +53,9 @@ const (
 	htmlPage    = "<html><head><title>404 Not Found</title></head><body>nginx</body></html>"
 )
 
-var pendingNode = services.Component{Status: services.Configuring, Enabled: true, Desired: "management-23.11", Errors: 1}
+var pendingNode = services.Component{
+	Status: services.Configuring, Enabled: true, Desired: "management-23.11", Errors: 1,
+}
 
 // The client detects the API version, and remembers it.
 func TestComponentVersions(t *testing.T) {
@@ -74,29 +76,50 @@ func TestComponentVersions(t *testing.T) {
 		{"no v3, by CFS", 0, v2, cannedResponse{404, problemJSON, unknownPath}, "", []string{ask3, ask2, ask2}, ""},
 		{"no v3, by an empty gateway", 0, v2, cannedResponse{404, "", ""}, "", []string{ask3, ask2, ask2}, ""},
 		{"no v3, by a page", 0, v2, cannedResponse{404, "text/html", htmlPage}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, by a gateway that names the path", 0, v2, cannedResponse{404, "text/plain", "no route for /apis/cfs/v3/components/" + xname}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, and v2 fails", 0, cannedResponse{403, "", ""}, cannedResponse{404, "", ""}, lifecycle.Denied, []string{ask3, ask2, ask3, ask2}, ""},
+		{
+			"no v3, by a gateway that names the path", 0, v2, cannedResponse{
+				404, "text/plain", "no route for /apis/cfs/v3/components/" + xname,
+			}, "", []string{ask3, ask2, ask2}, "",
+		},
+		{
+			"no v3, and v2 fails", 0, cannedResponse{403, "", ""}, cannedResponse{404, "", ""}, lifecycle.Denied,
+			[]string{ask3, ask2, ask3, ask2}, "",
+		},
 		{"unknown node in v3", 0, v2, absent, lifecycle.NotFound, []string{ask3, ask3}, "could not be found"},
-		{"unknown node in v2", 0, absent, cannedResponse{404, "", ""}, lifecycle.NotFound, []string{ask3, ask2, ask2}, "could not be found"},
-		{"another unknown node", 0, v2, cannedResponse{404, problemJSON, strings.Replace(unknownNode, xname, xname+"1", 1)}, "", []string{ask3, ask2, ask2}, ""},
-		{"no CFS", 0, cannedResponse{404, "", ""}, cannedResponse{404, "text/html", htmlPage}, lifecycle.Invalid, []string{ask3, ask2, ask3, ask2}, "3 and 2"},
+		{
+			"unknown node in v2", 0, absent, cannedResponse{404, "", ""}, lifecycle.NotFound,
+			[]string{ask3, ask2, ask2}, "could not be found",
+		},
+		{
+			"another unknown node", 0, v2, cannedResponse{
+				404, problemJSON, strings.Replace(unknownNode, xname, xname+"1", 1),
+			}, "", []string{ask3, ask2, ask2}, "",
+		},
+		{
+			"no CFS", 0, cannedResponse{404, "", ""}, cannedResponse{404, "text/html", htmlPage}, lifecycle.Invalid,
+			[]string{ask3, ask2, ask3, ask2}, "3 and 2",
+		},
 		{"no v3 as told", 3, v2, cannedResponse{404, "", ""}, lifecycle.Invalid, []string{ask3, ask3}, "CFSVersion"},
-		{"no v2 as told", 2, cannedResponse{404, "", ""}, v3, lifecycle.Invalid, []string{ask2, ask2}, "tried version 2"},
+		{
+			"no v2 as told", 2, cannedResponse{404, "", ""}, v3, lifecycle.Invalid, []string{ask2, ask2},
+			"tried version 2",
+		},
 		{"no such version", 4, v2, v3, lifecycle.Invalid, nil, "set CFSVersion"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var asked []string
-			cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: tt.version, HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
-				path, ok := strings.CutPrefix(r.URL.String(), "https://gw.test/apis/cfs")
-				assert.True(t, ok, r.URL.String())
-				assert.Equal(t, http.MethodGet, r.Method)
-				asked = append(asked, path)
-				if strings.HasPrefix(path, "/v2") {
-					tt.v2.writeResponse(w, r)
-				} else {
-					tt.v3.writeResponse(w, r)
-				}
-			})})
+			cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: tt.version,
+				HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
+					path, ok := strings.CutPrefix(r.URL.String(), "https://gw.test/apis/cfs")
+					assert.True(t, ok, r.URL.String())
+					assert.Equal(t, http.MethodGet, r.Method)
+					asked = append(asked, path)
+					if strings.HasPrefix(path, "/v2") {
+						tt.v2.writeResponse(w, r)
+					} else {
+						tt.v3.writeResponse(w, r)
+					}
+				})})
 			for range 2 {
 				got, err := cfs.Component(t.Context(), xname)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -123,42 +146,78 @@ func TestComponentAnswers(t *testing.T) {
 		kind         lifecycle.Kind
 		words        string
 	}{
-		{name: "configured", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"configured","desiredConfig":"a","enabled":true,"errorCount":0}`,
+		{name: "configured",
+			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"configured","desiredConfig":"a","enabled":true,"errorCount":0}`,
 			want: services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "a"}},
-		{name: "failed", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"failed","desiredConfig":"a","enabled":false,"errorCount":3}`,
+		{name: "failed",
+			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"failed","desiredConfig":"a","enabled":false,"errorCount":3}`,
 			want: services.Component{Status: services.FailedConfig, Desired: "a", Errors: 3}},
 		{name: "nothing desired", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"unconfigured","enabled":false}`,
 			want: services.Component{Status: services.Unconfigured}},
-		{name: "null", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"unconfigured","desiredConfig":null,"enabled":true,"errorCount":null}`,
+		{name: "null",
+			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"unconfigured","desiredConfig":null,"enabled":true,"errorCount":null}`,
 			want: services.Component{Status: services.Unconfigured, Enabled: true}},
-		{name: "a status of the service's source only", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"config_deprecated","enabled":true}`,
+		{name: "a status of the service's source only",
+			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"config_deprecated","enabled":true}`,
 			kind: lifecycle.Internal, words: `"config_deprecated"`},
-		{name: "a status of other letters", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"Configured","enabled":true}`, kind: lifecycle.Internal, words: `"Configured"`},
-		{name: "an empty status", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"","enabled":true}`, kind: lifecycle.Internal, words: "status"},
-		{name: "no status", v2: `{"id":"x3000c0s7b0n0","enabled":true}`, kind: lifecycle.Internal, words: "without a configuration status"},
-		{name: "not enabled nor disabled", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"configured"}`, kind: lifecycle.Internal, words: "enabled"},
-		{name: "another's", v2: strings.Replace(v2Body, xname, "x3000c0s8b0n0", 1), v3: strings.Replace(v3Body, xname, "x3000c0s8b0n0", 1),
+		{
+			name: "a status of other letters",
+			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"Configured","enabled":true}`, kind: lifecycle.Internal,
+			words: `"Configured"`,
+		},
+		{
+			name: "an empty status", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"","enabled":true}`,
+			kind: lifecycle.Internal, words: "status",
+		},
+		{
+			name: "no status", v2: `{"id":"x3000c0s7b0n0","enabled":true}`, kind: lifecycle.Internal,
+			words: "without a configuration status",
+		},
+		{
+			name: "not enabled nor disabled", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"configured"}`,
+			kind: lifecycle.Internal, words: "enabled",
+		},
+		{name: "another's", v2: strings.Replace(v2Body, xname, "x3000c0s8b0n0", 1),
+			v3:   strings.Replace(v3Body, xname, "x3000c0s8b0n0", 1),
 			kind: lifecycle.Internal, words: "x3000c0s8b0n0"},
 		{name: "nobody's", v2: `{}`, kind: lifecycle.Internal, words: "component"},
-		{name: "fewer errors than none", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"failed","enabled":true,"errorCount":-1}`, kind: lifecycle.Internal, words: "-1"},
-		{name: "the other version's", v2: v3Body, v3: v2Body, kind: lifecycle.Internal, words: "without a configuration status"},
+		{
+			name: "fewer errors than none",
+			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"failed","enabled":true,"errorCount":-1}`,
+			kind: lifecycle.Internal, words: "-1",
+		},
+		{
+			name: "the other version's", v2: v3Body, v3: v2Body, kind: lifecycle.Internal,
+			words: "without a configuration status",
+		},
 		{name: "a list", v2: "[" + v2Body + "]", v3: "[" + v3Body + "]", kind: lifecycle.Invalid},
 		{name: "null alone", v2: "null", kind: lifecycle.Internal},
 		{name: "two", v2: v2Body + v2Body, v3: v3Body + v3Body, kind: lifecycle.Invalid, words: "goes on"},
 		{name: "half", v2: v2Body[:40], v3: v3Body[:40], kind: lifecycle.Invalid},
 		{name: "empty", v2: "", kind: lifecycle.Invalid},
 		{name: "a page", v2: htmlPage, kind: lifecycle.Invalid, words: "check that its URL leads to the service"},
-		{name: "of other types", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"configured","enabled":"true"}`, kind: lifecycle.Invalid},
-		{name: "half an error", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"failed","enabled":true,"errorCount":1.5}`, kind: lifecycle.Invalid},
+		{
+			name: "of other types", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"configured","enabled":"true"}`,
+			kind: lifecycle.Invalid,
+		},
+		{
+			name: "half an error",
+			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"failed","enabled":true,"errorCount":1.5}`,
+			kind: lifecycle.Invalid,
+		},
 		{name: "huge", v2: `{"id":"` + strings.Repeat("x", 1<<20) + `"}`, kind: lifecycle.Invalid, words: "size limit"},
 	} {
 		bodies := map[int]string{2: tt.v2, 3: tt.v3}
 		if tt.v3 == "" {
-			bodies[3] = strings.NewReplacer("configurationStatus", "configuration_status", "desiredConfig", "desired_config", "errorCount", "error_count").Replace(tt.v2)
+			bodies[3] = strings.NewReplacer("configurationStatus", "configuration_status", "desiredConfig",
+				"desired_config", "errorCount", "error_count").Replace(tt.v2)
 		}
 		for version, body := range bodies {
 			t.Run(fmt.Sprintf("%s in v%d", tt.name, version), func(t *testing.T) {
-				cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: version, HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse)})
+				cfs := csm.NewCFS(csm.Config{
+					Gateway: "https://gw.test", CFSVersion: version,
+					HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse),
+				})
 				got, err := cfs.Component(t.Context(), xname)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				require.Empty(t, cmp.Diff(tt.want, got))
@@ -173,8 +232,14 @@ func TestComponentAnswers(t *testing.T) {
 
 // A malformed xname is refused without a request.
 func TestComponentNames(t *testing.T) {
-	cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(func(http.ResponseWriter, *http.Request) { t.Error("it was asked for") })})
-	for _, name := range []string{"", "ncn-w001", "x3000c0s7b0", "x3000c0s7b0n0/../../v2/sessions", "x3000c0s7b0n0?a=b", "X3000C0S7B0N0", "x3000c0s7b0n0\n", " x3000c0s7b0n0", "x3000c0s7b0n0%2f"} {
+	cfs := csm.NewCFS(csm.Config{
+		Gateway: "https://gw.test",
+		HTTP:    newHandlerClient(func(http.ResponseWriter, *http.Request) { t.Error("it was asked for") }),
+	})
+	for _, name := range []string{
+		"", "ncn-w001", "x3000c0s7b0", "x3000c0s7b0n0/../../v2/sessions", "x3000c0s7b0n0?a=b", "X3000C0S7B0N0",
+		"x3000c0s7b0n0\n", " x3000c0s7b0n0", "x3000c0s7b0n0%2f",
+	} {
 		_, err := cfs.Component(t.Context(), name)
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), name)
 	}
@@ -182,18 +247,28 @@ func TestComponentNames(t *testing.T) {
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
-// failures lists the ways in which a request can fail. kind is the error kind for a read; write is that for a write, if it differs.
+// failures lists the ways in which a request can fail. kind is the error kind for a read; write is
+// that for a write, if it differs.
 var failures = []struct {
 	name        string
 	reply       cannedResponse
 	kind, write lifecycle.Kind
 }{
-	{"400", cannedResponse{400, problemJSON, `{"title":"Bad Request","detail":"no","status":400}`}, lifecycle.Invalid, ""},
+	{
+		"400", cannedResponse{400, problemJSON, `{"title":"Bad Request","detail":"no","status":400}`},
+		lifecycle.Invalid, "",
+	},
 	{"401", cannedResponse{401, "text/plain", "Jwt is expired"}, lifecycle.Unauthenticated, ""},
 	{"403", cannedResponse{403, "", ""}, lifecycle.Denied, ""},
-	{"500", cannedResponse{500, problemJSON, `{"title":"Internal Server Error","status":500}`}, lifecycle.Unavailable, ""},
+	{
+		"500", cannedResponse{500, problemJSON, `{"title":"Internal Server Error","status":500}`},
+		lifecycle.Unavailable, "",
+	},
 	{"502 of a gateway", cannedResponse{502, "text/html", htmlPage}, lifecycle.Unavailable, lifecycle.Unknown},
-	{"503 of the service", cannedResponse{503, problemJSON, `{"title":"Database busy","status":503}`}, lifecycle.Unavailable, ""},
+	{
+		"503 of the service", cannedResponse{503, problemJSON, `{"title":"Database busy","status":503}`},
+		lifecycle.Unavailable, "",
+	},
 	{"504 of a gateway", cannedResponse{504, "", ""}, lifecycle.Unavailable, lifecycle.Unknown},
 	{"302 to a login", cannedResponse{302, "text/html", "<a href=/login>"}, lifecycle.Invalid, ""},
 	{"a page", cannedResponse{200, "text/html", htmlPage}, lifecycle.Invalid, ""},
@@ -214,7 +289,9 @@ var verbs = map[string]struct {
 		_, err := csm.NewCPS(cfg).Projectors(ctx)
 		return err
 	}, false},
-	"Project": {func(ctx context.Context, cfg csm.Config) error { return csm.NewCPS(cfg).Project(ctx, "ncn-w001") }, true},
+	"Project": {
+		func(ctx context.Context, cfg csm.Config) error { return csm.NewCPS(cfg).Project(ctx, "ncn-w001") }, true,
+	},
 }
 
 func TestServiceFailures(t *testing.T) {
@@ -223,10 +300,11 @@ func TestServiceFailures(t *testing.T) {
 			t.Run(verb+" "+tt.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var asked atomic.Int32
-					err := v.call(t.Context(), csm.Config{Gateway: "https://user:canary@gw.test", HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
-						asked.Add(1)
-						tt.reply.writeResponse(w, r)
-					})})
+					err := v.call(t.Context(), csm.Config{Gateway: "https://user:canary@gw.test",
+						HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
+							asked.Add(1)
+							tt.reply.writeResponse(w, r)
+						})})
 					want := tt.kind
 					if v.write && tt.write != "" {
 						want = tt.write
@@ -289,8 +367,10 @@ func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { retu
 
 // FuzzComponent checks that any answer gives an error or a valid component.
 func FuzzComponent(f *testing.F) {
-	for _, body := range []string{v2Body, v3Body, unknownNode, "null", "[]", `{"id":"x3000c0s7b0n0","configuration_status":"configured","enabled":true}`,
-		`{"id":"x3000c0s7b0n0","id":"x","configurationStatus":"configured","ENABLED":true,"errorCount":1e3}`, htmlPage} {
+	for _, body := range []string{v2Body, v3Body, unknownNode, "null", "[]",
+		`{"id":"x3000c0s7b0n0","configuration_status":"configured","enabled":true}`,
+		`{"id":"x3000c0s7b0n0","id":"x","configurationStatus":"configured","ENABLED":true,"errorCount":1e3}`,
+		htmlPage} {
 		f.Add(body, true)
 		f.Add(body, false)
 	}
@@ -299,14 +379,19 @@ func FuzzComponent(f *testing.F) {
 		if v2 {
 			version = 2
 		}
-		cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: version, HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse)})
+		cfs := csm.NewCFS(csm.Config{
+			Gateway: "https://gw.test", CFSVersion: version,
+			HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse),
+		})
 		got, err := cfs.Component(t.Context(), xname)
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid}, lifecycle.KindOf(err))
 			require.Equal(t, services.Component{}, got)
 			return
 		}
-		require.Contains(t, []services.ComponentStatus{services.Unconfigured, services.Configuring, services.FailedConfig, services.FullyConfigured}, got.Status)
+		require.Contains(t, []services.ComponentStatus{
+			services.Unconfigured, services.Configuring, services.FailedConfig, services.FullyConfigured,
+		}, got.Status)
 		require.GreaterOrEqual(t, got.Errors, 0)
 		require.Contains(t, strings.ToLower(body), "enabled")
 	})

@@ -8,12 +8,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Chain is a [lifecycle.Credentials] that tries several sources in order, and returns the first answer:
+// Chain is a [lifecycle.Credentials] that tries several sources in order, and returns the first
+// answer:
 //
 //	creds := csm.Chain{csm.NewCredentialsFile(path), csm.NewVault(…), csm.NewSCSD(cfg)}
 //
-// A Chain tries the next source only after NotFound. Any other error ends the search, because an older secret from another
-// source could lock an account. A Chain is safe for concurrent use.
+// A Chain tries the next source only after NotFound. Any other error ends the search, because an
+// older secret from another source could lock an account. A Chain is safe for concurrent use.
 type Chain []lifecycle.Credentials
 
 var (
@@ -21,8 +22,9 @@ var (
 	_ lifecycle.Invalidator = Chain(nil)
 )
 
-// Credential returns the first credential of that name. Kinds: NotFound when no source has the credential (the text has the
-// error of each source); Invalid for an empty chain or a nil source; and the errors of the sources.
+// Credential returns the first credential of that name. Kinds: NotFound when no source has the
+// credential (the text has the error of each source); Invalid for an empty chain or a nil source;
+// and the errors of the sources.
 func (c Chain) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.WrapOp(err, "csm.Chain.Credential")
@@ -43,7 +45,8 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 	if len(c) == 0 {
 		return none, lifecycle.Invalid.Errorf("the chain has no source: add one")
 	}
-	return none, lifecycle.NotFound.Errorf("none of %d sources has %.100q; store it in one of them: %s", len(c), name, strings.Join(said, "; "))
+	return none, lifecycle.NotFound.Errorf("none of %d sources has %.100q; store it in one of them: %s", len(c), name,
+		strings.Join(said, "; "))
 }
 
 // Invalidate removes the credential from every source that caches credentials.

@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// CPS is the [services.Projection] of the Content Projection Service, version 2 of its API: /apis/v2/cps/deployment. A CPS is
-// safe for concurrent use.
+// CPS is the [services.Projection] of the Content Projection Service, version 2 of its API:
+// /apis/v2/cps/deployment. A CPS is safe for concurrent use.
 //
 // A site without CPS answers 404. CSM 1.7 and later have no CPS; before, CPS came with COS.
 type CPS struct{ http *httpx.Client }
@@ -25,10 +25,11 @@ func NewCPS(cfg Config) *CPS {
 	return &CPS{cfg.newServiceClient("CPS", "/apis/v2/cps", 8<<20)}
 }
 
-// Projectors returns the cm-pm pods on these nodes, or on all, sorted by node (GET /deployment). The State of a pod is
-// "running" when all its containers are running, and otherwise the state of the first container that is not; "" means that CPS
-// lists no containers. Workers without a pod are left out. NotFound: the service is not installed. Other kinds: Invalid,
-// Unauthenticated, Denied, Unavailable, Canceled, Timeout, and Internal for an entry that names a pod and no node.
+// Projectors returns the cm-pm pods on these nodes, or on all, sorted by node (GET /deployment).
+// The State of a pod is "running" when all its containers are running, and otherwise the state of
+// the first container that is not; "" means that CPS lists no containers. Workers without a pod are
+// left out. NotFound: the service is not installed. Other kinds: Invalid, Unauthenticated, Denied,
+// Unavailable, Canceled, Timeout, and Internal for an entry that names a pod and no node.
 func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]services.Projector, error) {
 	const op = "csm.CPS.Projectors"
 	host := ""
@@ -69,7 +70,8 @@ func filterProjectors(answer []cpsWorkerEntry, nodes []string) ([]services.Proje
 			continue
 		}
 		if w.Node == "" {
-			return nil, lifecycle.Internal.Errorf("CPS lists the pod %.64q on no node: look at `cray cps deployment list`", w.Pod)
+			return nil, lifecycle.Internal.Errorf(
+				"CPS lists the pod %.64q on no node: look at `cray cps deployment list`", w.Pod)
 		}
 		list = append(list, services.Projector{Node: w.Node, Pod: w.Pod, State: w.podState()})
 	}
@@ -91,9 +93,12 @@ func (w cpsWorkerEntry) podState() string {
 	return stateRunning
 }
 
-// Project asks CPS to start a cm-pm pod on the node (PUT /deployment). CPS does nothing if the node has such a pod. The pod starts later: check with [CPS.Projectors].
+// Project asks CPS to start a cm-pm pod on the node (PUT /deployment). CPS does nothing if the node
+// has such a pod. The pod starts later: check with [CPS.Projectors].
 //
-// Errors: NotFound if the service is not installed or does not know the node; Unknown if the request was sent and its answer lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled, Timeout.
+// Errors: NotFound if the service is not installed or does not know the node; Unknown if the
+// request was sent and its answer lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled,
+// Timeout.
 func (c *CPS) Project(ctx context.Context, node string) error {
 	const op = "csm.CPS.Project"
 	if err := lifecycle.CheckName(node); err != nil {

@@ -19,8 +19,8 @@ func newTestCPS(r cannedResponse) *csm.CPS {
 	return csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse)})
 }
 
-// deployment has the form of the API document: one worker with a pod of two containers, one whose pod is starting, two
-// without.
+// deployment has the form of the API document: one worker with a pod of two containers, one whose
+// pod is starting, two without.
 const deployment = `[
  {"node":"ncn-w003","podname":"cray-cps-cm-pm-sg954","cpspods":[{"name":"cm","readiness":true,"restartcount":0,"state":"running"},
    {"name":"pm","readiness":false,"restartcount":2,"state":"waiting"},{"name":"istio-proxy","readiness":false,"restartcount":2,"state":"terminated"}]},
@@ -45,13 +45,22 @@ func TestProjectors(t *testing.T) {
 	}{
 		{"all", cannedResponse{200, "", deployment}, nil, []services.Projector{w001, w002, w003}, ""},
 		{"one", cannedResponse{200, "", deployment}, []string{"ncn-w003"}, []services.Projector{w003}, ""},
-		{"two, of which one has none", cannedResponse{200, "", deployment}, []string{"ncn-w004", "ncn-w001"}, []services.Projector{w001}, ""},
+		{
+			"two, of which one has none", cannedResponse{200, "", deployment}, []string{"ncn-w004", "ncn-w001"},
+			[]services.Projector{w001}, "",
+		},
 		{"none", cannedResponse{200, "", "[]"}, nil, nil, ""},
 		{"null", cannedResponse{200, "", "null"}, nil, nil, ""},
 		{"an entry without anything", cannedResponse{200, "", "[{}]"}, nil, nil, ""},
-		{"a pod on no node", cannedResponse{200, "", `[{"podname":"cray-cps-cm-pm-fsd8w"}]`}, nil, nil, lifecycle.Internal},
+		{
+			"a pod on no node", cannedResponse{200, "", `[{"podname":"cray-cps-cm-pm-fsd8w"}]`}, nil, nil,
+			lifecycle.Internal,
+		},
 		{"not installed", cannedResponse{404, "", ""}, nil, nil, lifecycle.NotFound},
-		{"not installed, says a page", cannedResponse{404, "text/html", htmlPage}, []string{"ncn-w001"}, nil, lifecycle.NotFound},
+		{
+			"not installed, says a page", cannedResponse{404, "text/html", htmlPage}, []string{"ncn-w001"}, nil,
+			lifecycle.NotFound,
+		},
 		{"an object", cannedResponse{200, "", `{"results":[]}`}, nil, nil, lifecycle.Invalid},
 		{"a name for a command", cannedResponse{200, "", "[]"}, []string{"ncn-w001,ncn-w002"}, nil, lifecycle.Invalid},
 		{"no name", cannedResponse{200, "", "[]"}, []string{""}, nil, lifecycle.Invalid},
@@ -67,13 +76,15 @@ func TestProjectors(t *testing.T) {
 // The requests are the same as those of the cray command.
 func TestProjectionRequests(t *testing.T) {
 	var seen []string
-	cps := csm.NewCPS(csm.Config{Gateway: "https://gw.test/", HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body)
-		seen = append(seen, strings.TrimSpace(strings.Join([]string{r.Method, r.URL.String(), r.Header.Get("Content-Type"), string(body)}, " ")))
-		if r.Method == http.MethodGet {
-			_, _ = io.WriteString(w, "[]")
-		}
-	})})
+	cps := csm.NewCPS(csm.Config{Gateway: "https://gw.test/",
+		HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			seen = append(seen, strings.TrimSpace(
+				strings.Join([]string{r.Method, r.URL.String(), r.Header.Get("Content-Type"), string(body)}, " ")))
+			if r.Method == http.MethodGet {
+				_, _ = io.WriteString(w, "[]")
+			}
+		})})
 	for _, nodes := range [][]string{nil, {"ncn-w001"}, {"ncn-w001", "ncn-w002"}} {
 		_, err := cps.Projectors(t.Context(), nodes...)
 		require.NoError(t, err)
@@ -88,13 +99,16 @@ func TestProjectionRequests(t *testing.T) {
 		"GET https://gw.test/apis/v2/cps/deployment?nodes=ncn-w001%2Cncn-w002",
 		`PUT https://gw.test/apis/v2/cps/deployment application/json {"nodes":["ncn-w001"]}`,
 	}, seen)
-	require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(newTestCPS(cannedResponse{404, "", `{"title":"Not Found","status":404}`}).Project(t.Context(), "ncn-w001")))
+	require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(
+		newTestCPS(cannedResponse{404, "", `{"title":"Not Found","status":404}`}).Project(t.Context(), "ncn-w001")))
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(csm.NewCPS(csm.Config{}).Project(t.Context(), "ncn-w001")))
 }
 
 // FuzzProjectors checks that any answer gives an error or only pods on the requested nodes.
 func FuzzProjectors(f *testing.F) {
-	for _, body := range []string{deployment, "[]", "null", "{}", `[{"node":"ncn-w001","podname":"a","cpspods":null}]`, `[null]`, htmlPage} {
+	for _, body := range []string{
+		deployment, "[]", "null", "{}", `[{"node":"ncn-w001","podname":"a","cpspods":null}]`, `[null]`, htmlPage,
+	} {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
@@ -110,9 +124,14 @@ func FuzzProjectors(f *testing.F) {
 			require.NotEmpty(t, p.Node)
 			require.NotContains(t, []string{"", "NA"}, p.Pod)
 		}
-		require.True(t, slices.IsSortedFunc(all, func(a, b services.Projector) int { return strings.Compare(a.Node, b.Node) }))
-		require.Empty(t, cmp.Diff(slices.DeleteFunc(all, func(p services.Projector) bool { return p.Node != "ncn-w001" }), one, emptyIsNil))
+		require.True(t, slices.IsSortedFunc(all, func(a, b services.Projector) int {
+			return strings.Compare(a.Node, b.Node)
+		}))
+		require.Empty(t, cmp.Diff(slices.DeleteFunc(all, func(p services.Projector) bool {
+			return p.Node != "ncn-w001"
+		}), one, emptyIsNil))
 	})
 }
 
-var emptyIsNil = cmp.FilterValues(func(a, b []services.Projector) bool { return len(a) == 0 && len(b) == 0 }, cmp.Comparer(func(_, _ []services.Projector) bool { return true }))
+var emptyIsNil = cmp.FilterValues(func(a, b []services.Projector) bool { return len(a) == 0 && len(b) == 0 },
+	cmp.Comparer(func(_, _ []services.Projector) bool { return true }))

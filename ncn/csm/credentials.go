@@ -19,9 +19,9 @@ const maxCredentialsBytes = 1 << 20
 //
 //	{"admin-client": {"username": "admin-client", "password": "…"}, "bmc/x3000c0s7b0": {"username": "root", "password": "…"}}
 //
-// The file must be a regular one that only its owner can read (mode 0600 or less). Each call reads the file again, so a new
-// secret takes effect at once. Replace the file by renaming a new one, not by writing into it. A CredentialsFile is safe for
-// concurrent use.
+// The file must be a regular one that only its owner can read (mode 0600 or less). Each call reads
+// the file again, so a new secret takes effect at once. Replace the file by renaming a new one, not
+// by writing into it. A CredentialsFile is safe for concurrent use.
 type CredentialsFile struct{ path string }
 
 var _ lifecycle.Credentials = (*CredentialsFile)(nil)
@@ -29,9 +29,9 @@ var _ lifecycle.Credentials = (*CredentialsFile)(nil)
 // NewCredentialsFile returns the credentials in the file at path, and does no I/O.
 func NewCredentialsFile(path string) *CredentialsFile { return &CredentialsFile{path} }
 
-// Credential returns the credential of that name, or a NotFound error. Other kinds: Precondition when other users can read the
-// file, or when it is not a regular file; NotFound, Denied or Unavailable when the file cannot be read; Invalid when the file
-// has another form.
+// Credential returns the credential of that name, or a NotFound error. Other kinds: Precondition
+// when other users can read the file, or when it is not a regular file; NotFound, Denied or
+// Unavailable when the file cannot be read; Invalid when the file has another form.
 func (c *CredentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.WrapOp(err, "csm.CredentialsFile.Credential")
@@ -51,7 +51,9 @@ func (c *CredentialsFile) lookupCredential(ctx context.Context, name string) (li
 	}
 	var entries map[string]*entry
 	if err := json.Unmarshal(b, &entries); err != nil {
-		return lifecycle.Credential{}, lifecycle.Invalid.Errorf(`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path, describeJSONErrorOffset(err))
+		return lifecycle.Credential{}, lifecycle.Invalid.Errorf(
+			`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path,
+			describeJSONErrorOffset(err))
 	}
 	e := entries[name]
 	if e == nil || e.Password == "" {
@@ -74,8 +76,8 @@ func describeJSONErrorOffset(err error) string {
 }
 
 func (c *CredentialsFile) readFile() ([]byte, error) {
-	// Check the file before opening it, because opening a pipe blocks; and again afterwards, because the file may have been
-	// replaced.
+	// Check the file before opening it, because opening a pipe blocks; and again afterwards,
+	// because the file may have been replaced.
 	info, err := os.Stat(c.path)
 	if err == nil {
 		err = c.checkPermissions(info)
@@ -109,7 +111,8 @@ func (c *CredentialsFile) checkPermissions(info fs.FileInfo) error {
 	case !info.Mode().IsRegular():
 		return lifecycle.Precondition.Errorf("%s is not a regular file", c.path)
 	case info.Mode().Perm()&0o077 != 0:
-		return lifecycle.Precondition.Errorf("%s can be read by others (mode %#o): chmod 600, and change the secrets in it", c.path, info.Mode().Perm())
+		return lifecycle.Precondition.Errorf(
+			"%s can be read by others (mode %#o): chmod 600, and change the secrets in it", c.path, info.Mode().Perm())
 	}
 	return nil
 }

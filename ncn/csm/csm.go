@@ -19,7 +19,9 @@ type Config struct {
 
 	CFSVersion int // version of the CFS API, 2 or 3; default: detected
 
-	// DeputyKeys provides the keys of the HSM reservations under which this program works. The password of "deputy/<xname>" is the deputy key of the BMC or node at xname. [Locks] queries DeputyKeys whenever it finds a reservation. Default: no keys.
+	// DeputyKeys provides the keys of the HSM reservations under which this program works. The
+	// password of "deputy/<xname>" is the deputy key of the BMC or node at xname. [Locks] queries
+	// DeputyKeys whenever it finds a reservation. Default: no keys.
 	DeputyKeys lifecycle.Credentials
 }
 
@@ -33,11 +35,13 @@ type Override struct {
 // newServiceClient returns a client of a service behind the gateway.
 func (cfg Config) newServiceClient(service, path string, maxBytes int64) *httpx.Client {
 	return httpx.New(httpx.Config{
-		Service: service, URL: joinGatewayURL(cfg.Gateway, path), HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: maxBytes,
+		Service: service, URL: joinGatewayURL(cfg.Gateway, path), HTTP: cfg.HTTP, Tokens: cfg.Tokens,
+		Timeout: cfg.Timeout, MaxBytes: maxBytes,
 	})
 }
 
-// joinGatewayURL returns the URL of a service behind the gateway. An empty gateway stays empty, so that it is refused at first use.
+// joinGatewayURL returns the URL of a service behind the gateway. An empty gateway stays empty, so
+// that it is refused at first use.
 func joinGatewayURL(gateway, path string) string {
 	if gateway == "" {
 		return ""

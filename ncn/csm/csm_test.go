@@ -50,17 +50,23 @@ func slsEntryJSON(xname, subRole string, aliases ...string) string {
 		}
 		quoted += fmt.Sprintf("%q", a)
 	}
-	return fmt.Sprintf(`{"Parent":%q,"Xname":%q,"Type":"comptype_node","Class":"River","TypeString":"Node","ExtraProperties":{"Aliases":[%s],"NID":100004,"Role":"Management","SubRole":%q}}`,
-		parent, xname, quoted, subRole)
+	return fmt.Sprintf(
+		`{"Parent":%q,"Xname":%q,"Type":"comptype_node","Class":"River","TypeString":"Node","ExtraProperties":{"Aliases":[%s],"NID":100004,"Role":"Management","SubRole":%q}}`,
+		parent,
+		xname,
+		quoted,
+		subRole,
+	)
 }
 
 func newTestInventory(body string, nodes map[string]csm.Override) *csm.Inventory {
-	return csm.NewInventory(csm.Config{Gateway: "https://gw.test", Nodes: nodes, HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.String() != "https://gw.test/apis/sls/v1/search/hardware?extra_properties.Role=Management" {
-			w.WriteHeader(http.StatusNotFound)
-		}
-		_, _ = io.WriteString(w, body)
-	})})
+	return csm.NewInventory(csm.Config{Gateway: "https://gw.test", Nodes: nodes,
+		HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.String() != "https://gw.test/apis/sls/v1/search/hardware?extra_properties.Role=Management" {
+				w.WriteHeader(http.StatusNotFound)
+			}
+			_, _ = io.WriteString(w, body)
+		})})
 }
 
 func TestInventory(t *testing.T) {
@@ -70,10 +76,14 @@ func TestInventory(t *testing.T) {
 		slsEntryJSON("x3000c0s13b0n0", "Storage", "odd-name"),
 		slsEntryJSON("x3000c0s50b0n0", "Gateway", "ncn-g001"),
 		strings.Replace(slsEntryJSON("x3000c0s60b0n0", "Worker", "uan01"), "Management", "Application", 1),
-	}, ",")+"]", map[string]csm.Override{"ncn-w001": {Addr: "127.0.0.1:2201", BMC: "127.0.0.1:6230"}, "absent": {Addr: "a"}})
+	}, ",")+"]", map[string]csm.Override{
+		"ncn-w001": {Addr: "127.0.0.1:2201", BMC: "127.0.0.1:6230"}, "absent": {Addr: "a"},
+	})
 	nodes, err := inv.Nodes(t.Context())
 	require.NoError(t, err)
-	w001 := lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker, XName: "x3000c0s7b0n0", BMC: "127.0.0.1:6230", Addr: "127.0.0.1:2201"}
+	w001 := lifecycle.Node{
+		Name: "ncn-w001", Role: lifecycle.Worker, XName: "x3000c0s7b0n0", BMC: "127.0.0.1:6230", Addr: "127.0.0.1:2201",
+	}
 	want := []lifecycle.Node{
 		{Name: "ncn-m001", Role: lifecycle.Master, XName: "x3000c0s1b0n0", BMC: "ncn-m001-mgmt"},
 		w001,
@@ -91,8 +101,10 @@ func TestInventory(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, want[0], got, "the caller's slice is its own")
 	for name, kind := range map[string]lifecycle.Kind{
-		"ncn-w00": lifecycle.NotFound, "ncn-w0011": lifecycle.NotFound, "w001": lifecycle.NotFound, "ncn-g001": lifecycle.NotFound,
-		"uan01": lifecycle.NotFound, "": lifecycle.Invalid, "ncn-w001;reboot": lifecycle.Invalid, "NCN-W001": lifecycle.Invalid,
+		"ncn-w00": lifecycle.NotFound, "ncn-w0011": lifecycle.NotFound, "w001": lifecycle.NotFound,
+		"ncn-g001": lifecycle.NotFound,
+		"uan01":    lifecycle.NotFound, "": lifecycle.Invalid, "ncn-w001;reboot": lifecycle.Invalid,
+		"NCN-W001": lifecycle.Invalid,
 	} {
 		_, err := inv.Node(t.Context(), name)
 		require.Equal(t, kind, lifecycle.KindOf(err), name)
@@ -112,13 +124,31 @@ func TestInventoryRefuses(t *testing.T) {
 		{"none", "[]", lifecycle.NotFound, "no management node"},
 		{"hello", "Hello World!", lifecycle.Invalid, "URL"},
 		{"reboot", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "reboot") + "]", lifecycle.Invalid, "reboot"},
-		{"rebuild", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w002", "rebuild") + "]", lifecycle.Invalid, "rebuild"},
-		{"no label", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn_w001") + "]", lifecycle.Invalid, "x3000c0s7b0n0"},
-		{"a command", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "a;reboot") + "]", lifecycle.Invalid, "x3000c0s7b0n0"},
-		{"no alias", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Master") + "]", lifecycle.Invalid, "x3000c0s8b0n0"},
+		{
+			"rebuild", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w002", "rebuild") + "]",
+			lifecycle.Invalid, "rebuild",
+		},
+		{
+			"no label", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn_w001") + "]", lifecycle.Invalid,
+			"x3000c0s7b0n0",
+		},
+		{
+			"a command", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "a;reboot") + "]", lifecycle.Invalid,
+			"x3000c0s7b0n0",
+		},
+		{
+			"no alias", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Master") + "]", lifecycle.Invalid,
+			"x3000c0s8b0n0",
+		},
 		{"no node's xname", "[" + slsEntryJSON("x3000c0s7b0", "Worker", "ncn-w001") + "]", lifecycle.Invalid, "xname"},
-		{"another's BMC", "[" + strings.Replace(w1, `"Parent":"x3000c0s7b0"`, `"Parent":"x3000c0s9b0"`, 1) + "]", lifecycle.Invalid, "x3000c0s9b0"},
-		{"twice", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w001") + "]", lifecycle.Conflict, "x3000c0s8b0n0"},
+		{
+			"another's BMC", "[" + strings.Replace(w1, `"Parent":"x3000c0s7b0"`, `"Parent":"x3000c0s9b0"`, 1) + "]",
+			lifecycle.Invalid, "x3000c0s9b0",
+		},
+		{
+			"twice", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w001") + "]", lifecycle.Conflict,
+			"x3000c0s8b0n0",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			inv := newTestInventory(tc.body, nil)
@@ -137,14 +167,15 @@ func TestInventoryRefuses(t *testing.T) {
 func TestInventoryIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
-		inv := csm.NewInventory(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
-			if asked.Add(1) == 1 {
-				w.WriteHeader(http.StatusForbidden) // is not kept
-				return
-			}
-			time.Sleep(time.Second)
-			_, _ = io.WriteString(w, "["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]")
-		})})
+		inv := csm.NewInventory(csm.Config{Gateway: "https://gw.test",
+			HTTP: newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
+				if asked.Add(1) == 1 {
+					w.WriteHeader(http.StatusForbidden) // is not kept
+					return
+				}
+				time.Sleep(time.Second)
+				_, _ = io.WriteString(w, "["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]")
+			})})
 		_, err := inv.Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Denied)
 		var wg sync.WaitGroup
@@ -170,7 +201,8 @@ func TestInventoryIsCached(t *testing.T) {
 func TestInventoryOfARealSystem(t *testing.T) {
 	shared := os.Getenv("LIFECYCLE_SHARED")
 	if shared == "" {
-		t.Skip("LIFECYCLE_SHARED is not set: the inventory of a real system is NOT checked; set it to the directory that holds data/sls-management-ncns.json")
+		t.Skip("LIFECYCLE_SHARED is not set: the inventory of a real system is NOT checked; set it to the directory " +
+			"that holds data/sls-management-ncns.json")
 	}
 	b, err := os.ReadFile(filepath.Join(shared, "data", "sls-management-ncns.json"))
 	require.NoError(t, err)
@@ -180,7 +212,9 @@ func TestInventoryOfARealSystem(t *testing.T) {
 	for _, n := range nodes {
 		count[n.Role]++
 		require.Equal(t, n.Name+"-mgmt", n.BMC)
-		letter := map[lifecycle.Role]string{lifecycle.Master: "ncn-m", lifecycle.Worker: "ncn-w", lifecycle.Storage: "ncn-s"}[n.Role]
+		letter := map[lifecycle.Role]string{
+			lifecycle.Master: "ncn-m", lifecycle.Worker: "ncn-w", lifecycle.Storage: "ncn-s",
+		}[n.Role]
 		require.True(t, strings.HasPrefix(n.Name, letter), n.Name)
 	}
 	require.Len(t, nodes, strings.Count(string(b), `"Xname"`))
@@ -205,7 +239,8 @@ func (k *fakeKeycloak) handleRequest(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if !strings.Contains(string(b), "client_secret="+k.secret) {
 		w.WriteHeader(http.StatusUnauthorized)
-		_, _ = io.WriteString(w, `{"error":"unauthorized_client","error_description":"Invalid secret `+k.secret+` for the client"}`)
+		_, _ = io.WriteString(w, `{"error":"unauthorized_client","error_description":"Invalid secret `+k.secret+
+			` for the client"}`)
 		return
 	}
 	k.n++
@@ -228,7 +263,9 @@ func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 }
 
 func newTestTokens(k *fakeKeycloak, c lifecycle.Credentials) *csm.Tokens {
-	return csm.NewTokens(csm.TokensConfig{Gateway: "https://gw.test/", HTTP: newHandlerClient(k.handleRequest), Credentials: c, Name: "admin-client"})
+	return csm.NewTokens(csm.TokensConfig{
+		Gateway: "https://gw.test/", HTTP: newHandlerClient(k.handleRequest), Credentials: c, Name: "admin-client",
+	})
 }
 
 func TestTokensAreCachedUntilNearExpiry(t *testing.T) {
@@ -248,14 +285,17 @@ func TestTokensAreCachedUntilNearExpiry(t *testing.T) {
 		require.Equal(t, "t2", token(false))
 		require.Equal(t, "t3", token(true))
 		require.Equal(t, "t3", token(false))
-		require.Equal(t, "POST /keycloak/realms/shasta/protocol/openid-connect/token client_id=admin-client&client_secret=s1&grant_type=client_credentials", k.forms[0])
+		require.Equal(t, "POST /keycloak/realms/shasta/protocol/openid-connect/token "+
+			"client_id=admin-client&client_secret=s1&grant_type=client_credentials", k.forms[0])
 	})
 }
 
 func TestTokenFetchIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &fakeKeycloak{expiry: "300", secret: "s1"}
-		tokens := newTestTokens(k, &stubCredentials{cred: lifecycle.Credential{Username: "me", Password: lifecycle.NewSecret("s1")}})
+		tokens := newTestTokens(k, &stubCredentials{
+			cred: lifecycle.Credential{Username: "me", Password: lifecycle.NewSecret("s1")},
+		})
 		for i, fresh := range []bool{false, true} {
 			var wg sync.WaitGroup
 			for range 20 {
@@ -288,8 +328,14 @@ func TestTokensFailures(t *testing.T) {
 		c    *stubCredentials
 		kind lifecycle.Kind
 	}{
-		{"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.OpErrorf(lifecycle.Denied, "test", "no")}, lifecycle.Denied},
-		{"odd answer", &fakeKeycloak{secret: "canary", expiry: `"soon"`}, &stubCredentials{cred: good}, lifecycle.Invalid},
+		{
+			"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.OpErrorf(lifecycle.Denied, "test", "no")},
+			lifecycle.Denied,
+		},
+		{
+			"odd answer", &fakeKeycloak{secret: "canary", expiry: `"soon"`}, &stubCredentials{cred: good},
+			lifecycle.Invalid,
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -331,7 +377,8 @@ func TestTokensFailures(t *testing.T) {
 	})
 	_, err := csm.NewTokens(csm.TokensConfig{Gateway: "https://gw"}).Token(t.Context(), false)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = csm.NewTokens(csm.TokensConfig{Credentials: &stubCredentials{}, Name: "admin-client"}).Token(t.Context(), false)
+	_, err = csm.NewTokens(csm.TokensConfig{Credentials: &stubCredentials{}, Name: "admin-client"}).Token(t.Context(),
+		false)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -367,7 +414,9 @@ func TestCredentialsFile(t *testing.T) {
 		require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err), "%o", mode)
 		require.ErrorContains(t, err, "chmod 600")
 	}
-	for _, text := range []string{`{"a":"canary"}`, `{"a":{"password":7777}}`, `canary`, `{"a":{"password":"canary`, `[]`, ""} {
+	for _, text := range []string{
+		`{"a":"canary"}`, `{"a":{"password":7777}}`, `canary`, `{"a":{"password":"canary`, `[]`, "",
+	} {
 		write(0o600, text)
 		_, err = ask("a")
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), text)

@@ -1,6 +1,7 @@
-// Package csm connects this module to the HTTP services of a Cray System Management (CSM) site: the SLS inventory, the
-// configuration framework service (CFS), the content projection service (CPS), the nodes' health checks (goss), the locks of the
-// hardware state manager (HSM), the secrets in SCSD and Vault, and the tokens with which all of them are called.
+// Package csm connects this module to the HTTP services of a Cray System Management (CSM) site: the
+// SLS inventory, the configuration framework service (CFS), the content projection service (CPS),
+// the nodes' health checks (goss), the locks of the hardware state manager (HSM), the secrets in
+// SCSD and Vault, and the tokens with which all of them are called.
 //
 //	creds := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
 //	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gw, HTTP: client, Credentials: creds, Name: "admin-client"})
@@ -18,10 +19,11 @@
 //	locks := csm.NewLocks(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens})                 // a power.Locks
 //	ctl := power.Guard(ipmi.New(ipmi.Config{Credentials: bmcs}), locks)
 //
-// The HTTP client carries the site's CA bundle. Each type implements an interface of this module, so that other sites can replace
-// single parts.
+// The HTTP client carries the site's CA bundle. Each type implements an interface of this module,
+// so that other sites can replace single parts.
 //
-// See also: [Inventory] for the nodes that are accepted, [Tokens] for the renewal of tokens, [CredentialsFile] for the file's
-// form, [CFS], [CPS] and [Goss] for how answers are interpreted, [Locks] for what counts as locked, [Chain] and [Cache] for
-// several sources of secrets, [Vault] and [VaultLogin] for those in Vault.
+// See also: [Inventory] for the nodes that are accepted, [Tokens] for the renewal of tokens,
+// [CredentialsFile] for the file's form, [CFS], [CPS] and [Goss] for how answers are interpreted,
+// [Locks] for what counts as locked, [Chain] and [Cache] for several sources of secrets, [Vault]
+// and [VaultLogin] for those in Vault.
 package csm

@@ -13,9 +13,12 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// startExampleServer serves a cluster for the examples; on a real site the URL is the gateway's, or Vault's.
+// startExampleServer serves a cluster for the examples; on a real site the URL is the gateway's, or
+// Vault's.
 func startExampleServer(w *fakes.Cluster) *httptest.Server {
-	return httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("a service account's")}))
+	return httptest.NewServer(fakehttp.New(fakehttp.Config{
+		Cluster: w, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("a service account's"),
+	}))
 }
 
 func ExampleNewLocks() {
@@ -60,8 +63,9 @@ func ExampleNewVault() {
 func ExampleNewVaultLogin() {
 	server := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
 	defer server.Close()
-	var tokens lifecycle.TokenSource = csm.NewVaultLogin(csm.VaultLoginConfig{URL: server.URL, HTTP: server.Client(), Role: "ncn",
-		JWT: staticTokenSource("another's")})
+	var tokens lifecycle.TokenSource = csm.NewVaultLogin(
+		csm.VaultLoginConfig{URL: server.URL, HTTP: server.Client(), Role: "ncn",
+			JWT: staticTokenSource("another's")})
 	_, err := tokens.Token(context.Background(), false)
 	fmt.Println(lifecycle.KindOf(err))
 	// Output: unauthenticated
@@ -93,7 +97,8 @@ func ExampleNewCache() {
 	asked := 0
 	gw := newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
 		asked++
-		_, _ = fmt.Fprint(w, `{"Targets":[{"Xname":"x3000c0s1b0","Username":"root","Password":"s3cr3t","StatusCode":200}]}`)
+		_, _ = fmt.Fprint(w,
+			`{"Targets":[{"Xname":"x3000c0s1b0","Username":"root","Password":"s3cr3t","StatusCode":200}]}`)
 	})
 	cache := csm.NewCache(csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: gw}), 0)
 	for range 10 {

@@ -24,10 +24,12 @@ func ExampleNewInventory() {
 
 func ExampleNewTokens() {
 	tokens := csm.NewTokens(csm.TokensConfig{
-		Gateway:     "https://gw.test",
-		HTTP:        newHandlerClient((&fakeKeycloak{expiry: "300", secret: "s"}).handleRequest),
-		Credentials: &stubCredentials{cred: lifecycle.Credential{Username: "admin-client", Password: lifecycle.NewSecret("s")}},
-		Name:        "admin-client",
+		Gateway: "https://gw.test",
+		HTTP:    newHandlerClient((&fakeKeycloak{expiry: "300", secret: "s"}).handleRequest),
+		Credentials: &stubCredentials{
+			cred: lifecycle.Credential{Username: "admin-client", Password: lifecycle.NewSecret("s")},
+		},
+		Name: "admin-client",
 	})
 	token, err := tokens.Token(context.Background(), false)
 	fmt.Println(token, err)
@@ -44,17 +46,23 @@ func ExampleNewCredentialsFile() {
 }
 
 func ExampleNewCFS() {
-	var cfs services.Configuration = csm.NewCFS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", v3Body}.writeResponse)})
+	var cfs services.Configuration = csm.NewCFS(csm.Config{
+		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", v3Body}.writeResponse),
+	})
 	comp, err := cfs.Component(context.Background(), "x3000c0s7b0n0")
 	fmt.Println(comp.Desired, comp.Status, comp.Errors, err)
 	// Output: management-23.11 pending 1 <nil>
 }
 
 func ExampleNewCPS() {
-	var cps services.Projection = csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", deployment}.writeResponse)})
+	var cps services.Projection = csm.NewCPS(csm.Config{
+		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", deployment}.writeResponse),
+	})
 	all, err := cps.Projectors(context.Background(), "ncn-w001")
 	fmt.Println(all, err)
-	cps = csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{404, "", ""}.writeResponse)})
+	cps = csm.NewCPS(csm.Config{
+		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{404, "", ""}.writeResponse),
+	})
 	_, err = cps.Projectors(context.Background())
 	fmt.Println(lifecycle.KindOf(err)) // the service is not installed
 	// Output:

@@ -15,11 +15,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Goss is the [ncn.Checks] of the goss-servers of a CSM site (Cray-HPE/csm-testing, goss-testing/dat/goss-servers.cfg): one
-// `goss serve` for each suite, on the node itself, at http://NODE.hmn:PORT/SUITE. Goss sends no token, because the goss-servers
-// need none. Goss is safe for concurrent use.
+// Goss is the [ncn.Checks] of the goss-servers of a CSM site (Cray-HPE/csm-testing,
+// goss-testing/dat/goss-servers.cfg): one `goss serve` for each suite, on the node itself, at
+// http://NODE.hmn:PORT/SUITE. Goss sends no token, because the goss-servers need none. Goss is safe
+// for concurrent use.
 //
-// Config.Timeout bounds one answer, which takes as long as the suite's tests; 0 means that of HTTP, or else 10 minutes.
+// Config.Timeout bounds one answer, which takes as long as the suite's tests; 0 means that of HTTP,
+// or else 10 minutes.
 type Goss struct {
 	http  *http.Client
 	nodes map[string]Override
@@ -61,7 +63,8 @@ var (
 	onAll     = []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage}
 )
 
-// lookupSuiteEndpoint returns the port and the roles of a suite. No goss-server serves the upgrade suites.
+// lookupSuiteEndpoint returns the port and the roles of a suite. No goss-server serves the upgrade
+// suites.
 func lookupSuiteEndpoint(name string) (suiteEndpoint, bool) {
 	s, ok := map[string]suiteEndpoint{
 		"ncn-preflight-tests":    {8994, onAll},
@@ -87,7 +90,9 @@ func lookupSuiteEndpoint(name string) (suiteEndpoint, bool) {
 		"ncn-kubernetes-tests-cluster":                      {9004, onMasters},
 		"ncn-storage-tests":                                 {9004, onStorage},
 
-		"ncn-cms-tests":                                      {9005, []lifecycle.Role{lifecycle.Master, lifecycle.Worker}},
+		"ncn-cms-tests": {
+			9005, []lifecycle.Role{lifecycle.Master, lifecycle.Worker},
+		},
 		"ncn-hms-ct-tests":                                   {9006, onMasters},
 		"ncn-post-csm-service-upgrade-tests":                 {9007, onMasters},
 		"ncn-healthcheck-master-single-post-service-upgrade": {9008, onMasters},
@@ -95,11 +100,13 @@ func lookupSuiteEndpoint(name string) (suiteEndpoint, bool) {
 	return s, ok
 }
 
-// Check runs a suite on the node (GET), and returns the test results. Failed tests are not an error; goss reports them with status 503. Check does not retry. Errors:
+// Check runs a suite on the node (GET), and returns the test results. Failed tests are not an
+// error; goss reports them with status 503. Check does not retry. Errors:
 //
 //   - Invalid: a bad node name, or a bad URL in Config.Nodes.
 //   - NotFound: nodes of that role, or this node, do not serve the suite.
-//   - Unavailable: no answer, or a server error without results. The servers start late in a node's boot.
+//   - Unavailable: no answer, or a server error without results. The servers start late in a node's
+//     boot.
 //   - Internal: the answer is not from goss, has no test, or is larger than 8 MiB.
 //   - Canceled, Timeout.
 func (g *Goss) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
@@ -113,7 +120,8 @@ func (g *Goss) runSuite(ctx context.Context, node lifecycle.Node, name string) (
 		return ncn.Answer{}, err
 	}
 	a, err := g.fetchResults(ctx, node, target)
-	// CSM 1.2 has a port for each role, and another suite at 8997 (csm-testing, start-goss-servers.sh).
+	// CSM 1.2 has a port for each role, and another suite at 8997 (csm-testing,
+	// start-goss-servers.sh).
 	oldPort := map[string]string{
 		"ncn-healthcheck-master": "8994", "ncn-healthcheck-worker": "9000", "ncn-healthcheck-storage": "9001",
 	}[name]
@@ -126,7 +134,8 @@ func (g *Goss) runSuite(ctx context.Context, node lifecycle.Node, name string) (
 func (g *Goss) fetchResults(ctx context.Context, node lifecycle.Node, target string) (ncn.Answer, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
-		return ncn.Answer{}, lifecycle.Invalid.Errorf("the URL of the health checks of %s is invalid: correct it in Nodes", node.Name)
+		return ncn.Answer{}, lifecycle.Invalid.Errorf(
+			"the URL of the health checks of %s is invalid: correct it in Nodes", node.Name)
 	}
 	req.Header.Set("Accept", "application/json")
 	asked := time.Now()
@@ -152,17 +161,21 @@ func (g *Goss) suiteURL(node lifecycle.Node, name string) (string, error) {
 	s, known := lookupSuiteEndpoint(name)
 	switch {
 	case !known:
-		return "", lifecycle.NotFound.Errorf("no goss server of CSM serves the suite %.100q: name another, or run it over SSH", name)
+		return "", lifecycle.NotFound.Errorf(
+			"no goss server of CSM serves the suite %.100q: name another, or run it over SSH", name)
 	case !slices.Contains(s.roles, node.Role):
-		return "", lifecycle.NotFound.Errorf("the suite %s is not served on a %s: name one of that role", name, node.Role)
+		return "", lifecycle.NotFound.Errorf("the suite %s is not served on a %s: name one of that role",
+			name, node.Role)
 	}
 	base := g.nodes[node.Name].Goss
 	if base == "" {
 		return "http://" + node.Name + ".hmn:" + strconv.Itoa(s.port) + "/" + name, nil
 	}
 	u, err := url.Parse(base)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
-		return "", lifecycle.Invalid.Errorf("the URL of the health checks of %s is not of the form http://host[:port][/prefix]: correct it in Nodes", node.Name)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" ||
+		u.Fragment != "" || u.User != nil {
+		return "", lifecycle.Invalid.Errorf("the URL of the health checks of %s is not of the form "+
+			"http://host[:port][/prefix]: correct it in Nodes", node.Name)
 	}
 	return strings.TrimRight(base, "/") + "/" + name, nil
 }
@@ -172,22 +185,27 @@ func newGossRequestError(ctx context.Context, target string, err error) error {
 	if ctx.Err() != nil {
 		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for %s: %w", target, ctx.Err())
 	}
-	return lifecycle.Unavailable.Errorf("no answer (%w): check that goss-servers runs on the node, and that the hardware management network is reachable", err)
+	return lifecycle.Unavailable.Errorf("no answer (%w): check that goss-servers runs on the node, and that the "+
+		"hardware management network is reachable", err)
 }
 
 func parseGossResponse(status int, body []byte, target string) (ncn.Answer, error) {
 	if len(body) > maxGossBytes {
-		return ncn.Answer{}, lifecycle.Internal.Errorf("%s answered with more than 8 MiB: check which program listens there", target)
+		return ncn.Answer{}, lifecycle.Internal.Errorf(
+			"%s answered with more than 8 MiB: check which program listens there", target)
 	}
 	switch {
 	case status == http.StatusNotFound:
-		return ncn.Answer{}, lifecycle.NotFound.Errorf("%s: 404: the node does not serve this suite; see the release's goss-servers.cfg", target)
+		return ncn.Answer{}, lifecycle.NotFound.Errorf(
+			"%s: 404: the node does not serve this suite; see the release's goss-servers.cfg", target)
 	case status != http.StatusOK && status < 500:
-		return ncn.Answer{}, lifecycle.Internal.Errorf("%s: %d: goss answers only 200 or 503; check which program listens there", target, status)
+		return ncn.Answer{}, lifecycle.Internal.Errorf(
+			"%s: %d: goss answers only 200 or 503; check which program listens there", target, status)
 	}
 	a, err := ncn.ParseGoss(body)
 	if err != nil && status >= 500 {
-		return ncn.Answer{}, lifecycle.Unavailable.Errorf("%s: %d without goss results: see the log of goss-servers on the node", target, status)
+		return ncn.Answer{}, lifecycle.Unavailable.Errorf(
+			"%s: %d without goss results: see the log of goss-servers on the node", target, status)
 	}
 	if err != nil {
 		return ncn.Answer{}, lifecycle.Internal.Errorf("%s: %w", target, err)
@@ -195,9 +213,10 @@ func parseGossResponse(status int, body []byte, target string) (ncn.Answer, erro
 	return a, nil
 }
 
-// requestTimeOnServer returns the time of the request by the server's clock, to be compared with the times of the tests, which are by the
-// same clock. The header Date (RFC 9110, section 6.6.1) has the time of the answer, rounded down to a second. Without a Date,
-// requestTimeOnServer assumes that both clocks agree.
+// requestTimeOnServer returns the time of the request by the server's clock, to be compared with
+// the times of the tests, which are by the same clock. The header Date (RFC 9110, section 6.6.1)
+// has the time of the answer, rounded down to a second. Without a Date, requestTimeOnServer assumes
+// that both clocks agree.
 func requestTimeOnServer(h http.Header, sent time.Time) time.Time {
 	date, err := http.ParseTime(h.Get("Date"))
 	if err != nil {

@@ -42,16 +42,32 @@ func TestGossTargets(t *testing.T) {
 		{worker, "ncn-healthcheck-worker", nil, "GET http://ncn-w001.hmn:8997/ncn-healthcheck-worker", ""},
 		{master, "ncn-healthcheck-master", nil, "GET http://ncn-m001.hmn:8997/ncn-healthcheck-master", ""},
 		{storage, "ncn-healthcheck-storage", nil, "GET http://ncn-s001.hmn:8997/ncn-healthcheck-storage", ""},
-		{worker, "ncn-healthcheck-worker-single", nil, "GET http://ncn-w001.hmn:8998/ncn-healthcheck-worker-single", ""},
+		{
+			worker, "ncn-healthcheck-worker-single", nil, "GET http://ncn-w001.hmn:8998/ncn-healthcheck-worker-single",
+			"",
+		},
 		{storage, "ncn-preflight-tests", nil, "GET http://ncn-s001.hmn:8994/ncn-preflight-tests", ""},
 		{storage, "ncn-smoke-tests", nil, "GET http://ncn-s001.hmn:8995/ncn-smoke-tests", ""},
 		{storage, "ncn-spire-healthchecks", nil, "GET http://ncn-s001.hmn:8996/ncn-spire-healthchecks", ""},
 		{master, "ncn-kubernetes-tests-cluster", nil, "GET http://ncn-m001.hmn:9004/ncn-kubernetes-tests-cluster", ""},
 		{storage, "ncn-storage-tests", nil, "GET http://ncn-s001.hmn:9004/ncn-storage-tests", ""},
-		{worker, "ncn-smoke-tests", map[string]csm.Override{"ncn-w001": {Goss: "https://10.1.1.1:8080/goss/ncn-w001/"}}, "GET https://10.1.1.1:8080/goss/ncn-w001/ncn-smoke-tests", ""},
-		{worker, "ncn-smoke-tests", map[string]csm.Override{"ncn-w002": {Goss: "http://10.1.1.1"}}, "GET http://ncn-w001.hmn:8995/ncn-smoke-tests", ""},
-		{worker, "ncn-smoke-tests", map[string]csm.Override{"ncn-w001": {Goss: "10.1.1.1:8080"}}, "", lifecycle.Invalid},
-		{worker, "ncn-smoke-tests", map[string]csm.Override{"ncn-w001": {Goss: "http://u:canary@h/"}}, "", lifecycle.Invalid},
+		{
+			worker, "ncn-smoke-tests", map[string]csm.Override{
+				"ncn-w001": {Goss: "https://10.1.1.1:8080/goss/ncn-w001/"},
+			}, "GET https://10.1.1.1:8080/goss/ncn-w001/ncn-smoke-tests", "",
+		},
+		{
+			worker, "ncn-smoke-tests", map[string]csm.Override{"ncn-w002": {Goss: "http://10.1.1.1"}},
+			"GET http://ncn-w001.hmn:8995/ncn-smoke-tests", "",
+		},
+		{
+			worker, "ncn-smoke-tests", map[string]csm.Override{"ncn-w001": {Goss: "10.1.1.1:8080"}}, "",
+			lifecycle.Invalid,
+		},
+		{
+			worker, "ncn-smoke-tests", map[string]csm.Override{"ncn-w001": {Goss: "http://u:canary@h/"}}, "",
+			lifecycle.Invalid,
+		},
 		{worker, "ncn-healthcheck-master", nil, "", lifecycle.NotFound},
 		{worker, "ncn-upgrade-tests-worker", nil, "", lifecycle.NotFound},
 		{worker, "../etc", nil, "", lifecycle.NotFound},
@@ -60,13 +76,14 @@ func TestGossTargets(t *testing.T) {
 	} {
 		t.Run(tt.node.Name+" "+tt.suite, func(t *testing.T) {
 			seen := ""
-			goss := csm.NewGoss(csm.Config{Nodes: tt.nodes, Tokens: noTokens{}, HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
-				seen = r.Method + " " + r.URL.String()
-				if r.Header.Get("Authorization") != "" {
-					seen += " with a token"
-				}
-				_, _ = io.WriteString(w, passes)
-			})})
+			goss := csm.NewGoss(csm.Config{Nodes: tt.nodes, Tokens: noTokens{},
+				HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
+					seen = r.Method + " " + r.URL.String()
+					if r.Header.Get("Authorization") != "" {
+						seen += " with a token"
+					}
+					_, _ = io.WriteString(w, passes)
+				})})
 			_, err := goss.Check(t.Context(), tt.node, tt.suite)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Equal(t, tt.want, seen)
@@ -105,7 +122,10 @@ func TestGossAnswers(t *testing.T) {
 		{"204", cannedResponse{204, "", ""}, 0, lifecycle.Internal},
 		{"a page", cannedResponse{200, "text/html", htmlPage}, 0, lifecycle.Internal},
 		{"nothing", cannedResponse{200, "", ""}, 0, lifecycle.Internal},
-		{"no tests", cannedResponse{200, "", `{"results":null,"summary":{"test-count":0,"failed-count":0}}`}, 0, lifecycle.Internal},
+		{
+			"no tests", cannedResponse{200, "", `{"results":null,"summary":{"test-count":0,"failed-count":0}}`}, 0,
+			lifecycle.Internal,
+		},
 		{"too large", cannedResponse{200, "", strings.Repeat(" ", 8<<20) + passes}, 0, lifecycle.Internal},
 		{"too large, 503", cannedResponse{503, "", strings.Repeat(" ", 8<<20) + passes}, 0, lifecycle.Internal},
 	} {
@@ -151,7 +171,8 @@ func TestGossClocks(t *testing.T) {
 				if date {
 					w.Header().Set("Date", time.Now().Add(skew).UTC().Format(http.TimeFormat))
 				}
-				_, _ = io.WriteString(w, strings.Replace(passes, `"title"`, `"start-time":"`+start.Format(time.RFC3339Nano)+`","title"`, 1))
+				_, _ = io.WriteString(w, strings.Replace(passes, `"title"`,
+					`"start-time":"`+start.Format(time.RFC3339Nano)+`","title"`, 1))
 			})})
 			a, err := goss.Check(t.Context(), worker, "ncn-smoke-tests")
 			require.NoError(t, err)
@@ -163,7 +184,8 @@ func TestGossClocks(t *testing.T) {
 			require.Less(t, a.Started.Sub(a.Requested), 2*time.Second)
 			time.Sleep(137 * time.Millisecond)
 		}
-		require.Equal(t, skew, serve(false).Started.Sub(serve(false).Requested).Round(10*time.Second), "without a date the clocks are taken to agree")
+		require.Equal(t, skew, serve(false).Started.Sub(serve(false).Requested).Round(10*time.Second),
+			"without a date the clocks are taken to agree")
 	})
 }
 
@@ -194,10 +216,14 @@ func TestGossEndsOnDeadlineOrDisconnect(t *testing.T) {
 	for name, do := range map[string]gossRoundTripFunc{
 		"refused": func(*http.Request) (*http.Response, error) { return nil, errors.New("connection refused") },
 		"cut": func(*http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(io.MultiReader(strings.NewReader(passes[:9]), brokenReader{}))}, nil
+			return &http.Response{
+				StatusCode: http.StatusOK, Header: http.Header{},
+				Body: io.NopCloser(io.MultiReader(strings.NewReader(passes[:9]), brokenReader{})),
+			}, nil
 		},
 	} {
-		_, err := csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: do}}).Check(t.Context(), worker, "ncn-smoke-tests")
+		_, err := csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: do}}).Check(t.Context(), worker,
+			"ncn-smoke-tests")
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), name)
 	}
 }
@@ -221,9 +247,11 @@ func FuzzGoss(f *testing.F) {
 		if status < 200 || status > 599 {
 			return
 		}
-		a, err := csm.NewGoss(csm.Config{HTTP: newHandlerClient(cannedResponse{status, "", body}.writeResponse)}).Check(t.Context(), worker, "ncn-smoke-tests")
+		a, err := csm.NewGoss(csm.Config{HTTP: newHandlerClient(cannedResponse{status, "", body}.writeResponse)}).Check(
+			t.Context(), worker, "ncn-smoke-tests")
 		if err != nil {
-			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.NotFound, lifecycle.Unavailable}, lifecycle.KindOf(err))
+			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.NotFound, lifecycle.Unavailable},
+				lifecycle.KindOf(err))
 			require.Empty(t, a.Tests)
 			return
 		}
@@ -235,7 +263,8 @@ func FuzzGoss(f *testing.F) {
 // This example runs the health checks of a worker.
 func ExampleGoss() {
 	goss := csm.NewGoss(csm.Config{HTTP: newHandlerClient(cannedResponse{503, "", fails}.writeResponse)})
-	answer, err := goss.Check(context.Background(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, "ncn-healthcheck-worker")
+	answer, err := goss.Check(context.Background(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker},
+		"ncn-healthcheck-worker")
 	for _, test := range answer.Tests {
 		fmt.Println(test.Title, test.Passed, test.Message)
 	}

@@ -16,9 +16,9 @@ type IMS struct{ http *httpx.Client }
 // NewIMS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func NewIMS(cfg Config) *IMS { return &IMS{cfg.newServiceClient("IMS", "/apis/ims/v3", 1<<20)} }
 
-// ImageName returns the name of an image (GET /images/ID). NotFound: the image is unknown or deleted,
-// or its upload has not finished. Other kinds: Invalid, Unauthenticated, Denied, Unavailable,
-// Canceled, Timeout.
+// ImageName returns the name of an image (GET /images/ID). NotFound: the image is unknown or
+// deleted, or its upload has not finished. Other kinds: Invalid, Unauthenticated, Denied,
+// Unavailable, Canceled, Timeout.
 func (c *IMS) ImageName(ctx context.Context, id string) (string, error) {
 	const op = "csm.IMS.ImageName"
 	if err := (bss.Image{Path: "boot-images", Version: id}).Check(); err != nil {

@@ -18,19 +18,22 @@ import (
 // inventoryTTL is how long an answer of SLS is cached. Nodes are added by hand, over hours.
 const inventoryTTL = 30 * time.Second
 
-// Inventory is the [lifecycle.Inventory] of SLS: GET {gateway}/apis/sls/v1/search/hardware?extra_properties.Role=Management.
+// Inventory is the [lifecycle.Inventory] of SLS: GET
+// {gateway}/apis/sls/v1/search/hardware?extra_properties.Role=Management.
 //
-// A node is an entry of role Management whose sub-role is Master, Worker or Storage; other sub-roles are left out. The node's
-// name is the entry's first alias, also when the caller asks for another alias. Aliases must match exactly. The node's XName is
-// the entry's. BMC is "<name>-mgmt" and Addr is empty, unless Config.Nodes has others.
+// A node is an entry of role Management whose sub-role is Master, Worker or Storage; other
+// sub-roles are left out. The node's name is the entry's first alias, also when the caller asks for
+// another alias. Aliases must match exactly. The node's XName is the entry's. BMC is "<name>-mgmt"
+// and Addr is empty, unless Config.Nodes has others.
 //
-// One bad entry makes the whole inventory an error, because a missing node makes a quorum look safer than it is. Invalid: an
-// alias that is not an RFC 1123 name, or is "reboot" or "rebuild" (paths of the REST service); a node without an alias; a node
-// whose parent is not its BMC. Conflict: two nodes with the same alias. No nodes at all is NotFound. The kinds of failed
+// One bad entry makes the whole inventory an error, because a missing node makes a quorum look
+// safer than it is. Invalid: an alias that is not an RFC 1123 name, or is "reboot" or "rebuild"
+// (paths of the REST service); a node without an alias; a node whose parent is not its BMC.
+// Conflict: two nodes with the same alias. No nodes at all is NotFound. The kinds of failed
 // requests are Unauthenticated, Denied, Unavailable, Invalid, Canceled and Timeout.
 //
-// Answers are cached for 30 s; errors are not cached. An Inventory is safe for concurrent use, and a call during a request to
-// SLS waits for its answer.
+// Answers are cached for 30 s; errors are not cached. An Inventory is safe for concurrent use, and
+// a call during a request to SLS waits for its answer.
 type Inventory struct {
 	http   *httpx.Client
 	nodes  map[string]Override
@@ -46,7 +49,8 @@ type inventorySnapshot struct {
 
 var _ lifecycle.Inventory = (*Inventory)(nil)
 
-// NewInventory returns the inventory, and does no I/O; the first use reports a bad Config as Invalid.
+// NewInventory returns the inventory, and does no I/O; the first use reports a bad Config as
+// Invalid.
 func NewInventory(cfg Config) *Inventory {
 	return &Inventory{
 		http:   cfg.newServiceClient("SLS", "/apis/sls", 8<<20),
@@ -72,7 +76,8 @@ func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, erro
 		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.NotFound, op, name,
 			"SLS gives it the sub-role %q: only Master, Worker and Storage nodes can be maintained", subRole)
 	}
-	return lifecycle.Node{}, lifecycle.Errorf(lifecycle.NotFound, op, name, "no management node in SLS has this alias: check the name")
+	return lifecycle.Node{}, lifecycle.Errorf(lifecycle.NotFound, op, name,
+		"no management node in SLS has this alias: check the name")
 }
 
 // Nodes returns all nodes, sorted by name. An empty inventory is a NotFound error.
@@ -90,7 +95,9 @@ func (i *Inventory) cachedSnapshot(ctx context.Context) (*inventorySnapshot, err
 
 func (i *Inventory) fetchSnapshot(ctx context.Context) (*inventorySnapshot, time.Time, error) {
 	var found []slsHardware
-	r := httpx.Request{Method: http.MethodGet, Path: "/v1/search/hardware", Query: url.Values{"extra_properties.Role": {"Management"}}}
+	r := httpx.Request{
+		Method: http.MethodGet, Path: "/v1/search/hardware", Query: url.Values{"extra_properties.Role": {"Management"}},
+	}
 	if _, err := i.http.Do(ctx, r, &found); err != nil {
 		return nil, time.Time{}, err
 	}
@@ -109,7 +116,9 @@ type slsHardware struct {
 }
 
 var (
-	rolesBySubRole   = map[string]lifecycle.Role{"Master": lifecycle.Master, "Worker": lifecycle.Worker, "Storage": lifecycle.Storage}
+	rolesBySubRole = map[string]lifecycle.Role{
+		"Master": lifecycle.Master, "Worker": lifecycle.Worker, "Storage": lifecycle.Storage,
+	}
 	nodeXNamePattern = regexp.MustCompile(`^(x[0-9]+c[0-9]+s[0-9]+b[0-9]+)n[0-9]+$`)
 )
 
@@ -140,7 +149,8 @@ func (i *Inventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, erro
 		}
 	}
 	if len(k.nodes) == 0 {
-		return nil, lifecycle.NotFound.Errorf("SLS lists no management node: check that SLS is loaded, and that the gateway belongs to the right site")
+		return nil, lifecycle.NotFound.Errorf(
+			"SLS lists no management node: check that SLS is loaded, and that the gateway belongs to the right site")
 	}
 	return k, nil
 }
@@ -173,7 +183,10 @@ func (i *Inventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 			return fail("a node cannot be called %q, which is a path of the REST service: rename it", alias)
 		}
 	}
-	n := lifecycle.Node{Name: h.firstAlias(), Role: rolesBySubRole[h.ExtraProperties.SubRole], XName: h.Xname, BMC: h.firstAlias() + "-mgmt"}
+	n := lifecycle.Node{
+		Name: h.firstAlias(), Role: rolesBySubRole[h.ExtraProperties.SubRole], XName: h.Xname,
+		BMC: h.firstAlias() + "-mgmt",
+	}
 	o := i.nodes[n.Name]
 	if o.Addr != "" {
 		n.Addr = o.Addr

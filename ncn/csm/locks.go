@@ -15,16 +15,19 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Locks is the [power.Locks] of the Hardware State Manager, version 2 of its API (Cray-HPE/hms-smd, api/swagger_v2.yaml):
-// POST {gateway}/apis/smd/hsm/v2/locks/status, and .../locks/service/reservations/check for the keys in Config.DeputyKeys.
+// Locks is the [power.Locks] of the Hardware State Manager, version 2 of its API (Cray-HPE/hms-smd,
+// api/swagger_v2.yaml): POST {gateway}/apis/smd/hsm/v2/locks/status, and
+// .../locks/service/reservations/check for the keys in Config.DeputyKeys.
 //
 //	ctl := power.Guard(ipmi.New(…), csm.NewLocks(cfg))
 //
-// HSM has a separate lock for a BMC (x3000c0s7b0) and for each of its nodes (x3000c0s7b0n0 to n3). Locks treats them as one:
-// the BMC counts as locked if any of these components is locked, reserved, or closed to reservations, unless this program has
-// the key of that component's reservation (Config.DeputyKeys). CSM advises to keep the management nodes and their BMCs locked
-// against the power control and firmware services. These locks bind this program too, unless it has a reservation, or the
-// caller allows locked BMCs ([power.AllowLocked]). HSM does not tell who locked a component.
+// HSM has a separate lock for a BMC (x3000c0s7b0) and for each of its nodes (x3000c0s7b0n0 to n3).
+// Locks treats them as one: the BMC counts as locked if any of these components is locked,
+// reserved, or closed to reservations, unless this program has the key of that component's
+// reservation (Config.DeputyKeys). CSM advises to keep the management nodes and their BMCs locked
+// against the power control and firmware services. These locks bind this program too, unless it has
+// a reservation, or the caller allows locked BMCs ([power.AllowLocked]). HSM does not tell who
+// locked a component.
 //
 // Locks caches nothing, and is safe for concurrent use.
 type Locks struct {
@@ -42,13 +45,17 @@ func NewLocks(cfg Config) *Locks {
 	}
 }
 
-// LookupLock returns the combined lock of the BMC and its nodes. The BMC's Name must be its xname. Errors:
+// LookupLock returns the combined lock of the BMC and its nodes. The BMC's Name must be its xname.
+// Errors:
 //
-//   - NotFound: HSM knows neither the BMC nor any of its nodes. In CSM this is common for ncn-m001, whose BMC is on the site's network.
+//   - NotFound: HSM knows neither the BMC nor any of its nodes. In CSM this is common for ncn-m001,
+//     whose BMC is on the site's network.
 //   - Invalid: the BMC has no xname, or the service is not HSM.
-//   - Internal: the answer violates the HSM API. A guess could mistake a locked BMC for an unlocked one.
+//   - Internal: the answer violates the HSM API. A guess could mistake a locked BMC for an unlocked
+//     one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
-//   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to somebody else.
+//   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to
+//     somebody else.
 func (l *Locks) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	lock, err := l.queryHSMLock(ctx, bmc)
 	return lock, lifecycle.Wrap(err, "csm.Locks.Locked", bmc.String())
@@ -62,7 +69,8 @@ const maxNodesPerBMC = 4
 
 func (l *Locks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if !bmcXNamePattern.MatchString(bmc.Name) { // an empty list of components would mean all components
-		return power.Lock{}, lifecycle.Invalid.Errorf("%.64q is not the xname of a BMC, which HSM requires for locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
+		return power.Lock{}, lifecycle.Invalid.Errorf("%.64q is not the xname of a BMC, which HSM requires for "+
+			"locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
 	}
 	ids := []string{bmc.Name}
 	for i := range maxNodesPerBMC {
@@ -70,12 +78,15 @@ func (l *Locks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock, er
 	}
 	var answer lockStatus
 	body := struct{ ComponentIDs []string }{ids}
-	_, err := l.http.Do(ctx, httpx.Request{Method: http.MethodPost, Path: "/locks/status", JSON: body, Repeatable: true}, &answer)
+	_, err := l.http.Do(ctx, httpx.Request{
+		Method: http.MethodPost, Path: "/locks/status", JSON: body, Repeatable: true,
+	}, &answer)
 	if err != nil && !isNoComponentError(err) {
 		return power.Lock{}, err
 	}
 	if err != nil || len(answer.Components) == 0 && len(answer.NotFound) > 0 {
-		return power.Lock{}, lifecycle.NotFound.Errorf("HSM knows neither %s nor any of its nodes, so the lock is unknown: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
+		return power.Lock{}, lifecycle.NotFound.Errorf("HSM knows neither %s nor any of its nodes, so the lock is "+
+			"unknown: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
 	}
 	if err := answer.checkCoversComponents(ids); err != nil {
 		return power.Lock{}, err
@@ -83,13 +94,16 @@ func (l *Locks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock, er
 	return l.combineLocks(ctx, answer.Components)
 }
 
-// isNoComponentError reports whether a 400 says that HSM knows none of the components (sm.ErrCompLockV2NotFound).
+// isNoComponentError reports whether a 400 says that HSM knows none of the components
+// (sm.ErrCompLockV2NotFound).
 func isNoComponentError(err error) bool {
 	var status *httpx.StatusError
-	return errors.As(err, &status) && status.Status == http.StatusBadRequest && status.Problem && status.Detail == "Component not found"
+	return errors.As(err, &status) && status.Status == http.StatusBadRequest && status.Problem &&
+		status.Detail == "Component not found"
 }
 
-// lockStatus is HSM's answer (AdminStatusCheck_Response). Required fields are pointers, so that a missing one is noticed.
+// lockStatus is HSM's answer (AdminStatusCheck_Response). Required fields are pointers, so that a
+// missing one is noticed.
 type lockStatus struct {
 	Components []componentLock
 	NotFound   []string
@@ -105,7 +119,8 @@ type componentLock struct {
 // checkCoversComponents refuses an answer that is not about exactly these components.
 func (s lockStatus) checkCoversComponents(ids []string) error {
 	fail := func(format string, args ...any) error {
-		return lifecycle.Internal.Errorf("HSM's answer about locks "+format+": check the proxies between this program and HSM", args...)
+		return lifecycle.Internal.Errorf(
+			"HSM's answer about locks "+format+": check the proxies between this program and HSM", args...)
 	}
 	told := map[string]bool{}
 	tell := func(id string) error {
@@ -170,18 +185,23 @@ func (l *Locks) combineLocks(ctx context.Context, all []componentLock) (power.Lo
 	lock.Locked, lock.Reserved, lock.Disabled = len(locked) > 0, len(reserved) > 0, len(disabled) > 0
 	switch command := "`cray hsm locks %s create --component-ids %s`"; {
 	case lock.Reserved:
-		lock.Remedy = fmt.Sprintf("`POST /apis/smd/hsm/v2/locks/reservations/remove` with {\"ComponentIDs\":[\"%s\"]}", strings.Join(reserved, `","`))
+		lock.Remedy = fmt.Sprintf("`POST /apis/smd/hsm/v2/locks/reservations/remove` with {\"ComponentIDs\":[\"%s\"]}",
+			strings.Join(reserved, `","`))
 	case lock.Disabled:
 		lock.Remedy = fmt.Sprintf(command, "repair", strings.Join(disabled, ","))
 	case lock.Locked:
 		lock.Remedy = fmt.Sprintf(command, "unlock", strings.Join(locked, ","))
 	case own != nil:
-		lock = power.Lock{Reserved: true, OwnReservation: true, Since: parseTimeOrZero(own.CreationTime), Until: parseTimeOrZero(own.ExpirationTime)}
+		lock = power.Lock{
+			Reserved: true, OwnReservation: true, Since: parseTimeOrZero(own.CreationTime),
+			Until: parseTimeOrZero(own.ExpirationTime),
+		}
 	}
 	return lock, nil
 }
 
-// parseTimeOrZero parses a time, and returns the zero time for a malformed one: callers only show it.
+// parseTimeOrZero parses a time, and returns the zero time for a malformed one: callers only show
+// it.
 func parseTimeOrZero(text string) time.Time {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
@@ -190,7 +210,8 @@ func parseTimeOrZero(text string) time.Time {
 	return t
 }
 
-// ownsReservation reports whether DeputyKeys has a key for the component that HSM accepts as the key of its reservation.
+// ownsReservation reports whether DeputyKeys has a key for the component that HSM accepts as the
+// key of its reservation.
 func (l *Locks) ownsReservation(ctx context.Context, id string) (bool, error) {
 	if l.keys == nil {
 		return false, nil

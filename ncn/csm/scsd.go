@@ -12,12 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// SCSD is the [lifecycle.Credentials] of the System Configuration Service (Cray-HPE/hms-scsd): the credential "bmc/<xname>" is
-// read by GET {gateway}/apis/scsd/v1/bmc/creds?targets=<xname>&type=NodeBMC.
+// SCSD is the [lifecycle.Credentials] of the System Configuration Service (Cray-HPE/hms-scsd): the
+// credential "bmc/<xname>" is read by GET
+// {gateway}/apis/scsd/v1/bmc/creds?targets=<xname>&type=NodeBMC.
 //
-// An SCSD accepts both forms of an answer: the object with "Targets" that the service sends, and the bare array of its API
-// document. Nothing is cached, so a rotated secret takes effect at once. To send fewer requests, use a [Cache]. An SCSD is safe
-// for concurrent use.
+// An SCSD accepts both forms of an answer: the object with "Targets" that the service sends, and
+// the bare array of its API document. Nothing is cached, so a rotated secret takes effect at once.
+// To send fewer requests, use a [Cache]. An SCSD is safe for concurrent use.
 type SCSD struct{ http *httpx.Client }
 
 var _ lifecycle.Credentials = (*SCSD)(nil)
@@ -27,9 +28,10 @@ func NewSCSD(cfg Config) *SCSD {
 	return &SCSD{cfg.newServiceClient("SCSD", "/apis/scsd/v1", 1<<20)}
 }
 
-// Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the form bmc/<xname>, for a
-// BMC that HSM does not have as On or Ready (SCSD leaves it out), and for one without a password; Unavailable when SCSD
-// could not look it up; Internal for an answer about another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
+// Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the
+// form bmc/<xname>, for a BMC that HSM does not have as On or Ready (SCSD leaves it out), and for
+// one without a password; Unavailable when SCSD could not look it up; Internal for an answer about
+// another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
 func (s *SCSD) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.lookupCredential(ctx, name)
 	return cred, lifecycle.WrapOp(err, "csm.SCSD.Credential")
@@ -41,7 +43,9 @@ func (s *SCSD) lookupCredential(ctx context.Context, name string) (none lifecycl
 		return none, err
 	}
 	var answer scsdTargets
-	r := httpx.Request{Method: http.MethodGet, Path: "/bmc/creds", Query: url.Values{"targets": {xname}, "type": {"NodeBMC"}}}
+	r := httpx.Request{
+		Method: http.MethodGet, Path: "/bmc/creds", Query: url.Values{"targets": {xname}, "type": {"NodeBMC"}},
+	}
 	if _, err := s.http.Do(ctx, r, &answer); err != nil {
 		return none, redactResponseDetail(err, "SCSD")
 	}
@@ -66,25 +70,32 @@ func (t *scsdTargets) UnmarshalJSON(text []byte) error {
 		return err
 	}
 	if object.Targets == nil {
-		return &json.UnmarshalTypeError{Value: "object without Targets", Type: reflect.TypeFor[scsdTargets](), Field: "Targets"}
+		return &json.UnmarshalTypeError{
+			Value: "object without Targets", Type: reflect.TypeFor[scsdTargets](), Field: "Targets",
+		}
 	}
 	return json.Unmarshal(object.Targets, (*[]scsdTarget)(t)) // null means no targets
 }
 
-// credentialFor returns the credential of the BMC at xname. Its errors never quote the answer, because a secret may be in the wrong field.
+// credentialFor returns the credential of the BMC at xname. Its errors never quote the answer,
+// because a secret may be in the wrong field.
 func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err error) {
 	switch {
 	case len(t) == 0:
-		return none, lifecycle.NotFound.Errorf("SCSD omits %s, which happens when its HSM state is not On or Ready: look at `cray hsm state components describe %s`", xname, xname)
+		return none, lifecycle.NotFound.Errorf("SCSD omits %s, which happens when its HSM state is not On or Ready: "+
+			"look at `cray hsm state components describe %s`", xname, xname)
 	case len(t) > 1 || t[0].Xname != xname:
-		return none, lifecycle.Internal.Errorf("SCSD was asked for %s, but answered for another BMC or for several: check the proxies between this program and SCSD", xname)
+		return none, lifecycle.Internal.Errorf("SCSD was asked for %s, but answered for another BMC or for several: "+
+			"check the proxies between this program and SCSD", xname)
 	}
 	switch code := t[0].StatusCode; code {
 	case http.StatusOK:
 		return newBMCCredential("SCSD", xname, t[0].Username, t[0].Password)
 	case http.StatusNotFound:
-		return none, lifecycle.NotFound.Errorf("SCSD has no credentials for %s (StatusCode 404): store them in Vault", xname)
+		return none, lifecycle.NotFound.Errorf("SCSD has no credentials for %s (StatusCode 404): store them in Vault",
+			xname)
 	default:
-		return none, lifecycle.Unavailable.Errorf("SCSD could not look up the credentials of %s (StatusCode %d): look at its log and at Vault", xname, code)
+		return none, lifecycle.Unavailable.Errorf(
+			"SCSD could not look up the credentials of %s (StatusCode %d): look at its log and at Vault", xname, code)
 	}
 }

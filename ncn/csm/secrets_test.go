@@ -60,7 +60,9 @@ func assertNoSecretInError(t *testing.T, err error) {
 const bmcName = "bmc/x3000c0s7b0"
 
 func newTestSCSD(r cannedResponse) *csm.SCSD {
-	return csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse), Tokens: staticTokenSource("canary-token")})
+	return csm.NewSCSD(csm.Config{
+		Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse), Tokens: staticTokenSource("canary-token"),
+	})
 }
 
 func TestSCSD(t *testing.T) {
@@ -77,7 +79,10 @@ func TestSCSD(t *testing.T) {
 		{"left out, as the document has it", cannedResponse{200, "", `[]`}, lifecycle.NotFound},
 		{"not found", cannedResponse{200, "", with(`200`, `404`)}, lifecycle.NotFound},
 		{"without a StatusCode", cannedResponse{200, "", with(`"StatusCode":200,`, ``)}, lifecycle.Unavailable},
-		{"Vault is away", cannedResponse{200, "", with(`200,"StatusMsg":"OK"`, `500,"StatusMsg":"canary"`)}, lifecycle.Unavailable},
+		{
+			"Vault is away", cannedResponse{200, "", with(`200,"StatusMsg":"OK"`, `500,"StatusMsg":"canary"`)},
+			lifecycle.Unavailable,
+		},
 		{"202 is not 200", cannedResponse{200, "", with(`200`, `202`)}, lifecycle.Unavailable},
 		{"empty password", cannedResponse{200, "", with(`"canary"`, `"<empty>"`)}, lifecycle.NotFound},
 		{"no password", cannedResponse{200, "", with(`,"Password":"canary"`, ``)}, lifecycle.NotFound},
@@ -95,10 +100,16 @@ func TestSCSD(t *testing.T) {
 		{"cut", cannedResponse{200, "", `{"Targets":[` + good}, lifecycle.Invalid},
 		{"more", cannedResponse{200, "", `{"Targets":[` + good + `]}canary`}, lifecycle.Invalid},
 		{"too much", cannedResponse{200, "", strings.Repeat("canary", 1<<18)}, lifecycle.Invalid},
-		{"Vault is switched off", cannedResponse{410, rfc9457, `{"title":"canary","detail":"canary"}`}, lifecycle.NotFound},
+		{
+			"Vault is switched off", cannedResponse{410, rfc9457, `{"title":"canary","detail":"canary"}`},
+			lifecycle.NotFound,
+		},
 		{"bad request", cannedResponse{400, rfc9457, `{"detail":"canary"}`}, lifecycle.Invalid},
 		{"unauthenticated", cannedResponse{401, "text/plain", `canary`}, lifecycle.Unauthenticated},
-		{"denied", cannedResponse{403, "application/json", `{"error":"canary","error_description":"canary"}`}, lifecycle.Denied},
+		{
+			"denied", cannedResponse{403, "application/json", `{"error":"canary","error_description":"canary"}`},
+			lifecycle.Denied,
+		},
 		{"broken", cannedResponse{500, "text/plain", `canary-token canary`}, lifecycle.Unavailable},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -116,16 +127,23 @@ func TestSCSD(t *testing.T) {
 	}
 }
 
-// Credential sends the right request, and none for a malformed xname, because an empty list would mean all BMCs.
+// Credential sends the right request, and none for a malformed xname, because an empty list would
+// mean all BMCs.
 func TestBMCRequests(t *testing.T) {
 	var seen []string
 	hc := newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
-		seen = append(seen, fmt.Sprint(r.Method, " ", r.URL, " ", r.Header.Get("Authorization"), " ", r.Header.Get("X-Vault-Token")))
-		_, _ = io.WriteString(w, `{"data":{"Username":"u","Password":"p"},"Targets":[{"Xname":"x3000c0s7b0","Username":"u","Password":"p","StatusCode":200}]}`)
+		seen = append(seen, fmt.Sprint(r.Method, " ", r.URL, " ", r.Header.Get("Authorization"), " ",
+			r.Header.Get("X-Vault-Token")))
+		_, _ = io.WriteString(
+			w,
+			`{"data":{"Username":"u","Password":"p"},"Targets":[{"Xname":"x3000c0s7b0","Username":"u","Password":"p","StatusCode":200}]}`,
+		)
 	})
 	scsd := csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: hc, Tokens: staticTokenSource("tok")})
 	vault := csm.NewVault(csm.VaultConfig{URL: "http://vault.test:8200/", HTTP: hc, Tokens: staticTokenSource("tok")})
-	elsewhere := csm.NewVault(csm.VaultConfig{URL: "http://vault.test:8200", HTTP: hc, Tokens: staticTokenSource("tok"), Path: "/kv/bmcs/"})
+	elsewhere := csm.NewVault(csm.VaultConfig{
+		URL: "http://vault.test:8200", HTTP: hc, Tokens: staticTokenSource("tok"), Path: "/kv/bmcs/",
+	})
 	for _, source := range []lifecycle.Credentials{scsd, vault, elsewhere} {
 		cred, err := source.Credential(t.Context(), bmcName)
 		require.NoError(t, err)
@@ -137,27 +155,38 @@ func TestBMCRequests(t *testing.T) {
 		"GET http://vault.test:8200/v1/kv/bmcs/x3000c0s7b0  tok",
 	}
 	require.Equal(t, want, seen)
-	for _, name := range []string{"", "token", "bmc/", "bmc/10.1.0.7", "bmc/x3000c0s7b0,x3000c0s8b0", "bmc/../x3000c0s7b0", "bmc/x3000c0s7b0n0", "x3000c0s7b0", "BMC/x3000c0s7b0"} {
+	for _, name := range []string{
+		"", "token", "bmc/", "bmc/10.1.0.7", "bmc/x3000c0s7b0,x3000c0s8b0", "bmc/../x3000c0s7b0", "bmc/x3000c0s7b0n0",
+		"x3000c0s7b0", "BMC/x3000c0s7b0",
+	} {
 		for _, source := range []lifecycle.Credentials{scsd, vault} {
 			_, err := source.Credential(t.Context(), name)
 			require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), name)
 		}
 	}
 	require.Equal(t, want, seen)
-	for _, source := range []lifecycle.Credentials{csm.NewSCSD(csm.Config{}), csm.NewVault(csm.VaultConfig{Tokens: staticTokenSource("tok")}), csm.NewVault(csm.VaultConfig{URL: "http://vault.test"})} {
+	for _, source := range []lifecycle.Credentials{
+		csm.NewSCSD(csm.Config{}), csm.NewVault(csm.VaultConfig{Tokens: staticTokenSource("tok")}),
+		csm.NewVault(csm.VaultConfig{URL: "http://vault.test"}),
+	} {
 		_, err := source.Credential(t.Context(), bmcName)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
 }
 
 func FuzzSCSD(f *testing.F) {
-	for _, body := range []string{`{"Targets":[{"Xname":"x3000c0s7b0","Username":"root","Password":"p","StatusCode":200}]}`, `[]`, `{"Targets":null}`, `null`, `{}`, htmlPage} {
+	for _, body := range []string{
+		`{"Targets":[{"Xname":"x3000c0s7b0","Username":"root","Password":"p","StatusCode":200}]}`, `[]`,
+		`{"Targets":null}`, `null`, `{}`, htmlPage,
+	} {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
 		cred, err := newTestSCSD(cannedResponse{200, "", body}).Credential(t.Context(), bmcName)
 		if err != nil {
-			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid, lifecycle.NotFound, lifecycle.Unavailable}, lifecycle.KindOf(err))
+			require.Contains(t, []lifecycle.Kind{
+				lifecycle.Internal, lifecycle.Invalid, lifecycle.NotFound, lifecycle.Unavailable,
+			}, lifecycle.KindOf(err))
 			return
 		}
 		require.Contains(t, body, "200")
@@ -194,13 +223,19 @@ func (v *fakeVault) handleRequest(w http.ResponseWriter, r *http.Request) {
 	case v.read.status != 0:
 		v.read.writeResponse(w, r)
 	default:
-		_, _ = fmt.Fprintf(w, `{"data":{"Xname":"x3000c0s7b0","URL":"","Username":"root","Password":%q},"lease_duration":2764800,"auth":null}`, v.password)
+		_, _ = fmt.Fprintf(
+			w,
+			`{"data":{"Xname":"x3000c0s7b0","URL":"","Username":"root","Password":%q},"lease_duration":2764800,"auth":null}`,
+			v.password,
+		)
 	}
 }
 
 func (v *fakeVault) newClients() (*csm.Vault, *csm.VaultLogin) {
 	hc := newHandlerClient(v.handleRequest)
-	login := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: staticTokenSource("canary-jwt")})
+	login := csm.NewVaultLogin(csm.VaultLoginConfig{
+		URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: staticTokenSource("canary-jwt"),
+	})
 	return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc, Tokens: login}), login
 }
 
@@ -214,18 +249,47 @@ func TestVault(t *testing.T) {
 		{"no secret", cannedResponse{}, cannedResponse{404, "application/json", `{"errors":[]}`}, lifecycle.NotFound},
 		{"no password", cannedResponse{}, cannedResponse{200, "", `{"data":{"Username":"root"}}`}, lifecycle.NotFound},
 		{"no user", cannedResponse{}, cannedResponse{200, "", `{"data":{"Password":"canary"}}`}, lifecycle.NotFound},
-		{"no data", cannedResponse{}, cannedResponse{200, "", `{"data":null,"warnings":["canary"]}`}, lifecycle.Invalid},
-		{"version 2 of the store", cannedResponse{}, cannedResponse{200, "", `{"data":{"data":{"Username":"root","Password":"canary"}}}`}, lifecycle.NotFound},
-		{"a number", cannedResponse{}, cannedResponse{200, "", `{"data":{"Username":"root","Password":7}}`}, lifecycle.Invalid},
+		{
+			"no data", cannedResponse{}, cannedResponse{200, "", `{"data":null,"warnings":["canary"]}`},
+			lifecycle.Invalid,
+		},
+		{
+			"version 2 of the store", cannedResponse{}, cannedResponse{
+				200, "", `{"data":{"data":{"Username":"root","Password":"canary"}}}`,
+			}, lifecycle.NotFound,
+		},
+		{
+			"a number", cannedResponse{}, cannedResponse{200, "", `{"data":{"Username":"root","Password":7}}`},
+			lifecycle.Invalid,
+		},
 		{"a list", cannedResponse{}, cannedResponse{200, "", `["canary"]`}, lifecycle.Invalid},
-		{"not ours to read", cannedResponse{}, cannedResponse{403, "application/json", `{"errors":["canary"]}`}, lifecycle.Denied},
-		{"sealed", cannedResponse{}, cannedResponse{503, "application/json", `{"errors":["Vault is sealed"],"detail":"canary"}`}, lifecycle.Unavailable},
+		{
+			"not ours to read", cannedResponse{}, cannedResponse{403, "application/json", `{"errors":["canary"]}`},
+			lifecycle.Denied,
+		},
+		{
+			"sealed", cannedResponse{}, cannedResponse{
+				503, "application/json", `{"errors":["Vault is sealed"],"detail":"canary"}`,
+			}, lifecycle.Unavailable,
+		},
 		{"a redirect", cannedResponse{}, cannedResponse{307, "", ``}, lifecycle.Invalid},
-		{"the login is refused", cannedResponse{403, "application/json", `{"errors":["permission denied"],"detail":"canary"}`}, cannedResponse{}, lifecycle.Unauthenticated},
-		{"no such role", cannedResponse{400, "text/plain", `invalid role name, and canary-jwt`}, cannedResponse{}, lifecycle.Invalid},
+		{
+			"the login is refused", cannedResponse{403, "application/json",
+				`{"errors":["permission denied"],"detail":"canary"}`}, cannedResponse{}, lifecycle.Unauthenticated,
+		},
+		{
+			"no such role", cannedResponse{400, "text/plain", `invalid role name, and canary-jwt`}, cannedResponse{},
+			lifecycle.Invalid,
+		},
 		{"login is away", cannedResponse{500, "text/plain", `canary`}, cannedResponse{}, lifecycle.Unavailable},
-		{"a login without a token", cannedResponse{200, "", `{"auth":null,"data":"canary"}`}, cannedResponse{}, lifecycle.Unavailable},
-		{"a login with an odd token", cannedResponse{200, "", `{"auth":{"client_token":["canary"]}}`}, cannedResponse{}, lifecycle.Invalid},
+		{
+			"a login without a token", cannedResponse{200, "", `{"auth":null,"data":"canary"}`}, cannedResponse{},
+			lifecycle.Unavailable,
+		},
+		{
+			"a login with an odd token", cannedResponse{200, "", `{"auth":{"client_token":["canary"]}}`},
+			cannedResponse{}, lifecycle.Invalid,
+		},
 		{"a page for a login", cannedResponse{200, "text/html", `<html>canary`}, cannedResponse{}, lifecycle.Invalid},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -244,7 +308,8 @@ func TestVault(t *testing.T) {
 		})
 	}
 	for name, cfg := range map[string]csm.VaultLoginConfig{
-		"no role": {URL: "http://vault.test", JWT: staticTokenSource("canary")}, "no JWT": {URL: "http://vault.test", Role: "ncn"}, "no URL": {Role: "ncn", JWT: staticTokenSource("canary")},
+		"no role": {URL: "http://vault.test", JWT: staticTokenSource("canary")}, "no JWT": {URL: "http://vault.test",
+			Role: "ncn"}, "no URL": {Role: "ncn", JWT: staticTokenSource("canary")},
 	} {
 		_, err := csm.NewVaultLogin(cfg).Token(t.Context(), false)
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), name)
@@ -253,11 +318,13 @@ func TestVault(t *testing.T) {
 	broken := tokenSourceFunc(func(bool) (lifecycle.Secret, error) {
 		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Denied, "test", "no")
 	})
-	_, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", Role: "ncn", JWT: broken}).Token(t.Context(), false)
+	_, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", Role: "ncn", JWT: broken}).Token(
+		t.Context(), false)
 	require.ErrorIs(t, err, lifecycle.Denied)
 }
 
-// A token is cached until shortly before it expires. A token that Vault no longer knows is replaced once. A changed password takes effect at once.
+// A token is cached until shortly before it expires. A token that Vault no longer knows is replaced
+// once. A changed password takes effect at once.
 func TestVaultRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &fakeVault{lease: "300", password: "one"}
@@ -307,14 +374,21 @@ func TestVaultRotation(t *testing.T) {
 }
 
 func FuzzVault(f *testing.F) {
-	for _, body := range []string{`{"data":{"Username":"root","Password":"p"}}`, `{"data":null}`, `{"auth":{"client_token":"t","lease_duration":60}}`, `[]`, `null`, htmlPage} {
+	for _, body := range []string{
+		`{"data":{"Username":"root","Password":"p"}}`, `{"data":null}`,
+		`{"auth":{"client_token":"t","lease_duration":60}}`, `[]`, `null`, htmlPage,
+	} {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
 		hc := newHandlerClient(cannedResponse{200, "", body}.writeResponse)
-		cred, err := csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc, Tokens: staticTokenSource("t")}).Credential(t.Context(), bmcName)
+		cred, err := csm.NewVault(csm.VaultConfig{
+			URL: "http://vault.test", HTTP: hc, Tokens: staticTokenSource("t"),
+		}).Credential(t.Context(), bmcName)
 		require.Equal(t, err == nil, cred.Username != "" && !cred.Password.IsZero())
-		token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "r", JWT: staticTokenSource("j")}).Token(t.Context(), false)
+		token, err := csm.NewVaultLogin(csm.VaultLoginConfig{
+			URL: "http://vault.test", HTTP: hc, Role: "r", JWT: staticTokenSource("j"),
+		}).Token(t.Context(), false)
 		require.Equal(t, err == nil, !token.IsZero())
 	})
 }
@@ -327,7 +401,8 @@ func TestTokenFile(t *testing.T) {
 	for _, tt := range []struct {
 		text, want string
 	}{
-		{"one", "one"}, {"two\n", "two"}, {" three \r\n", "three"}, {"", ""}, {" \n", ""}, {"canary canary", ""}, {"canary\ncanary", ""},
+		{"one", "one"}, {"two\n", "two"}, {" three \r\n", "three"}, {"", ""}, {" \n", ""}, {"canary canary", ""},
+		{"canary\ncanary", ""},
 		{"canary\x00", ""}, {"canäry", ""}, {strings.Repeat("canary", 1<<15), ""},
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(tt.text), 0o644))
@@ -370,7 +445,9 @@ func (a *countingCredentials) Credential(ctx context.Context, name string) (life
 func (a *countingCredentials) Invalidate(name string) { a.forgot = append(a.forgot, name) }
 
 func TestChain(t *testing.T) {
-	first, second := &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "first")}}, &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "second"), "b": newCredential("u", "b")}}
+	first, second := &countingCredentials{
+		Credentials: credentialMap{"a": newCredential("u", "first")},
+	}, &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "second"), "b": newCredential("u", "b")}}
 	chain := csm.Chain{first, second}
 	for name, want := range map[string]string{"a": "first", "b": "b"} {
 		cred, err := chain.Credential(t.Context(), name)
@@ -438,7 +515,8 @@ func TestCache(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// Concurrent lookups share one request. An invalidation during that request also applies to its answer.
+// Concurrent lookups share one request. An invalidation during that request also applies to its
+// answer.
 func TestCacheSharesLookupInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := credentialMap{"a": newCredential("u", "old")}

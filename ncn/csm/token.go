@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// tokenMargin is how long before its expiry a cached token is no longer used, so that the token does not expire during a
-// request.
+// tokenMargin is how long before its expiry a cached token is no longer used, so that the token
+// does not expire during a request.
 const tokenMargin = 30 * time.Second
 
 // TokensConfig configures [Tokens].
@@ -21,12 +21,14 @@ type TokensConfig struct {
 	Gateway     string                // base URL of the API gateway: "https://api-gw-service-nmn.local"
 	HTTP        *http.Client          // for CA bundle, proxy and tracing; default: a plain client
 	Credentials lifecycle.Credentials // queried for each new token, so that the secret can be rotated
-	Name        string                // name of the credential with the client ID (default: "admin-client") and client secret
-	Timeout     time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
+	// name of the credential with the client ID (default: "admin-client") and client secret
+	Name    string
+	Timeout time.Duration // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
-// Tokens is the [lifecycle.TokenSource] of the site's Keycloak: a client_credentials grant (RFC 6749 section 4.4) at
-// {gateway}/keycloak/realms/shasta/protocol/openid-connect/token. A token is cached until 30 s before it expires (expires_in).
+// Tokens is the [lifecycle.TokenSource] of the site's Keycloak: a client_credentials grant (RFC
+// 6749 section 4.4) at {gateway}/keycloak/realms/shasta/protocol/openid-connect/token. A token is
+// cached until 30 s before it expires (expires_in).
 //
 // Tokens is safe for concurrent use; a call during a request for a token waits for that token.
 type Tokens struct {
@@ -48,16 +50,17 @@ func NewTokens(cfg TokensConfig) *Tokens {
 	}
 }
 
-// Token returns a cached token that is valid for another 30 s, or a new one. With fresh set, Token returns only a token that
-// arrived after the call began. Its errors are Invalid, Unauthenticated (wrong client or secret), Denied, Unavailable, Canceled
-// and Timeout, and those of the credentials.
+// Token returns a cached token that is valid for another 30 s, or a new one. With fresh set, Token
+// returns only a token that arrived after the call began. Its errors are Invalid, Unauthenticated
+// (wrong client or secret), Denied, Unavailable, Canceled and Timeout, and those of the
+// credentials.
 func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := t.cached.Get(ctx, fresh, "a token", t.requestTokenWithRetry)
 	return token, lifecycle.WrapOp(err, "csm.Tokens.Token")
 }
 
-// requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache, requestTokenWithRetry clears the cached secret and tries
-// once more.
+// requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache,
+// requestTokenWithRetry clears the cached secret and tries once more.
 func (t *Tokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
 	token, end, err = t.requestToken(ctx)
 	if f, ok := t.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
@@ -69,7 +72,8 @@ func (t *Tokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Sec
 
 func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if t.cfg.Credentials == nil || t.cfg.Name == "" {
-		return none, end, lifecycle.Invalid.Errorf("TokensConfig needs Credentials and Name to fetch a token: correct the configuration")
+		return none, end, lifecycle.Invalid.Errorf(
+			"TokensConfig needs Credentials and Name to fetch a token: correct the configuration")
 	}
 	cred, err := t.cfg.Credentials.Credential(ctx, t.cfg.Name)
 	if err != nil {
@@ -100,7 +104,8 @@ func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end t
 	return lifecycle.NewSecret(answer.AccessToken), tokenExpiry(start, answer.ExpiresIn), nil
 }
 
-// tokenExpiry returns when to stop using a token that was requested at start and is valid for so many seconds.
+// tokenExpiry returns when to stop using a token that was requested at start and is valid for so
+// many seconds.
 func tokenExpiry(start time.Time, seconds int64) time.Time {
 	// No token is cached for longer than a day.
 	life := time.Duration(min(max(seconds, 0), 24*60*60)) * time.Second

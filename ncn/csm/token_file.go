@@ -15,9 +15,9 @@ const ServiceAccountToken = "/var/run/secrets/kubernetes.io/serviceaccount/token
 // maxTokenBytes limits the size of a token. Service account tokens have a few thousand bytes.
 const maxTokenBytes = 64 << 10
 
-// TokenFile is a [lifecycle.TokenSource] that reads a token from a file: that of a service account, or of a Vault agent. Each
-// call reads the file again, because other programs renew the token. White space around the token is ignored. A TokenFile is
-// safe for concurrent use.
+// TokenFile is a [lifecycle.TokenSource] that reads a token from a file: that of a service account,
+// or of a Vault agent. Each call reads the file again, because other programs renew the token.
+// White space around the token is ignored. A TokenFile is safe for concurrent use.
 type TokenFile struct{ path string }
 
 var _ lifecycle.TokenSource = (*TokenFile)(nil)
@@ -25,8 +25,9 @@ var _ lifecycle.TokenSource = (*TokenFile)(nil)
 // NewTokenFile returns the token in the file at path, and does no I/O.
 func NewTokenFile(path string) *TokenFile { return &TokenFile{path} }
 
-// Token returns the token in the file. Kinds: NotFound, Denied or Unavailable when the file cannot be read; Precondition when
-// it is not a regular file; Invalid when it does not contain exactly one printable word, or is too large.
+// Token returns the token in the file. Kinds: NotFound, Denied or Unavailable when the file cannot
+// be read; Precondition when it is not a regular file; Invalid when it does not contain exactly one
+// printable word, or is too large.
 func (t *TokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
 	token, err := t.readToken(ctx)
 	return token, lifecycle.WrapOp(err, "csm.TokenFile.Token")
@@ -53,8 +54,10 @@ func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 		return none, classifyFileError(err)
 	}
 	token := bytes.TrimSpace(text)
-	if len(token) == 0 || len(text) > maxTokenBytes || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return none, lifecycle.Invalid.Errorf("%s does not contain exactly one token: correct the path or the file", t.path)
+	if len(token) == 0 || len(text) > maxTokenBytes ||
+		bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return none, lifecycle.Invalid.Errorf("%s does not contain exactly one token: correct the path or the file",
+			t.path)
 	}
 	return lifecycle.NewSecret(string(token)), nil
 }

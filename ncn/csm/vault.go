@@ -22,12 +22,12 @@ type VaultConfig struct {
 	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
-// Vault is the [lifecycle.Credentials] of the site's Vault: the credential "bmc/<xname>" is the secret
-// secret/hms-creds/<xname>, {"Username":"…","Password":"…"}, of its key-value store, version 1 (GET /v1/{path}/{xname}, with
-// the token in X-Vault-Token).
+// Vault is the [lifecycle.Credentials] of the site's Vault: the credential "bmc/<xname>" is the
+// secret secret/hms-creds/<xname>, {"Username":"…","Password":"…"}, of its key-value store, version
+// 1 (GET /v1/{path}/{xname}, with the token in X-Vault-Token).
 //
-// Only the token is cached, so a rotated secret takes effect at once. To send fewer requests, use a [Cache]. A Vault is safe
-// for concurrent use.
+// Only the token is cached, so a rotated secret takes effect at once. To send fewer requests, use a
+// [Cache]. A Vault is safe for concurrent use.
 type Vault struct {
 	configErr            error
 	path                 string
@@ -43,16 +43,18 @@ func NewVault(cfg VaultConfig) *Vault {
 		v.configErr = lifecycle.Invalid.Errorf("VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
 	}
 	open := func(tokens lifecycle.TokenSource) *httpx.Client {
-		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: clientWithVaultTokenHeader(cfg.HTTP), Tokens: tokens,
+		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"),
+			HTTP: clientWithVaultTokenHeader(cfg.HTTP), Tokens: tokens,
 			Timeout: cfg.Timeout, MaxBytes: 1 << 20})
 	}
 	v.http, v.freshTokenHTTP = open(cfg.Tokens), open(freshTokenSource{cfg.Tokens})
 	return v
 }
 
-// Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the form bmc/<xname>, and for a
-// BMC whose secret is missing, or lacks the name or password; Denied when Vault refuses a fresh token, or does not let it read
-// the secret; Invalid, Unavailable, Canceled, Timeout, and those of the tokens.
+// Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the
+// form bmc/<xname>, and for a BMC whose secret is missing, or lacks the name or password; Denied
+// when Vault refuses a fresh token, or does not let it read the secret; Invalid, Unavailable,
+// Canceled, Timeout, and those of the tokens.
 func (v *Vault) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := v.lookupCredential(ctx, name)
 	return cred, lifecycle.WrapOp(err, "csm.Vault.Credential")
@@ -78,7 +80,8 @@ func (v *Vault) lookupCredential(ctx context.Context, name string) (none lifecyc
 		return none, redactResponseDetail(err, "Vault")
 	}
 	if answer.Data == nil {
-		return none, lifecycle.Invalid.Errorf("Vault answered without data: check that VaultConfig.Path leads to a key-value store of version 1")
+		return none, lifecycle.Invalid.Errorf(
+			"Vault answered without data: check that VaultConfig.Path leads to a key-value store of version 1")
 	}
 	return newBMCCredential("Vault", xname, answer.Data.Username, answer.Data.Password)
 }
@@ -125,9 +128,10 @@ type VaultLoginConfig struct {
 	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
-// VaultLogin is the [lifecycle.TokenSource] of Vault's Kubernetes auth method: POST /v1/auth/kubernetes/login with
-// {"role","jwt"}. A token is cached until 30 s before it expires (lease_duration), and at most for a day. Then, or when a
-// [Vault] finds the token refused, VaultLogin logs in again with the service account's current token.
+// VaultLogin is the [lifecycle.TokenSource] of Vault's Kubernetes auth method: POST
+// /v1/auth/kubernetes/login with {"role","jwt"}. A token is cached until 30 s before it expires
+// (lease_duration), and at most for a day. Then, or when a [Vault] finds the token refused,
+// VaultLogin logs in again with the service account's current token.
 //
 // A VaultLogin is safe for concurrent use; a call during a login waits for its token.
 type VaultLogin struct {
@@ -141,15 +145,18 @@ var _ lifecycle.TokenSource = (*VaultLogin)(nil)
 // NewVaultLogin returns the source, and does no I/O; the first use reports a bad config as Invalid.
 func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 	return &VaultLogin{
-		cfg:    cfg,
-		http:   httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: cfg.HTTP, Timeout: cfg.Timeout, MaxBytes: 1 << 20}),
+		cfg: cfg,
+		http: httpx.New(httpx.Config{
+			Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: cfg.HTTP, Timeout: cfg.Timeout,
+			MaxBytes: 1 << 20,
+		}),
 		cached: cache.NewValue[lifecycle.Secret](),
 	}
 }
 
-// Token returns a cached token that is valid for another 30 s, or a new one. With fresh set, Token returns only a token that
-// arrived after the call began. Kinds: Unauthenticated when Vault refuses the login; Invalid, Unavailable, Canceled, Timeout,
-// and those of the JWT.
+// Token returns a cached token that is valid for another 30 s, or a new one. With fresh set, Token
+// returns only a token that arrived after the call began. Kinds: Unauthenticated when Vault refuses
+// the login; Invalid, Unavailable, Canceled, Timeout, and those of the JWT.
 func (l *VaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.logInWithJWT)
 	return token, lifecycle.WrapOp(err, "csm.VaultLogin.Token")
@@ -181,7 +188,8 @@ func (l *VaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 		Secrets:    []lifecycle.Secret{jwt},
 	}, &answer)
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, end, lifecycle.Unauthenticated.Errorf("Vault refuses the service account for its role %.100q; bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
+		return none, end, lifecycle.Unauthenticated.Errorf("Vault refuses the service account for its role %.100q; "+
+			"bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
 	}
 	if err != nil {
 		return none, end, redactResponseDetail(err, "Vault")

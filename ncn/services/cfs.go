@@ -10,12 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// stablePolls is the number of polling intervals for which a node must stay configured after a boot. Default: a minute.
+// stablePolls is the number of polling intervals for which a node must stay configured after a
+// boot. Default: a minute.
 const stablePolls = 12
 
-// WaitUntilCFSIdle waits until CFS is not configuring the node, so that the node may be rebuilt: see [CheckCFSIdle]. The deadline is
-// 15 minutes, or [WithTimeout]. Errors: Invalid (nil cfs, no xname), Precondition (the configuration failed), Timeout, and the
-// errors of cfs.
+// WaitUntilCFSIdle waits until CFS is not configuring the node, so that the node may be rebuilt:
+// see [CheckCFSIdle]. The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil cfs, no
+// xname), Precondition (the configuration failed), Timeout, and the errors of cfs.
 func WaitUntilCFSIdle(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
 	const op = "services.WaitUntilCFSIdle"
 	if err := checkCFSArgs(op, cfs, xname); err != nil {
@@ -35,7 +36,9 @@ func waitUntilCFSIdle(ctx context.Context, cfs Configuration, xname string, o op
 		})
 }
 
-// CheckCFSIdle reports whether the configuration service (CFS) is idle for a node, and why not. CFS configures a node that has a desired configuration, is enabled, and has the status pending. A failed configuration is a Precondition error, because waiting does not repair it.
+// CheckCFSIdle reports whether the configuration service (CFS) is idle for a node, and why not. CFS
+// configures a node that has a desired configuration, is enabled, and has the status pending. A
+// failed configuration is a Precondition error, because waiting does not repair it.
 //
 // Errors: Invalid (nil cfs, no xname), Precondition, and the errors of cfs.
 func CheckCFSIdle(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
@@ -62,13 +65,14 @@ func checkCFSIdle(ctx context.Context, cfs Configuration, xname string) (ok bool
 	return true, "", nil
 }
 
-// WaitUntilReconfigured waits until CFS has configured a node after its boot. Nodes that CFS does not know pass at once, and so do
-// enabled nodes without a desired configuration.
+// WaitUntilReconfigured waits until CFS has configured a node after its boot. Nodes that CFS does
+// not know pass at once, and so do enabled nodes without a desired configuration.
 //
-// Right after a boot, CFS may still show the status from before the boot, until the node's reporter clears it. Therefore the
-// node must stay configured for 12 polling intervals (by default, a minute). The deadline is 15 minutes, or [WithTimeout], and
-// must be longer than these 12 intervals. Errors: Invalid (nil cfs, no xname), Precondition (the configuration failed),
-// Timeout, and the errors of cfs.
+// Right after a boot, CFS may still show the status from before the boot, until the node's reporter
+// clears it. Therefore the node must stay configured for 12 polling intervals (by default, a
+// minute). The deadline is 15 minutes, or [WithTimeout], and must be longer than these 12
+// intervals. Errors: Invalid (nil cfs, no xname), Precondition (the configuration failed), Timeout,
+// and the errors of cfs.
 func WaitUntilReconfigured(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
 	const op = "services.WaitUntilReconfigured"
 	if err := checkCFSArgs(op, cfs, xname); err != nil {
@@ -132,7 +136,8 @@ func findCFSComponent(ctx context.Context, cfs Configuration, xname string) (*Co
 }
 
 func newConfigFailedError(xname string, c Component) error {
-	return lifecycle.Precondition.Errorf("configuration %s failed after %d attempts; %s", c.Desired, c.Errors, cfsTroubleshootingHint(xname))
+	return lifecycle.Precondition.Errorf("configuration %s failed after %d attempts; %s", c.Desired, c.Errors,
+		cfsTroubleshootingHint(xname))
 }
 
 func cfsTroubleshootingHint(xname string) string {

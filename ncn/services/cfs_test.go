@@ -18,23 +18,50 @@ func TestConfigured(t *testing.T) {
 		says string
 	}
 	fine := answer{ok: true}
-	failed := answer{kind: lifecycle.Precondition, says: "configuration site failed after 3 attempts; see cray cfs components describe x1"}
+	failed := answer{
+		kind: lifecycle.Precondition,
+		says: "configuration site failed after 3 attempts; see cray cfs components describe x1",
+	}
 	notYet := answer{says: "not enabled"}
 	for name, tt := range map[string]struct {
 		is            services.Component
 		err           error
 		before, after answer
 	}{
-		"configured":        {is: services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "site"}, before: fine, after: fine},
-		"pending":           {is: services.Component{Status: services.Configuring, Enabled: true, Desired: "site"}, before: answer{says: "site is pending"}, after: answer{says: "site is pending"}},
-		"failed":            {is: services.Component{Status: services.FailedConfig, Enabled: true, Desired: "site", Errors: 3}, before: failed, after: failed},
-		"failed, disabled":  {is: services.Component{Status: services.FailedConfig, Desired: "site", Errors: 3}, before: failed, after: notYet},
-		"nothing wanted":    {is: services.Component{Status: services.Unconfigured, Enabled: true}, before: fine, after: fine},
-		"no layers":         {is: services.Component{Status: services.Unconfigured, Enabled: true, Desired: "site"}, before: fine, after: answer{says: "site is unconfigured"}},
-		"disabled":          {is: services.Component{Status: services.FullyConfigured, Desired: "site"}, before: fine, after: notYet},
-		"pending, disabled": {is: services.Component{Status: services.Configuring, Desired: "site"}, before: fine, after: notYet},
-		"not known":         {err: lifecycle.NotFound, before: fine, after: fine},
-		"down":              {err: lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "down"), before: answer{kind: lifecycle.Unavailable}, after: answer{kind: lifecycle.Unavailable}},
+		"configured": {
+			is:     services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "site"},
+			before: fine, after: fine,
+		},
+		"pending": {
+			is:     services.Component{Status: services.Configuring, Enabled: true, Desired: "site"},
+			before: answer{says: "site is pending"}, after: answer{says: "site is pending"},
+		},
+		"failed": {
+			is:     services.Component{Status: services.FailedConfig, Enabled: true, Desired: "site", Errors: 3},
+			before: failed, after: failed,
+		},
+		"failed, disabled": {
+			is: services.Component{Status: services.FailedConfig, Desired: "site", Errors: 3}, before: failed,
+			after: notYet,
+		},
+		"nothing wanted": {
+			is: services.Component{Status: services.Unconfigured, Enabled: true}, before: fine, after: fine,
+		},
+		"no layers": {
+			is: services.Component{Status: services.Unconfigured, Enabled: true, Desired: "site"}, before: fine,
+			after: answer{says: "site is unconfigured"},
+		},
+		"disabled": {
+			is: services.Component{Status: services.FullyConfigured, Desired: "site"}, before: fine, after: notYet,
+		},
+		"pending, disabled": {
+			is: services.Component{Status: services.Configuring, Desired: "site"}, before: fine, after: notYet,
+		},
+		"not known": {err: lifecycle.NotFound, before: fine, after: fine},
+		"down": {
+			err: lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "down"), before: answer{kind: lifecycle.Unavailable},
+			after: answer{kind: lifecycle.Unavailable},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &workerSite{component: func() (services.Component, error) { return tt.is, tt.err }}
@@ -60,7 +87,8 @@ func TestConfigured(t *testing.T) {
 func TestConfiguredRefused(t *testing.T) {
 	for _, err := range []error{
 		services.WaitUntilCFSIdle(t.Context(), nil, "x1"), services.WaitUntilCFSIdle(t.Context(), &workerSite{}, ""),
-		services.WaitUntilReconfigured(t.Context(), nil, "x1"), services.WaitUntilReconfigured(t.Context(), &workerSite{}, ""),
+		services.WaitUntilReconfigured(t.Context(), nil, "x1"),
+		services.WaitUntilReconfigured(t.Context(), &workerSite{}, ""),
 	} {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
@@ -68,7 +96,8 @@ func TestConfiguredRefused(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// Right after a boot the service shows what it knew before, then clears it, then configures the node.
+// Right after a boot the service shows what it knew before, then clears it, then configures the
+// node.
 func TestReconfiguredWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()

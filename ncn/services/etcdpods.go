@@ -20,9 +20,9 @@ const (
 	servicesNamespace = "services"
 )
 
-// WaitForEtcdPods waits until the etcd clusters that run in pods are complete: see [CheckEtcdPods]. The deadline is 15 minutes, or
-// [WithTimeout]. Errors: Invalid (nil api), Timeout (names the incomplete clusters and the pods that are not ready), and the
-// errors of api.
+// WaitForEtcdPods waits until the etcd clusters that run in pods are complete: see [CheckEtcdPods].
+// The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil api), Timeout (names the
+// incomplete clusters and the pods that are not ready), and the errors of api.
 func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
 	const op = "services.WaitForEtcdPods"
 	if err := checkKubeAPINotNil(op, api == nil); err != nil {
@@ -32,15 +32,16 @@ func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
 }
 
 func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
-	return waitUntil(ctx, o, "the etcd clusters in pods", "see kubectl get pods -A -l app=etcd -o wide, and repair these first",
+	return waitUntil(ctx, o, "the etcd clusters in pods",
+		"see kubectl get pods -A -l app=etcd -o wide, and repair these first",
 		func(ctx context.Context) (bool, string, error) { return checkEtcdPods(ctx, api, o) })
 }
 
 // CheckEtcdPods reports whether the etcd clusters that run in pods are complete, and why not:
-//   - every pod with the label app=etcd, or whose default container is "etcd", runs, is ready and is not being deleted;
-//     finished pods are ignored;
-//   - every EtcdCluster (etcd.database.coreos.com/v1beta2) called cray-… in the namespace services has as many such pods,
-//     labelled etcd_cluster=<its name>, as its spec.size (default: 3).
+//   - every pod with the label app=etcd, or whose default container is "etcd", runs, is ready and
+//     is not being deleted; finished pods are ignored;
+//   - every EtcdCluster (etcd.database.coreos.com/v1beta2) called cray-… in the namespace services
+//     has as many such pods, labelled etcd_cluster=<its name>, as its spec.size (default: 3).
 //
 // A Kubernetes cluster without such pods and EtcdClusters passes. Option: [IgnoreFaultsOf].
 // Errors: Invalid (nil api), and the errors of api.
@@ -108,7 +109,8 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	return groups
 }
 
-// countHealthyEtcdPods counts the members of one cluster that run or are exempt, and describes the others.
+// countHealthyEtcdPods counts the members of one cluster that run or are exempt, and describes the
+// others.
 func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
 	mayLackOne := exempt.out && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.matchesNode(p.Node) })
 	if mayLackOne {
@@ -142,7 +144,8 @@ func desiredEtcdClusterSize(o kube.Object) (int, error) {
 	return *c.Spec.Size, nil
 }
 
-// listOptionalObjects lists the objects of a resource, or none if the cluster does not have the resource.
+// listOptionalObjects lists the objects of a resource, or none if the cluster does not have the
+// resource.
 func listOptionalObjects(ctx context.Context, api kube.Objects, q kube.ObjectQuery) ([]kube.Object, error) {
 	list, err := api.Objects(ctx, q)
 	if errors.Is(err, lifecycle.NotFound) {

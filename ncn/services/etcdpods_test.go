@@ -18,15 +18,28 @@ func TestEtcdPods(t *testing.T) {
 		spoil func(*workerSite)
 		says  string // "" is fine
 	}{
-		"complete":       {func(*workerSite) {}, ""},
-		"none at all":    {func(s *workerSite) { s.pods = nil; clear(s.objects) }, ""},
-		"no such kind":   {func(s *workerSite) { clear(s.objects) }, ""},
-		"its own size":   {func(s *workerSite) { s.addEtcdCluster("cray-hbtd-etcd", &five) }, ""},
-		"not the site's": {func(s *workerSite) { s.addEtcdCluster("mine", &two); s.findPod("mine-0").Labels = nil }, ""},
-		"pending":        {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Pending }, "cray-bos-etcd-0 on ncn-w001 is Pending"},
-		"not ready":      {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Conditions = workerReady("False") }, "cray-bos-etcd-0 on ncn-w001 is not ready"},
-		"going":          {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Deleting = time.Unix(1, 0) }, "is being deleted"},
-		"one finished":   {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Failed }, "cray-bos-etcd has 2 of 3 pods running"},
+		"complete":     {func(*workerSite) {}, ""},
+		"none at all":  {func(s *workerSite) { s.pods = nil; clear(s.objects) }, ""},
+		"no such kind": {func(s *workerSite) { clear(s.objects) }, ""},
+		"its own size": {func(s *workerSite) { s.addEtcdCluster("cray-hbtd-etcd", &five) }, ""},
+		"not the site's": {
+			func(s *workerSite) { s.addEtcdCluster("mine", &two); s.findPod("mine-0").Labels = nil }, "",
+		},
+		"pending": {
+			func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Pending },
+			"cray-bos-etcd-0 on ncn-w001 is Pending",
+		},
+		"not ready": {
+			func(s *workerSite) { s.findPod("cray-bos-etcd-0").Conditions = workerReady("False") },
+			"cray-bos-etcd-0 on ncn-w001 is not ready",
+		},
+		"going": {
+			func(s *workerSite) { s.findPod("cray-bos-etcd-0").Deleting = time.Unix(1, 0) }, "is being deleted",
+		},
+		"one finished": {
+			func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Failed },
+			"cray-bos-etcd has 2 of 3 pods running",
+		},
 		"one too few": {func(s *workerSite) {
 			s.addEtcdCluster("cray-hbtd-etcd", &five)
 			s.findPod("cray-hbtd-etcd-4").Labels = nil
@@ -78,7 +91,8 @@ func TestEtcdPodsErrors(t *testing.T) {
 	require.ErrorIs(t, services.WaitForEtcdPods(t.Context(), nil), lifecycle.Invalid)
 }
 
-// A server that is down for a while is asked again; the wait has its deadline and names what is missing.
+// A server that is down for a while is asked again; the wait has its deadline and names what is
+// missing.
 func TestEtcdPodsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newWorkerSite()

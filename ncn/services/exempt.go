@@ -8,8 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// IgnoreFaultsOf makes [WaitForEtcdPods] and [WaitForPostgres] accept faults that the node causes, so that these faults
-// do not forbid the node's repair. All other members must be healthy. Accepted are:
+// IgnoreFaultsOf makes [WaitForEtcdPods] and [WaitForPostgres] accept faults that the node causes,
+// so that these faults do not forbid the node's repair. All other members must be healthy. Accepted
+// are:
 //   - unhealthy members on the node;
 //   - one missing or unscheduled member of each cluster, while the node is cordoned, not ready or
 //     deleted, and has no other member of that cluster.

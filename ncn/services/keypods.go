@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// WaitForKeyPods waits until the etcd and speaker pods on a node have started: see [CheckKeyPods]. The deadline is 15 minutes, or
-// [WithTimeout]. Errors: Invalid (nil api, bad name), Timeout (names the pods that have not started), and the errors of api.
+// WaitForKeyPods waits until the etcd and speaker pods on a node have started: see [CheckKeyPods].
+// The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil api, bad name), Timeout (names
+// the pods that have not started), and the errors of api.
 func WaitForKeyPods(ctx context.Context, api kube.API, node string, opts ...Option) error {
 	const op = "services.WaitForKeyPods"
 	if err := checkAPIAndNodeName(op, api == nil, node); err != nil {
@@ -25,8 +26,9 @@ func waitForEtcdAndSpeakerPods(ctx context.Context, api kube.Pods, node string, 
 		func(ctx context.Context) (bool, string, error) { return checkEtcdAndSpeakerPods(ctx, api, node) })
 }
 
-// CheckKeyPods reports whether all pods on a node with "etcd" or "speaker" in their names are ready or have succeeded, and why
-// not. A node without such pods passes. Errors: Invalid (nil api, bad name), and the errors of api.
+// CheckKeyPods reports whether all pods on a node with "etcd" or "speaker" in their names are ready
+// or have succeeded, and why not. A node without such pods passes. Errors: Invalid (nil api, bad
+// name), and the errors of api.
 func CheckKeyPods(ctx context.Context, api kube.API, node string) (ok bool, why string, err error) {
 	const op = "services.CheckKeyPods"
 	if err := checkAPIAndNodeName(op, api == nil, node); err != nil {
@@ -81,7 +83,8 @@ func checkAPIAndNodeName(op string, missing bool, node string) error {
 
 func checkKubeAPINotNil(op string, missing bool) error {
 	if missing {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the Kubernetes API is nil; give one, such as kubeclient.New(…)")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"the Kubernetes API is nil; give one, such as kubeclient.New(…)")
 	}
 	return nil
 }

@@ -17,12 +17,20 @@ func TestKeyPods(t *testing.T) {
 		spoil func(*workerSite)
 		says  string
 	}{
-		"started":    {func(*workerSite) {}, ""},
-		"none":       {func(s *workerSite) { s.pods = nil }, ""},
-		"pending":    {func(s *workerSite) { s.findPod("metallb-speaker-x").Phase = kube.Pending }, "metallb-system/metallb-speaker-x on ncn-w001 is Pending"},
-		"failed":     {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Failed }, "cray-bos-etcd-0 on ncn-w001 is Failed"},
-		"completed":  {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Succeeded }, ""},
-		"not ready":  {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Conditions = nil }, "the Ready condition is missing"},
+		"started": {func(*workerSite) {}, ""},
+		"none":    {func(s *workerSite) { s.pods = nil }, ""},
+		"pending": {
+			func(s *workerSite) { s.findPod("metallb-speaker-x").Phase = kube.Pending },
+			"metallb-system/metallb-speaker-x on ncn-w001 is Pending",
+		},
+		"failed": {
+			func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Failed },
+			"cray-bos-etcd-0 on ncn-w001 is Failed",
+		},
+		"completed": {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Succeeded }, ""},
+		"not ready": {
+			func(s *workerSite) { s.findPod("cray-bos-etcd-0").Conditions = nil }, "the Ready condition is missing",
+		},
 		"elsewhere":  {func(s *workerSite) { s.findPod("cray-bos-etcd-1").Phase = kube.Pending }, ""},
 		"other pods": {func(s *workerSite) { s.findPod("cray-sls-postgres-0").Phase = kube.Pending }, ""},
 	} {
@@ -41,7 +49,8 @@ func TestKeyPodsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newWorkerSite()
 		s.findPod("metallb-speaker-x").Phase = kube.Pending
-		err := services.WaitForKeyPods(t.Context(), s, "ncn-w001", services.WithTimeout(time.Minute-time.Millisecond), services.WithPollInterval(time.Second))
+		err := services.WaitForKeyPods(t.Context(), s, "ncn-w001", services.WithTimeout(time.Minute-time.Millisecond),
+			services.WithPollInterval(time.Second))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "metallb-speaker-x")
 		require.Equal(t, 60, s.looks) // at once, then each second

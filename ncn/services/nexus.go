@@ -29,11 +29,13 @@ const (
 	maxReferenceLength = 1024             // bytes
 )
 
-// NexusImages returns the images that Nexus, the site's registry, needs to start. While Nexus is down, a node cannot pull them,
-// so it must have them already. NexusImages reads the config map nexus/cray-precache-images, which has one image per line.
-// Empty lines, comments (#) and duplicates are ignored.
+// NexusImages returns the images that Nexus, the site's registry, needs to start. While Nexus is
+// down, a node cannot pull them, so it must have them already. NexusImages reads the config map
+// nexus/cray-precache-images, which has one image per line. Empty lines, comments (#) and
+// duplicates are ignored.
 //
-// Errors: Invalid (nil api, malformed image reference), NotFound (no config map, or no image in it), and the errors of api.
+// Errors: Invalid (nil api, malformed image reference), NotFound (no config map, or no image in
+// it), and the errors of api.
 func NexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 	const op = "services.NexusImages"
 	if err := checkKubeAPINotNil(op, api == nil); err != nil {
@@ -45,12 +47,15 @@ func NexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 
 func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 	const name = nexusNamespace + "/" + precacheConfigMap
-	list, err := api.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: nexusNamespace, Name: precacheConfigMap})
+	list, err := api.Objects(ctx, kube.ObjectQuery{
+		Version: "v1", Resource: "configmaps", Namespace: nexusNamespace, Name: precacheConfigMap,
+	})
 	if err == nil && len(list) == 0 {
 		err = lifecycle.NotFound
 	}
 	if errors.Is(err, lifecycle.NotFound) {
-		return nil, lifecycle.NotFound.Errorf("config map %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
+		return nil, lifecycle.NotFound.Errorf(
+			"config map %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
 	}
 	if err != nil {
 		return nil, err
@@ -66,7 +71,8 @@ func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 		return nil, fmt.Errorf("config map %s, %s: %w; correct it", name, precacheKey, err)
 	}
 	if len(images) == 0 {
-		return nil, lifecycle.NotFound.Errorf("config map %s has no image in %s; deploy cray-precache-images again", name, precacheKey)
+		return nil, lifecycle.NotFound.Errorf("config map %s has no image in %s; deploy cray-precache-images again",
+			name, precacheKey)
 	}
 	return images, nil
 }
@@ -86,7 +92,8 @@ func parseImageList(text string) ([]string, error) {
 	return images, nil
 }
 
-// imageReferencePattern is an image reference: [host[:port]/]path[:tag][@digest] (OCI distribution specification, "Pulling manifests").
+// imageReferencePattern is an image reference: [host[:port]/]path[:tag][@digest] (OCI distribution
+// specification, "Pulling manifests").
 var imageReferencePattern = regexp.MustCompile(`^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?(?::[0-9]{1,5})?/)?` +
 	`[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*(?:/[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*)*` +
 	`(?::[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?` +
@@ -96,21 +103,24 @@ func checkImageReference(image string) error {
 	if len(image) <= maxReferenceLength && imageReferencePattern.MatchString(image) {
 		return nil
 	}
-	return lifecycle.Invalid.Errorf("%.200q is not an image reference such as example.com/sonatype/nexus3:3.38.0", image)
+	return lifecycle.Invalid.Errorf("%.200q is not an image reference such as example.com/sonatype/nexus3:3.38.0",
+		image)
 }
 
-// PullImages has every worker except w.Node pull the images, so that Nexus can start on any of them. Workers are the nodes
-// without the label of a control-plane node. PullImages skips workers that are cordoned, not ready or being deleted, and tells
-// the run's observers. At least one worker must remain, unless w.Node is the site's only worker. Eight nodes pull at a time,
-// and each pull may take ten minutes. PullImages can safely be repeated.
+// PullImages has every worker except w.Node pull the images, so that Nexus can start on any of
+// them. Workers are the nodes without the label of a control-plane node. PullImages skips workers
+// that are cordoned, not ready or being deleted, and tells the run's observers. At least one worker
+// must remain, unless w.Node is the site's only worker. Eight nodes pull at a time, and each pull
+// may take ten minutes. PullImages can safely be repeated.
 //
 // In a job, a worker pulls once for each of its boots, not once for each host of the job. If Nexus
 // runs on w.Node and is thus about to move, all workers pull again, because a kubelet may have
 // removed unused images.
 //
-// Errors: Invalid (nil transport, no image, malformed image reference), Precondition (no other worker can take Nexus) and
-// NotFound (the inventory does not know a worker) are returned before the first pull. A failed pull does not stop the others.
-// The final error names the node, the image and the reason of each failed pull.
+// Errors: Invalid (nil transport, no image, malformed image reference), Precondition (no other
+// worker can take Nexus) and NotFound (the inventory does not know a worker) are returned before
+// the first pull. A failed pull does not stop the others. The final error names the node, the image
+// and the reason of each failed pull.
 func PullImages(ctx context.Context, w Worker, images []string) error {
 	const op = "services.PullImages"
 	err := w.validate(transport{"Exec", w.Exec == nil}, transport{"Inventory", w.Inventory == nil})
@@ -165,7 +175,9 @@ func newPullKey(n kube.Node, images []string) pullKey {
 }
 
 // workersNeedingPull returns the workers that must pull the images before w.Node is drained.
-func (l *pullLog) workersNeedingPull(ctx context.Context, w Worker, workers []kube.Node, images []string) ([]kube.Node, error) {
+func (l *pullLog) workersNeedingPull(
+	ctx context.Context, w Worker, workers []kube.Node, images []string,
+) ([]kube.Node, error) {
 	missing := slices.DeleteFunc(slices.Clone(workers), func(n kube.Node) bool {
 		_, pulled := l.done.Load(newPullKey(n, images))
 		return pulled
@@ -180,8 +192,8 @@ func (l *pullLog) workersNeedingPull(ctx context.Context, w Worker, workers []ku
 	return missing, err
 }
 
-// pullOnAllNodes pulls on several nodes at a time, and returns the errors of each node. pullOnAllNodes notifies observers from
-// the caller's goroutine, as they require.
+// pullOnAllNodes pulls on several nodes at a time, and returns the errors of each node.
+// pullOnAllNodes notifies observers from the caller's goroutine, as they require.
 func pullOnAllNodes(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node, images []string) [][]error {
 	var (
 		pulling sync.WaitGroup
@@ -235,7 +247,8 @@ func listOtherSchedulableWorkers(ctx context.Context, w Worker) ([]kube.Node, er
 		if alone || err != nil {
 			return nil, err
 		}
-		return nil, lifecycle.Precondition.Errorf("no other worker can take Nexus while %s is away (%s); bring one back first", w.Node.Name,
+		return nil, lifecycle.Precondition.Errorf(
+			"no other worker can take Nexus while %s is away (%s); bring one back first", w.Node.Name,
 			cmp.Or(joinReasons(unfit), "none is in Kubernetes"))
 	}
 	if len(unfit) > 0 {
@@ -244,8 +257,8 @@ func listOtherSchedulableWorkers(ctx context.Context, w Worker) ([]kube.Node, er
 	return workers, nil
 }
 
-// isOnlyWorker reports whether w.Node is the site's only worker. Nexus then has to wait for w.Node, and no image needs to be
-// pulled.
+// isOnlyWorker reports whether w.Node is the site's only worker. Nexus then has to wait for w.Node,
+// and no image needs to be pulled.
 func isOnlyWorker(ctx context.Context, w Worker) (bool, error) {
 	nodes, err := w.Inventory.Nodes(ctx)
 	others := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
@@ -268,7 +281,9 @@ func whyUnschedulable(n kube.Node) (why string) {
 }
 
 // pullOnNode pulls the images on one node, one after the other.
-func pullOnNode(ctx context.Context, exec lifecycle.Runner, node lifecycle.Node, images []string, told chan<- string) (failed []error) {
+func pullOnNode(
+	ctx context.Context, exec lifecycle.Runner, node lifecycle.Node, images []string, told chan<- string,
+) (failed []error) {
 	for _, image := range images {
 		if ctx.Err() != nil {
 			return failed

@@ -27,7 +27,10 @@ func TestNexusImages(t *testing.T) {
 		kind lifecycle.Kind
 		says string
 	}{
-		"some":    {"a/b:1\r\n#c/d:1\n\n a/b:1 \nregistry.example.com:5000/x@sha256:" + strings.Repeat("a", 64), []string{"a/b:1", "registry.example.com:5000/x@sha256:" + strings.Repeat("a", 64)}, "", ""},
+		"some": {
+			"a/b:1\r\n#c/d:1\n\n a/b:1 \nregistry.example.com:5000/x@sha256:" + strings.Repeat("a", 64),
+			[]string{"a/b:1", "registry.example.com:5000/x@sha256:" + strings.Repeat("a", 64)}, "", "",
+		},
 		"empty":   {"\n# nothing\n", nil, lifecycle.NotFound, "no image"},
 		"an flag": {"a/b:1\n--all", nil, lifecycle.Invalid, `"--all"`},
 		"words":   {"a/b:1 c/d:1", nil, lifecycle.Invalid, "not an image reference"},
@@ -71,9 +74,11 @@ func TestPullImagesSkipsUnschedulableWorkers(t *testing.T) {
 		want  []string
 		says  []string
 	}{
-		"all":       {func(*workerSite) {}, []string{"ncn-w002", "ncn-w003"}, nil},
-		"cordoned":  {func(s *workerSite) { s.nodes[2].Unschedulable = true }, []string{"ncn-w003"}, nil},
-		"not ready": {func(s *workerSite) { s.nodes[2].Conditions = workerReady("Unknown") }, []string{"ncn-w003"}, nil},
+		"all":      {func(*workerSite) {}, []string{"ncn-w002", "ncn-w003"}, nil},
+		"cordoned": {func(s *workerSite) { s.nodes[2].Unschedulable = true }, []string{"ncn-w003"}, nil},
+		"not ready": {
+			func(s *workerSite) { s.nodes[2].Conditions = workerReady("Unknown") }, []string{"ncn-w003"}, nil,
+		},
 		"a master of before": {func(s *workerSite) { s.nodes[3].Labels["node-role.kubernetes.io/master"] = "" },
 			[]string{"ncn-w002"}, nil},
 		"none left": {func(s *workerSite) {
@@ -106,7 +111,9 @@ func TestPullImagesSkipsUnschedulableWorkers(t *testing.T) {
 func TestPullImagesOnlyWorker(t *testing.T) {
 	s, w := newWorkerSite()
 	s.nodes = s.nodes[:2]
-	w.Inventory = workerInventory{"ncn-m001": {Name: "ncn-m001", Role: lifecycle.Master}, "ncn-w001": {Name: "ncn-w001", Role: lifecycle.Worker}}
+	w.Inventory = workerInventory{
+		"ncn-m001": {Name: "ncn-m001", Role: lifecycle.Master}, "ncn-w001": {Name: "ncn-w001", Role: lifecycle.Worker},
+	}
 	require.NoError(t, services.PullImages(t.Context(), w.Worker, []string{workerImage}))
 	require.Empty(t, s.pulled)
 }
@@ -141,7 +148,8 @@ func TestPullImagesFailed(t *testing.T) {
 	var all *multierror.Error
 	require.ErrorAs(t, err, &all)
 	require.Len(t, all.Errors, 2)
-	require.ErrorContains(t, all.Errors[0], "ncn-w002: cannot pull "+workerImage+": exit status 1: FATA pulling image: not found")
+	require.ErrorContains(t, all.Errors[0],
+		"ncn-w002: cannot pull "+workerImage+": exit status 1: FATA pulling image: not found")
 	require.NotContains(t, all.Errors[0].Error(), "E1120")
 	require.ErrorContains(t, all.Errors[1], "cannot pull "+workerSidecar)
 	require.ErrorContains(t, all.Errors[1], "no route to host")
@@ -233,7 +241,8 @@ func TestPullImagesCanceled(t *testing.T) {
 	})
 }
 
-// PullImages fails when it is stopped before all pulls have begun, even if the running pulls succeed.
+// PullImages fails when it is stopped before all pulls have begun, even if the running pulls
+// succeed.
 func TestPullImagesCanceledBetween(t *testing.T) {
 	s, w := newWorkerSite()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -245,7 +254,10 @@ func TestPullImagesCanceledBetween(t *testing.T) {
 }
 
 func FuzzImages(f *testing.F) {
-	for _, seed := range []string{workerImage, "a", "a:1", "#x\n\na/b", "--help", "a b", "host:5000/a@sha256:" + strings.Repeat("0", 64), "a//b", "A/b", "a:1;reboot"} {
+	for _, seed := range []string{
+		workerImage, "a", "a:1", "#x\n\na/b", "--help", "a b", "host:5000/a@sha256:" + strings.Repeat("0", 64), "a//b",
+		"A/b", "a:1;reboot",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -14,7 +14,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// maxLag is the maximum replication lag, in bytes of write-ahead log: one segment (wal_segment_size). The bound cannot be 0 on a busy cluster, because the leader publishes its position only every 10 s.
+// maxLag is the maximum replication lag, in bytes of write-ahead log: one segment
+// (wal_segment_size). The bound cannot be 0 on a busy cluster, because the leader publishes its
+// position only every 10 s.
 const maxLag = 16 << 20
 
 // Labels and annotations of Patroni and of spilo's operator.
@@ -29,7 +31,9 @@ const (
 	patroniMaxTTL  = 24 * 60 * 60 // seconds; a larger value is malformed
 )
 
-// WaitForPostgres waits until every Postgres cluster is healthy: see [CheckPostgres]. The deadline is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api), Timeout (names the unhealthy clusters and the reasons), and the errors of api.
+// WaitForPostgres waits until every Postgres cluster is healthy: see [CheckPostgres]. The deadline
+// is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api),
+// Timeout (names the unhealthy clusters and the reasons), and the errors of api.
 func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
 	const op = "services.WaitForPostgres"
 	if err := checkKubeAPINotNil(op, api == nil); err != nil {
@@ -39,23 +43,27 @@ func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
 }
 
 func waitForPostgres(ctx context.Context, api kube.API, o options) error {
-	return waitUntil(ctx, o, "the Postgres clusters", "see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
+	return waitUntil(ctx, o, "the Postgres clusters",
+		"see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
 		func(ctx context.Context) (bool, string, error) { return checkPostgresHealthy(ctx, api, o) })
 }
 
-// CheckPostgres reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy, and why not. The check uses
-// the state that the members publish through Patroni, because a running pod may have an unhealthy database:
+// CheckPostgres reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy,
+// and why not. The check uses the state that the members publish through Patroni, because a running
+// pod may have an unhealthy database:
 //   - the operator's status (status.PostgresClusterStatus) is Running or Updating;
-//   - the leader record names a leader that is one of the members, and was renewed less than twice its ttl ago (twice, because
-//     the leader's clock may differ from this machine's). The record is in the annotations of the Endpoints <name>, or of the
-//     config map <name>-leader or <name>;
-//   - exactly one member has a leader's role (master, primary or standby_leader): the recorded leader;
-//   - at least spec.numberOfInstances members are running or streaming. A member's published state is ignored unless its pod
-//     runs, is ready and is not being deleted, because the annotation outlives the member;
+//   - the leader record names a leader that is one of the members, and was renewed less than twice
+//     its ttl ago (twice, because the leader's clock may differ from this machine's). The record is
+//     in the annotations of the Endpoints <name>, or of the config map <name>-leader or <name>;
+//   - exactly one member has a leader's role (master, primary or standby_leader): the recorded
+//     leader;
+//   - at least spec.numberOfInstances members are running or streaming. A member's published state
+//     is ignored unless its pod runs, is ready and is not being deleted, because the annotation
+//     outlives the member;
 //   - all of them are on the leader's timeline, and at most 16 MiB of write-ahead log behind it.
 //
-// A cluster of 0 instances is switched off, and is ignored. A site without Postgres clusters passes. Errors: Invalid (nil api),
-// and the errors of api. Option: [IgnoreFaultsOf].
+// A cluster of 0 instances is switched off, and is ignored. A site without Postgres clusters
+// passes. Errors: Invalid (nil api), and the errors of api. Option: [IgnoreFaultsOf].
 func CheckPostgres(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
 	const op = "services.CheckPostgres"
 	if err := checkKubeAPINotNil(op, api == nil); err != nil {
@@ -84,7 +92,8 @@ func checkPostgresHealthy(ctx context.Context, api kube.API, o options) (ok bool
 }
 
 func listPostgresClusters(ctx context.Context, api kube.API) ([]pgCluster, error) {
-	objects, err := listOptionalObjects(ctx, api, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
+	objects, err := listOptionalObjects(ctx, api,
+		kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
 	if err != nil || len(objects) == 0 {
 		return nil, err
 	}
@@ -184,7 +193,8 @@ func parsePatroniStatus(text string) (pgStatus, error) {
 	return s, nil
 }
 
-// readPatroniLeaderRecord returns the object in which Patroni records the leader, and its resource, if any.
+// readPatroniLeaderRecord returns the object in which Patroni records the leader, and its resource,
+// if any.
 func readPatroniLeaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta, string, error) {
 	for _, q := range []kube.ObjectQuery{
 		{Resource: "endpoints", Name: m.Name},
@@ -236,7 +246,8 @@ func (c pgCluster) isHealthyIgnoringNode(exempt exemptNode, now time.Time) bool 
 	})
 	rest.instances -= len(c.members) - len(rest.members)
 	scheduled := c.countMembers(func(m pgMember) bool { return m.node != "" })
-	if exempt.out && scheduled < c.instances && c.countMembers(func(m pgMember) bool { return exempt.matchesNode(m.node) }) == 0 {
+	if exempt.out && scheduled < c.instances &&
+		c.countMembers(func(m pgMember) bool { return exempt.matchesNode(m.node) }) == 0 {
 		rest.instances--
 	}
 	switch {
@@ -288,9 +299,11 @@ func whyLeaderRecordStale(record map[string]string, now time.Time) string {
 	allowed := 2 * time.Duration(ttl) * time.Second
 	switch age := now.Sub(renewed); {
 	case age > allowed:
-		return fmt.Sprintf("leader %s has not renewed its record since %s (ttl %d s)", record[patroniLeader], record[patroniRenewed], ttl)
+		return fmt.Sprintf("leader %s has not renewed its record since %s (ttl %d s)", record[patroniLeader],
+			record[patroniRenewed], ttl)
 	case age < -allowed:
-		return fmt.Sprintf("leader %s renewed its record at %s, which is in the future; synchronize the clocks", record[patroniLeader], record[patroniRenewed])
+		return fmt.Sprintf("leader %s renewed its record at %s, which is in the future; synchronize the clocks",
+			record[patroniLeader], record[patroniRenewed])
 	}
 	return ""
 }
@@ -337,14 +350,16 @@ func (c pgCluster) describeMissingMembers() string {
 	if running >= c.instances {
 		return ""
 	}
-	return strings.TrimSuffix(fmt.Sprintf("%d of %d members are running; %s", running, c.instances, joinReasons(not)), "; ")
+	return strings.TrimSuffix(fmt.Sprintf("%d of %d members are running; %s", running, c.instances, joinReasons(not)),
+		"; ")
 }
 
 func (m pgMember) isRunning() bool {
 	return m.alive && (m.State == "running" || m.State == "streaming")
 }
 
-// describeLaggingReplicas describes the running replicas that do not follow the leader, or returns "".
+// describeLaggingReplicas describes the running replicas that do not follow the leader, or returns
+// "".
 func (c pgCluster) describeLaggingReplicas(leader pgMember) string {
 	at, why := c.leaderWALPosition(leader)
 	if why != "" {
@@ -355,11 +370,13 @@ func (c pgCluster) describeLaggingReplicas(leader pgMember) string {
 		switch {
 		case m.name == leader.name || !m.isRunning():
 		case m.Timeline == 0 || m.Timeline != leader.Timeline:
-			bad = append(bad, fmt.Sprintf("%s is on timeline %d, and the leader on %d", m.name, m.Timeline, leader.Timeline))
+			bad = append(bad, fmt.Sprintf("%s is on timeline %d, and the leader on %d", m.name, m.Timeline,
+				leader.Timeline))
 		case m.Location == nil:
 			bad = append(bad, m.name+" does not report its WAL position")
 		case at-*m.Location > maxLag:
-			bad = append(bad, fmt.Sprintf("%s is %d bytes behind the leader, the limit is %d", m.name, at-*m.Location, maxLag))
+			bad = append(bad, fmt.Sprintf("%s is %d bytes behind the leader, the limit is %d", m.name,
+				at-*m.Location, maxLag))
 		}
 	}
 	return joinReasons(bad)

@@ -112,12 +112,14 @@ func TestPostgres(t *testing.T) {
 		spoil func(*workerSite)
 		says  string // "" is healthy
 	}{
-		"healthy":              {func(*workerSite) {}, ""},
-		"no clusters":          {func(s *workerSite) { clear(s.objects) }, ""},
-		"two clusters":         {func(s *workerSite) { s.addPostgres("sma", "sma-postgres", 2) }, ""},
-		"of one name":          {func(s *workerSite) { s.addPostgres("other", pgName, 2) }, ""},
-		"updating":             {status("Updating", 3), ""},
-		"create failed":        {status("CreateFailed", 3), `services/cray-sls-postgres: the operator says "CreateFailed"`},
+		"healthy":      {func(*workerSite) {}, ""},
+		"no clusters":  {func(s *workerSite) { clear(s.objects) }, ""},
+		"two clusters": {func(s *workerSite) { s.addPostgres("sma", "sma-postgres", 2) }, ""},
+		"of one name":  {func(s *workerSite) { s.addPostgres("other", pgName, 2) }, ""},
+		"updating":     {status("Updating", 3), ""},
+		"create failed": {
+			status("CreateFailed", 3), `services/cray-sls-postgres: the operator says "CreateFailed"`,
+		},
 		"no status":            {status("", 3), `the operator says ""`},
 		"switched off":         {func(s *workerSite) { status("Running", 0)(s); endpoints(nil)(s); s.pods = nil }, ""},
 		"scaled down":          {status("Running", 2), ""},
@@ -132,39 +134,73 @@ func TestPostgres(t *testing.T) {
 		"ttl overflows":        {endpoints(with("ttl", "9999999999")), "the ttl"},
 		"ttl of zero":          {endpoints(with("ttl", "0")), "the ttl"},
 		"time is none":         {endpoints(with("renewTime", "now")), `renewed at "now"`},
-		"leader is a stranger": {endpoints(with("leader", "cray-bss-postgres-0")), "leader cray-bss-postgres-0 is not one of its members"},
-		"leader is another":    {endpoints(with("leader", pgName+"-1")), "leader cray-sls-postgres-1 is named, but cray-sls-postgres-0 leads"},
-		"two leaders":          {publishes(1, map[string]any{"role": "master"}), "more than one leader: cray-sls-postgres-0, cray-sls-postgres-1"},
+		"leader is a stranger": {
+			endpoints(with("leader", "cray-bss-postgres-0")), "leader cray-bss-postgres-0 is not one of its members",
+		},
+		"leader is another": {
+			endpoints(with("leader", pgName+"-1")),
+			"leader cray-sls-postgres-1 is named, but cray-sls-postgres-0 leads",
+		},
+		"two leaders": {
+			publishes(1, map[string]any{"role": "master"}),
+			"more than one leader: cray-sls-postgres-0, cray-sls-postgres-1",
+		},
 		"two, of two versions": {publishes(1, map[string]any{"role": "primary"}), "more than one leader"},
 		"nobody leads":         {publishes(0, nil), `leader cray-sls-postgres-0 says that its role is "replica"`},
 		"Patroni 4":            {publishes(0, map[string]any{"role": "primary"}), ""},
 		"of a standby":         {publishes(0, map[string]any{"role": "standby_leader"}), ""},
-		"leader is starting":   {publishes(0, map[string]any{"role": "master", "state": "starting"}), `cray-sls-postgres-0 is "starting"`},
-		"leader's status":      {pod(0, func(p *kube.Pod) { p.Annotations["status"] = "[" }), "the state of its leader is unknown: cray-sls-postgres-0: its status annotation cannot be read"},
-		"streaming":            {publishes(1, map[string]any{"state": "streaming"}), ""},
-		"a member missing":     {pod(2, func(p *kube.Pod) { p.Labels = nil }), "2 of 3 members are running"},
-		"a member stopped":     {publishes(2, map[string]any{"state": "stopped"}), `cray-sls-postgres-2 is "stopped"`},
-		"a member's start":     {publishes(2, map[string]any{"state": "start failed"}), `cray-sls-postgres-2 is "start failed"`},
-		"status is no JSON":    {pod(1, func(p *kube.Pod) { p.Annotations["status"] = "running" }), "cray-sls-postgres-1: its status annotation cannot be read"},
-		"nothing published":    {pod(1, func(p *kube.Pod) { p.Annotations = nil }), "cray-sls-postgres-1: its status annotation is missing"},
-		"its pod is gone":      {pod(1, func(p *kube.Pod) { p.Phase = kube.Failed }), "2 of 3 members are running"},
-		"its node is lost":     {pod(1, func(p *kube.Pod) { p.Conditions = workerReady("False") }), "cray-sls-postgres-1 on ncn-w002 is not ready"},
-		"it is going":          {pod(1, func(p *kube.Pod) { p.Deleting = time.Unix(1, 0) }), "is being deleted"},
-		"a lost leader leads":  {pod(0, func(p *kube.Pod) { p.Conditions = workerReady("False") }), "the state of its leader is unknown: services/cray-sls-postgres-0 on ncn-w001 is not ready"},
-		"16 MiB behind":        {publishes(1, map[string]any{"xlog_location": pgAt - 16<<20}), ""},
-		"lag":                  {publishes(1, map[string]any{"xlog_location": pgAt - 16<<20 - 1}), "cray-sls-postgres-1 is 16777217 bytes behind the leader"},
-		"ahead of the record":  {publishes(1, map[string]any{"xlog_location": pgAt + 64<<20}), ""},
-		"unknown position":     {publishes(1, map[string]any{"xlog_location": nil}), "cray-sls-postgres-1 does not report its WAL position"},
-		"negative position":    {publishes(1, map[string]any{"xlog_location": -1}), "a position is negative"},
-		"old timeline":         {publishes(1, map[string]any{"timeline": 6}), "cray-sls-postgres-1 is on timeline 6, and the leader on 7"},
-		"unknown timeline":     {publishes(1, map[string]any{"timeline": nil}), "cray-sls-postgres-1 is on timeline 0"},
+		"leader is starting": {
+			publishes(0, map[string]any{"role": "master", "state": "starting"}), `cray-sls-postgres-0 is "starting"`,
+		},
+		"leader's status": {
+			pod(0, func(p *kube.Pod) { p.Annotations["status"] = "[" }),
+			"the state of its leader is unknown: cray-sls-postgres-0: its status annotation cannot be read",
+		},
+		"streaming":        {publishes(1, map[string]any{"state": "streaming"}), ""},
+		"a member missing": {pod(2, func(p *kube.Pod) { p.Labels = nil }), "2 of 3 members are running"},
+		"a member stopped": {publishes(2, map[string]any{"state": "stopped"}), `cray-sls-postgres-2 is "stopped"`},
+		"a member's start": {
+			publishes(2, map[string]any{"state": "start failed"}), `cray-sls-postgres-2 is "start failed"`,
+		},
+		"status is no JSON": {
+			pod(1, func(p *kube.Pod) { p.Annotations["status"] = "running" }),
+			"cray-sls-postgres-1: its status annotation cannot be read",
+		},
+		"nothing published": {
+			pod(1, func(p *kube.Pod) { p.Annotations = nil }), "cray-sls-postgres-1: its status annotation is missing",
+		},
+		"its pod is gone": {pod(1, func(p *kube.Pod) { p.Phase = kube.Failed }), "2 of 3 members are running"},
+		"its node is lost": {
+			pod(1, func(p *kube.Pod) { p.Conditions = workerReady("False") }),
+			"cray-sls-postgres-1 on ncn-w002 is not ready",
+		},
+		"it is going": {pod(1, func(p *kube.Pod) { p.Deleting = time.Unix(1, 0) }), "is being deleted"},
+		"a lost leader leads": {
+			pod(0, func(p *kube.Pod) { p.Conditions = workerReady("False") }),
+			"the state of its leader is unknown: services/cray-sls-postgres-0 on ncn-w001 is not ready",
+		},
+		"16 MiB behind": {publishes(1, map[string]any{"xlog_location": pgAt - 16<<20}), ""},
+		"lag": {
+			publishes(1, map[string]any{"xlog_location": pgAt - 16<<20 - 1}),
+			"cray-sls-postgres-1 is 16777217 bytes behind the leader",
+		},
+		"ahead of the record": {publishes(1, map[string]any{"xlog_location": pgAt + 64<<20}), ""},
+		"unknown position": {
+			publishes(1, map[string]any{"xlog_location": nil}), "cray-sls-postgres-1 does not report its WAL position",
+		},
+		"negative position": {publishes(1, map[string]any{"xlog_location": -1}), "a position is negative"},
+		"old timeline": {
+			publishes(1, map[string]any{"timeline": 6}), "cray-sls-postgres-1 is on timeline 6, and the leader on 7",
+		},
+		"unknown timeline": {publishes(1, map[string]any{"timeline": nil}), "cray-sls-postgres-1 is on timeline 0"},
 		"no timelines": {func(s *workerSite) {
 			for i, role := range []string{"master", "replica", "replica"} {
 				s.setMemberStatus(i, map[string]any{"role": role, "timeline": nil})
 			}
 		}, "is on timeline 0"},
 		"the old leader's pod": {func(s *workerSite) {
-			p := workerPod("services", pgName+"-3", "ncn-w003", map[string]string{"application": "spilo", "cluster-name": pgName})
+			p := workerPod("services", pgName+"-3", "ncn-w003",
+				map[string]string{"application": "spilo", "cluster-name": pgName})
 			p.Phase, p.Annotations["status"] = kube.Failed, pgStatus(nil)
 			s.pods = append(s.pods, p)
 		}, ""},
@@ -179,16 +215,24 @@ func TestPostgres(t *testing.T) {
 			endpoints(with("optime", ""))(s)
 			s.setMemberStatus(0, map[string]any{"role": "master", "xlog_location": nil})
 		}, "leader cray-sls-postgres-0 does not report"},
-		"in <name>-leader":        {func(s *workerSite) { s.setLeaderRecord("configmaps", pgName+"-leader", ago(0)) }, ""},
-		"in a config map":         {func(s *workerSite) { s.setLeaderRecord("configmaps", pgName, ago(0)) }, ""},
-		"expired in a config map": {func(s *workerSite) { s.setLeaderRecord("configmaps", pgName+"-leader", ago(time.Hour)) }, "has not renewed"},
+		"in <name>-leader": {
+			func(s *workerSite) { s.setLeaderRecord("configmaps", pgName+"-leader", ago(0)) }, "",
+		},
+		"in a config map": {func(s *workerSite) { s.setLeaderRecord("configmaps", pgName, ago(0)) }, ""},
+		"expired in a config map": {
+			func(s *workerSite) {
+				s.setLeaderRecord("configmaps", pgName+"-leader", ago(time.Hour))
+			}, "has not renewed",
+		},
 		"an old record elsewhere": {func(s *workerSite) {
 			s.setLeaderRecord("configmaps", pgName+"-leader", ago(0))
 			endpoints(with("leader", ""))(s)
 		}, "it has no leader"},
 		"two sick clusters": {func(s *workerSite) {
 			s.addPostgres("sma", "sma-postgres", 2)
-			s.findPod("sma-postgres-1").Annotations["status"] = pgStatus(map[string]any{"role": "replica", "timeline": 1})
+			s.findPod("sma-postgres-1").Annotations["status"] = pgStatus(map[string]any{
+				"role": "replica", "timeline": 1,
+			})
 			s.setMemberStatus(2, map[string]any{"state": "crashed"})
 		}, "sma/sma-postgres: sma-postgres-1 is on timeline 1"},
 	} {
@@ -232,16 +276,22 @@ func TestPostgresWait(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		err = services.WaitForPostgres(t.Context(), s, services.WithTimeout(5*time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "services/cray-sls-postgres: leader cray-sls-postgres-0 has not renewed its record")
+		require.ErrorContains(t, err,
+			"services/cray-sls-postgres: leader cray-sls-postgres-0 has not renewed its record")
 		require.ErrorContains(t, err, "patronictl")
 
-		s.scheduleChange(time.Minute, func() { s.setLeaderRecord("endpoints", pgName, pgRecord(pgName+"-0", time.Now())) })
+		s.scheduleChange(time.Minute, func() {
+			s.setLeaderRecord("endpoints", pgName, pgRecord(pgName+"-0", time.Now()))
+		})
 		require.NoError(t, services.WaitForPostgres(t.Context(), s))
 	})
 }
 
 func FuzzPublishedMember(f *testing.F) {
-	for _, seed := range []string{"", "{", "null", "[]", pgStatus(nil), `{"xlog_location":-1}`, `{"xlog_location":1e30}`, `{"timeline":"7"}`, `{"state":1}`} {
+	for _, seed := range []string{
+		"", "{", "null", "[]", pgStatus(nil), `{"xlog_location":-1}`, `{"xlog_location":1e30}`, `{"timeline":"7"}`,
+		`{"state":1}`,
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

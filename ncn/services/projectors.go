@@ -10,15 +10,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Projections records whether a worker projected content before its rebuild. Projections is a plain value, and is stored as
-// JSON.
+// Projections records whether a worker projected content before its rebuild. Projections is a plain
+// value, and is stored as JSON.
 type Projections struct {
 	Node         string `json:"node"`
 	WasProjector bool   `json:"had"`
 }
 
-// ReadProjections reads whether a node projects content. WasProjector is false when the site has no such service (NotFound), or when
-// the node's projector has no pod. Errors: Invalid (nil cps, bad name), and the other errors of cps.
+// ReadProjections reads whether a node projects content. WasProjector is false when the site has no
+// such service (NotFound), or when the node's projector has no pod. Errors: Invalid (nil cps, bad
+// name), and the other errors of cps.
 func ReadProjections(ctx context.Context, cps Projection, node string) (Projections, error) {
 	const op = "services.ReadProjections"
 	if err := checkCPSArgs(op, cps, node); err != nil {
@@ -36,8 +37,9 @@ func readProjections(ctx context.Context, cps Projection, node string) (Projecti
 	return Projections{Node: node, WasProjector: len(list) > 0}, nil
 }
 
-// CheckProjected reports whether all projectors on a node are running again, and why not. A node that had no projector passes.
-// Errors: Invalid (nil cps, bad name), and the errors of cps, including NotFound.
+// CheckProjected reports whether all projectors on a node are running again, and why not. A node
+// that had no projector passes. Errors: Invalid (nil cps, bad name), and the errors of cps,
+// including NotFound.
 func CheckProjected(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
 	const op = "services.CheckProjected"
 	if !p.WasProjector {
@@ -72,7 +74,10 @@ func areProjectorsRunning(list []Projector, node string) (ok bool, why string) {
 	return len(bad) == 0, joinReasons(bad)
 }
 
-// RestoreProjector restores the projector of a node, and waits until the projector runs. If a projector still exists, RestoreProjector only waits. If the node had no projector before, it does nothing. The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil cps, bad name), Timeout (names the projectors that are not running), and the errors of cps.
+// RestoreProjector restores the projector of a node, and waits until the projector runs. If a
+// projector still exists, RestoreProjector only waits. If the node had no projector before, it does
+// nothing. The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil cps, bad name),
+// Timeout (names the projectors that are not running), and the errors of cps.
 func RestoreProjector(ctx context.Context, cps Projection, p Projections, opts ...Option) error {
 	const op = "services.RestoreProjector"
 	if !p.WasProjector {

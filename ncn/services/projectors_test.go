@@ -50,7 +50,9 @@ func TestProjected(t *testing.T) {
 		"pending":   {[]services.Projector{{Node: "ncn-w001", Pod: "p", State: "pending"}}, `projector p is "pending"`},
 		"none":      {nil, "no projector on ncn-w001"},
 		"elsewhere": {[]services.Projector{{Node: "ncn-w002", Pod: "p", State: "running"}}, "no projector on ncn-w001"},
-		"NA":        {[]services.Projector{{Node: "ncn-w001", Pod: "NA", State: "running"}}, "no projector on ncn-w001"},
+		"NA": {
+			[]services.Projector{{Node: "ncn-w001", Pod: "NA", State: "running"}}, "no projector on ncn-w001",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ok, why, err := services.CheckProjected(t.Context(), &workerSite{projectors: tt.list}, had)
@@ -121,7 +123,8 @@ func TestRestoreProjectorWithoutProjection(t *testing.T) {
 	s := &workerSite{}
 	require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001"}))
 	require.NoError(t, services.RestoreProjector(t.Context(), nil, services.Projections{}))
-	require.ErrorIs(t, services.RestoreProjector(t.Context(), nil, services.Projections{Node: "ncn-w001", WasProjector: true}), lifecycle.Invalid)
+	require.ErrorIs(t, services.RestoreProjector(t.Context(), nil,
+		services.Projections{Node: "ncn-w001", WasProjector: true}), lifecycle.Invalid)
 	require.Empty(t, s.asked)
 }
 
@@ -131,7 +134,8 @@ func TestRestoreProjectorSlow(t *testing.T) {
 		s := &workerSite{projectors: []services.Projector{{Node: "ncn-w001", Pod: "p", State: "pending"}}}
 		s.scheduleChange(2*time.Minute, func() { s.projectors[0].State = "running" })
 		start := time.Now()
-		require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001", WasProjector: true}))
+		require.NoError(t, services.RestoreProjector(t.Context(), s,
+			services.Projections{Node: "ncn-w001", WasProjector: true}))
 		require.GreaterOrEqual(t, time.Since(start), 2*time.Minute)
 		require.Empty(t, s.asked)
 	})

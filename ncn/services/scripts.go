@@ -9,7 +9,8 @@ import (
 //go:embed scripts/pull-image.sh
 var pullImageScript string
 
-// PullImageScript returns the program that [PullImages] runs on nodes, as the command "ncn.pull-image".
+// PullImageScript returns the program that [PullImages] runs on nodes, as the command
+// "ncn.pull-image".
 func PullImageScript() string { return pullImageScript }
 
 func pullImageCommand(image string) lifecycle.Command {

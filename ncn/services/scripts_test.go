@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// The script hands the image on as one argument after the options, whatever is in it, and crictl's status is its own.
+// The script hands the image on as one argument after the options, whatever is in it, and crictl's
+// status is its own.
 func TestPullScript(t *testing.T) {
 	dir := t.TempDir()
 	fake := "#!/bin/sh\nprintf '<%s>' \"$@\"\nexit 3\n"

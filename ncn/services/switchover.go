@@ -31,8 +31,8 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 }
 
 // MovePostgresLeaders switches every Patroni leader on w.Node over to a healthy replica on another
-// node that is ready and not being drained, and waits until the replica leads. Nothing is done for a
-// node that is not ready, or for a cluster with all its instances on the node. Only w.API and the
+// node that is ready and not being drained, and waits until the replica leads. Nothing is done for
+// a node that is not ready, or for a cluster with all its instances on the node. Only w.API and the
 // node's name are used.
 //
 // HPE's upgrade/scripts/k8s/failover-leader.sh runs patronictl in the pod. MovePostgresLeaders
@@ -50,7 +50,8 @@ func MovePostgresLeaders(ctx context.Context, w Worker, opts ...Option) error {
 		return err
 	}
 	s := switchover{api: w.API, node: w.Node.Name, requests: map[string]int{}}
-	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move", "run patronictl switchover in a pod of the cluster", s.requestAndCheckSwitchovers)
+	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move",
+		"run patronictl switchover in a pod of the cluster", s.requestAndCheckSwitchovers)
 	return lifecycle.Wrap(err, op, w.Node.Name)
 }
 
@@ -61,7 +62,8 @@ type switchover struct {
 	requests map[string]int // number of requests sent, for each cluster that was led from the node
 }
 
-// requestAndCheckSwitchovers requests the missing switchovers, and reports whether all are complete.
+// requestAndCheckSwitchovers requests the missing switchovers, and reports whether all are
+// complete.
 func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, string, error) {
 	clusters, nodes, err := listPostgresAndNodes(ctx, s.api)
 	if err != nil {
@@ -146,7 +148,8 @@ func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
 	all := slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
 		alone := pgCluster{record: c.record, members: []pgMember{m}}
 		ready, _ := nodes[m.node].Ready()
-		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.isRunning() || alone.describeLaggingReplicas(leader) != ""
+		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.isRunning() ||
+			alone.describeLaggingReplicas(leader) != ""
 	})
 	uncordoned := slices.DeleteFunc(slices.Clone(all), func(m pgMember) bool { return nodes[m.node].Unschedulable })
 	if len(uncordoned) > 0 {

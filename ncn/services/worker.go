@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Worker is a worker node that is rebuilt, with the transports by which [PullImages] reaches the other workers. A Worker is a
-// plain value, and safe for concurrent use if its transports are.
+// Worker is a worker node that is rebuilt, with the transports by which [PullImages] reaches the
+// other workers. A Worker is a plain value, and safe for concurrent use if its transports are.
 type Worker struct {
 	API       kube.API
 	Exec      lifecycle.Runner    // runs commands on the other workers
@@ -37,7 +37,8 @@ func (w Worker) validate(needed ...transport) error {
 		return err
 	}
 	if w.Node.Role != lifecycle.Worker {
-		return lifecycle.Precondition.Errorf("%s is a %q in the inventory, and these checks are for a worker", w.Node.Name, w.Node.Role)
+		return lifecycle.Precondition.Errorf("%s is a %q in the inventory, and these checks are for a worker",
+			w.Node.Name, w.Node.Role)
 	}
 	return nil
 }
@@ -50,7 +51,8 @@ type options struct {
 	without       string
 }
 
-// WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or less are ignored.
+// WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or
+// less are ignored.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = max(d, 0) } }
 
 // WithPollInterval sets the polling interval. Default: 5 seconds. Values of 0 or less are ignored.
@@ -73,7 +75,8 @@ const (
 // conditionFunc reports whether a condition holds now, and why not.
 type conditionFunc func(context.Context) (ok bool, why string, err error)
 
-// waitUntil waits for a condition. On a timeout, it adds hint, which is advice for the operator, to the error.
+// waitUntil waits for a condition. On a timeout, it adds hint, which is advice for the operator, to
+// the error.
 func waitUntil(ctx context.Context, o options, what, hint string, cond conditionFunc) error {
 	err := lifecycle.Wait(ctx, what, cmp.Or(o.poll, checkPoll), cmp.Or(o.timeout, checkTimeout), cond)
 	if errors.Is(err, lifecycle.Timeout) {

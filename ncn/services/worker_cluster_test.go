@@ -78,7 +78,9 @@ func TestEachCheckDetectsItsFault(t *testing.T) {
 			images, err := services.NexusImages(t.Context(), w.Kube())
 			require.NoError(t, err)
 			w.FailImagePull(images[1])
-		}, "nexus", lifecycle.Internal, "ncn-w003: cannot pull registry.local/csm-docker/busybox:1.34: exit status 1: FATA[0000] pulling image: rpc error: code = NotFound"},
+		}, "nexus", lifecycle.Internal,
+			"ncn-w003: cannot pull registry.local/csm-docker/busybox:1.34: exit status 1: FATA[0000] pulling image: " +
+				"rpc error: code = NotFound"},
 		"all others cordoned": {func(_ *testing.T, w *fakes.Cluster) {
 			w.Kubernetes().Cordon("ncn-w002", "alice")
 			w.Kubernetes().Cordon("ncn-w003", "alice")
@@ -99,12 +101,16 @@ func TestEachCheckDetectsItsFault(t *testing.T) {
 			w.Kubernetes().RemoveObjects(kube.ObjectQuery{Resource: "endpoints", Namespace: "services", Name: worldPG})
 		}, "postgres", lifecycle.Timeout, "it has no leader"},
 		"the cluster was not made": {func(t *testing.T, w *fakes.Cluster) {
-			require.NoError(t, w.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{"apiVersion":"acid.zalan.do/v1","kind":"postgresql",
-				"metadata":{"namespace":"services","name":"` + worldPG + `"},"spec":{"numberOfInstances":3},"status":{"PostgresClusterStatus":"CreateFailed"}}`)}))
+			require.NoError(t, w.Kubernetes().SetObject(
+				kube.Object{JSON: json.RawMessage(`{"apiVersion":"acid.zalan.do/v1","kind":"postgresql",
+				"metadata":{"namespace":"services","name":"` + worldPG +
+					`"},"spec":{"numberOfInstances":3},"status":{"PostgresClusterStatus":"CreateFailed"}}`)}))
 		}, "postgres", lifecycle.Timeout, `the operator says "CreateFailed"`},
 		"being configured": {cfs(services.Component{Status: services.Configuring, Enabled: true, Desired: "site"}),
 			"configuration", lifecycle.Timeout, "site is pending"},
-		"failed to be configured": {cfs(services.Component{Status: services.FailedConfig, Enabled: true, Desired: "site", Errors: 4}),
+		"failed to be configured": {cfs(services.Component{
+			Status: services.FailedConfig, Enabled: true, Desired: "site", Errors: 4,
+		}),
 			"configuration", lifecycle.Precondition, "failed after 4 attempts"},
 		"the projection service is down": {func(_ *testing.T, w *fakes.Cluster) {
 			w.Fail(fakes.CPSRead.On("ncn-w001"), lifecycle.Denied)
@@ -125,8 +131,8 @@ func TestEachCheckDetectsItsFault(t *testing.T) {
 	}
 }
 
-// A worker that loses power takes its etcd and Postgres members with it; that is seen, waited for, and passes once it is
-// back.
+// A worker that loses power takes its etcd and Postgres members with it; that is seen, waited for,
+// and passes once it is back.
 func TestChecksWaitForWorkerAfterPowerLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, worker := newClusterWorker(t)
@@ -134,18 +140,21 @@ func TestChecksWaitForWorkerAfterPowerLoss(t *testing.T) {
 		require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOff))
 		time.Sleep(2 * time.Minute)
 
-		require.ErrorIs(t, services.WaitForEtcdPods(t.Context(), w.Kube(), services.WithTimeout(time.Minute)), lifecycle.Timeout)
+		require.ErrorIs(t, services.WaitForEtcdPods(t.Context(), w.Kube(), services.WithTimeout(time.Minute)),
+			lifecycle.Timeout)
 		err := services.WaitForPostgres(t.Context(), w.Kube(), services.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "ncn-w002")
 		images := []string{"registry.local/csm-docker/busybox:1.34"}
-		require.NoError(t, services.PullImages(t.Context(), worker.Worker, images), "it cannot take Nexus, and is passed over")
+		require.NoError(t, services.PullImages(t.Context(), worker.Worker, images),
+			"it cannot take Nexus, and is passed over")
 		require.Empty(t, w.Machine("ncn-w002").PulledImages())
 		require.Equal(t, images, w.Machine("ncn-w003").PulledImages())
 
 		require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))
 		_, err = runPreRebuildChecks(t.Context(), worker, services.WithTimeout(30*time.Minute))
-		// Nexus is asked about first, and does not wait for the node: the one other worker that is up is enough.
+		// Nexus is asked about first, and does not wait for the node: the one other worker that is
+		// up is enough.
 		require.NoError(t, err)
 	})
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// workerSite is as much of a site as the checks around a rebuild look at. Its fields are changed between calls, or under
-// mu.
+// workerSite is as much of a site as the checks around a rebuild look at. Its fields are changed
+// between calls, or under mu.
 type workerSite struct {
 	kube.API // what the checks must not use: nil
 
@@ -43,7 +43,8 @@ type workerSite struct {
 	run    func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) error
 }
 
-// scheduledChange is a pending change. The first read after its time applies it, so no goroutine is needed.
+// scheduledChange is a pending change. The first read after its time applies it, so no goroutine is
+// needed.
 type scheduledChange struct {
 	at     time.Time
 	change func()
@@ -173,7 +174,9 @@ func newWorkerSite() (*workerSite, rebuiltWorker) {
 		inventory[name] = lifecycle.Node{Name: name, Role: role, XName: "x3000c0s7b0n0"}
 	}
 	s.putObject("", "v1", "configmaps", "nexus", "cray-precache-images", nil, map[string]any{
-		"data": map[string]string{"images_to_cache": "# for Nexus\n" + workerImage + "\n\n  " + workerSidecar + "\n" + workerImage},
+		"data": map[string]string{
+			"images_to_cache": "# for Nexus\n" + workerImage + "\n\n  " + workerSidecar + "\n" + workerImage,
+		},
 	})
 	s.addEtcdCluster("cray-bos-etcd", nil)
 	s.addPostgres("services", "cray-sls-postgres", 3)
@@ -181,8 +184,12 @@ func newWorkerSite() (*workerSite, rebuiltWorker) {
 	s.component = func() (services.Component, error) {
 		return services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "ncn-personalization"}, nil
 	}
-	s.projectors = []services.Projector{{Node: "ncn-w001", Pod: "cray-cps-cm-pm-a", State: "running"}, {Node: "ncn-w002", Pod: "NA"}}
-	return s, rebuiltWorker{Worker: services.Worker{API: s, Exec: s, Inventory: inventory, Node: inventory["ncn-w001"]}, CFS: s, CPS: s}
+	s.projectors = []services.Projector{
+		{Node: "ncn-w001", Pod: "cray-cps-cm-pm-a", State: "running"}, {Node: "ncn-w002", Pod: "NA"},
+	}
+	return s, rebuiltWorker{
+		Worker: services.Worker{API: s, Exec: s, Inventory: inventory, Node: inventory["ncn-w001"]}, CFS: s, CPS: s,
+	}
 }
 
 // rebuiltWorker is a worker under rebuild, with its services.
@@ -197,7 +204,8 @@ type namedCheck struct {
 	do   func() error
 }
 
-// runChecksInOrder makes the checks in the order in which a rebuild makes them, and names the first that fails.
+// runChecksInOrder makes the checks in the order in which a rebuild makes them, and names the first
+// that fails.
 func runChecksInOrder(node string, checks ...namedCheck) error {
 	for _, c := range checks {
 		if err := c.do(); err != nil {
@@ -207,7 +215,9 @@ func runChecksInOrder(node string, checks ...namedCheck) error {
 	return nil
 }
 
-func runPreRebuildChecks(ctx context.Context, w rebuiltWorker, opts ...services.Option) (p services.Projections, err error) {
+func runPreRebuildChecks(
+	ctx context.Context, w rebuiltWorker, opts ...services.Option,
+) (p services.Projections, err error) {
 	err = runChecksInOrder(w.Node.Name,
 		namedCheck{"nexus", func() error {
 			var images []string
@@ -282,7 +292,8 @@ func (s *workerSite) addEtcdCluster(name string, size *int) {
 	if size != nil {
 		spec["size"], n = *size, *size
 	}
-	s.putObject("etcd.database.coreos.com", "v1beta2", "etcdclusters", "services", name, nil, map[string]any{"spec": spec})
+	s.putObject("etcd.database.coreos.com", "v1beta2", "etcdclusters", "services", name, nil,
+		map[string]any{"spec": spec})
 	for i := range n {
 		s.pods = append(s.pods, workerPod("services", fmt.Sprintf("%s-%d", name, i), fmt.Sprintf("ncn-w%03d", i%3+1),
 			map[string]string{"app": "etcd", "etcd_cluster": name}))
@@ -331,7 +342,9 @@ func TestPreRebuildSteps(t *testing.T) {
 		"nexus": {func(s *workerSite) { clear(s.objects) }, lifecycle.NotFound, "nexus/cray-precache-images"},
 		"etcd-pods": {func(s *workerSite) { s.findPod("cray-bos-etcd-1").Phase = kube.Pending }, lifecycle.Timeout,
 			"services/cray-bos-etcd-1 on ncn-w002 is Pending"},
-		"postgres": {func(s *workerSite) { s.findPod("cray-sls-postgres-2").Annotations["status"] = "{" }, lifecycle.Timeout,
+		"postgres": {func(s *workerSite) {
+			s.findPod("cray-sls-postgres-2").Annotations["status"] = "{"
+		}, lifecycle.Timeout,
 			"2 of 3 members are running; cray-sls-postgres-2"},
 		"configuration": {func(s *workerSite) {
 			s.component = func() (services.Component, error) {
@@ -391,10 +404,12 @@ func TestPostRebuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := newWorkerSite()
 		s.projectors = nil
-		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", WasProjector: true}))
+		require.NoError(t, runPostRebuildChecks(t.Context(), w,
+			services.Projections{Node: "ncn-w001", WasProjector: true}))
 		require.Equal(t, []string{"ncn-w001"}, s.asked)
 
-		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", WasProjector: true}))
+		require.NoError(t, runPostRebuildChecks(t.Context(), w,
+			services.Projections{Node: "ncn-w001", WasProjector: true}))
 		require.Equal(t, []string{"ncn-w001"}, s.asked, "asked again")
 	})
 }
@@ -407,8 +422,14 @@ func TestPostRebuildSteps(t *testing.T) {
 		kind  lifecycle.Kind
 		says  string
 	}{
-		"projections": {func(s *workerSite, _ *rebuiltWorker) { s.projectors[0].State = "pending" }, "projections", lifecycle.Timeout, `cray-cps-cm-pm-a is "pending"`},
-		"gone":        {func(s *workerSite, _ *rebuiltWorker) { s.noProjection = true }, "projections", lifecycle.Timeout, "does not know ncn-w001 yet"},
+		"projections": {
+			func(s *workerSite, _ *rebuiltWorker) { s.projectors[0].State = "pending" }, "projections",
+			lifecycle.Timeout, `cray-cps-cm-pm-a is "pending"`,
+		},
+		"gone": {
+			func(s *workerSite, _ *rebuiltWorker) { s.noProjection = true }, "projections", lifecycle.Timeout,
+			"does not know ncn-w001 yet",
+		},
 		"configuration": {func(s *workerSite, _ *rebuiltWorker) {
 			s.component = func() (services.Component, error) {
 				return services.Component{Status: services.FullyConfigured, Desired: "x"}, nil
@@ -460,7 +481,9 @@ func TestRebuildWaitIsVisible(t *testing.T) {
 			}
 		})))
 		require.Equal(t, 15*time.Second, time.Since(start)) // three polls
-		require.Contains(t, told, "the etcd clusters in pods: services/cray-bos-etcd-1 on ncn-w002 is Pending; EtcdCluster cray-bos-etcd has 2 of 3 pods running")
+		require.Contains(t, told,
+			"the etcd clusters in pods: services/cray-bos-etcd-1 on ncn-w002 is Pending; EtcdCluster cray-bos-etcd "+
+				"has 2 of 3 pods running")
 		require.Contains(t, told, "the images of Nexus: ncn-w002 pulls "+workerImage)
 	})
 }

@@ -95,7 +95,8 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	return keys, nil
 }
 
-// signerFromKeyFile returns a signer for Config.KeyFile. If the file is encrypted, is a public key, or belongs to a hardware token, signerFromKeyFile returns the agent's copy of the key.
+// signerFromKeyFile returns a signer for Config.KeyFile. If the file is encrypted, is a public key,
+// or belongs to a hardware token, signerFromKeyFile returns the agent's copy of the key.
 func (r *Runner) signerFromKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
 	pem, err := os.ReadFile(r.cfg.KeyFile)
 	if err != nil {
@@ -117,7 +118,8 @@ func (r *Runner) signerFromKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
 	return nil, err
 }
 
-// parsePrivateKey parses a private key. parsePrivateKey does not wrap the parsers' errors, which may quote the key.
+// parsePrivateKey parses a private key. parsePrivateKey does not wrap the parsers' errors, which
+// may quote the key.
 func (r *Runner) parsePrivateKey(pem []byte) (ssh.Signer, error) {
 	signer, err := ssh.ParsePrivateKey(pem)
 	if errors.As(err, new(*ssh.PassphraseMissingError)) {

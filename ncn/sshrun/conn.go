@@ -23,7 +23,8 @@ var (
 	errConnUnusable = errors.New("the connection is unusable")
 )
 
-// missedKeepAlives is the number of intervals after which an unanswered keep-alive ends the connection.
+// missedKeepAlives is the number of intervals after which an unanswered keep-alive ends the
+// connection.
 const missedKeepAlives = 3
 
 // peerConns holds the connections to one peer.
@@ -140,7 +141,8 @@ func (r *Runner) connsForPeer(p peer) *peerConns {
 	return t
 }
 
-// acquireConn returns a connection for one call, and whether the connection is new. The caller must call releaseRef on the connection.
+// acquireConn returns a connection for one call, and whether the connection is new. The caller must
+// call releaseRef on the connection.
 func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) (c *conn, fresh bool, err error) {
 	t := r.connsForPeer(p)
 	select {
@@ -197,8 +199,8 @@ func (r *Runner) retireConn(t *peerConns, c *conn) {
 	c.closeWhenIdle()
 }
 
-// dialWithAuthRetry makes a connection. When the node refuses the key and Credentials is a cache, dialWithAuthRetry clears the cached key and tries once
-// more.
+// dialWithAuthRetry makes a connection. When the node refuses the key and Credentials is a cache,
+// dialWithAuthRetry clears the cached key and tries once more.
 func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
 	c, err := r.dialOnce(ctx, p, tr)
 	if f, ok := r.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
@@ -208,7 +210,8 @@ func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerif
 	return c, err
 }
 
-// withTimeoutUntilClosed returns a context that also ends after Config.Timeout, or when the Runner is closed.
+// withTimeoutUntilClosed returns a context that also ends after Config.Timeout, or when the Runner
+// is closed.
 func (r *Runner) withTimeoutUntilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	stop := context.AfterFunc(r.base, cancel)
@@ -236,7 +239,8 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 		if lifecycle.KindOf(err) == lifecycle.Invalid {
 			return nil, p.errorf(lifecycle.Invalid, "%w", err)
 		}
-		return nil, p.errorf(lifecycle.Unavailable, "%w; nothing was run: is the node up, and does sshd listen there?", err)
+		return nil, p.errorf(lifecycle.Unavailable, "%w; nothing was run: is the node up, and does sshd listen there?",
+			err)
 	}
 	c, err := r.performHandshake(dialing, p, tr, transport, id)
 	if err != nil {
@@ -249,7 +253,9 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 }
 
 // performHandshake authenticates both sides, and starts the connection's keep-alives.
-func (r *Runner) performHandshake(ctx context.Context, p peer, tr *hostKeyVerifier, transport net.Conn, id *identity) (*conn, error) {
+func (r *Runner) performHandshake(
+	ctx context.Context, p peer, tr *hostKeyVerifier, transport net.Conn, id *identity,
+) (*conn, error) {
 	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), closed: make(chan struct{}), known: tr.isUnset()}
 	var refused error
 	checkKey := func(_ string, _ net.Addr, key ssh.PublicKey) error {
@@ -295,8 +301,8 @@ func (r *Runner) performHandshake(ctx context.Context, p peer, tr *hostKeyVerifi
 	return c, nil
 }
 
-// trackCallUnlessClosed registers a call, so that Close waits for the call. The result is false if the Runner is closed. Only calls start
-// goroutines.
+// trackCallUnlessClosed registers a call, so that Close waits for the call. The result is false if
+// the Runner is closed. Only calls start goroutines.
 func (r *Runner) trackCallUnlessClosed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -307,23 +313,27 @@ func (r *Runner) trackCallUnlessClosed() bool {
 	return true
 }
 
-// classifyHandshakeError returns a failed handshake's error with a kind. It compares texts, because package ssh has no types for these
-// errors.
+// classifyHandshakeError returns a failed handshake's error with a kind. It compares texts, because
+// package ssh has no types for these errors.
 func (r *Runner) classifyHandshakeError(ctx context.Context, p peer, user string, hostAccepted bool, err error) error {
 	text := err.Error()
 	switch {
-	case hostAccepted && (strings.Contains(text, "unable to authenticate") || strings.Contains(text, "disconnect, reason 2:") ||
+	case hostAccepted && (strings.Contains(text, "unable to authenticate") ||
+		strings.Contains(text, "disconnect, reason 2:") ||
 		strings.Contains(text, "disconnect, reason 14:")):
-		return p.errorf(lifecycle.Unauthenticated, "%s refuses the login as %s, nothing was run: %w; add our public key to that "+
-			"user's authorized_keys there", p.dialAddress(), user, err)
+		return p.errorf(lifecycle.Unauthenticated,
+			"%s refuses the login as %s, nothing was run: %w; add our public key to that "+
+				"user's authorized_keys there", p.dialAddress(), user, err)
 	case ctx.Err() != nil:
-		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.dialAddress(), r.cfg.Timeout)
+		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.dialAddress(),
+			r.cfg.Timeout)
 	default:
 		return p.errorf(lifecycle.Unavailable, "%s: %w; nothing was run: is the node up?", p.dialAddress(), err)
 	}
 }
 
-// keepAlive closes the connection when the peer stops answering keep-alives. TCP alone would report a dead peer much later.
+// keepAlive closes the connection when the peer stops answering keep-alives. TCP alone would report
+// a dead peer much later.
 func (c *conn) keepAlive(every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -350,7 +360,8 @@ func (c *conn) keepAlive(every time.Duration) {
 	}
 }
 
-// bufferedConn is a transport that reads several packets with one system call. Package ssh alone makes two calls for a large packet.
+// bufferedConn is a transport that reads several packets with one system call. Package ssh alone
+// makes two calls for a large packet.
 type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
@@ -358,9 +369,9 @@ type bufferedConn struct {
 
 func (b bufferedConn) Read(p []byte) (int, error) { return b.in.Read(p) }
 
-// closeOnReadErrorConn is a transport that reports its end to writers before the reader. Otherwise, opening a channel at that moment could
-// block forever: x/crypto/ssh (v0.58.0, handshake.go, readLoop and writePacket) tells the reader first, and drops the first
-// error of a write.
+// closeOnReadErrorConn is a transport that reports its end to writers before the reader. Otherwise,
+// opening a channel at that moment could block forever: x/crypto/ssh (v0.58.0, handshake.go,
+// readLoop and writePacket) tells the reader first, and drops the first error of a write.
 type closeOnReadErrorConn struct {
 	net.Conn
 	client atomic.Pointer[ssh.Client]
@@ -371,7 +382,8 @@ func (o *closeOnReadErrorConn) Read(p []byte) (int, error) {
 	if err != nil {
 		_ = o.Conn.Close()
 		if client := o.client.Load(); client != nil {
-			_, _, _ = client.SendRequest("keepalive@openssh.com", false, nil) // fails, and uses up the write error that would be dropped
+			// fails, and uses up the write error that would be dropped
+			_, _, _ = client.SendRequest("keepalive@openssh.com", false, nil)
 		}
 	}
 	return n, err

@@ -1,4 +1,5 @@
-// Package sshrun runs commands on nodes over SSH. Its [Runner] is the [lifecycle.Runner] for real sites.
+// Package sshrun runs commands on nodes over SSH. Its [Runner] is the [lifecycle.Runner] for real
+// sites.
 //
 //	exec := sshrun.New(sshrun.Config{
 //		User:       "root",
@@ -14,19 +15,22 @@
 //
 // Guarantees:
 //
-//   - A node's shell parses only the command's constant script. Arguments go to standard input, so the shell never parses a
-//     name such as "; rm -rf /".
-//   - An unknown host is refused. Hosts are known by the known_hosts file (hashed names, @cert-authority and @revoked
-//     included), by a host certificate authority, or by the keys in the command. A command with
-//     AcceptUnknownHost is the exception: it carries no input, and makes no host known.
-//   - A command is never sent twice. When the outcome of a command is unknown, the error is [lifecycle.Unknown].
-//   - When a node stops answering, Run returns: after three missed keep-alives, or when the context ends.
+//   - A node's shell parses only the command's constant script. Arguments go to standard input, so
+//     the shell never parses a name such as "; rm -rf /".
+//   - An unknown host is refused. Hosts are known by the known_hosts file (hashed names,
+//     @cert-authority and @revoked included), by a host certificate authority, or by the keys in
+//     the command. A command with AcceptUnknownHost is the exception: it carries no input, and
+//     makes no host known.
+//   - A command is never sent twice. When the outcome of a command is unknown, the error is
+//     [lifecycle.Unknown].
+//   - When a node stops answering, Run returns: after three missed keep-alives, or when the context
+//     ends.
 //
-// The files of OpenSSH work unchanged: known_hosts, keys, and a certificate beside its key. [Config]
-// also takes an agent and jump hosts. ssh_config is not read.
+// The files of OpenSSH work unchanged: known_hosts, keys, and a certificate beside its key.
+// [Config] also takes an agent and jump hosts. ssh_config is not read.
 //
 // One connection is kept per node, and at most [Config.MaxSessions] commands use it at a time.
 //
-// See also: [Runner.Run] for the kinds of errors, and [Runner.KeepHostKeys] for nodes that were reinstalled. Package
-// fakes/fakessh is a server to test against.
+// See also: [Runner.Run] for the kinds of errors, and [Runner.KeepHostKeys] for nodes that were
+// reinstalled. Package fakes/fakessh is a server to test against.
 package sshrun

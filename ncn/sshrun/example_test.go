@@ -36,7 +36,8 @@ func exampleCluster() (*fakes.Cluster, *fakessh.Server, ssh.Signer) {
 	return world, server, us
 }
 
-// announcedHostKey returns the host key that a node reported over another channel, such as cloud-init's phone-home.
+// announcedHostKey returns the host key that a node reported over another channel, such as
+// cloud-init's phone-home.
 func announcedHostKey(m *fakes.Machine) string {
 	public, err := ssh.NewPublicKey(m.HostKey().Public())
 	if err != nil {

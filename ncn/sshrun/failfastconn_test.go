@@ -15,7 +15,8 @@ type readEOFConn struct{ net.Conn }
 
 func (readEOFConn) Read([]byte) (int, error) { return 0, io.EOF }
 
-// Writers must see the end of a connection before the reader does. Otherwise a channel that is opened in between blocks forever.
+// Writers must see the end of a connection before the reader does. Otherwise a channel that is
+// opened in between blocks forever.
 func TestWritersLearnOfTheEndFirst(t *testing.T) {
 	near, far := net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, far) }()

@@ -31,7 +31,8 @@ type hostKeyVerifier struct {
 	shared []ssh.PublicKey // from Config.SharedKeys; they replace the plain keys of the file
 }
 
-// newHostKeyVerifier returns a verifier for one peer. It reads known_hosts each time, because other programs change the file.
+// newHostKeyVerifier returns a verifier for one peer. It reads known_hosts each time, because other
+// programs change the file.
 func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOverride) (*hostKeyVerifier, error) {
 	t := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
 	if len(t.pins) > 0 {
@@ -72,8 +73,9 @@ func certificateAlgorithms() []string {
 	}
 }
 
-// hostKeyAlgorithms returns the host key algorithms, those of known keys first, so that a server with several keys sends a known one.
-// The other algorithms follow, so that the error for a server with an unknown key can name the key.
+// hostKeyAlgorithms returns the host key algorithms, those of known keys first, so that a server
+// with several keys sends a known one. The other algorithms follow, so that the error for a server
+// with an unknown key can name the key.
 func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 	var all []string
 	hasCA := func(address string) bool { return len(t.trustedCAs(address)) > 0 }
@@ -103,7 +105,8 @@ func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 // verifyHostKey returns a Denied error unless key is accepted for the peer.
 func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 	if line := t.known.findRevocationLine(key); line > 0 {
-		return t.newDeniedError(unwrapCertificateKey(key), "%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
+		return t.newDeniedError(unwrapCertificateKey(key),
+			"%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
 	}
 	if t.acceptUnknown {
 		return nil
@@ -112,8 +115,9 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 		if slices.ContainsFunc(t.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
 			return nil
 		}
-		return t.newDeniedError(key, "it matches none of the %d keys that the plan accepts for this node: another machine answers there, "+
-			"or the node was reinstalled", len(t.pins))
+		return t.newDeniedError(key,
+			"it matches none of the %d keys that the plan accepts for this node: another machine answers there, "+
+				"or the node was reinstalled", len(t.pins))
 	}
 	if cert, ok := key.(*ssh.Certificate); ok {
 		err := t.checkCertificate(cert)
@@ -124,7 +128,8 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 		if t.checkKeyIsKnown(cert.Key) == nil {
 			return nil
 		}
-		return t.newDeniedError(cert.Key, "its certificate is not accepted: %w; have it signed for %q by a trusted CA", err, t.peer.name)
+		return t.newDeniedError(cert.Key, "its certificate is not accepted: %w; have it signed for %q by a trusted CA",
+			err, t.peer.name)
 	}
 	return t.checkKeyIsKnown(key)
 }
@@ -137,7 +142,9 @@ func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	}
 	var first error
 	for _, address := range t.peer.hostKeyLookupAddresses() {
-		if !slices.ContainsFunc(t.trustedCAs(address), func(ca ssh.PublicKey) bool { return sameKey(ca, cert.SignatureKey) }) {
+		if !slices.ContainsFunc(t.trustedCAs(address), func(ca ssh.PublicKey) bool {
+			return sameKey(ca, cert.SignatureKey)
+		}) {
 			continue
 		}
 		principal := parseHostPortPattern(address).host
@@ -161,15 +168,17 @@ func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 	case want.containsKey(key):
 		return nil
 	case len(want) > 0:
-		return t.newDeniedError(key, "key mismatch: %s:%d has %s; another machine answers there, or the node was reinstalled "+
-			"and its new key was not saved", t.file, want[0].line, ssh.FingerprintSHA256(want[0].key))
+		return t.newDeniedError(key,
+			"key mismatch: %s:%d has %s; another machine answers there, or the node was reinstalled "+
+				"and its new key was not saved", t.file, want[0].line, ssh.FingerprintSHA256(want[0].key))
 	}
 	where := "add a host certificate"
 	if t.file != "" {
 		where = "add it to " + t.file
 	}
-	return t.newDeniedError(key, "the host is unknown; compare this with `ssh-keygen -lf /etc/ssh/ssh_host_%s_key.pub` on the node's "+
-		"console, then %s", shortKeyType(key), where)
+	return t.newDeniedError(key,
+		"the host is unknown; compare this with `ssh-keygen -lf /etc/ssh/ssh_host_%s_key.pub` on the node's "+
+			"console, then %s", shortKeyType(key), where)
 }
 
 func (t *hostKeyVerifier) newDeniedError(key ssh.PublicKey, format string, args ...any) error {

@@ -17,9 +17,14 @@ import (
 )
 
 // signHostCertificate returns a host certificate for principal, signed by ca.
-func signHostCertificate(t *testing.T, host, ca ssh.Signer, principal string, change ...func(*ssh.Certificate)) ssh.Signer {
+func signHostCertificate(
+	t *testing.T, host, ca ssh.Signer, principal string, change ...func(*ssh.Certificate),
+) ssh.Signer {
 	t.Helper()
-	cert := &ssh.Certificate{Key: host.PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{principal}, ValidBefore: ssh.CertTimeInfinity}
+	cert := &ssh.Certificate{
+		Key: host.PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{principal},
+		ValidBefore: ssh.CertTimeInfinity,
+	}
 	for _, f := range change {
 		f(cert)
 	}
@@ -51,44 +56,138 @@ func TestHostKeys(t *testing.T) {
 		"hashed": {[]ssh.Signer{host}, func(s *testServer) string {
 			return knownhosts.HashHostname(knownhosts.Normalize(s.addr)) + " " + authorizedKeyLine(host)
 		}, nil, ""},
-		"one of two":              {[]ssh.Signer{host}, func(s *testServer) string { return at(s, other) + at(s, host) }, nil, ""},
-		"empty file":              {[]ssh.Signer{host}, none, nil, "the host is unknown"},
-		"another host's":          {[]ssh.Signer{host}, func(*testServer) string { return "ncn-w002 " + authorizedKeyLine(host) }, nil, "the host is unknown"},
-		"changed":                 {[]ssh.Signer{host}, func(s *testServer) string { return at(s, other) }, nil, ssh.FingerprintSHA256(other.PublicKey())},
-		"the name decides":        {[]ssh.Signer{host}, func(s *testServer) string { return named(s, "", other) + at(s, host) }, nil, "mismatch"},
-		"revoked":                 {[]ssh.Signer{host}, func(s *testServer) string { return at(s, host) + "@revoked * " + authorizedKeyLine(host) }, nil, "revoked"},
-		"known type is asked for": {[]ssh.Signer{host, rsa, ecdsaKey(t)}, func(s *testServer) string { return at(s, rsa) }, nil, ""},
-		"another type":            {[]ssh.Signer{host}, func(s *testServer) string { return at(s, rsa) }, nil, "mismatch"},
-		"certificate, CA in file": {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string { return named(s, "@cert-authority ", ca) }, nil, ""},
-		"certificate, CA given":   {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, none, []ssh.PublicKey{ca.PublicKey()}, ""},
-		"certificate of an IP":    {[]ssh.Signer{signHostCertificate(t, host, ca, "127.0.0.1")}, none, []ssh.PublicKey{ca.PublicKey()}, ""},
-		"certificate and key":     {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001"), rsa}, func(s *testServer) string { return at(s, rsa) }, []ssh.PublicKey{ca.PublicKey()}, ""},
-		"another's certificate":   {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w002")}, none, []ssh.PublicKey{ca.PublicKey()}, "certificate is not accepted"},
-		"another CA":              {[]ssh.Signer{signHostCertificate(t, host, other, "ncn-w001")}, none, []ssh.PublicKey{ca.PublicKey()}, "certificate is not accepted"},
-		"user certificate":        {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.CertType = ssh.UserCert })}, none, []ssh.PublicKey{ca.PublicKey()}, "certificate is not accepted"},
-		"expired certificate":     {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.ValidBefore = uint64(time.Now().Add(-time.Hour).Unix()) })}, none, []ssh.PublicKey{ca.PublicKey()}, "expired"},
-		"revoked CA":              {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string { return "@revoked * " + authorizedKeyLine(ca) }, []ssh.PublicKey{ca.PublicKey()}, "revoked"},
+		"one of two": {
+			[]ssh.Signer{host}, func(s *testServer) string { return at(s, other) + at(s, host) }, nil, "",
+		},
+		"empty file": {[]ssh.Signer{host}, none, nil, "the host is unknown"},
+		"another host's": {
+			[]ssh.Signer{host}, func(*testServer) string {
+				return "ncn-w002 " + authorizedKeyLine(host)
+			}, nil, "the host is unknown",
+		},
+		"changed": {
+			[]ssh.Signer{host}, func(s *testServer) string { return at(s, other) }, nil,
+			ssh.FingerprintSHA256(other.PublicKey()),
+		},
+		"the name decides": {
+			[]ssh.Signer{host}, func(s *testServer) string {
+				return named(s, "", other) + at(s, host)
+			}, nil, "mismatch",
+		},
+		"revoked": {
+			[]ssh.Signer{host}, func(s *testServer) string {
+				return at(s, host) + "@revoked * " + authorizedKeyLine(host)
+			}, nil, "revoked",
+		},
+		"known type is asked for": {
+			[]ssh.Signer{host, rsa, ecdsaKey(t)}, func(s *testServer) string { return at(s, rsa) }, nil, "",
+		},
+		"another type": {
+			[]ssh.Signer{host}, func(s *testServer) string { return at(s, rsa) }, nil, "mismatch",
+		},
+		"certificate, CA in file": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string {
+				return named(s, "@cert-authority ", ca)
+			}, nil, "",
+		},
+		"certificate, CA given": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, none, []ssh.PublicKey{ca.PublicKey()}, "",
+		},
+		"certificate of an IP": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "127.0.0.1")}, none, []ssh.PublicKey{ca.PublicKey()}, "",
+		},
+		"certificate and key": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001"), rsa},
+			func(s *testServer) string { return at(s, rsa) }, []ssh.PublicKey{ca.PublicKey()}, "",
+		},
+		"another's certificate": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w002")}, none, []ssh.PublicKey{ca.PublicKey()},
+			"certificate is not accepted",
+		},
+		"another CA": {
+			[]ssh.Signer{signHostCertificate(t, host, other, "ncn-w001")}, none, []ssh.PublicKey{ca.PublicKey()},
+			"certificate is not accepted",
+		},
+		"user certificate": {
+			[]ssh.Signer{
+				signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.CertType = ssh.UserCert }),
+			}, none, []ssh.PublicKey{ca.PublicKey()}, "certificate is not accepted",
+		},
+		"expired certificate": {
+			[]ssh.Signer{
+				signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) {
+					c.ValidBefore = uint64(time.Now().Add(-time.Hour).Unix())
+				}),
+			}, none, []ssh.PublicKey{ca.PublicKey()}, "expired",
+		},
+		"revoked CA": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string {
+				return "@revoked * " + authorizedKeyLine(ca)
+			}, []ssh.PublicKey{ca.PublicKey()}, "revoked",
+		},
 		"revoked CA in file": {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string {
 			return named(s, "@cert-authority ", ca) + "@revoked * " + authorizedKeyLine(ca)
 		}, nil, "revoked"},
-		"revoked certified key":     {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string { return "@revoked * " + authorizedKeyLine(host) }, []ssh.PublicKey{ca.PublicKey()}, "revoked"},
-		"no certificate at all":     {[]ssh.Signer{host}, none, []ssh.PublicKey{ca.PublicKey()}, "the host is unknown"},
-		"damaged line of the node":  {[]ssh.Signer{host}, func(s *testServer) string { return strings.Replace(at(s, host), "AAAA", "AA=A", 1) }, nil, "the host is unknown"},
-		"unknown marker":            {[]ssh.Signer{host}, func(s *testServer) string { return "@trusted " + at(s, host) }, nil, "the host is unknown"},
-		"key of a CA as a host key": {[]ssh.Signer{host}, func(s *testServer) string { return named(s, "@cert-authority ", host) }, nil, "the host is unknown"},
-		"host key as a CA":          {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string { return named(s, "", ca) }, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted"},
-		"CA of other hosts":         {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string { return "@cert-authority ncn-m* " + authorizedKeyLine(ca) }, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted"},
-		"the port decides":          {[]ssh.Signer{host}, func(s *testServer) string { return "ncn-w001 " + authorizedKeyLine(host) + at(s, other) }, nil, "mismatch"},
-		"CA, but a known key":       {[]ssh.Signer{host}, func(s *testServer) string { return named(s, "@cert-authority ", ca) + at(s, host) }, nil, ""},
-		"certificate, wildcards":    {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w*")}, func(*testServer) string { return "@cert-authority * " + authorizedKeyLine(ca) }, nil, ""},
-		"expired, but key is known": {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.ValidBefore = 1 })}, func(s *testServer) string { return at(s, host) }, []ssh.PublicKey{ca.PublicKey()}, ""},
+		"revoked certified key": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string {
+				return "@revoked * " + authorizedKeyLine(host)
+			}, []ssh.PublicKey{ca.PublicKey()}, "revoked",
+		},
+		"no certificate at all": {[]ssh.Signer{host}, none, []ssh.PublicKey{ca.PublicKey()}, "the host is unknown"},
+		"damaged line of the node": {
+			[]ssh.Signer{host}, func(s *testServer) string {
+				return strings.Replace(at(s, host), "AAAA", "AA=A", 1)
+			}, nil, "the host is unknown",
+		},
+		"unknown marker": {
+			[]ssh.Signer{host}, func(s *testServer) string {
+				return "@trusted " + at(s, host)
+			}, nil, "the host is unknown",
+		},
+		"key of a CA as a host key": {
+			[]ssh.Signer{host}, func(s *testServer) string {
+				return named(s, "@cert-authority ", host)
+			}, nil, "the host is unknown",
+		},
+		"host key as a CA": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string {
+				return named(s, "",
+					ca)
+			}, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted",
+		},
+		"CA of other hosts": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string {
+				return "@cert-authority ncn-m* " + authorizedKeyLine(ca)
+			}, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted",
+		},
+		"the port decides": {
+			[]ssh.Signer{host}, func(s *testServer) string {
+				return "ncn-w001 " + authorizedKeyLine(host) + at(s, other)
+			}, nil, "mismatch",
+		},
+		"CA, but a known key": {
+			[]ssh.Signer{host}, func(s *testServer) string {
+				return named(s, "@cert-authority ", ca) + at(s, host)
+			}, nil, "",
+		},
+		"certificate, wildcards": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w*")}, func(*testServer) string {
+				return "@cert-authority * " + authorizedKeyLine(ca)
+			}, nil, "",
+		},
+		"expired, but key is known": {
+			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.ValidBefore = 1 })},
+			func(s *testServer) string { return at(s, host) }, []ssh.PublicKey{ca.PublicKey()}, "",
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := (&testServer{session: echoSession, hostKeys: tt.server}).listenOnLoopback(t)
 			file := filepath.Join(t.TempDir(), "known_hosts")
 			require.NoError(t, os.WriteFile(file, []byte(tt.known(s)), 0o600))
-			r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, HostCAs: tt.cas})
+			r := sshrun.New(sshrun.Config{
+				Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, HostCAs: tt.cas,
+			})
 			result, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 			_, auths, texts := s.requestCounts()
 			require.Equal(t, strings.HasPrefix(name, "certificate"), result.HostCertified)
@@ -119,7 +218,8 @@ func TestHostKeys(t *testing.T) {
 	}
 }
 
-// TestPinsAndRotation follows a node through a rebuild: its new key is accepted for one command first, then kept.
+// TestPinsAndRotation follows a node through a rebuild: its new key is accepted for one command
+// first, then kept.
 func TestPinsAndRotation(t *testing.T) {
 	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 	r := s.newRunner(t)
@@ -135,7 +235,8 @@ func TestPinsAndRotation(t *testing.T) {
 	require.NoError(t, run())
 	require.NoError(t, run(oldLine), "the remembered connection has the key that is asked for")
 	require.Equal(t, 1, dials())
-	require.ErrorIs(t, run(newLine), lifecycle.Denied, "the remembered connection must not serve a call that wants another key")
+	require.ErrorIs(t, run(newLine), lifecycle.Denied,
+		"the remembered connection must not serve a call that wants another key")
 	require.NoError(t, run())
 
 	s.hostKeys = []ssh.Signer{keyFromSeed(t, "rebuilt")}

@@ -53,8 +53,8 @@ func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	return ids
 }
 
-// dialTarget connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the jump
-// host is Invalid, so that callers do not take it for the answer of the node.
+// dialTarget connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the
+// jump host is Invalid, so that callers do not take it for the answer of the node.
 func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net.Conn, error) {
 	if j.err != nil {
 		return nil, j.err
@@ -77,7 +77,8 @@ func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net
 	return nil, fmt.Errorf("through the jump host %s: %s", j.peer.name, err.Error())
 }
 
-// openForwardChannel opens a channel to an address, and replaces a dead connection to the jump host.
+// openForwardChannel opens a channel to an address, and replaces a dead connection to the jump
+// host.
 func (j *jumpHost) openForwardChannel(ctx context.Context, network, address string) (net.Conn, error) {
 	for {
 		c, fresh, err := j.acquireConn(ctx, j.peer, keyOverride{})
@@ -96,7 +97,8 @@ func (j *jumpHost) openForwardChannel(ctx context.Context, network, address stri
 	}
 }
 
-// relayThroughPipe wraps a channel in a pipe. Closing the pipe ends reads and writes at once, whereas closing the channel waits for the jump host's answer.
+// relayThroughPipe wraps a channel in a pipe. Closing the pipe ends reads and writes at once,
+// whereas closing the channel waits for the jump host's answer.
 func (j *jumpHost) relayThroughPipe(c *conn, channel net.Conn) net.Conn {
 	near, far := net.Pipe()
 	j.wg.Go(func() {

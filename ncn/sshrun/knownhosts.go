@@ -89,7 +89,8 @@ func (k knownHosts) containsKey(key ssh.PublicKey) bool {
 	return slices.ContainsFunc(k, func(entry knownHost) bool { return sameKey(entry.key, key) })
 }
 
-// findRevocationLine returns the number of the line that revokes a key, a certificate's key or its CA, or
+// findRevocationLine returns the number of the line that revokes a key, a certificate's key or its
+// CA, or
 // 0. Unlike in OpenSSH, a revoked key is refused for all hosts, whatever hosts the line names.
 func (k knownHosts) findRevocationLine(key ssh.PublicKey) int {
 	cert, isCert := key.(*ssh.Certificate)

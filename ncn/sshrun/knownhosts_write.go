@@ -23,11 +23,18 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// KeepHostKeys implements [lifecycle.HostKeyKeeper]. It rewrites [Config.KnownHosts] so that keys are the only plain host keys for the node's name and address. If [Config.SharedKeys] is set, the keys are stored there instead. Later commands use a new connection to the node.
+// KeepHostKeys implements [lifecycle.HostKeyKeeper]. It rewrites [Config.KnownHosts] so that keys
+// are the only plain host keys for the node's name and address. If [Config.SharedKeys] is set, the
+// keys are stored there instead. Later commands use a new connection to the node.
 //
-// Other lines for the node are removed, including hashed ones. Other names on a shared line are kept, as are lines marked @cert-authority or @revoked. A wildcard that covers the node gets an exception for the node. The file is replaced atomically, under a lock that other processes using this package respect.
+// Other lines for the node are removed, including hashed ones. Other names on a shared line are
+// kept, as are lines marked @cert-authority or @revoked. A wildcard that covers the node gets an
+// exception for the node. The file is replaced atomically, under a lock that other processes using
+// this package respect.
 //
-// Errors: [lifecycle.Invalid] for unreadable keys or an unreadable file; [lifecycle.Denied] for a key that the file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends while waiting for the lock. In all these cases the file is unchanged.
+// Errors: [lifecycle.Invalid] for unreadable keys or an unreadable file; [lifecycle.Denied] for a
+// key that the file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends
+// while waiting for the lock. In all these cases the file is unchanged.
 func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	p, err := r.peerFromNode("sshrun.KeepHostKeys", node)
 	if err != nil {
@@ -46,7 +53,8 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	case r.rewriteLock <- struct{}{}:
 		defer func() { <-r.rewriteLock }()
 	case <-ctx.Done():
-		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is unchanged", context.Cause(ctx))
+		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is unchanged",
+			context.Cause(ctx))
 	}
 	keep := r.rewriteKnownHosts
 	if r.cfg.SharedKeys != nil {
@@ -88,7 +96,8 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 	if err := checkKnownHostsAcceptKeys(parseKnownHosts(text), p, keys); err != nil {
 		return err
 	}
-	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)), renameio.WithExistingPermissions())
+	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)),
+		renameio.WithExistingPermissions())
 	if err == nil {
 		defer func() { _ = temp.Cleanup() }()
 		_, err = temp.Write(text)
@@ -102,15 +111,18 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 	return syncDir(p, filepath.Dir(file))
 }
 
-// checkKnownHostsAcceptKeys checks that the new file accepts keys for the peer, before the new file replaces the old one.
+// checkKnownHostsAcceptKeys checks that the new file accepts keys for the peer, before the new file
+// replaces the old one.
 func checkKnownHostsAcceptKeys(known knownHosts, p peer, keys []ssh.PublicKey) error {
 	for _, key := range keys {
 		if known.findRevocationLine(key) > 0 {
-			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is unchanged", ssh.FingerprintSHA256(key))
+			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is unchanged",
+				ssh.FingerprintSHA256(key))
 		}
 		for _, name := range p.hostKeyAddresses() {
 			if !known.findEntries("", name).containsKey(key) {
-				return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the name %q; the file is unchanged", name)
+				return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the name %q; the file is unchanged",
+					name)
 			}
 		}
 	}
@@ -123,12 +135,14 @@ func syncDir(p peer, dir string) error {
 		err = errors.Join(d.Sync(), d.Close())
 	}
 	if err != nil {
-		return p.errorf(lifecycle.Unknown, "known hosts: %w; the file is replaced, but may not survive a power loss", err)
+		return p.errorf(lifecycle.Unknown, "known hosts: %w; the file is replaced, but may not survive a power loss",
+			err)
 	}
 	return nil
 }
 
-// acquireLockFile locks file by a second file, file.lock, because file itself is replaced by renaming.
+// acquireLockFile locks file by a second file, file.lock, because file itself is replaced by
+// renaming.
 func acquireLockFile(ctx context.Context, file string) (unlock func(), err error) {
 	f, err := os.OpenFile(file+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -150,8 +164,8 @@ func acquireLockFile(ctx context.Context, file string) (unlock func(), err error
 	}
 }
 
-// replaceHostKeys returns the known_hosts file with keys as the only plain keys of names. The names have the form of the file
-// ("host", "[host]:port").
+// replaceHostKeys returns the known_hosts file with keys as the only plain keys of names. The names
+// have the form of the file ("host", "[host]:port").
 func replaceHostKeys(file []byte, names []string, keys []ssh.PublicKey) []byte {
 	var out bytes.Buffer
 	lines := bufio.NewScanner(bytes.NewReader(file))
@@ -163,7 +177,8 @@ func replaceHostKeys(file []byte, names []string, keys []ssh.PublicKey) []byte {
 		}
 	}
 	for _, key := range keys {
-		fmt.Fprintf(&out, "%s %s %s\n", strings.Join(names, ","), key.Type(), base64.StdEncoding.EncodeToString(key.Marshal()))
+		fmt.Fprintf(&out, "%s %s %s\n", strings.Join(names, ","), key.Type(),
+			base64.StdEncoding.EncodeToString(key.Marshal()))
 	}
 	return out.Bytes()
 }
@@ -183,9 +198,12 @@ func removeHostsFromLine(line string, names []string) (string, bool) {
 	}
 	patterns := strings.Split(hosts, ",")
 	left := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return parseHostPortPattern(pattern) == parseHostPortPattern(name) })
+		return slices.ContainsFunc(names, func(name string) bool {
+			return parseHostPortPattern(pattern) == parseHostPortPattern(name)
+		})
 	})
-	if !slices.ContainsFunc(left, func(pattern string) bool { return pattern != "" && pattern[0] != '!' }) && len(left) < len(patterns) {
+	if !slices.ContainsFunc(left, func(pattern string) bool { return pattern != "" && pattern[0] != '!' }) &&
+		len(left) < len(patterns) {
 		return "", false
 	}
 	for _, name := range names {
@@ -212,7 +230,8 @@ func parseHostPortPattern(pattern string) hostPort {
 	return hostPort{host, port}
 }
 
-// matchesHostPatterns applies the rule of sshd(8): a pattern must match, and no negated pattern may match.
+// matchesHostPatterns applies the rule of sshd(8): a pattern must match, and no negated pattern may
+// match.
 func matchesHostPatterns(patterns []string, name string) bool {
 	matched := false
 	for _, pattern := range patterns {
@@ -229,7 +248,8 @@ func matchesHostPatterns(patterns []string, name string) bool {
 	return matched
 }
 
-// wildcardMatch matches * and ?, without regard for separators. Only the last * seen is retried with a longer match.
+// wildcardMatch matches * and ?, without regard for separators. Only the last * seen is retried
+// with a longer match.
 func wildcardMatch(pattern, s string) bool {
 	rest, retry := "", ""
 	starred := false

@@ -20,27 +20,33 @@ import (
 )
 
 func TestReplaceHost(t *testing.T) {
-	a, b := strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "a"))), strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "b")))
+	a, b := strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "a"))),
+		strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "b")))
 	names := []string{"ncn-w001", "10.1.1.4"}
 	kept := "ncn-w001,10.1.1.4 " + b + "\n"
 	tests := map[string]struct{ before, after string }{
-		"empty":              {"", kept},
-		"one of the names":   {"ncn-w001 " + a + "\n", kept},
-		"both":               {"ncn-w001,10.1.1.4 " + a + " comment\n", kept},
-		"several lines":      {"ncn-w001 " + a + "\nncn-w002 " + a + "\n10.1.1.4 " + a + "\n", "ncn-w002 " + a + "\n" + kept},
+		"empty":            {"", kept},
+		"one of the names": {"ncn-w001 " + a + "\n", kept},
+		"both":             {"ncn-w001,10.1.1.4 " + a + " comment\n", kept},
+		"several lines": {
+			"ncn-w001 " + a + "\nncn-w002 " + a + "\n10.1.1.4 " + a + "\n", "ncn-w002 " + a + "\n" + kept,
+		},
 		"other aliases stay": {"ncn-w001,w1.nmn " + a + " c\n", "w1.nmn " + a + " c\n" + kept},
 		"no newline at end":  {"ncn-w002 " + a, "ncn-w002 " + a + "\n" + kept},
-		"comments, markers":  {"# ncn-w001 x\n\n@cert-authority ncn-w001 " + a + "\n@revoked * " + a + "\n", "# ncn-w001 x\n\n@cert-authority ncn-w001 " + a + "\n@revoked * " + a + "\n" + kept},
-		"wildcard":           {"ncn-w* " + a + "\n", "ncn-w*,!ncn-w001 " + a + "\n" + kept},
-		"wildcard, twice":    {"ncn-w*,!ncn-w001 " + a + "\n", "ncn-w*,!ncn-w001 " + a + "\n" + kept},
-		"all hosts":          {"* " + a + "\n", "*,!ncn-w001,!10.1.1.4 " + a + "\n" + kept},
-		"negated and name":   {"!ncn-w009,ncn-w001 " + a + "\n", kept},
-		"similar names":      {"ncn-w0011,xncn-w001 " + a + "\n", "ncn-w0011,xncn-w001 " + a + "\n" + kept},
-		"other port":         {"[ncn-w001]:2222 " + a + "\n", "[ncn-w001]:2222 " + a + "\n" + kept},
-		"port written out":   {"[ncn-w001]:22 " + a + "\n", kept},
-		"upper case":         {"NCN-W001 " + a + "\n", kept},
-		"tabs":               {"\tncn-w001\t" + a + "\n", kept},
-		"malformed":          {"ncn-w002\nnonsense here\n", "ncn-w002\nnonsense here\n" + kept},
+		"comments, markers": {
+			"# ncn-w001 x\n\n@cert-authority ncn-w001 " + a + "\n@revoked * " + a + "\n",
+			"# ncn-w001 x\n\n@cert-authority ncn-w001 " + a + "\n@revoked * " + a + "\n" + kept,
+		},
+		"wildcard":         {"ncn-w* " + a + "\n", "ncn-w*,!ncn-w001 " + a + "\n" + kept},
+		"wildcard, twice":  {"ncn-w*,!ncn-w001 " + a + "\n", "ncn-w*,!ncn-w001 " + a + "\n" + kept},
+		"all hosts":        {"* " + a + "\n", "*,!ncn-w001,!10.1.1.4 " + a + "\n" + kept},
+		"negated and name": {"!ncn-w009,ncn-w001 " + a + "\n", kept},
+		"similar names":    {"ncn-w0011,xncn-w001 " + a + "\n", "ncn-w0011,xncn-w001 " + a + "\n" + kept},
+		"other port":       {"[ncn-w001]:2222 " + a + "\n", "[ncn-w001]:2222 " + a + "\n" + kept},
+		"port written out": {"[ncn-w001]:22 " + a + "\n", kept},
+		"upper case":       {"NCN-W001 " + a + "\n", kept},
+		"tabs":             {"\tncn-w001\t" + a + "\n", kept},
+		"malformed":        {"ncn-w002\nnonsense here\n", "ncn-w002\nnonsense here\n" + kept},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -50,17 +56,21 @@ func TestReplaceHost(t *testing.T) {
 	}
 	t.Run("hashed", func(t *testing.T) {
 		other := knownhosts.HashHostname("ncn-w002") + " " + a + "\n"
-		before := knownhosts.HashHostname("ncn-w001") + " " + a + "\n" + other + knownhosts.HashHostname("10.1.1.4") + " " + a + "\n"
-		require.Equal(t, other+kept, string(sshrun.ReplaceHost([]byte(before), names, []ssh.PublicKey{keyFromSeed(t, "b").PublicKey()})))
+		before := knownhosts.HashHostname("ncn-w001") + " " + a + "\n" + other + knownhosts.HashHostname(
+			"10.1.1.4") + " " + a + "\n"
+		require.Equal(t, other+kept,
+			string(sshrun.ReplaceHost([]byte(before), names, []ssh.PublicKey{keyFromSeed(t, "b").PublicKey()})))
 	})
 }
 
-// FuzzReplaceHost checks with the parser of x/crypto that the stored key is the only plain key of the node's names, and that other hosts are unchanged.
+// FuzzReplaceHost checks with the parser of x/crypto that the stored key is the only plain key of
+// the node's names, and that other hosts are unchanged.
 func FuzzReplaceHost(f *testing.F) {
 	a := strings.TrimSpace(authorizedKeyLine(keyFromSeed(f, "a")))
 	for _, seed := range []string{
 		"", "ncn-w001 " + a, "ncn-w* " + a + "\n# c", "@cert-authority *.nmn " + a, "@revoked * " + a, "|1|x|y " + a,
-		knownhosts.HashHostname("ncn-w001") + " " + a, "[ncn-w001]:22,!x,* " + a + " c\r\n", "ncn-w001,, " + a, "!ncn-w001 " + a, "10.1.1.4:22 " + a, "::1 " + a,
+		knownhosts.HashHostname("ncn-w001") + " " + a, "[ncn-w001]:22,!x,* " + a + " c\r\n", "ncn-w001,, " + a,
+		"!ncn-w001 " + a, "10.1.1.4:22 " + a, "::1 " + a,
 	} {
 		f.Add(seed)
 	}
@@ -68,7 +78,8 @@ func FuzzReplaceHost(f *testing.F) {
 	kept, old := keyFromSeed(f, "b").PublicKey(), keyFromSeed(f, "a").PublicKey()
 	f.Fuzz(func(t *testing.T, before string) {
 		after := sshrun.ReplaceHost([]byte(before), []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept})
-		require.Equal(t, string(after), string(sshrun.ReplaceHost(after, []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept})), "twice is once")
+		require.Equal(t, string(after),
+			string(sshrun.ReplaceHost(after, []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept})), "twice is once")
 		if strings.Contains(before, "@") || strings.Contains(before, base64Of(kept)) {
 			return
 		}
@@ -112,7 +123,8 @@ func TestKeepHostKeys(t *testing.T) {
 	require.NoError(t, r.KeepHostKeys(t.Context(), node, []string{b, a}))
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
-	require.Equal(t, "ncn-w002 "+a+"[ncn-w001]:2222,[10.1.1.4]:2222 "+b+"[ncn-w001]:2222,[10.1.1.4]:2222 "+a, string(text))
+	require.Equal(t, "ncn-w002 "+a+"[ncn-w001]:2222,[10.1.1.4]:2222 "+b+"[ncn-w001]:2222,[10.1.1.4]:2222 "+a,
+		string(text))
 	info, err := os.Lstat(file)
 	require.NoError(t, err)
 	require.Equal(t, "-rw-r-----", info.Mode().String())
@@ -139,8 +151,10 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 		"two in one":   {"", node, []string{a + b}, lifecycle.Invalid},
 		"options":      {"", node, []string{"no-pty " + a}, lifecycle.Invalid},
 		"hostile name": {"", lifecycle.Node{Name: "x\n* " + a}, []string{a}, lifecycle.Invalid},
-		"hostile zone": {"", lifecycle.Node{Name: "x", Addr: "[fe80::1%e\n* " + a + "]:22"}, []string{a}, lifecycle.Invalid},
-		"revoked":      {"@revoked * " + a, node, []string{b, a}, lifecycle.Denied},
+		"hostile zone": {
+			"", lifecycle.Node{Name: "x", Addr: "[fe80::1%e\n* " + a + "]:22"}, []string{a}, lifecycle.Invalid,
+		},
+		"revoked": {"@revoked * " + a, node, []string{b, a}, lifecycle.Denied},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -164,7 +178,8 @@ func TestKeepHostKeysIsSerialized(t *testing.T) {
 	for i := range 20 {
 		wg.Go(func() {
 			node := lifecycle.Node{Name: "ncn-w0" + string(rune('a'+i))}
-			require.NoError(t, runners[i%2].KeepHostKeys(t.Context(), node, []string{authorizedKeyLine(keyFromSeed(t, node.Name))}))
+			require.NoError(t, runners[i%2].KeepHostKeys(t.Context(), node,
+				[]string{authorizedKeyLine(keyFromSeed(t, node.Name))}))
 		})
 	}
 	wg.Wait()
@@ -183,7 +198,8 @@ func TestALockHeldElsewhereEndsWithTheContext(t *testing.T) {
 	require.True(t, locked)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 	defer cancel()
-	err = newKnownHostsRunner(t, file).KeepHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"}, []string{authorizedKeyLine(keyFromSeed(t, "a"))})
+	err = newKnownHostsRunner(t, file).KeepHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"},
+		[]string{authorizedKeyLine(keyFromSeed(t, "a"))})
 	require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 	require.NoFileExists(t, file)
 }

@@ -84,7 +84,8 @@ func TestFilesThatOpenSSHTakes(t *testing.T) {
 			known := strings.Replace(cmp.Or(tt.known, "[127.0.0.1]:PORT "+host), "]:PORT", "]:"+port, 1)
 			dir := t.TempDir()
 			cfg := sshrun.Config{
-				KeyFile: writeFile(t, dir, "id", privateKeyPEM(t, "us")), Passphrase: lifecycle.NewSecret(tt.passphrase),
+				KeyFile:    writeFile(t, dir, "id", privateKeyPEM(t, "us")),
+				Passphrase: lifecycle.NewSecret(tt.passphrase),
 				KnownHosts: writeFile(t, dir, "known_hosts", tt.before+known),
 			}
 			if tt.certificate != "" {
@@ -95,7 +96,8 @@ func TestFilesThatOpenSSHTakes(t *testing.T) {
 	}
 }
 
-// Root's file at a CSM site may hold output of pdsh (docs-csm, ncn-common.sh). New keys are kept too.
+// Root's file at a CSM site may hold output of pdsh (docs-csm, ncn-common.sh). New keys are kept
+// too.
 func TestKnownHostsWithAStrayLine(t *testing.T) {
 	const stray = "pdsh@ncn-m001: ncn-w009: ssh exited with exit code 255\n"
 	s := (&testServer{session: echoSession}).listenOnLoopback(t)
@@ -146,11 +148,19 @@ func TestAgent(t *testing.T) {
 	}{
 		"agent alone":            {cfg: sshrun.Config{AgentSocket: serveAgent(t, "other", "us")}},
 		"encrypted file selects": {cfg: sshrun.Config{AgentSocket: many, KeyFile: encrypted}},
-		"public key selects":     {cfg: sshrun.Config{AgentSocket: many, KeyFile: writeFile(t, dir, "id.pub", authorizedKeyLine(keyFromSeed(t, "us")))}},
-		"certificate":            {cfg: sshrun.Config{AgentSocket: many, CertificateFile: certFile}, admits: cert},
-		"dead agent, good file":  {cfg: sshrun.Config{AgentSocket: dir + "/gone", KeyFile: writeFile(t, dir, "plain", privateKeyPEM(t, "us"))}},
-		"empty agent":            {cfg: sshrun.Config{AgentSocket: serveAgent(t)}, kind: lifecycle.Invalid},
-		"wrong key":              {cfg: sshrun.Config{AgentSocket: serveAgent(t, "other")}, kind: lifecycle.Unauthenticated},
+		"public key selects": {
+			cfg: sshrun.Config{
+				AgentSocket: many, KeyFile: writeFile(t, dir, "id.pub", authorizedKeyLine(keyFromSeed(t, "us"))),
+			},
+		},
+		"certificate": {cfg: sshrun.Config{AgentSocket: many, CertificateFile: certFile}, admits: cert},
+		"dead agent, good file": {
+			cfg: sshrun.Config{AgentSocket: dir + "/gone", KeyFile: writeFile(t, dir, "plain", privateKeyPEM(t, "us"))},
+		},
+		"empty agent": {cfg: sshrun.Config{AgentSocket: serveAgent(t)}, kind: lifecycle.Invalid},
+		"wrong key": {
+			cfg: sshrun.Config{AgentSocket: serveAgent(t, "other")}, kind: lifecycle.Unauthenticated,
+		},
 		"certificate of no key": {
 			cfg: sshrun.Config{AgentSocket: serveAgent(t, "other"), CertificateFile: certFile}, kind: lifecycle.Invalid,
 		},
@@ -176,7 +186,8 @@ func knownHostsOf(t *testing.T, servers ...*testServer) string {
 func TestProxyJump(t *testing.T) {
 	first := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "first")}}).listenOnLoopback(t)
 	second := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "second")}}).listenOnLoopback(t)
-	a, b := (&testServer{session: echoSession}).listenOnLoopback(t), (&testServer{session: echoSession}).listenOnLoopback(t)
+	a, b := (&testServer{session: echoSession}).listenOnLoopback(t),
+		(&testServer{session: echoSession}).listenOnLoopback(t)
 	r := sshrun.New(sshrun.Config{
 		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, first, second, a, b),
 		ProxyJump: "ops@" + first.addr + "," + second.addr,
@@ -209,8 +220,12 @@ func TestJumpHostBootIDs(t *testing.T) {
 		r.sendExitStatus(0)
 	}
 	refuse := func(_ ssh.Channel, _ string, r *sessionControl) { r.sendExitStatus(1) }
-	first := (&testServer{forwards: true, session: tell, hostKeys: []ssh.Signer{keyFromSeed(t, "first")}}).listenOnLoopback(t)
-	second := (&testServer{forwards: true, session: refuse, hostKeys: []ssh.Signer{keyFromSeed(t, "second")}}).listenOnLoopback(t)
+	first := (&testServer{
+		forwards: true, session: tell, hostKeys: []ssh.Signer{keyFromSeed(t, "first")},
+	}).listenOnLoopback(t)
+	second := (&testServer{
+		forwards: true, session: refuse, hostKeys: []ssh.Signer{keyFromSeed(t, "second")},
+	}).listenOnLoopback(t)
 	r := sshrun.New(sshrun.Config{
 		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, first, second), Sudo: true,
 		ProxyJump: first.addr + "," + second.addr, Timeout: time.Minute,
@@ -236,7 +251,10 @@ func TestProxyJumpRefuses(t *testing.T) {
 		"jump host is down": {"127.0.0.1:1", []*testServer{node}, lifecycle.Unavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, tt.known...), ProxyJump: tt.jump}
+			cfg := sshrun.Config{
+				Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, tt.known...),
+				ProxyJump: tt.jump,
+			}
 			err := runOnce(t, cfg, node.asNode())
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			_, auths, _ := node.requestCounts()

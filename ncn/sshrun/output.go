@@ -10,7 +10,8 @@ import (
 
 var errCallReturned = errors.New("the call has returned")
 
-// outputWriter forwards output to w until rejectFurtherWrites is called. If w is nil, the output is buffered.
+// outputWriter forwards output to w until rejectFurtherWrites is called. If w is nil, the output is
+// buffered.
 type outputWriter struct {
 	mu       sync.Mutex
 	w        io.Writer // nil: buffer the output

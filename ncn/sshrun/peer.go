@@ -37,7 +37,8 @@ func (r *Runner) peerFromNode(op string, node lifecycle.Node) (peer, error) {
 	}
 	p.host = strings.TrimSuffix(strings.TrimPrefix(p.host, "["), "]")
 	if _, err := netip.ParseAddr(p.host); err != nil && !hostNamePattern.MatchString(p.host) {
-		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: want host, host:port, or an IP address", node.Addr)
+		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: want host, host:port, or an IP address",
+			node.Addr)
 	}
 	if n, err := strconv.ParseUint(p.port, 10, 16); err != nil || n == 0 {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q has no valid port", node.Addr)
@@ -52,8 +53,8 @@ func (p peer) errorf(kind lifecycle.Kind, format string, args ...any) error {
 // dialAddress returns the host and port to dial.
 func (p peer) dialAddress() string { return net.JoinHostPort(p.host, p.port) }
 
-// connKey identifies the peer among the connections. The key includes the name, so that two nodes with the same address (by
-// mistake) do not share a connection.
+// connKey identifies the peer among the connections. The key includes the name, so that two nodes
+// with the same address (by mistake) do not share a connection.
 func (p peer) connKey() string { return p.name + " " + p.dialAddress() }
 
 // hostKeyAddresses returns the addresses under which the peer's host keys are stored.
@@ -61,7 +62,8 @@ func (p peer) hostKeyAddresses() []string {
 	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.dialAddress())})
 }
 
-// hostKeyLookupAddresses adds the names without their port, which OpenSSH tries last (sshconnect.c).
+// hostKeyLookupAddresses adds the names without their port, which OpenSSH tries last
+// (sshconnect.c).
 func (p peer) hostKeyLookupAddresses() []string {
 	portless := p
 	portless.port = "22"

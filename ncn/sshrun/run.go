@@ -12,25 +12,30 @@ import (
 	"github.com/ncnkit/lifecycle/internal/shell"
 )
 
-// Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254, section 6.5), and the node's
-// login shell runs the script. Standard input is cmd.Args, one per line, followed by cmd.Stdin. Without cmd.Stdout, Run returns
-// up to 64 MiB of output. [Config.Sudo] wraps the script.
+// Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254,
+// section 6.5), and the node's login shell runs the script. Standard input is cmd.Args, one per
+// line, followed by cmd.Stdin. Without cmd.Stdout, Run returns up to 64 MiB of output.
+// [Config.Sudo] wraps the script.
 //
 // The kinds of errors:
 //
-//   - [lifecycle.Invalid]: the command, the node or the configuration, which includes a jump host that is not trusted or
-//     refuses us; nothing was run.
-//   - [lifecycle.Denied]: Run does not accept the host's key. [lifecycle.Unauthenticated]: the host does not accept the login.
-//     Nothing was run.
-//   - [lifecycle.Unavailable]: the node was not reached, or its SSH server did not start the command. Nothing was run.
+//   - [lifecycle.Invalid]: the command, the node or the configuration, which includes a jump host
+//     that is not trusted or refuses us; nothing was run.
+//   - [lifecycle.Denied]: Run does not accept the host's key. [lifecycle.Unauthenticated]: the host
+//     does not accept the login. Nothing was run.
+//   - [lifecycle.Unavailable]: the node was not reached, or its SSH server did not start the
+//     command. Nothing was run.
 //   - [lifecycle.Canceled] or [lifecycle.Timeout]: ctx ended first. Nothing was run.
-//   - [lifecycle.Internal] with [lifecycle.ExitError]: the command ran and ended with another status than 0.
-//   - [lifecycle.Unknown]: the command was sent, but its outcome is unknown: the connection was lost, ctx ended, or cmd.Stdin
-//     or cmd.Stdout failed. The command may still be running. Check the node before running the command again.
+//   - [lifecycle.Internal] with [lifecycle.ExitError]: the command ran and ended with another
+//     status than 0.
+//   - [lifecycle.Unknown]: the command was sent, but its outcome is unknown: the connection was
+//     lost, ctx ended, or cmd.Stdin or cmd.Stdout failed. The command may still be running. Check
+//     the node before running the command again.
 //
-// When ctx ends Run returns at once, except while a Write to cmd.Stdout is in progress. Run does not send the command a signal.
-// If the command goes on, its connection accepts no new commands, and closes when the other commands on it have ended. A
-// blocked Read from cmd.Stdin may outlive Run, but no new Read begins.
+// When ctx ends Run returns at once, except while a Write to cmd.Stdout is in progress. Run does
+// not send the command a signal. If the command goes on, its connection accepts no new commands,
+// and closes when the other commands on it have ended. A blocked Read from cmd.Stdin may outlive
+// Run, but no new Read begins.
 func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	p, err := r.peerFromNode("sshrun.Run", node)
 	if err != nil {
@@ -59,7 +64,8 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	return result, err
 }
 
-// openSession returns a session. If an existing connection is dead, open replaces the connection: no command was sent yet.
+// openSession returns a session. If an existing connection is dead, open replaces the connection:
+// no command was sent yet.
 func (r *Runner) openSession(ctx context.Context, p peer, override keyOverride) (*session, error) {
 	for {
 		c, fresh, err := r.acquireConn(ctx, p, override)
@@ -81,8 +87,8 @@ func (r *Runner) openSession(ctx context.Context, p peer, override keyOverride) 
 	}
 }
 
-// openSessionOnConn waits for a free slot of the connection, and opens a session. The error errConnUnusable means that a new connection may
-// work.
+// openSessionOnConn waits for a free slot of the connection, and opens a session. The error
+// errConnUnusable means that a new connection may work.
 func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*session, error) {
 	select {
 	case c.slots <- struct{}{}:
@@ -117,7 +123,8 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 	}
 }
 
-// openChannel opens a session channel. If ctx ends first, openChannel returns, and closes the channel when it opens later.
+// openChannel opens a session channel. If ctx ends first, openChannel returns, and closes the
+// channel when it opens later.
 func (c *conn) openChannel(ctx context.Context) (ssh.Channel, <-chan *ssh.Request, error) {
 	type opened struct {
 		ch   ssh.Channel

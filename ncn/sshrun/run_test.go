@@ -29,7 +29,9 @@ import (
 // newRunner returns a Runner that knows the server's first host key.
 func (s *testServer) newRunner(t *testing.T, change ...func(*sshrun.Config)) *sshrun.Runner {
 	t.Helper()
-	cfg := sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: filepath.Join(t.TempDir(), "known_hosts")}
+	cfg := sshrun.Config{
+		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: filepath.Join(t.TempDir(), "known_hosts"),
+	}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -140,7 +142,11 @@ func TestInvalid(t *testing.T) {
 		"bad port":          {good, lifecycle.Node{Name: "a", Addr: "b:ssh"}, newCommand("x")},
 		"port 0":            {good, lifecycle.Node{Name: "a", Addr: "b:0"}, newCommand("x")},
 		"bad pin":           {good, node, lifecycle.Command{Name: "x", Script: "x", HostKeys: []string{"nonsense"}}},
-		"two pins in one":   {good, node, lifecycle.Command{Name: "x", Script: "x", HostKeys: []string{authorizedKeyLine(us) + authorizedKeyLine(us)}}},
+		"two pins in one": {
+			good, node, lifecycle.Command{
+				Name: "x", Script: "x", HostKeys: []string{authorizedKeyLine(us) + authorizedKeyLine(us)},
+			},
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -157,7 +163,8 @@ func TestInvalid(t *testing.T) {
 	}
 }
 
-// TestKeysFromFileAndCredentials logs in with an encrypted key file, and with a key that rotates in Credentials.
+// TestKeysFromFileAndCredentials logs in with an encrypted key file, and with a key that rotates in
+// Credentials.
 func TestKeysFromFileAndCredentials(t *testing.T) {
 	const passphrase = "canary-passphrase"
 	sum := sha256.Sum256([]byte("us"))
@@ -205,7 +212,8 @@ func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 	return lifecycle.Credential{Username: "admin", Password: lifecycle.NewSecret(c.pem)}, nil
 }
 
-// The connection timeout starts after the key is loaded, because decrypting a key takes seconds on a busy machine.
+// The connection timeout starts after the key is loaded, because decrypting a key takes seconds on
+// a busy machine.
 func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var left time.Duration
@@ -233,9 +241,14 @@ func TestRefusedKeyIsInvalidated(t *testing.T) {
 		old, now  string // seeds of keys
 		kind      lifecycle.Kind
 		forgotten int
-	}{{"rotated", "another", "us", "", 1}, {"wrong", "another", "another", lifecycle.Unauthenticated, 1}, {"right", "us", "another", "", 0}} {
+	}{
+		{"rotated", "another", "us", "", 1}, {"wrong", "another", "another", lifecycle.Unauthenticated, 1},
+		{"right", "us", "another", "", 0},
+	} {
 		t.Run(tt.name, func(t *testing.T) {
-			store := &cachingCredentials{stubCredentials: stubCredentials{pem: privateKeyPEM(t, tt.old)}, now: privateKeyPEM(t, tt.now)}
+			store := &cachingCredentials{
+				stubCredentials: stubCredentials{pem: privateKeyPEM(t, tt.old)}, now: privateKeyPEM(t, tt.now),
+			}
 			r := s.newRunner(t, func(c *sshrun.Config) { c.Signers, c.Credentials = nil, store })
 			_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -278,7 +291,9 @@ func TestUnreachable(t *testing.T) {
 	_, err = s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 
-	closing := (&testServer{session: echoSession, wrap: func(c net.Conn) net.Conn { _ = c.Close(); return c }}).listenOnLoopback(t)
+	closing := (&testServer{
+		session: echoSession, wrap: func(c net.Conn) net.Conn { _ = c.Close(); return c },
+	}).listenOnLoopback(t)
 	_, err = closing.newRunner(t).Run(contextWithDeadline(t), closing.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 
@@ -321,7 +336,13 @@ func TestParallelCommandsShareAConnection(t *testing.T) {
 func TestAWaiterGivesUpWithItsContext(t *testing.T) {
 	gate := make(chan struct{})
 	started := make(chan struct{}, 1)
-	s := (&testServer{session: func(_ ssh.Channel, _ string, r *sessionControl) { started <- struct{}{}; <-gate; r.sendExitStatus(0) }}).listenOnLoopback(t)
+	s := (&testServer{
+		session: func(_ ssh.Channel, _ string, r *sessionControl) {
+			started <- struct{}{}
+			<-gate
+			r.sendExitStatus(0)
+		},
+	}).listenOnLoopback(t)
 	r := s.newRunner(t, func(c *sshrun.Config) { c.MaxSessions = 1 })
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -345,8 +366,12 @@ func TestARefusedSessionIsRetriedWhileOthersRun(t *testing.T) {
 	gate := make(chan struct{})
 	started := make(chan struct{}, 2)
 	s := (&testServer{
-		session: func(_ ssh.Channel, _ string, r *sessionControl) { started <- struct{}{}; <-gate; r.sendExitStatus(0) },
-		accept:  func(n int, _ ssh.NewChannel) bool { return n != 2 && n != 3 },
+		session: func(_ ssh.Channel, _ string, r *sessionControl) {
+			started <- struct{}{}
+			<-gate
+			r.sendExitStatus(0)
+		},
+		accept: func(n int, _ ssh.NewChannel) bool { return n != 2 && n != 3 },
 	}).listenOnLoopback(t)
 	r := s.newRunner(t)
 	var wg sync.WaitGroup
@@ -489,7 +514,10 @@ func TestStdinIsNotWaitedFor(t *testing.T) {
 }
 
 // runInSynctest runs a test with server and client in one synctest bubble, connected in memory.
-func runInSynctest(t *testing.T, test func(t *testing.T, s *testServer, r *sshrun.Runner), session func(ssh.Channel, string, *sessionControl), change ...func(*testServer)) {
+func runInSynctest(
+	t *testing.T, test func(t *testing.T, s *testServer, r *sshrun.Runner),
+	session func(ssh.Channel, string, *sessionControl), change ...func(*testServer),
+) {
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	synctest.Test(t, func(t *testing.T) {
 		s := &testServer{addr: "10.0.0.1:22", session: session}
@@ -520,7 +548,10 @@ func TestAHungPeerIsDetected(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.Contains(t, err.Error(), "no keep-alive for 45s")
 		require.Equal(t, time.Minute, time.Since(begin))
-	}, func(ssh.Channel, string, *sessionControl) { <-release }, func(s *testServer) { s.mute = true; release = make(chan struct{}) })
+	}, func(ssh.Channel, string, *sessionControl) { <-release }, func(s *testServer) {
+		s.mute = true
+		release = make(chan struct{})
+	})
 }
 
 func TestALivePeerMayTakeItsTime(t *testing.T) {
@@ -555,7 +586,8 @@ func TestTheContextEndsACommand(t *testing.T) {
 	})
 }
 
-// An abandoned session without an acknowledgement retires its connection. OpenSSH acknowledges only when the command ends, and a hung peer never does.
+// An abandoned session without an acknowledgement retires its connection. OpenSSH acknowledges only
+// when the command ends, and a hung peer never does.
 func TestAnAbandonedSessionThatIsNotAcknowledged(t *testing.T) {
 	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -650,7 +682,9 @@ func TestAPeerThatOpensNoSession(t *testing.T) {
 
 func TestCloseEndsCommands(t *testing.T) {
 	started := make(chan struct{})
-	s := (&testServer{session: func(ch ssh.Channel, _ string, r *sessionControl) { close(started); _, _ = io.Copy(io.Discard, ch) }}).listenOnLoopback(t)
+	s := (&testServer{
+		session: func(ch ssh.Channel, _ string, r *sessionControl) { close(started); _, _ = io.Copy(io.Discard, ch) },
+	}).listenOnLoopback(t)
 	r := s.newRunner(t)
 	failed := make(chan error, 1)
 	go func() {

@@ -19,7 +19,9 @@ const (
 
 	streamBuffer = 256 << 10 // bytes that are read at once from a connection, and from streamed output
 
-	// gracePeriod limits two waits: for the peer to acknowledge the end of an abandoned session, before its connection is retired; and for a Read of the caller's Stdin after the command has ended.
+	// gracePeriod limits two waits: for the peer to acknowledge the end of an abandoned session,
+	// before its connection is retired; and for a Read of the caller's Stdin after the command has
+	// ended.
 	gracePeriod = 2 * time.Second
 )
 
@@ -60,12 +62,17 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 	select {
 	case o := <-done:
 		s.releaseSlot()
-		return lifecycle.Result{Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes()}, s.outcomeError(cmd, o, stderr)
+		return lifecycle.Result{
+			Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes(),
+		}, s.outcomeError(cmd, o, stderr)
 	case <-ctx.Done():
 		stdout.rejectFurtherWrites()
 		s.closeInBackground(finished)
-		return lifecycle.Result{Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes()}, s.p.errorf(lifecycle.Unknown,
-			"%s: %w; it was sent and may still be running: look at the node before doing it again", cmd.Name, context.Cause(ctx))
+		return lifecycle.Result{
+				Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes(),
+			}, s.p.errorf(lifecycle.Unknown,
+				"%s: %w; it was sent and may still be running: look at the node before doing it again", cmd.Name,
+				context.Cause(ctx))
 	}
 }
 
@@ -75,7 +82,9 @@ func (s *session) releaseSlot() {
 	s.c.releaseRef()
 }
 
-// closeInBackground closes the channel without waiting. OpenSSH confirms the close only when the command has ended, and a hung peer never does. Without a confirmation within gracePeriod, the connection is retired: it accepts no new commands, and closes when its other commands have ended.
+// closeInBackground closes the channel without waiting. OpenSSH confirms the close only when the
+// command has ended, and a hung peer never does. Without a confirmation within gracePeriod, the
+// connection is retired: it accepts no new commands, and closes when its other commands have ended.
 func (s *session) closeInBackground(finished <-chan struct{}) {
 	s.r.wg.Go(func() {
 		go func() { _ = s.ch.Close() }() // blocks while the transport blocks
@@ -124,15 +133,16 @@ func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stder
 		o.stdinErr = in.stopAndWait()
 	}
 	if o.exited && o.status == 0 {
-		// A lost connection looks like the end of output. If the connection still works, the peer closed the channel, and the
-		// output is complete.
+		// A lost connection looks like the end of output. If the connection still works, the peer
+		// closed the channel, and the output is complete.
 		_, _, err := s.c.client.SendRequest("keepalive@openssh.com", true, nil)
 		o.outputComplete = err == nil
 	}
 	return o
 }
 
-// recordExitRequest records the exit status or signal in a request from the peer (RFC 4254, section 6.10).
+// recordExitRequest records the exit status or signal in a request from the peer (RFC 4254, section
+// 6.10).
 func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 	switch req.Type {
 	case "exit-status":
@@ -167,7 +177,8 @@ func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *
 	case o.stdoutErr != nil:
 		return s.p.errorf(lifecycle.Unknown, "%s: its standard output failed: %w; %s", cmd.Name, o.stdoutErr, look)
 	case !o.exited:
-		return s.p.errorf(lifecycle.Unknown, "%s: no exit status came (%w): %w; %s", cmd.Name, s.c.closeCause(), &ssh.ExitMissingError{}, look)
+		return s.p.errorf(lifecycle.Unknown, "%s: no exit status came (%w): %w; %s", cmd.Name, s.c.closeCause(),
+			&ssh.ExitMissingError{}, look)
 	case o.status != 0:
 		text := string(stderr.lastBytes())
 		if o.signal != "" {
@@ -176,7 +187,8 @@ func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *
 		return &lifecycle.Error{Op: s.p.op, Host: s.p.name, Kind: lifecycle.Internal,
 			Err: &lifecycle.ExitError{Command: cmd.Name, Status: o.status, Stderr: text}}
 	case !o.outputComplete:
-		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: look at the node", cmd.Name, s.c.closeCause())
+		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: look at the node",
+			cmd.Name, s.c.closeCause())
 	}
 	return nil
 }
@@ -238,7 +250,8 @@ func (in *stdinReader) stopAndWait() error {
 	}
 }
 
-// signalNumber returns the Linux number of an SSH signal (RFC 4254, section 6.10), or 127 for an unknown signal.
+// signalNumber returns the Linux number of an SSH signal (RFC 4254, section 6.10), or 127 for an
+// unknown signal.
 func signalNumber(signal string) int {
 	switch ssh.Signal(signal) {
 	case ssh.SIGHUP:

@@ -10,15 +10,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// HostKeyStore stores host keys in authorized_keys form, so that several controllers can share them. The journal of package etcdjournal implements HostKeyStore.
+// HostKeyStore stores host keys in authorized_keys form, so that several controllers can share
+// them. The journal of package etcdjournal implements HostKeyStore.
 type HostKeyStore interface {
 	lifecycle.HostKeyKeeper
 	// HostKeys returns the keys of the last KeepHostKeys for the node, or none.
 	HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error)
 }
 
-// readSharedHostKeys returns the peer's keys in Config.SharedKeys. The error for a store that does not
-// answer is not Unavailable, because callers would take the node for down.
+// readSharedHostKeys returns the peer's keys in Config.SharedKeys. The error for a store that does
+// not answer is not Unavailable, because callers would take the node for down.
 func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKey, error) {
 	if r.cfg.SharedKeys == nil {
 		return nil, nil
@@ -58,6 +59,7 @@ func (t *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {
 	if slices.ContainsFunc(t.shared, func(shared ssh.PublicKey) bool { return sameKey(shared, key) }) {
 		return nil
 	}
-	return t.newDeniedError(key, "key mismatch: the shared host keys have %s; another machine answers there, or the node was "+
-		"installed by hand: then replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
+	return t.newDeniedError(key,
+		"key mismatch: the shared host keys have %s; another machine answers there, or the node was "+
+			"installed by hand: then replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
 }

@@ -31,9 +31,12 @@ func (s *keyStore) KeepHostKeys(_ context.Context, node lifecycle.Node, keys []s
 func TestSharedKeys(t *testing.T) {
 	old, installed, revoked := keyFromSeed(t, "old"), rsaKey(t), keyFromSeed(t, "revoked")
 	before := (&testServer{hostKeys: []ssh.Signer{old}, session: echoSession}).listenOnLoopback(t)
-	after := (&testServer{hostKeys: []ssh.Signer{keyFromSeed(t, "other type"), installed}, session: echoSession}).listenOnLoopback(t)
+	after := (&testServer{
+		hostKeys: []ssh.Signer{keyFromSeed(t, "other type"), installed}, session: echoSession,
+	}).listenOnLoopback(t)
 	file := filepath.Join(t.TempDir(), "known_hosts")
-	require.NoError(t, os.WriteFile(file, []byte("ncn-w001 "+authorizedKeyLine(old)+"@revoked * "+authorizedKeyLine(revoked)), 0o400))
+	require.NoError(t, os.WriteFile(file,
+		[]byte("ncn-w001 "+authorizedKeyLine(old)+"@revoked * "+authorizedKeyLine(revoked)), 0o400))
 	store := &keyStore{keys: map[string][]string{}}
 	newController := func() *sshrun.Runner {
 		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, SharedKeys: store})
@@ -47,8 +50,10 @@ func TestSharedKeys(t *testing.T) {
 
 	require.NoError(t, logIn(before))
 	require.ErrorIs(t, logIn(after), lifecycle.Denied)
-	require.ErrorIs(t, newController().KeepHostKeys(t.Context(), after.asNode(), []string{authorizedKeyLine(revoked)}), lifecycle.Denied)
-	require.NoError(t, newController().KeepHostKeys(t.Context(), after.asNode(), []string{authorizedKeyLine(installed)}))
+	require.ErrorIs(t, newController().KeepHostKeys(t.Context(), after.asNode(), []string{authorizedKeyLine(revoked)}),
+		lifecycle.Denied)
+	require.NoError(t, newController().KeepHostKeys(t.Context(), after.asNode(),
+		[]string{authorizedKeyLine(installed)}))
 	require.NoError(t, logIn(after))
 	require.ErrorIs(t, logIn(before), lifecycle.Denied, "the key in the file no longer counts")
 

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Config configures the login, the trusted hosts and the connections. At least one of Signers, KeyFile, Credentials and
-// AgentSocket is required; their keys are offered in this order.
+// Config configures the login, the trusted hosts and the connections. At least one of Signers,
+// KeyFile, Credentials and AgentSocket is required; their keys are offered in this order.
 type Config struct {
 	// User is the login name. Default: the user name from Credentials, or root.
 	User string
@@ -21,50 +21,67 @@ type Config struct {
 	Sudo bool
 	// Signers are parsed keys to log in with.
 	Signers []ssh.Signer
-	// KeyFile is the path of a private key in PEM form. KeyFile is read for each new connection, so it may be replaced.
-	// For a key that the agent holds, the file may be encrypted, or be the public key (*.pub).
+	// KeyFile is the path of a private key in PEM form. KeyFile is read for each new connection, so
+	// it may be replaced. For a key that the agent holds, the file may be encrypted, or be the
+	// public key (*.pub).
 	KeyFile string
 	// CertificateFile is the path of a user certificate for one of the keys, read for each new
-	// connection and offered first. Default: KeyFile with the suffix "-cert.pub", if that is usable.
+	// connection and offered first. Default: KeyFile with the suffix "-cert.pub", if that is
+	// usable.
 	CertificateFile string
-	// AgentSocket is the path of an SSH agent's socket, usually the value of $SSH_AUTH_SOCK. An agent
-	// that does not answer is ignored if there is another key. The agent is never forwarded.
+	// AgentSocket is the path of an SSH agent's socket, usually the value of $SSH_AUTH_SOCK. An
+	// agent that does not answer is ignored if there is another key. The agent is never forwarded.
 	AgentSocket string
 	// Passphrase decrypts KeyFile and the key from Credentials, if they are encrypted.
 	Passphrase lifecycle.Secret
-	// Credentials provides a private key under the name Credential. The password is the key in PEM form; the user name is used if User is empty. The credential is read for each new connection. If the node refuses the key and Credentials is a cache, the cached key is invalidated and the login is tried once more.
+	// Credentials provides a private key under the name Credential. The password is the key in PEM
+	// form; the user name is used if User is empty. The credential is read for each new connection.
+	// If the node refuses the key and Credentials is a cache, the cached key is invalidated and the
+	// login is tried once more.
 	Credentials lifecycle.Credentials
 	// Credential is the name to look up in Credentials. Default: "ssh".
 	Credential string
 
-	// KnownHosts is the path of a known_hosts file (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT). A node's key is accepted if the file
-	// has the key for the node's name or, if the name is not in the file, for the node's address. As in
-	// OpenSSH, case is ignored, unreadable lines are skipped, and a line without a port counts for any
-	// port that has no line of its own.
+	// KnownHosts is the path of a known_hosts file (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT). A node's
+	// key is accepted if the file has the key for the node's name or, if the name is not in the
+	// file, for the node's address. As in OpenSSH, case is ignored, unreadable lines are skipped,
+	// and a line without a port counts for any port that has no line of its own.
 	KnownHosts string
-	// SharedKeys stores the keys of reinstalled nodes instead of KnownHosts, so that other controllers accept them too. A node's shared keys replace its plain keys in KnownHosts. SharedKeys is read for each new connection; a failed read is a [lifecycle.Internal] error. Default: none.
+	// SharedKeys stores the keys of reinstalled nodes instead of KnownHosts, so that other
+	// controllers accept them too. A node's shared keys replace its plain keys in KnownHosts.
+	// SharedKeys is read for each new connection; a failed read is a [lifecycle.Internal] error.
+	// Default: none.
 	SharedKeys HostKeyStore
 	// HostCAs are keys whose host certificates are trusted for the node's name and address.
 	HostCAs []ssh.PublicKey
 
 	// Port is used for nodes whose address has no port. Default: 22.
 	Port int
-	// Timeout applies separately to looking up Credentials, to connecting, and to opening a session. Default: 10 s.
+	// Timeout applies separately to looking up Credentials, to connecting, and to opening a
+	// session. Default: 10 s.
 	Timeout time.Duration
-	// KeepAlive is the interval between keep-alives. A connection is closed after three intervals without an answer. Keep-alives cannot be turned off. Default: 15 s.
+	// KeepAlive is the interval between keep-alives. A connection is closed after three intervals
+	// without an answer. Keep-alives cannot be turned off. Default: 15 s.
 	KeepAlive time.Duration
-	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10 (MaxSessions), and may refuse a session below that limit when others have just ended. Default: 4.
+	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10
+	// (MaxSessions), and may refuse a session below that limit when others have just ended.
+	// Default: 4.
 	MaxSessions int
-	// Ciphers lists the ciphers in order of preference. Default: AES-GCM first, which is twice as fast on current CPUs as the default of package ssh.
+	// Ciphers lists the ciphers in order of preference. Default: AES-GCM first, which is twice as
+	// fast on current CPUs as the default of package ssh.
 	Ciphers []string
-	// ProxyJump lists jump hosts as ssh -J does: "[user@]host[:port]", separated by commas, the nearest first. Defaults: User, and port 22. Jump hosts get the same keys as nodes, and must be trusted in the same way. All nodes share one connection to a jump host. No node can be reached while a jump host is down, so package ncn refuses to erase one: see [Runner.JumpHostBootIDs].
+	// ProxyJump lists jump hosts as ssh -J does: "[user@]host[:port]", separated by commas, the
+	// nearest first. Defaults: User, and port 22. Jump hosts get the same keys as nodes, and must
+	// be trusted in the same way. All nodes share one connection to a jump host. No node can be
+	// reached while a jump host is down, so package ncn refuses to erase one: see
+	// [Runner.JumpHostBootIDs].
 	ProxyJump string
 	// Dial opens the connection to a node, or to the first jump host. Default: TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Runner is a [lifecycle.Runner] and [lifecycle.HostKeyKeeper] over SSH (RFC 4251 to 4254). A Runner is safe for concurrent use.
-// Make it with [New], and call Close when done.
+// Runner is a [lifecycle.Runner] and [lifecycle.HostKeyKeeper] over SSH (RFC 4251 to 4254). A
+// Runner is safe for concurrent use. Make it with [New], and call Close when done.
 type Runner struct {
 	cfg  Config
 	jump *jumpHost // nil without Config.ProxyJump
@@ -119,8 +136,9 @@ func New(cfg Config) *Runner {
 	return r
 }
 
-// Close closes all connections, and waits for running calls and for the goroutines of the connections. Running commands end
-// with [lifecycle.Unknown]; later calls return [lifecycle.Invalid].
+// Close closes all connections, and waits for running calls and for the goroutines of the
+// connections. Running commands end with [lifecycle.Unknown]; later calls return
+// [lifecycle.Invalid].
 func (r *Runner) Close() error {
 	r.mu.Lock()
 	r.closed = true

@@ -24,9 +24,10 @@ const (
 	flagsLen           = 5
 )
 
-// SetBoot writes the boot flags (IPMI v2.0 §28.12, parameter 5). First, SetBoot tells the BMC not to drop the flags after 60
-// seconds (parameter 3), and that the firmware has not handled them yet (parameter 4). BMCs without these parameters are
-// accepted. Use power.SetBoot to verify that the BMC keeps the flags. Kinds as for [Controller.Do].
+// SetBoot writes the boot flags (IPMI v2.0 §28.12, parameter 5). First, SetBoot tells the BMC not
+// to drop the flags after 60 seconds (parameter 3), and that the firmware has not handled them yet
+// (parameter 4). BMCs without these parameters are accepted. Use power.SetBoot to verify that the
+// BMC keeps the flags. Kinds as for [Controller.Do].
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	const op = "ipmi.SetBoot"
 	flags, err := encodeBootFlags(b)
@@ -36,7 +37,8 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 	return c.withSession(ctx, op, bmc, func(ctx context.Context, s *session) error {
 		for _, option := range []func(context.Context) error{
 			s.newBootOptionSetter(paramClear, []byte{dontClearOnTimeout}),
-			s.newBootOptionSetter(paramAck, []byte{0x01, 0x01}), // BIOS and POST have not handled the flags yet; 0 would mean that they have
+			// BIOS and POST have not handled the flags yet; 0 would mean that they have
+			s.newBootOptionSetter(paramAck, []byte{0x01, 0x01}),
 		} {
 			err := s.queryWithRetry(ctx, option) // safe to repeat: this does not write the override yet
 			if _, answered := completionCodeOf(err); err != nil && !answered {
@@ -56,8 +58,9 @@ func (s *session) newBootOptionSetter(param types.BootOptionParamSelector, data 
 	}
 }
 
-// BootOverride reads the boot flags (IPMI v2.0 §28.13, parameter 5). Flags that are not marked valid mean no override. Devices without a
-// constant in package power are named as in the standard's table, such as "cdrom", or by number. Kinds as for [Controller.State].
+// BootOverride reads the boot flags (IPMI v2.0 §28.13, parameter 5). Flags that are not marked
+// valid mean no override. Devices without a constant in package power are named as in the
+// standard's table, such as "cdrom", or by number. Kinds as for [Controller.State].
 func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	const op = "ipmi.Boot"
 	var kept power.Boot
@@ -79,11 +82,13 @@ var deviceSelectors = map[power.Device]byte{power.DeviceNone: 0x0, power.PXE: 0x
 
 // deviceNames are the boot device selectors of the standard's table 28-14.
 var deviceNames = map[byte]power.Device{
-	0x0: power.DeviceNone, 0x1: power.PXE, 0x2: power.Disk, 0x3: "disk-safe", 0x4: "diagnostic", 0x5: "cdrom", 0x6: "bios-setup",
+	0x0: power.DeviceNone, 0x1: power.PXE, 0x2: power.Disk, 0x3: "disk-safe", 0x4: "diagnostic", 0x5: "cdrom",
+	0x6: "bios-setup",
 	0x7: "remote-floppy", 0x8: "remote-cdrom", 0x9: "remote-media", 0xb: "remote-disk", 0xf: "floppy",
 }
 
-// encodeBootFlags returns the bytes of parameter 5. "No override" is encoded as valid flags without a device, because a BMC may ignore invalid flags and keep the old ones.
+// encodeBootFlags returns the bytes of parameter 5. "No override" is encoded as valid flags without
+// a device, because a BMC may ignore invalid flags and keep the old ones.
 func encodeBootFlags(b power.Boot) ([]byte, error) {
 	selector, ok := deviceSelectors[b.Device]
 	if !ok {

@@ -27,7 +27,8 @@ func completionCodeOf(err error) (completionCode, bool) {
 	return 0, false
 }
 
-// errorKind returns the error kind of a code, for a query or for a command. Some codes leave open whether a command was executed.
+// errorKind returns the error kind of a code, for a query or for a command. Some codes leave open
+// whether a command was executed.
 func (c completionCode) errorKind(command bool) lifecycle.Kind {
 	switch types.CompletionCode(c) {
 	case types.CodeNotSupported: // 0xd5: not supported in present state
@@ -39,9 +40,11 @@ func (c completionCode) errorKind(command bool) lifecycle.Kind {
 			return lifecycle.Unknown
 		}
 		return lifecycle.Unavailable
-	case types.CodeParameterNotSupported, types.CodeParamConfigSetReadOnly, types.CodeInvalidCommand, types.CodeInvalidCommandForLUN,
+	case types.CodeParameterNotSupported, types.CodeParamConfigSetReadOnly, types.CodeInvalidCommand,
+		types.CodeInvalidCommandForLUN,
 		types.CodeRequestDataTruncated, types.CodeRequestDataLengthInvalid, types.CodeRequestDataLengthLimitExceeded,
-		types.CodeParameterOutOfRange, types.CodeRequestedDataNotPresent, types.CodeRequestDataFieldInvalid, types.CodeIllegalCommand,
+		types.CodeParameterOutOfRange, types.CodeRequestedDataNotPresent, types.CodeRequestDataFieldInvalid,
+		types.CodeIllegalCommand,
 		types.CodeSubFnDisabled:
 		return lifecycle.Invalid
 	}

@@ -43,7 +43,8 @@ func (m *cachingCredentials) Invalidate(what string) {
 	delete(m.kept, what)
 }
 
-// When a cache in front of the vault returns an old password, the Controller clears it and gets the new password.
+// When a cache in front of the vault returns an old password, the Controller clears it and gets the
+// new password.
 func TestStalePasswordIsInvalidated(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
 		t.Run(when, func(t *testing.T) {
@@ -72,7 +73,9 @@ func (r *bmcFixture) restartWithPassword(t *testing.T, password string) {
 	t.Helper()
 	addr := r.srv.Addr()
 	require.NoError(t, r.srv.Close())
-	again, err := fakebmc.Serve(fakebmc.Config{Addr: addr, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(password)})
+	again, err := fakebmc.Serve(fakebmc.Config{
+		Addr: addr, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(password),
+	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, again.Close()) })
 	r.vault.answer = func(int) (lifecycle.Credential, error) {

@@ -23,15 +23,16 @@ const (
 	rakp3       = 0x14
 )
 
-// A duplicate message breaks the setup of one session. The Controller retries once, and does not report a wrong password: the BMC
-// has proved in RAKP message 2 that it knows the password.
+// A duplicate message breaks the setup of one session. The Controller retries once, and does not
+// report a wrong password: the BMC has proved in RAKP message 2 that it knows the password.
 func TestRepeatedSetup(t *testing.T) {
 	for _, message := range []byte{openSession, rakp1, rakp3} {
 		for name, always := range map[string]bool{"once": false, "always": true} {
 			t.Run(fmt.Sprintf("message %#x, %s", message, name), func(t *testing.T) {
 				t.Parallel()
 				var tries atomic.Int32
-				r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 8 })
+				r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
+					func(c *fakebmc.Config) { c.Sessions = 8 })
 				r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 					if p.ToBMC && p.Type == openSession {
 						tries.Add(1)
@@ -55,9 +56,11 @@ func TestRepeatedSetup(t *testing.T) {
 	}
 }
 
-// A BMC that computes RAKP message 3 otherwise (ipmitool's "intelplus" and "sun") refuses every login after message 2.
+// A BMC that computes RAKP message 3 otherwise (ipmitool's "intelplus" and "sun") refuses every
+// login after message 2.
 func TestBMCThatRefusesEveryLogin(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 64 })
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{},
+		func(c *fakebmc.Config) { c.Sessions = 64 })
 	front, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer front.Close()
@@ -95,12 +98,14 @@ func TestBMCThatRefusesEveryLogin(t *testing.T) {
 		}
 	}()
 	r.bmc.Host = front.LocalAddr().String()
-	err = power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(10*time.Millisecond, 10*time.Millisecond), power.WithTimeout(time.Minute))
+	err = power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(10*time.Millisecond, 10*time.Millisecond),
+		power.WithTimeout(time.Minute))
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.LessOrEqual(t, logins.Load(), int32(3), "refused logins: the BMC locks the user out")
 }
 
-// ipmi_sim encrypts its answer to a repeated RAKP message 3, so a random byte stands in the place of the status.
+// ipmi_sim encrypts its answer to a repeated RAKP message 3, so a random byte stands in the place
+// of the status.
 func TestEncryptedSetupAnswerIsIgnored(t *testing.T) {
 	packet := func(payloadType byte) []byte {
 		p := append([]byte{6, 0, 0xff, 7, 6, payloadType, 0, 0, 0, 0, 0, 0, 0, 0, 32, 0, 0, 0x09}, make([]byte, 30)...)

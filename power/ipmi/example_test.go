@@ -25,7 +25,9 @@ func (p passwords) Credential(_ context.Context, name string) (lifecycle.Credent
 
 func Example() {
 	secret := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
-	srv, err := fakebmc.Serve(fakebmc.Config{Backend: &powertest.Machine{}, Username: secret.Username, Password: secret.Password})
+	srv, err := fakebmc.Serve(fakebmc.Config{
+		Backend: &powertest.Machine{}, Username: secret.Username, Password: secret.Password,
+	})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -17,7 +17,8 @@ func EncodeBootFlags(b power.Boot) ([]byte, error) { return encodeBootFlags(b) }
 // JoinAddress joins host and port.
 func JoinAddress(host string, port int) (string, error) { return bmcpeer.JoinHostPort(host, port) }
 
-// AcceptsLastPacket feeds packets to a session before, during and after its setup, and reports whether the last was taken.
+// AcceptsLastPacket feeds packets to a session before, during and after its setup, and reports
+// whether the last was taken.
 func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {
 	near, far := net.Pipe()
 	defer near.Close()
@@ -30,7 +31,8 @@ func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {
 			}
 		}
 	}()
-	s, err := newSession(near, lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}, 17, privileges[Administrator])
+	s, err := newSession(near, lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}, 17,
+		privileges[Administrator])
 	if err != nil {
 		return false, err
 	}

@@ -15,7 +15,8 @@ import (
 func TestAddress(t *testing.T) {
 	got := map[string]string{}
 	for _, host := range []string{
-		"10.1.0.7", "10.1.0.7:6230", "x3000c0s7b0", "X3000C0S7B0.hmn", "bmc:623", "fe80::1", "[fe80::1]", "[fe80::1]:6230", "fe80::1%eth0",
+		"10.1.0.7", "10.1.0.7:6230", "x3000c0s7b0", "X3000C0S7B0.hmn", "bmc:623", "fe80::1", "[fe80::1]",
+		"[fe80::1]:6230", "fe80::1%eth0",
 		"", ":", ":623", "bmc:", "a b", "bmc:623x", "[]:1", "::1:623:",
 	} {
 		addr, err := ipmi.JoinAddress(host, 623)
@@ -25,9 +26,12 @@ func TestAddress(t *testing.T) {
 		got[host] = addr
 	}
 	want := map[string]string{
-		"10.1.0.7": "10.1.0.7:623", "10.1.0.7:6230": "10.1.0.7:6230", "x3000c0s7b0": "x3000c0s7b0:623", "X3000C0S7B0.hmn": "x3000c0s7b0.hmn:623",
-		"bmc:623": "bmc:623", "fe80::1": "[fe80::1]:623", "[fe80::1]": "[fe80::1]:623", "[fe80::1]:6230": "[fe80::1]:6230", "fe80::1%eth0": "[fe80::1%eth0]:623",
-		"": "refused", ":": "refused", ":623": "refused", "bmc:": "refused", "a b": "refused", "bmc:623x": "refused", "[]:1": "refused", "::1:623:": "refused",
+		"10.1.0.7": "10.1.0.7:623", "10.1.0.7:6230": "10.1.0.7:6230", "x3000c0s7b0": "x3000c0s7b0:623",
+		"X3000C0S7B0.hmn": "x3000c0s7b0.hmn:623",
+		"bmc:623":         "bmc:623", "fe80::1": "[fe80::1]:623", "[fe80::1]": "[fe80::1]:623",
+		"[fe80::1]:6230": "[fe80::1]:6230", "fe80::1%eth0": "[fe80::1%eth0]:623",
+		"": "refused", ":": "refused", ":623": "refused", "bmc:": "refused", "a b": "refused", "bmc:623x": "refused",
+		"[]:1": "refused", "::1:623:": "refused",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("addresses (-want +got):\n%s", diff)
@@ -93,7 +97,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// No packet makes the program panic, and no packet within a session is accepted without the session's key.
+// No packet makes the program panic, and no packet within a session is accepted without the
+// session's key.
 func FuzzAccept(f *testing.F) {
 	head := func(kind byte, n int) []byte {
 		return []byte{6, 0, 0xff, 7, 6, kind, 0, 0, 0, 0, 0, 0, 0, 0, byte(n), 0}

@@ -32,9 +32,9 @@ const (
 
 // Config configures a [Controller]. Credentials is required, the rest is optional.
 type Config struct {
-	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A credential is cached while the
-	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after invalidating it if Credentials is a
-	// [lifecycle.Invalidator].
+	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A
+	// credential is cached while the BMC accepts it. When the BMC refuses it, the credential is
+	// looked up again, after invalidating it if Credentials is a [lifecycle.Invalidator].
 	Credentials lifecycle.Credentials
 
 	CipherSuites []int         // 17 or 3, in order of preference (IPMI v2.0, table 22-20); default: 17, 3
@@ -43,8 +43,8 @@ type Config struct {
 	Timeout      time.Duration // for one operation, from session setup to answer; at most 25 s; default: 10 s
 }
 
-// Controller is a power.Controller for IPMI. Make one with [New]. A Controller is safe for concurrent use; operations on the same
-// BMC run one after the other.
+// Controller is a power.Controller for IPMI. Make one with [New]. A Controller is safe for
+// concurrent use; operations on the same BMC run one after the other.
 type Controller struct {
 	cfg       Config
 	configErr error // returned by every operation
@@ -62,7 +62,8 @@ type peerState struct {
 	rakp4Failures int // number of operations in a row whose session was refused in RAKP message 4
 }
 
-// New returns a Controller, and does no I/O; for an invalid Config, every operation returns Invalid.
+// New returns a Controller, and does no I/O; for an invalid Config, every operation returns
+// Invalid.
 func New(cfg Config) *Controller {
 	c := &Controller{}
 	if len(cfg.CipherSuites) == 0 {
@@ -84,12 +85,14 @@ func New(cfg Config) *Controller {
 func (cfg Config) validate() error {
 	const op = "ipmi.New"
 	if cfg.Credentials == nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Credentials is nil: give the source of the BMCs' passwords")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"Config.Credentials is nil: give the source of the BMCs' passwords")
 	}
 	for _, id := range cfg.CipherSuites {
 		if id != 17 && id != 3 {
 			return lifecycle.OpErrorf(lifecycle.Invalid, op,
-				"cipher suite %d is not supported: without good authentication, integrity and encryption anyone can control the BMC; want 17 or 3", id)
+				"cipher suite %d is not supported: without good authentication, integrity and encryption anyone can "+
+					"control the BMC; want 17 or 3", id)
 		}
 	}
 	if _, ok := privileges[cfg.Privilege]; !ok {

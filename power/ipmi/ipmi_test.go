@@ -123,7 +123,8 @@ func TestConformance(t *testing.T) {
 	for _, suite := range []int{17, 3} {
 		t.Run(fmt.Sprint("suite ", suite), func(t *testing.T) {
 			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
-			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 20 * time.Millisecond}, ipmi.Config{CipherSuites: []int{suite}})
+			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 20 * time.Millisecond},
+				ipmi.Config{CipherSuites: []int{suite}})
 			silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 			require.NoError(t, err)
 			defer silent.Close()
@@ -135,20 +136,25 @@ func TestConformance(t *testing.T) {
 			require.Len(t, closed, len(opened), "every session is closed")
 			require.Zero(t, r.srv.SessionCount())
 			for _, e := range opened {
-				require.Equal(t, fakebmc.Event{BMC: power.BMC{Name: name}, Type: fakebmc.SessionOpened, User: user, Suite: suite}, e)
+				require.Equal(t, fakebmc.Event{
+					BMC: power.BMC{Name: name}, Type: fakebmc.SessionOpened, User: user, Suite: suite,
+				}, e)
 			}
 			require.Equal(t, 2, r.vault.asked, "once for each of two addresses, as long as it is accepted")
 		})
 	}
 }
 
-// A command whose answer is lost is executed once; the library's default would execute it twice. The second packet of the session
-// is the command; the first sets the privilege level.
+// A command whose answer is lost is executed once; the library's default would execute it twice.
+// The second packet of the session is the command; the first sets the privilege level.
 func TestLostAnswer(t *testing.T) {
 	for _, tt := range []struct {
 		action  power.Action
 		initial power.State
-	}{{power.ActionCycle, power.On}, {power.ActionReset, power.On}, {power.ActionOff, power.On}, {power.ActionOn, power.Off}} {
+	}{
+		{power.ActionCycle, power.On}, {power.ActionReset, power.On}, {power.ActionOff, power.On},
+		{power.ActionOn, power.Off},
+	} {
 		t.Run(string(tt.action), func(t *testing.T) {
 			t.Parallel()
 			r := newBMCFixture(t, &powertest.Machine{Initial: tt.initial}, ipmi.Config{Timeout: 2 * time.Second})
@@ -178,7 +184,8 @@ func TestLostAnswerIsResolved(t *testing.T) {
 		return true, nil
 	}}
 	r := newBMCFixture(t, m, ipmi.Config{Timeout: time.Second})
-	require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, power.WithPollInterval(time.Millisecond, time.Millisecond), power.WithSettleTime(time.Millisecond)))
+	require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc,
+		power.WithPollInterval(time.Millisecond, time.Millisecond), power.WithSettleTime(time.Millisecond)))
 	require.Equal(t, []power.Action{power.ActionOff}, m.RecordedActions())
 	commands := r.eventsOfKind(fakebmc.ChassisCommand)
 	require.Len(t, commands, 1)
@@ -296,8 +303,8 @@ func TestForgedAnswer(t *testing.T) {
 	require.Equal(t, power.On, state, "the forged answers say off")
 }
 
-// forgedStatusPackets are answers to Get Chassis Status that say "off": in the format of IPMI v1.5, in a session without
-// encryption, and garbage that would be decrypted to anything.
+// forgedStatusPackets are answers to Get Chassis Status that say "off": in the format of IPMI v1.5,
+// in a session without encryption, and garbage that would be decrypted to anything.
 func forgedStatusPackets(seq byte) [][]byte {
 	sum := func(b ...byte) (s byte) {
 		for _, c := range b {
@@ -360,7 +367,9 @@ func TestHangingBMC(t *testing.T) {
 		<-ctx.Done()
 		return false, ctx.Err()
 	}}
-	r := newBMCFixture(t, m, ipmi.Config{Timeout: 25 * time.Second}, func(c *fakebmc.Config) { c.CallTimeout = 300 * time.Millisecond })
+	r := newBMCFixture(t, m, ipmi.Config{Timeout: 25 * time.Second}, func(c *fakebmc.Config) {
+		c.CallTimeout = 300 * time.Millisecond
+	})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancels <- cancel
 	start := time.Now()
@@ -384,10 +393,20 @@ func TestPassword(t *testing.T) {
 		kind   lifecycle.Kind
 	}{
 		{"right", []lifecycle.Credential{{Username: user, Password: lifecycle.NewSecret(password)}}, 1, 2, ""},
-		{"wrong", []lifecycle.Credential{{Username: user, Password: lifecycle.NewSecret("canary-wrong")}}, 2, 0, lifecycle.Unauthenticated},
-		{"unknown user", []lifecycle.Credential{{Username: "nobody", Password: lifecycle.NewSecret(password)}}, 2, 0, lifecycle.Unauthenticated},
+		{
+			"wrong", []lifecycle.Credential{{Username: user, Password: lifecycle.NewSecret("canary-wrong")}}, 2, 0,
+			lifecycle.Unauthenticated,
+		},
+		{
+			"unknown user", []lifecycle.Credential{{Username: "nobody", Password: lifecycle.NewSecret(password)}}, 2, 0,
+			lifecycle.Unauthenticated,
+		},
 		{"empty", []lifecycle.Credential{{Username: user}}, 2, 0, lifecycle.Unauthenticated},
-		{"too long", []lifecycle.Credential{{Username: user, Password: lifecycle.NewSecret("canary-" + strings.Repeat("x", 14))}}, 2, 0, lifecycle.Invalid},
+		{
+			"too long", []lifecycle.Credential{
+				{Username: user, Password: lifecycle.NewSecret("canary-" + strings.Repeat("x", 14))},
+			}, 2, 0, lifecycle.Invalid,
+		},
 		{"long user name", []lifecycle.Credential{{Username: strings.Repeat("u", 17)}}, 2, 0, lifecycle.Invalid},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -400,7 +419,9 @@ func TestPassword(t *testing.T) {
 				}
 				return fakebmc.Verdict{}
 			})
-			r.vault.answer = func(n int) (lifecycle.Credential, error) { return tt.answer[min(n, len(tt.answer))-1], nil }
+			r.vault.answer = func(n int) (lifecycle.Credential, error) {
+				return tt.answer[min(n, len(tt.answer))-1], nil
+			}
 			for range 2 {
 				_, err := r.ctl.State(t.Context(), r.bmc)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -430,7 +451,9 @@ func TestPasswordRotates(t *testing.T) {
 	host := r.srv.Addr()
 	require.NoError(t, r.srv.Close())
 	current = "canary-rotated"
-	again, err := fakebmc.Serve(fakebmc.Config{Addr: host, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(current)})
+	again, err := fakebmc.Serve(fakebmc.Config{
+		Addr: host, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(current),
+	})
 	require.NoError(t, err)
 	defer again.Close()
 	_, err = r.ctl.State(t.Context(), r.bmc)
@@ -439,7 +462,8 @@ func TestPasswordRotates(t *testing.T) {
 }
 
 func TestSessionSlots(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 1 })
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
+		func(c *fakebmc.Config) { c.Sessions = 1 })
 	// Somebody else's session: its end is lost, so that it keeps the slot.
 	other := ipmi.New(ipmi.Config{Credentials: r.vault})
 	relay, err := fakebmc.NewRelay(r.srv.Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
@@ -460,7 +484,8 @@ func TestSessionSlots(t *testing.T) {
 	require.Empty(t, r.machine.RecordedActions())
 }
 
-// A BMC that refuses the session says why with a number. Some (ipmi_sim) send nothing but the number.
+// A BMC that refuses the session says why with a number. Some (ipmi_sim) send nothing but the
+// number.
 func TestSessionRefused(t *testing.T) {
 	for status, want := range map[byte]struct {
 		kind lifecycle.Kind
@@ -488,7 +513,8 @@ func TestSessionRefused(t *testing.T) {
 	}
 }
 
-// startSessionRefusingProxy passes everything to the BMC but requests for a session, which it answers itself, with two bytes.
+// startSessionRefusingProxy passes everything to the BMC but requests for a session, which it
+// answers itself, with two bytes.
 func startSessionRefusingProxy(t *testing.T, bmc string, status byte) (addr string) {
 	t.Helper()
 	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -522,7 +548,8 @@ func startSessionRefusingProxy(t *testing.T, bmc string, status byte) (addr stri
 
 // Operations on one BMC run one after the other: eight goroutines share one session slot.
 func TestConcurrent(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 1 })
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
+		func(c *fakebmc.Config) { c.Sessions = 1 })
 	var wg sync.WaitGroup
 	errs := make(chan error, 160)
 	for range 8 {
@@ -681,9 +708,12 @@ func TestBootFlagsLost(t *testing.T) {
 
 // An ignored command is repeated, each time in a new session.
 func TestIgnoredCommand(t *testing.T) {
-	m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > 2, nil }}
+	m := &powertest.Machine{
+		Hook: func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > 2, nil },
+	}
 	r := newBMCFixture(t, m, ipmi.Config{})
-	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(20*time.Millisecond)))
+	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc,
+		power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(20*time.Millisecond)))
 	require.Len(t, m.RecordedActions(), 3)
 }
 

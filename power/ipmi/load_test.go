@@ -41,9 +41,10 @@ func countOpenSockets() (n int) {
 	return n
 }
 
-// After 10,000 operations on 50 BMCs at once, with lost answers, refusals and canceled calls, no session, socket or goroutine is
-// left. A leak would fill the four session slots of a BMC within its first five operations. A BMC may keep one session whose
-// setup was abandoned, until it expires after 60 seconds.
+// After 10,000 operations on 50 BMCs at once, with lost answers, refusals and canceled calls, no
+// session, socket or goroutine is left. A leak would fill the four session slots of a BMC within
+// its first five operations. A BMC may keep one session whose setup was abandoned, until it expires
+// after 60 seconds.
 func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes thousands of operations")
@@ -52,7 +53,9 @@ func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 	machine := &powertest.Machine{Initial: power.On}
 	var servers []*fakebmc.Server
 	for range bmcs {
-		srv, err := fakebmc.Serve(fakebmc.Config{Backend: machine, Username: user, Password: lifecycle.NewSecret(password)})
+		srv, err := fakebmc.Serve(fakebmc.Config{
+			Backend: machine, Username: user, Password: lifecycle.NewSecret(password),
+		})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, srv.Close()) })
 		servers = append(servers, srv)

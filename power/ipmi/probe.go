@@ -16,8 +16,9 @@ import (
 // CipherSuiteReport is the result of [ProbeCipherSuites].
 type CipherSuiteReport struct {
 	Offered []int // cipher suites that the BMC lists, ascending; nil if the BMC does not answer that query
-	// AcceptsCipherZero reports that the BMC grants sessions without authentication, integrity and encryption (cipher suite 0), so that a user
-	// name is enough to log in. Disable cipher suite 0 in the BMC's own tool.
+	// AcceptsCipherZero reports that the BMC grants sessions without authentication, integrity and
+	// encryption (cipher suite 0), so that a user name is enough to log in. Disable cipher suite 0
+	// in the BMC's own tool.
 	AcceptsCipherZero bool
 }
 
@@ -45,9 +46,10 @@ const (
 	algorithmsOffset   = 12 // in an Open Session Response; three algorithms of 8 bytes each
 )
 
-// ProbeCipherSuites asks a BMC, "host" or "host:port", which cipher suites it lists (Get Channel Cipher Suites, IPMI v2.0 §22.15) and whether
-// it grants a session with cipher suite 0 (RMCP+ Open Session Request, §13.17). ProbeCipherSuites sends no user name and no password, and
-// does not log in. A session that the BMC grants occupies a slot until it times out, after 60 seconds at most.
+// ProbeCipherSuites asks a BMC, "host" or "host:port", which cipher suites it lists (Get Channel
+// Cipher Suites, IPMI v2.0 §22.15) and whether it grants a session with cipher suite 0 (RMCP+ Open
+// Session Request, §13.17). ProbeCipherSuites sends no user name and no password, and does not log
+// in. A session that the BMC grants occupies a slot until it times out, after 60 seconds at most.
 //
 // A BMC that answers the first query and ignores the second twice has refused it.
 //
@@ -68,9 +70,11 @@ func ProbeCipherSuites(ctx context.Context, addr string) (CipherSuiteReport, err
 	defer stop()
 
 	found := CipherSuiteReport{Offered: queryCipherSuites(ctx, conn)}
-	if found.AcceptsCipherZero, err = acceptsCipherZero(ctx, conn); err != nil && (found.Offered == nil || ctx.Err() != nil) {
+	if found.AcceptsCipherZero, err = acceptsCipherZero(ctx, conn); err != nil &&
+		(found.Offered == nil || ctx.Err() != nil) {
 		if end := ctx.Err(); errors.Is(end, context.Canceled) {
-			return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Canceled, op, addr, "stopped while waiting for an answer: %w", end)
+			return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Canceled, op, addr,
+				"stopped while waiting for an answer: %w", end)
 		}
 		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr,
 			"no answer: check the address, its network, and whether IPMI over LAN is enabled: %w", err)
@@ -78,14 +82,17 @@ func ProbeCipherSuites(ctx context.Context, addr string) (CipherSuiteReport, err
 	return found, nil
 }
 
-// acceptsCipherZero requests a session without any algorithm, and reports whether the BMC grants it.
+// acceptsCipherZero requests a session without any algorithm, and reports whether the BMC grants
+// it.
 func acceptsCipherZero(ctx context.Context, conn net.Conn) (bool, error) {
 	data := make([]byte, 32)
 	binary.LittleEndian.PutUint32(data[4:], probeConsoleID)
 	for i := range 3 { // authentication, integrity, confidentiality: type, length 8, algorithm 0
 		data[8+8*i], data[8+8*i+3] = byte(i), 8
 	}
-	p := append([]byte{0x06, 0, 0xff, 0x07, authRMCPPlus, typeOpen, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0}, data...)
+	p := append([]byte{
+		0x06, 0, 0xff, 0x07, authRMCPPlus, typeOpen, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0,
+	}, data...)
 	answer, err := sendWithRetry(ctx, conn, p, parseOpenSessionResponse)
 	if err != nil || answer[1] != 0 {
 		return false, err
@@ -98,13 +105,15 @@ func acceptsCipherZero(ctx context.Context, conn net.Conn) (bool, error) {
 	return true, nil
 }
 
-// parseOpenSessionResponse returns the data of an answer to Open Session Request, nil for another packet. A refusal may be short.
+// parseOpenSessionResponse returns the data of an answer to Open Session Request, nil for another
+// packet. A refusal may be short.
 func parseOpenSessionResponse(p []byte) []byte {
 	if len(p) < offData+2 || p[offAuthType] != authRMCPPlus || p[offType]&maskType != typeOpen+1 {
 		return nil
 	}
 	data := p[offData:]
-	if data[0] != 0 || data[1] == 0 && (len(data) < openAnswerLen || binary.LittleEndian.Uint32(data[4:]) != probeConsoleID) {
+	if data[0] != 0 || data[1] == 0 &&
+		(len(data) < openAnswerLen || binary.LittleEndian.Uint32(data[4:]) != probeConsoleID) {
 		return nil
 	}
 	return data
@@ -114,7 +123,9 @@ func parseOpenSessionResponse(p []byte) []byte {
 func queryCipherSuites(ctx context.Context, conn net.Conn) []int {
 	var records []byte
 	for i := range maxSuiteAnswers {
-		part, err := sendWithRetry(ctx, conn, buildCipherSuitesRequest(byte(i)), func(p []byte) []byte { return parseCipherSuitesResponse(p, byte(i)) })
+		part, err := sendWithRetry(ctx, conn, buildCipherSuitesRequest(byte(i)), func(p []byte) []byte {
+			return parseCipherSuitesResponse(p, byte(i))
+		})
 		if err != nil || part[0] != 0 || len(part) < 2 {
 			break
 		}
@@ -126,8 +137,8 @@ func queryCipherSuites(ctx context.Context, conn net.Conn) []int {
 	return parseCipherSuiteRecords(records)
 }
 
-// buildCipherSuitesRequest returns the query for the list, a message outside of a session in the format of IPMI v1.5, which every BMC
-// accepts.
+// buildCipherSuitesRequest returns the query for the list, a message outside of a session in the
+// format of IPMI v1.5, which every BMC accepts.
 func buildCipherSuitesRequest(index byte) []byte {
 	msg := []byte{0x20, 0x06 << 2, 0, 0x81, index << 2, cmdGetCipherSuites, presentChannel, 0, 0x80 | index}
 	msg[2] = -(msg[0] + msg[1])
@@ -139,7 +150,8 @@ func buildCipherSuitesRequest(index byte) []byte {
 	return append([]byte{0x06, 0, 0xff, 0x07, 0, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(msg))}, msg...)
 }
 
-// parseCipherSuitesResponse returns completion code, channel and records of an answer, nil for another packet.
+// parseCipherSuitesResponse returns completion code, channel and records of an answer, nil for
+// another packet.
 func parseCipherSuitesResponse(p []byte, index byte) []byte {
 	const head, overhead = 14, 6 // bytes before the message, and bytes of the message before the completion code
 	if len(p) < head+overhead+2 || p[offAuthType] != 0 {

@@ -27,7 +27,9 @@ func TestProbe(t *testing.T) {
 		{"accepts 0", nil, true, ipmi.CipherSuiteReport{Offered: []int{0, 3, 17}, AcceptsCipherZero: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites, c.SuiteZero = tt.suites, tt.zero })
+			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) {
+				c.Suites, c.SuiteZero = tt.suites, tt.zero
+			})
 			got, err := ipmi.ProbeCipherSuites(t.Context(), r.srv.Addr())
 			require.NoError(t, err)
 			require.Equal(t, tt.want, got)
@@ -80,7 +82,9 @@ func FuzzProbe(f *testing.F) {
 }
 
 func ExampleProbeCipherSuites() {
-	srv, err := fakebmc.Serve(fakebmc.Config{Backend: &powertest.Machine{}, Username: "root", Password: lifecycle.NewSecret("initial0"), SuiteZero: true})
+	srv, err := fakebmc.Serve(fakebmc.Config{
+		Backend: &powertest.Machine{}, Username: "root", Password: lifecycle.NewSecret("initial0"), SuiteZero: true,
+	})
 	if err != nil {
 		fmt.Println(err)
 		return

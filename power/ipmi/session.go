@@ -16,8 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// retryTimeouts are the timeouts of the attempts at session setup and at queries. Each attempt at session setup has its own
-// socket, so that a late answer to one attempt cannot be mistaken for an answer to the next.
+// retryTimeouts are the timeouts of the attempts at session setup and at queries. Each attempt at
+// session setup has its own socket, so that a late answer to one attempt cannot be mistaken for an
+// answer to the next.
 var retryTimeouts = []time.Duration{time.Second, 2 * time.Second, 4 * time.Second}
 
 // session is one session with one BMC. A session belongs to one goroutine.
@@ -27,7 +28,9 @@ type session struct {
 }
 
 // withSession runs f in a session with the BMC, after earlier operations on the BMC.
-func (c *Controller) withSession(ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error) error {
+func (c *Controller) withSession(
+	ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error,
+) error {
 	if c.configErr != nil {
 		return c.configErr
 	}
@@ -51,7 +54,8 @@ func (c *Controller) withSession(ctx context.Context, op string, bmc power.BMC, 
 	return f(ctx, s)
 }
 
-// loginWithRetry opens a session with the cached credential, or with a newer one if the BMC refuses that.
+// loginWithRetry opens a session with the cached credential, or with a newer one if the BMC refuses
+// that.
 func (c *Controller) loginWithRetry(ctx context.Context, op string, bmc power.BMC, p *peer) (*session, error) {
 	if err := p.Login.Load(ctx, c.cfg.Credentials, op, bmc, checkCredentialLength); err != nil {
 		return nil, err
@@ -68,10 +72,13 @@ func (c *Controller) loginWithRetry(ctx context.Context, op string, bmc power.BM
 }
 
 // openSession opens a session with the suite that worked last, or the first that the BMC accepts.
-func (c *Controller) openSession(ctx context.Context, op string, bmc power.BMC, p *peer, cred lifecycle.Credential) (*session, error) {
+func (c *Controller) openSession(
+	ctx context.Context, op string, bmc power.BMC, p *peer, cred lifecycle.Credential,
+) (*session, error) {
 	suites := c.cfg.CipherSuites
 	if last := p.State.suite; last != 0 {
-		suites = slices.Concat([]int{last}, slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == last }))
+		suites = slices.Concat([]int{last},
+			slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == last }))
 	}
 	var last error
 	again := p.State.rakp4Failures == 0
@@ -90,8 +97,10 @@ func (c *Controller) openSession(ctx context.Context, op string, bmc power.BMC, 
 				last = err
 				continue // the BMC does not support this suite
 			case errors.Is(err, errStaleSession):
-				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 { // a repeated failure is not caused by the network, so the caller must not retry
-					err = lifecycle.Errorf(lifecycle.Denied, op, bmc.String(), "each session is refused in the last step of its setup: %w", err)
+				// a repeated failure is not caused by the network, so the caller must not retry
+				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 {
+					err = lifecycle.Errorf(lifecycle.Denied, op, bmc.String(),
+						"each session is refused in the last step of its setup: %w", err)
 				}
 				return nil, err
 			case !errors.Is(err, errNoResponse) || ctx.Err() != nil:
@@ -113,7 +122,8 @@ var (
 	errStaleSession = errors.New("stale session")
 )
 
-// tryOpenSession makes one attempt to open a session. After a failure, no socket and no goroutine is left.
+// tryOpenSession makes one attempt to open a session. After a failure, no socket and no goroutine
+// is left.
 func (c *Controller) tryOpenSession(
 	ctx context.Context, op string, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, d time.Duration,
 ) (*session, error) {
@@ -160,7 +170,8 @@ type discardResponse struct{}
 func (discardResponse) Unpack([]byte) error { return nil }
 func (discardResponse) Format() string      { return "" }
 
-// callWithRecover runs one exchange of the library. A panic becomes an error, and the end of ctx ends the exchange at once.
+// callWithRecover runs one exchange of the library. A panic becomes an error, and the end of ctx
+// ends the exchange at once.
 func (s *session) callWithRecover(ctx context.Context, exchange func(context.Context) error) (err error) {
 	number := s.conn.nextSequenceNumber()
 	defer func() {
@@ -186,7 +197,8 @@ func (s *session) queryWithRetry(ctx context.Context, question func(context.Cont
 	return err
 }
 
-// sendCommandOnce sends a command once. After an error, sent reports whether the command may have been sent.
+// sendCommandOnce sends a command once. After an error, sent reports whether the command may have
+// been sent.
 func (s *session) sendCommandOnce(ctx context.Context, command func(context.Context) error) (sent bool, err error) {
 	number := s.conn.nextSequenceNumber()
 	deadline, _ := ctx.Deadline() // withSession always sets one
@@ -195,8 +207,8 @@ func (s *session) sendCommandOnce(ctx context.Context, command func(context.Cont
 	return s.conn.blockPacketIfUnsent(number), err
 }
 
-// close ends the session, if there is one, and closes the socket, even if ctx has ended. A failure is ignored, because the
-// session expires after 60 seconds anyway.
+// close ends the session, if there is one, and closes the socket, even if ctx has ended. A failure
+// is ignored, because the session expires after 60 seconds anyway.
 func (s *session) close(ctx context.Context) {
 	if s.conn.isSessionOpen() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)

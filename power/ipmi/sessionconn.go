@@ -34,7 +34,10 @@ const (
 
 var errRevoked = errors.New("the command was revoked before it was sent")
 
-// sessionConn is the socket of one session. It works around three gaps in go-ipmi, which does not check the integrity of received packets, does not report whether a packet was sent, and panics on some malformed packets in a goroutine that recover cannot reach. sessionConn passes on only packets that belong to the session and can be parsed, and records what was sent.
+// sessionConn is the socket of one session. It works around three gaps in go-ipmi, which does not
+// check the integrity of received packets, does not report whether a packet was sent, and panics on
+// some malformed packets in a goroutine that recover cannot reach. sessionConn passes on only
+// packets that belong to the session and can be parsed, and records what was sent.
 type sessionConn struct {
 	net.Conn
 	auth      types.AuthAlg
@@ -58,7 +61,8 @@ type sessionConn struct {
 	idle             bool   // no answer is expected
 }
 
-// Dial returns the socket to go-ipmi, once. After Close, a client would otherwise open a new socket for each packet.
+// Dial returns the socket to go-ipmi, once. After Close, a client would otherwise open a new socket
+// for each packet.
 func (w *sessionConn) Dial(string, string) (net.Conn, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -106,7 +110,8 @@ func (w *sessionConn) Read(p []byte) (int, error) {
 	}
 }
 
-// validateIncomingPacket reports whether a packet is valid, and stores the values that the session needs.
+// validateIncomingPacket reports whether a packet is valid, and stores the values that the session
+// needs.
 func (w *sessionConn) validateIncomingPacket(p []byte) bool {
 	if !parsesWithoutPanic(w.parse, p) {
 		return false
@@ -133,8 +138,8 @@ func (w *sessionConn) validateIncomingPacket(p []byte) bool {
 	return true
 }
 
-// trackRAKPHandshake follows session setup. It reads the BMC's random number from RAKP message 2, and derives the integrity key when message
-// 4 confirms the session.
+// trackRAKPHandshake follows session setup. It reads the BMC's random number from RAKP message 2,
+// and derives the integrity key when message 4 confirms the session.
 func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	if data[1] != 0 {
 		w.status = data[1]
@@ -143,7 +148,8 @@ func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	w.expectedType = 0
 	switch {
 	case t == typeRAKP2 && len(data) >= 24:
-		sik, err := crypto.DeriveSIK(w.auth, w.rand, data[8:24], w.role, w.username, crypto.PadPassword20([]byte(w.password)))
+		sik, err := crypto.DeriveSIK(w.auth, w.rand, data[8:24], w.role, w.username,
+			crypto.PadPassword20([]byte(w.password)))
 		if err == nil {
 			w.rand = sik
 		}
@@ -154,7 +160,8 @@ func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	}
 }
 
-// isAuthenticPacket checks a packet within the session: session ID, encryption, and integrity code (IPMI v2.0 §13.28.4).
+// isAuthenticPacket checks a packet within the session: session ID, encryption, and integrity code
+// (IPMI v2.0 §13.28.4).
 func (w *sessionConn) isAuthenticPacket(p []byte) bool {
 	if w.k1 == nil || binary.LittleEndian.Uint32(p[offSession:]) != w.consoleSessionID {
 		return false
@@ -185,8 +192,8 @@ func (w *sessionConn) isSessionOpen() bool {
 	return w.k1 != nil
 }
 
-// handshakeRefusalStatus returns the status with which the BMC refused the session (IPMI v2.0, table 13-15), 0 for none, and whether it had
-// proved before that it knows the password.
+// handshakeRefusalStatus returns the status with which the BMC refused the session (IPMI v2.0,
+// table 13-15), 0 for none, and whether it had proved before that it knows the password.
 func (w *sessionConn) handshakeRefusalStatus() (status types.RmcpStatusCode, proved bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -200,8 +207,8 @@ func (w *sessionConn) nextSequenceNumber() uint32 {
 	return w.seq + 1
 }
 
-// blockPacketIfUnsent reports whether the packet with that number has been sent, and blocks it from now on. After a canceled exchange, a
-// goroutine of go-ipmi may still be about to send the packet.
+// blockPacketIfUnsent reports whether the packet with that number has been sent, and blocks it from
+// now on. After a canceled exchange, a goroutine of go-ipmi may still be about to send the packet.
 func (w *sessionConn) blockPacketIfUnsent(seq uint32) (sent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -212,8 +219,8 @@ func (w *sessionConn) blockPacketIfUnsent(seq uint32) (sent bool) {
 	return false
 }
 
-// abortExchange ends the goroutines of an exchange whose context has ended. They may still be about to send the packet with that
-// number, or be reading while they hold the lock that Close needs.
+// abortExchange ends the goroutines of an exchange whose context has ended. They may still be about
+// to send the packet with that number, or be reading while they hold the lock that Close needs.
 func (w *sessionConn) abortExchange(seq uint32) {
 	w.blockPacketIfUnsent(seq)
 	w.mu.Lock()
@@ -222,7 +229,8 @@ func (w *sessionConn) abortExchange(seq uint32) {
 	_ = w.Conn.SetReadDeadline(time.Unix(1, 0))
 }
 
-// SetReadDeadline is ignored after an exchange was abandoned, until the next exchange sends its packet.
+// SetReadDeadline is ignored after an exchange was abandoned, until the next exchange sends its
+// packet.
 func (w *sessionConn) SetReadDeadline(t time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

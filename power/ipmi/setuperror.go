@@ -12,41 +12,52 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// sessionSetupError returns the error for a session that could not be opened. The reason comes from the packets, because go-ipmi drops the
-// status code when a BMC sends nothing else.
+// sessionSetupError returns the error for a session that could not be opened. The reason comes from
+// the packets, because go-ipmi drops the status code when a BMC sends nothing else.
 func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user string, suite int, err error) error {
 	fail := func(kind lifecycle.Kind, format string, args ...any) error {
-		return lifecycle.Errorf(kind, op, bmc.String(), "the BMC at "+strings.ReplaceAll(addr, "%", "%%")+" "+format, args...)
+		return lifecycle.Errorf(kind, op, bmc.String(), "the BMC at "+strings.ReplaceAll(addr, "%", "%%")+" "+format,
+			args...)
 	}
 	status, proved := w.handshakeRefusalStatus()
 	if proved && staleSessionStatuses[status] {
-		return fail(lifecycle.Unavailable, "accepted the password, but dropped the session during setup (%s), which happens when the network "+
-			"duplicates datagrams: try again, and if the error persists, check that user %q may log in over LAN: %w", describeRMCPStatus(status), user, errStaleSession)
+		return fail(lifecycle.Unavailable,
+			"accepted the password, but dropped the session during setup (%s), which happens when the network "+
+				"duplicates datagrams: try again, and if the error persists, check that user %q may log in "+
+				"over LAN: %w",
+			describeRMCPStatus(status), user, errStaleSession)
 	}
 	switch status {
 	case types.RmcpStatusCodeNoErrors:
 		return w.setupErrorWithoutStatus(fail, bmc, user, err)
-	case types.RmcpStatusCodeInvalidAuthAlg, types.RmcpStatusCodeInvalidIntegrityAlg, types.RmcpStatusCodeInvalidConfidentAlg,
-		types.RmcpStatusCodeNoMatchingAuthPayload, types.RmcpStatusCodeNoMatchingIntegrityPayload, types.RmcpStatusCodeNoCipherSuiteMatch:
-		return fail(lifecycle.Invalid, "refuses cipher suite %d (%s): enable suite 17 or 3 on it, and in Config.CipherSuites: %w",
+	case types.RmcpStatusCodeInvalidAuthAlg, types.RmcpStatusCodeInvalidIntegrityAlg,
+		types.RmcpStatusCodeInvalidConfidentAlg,
+		types.RmcpStatusCodeNoMatchingAuthPayload, types.RmcpStatusCodeNoMatchingIntegrityPayload,
+		types.RmcpStatusCodeNoCipherSuiteMatch:
+		return fail(lifecycle.Invalid,
+			"refuses cipher suite %d (%s): enable suite 17 or 3 on it, and in Config.CipherSuites: %w",
 			suite, describeRMCPStatus(status), errSuiteRefused)
 	case types.RmcpStatusCodeUnauthorizedName, types.RmcpStatusCodeInvalidNameLength,
 		types.RmcpStatusCodeInvalidIntegrityCheckValue, types.RmcpStatusCodeUnauthorizedGUID:
-		return fail(lifecycle.Unauthenticated, "rejects user %q (%s): check the credential bmc/%s", user, describeRMCPStatus(status), bmc)
+		return fail(lifecycle.Unauthenticated, "rejects user %q (%s): check the credential bmc/%s", user,
+			describeRMCPStatus(status), bmc)
 	case types.RmcpStatusCodeUnauthorizedRoleOfPriLevel, types.RmcpStatusCodeInvalidRole:
-		return fail(lifecycle.Denied, "does not give user %q this privilege level (%s): choose a lower Config.Privilege",
+		return fail(lifecycle.Denied,
+			"does not give user %q this privilege level (%s): choose a lower Config.Privilege",
 			user, describeRMCPStatus(status))
 	case types.RmcpStatusCodeNoResToCreateSess, types.RmcpStatusCodeNoResToCreateSessAtRole,
 		types.RmcpStatusCodeInvalidSessionID, types.RmcpStatusCodeInactiveSessionID:
-		return fail(lifecycle.Unavailable, "has no free session (%s): another session holds it; close that, or wait 60 s for it to expire",
+		return fail(lifecycle.Unavailable,
+			"has no free session (%s): another session holds it; close that, or wait 60 s for it to expire",
 			describeRMCPStatus(status))
 	default:
-		return fail(lifecycle.Unavailable, "does not open a session (%s): restart the BMC, or upgrade its firmware", describeRMCPStatus(status))
+		return fail(lifecycle.Unavailable, "does not open a session (%s): restart the BMC, or upgrade its firmware",
+			describeRMCPStatus(status))
 	}
 }
 
-// staleSessionStatuses lists the statuses with which BMCs refuse RAKP message 3 after the network has duplicated message 1: the BMC then
-// checks message 3 with another random number.
+// staleSessionStatuses lists the statuses with which BMCs refuse RAKP message 3 after the network
+// has duplicated message 1: the BMC then checks message 3 with another random number.
 var staleSessionStatuses = map[types.RmcpStatusCode]bool{
 	types.RmcpStatusCodeInvalidSessionID:           true,
 	types.RmcpStatusCodeInactiveSessionID:          true,
@@ -59,20 +70,28 @@ func describeRMCPStatus(status types.RmcpStatusCode) string {
 	return fmt.Sprintf("%s, RMCP+ status %#02x", strings.ToLower(status.String()), uint8(status))
 }
 
-// setupErrorWithoutStatus returns the error for session setup that failed without a status from the BMC.
-func (w *sessionConn) setupErrorWithoutStatus(fail func(lifecycle.Kind, string, ...any) error, bmc power.BMC, user string, err error) error {
+// setupErrorWithoutStatus returns the error for session setup that failed without a status from the
+// BMC.
+func (w *sessionConn) setupErrorWithoutStatus(
+	fail func(lifecycle.Kind, string, ...any) error, bmc power.BMC, user string, err error,
+) error {
 	// go-ipmi prints this error into its own instead of wrapping it.
-	if errors.Is(err, client.ErrRAKPAuthentication) || strings.Contains(err.Error(), client.ErrRAKPAuthentication.Error()) {
-		return fail(lifecycle.Unauthenticated, "does not know user %q, or not with this password: check the credential bmc/%s", user, bmc)
+	if errors.Is(err, client.ErrRAKPAuthentication) ||
+		strings.Contains(err.Error(), client.ErrRAKPAuthentication.Error()) {
+		return fail(lifecycle.Unauthenticated,
+			"does not know user %q, or not with this password: check the credential bmc/%s", user, bmc)
 	}
 	code, answered := completionCodeOf(err)
-	level := code >= 0x80 && code <= 0x82 || code.errorKind(false) == lifecycle.Denied // of Set Session Privilege Level, §22.18
+	// of Set Session Privilege Level, §22.18
+	level := code >= 0x80 && code <= 0x82 || code.errorKind(false) == lifecycle.Denied
 	switch {
 	case answered && level && w.isSessionOpen():
-		return fail(lifecycle.Denied, "does not give user %q this privilege level (%s): choose a lower Config.Privilege", user, code)
+		return fail(lifecycle.Denied,
+			"does not give user %q this privilege level (%s): choose a lower Config.Privilege", user, code)
 	case answered:
 		return fail(lifecycle.Unavailable, "does not open a session (%s): try again later, or restart the BMC", code)
 	}
-	return fail(lifecycle.Unavailable, "did not open a session: check its address, its network, and whether IPMI over LAN is enabled: %w (%w)",
+	return fail(lifecycle.Unavailable,
+		"did not open a session: check its address, its network, and whether IPMI over LAN is enabled: %w (%w)",
 		errNoResponse, err)
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// State reads the chassis status (IPMI v2.0 §28.2). Kinds: Invalid for an unusable Config or address; Unauthenticated and Denied
-// for the user; Unavailable when the BMC does not answer or has no free session; Timeout and Canceled when ctx ends before the
-// answer.
+// State reads the chassis status (IPMI v2.0 §28.2). Kinds: Invalid for an unusable Config or
+// address; Unauthenticated and Denied for the user; Unavailable when the BMC does not answer or has
+// no free session; Timeout and Canceled when ctx ends before the answer.
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	const op = "ipmi.State"
 	state := power.Off

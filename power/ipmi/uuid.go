@@ -11,9 +11,9 @@ import (
 
 var _ power.Identifier = (*Controller)(nil)
 
-// SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC lacks this optional command.
-// The bytes are read in the order of SMBIOS, which most BMCs use in spite of the standard (ipmitool, ipmi_mc.h):
-// compare with [power.SameUUID]. Kinds as for [Controller.State].
+// SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC lacks this
+// optional command. The bytes are read in the order of SMBIOS, which most BMCs use in spite of the
+// standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Kinds as for [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	const op = "ipmi.SystemUUID"
 	var id string
@@ -36,7 +36,8 @@ func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, err
 	return id, nil
 }
 
-// formatGUID returns the text of a GUID whose first three fields are little-endian (DSP0134 §7.2.1).
+// formatGUID returns the text of a GUID whose first three fields are little-endian (DSP0134
+// §7.2.1).
 func formatGUID(b [16]byte) string {
 	slices.Reverse(b[:4])
 	slices.Reverse(b[4:6])

@@ -10,7 +10,8 @@ import (
 )
 
 func TestSystemUUID(t *testing.T) {
-	for _, want := range []string{"00112233-4455-4677-8899-aabbccddeeff", ""} { // without a UUID, the BMC lacks the command
+	// without a UUID, the BMC lacks the command
+	for _, want := range []string{"00112233-4455-4677-8899-aabbccddeeff", ""} {
 		r := newBMCFixture(t, &powertest.Machine{UUID: want}, ipmi.Config{})
 		got, err := r.ctl.SystemUUID(t.Context(), r.bmc)
 		require.NoError(t, err)

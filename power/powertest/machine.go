@@ -30,9 +30,9 @@ type Call struct {
 	At     time.Time
 }
 
-// Machine is a power.Controller for one simulated machine, whatever the BMC argument. The zero Machine is off, obeys at once and
-// keeps every boot override. Set the fields before the first call. A Machine is safe for concurrent use, and starts no goroutines
-// and no timers.
+// Machine is a power.Controller for one simulated machine, whatever the BMC argument. The zero
+// Machine is off, obeys at once and keeps every boot override. Set the fields before the first
+// call. A Machine is safe for concurrent use, and starts no goroutines and no timers.
 type Machine struct {
 	Initial    power.State                 // default: off
 	UUID       string                      // default: none
@@ -40,8 +40,9 @@ type Machine struct {
 	OffFor     time.Duration               // how long ActionCycle leaves the machine off
 	BootFilter func(power.Boot) power.Boot // changes an override before the BMC stores it; default: unchanged
 
-	// Hook decides whether a call takes effect, and which error it returns. nil means (true, nil). To simulate a lost answer,
-	// return true and an error of kind Unknown. To simulate an ignored command, return false and nil.
+	// Hook decides whether a call takes effect, and which error it returns. nil means (true, nil).
+	// To simulate a lost answer, return true and an error of kind Unknown. To simulate an ignored
+	// command, return false and nil.
 	Hook func(ctx context.Context, c Call) (effect bool, err error)
 
 	mu      sync.Mutex
@@ -118,7 +119,8 @@ func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) erro
 	switch b.Device {
 	case power.DeviceNone, power.PXE, power.Disk:
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "powertest.SetBoot", bmc.String(), "unknown device %q", string(b.Device))
+		return lifecycle.Errorf(lifecycle.Invalid, "powertest.SetBoot", bmc.String(), "unknown device %q",
+			string(b.Device))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

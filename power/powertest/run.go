@@ -14,12 +14,13 @@ import (
 // TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
 type TB = conformance.TB
 
-// Harness is the subject of [Run]: a Controller, and a BMC whose machine may be turned off and on. The other fields declare known
-// differences of the BMC.
+// Harness is the subject of [Run]: a Controller, and a BMC whose machine may be turned off and on.
+// The other fields declare known differences of the BMC.
 type Harness struct {
-	Controller     power.Controller
-	BMC            power.BMC
-	UUID           string        // the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
+	Controller power.Controller
+	BMC        power.BMC
+	// the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
+	UUID           string
 	UnreachableBMC power.BMC     // an address that does not answer; without Host, that test is skipped
 	Timeout        time.Duration // time limit for the effect of a command; default: 10 s
 	PollInterval   time.Duration // polling interval; default: 10 ms
@@ -68,7 +69,8 @@ type suite struct {
 	Harness
 }
 
-// mustReadState reads the state, and fails the test if there is no answer. While the machine is turning on or off, state retries.
+// mustReadState reads the state, and fails the test if there is no answer. While the machine is
+// turning on or off, state retries.
 func (s suite) mustReadState() power.State {
 	s.Helper()
 	got, err := s.Controller.State(s.Context(), s.BMC)
@@ -140,7 +142,8 @@ func (s suite) testInvalidArguments() {
 	s.Helper()
 	before := s.mustReadState()
 	s.assertErrorKind("an unknown action", s.Controller.Do(s.Context(), s.BMC, "explode"), lifecycle.Invalid)
-	s.assertErrorKind("an unknown device", s.Controller.SetBoot(s.Context(), s.BMC, power.Boot{Device: "toaster"}), lifecycle.Invalid)
+	s.assertErrorKind("an unknown device", s.Controller.SetBoot(s.Context(), s.BMC, power.Boot{Device: "toaster"}),
+		lifecycle.Invalid)
 	if got := s.mustReadState(); got != before {
 		s.Errorf("an unknown action turned the machine %s", got)
 	}
@@ -258,7 +261,8 @@ func (s suite) testCanceledContext() {
 	}
 }
 
-// testConcurrentReads reads the state from several goroutines at once, although a BMC has few sessions.
+// testConcurrentReads reads the state from several goroutines at once, although a BMC has few
+// sessions.
 func (s suite) testConcurrentReads() {
 	s.Helper()
 	const goroutines, each = 8, 20
@@ -284,7 +288,8 @@ func (s suite) testPowerFunctions() {
 	s.Helper()
 	wait := []power.Option{
 		power.WithTimeout(10 * s.Timeout), // a function may send several commands, and wait a retry interval after each
-		power.WithPollInterval(s.PollInterval, 10*s.PollInterval), power.WithRetryInterval(s.Timeout / 4), power.WithSettleTime(s.PollInterval),
+		power.WithPollInterval(s.PollInterval, 10*s.PollInterval), power.WithRetryInterval(s.Timeout / 4),
+		power.WithSettleTime(s.PollInterval),
 	}
 	boot := power.Boot{Device: power.PXE, EFI: !s.LosesEFI}
 	for _, step := range []struct {
@@ -306,7 +311,8 @@ func (s suite) testPowerFunctions() {
 	}
 }
 
-// checkSetBoot runs power.SetBoot, which must notice a BMC that does not keep the override as requested.
+// checkSetBoot runs power.SetBoot, which must notice a BMC that does not keep the override as
+// requested.
 func (s suite) checkSetBoot(b power.Boot, wait []power.Option) error {
 	s.Helper()
 	err := power.SetBoot(s.Context(), s.Controller, s.BMC, b, wait...)
@@ -317,7 +323,8 @@ func (s suite) checkSetBoot(b power.Boot, wait []power.Option) error {
 	return err
 }
 
-// testUnreachableBMC queries an address that does not answer. The calls must end by themselves, or with the context at the latest.
+// testUnreachableBMC queries an address that does not answer. The calls must end by themselves, or
+// with the context at the latest.
 func (s suite) testUnreachableBMC() {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)

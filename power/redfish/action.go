@@ -12,11 +12,12 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// taskTimeout limits how long the task of an accepted reset is followed, to notice a failure early. Callers verify the machine's
-// state themselves.
+// taskTimeout limits how long the task of an accepted reset is followed, to notice a failure early.
+// Callers verify the machine's state themselves.
 const taskTimeout = 3 * time.Second
 
-// resetTypes are the values of ResetType (DSP0268, Resource.ResetType) for an action, the best first.
+// resetTypes are the values of ResetType (DSP0268, Resource.ResetType) for an action, the best
+// first.
 var resetTypes = map[power.Action][]string{
 	power.ActionOn:      {"On", "ForceOn"},
 	power.ActionOff:     {"ForceOff"},
@@ -25,11 +26,13 @@ var resetTypes = map[power.Action][]string{
 	power.ActionReset:   {"ForceRestart"},
 }
 
-// Do sends ComputerSystem.Reset, once. Before that, Do reads the machine's state. A cycle or reset of a machine that is off is
-// not sent (Precondition). When a BMC refuses to turn on a machine that is on, or to turn off one that is off, Do succeeds. Kinds
-// as for [Controller.State], and: Precondition when the machine's present state does not allow the action; Invalid for an action
-// that the BMC does not list or implement; Conflict when the BMC is locked; Unavailable when the command was not sent, or the BMC
-// is busy; Unknown when the command was sent and no answer came, or its task has failed.
+// Do sends ComputerSystem.Reset, once. Before that, Do reads the machine's state. A cycle or reset
+// of a machine that is off is not sent (Precondition). When a BMC refuses to turn on a machine that
+// is on, or to turn off one that is off, Do succeeds. Kinds as for [Controller.State], and:
+// Precondition when the machine's present state does not allow the action; Invalid for an action
+// that the BMC does not list or implement; Conflict when the BMC is locked; Unavailable when the
+// command was not sent, or the BMC is busy; Unknown when the command was sent and no answer came,
+// or its task has failed.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	const op = "redfish.Do"
 	words, ok := resetTypes[a]
@@ -54,7 +57,8 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 		switch {
 		case err == nil && answer.status == http.StatusAccepted:
 			return t.checkTaskFailsEarly(ctx, answer)
-		case (answer.status == http.StatusConflict || answer.status == http.StatusBadRequest) && isAlreadyInState(a, before):
+		case (answer.status == http.StatusConflict || answer.status == http.StatusBadRequest) &&
+			isAlreadyInState(a, before):
 			return nil
 		}
 		return err
@@ -63,16 +67,20 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 
 // isAlreadyInState reports whether the machine is in the state that the action leads to.
 func isAlreadyInState(a power.Action, before power.State) bool {
-	return a == power.ActionOn && before == power.On || (a == power.ActionOff || a == power.ActionSoftOff) && before == power.Off
+	return a == power.ActionOn && before == power.On ||
+		(a == power.ActionOff || a == power.ActionSoftOff) && before == power.Off
 }
 
-// findResetAction returns the path for a reset, and the first of words that the BMC supports. If the BMC lists no words, the first is
-// used.
-func (t *session) findResetAction(ctx context.Context, m resource, a power.Action, words []string) (target, word string, err error) {
+// findResetAction returns the path for a reset, and the first of words that the BMC supports. If
+// the BMC lists no words, the first is used.
+func (t *session) findResetAction(
+	ctx context.Context, m resource, a power.Action, words []string,
+) (target, word string, err error) {
 	action := m.jsonObject.getObject("Actions").getObject("#ComputerSystem.Reset")
 	link := action.getString("target")
 	if link == "" {
-		return "", "", t.errorf(lifecycle.Invalid, "the BMC at %s offers no reset of the machine: use another transport", t.addr)
+		return "", "", t.errorf(lifecycle.Invalid,
+			"the BMC at %s offers no reset of the machine: use another transport", t.addr)
 	}
 	if target, err = resolveLocalLink(link, t.addr); err != nil {
 		return "", "", t.errorf(lifecycle.Invalid, "%w", err)
@@ -91,11 +99,13 @@ func (t *session) findResetAction(ctx context.Context, m resource, a power.Actio
 			return target, w, nil
 		}
 	}
-	return "", "", t.errorf(lifecycle.Invalid, "the BMC at %s cannot do %s, which is ResetType %s; it offers %s: use another transport",
+	return "", "", t.errorf(lifecycle.Invalid,
+		"the BMC at %s cannot do %s, which is ResetType %s; it offers %s: use another transport",
 		t.addr, a, strings.Join(words, " or "), sanitizeLine(strings.Join(listed, ", ")))
 }
 
-// readAllowedResetTypes reads the supported ResetTypes from the ActionInfo resource, which some BMCs use.
+// readAllowedResetTypes reads the supported ResetTypes from the ActionInfo resource, which some
+// BMCs use.
 func (t *session) readAllowedResetTypes(ctx context.Context, link string) (listed []string, known bool, err error) {
 	info, err := t.readLinkedResource(ctx, link)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
@@ -112,7 +122,8 @@ func (t *session) readAllowedResetTypes(ctx context.Context, link string) (liste
 	return listed, known, nil
 }
 
-// checkTaskFailsEarly polls the monitor of a task for a short time, and returns an error if the task failed.
+// checkTaskFailsEarly polls the monitor of a task for a short time, and returns an error if the
+// task failed.
 func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) error {
 	path, err := resolveLocalLink(accepted.header.Get("Location"), t.addr)
 	if err != nil {
@@ -123,10 +134,13 @@ func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) er
 	for pause := initialBackoff / 4; sleepOrCancel(ctx, pause); pause *= 2 {
 		a, err := t.sendAuthenticated(ctx, request{method: http.MethodGet, path: path})
 		switch {
-		case err != nil || a.status == http.StatusNotFound || a.status == http.StatusGone || a.status == http.StatusForbidden:
+		case err != nil || a.status == http.StatusNotFound || a.status == http.StatusGone ||
+			a.status == http.StatusForbidden:
 			return nil // as above
 		case a.status > 299 && a.status != http.StatusServiceUnavailable:
-			return t.errorf(lifecycle.Unknown, "the BMC at %s accepted the command and failed with %d%s: look before you send it again", t.addr, a.status, t.redactedErrorText(a))
+			return t.errorf(lifecycle.Unknown,
+				"the BMC at %s accepted the command and failed with %d%s: look before you send it again", t.addr,
+				a.status, t.redactedErrorText(a))
 		}
 		o, err := parseStrictJSONObject(a.body)
 		if err != nil && a.status == http.StatusAccepted {
@@ -134,11 +148,14 @@ func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) er
 		}
 		switch state := o.getString("TaskState"); state {
 		case "Exception", "Killed", "Cancelled":
-			return t.errorf(lifecycle.Unknown, "the BMC at %s accepted the command, and its task ended as %s: look before you send it again", t.addr, state)
+			return t.errorf(lifecycle.Unknown,
+				"the BMC at %s accepted the command, and its task ended as %s: look before you send it again",
+				t.addr, state)
 		case "Completed":
 			return nil
 		}
-		if a.status != http.StatusAccepted && a.status != http.StatusServiceUnavailable && o.getString("TaskState") == "" {
+		if a.status != http.StatusAccepted && a.status != http.StatusServiceUnavailable &&
+			o.getString("TaskState") == "" {
 			return nil
 		}
 	}

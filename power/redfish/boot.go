@@ -14,9 +14,10 @@ import (
 // bootTargets are the values of BootSourceOverrideTarget (DSP0268, ComputerSystem.BootSource).
 var bootTargets = map[power.Device]string{power.DeviceNone: "None", power.PXE: "Pxe", power.Disk: "Hdd"}
 
-// BootOverride reads the boot override of the machine's ComputerSystem, or the one in its @Redfish.Settings object that applies from the
-// next reset. A disabled override means none. Devices without a constant in package power have the BMC's name in lower case.
-// Kinds as for [Controller.State], and Invalid for a BMC without a boot override.
+// BootOverride reads the boot override of the machine's ComputerSystem, or the one in its
+// @Redfish.Settings object that applies from the next reset. A disabled override means none.
+// Devices without a constant in package power have the BMC's name in lower case. Kinds as for
+// [Controller.State], and Invalid for a BMC without a boot override.
 func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
 	err := c.withSession(ctx, "redfish.Boot", bmc, func(ctx context.Context, t *session) error {
@@ -30,8 +31,8 @@ func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boo
 	return kept, err
 }
 
-// readBootOverride finds the override for the next boot. The settings object is read first if it has accepted an override before; otherwise
-// only if the System has none.
+// readBootOverride finds the override for the next boot. The settings object is read first if it
+// has accepted an override before; otherwise only if the System has none.
 func (t *session) readBootOverride(ctx context.Context, m resource) (power.Boot, error) {
 	shown := m.jsonObject.getObject("Boot")
 	own, _ := decodeBootOverride(shown)
@@ -49,7 +50,8 @@ func (t *session) readBootOverride(ctx context.Context, m resource) (power.Boot,
 	return kept, nil
 }
 
-// applyPendingSettings applies a settings object, which may list only the properties that are about to change.
+// applyPendingSettings applies a settings object, which may list only the properties that are about
+// to change.
 func applyPendingSettings(current, pending jsonObject) jsonObject {
 	next := jsonObject{}
 	maps.Copy(next, current)
@@ -61,7 +63,8 @@ func applyPendingSettings(current, pending jsonObject) jsonObject {
 	return next
 }
 
-// isResourceMissing reports whether a read failed because the BMC lacks the resource that it links to.
+// isResourceMissing reports whether a read failed because the BMC lacks the resource that it links
+// to.
 func isResourceMissing(err error) bool {
 	kind := lifecycle.KindOf(err)
 	return kind == lifecycle.NotFound || kind == lifecycle.Invalid
@@ -71,7 +74,8 @@ func pendingSettingsLink(m resource) string {
 	return m.jsonObject.getObject("@Redfish.Settings").getObject("SettingsObject").getString("@odata.id")
 }
 
-// decodeBootOverride reads the property Boot; ok is false if that does not tell whether there is an override.
+// decodeBootOverride reads the property Boot; ok is false if that does not tell whether there is an
+// override.
 func decodeBootOverride(boot jsonObject) (b power.Boot, ok bool) {
 	_, hasTarget := boot["BootSourceOverrideTarget"]
 	_, hasEnabled := boot["BootSourceOverrideEnabled"]
@@ -108,7 +112,9 @@ func (o bootPatch) withoutField(name string) bootPatch {
 // bootPatchVariants returns the forms in which BMCs accept an override, the standard's form first.
 func bootPatchVariants(b power.Boot) []bootPatch {
 	const mode = "BootSourceOverrideMode"
-	all := bootPatch{"BootSourceOverrideEnabled": "Once", "BootSourceOverrideTarget": bootTargets[b.Device], mode: "Legacy"}
+	all := bootPatch{
+		"BootSourceOverrideEnabled": "Once", "BootSourceOverrideTarget": bootTargets[b.Device], mode: "Legacy",
+	}
 	if b.Device == power.DeviceNone {
 		all["BootSourceOverrideEnabled"] = "Disabled"
 		all = all.withoutField(mode)
@@ -123,21 +129,24 @@ func bootPatchVariants(b power.Boot) []bootPatch {
 	return []bootPatch{all, all.withoutField(mode)}
 }
 
-// SetBoot writes the boot override. BMCs accept different forms: see Known differences in the package documentation. After each
-// refusal, SetBoot tries the next form. An override that was accepted but cannot be read back is also written to the settings
-// object, if there is one. A nil error means that the BMC accepted the override; use power.SetBoot to verify that the BMC keeps
+// SetBoot writes the boot override. BMCs accept different forms: see Known differences in the
+// package documentation. After each refusal, SetBoot tries the next form. An override that was
+// accepted but cannot be read back is also written to the settings object, if there is one. A nil
+// error means that the BMC accepted the override; use power.SetBoot to verify that the BMC keeps
 // it. Kinds as for [Controller.Do]; an Invalid error quotes the BMC's refusal of each form.
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	const op = "redfish.SetBoot"
 	if _, ok := bootTargets[b.Device]; !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
+		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
+			"cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
 	}
 	return c.withSession(ctx, op, bmc, func(ctx context.Context, t *session) error {
 		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
-		if listed, known := m.jsonObject.getObject("Boot").getStrings("BootSourceOverrideTarget@Redfish.AllowableValues"); known &&
+		if listed, known := m.jsonObject.getObject("Boot").getStrings(
+			"BootSourceOverrideTarget@Redfish.AllowableValues"); known &&
 			b.Device != power.DeviceNone && !slices.Contains(listed, bootTargets[b.Device]) {
 			return t.errorf(lifecycle.Invalid, "the BMC at %s cannot boot from %s; it offers %s: use another transport",
 				t.addr, b.Device, sanitizeLine(strings.Join(listed, ", ")))
@@ -195,7 +204,8 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 	if accepted {
 		return nil
 	}
-	return t.errorf(lifecycle.Invalid, "the BMC refuses the boot override in every form, use another transport: %s", strings.Join(refusals, "; "))
+	return t.errorf(lifecycle.Invalid, "the BMC refuses the boot override in every form, use another transport: %s",
+		strings.Join(refusals, "; "))
 }
 
 // bootOverrideWasApplied reports whether the override can be read back.

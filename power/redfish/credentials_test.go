@@ -44,12 +44,14 @@ func (m *cachingCredentials) Invalidate(what string) {
 	delete(m.kept, what)
 }
 
-// When a cache in front of the vault returns an old password, the Controller clears it and gets the new password.
+// When a cache in front of the vault returns an old password, the Controller clears it and gets the
+// new password.
 func TestStalePasswordIsInvalidated(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
 		t.Run(when, func(t *testing.T) {
 			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Credentials = m })
+			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{},
+				func(c *redfish.Config) { c.Credentials = m })
 			m.source = r.vault
 			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
 			if !first {
@@ -82,14 +84,17 @@ func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 	_, err := r.ctl.State(t.Context(), r.bmc)
 	require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 	require.Equal(t, 2, r.vault.asked)
-	refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e fakebmc.RedfishEvent) bool { return e.Status != http.StatusUnauthorized })
+	refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e fakebmc.RedfishEvent) bool {
+		return e.Status != http.StatusUnauthorized
+	})
 	require.Len(t, refused, 1, "more may lock the user out")
 }
 
 // The cache is also cleared for BMCs that only support sessions.
 func TestStalePasswordIsInvalidatedWithSessionAuth(t *testing.T) {
 	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true}, func(c *redfish.Config) { c.Credentials = m })
+	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true},
+		func(c *redfish.Config) { c.Credentials = m })
 	m.source = r.vault
 	m.kept["bmc/"+name] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
 	_, err := r.ctl.State(t.Context(), r.bmc)

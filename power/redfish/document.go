@@ -19,7 +19,8 @@ const (
 	maxPath  = 1024
 )
 
-// jsonObject is a JSON object as a BMC sent it. Names are case-sensitive; encoding/json would let "powerstate" overwrite "PowerState".
+// jsonObject is a JSON object as a BMC sent it. Names are case-sensitive; encoding/json would let
+// "powerstate" overwrite "PowerState".
 type jsonObject map[string]any
 
 // parseStrictJSONObject reads one JSON object. Duplicate names and deep nesting are refused.
@@ -119,7 +120,8 @@ func (o jsonObject) getStrings(name string) (all []string, known bool) {
 	return all, len(all) > 0
 }
 
-// getObjects returns the objects in the array of that name. A lone object counts as an array of one.
+// getObjects returns the objects in the array of that name. A lone object counts as an array of
+// one.
 func (o jsonObject) getObjects(name string) (all []jsonObject) {
 	if lone := o.getObject(name); lone != nil {
 		return []jsonObject{lone}
@@ -133,14 +135,17 @@ func (o jsonObject) getObjects(name string) (all []jsonObject) {
 	return all
 }
 
-// resolveLocalLink returns the path of a link from the BMC at addr, if the link stays in that BMC's Redfish service.
+// resolveLocalLink returns the path of a link from the BMC at addr, if the link stays in that BMC's
+// Redfish service.
 func resolveLocalLink(link, addr string) (string, error) {
-	elsewhere := fmt.Errorf("the BMC's link %q leads out of its Redfish service: it is not followed", sanitizeLine(link))
+	elsewhere := fmt.Errorf("the BMC's link %q leads out of its Redfish service: it is not followed",
+		sanitizeLine(link))
 	if link == "" || len(link) > maxPath || strings.ContainsAny(link, "\\\x00\r\n\t ") {
 		return "", elsewhere
 	}
 	u, err := url.Parse(link)
-	if err != nil || u.Opaque != "" || u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || !isRedfishPath(u.Path) {
+	if err != nil || u.Opaque != "" || u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" ||
+		!isRedfishPath(u.Path) {
 		return "", elsewhere
 	}
 	if u.Scheme == "" && u.Host == "" {
@@ -156,7 +161,8 @@ func resolveLocalLink(link, addr string) (string, error) {
 // isRedfishPath reports whether a path is one of the Redfish service.
 func isRedfishPath(p string) bool {
 	clean := strings.TrimSuffix(p, "/")
-	return (clean == "/redfish/v1" || strings.HasPrefix(clean, "/redfish/v1/")) && path.Clean(clean) == clean && !strings.Contains(p, "\\")
+	return (clean == "/redfish/v1" || strings.HasPrefix(clean, "/redfish/v1/")) && path.Clean(clean) == clean &&
+		!strings.Contains(p, "\\")
 }
 
 // sanitizeLine shortens text from a BMC to one printable line.

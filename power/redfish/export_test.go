@@ -5,7 +5,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// DecodeSystem reads the boot override of a ComputerSystem; ok is false where the document is refused, or has none.
+// DecodeSystem reads the boot override of a ComputerSystem; ok is false where the document is
+// refused, or has none.
 func DecodeSystem(body []byte) (b power.Boot, state power.State, ok bool) {
 	o, err := parseStrictJSONObject(body)
 	if err != nil {

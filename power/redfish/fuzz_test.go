@@ -16,7 +16,9 @@ import (
 // Decoding any document ends, and returns only values from the document.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte(systemDoc))
-	f.Add([]byte(`{"PowerState":"On","Boot":{"BootSourceOverrideTarget":"Pxe","BootSourceOverrideEnabled":"Once","BootSourceOverrideMode":"UEFI"}}`))
+	f.Add([]byte(
+		`{"PowerState":"On","Boot":{"BootSourceOverrideTarget":"Pxe","BootSourceOverrideEnabled":"Once","BootSourceOverrideMode":"UEFI"}}`,
+	))
 	f.Add([]byte(`{"PowerState":"On","PowerState":"Off"}`))
 	f.Add([]byte(`{"Boot":null,"error":{"@Message.ExtendedInfo":[{"Message":"no\n"}]}}`))
 	f.Add([]byte(strings.Repeat(`{"a":[`, 40)))
@@ -41,7 +43,10 @@ func FuzzDecode(f *testing.F) {
 
 // Accepted links stay within the BMC's Redfish service.
 func FuzzLink(f *testing.F) {
-	for _, link := range []string{"/redfish/v1/Systems/1", "https://10.0.0.1/redfish/v1/", "//evil/redfish/v1/", "/redfish/v1/../x", "/redfish/v1/%2e%2e/x", "https://10.0.0.1:443/redfish/v1/a%2fb"} {
+	for _, link := range []string{
+		"/redfish/v1/Systems/1", "https://10.0.0.1/redfish/v1/", "//evil/redfish/v1/", "/redfish/v1/../x",
+		"/redfish/v1/%2e%2e/x", "https://10.0.0.1:443/redfish/v1/a%2fb",
+	} {
 		f.Add(link)
 	}
 	f.Fuzz(func(t *testing.T, link string) {

@@ -26,7 +26,8 @@ const (
 		"Boot":{"BootSourceOverrideTarget":"None","BootSourceOverrideEnabled":"Disabled"}}`
 )
 
-// newScriptedHandler uses the given handlers for "METHOD /path", and answers other requests like a BMC.
+// newScriptedHandler uses the given handlers for "METHOD /path", and answers other requests like a
+// BMC.
 func newScriptedHandler(handlers map[string]http.HandlerFunc) http.HandlerFunc {
 	docs := map[string]string{
 		"GET /redfish/v1/": rootDoc, "GET /redfish/v1/Systems": systemsDoc, "GET /redfish/v1/Systems/1": systemDoc,
@@ -46,7 +47,8 @@ func newScriptedHandler(handlers map[string]http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// newInMemoryController returns a Controller for tests in testing/synctest. The handlers answer its requests.
+// newInMemoryController returns a Controller for tests in testing/synctest. The handlers answer its
+// requests.
 func newInMemoryController(t *testing.T, handlers map[string]http.HandlerFunc) (*redfish.Controller, power.BMC) {
 	t.Helper()
 	transport := roundTripFunc(func(r *http.Request) (*http.Response, error) {
@@ -73,7 +75,9 @@ func newTestController(t *testing.T, srv *httptest.Server, change ...func(*redfi
 	t.Helper()
 	transport, ok := srv.Client().Transport.(*http.Transport)
 	require.True(t, ok)
-	cfg := redfish.Config{Credentials: &countingCredentials{}, Roots: transport.TLSClientConfig.RootCAs, Timeout: time.Minute}
+	cfg := redfish.Config{
+		Credentials: &countingCredentials{}, Roots: transport.TLSClientConfig.RootCAs, Timeout: time.Minute,
+	}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -105,7 +109,10 @@ func TestHostileAnswers(t *testing.T) {
 		kind    lifecycle.Kind
 		message string
 	}{
-		{"huge body", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"On","x":"` + strings.Repeat("x", 2<<20) + `"}`), lifecycle.Invalid, "larger than Config.MaxBody"},
+		{
+			"huge body", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"On","x":"` + strings.Repeat("x",
+				2<<20) + `"}`), lifecycle.Invalid, "larger than Config.MaxBody",
+		},
 		{"endless chunks", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte(`{"PowerState":"On"`))
 			for r.Context().Err() == nil {
@@ -121,13 +128,31 @@ func TestHostileAnswers(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 		}, lifecycle.Unavailable, "in time"},
-		{"deep", "/redfish/v1/Systems/1", jsonHandler(strings.Repeat(`{"a":`, 5000) + "1" + strings.Repeat("}", 5000)), lifecycle.Invalid, "levels deep"},
-		{"deep array", "/redfish/v1/Systems/1", jsonHandler(`{"a":` + strings.Repeat("[", 5000) + strings.Repeat("]", 5000) + "}"), lifecycle.Invalid, "levels deep"},
+		{
+			"deep", "/redfish/v1/Systems/1", jsonHandler(
+				strings.Repeat(`{"a":`, 5000) + "1" + strings.Repeat("}", 5000)), lifecycle.Invalid, "levels deep",
+		},
+		{
+			"deep array", "/redfish/v1/Systems/1", jsonHandler(`{"a":` + strings.Repeat("[", 5000) + strings.Repeat("]",
+				5000) + "}"), lifecycle.Invalid, "levels deep",
+		},
 		{"NaN", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"On","x":NaN}`), lifecycle.Invalid, "not JSON"},
-		{"a name twice", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"Off","PowerState":"On"}`), lifecycle.Invalid, `"PowerState" twice`},
-		{"another spelling", "/redfish/v1/Systems/1", jsonHandler(`{"powerstate":"On"}`), lifecycle.Unavailable, "neither On nor Off"},
-		{"another type", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":true}`), lifecycle.Unavailable, "neither On nor Off"},
-		{"two documents", "/redfish/v1/Systems/1", jsonHandler(systemDoc + systemDoc), lifecycle.Invalid, "has data after"},
+		{
+			"a name twice", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"Off","PowerState":"On"}`),
+			lifecycle.Invalid, `"PowerState" twice`,
+		},
+		{
+			"another spelling", "/redfish/v1/Systems/1", jsonHandler(`{"powerstate":"On"}`), lifecycle.Unavailable,
+			"neither On nor Off",
+		},
+		{
+			"another type", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":true}`), lifecycle.Unavailable,
+			"neither On nor Off",
+		},
+		{
+			"two documents", "/redfish/v1/Systems/1", jsonHandler(systemDoc + systemDoc), lifecycle.Invalid,
+			"has data after",
+		},
 		{"a list", "/redfish/v1/Systems/1", jsonHandler(`[]`), lifecycle.Invalid, "not an object"},
 		{"nothing", "/redfish/v1/Systems/1", jsonHandler(``), lifecycle.Invalid, "empty"},
 		{"half", "/redfish/v1/Systems/1", jsonHandler(systemDoc[:40]), lifecycle.Invalid, "JSON"},
@@ -147,13 +172,31 @@ func TestHostileAnswers(t *testing.T) {
 		{"redirect in a circle", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, r.URL.Path, http.StatusFound)
 		}, lifecycle.Invalid, "302"},
-		{"link to another host", "/redfish/v1/Systems", member(elsewhere.URL + "/redfish/v1/Systems/1"), lifecycle.Invalid, "is not followed"},
-		{"link without a scheme", "/redfish/v1/Systems", member(strings.TrimPrefix(elsewhere.URL, "https:") + "/redfish/v1/Systems/1"), lifecycle.Invalid, "is not followed"},
+		{
+			"link to another host", "/redfish/v1/Systems", member(elsewhere.URL + "/redfish/v1/Systems/1"),
+			lifecycle.Invalid, "is not followed",
+		},
+		{
+			"link without a scheme", "/redfish/v1/Systems", member(strings.TrimPrefix(elsewhere.URL,
+				"https:") + "/redfish/v1/Systems/1"), lifecycle.Invalid, "is not followed",
+		},
 		{"link upwards", "/redfish/v1/Systems", member("/redfish/v1/../../etc"), lifecycle.Invalid, "is not followed"},
-		{"link upwards, escaped", "/redfish/v1/Systems", member("/redfish/v1/%2e%2e/%2e%2e/etc"), lifecycle.Invalid, "is not followed"},
-		{"link with a query", "/redfish/v1/Systems", member("/redfish/v1/Systems/1?x=y"), lifecycle.Invalid, "is not followed"},
-		{"link with a user", "/redfish/v1/Systems", member("https://me@bmc/redfish/v1/Systems/1"), lifecycle.Invalid, "is not followed"},
-		{"long link", "/redfish/v1/Systems", member("/redfish/v1/Systems/" + strings.Repeat("1", 5000)), lifecycle.Invalid, "is not followed"},
+		{
+			"link upwards, escaped", "/redfish/v1/Systems", member("/redfish/v1/%2e%2e/%2e%2e/etc"), lifecycle.Invalid,
+			"is not followed",
+		},
+		{
+			"link with a query", "/redfish/v1/Systems", member("/redfish/v1/Systems/1?x=y"), lifecycle.Invalid,
+			"is not followed",
+		},
+		{
+			"link with a user", "/redfish/v1/Systems", member("https://me@bmc/redfish/v1/Systems/1"), lifecycle.Invalid,
+			"is not followed",
+		},
+		{
+			"long link", "/redfish/v1/Systems", member("/redfish/v1/Systems/" + strings.Repeat("1", 5000)),
+			lifecycle.Invalid, "is not followed",
+		},
 		{"no link", "/redfish/v1/Systems", jsonHandler(`{"Members":[{}]}`), lifecycle.Invalid, "is not followed"},
 		{"no members", "/redfish/v1/Systems", jsonHandler(`{"Members":[]}`), lifecycle.Unavailable, "lists no System"},
 		{"no Redfish", "/redfish/v1/", http.NotFound, lifecycle.Invalid, "does not speak Redfish"},
@@ -245,9 +288,20 @@ func TestHostileCommandAnswers(t *testing.T) {
 			}
 		}, "", ""},
 		{"redirect", status(307, "", "Location", "https://192.0.2.1/redfish/v1/"), lifecycle.Invalid, "307"},
-		{"400, words", status(400, info("Base.1.0.ActionParameterNotSupported", "The value \n ForceOff \x1b[31mis not supported.")), lifecycle.Invalid, "(The value ForceOff [31mis not supported.)"},
-		{"400, state", status(400, info("iLO.2.14.InvalidOperationForSystemState", "")), lifecycle.Precondition, "InvalidOperationForSystemState"},
-		{"400, the password in the words", status(400, info("x", "root:"+password+" is not allowed")), lifecycle.Invalid, "root:[redacted] is not allowed"},
+		{
+			"400, words",
+			status(400, info("Base.1.0.ActionParameterNotSupported",
+				"The value \n ForceOff \x1b[31mis not supported.")), lifecycle.Invalid,
+			"(The value ForceOff [31mis not supported.)",
+		},
+		{
+			"400, state", status(400, info("iLO.2.14.InvalidOperationForSystemState", "")), lifecycle.Precondition,
+			"InvalidOperationForSystemState",
+		},
+		{
+			"400, the password in the words", status(400, info("x", "root:"+password+" is not allowed")),
+			lifecycle.Invalid, "root:[redacted] is not allowed",
+		},
 		{"400, endless words", status(400, info("x", strings.Repeat("no ", 10000))), lifecycle.Invalid, "no no"},
 		{"403", status(403, ""), lifecycle.Denied, "role Operator"},
 		{"404", status(404, ""), lifecycle.NotFound, "404"},
@@ -265,10 +319,11 @@ func TestHostileCommandAnswers(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			var sent atomic.Int32
-			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{reset: func(w http.ResponseWriter, r *http.Request) {
-				sent.Add(1)
-				tt.handler(w, r)
-			}})
+			bmc, srv := startScriptedBMC(t,
+				map[string]http.HandlerFunc{reset: func(w http.ResponseWriter, r *http.Request) {
+					sent.Add(1)
+					tt.handler(w, r)
+				}})
 			err := newTestController(t, srv).Do(t.Context(), bmc, power.ActionOff)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.EqualValues(t, 1, sent.Load(), "a command is sent once, whatever comes back")
@@ -284,7 +339,8 @@ func TestHostileCommandAnswers(t *testing.T) {
 
 // The failure of an accepted task is reported.
 func TestTask(t *testing.T) {
-	const reset, monitor = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", "/redfish/v1/TaskService/TaskMonitors/1"
+	const reset, monitor = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset",
+		"/redfish/v1/TaskService/TaskMonitors/1"
 	for _, tt := range []struct {
 		name    string
 		answers []string // "status body", the last stays
@@ -292,7 +348,10 @@ func TestTask(t *testing.T) {
 		asked   int
 	}{
 		{"done", []string{"202 {\"TaskState\":\"Running\"}", "204 "}, "", 2},
-		{"a task, not a monitor", []string{"200 {\"TaskState\":\"Running\"}", "200 {\"TaskState\":\"Completed\"}"}, "", 2},
+		{
+			"a task, not a monitor", []string{"200 {\"TaskState\":\"Running\"}", "200 {\"TaskState\":\"Completed\"}"},
+			"", 2,
+		},
 		{"exception", []string{"200 {\"TaskState\":\"Exception\"}"}, lifecycle.Unknown, 1},
 		{"failed", []string{"202 ", "400 {\"error\":{\"message\":\"no power\"}}"}, lifecycle.Unknown, 2},
 		{"gone", []string{"404 "}, "", 1},
@@ -339,14 +398,21 @@ func TestSystemSelection(t *testing.T) {
 		{"by UUID", "aaaa", two, power.On, ""},
 		{"by serial number", "S2", two, power.Off, ""},
 		{"by Id", "2", two, power.Off, ""},
-		{"not named", "", two, "", `has 2 systems: set Config.Systems of x3000c0s7b0 to the UUID or serial number of one: Id "2", UUID "BBBB", serial number "S2"; Id "1"`},
+		{
+			"not named", "", two, "",
+			`has 2 systems: set Config.Systems of x3000c0s7b0 to the UUID or serial number of one: Id "2", UUID "BBBB", serial number "S2"; Id "1"`,
+		},
 		{"not there", "S3", two, "", "has 2 systems"},
 		{"one, checked", "AAAA", jsonHandler(systemsDoc), power.On, ""},
-		{"one, another machine", "BBBB", jsonHandler(systemsDoc), "", "is not the one of Config.Systems, nothing was sent"},
+		{
+			"one, another machine", "BBBB", jsonHandler(systemsDoc), "",
+			"is not the one of Config.Systems, nothing was sent",
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{
-				"GET /redfish/v1/Systems": tt.members, "GET /redfish/v1/Systems/1": first, "GET /redfish/v1/Systems/2": second,
+				"GET /redfish/v1/Systems": tt.members, "GET /redfish/v1/Systems/1": first,
+				"GET /redfish/v1/Systems/2": second,
 			})
 			ctl := newTestController(t, srv, func(c *redfish.Config) { c.Systems = map[string]string{name: tt.want} })
 			for range 2 {

@@ -39,7 +39,9 @@ func newFleet(tb testing.TB, n int) *fleet {
 	for i := range n {
 		bmc := power.BMC{Name: fmt.Sprintf("x3000c0s%db0", i)}
 		m := &powertest.Machine{Initial: power.On}
-		rf, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{BMC: bmc, Backend: m, Username: user, Password: secret, Certificate: cert})
+		rf, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+			BMC: bmc, Backend: m, Username: user, Password: secret, Certificate: cert,
+		})
 		require.NoError(tb, err)
 		tb.Cleanup(func() { _ = rf.Close() })
 		cert = rf.Certificate()
@@ -65,7 +67,8 @@ func readAllStates(ctx context.Context, ctl power.Controller, all []power.BMC) e
 	return errors.Join(errs...)
 }
 
-// countConnections returns the number of open connections, and of the BMCs that have had several at once.
+// countConnections returns the number of open connections, and of the BMCs that have had several at
+// once.
 func (f *fleet) countConnections() (now, crowded int) {
 	for _, s := range f.redfish {
 		n, m := s.ConnectionCounts()
@@ -96,7 +99,10 @@ func TestPollingManyBMCsLeaksNoSockets(t *testing.T) {
 	}
 	require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "both ends are ours")
 	require.NoError(t, ctl.Close())
-	require.Eventually(t, func() bool { now, _ := f.countConnections(); return now == 0 }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool {
+		now, _ := f.countConnections()
+		return now == 0
+	}, time.Minute, 10*time.Millisecond)
 	require.Eventually(t, func() bool { return countOpenFiles(t) <= before }, time.Minute, 10*time.Millisecond)
 
 	other := ipmi.New(ipmi.Config{Credentials: f.creds})
@@ -205,7 +211,8 @@ func TestCanceledCallReturnsAtOnce(t *testing.T) {
 	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}} {
 		t.Run(string(tt.hangs), func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
-			r := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
+			r := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), fakebmc.Personality{},
+				func(c *redfish.Config) { c.Auth = redfish.Session })
 			start := time.Now()
 			err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
@@ -230,8 +237,12 @@ func TestInvalid(t *testing.T) {
 		"port":             {redfish.Config{Credentials: good, Port: 70000}, "127.0.0.1"},
 		"short pin":        {redfish.Config{Credentials: good, Pins: pin}, "127.0.0.1"},
 		"no pin":           {redfish.Config{Credentials: good, Pins: map[string][]string{name: nil}}, "127.0.0.1"},
-		"any certificate":  {redfish.Config{Credentials: good, HTTP: &http.Client{Transport: newInsecureTransport()}}, "127.0.0.1"},
-		"pins past a RoundTripper": {redfish.Config{Credentials: good, HTTP: &http.Client{Transport: roundTripFunc(nil)},
+		"any certificate": {
+			redfish.Config{Credentials: good, HTTP: &http.Client{Transport: newInsecureTransport()}}, "127.0.0.1",
+		},
+		"pins past a RoundTripper": {redfish.Config{Credentials: good, HTTP: &http.Client{
+			Transport: roundTripFunc(nil),
+		},
 			Pins: map[string][]string{name: {fmt.Sprintf("%064d", 0)}}}, "127.0.0.1"},
 		"no host":      {redfish.Config{Credentials: good}, ""},
 		"path in host": {redfish.Config{Credentials: good}, "bmc/redfish"},
@@ -265,13 +276,14 @@ func newInsecureTransport() *http.Transport {
 func TestRoundTripper(t *testing.T) {
 	bmc, srv := startScriptedBMC(t, nil)
 	var lost bool
-	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, HTTP: &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
-		if r.Method == http.MethodPost {
-			lost = true
-			return nil, errors.New("lost")
-		}
-		return srv.Client().Transport.RoundTrip(r)
-	})}})
+	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{},
+		HTTP: &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			if r.Method == http.MethodPost {
+				lost = true
+				return nil, errors.New("lost")
+			}
+			return srv.Client().Transport.RoundTrip(r)
+		})}})
 	defer ctl.Close()
 	err := ctl.Do(t.Context(), bmc, power.ActionOff)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
@@ -301,15 +313,26 @@ func TestFallbackToIPMI(t *testing.T) {
 		off         string
 	}{
 		{"Redfish obeys", fakebmc.Personality{}, false, "redfish.Controller", "redfish.Controller"},
-		{"Redfish has no ForceOff", fakebmc.Personality{ResetTypes: []string{"On"}}, false, "redfish.Controller", "ipmi.Controller"},
-		{"Redfish has no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, false, "ipmi.Controller", "redfish.Controller"},
-		{"Redfish keeps Once as Continuous", fakebmc.Personality{OnceIsContinuous: true}, false, "ipmi.Controller", "redfish.Controller"},
+		{
+			"Redfish has no ForceOff", fakebmc.Personality{ResetTypes: []string{"On"}}, false, "redfish.Controller",
+			"ipmi.Controller",
+		},
+		{
+			"Redfish has no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, false,
+			"ipmi.Controller", "redfish.Controller",
+		},
+		{
+			"Redfish keeps Once as Continuous", fakebmc.Personality{OnceIsContinuous: true}, false, "ipmi.Controller",
+			"redfish.Controller",
+		},
 		{"Redfish is down", fakebmc.Personality{}, true, "ipmi.Controller", "ipmi.Controller"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On}
 			rf := newBMCFixture(t, m, tt.personality)
-			srv, err := fakebmc.Serve(fakebmc.Config{BMC: rf.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password)})
+			srv, err := fakebmc.Serve(fakebmc.Config{
+				BMC: rf.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
+			})
 			require.NoError(t, err)
 			defer srv.Close()
 			if tt.closed {
@@ -320,7 +343,9 @@ func TestFallbackToIPMI(t *testing.T) {
 				require.NoError(t, err)
 				return a.Port
 			}
-			first := redfish.New(redfish.Config{Credentials: rf.vault, Roots: rf.srv.RootCAs(), Port: port(rf.srv.Addr())})
+			first := redfish.New(redfish.Config{
+				Credentials: rf.vault, Roots: rf.srv.RootCAs(), Port: port(rf.srv.Addr()),
+			})
 			defer first.Close()
 			ctl := power.Fallback(first, ipmi.New(ipmi.Config{Credentials: rf.vault, Port: port(srv.Addr())}))
 			served := map[string]string{}
@@ -342,11 +367,15 @@ func TestFallbackToIPMI(t *testing.T) {
 	t.Run("conforms", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Delay: 5 * time.Millisecond}
 		r := newBMCFixture(t, m, fakebmc.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}})
-		srv, err := fakebmc.Serve(fakebmc.Config{BMC: r.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password)})
+		srv, err := fakebmc.Serve(fakebmc.Config{
+			BMC: r.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
+		})
 		require.NoError(t, err)
 		defer srv.Close()
 		second := redirectingController{ipmi.New(ipmi.Config{Credentials: r.vault}), srv.Addr()}
-		powertest.Run(t, powertest.Harness{Controller: power.Fallback(r.ctl, second), BMC: r.bmc, PollInterval: time.Millisecond, Timeout: time.Second})
+		powertest.Run(t, powertest.Harness{
+			Controller: power.Fallback(r.ctl, second), BMC: r.bmc, PollInterval: time.Millisecond, Timeout: time.Second,
+		})
 	})
 }
 

@@ -23,7 +23,8 @@ const (
 // Auth is a method of authentication (DSP0266, Authentication).
 type Auth string
 
-// The methods. By default, basic authentication is used, or a session if the BMC does not offer basic authentication.
+// The methods. By default, basic authentication is used, or a session if the BMC does not offer
+// basic authentication.
 const (
 	Basic   Auth = "basic"
 	Session Auth = "session"
@@ -31,23 +32,26 @@ const (
 
 // Config configures a [Controller]. Credentials is required, the rest is optional.
 type Config struct {
-	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A credential is cached while the
-	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after invalidating it if Credentials is a
-	// [lifecycle.Invalidator].
+	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A
+	// credential is cached while the BMC accepts it. When the BMC refuses it, the credential is
+	// looked up again, after invalidating it if Credentials is a [lifecycle.Invalidator].
 	Credentials lifecycle.Credentials
 
-	// HTTP sets the proxy, the dialer and tracing; nil is allowed. An *http.Transport is copied for each BMC. Any other
-	// RoundTripper is used unchanged: then it must check certificates and limit headers itself, and Roots and Pins must be empty.
+	// HTTP sets the proxy, the dialer and tracing; nil is allowed. An *http.Transport is copied for
+	// each BMC. Any other RoundTripper is used unchanged: then it must check certificates and limit
+	// headers itself, and Roots and Pins must be empty.
 	HTTP *http.Client
 	// Roots are the authorities that may sign a BMC's certificate. Default: the system's roots.
 	Roots *x509.CertPool
-	// Pins are the accepted certificates of BMCs without a trusted signature. Pins maps a BMC's name, or Host if the name is
-	// empty, to SHA-256 fingerprints in hexadecimal, with or without colons. One fingerprint must match; nothing else in the
-	// certificate is checked. No setting accepts every certificate.
+	// Pins are the accepted certificates of BMCs without a trusted signature. Pins maps a BMC's
+	// name, or Host if the name is empty, to SHA-256 fingerprints in hexadecimal, with or without
+	// colons. One fingerprint must match; nothing else in the certificate is checked. No setting
+	// accepts every certificate.
 	Pins map[string][]string
 
-	// Systems selects the machine of a BMC. Systems maps the BMC's name, or Host if the name is empty, to a UUID, serial number
-	// or Id. An entry is required for a BMC that lists several machines, and checked for one that lists a single machine.
+	// Systems selects the machine of a BMC. Systems maps the BMC's name, or Host if the name is
+	// empty, to a UUID, serial number or Id. An entry is required for a BMC that lists several
+	// machines, and checked for one that lists a single machine.
 	Systems map[string]string
 
 	Auth        Auth          // default: Basic, or Session if the BMC does not offer Basic
@@ -57,8 +61,8 @@ type Config struct {
 	IdleTimeout time.Duration // how long idle connections stay open; negative closes them at once; default: 10 s
 }
 
-// Controller is a power.Controller for Redfish. Make one with [New], and close it. A Controller is safe for concurrent use;
-// operations on the same BMC run one after the other.
+// Controller is a power.Controller for Redfish. Make one with [New], and close it. A Controller is
+// safe for concurrent use; operations on the same BMC run one after the other.
 type Controller struct {
 	cfg       Config
 	configErr error // returned by every operation
@@ -83,7 +87,8 @@ type peer struct {
 	usesSettingsObject bool   // the settings object accepted the last boot override
 }
 
-// New returns a Controller, and does no I/O; for an invalid Config, every operation returns Invalid.
+// New returns a Controller, and does no I/O; for an invalid Config, every operation returns
+// Invalid.
 func New(cfg Config) *Controller {
 	cfg.Port = cmp.Or(cfg.Port, defaultPort)
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
@@ -129,7 +134,8 @@ func (cfg Config) checkTransportVerifiesTLS(invalid func(string, ...any) error) 
 	t, ok := cfg.HTTP.Transport.(*http.Transport)
 	switch {
 	case !ok && (cfg.Roots != nil || len(cfg.Pins) > 0):
-		return invalid("Config.Roots and Pins have no effect on a %T: leave them empty, and check certificates in that transport", cfg.HTTP.Transport)
+		return invalid("Config.Roots and Pins have no effect on a %T: leave them empty, and check certificates in "+
+			"that transport", cfg.HTTP.Transport)
 	case ok && t.TLSClientConfig != nil && t.TLSClientConfig.InsecureSkipVerify:
 		return invalid("Config.HTTP accepts any certificate, so anybody could impersonate the BMC: use Roots or Pins")
 	case ok && (t.DialTLSContext != nil || t.DialTLS != nil): //nolint:staticcheck // the deprecated field is refused too
@@ -138,8 +144,8 @@ func (cfg Config) checkTransportVerifiesTLS(invalid func(string, ...any) error) 
 	return nil
 }
 
-// Close waits for running operations, at most for Config.Timeout, and closes the connections. Later operations return Invalid.
-// Close returns nil; a second Close does nothing.
+// Close waits for running operations, at most for Config.Timeout, and closes the connections. Later
+// operations return Invalid. Close returns nil; a second Close does nothing.
 func (c *Controller) Close() error {
 	c.peers.Close((*peer).closeConnections)
 	return nil

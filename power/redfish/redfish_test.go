@@ -79,12 +79,15 @@ func withPowerCycle(p fakebmc.Personality) fakebmc.Personality {
 	return p
 }
 
-func newBMCFixture(t *testing.T, m *powertest.Machine, p fakebmc.Personality, change ...func(*redfish.Config)) *bmcFixture {
+func newBMCFixture(
+	t *testing.T, m *powertest.Machine, p fakebmc.Personality, change ...func(*redfish.Config),
+) *bmcFixture {
 	t.Helper()
 	r := &bmcFixture{machine: m, vault: &countingCredentials{}}
 	var err error
 	r.srv, err = fakebmc.ServeRedfish(fakebmc.RedfishConfig{
-		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password), Personality: withPowerCycle(p),
+		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
+		Personality: withPowerCycle(p),
 		OnEvent: func(e fakebmc.RedfishEvent) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -101,7 +104,8 @@ func newBMCFixture(t *testing.T, m *powertest.Machine, p fakebmc.Personality, ch
 	t.Cleanup(func() {
 		require.NoError(t, r.ctl.Close())
 		require.Zero(t, r.srv.SessionCount(), "no session stays")
-		require.Eventually(t, func() bool { now, _ := r.srv.ConnectionCounts(); return now == 0 }, time.Minute, time.Millisecond, "no connection stays")
+		require.Eventually(t, func() bool { now, _ := r.srv.ConnectionCounts(); return now == 0 }, time.Minute,
+			time.Millisecond, "no connection stays")
 	})
 	r.bmc = power.BMC{Name: name, Host: r.srv.Addr()}
 	return r
@@ -130,7 +134,8 @@ func (r *bmcFixture) receivedResetTypes() (out []string) {
 }
 
 var quick = []power.Option{
-	power.WithTimeout(time.Minute), power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(100 * time.Millisecond),
+	power.WithTimeout(time.Minute), power.WithPollInterval(time.Millisecond, 5*time.Millisecond),
+	power.WithRetryInterval(100 * time.Millisecond),
 	power.WithSettleTime(time.Millisecond),
 }
 
@@ -150,27 +155,43 @@ func TestConformance(t *testing.T) {
 		{name: "wants If-Match", personality: fakebmc.Personality{WantsIfMatch: true}},
 		{name: "wants a strong If-Match", personality: fakebmc.Personality{WantsIfMatch: true, WeakETag: true}},
 		{name: "wants the settings object", personality: fakebmc.Personality{WantsSettings: true}},
-		{name: "settings object and If-Match", personality: fakebmc.Personality{WantsSettings: true, WantsIfMatch: true}},
+		{
+			name:        "settings object and If-Match",
+			personality: fakebmc.Personality{WantsSettings: true, WantsIfMatch: true},
+		},
 		{name: "wants the mode", personality: fakebmc.Personality{WantsMode: true}},
 		{name: "no mode", personality: fakebmc.Personality{NoMode: true}},
 		{name: "tasks", personality: fakebmc.Personality{HasTasks: true}},
 		{name: "ActionInfo", personality: fakebmc.Personality{HasActionInfo: true}},
 		{name: "lists no reset types", personality: fakebmc.Personality{NoAllowable: true}},
 		{name: "409 for what is already so", personality: fakebmc.Personality{AlreadyIs409: true}},
-		{name: "no PowerCycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, known: powertest.Harness{NoCycle: true}},
-		{name: "offers no PowerCycle", personality: fakebmc.Personality{ResetTypes: []string{"On", "ForceOff", "GracefulShutdown", "ForceRestart"}},
+		{
+			name: "no PowerCycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}},
+			known: powertest.Harness{NoCycle: true},
+		},
+		{name: "offers no PowerCycle", personality: fakebmc.Personality{
+			ResetTypes: []string{"On", "ForceOff", "GracefulShutdown", "ForceRestart"},
+		},
 			known: powertest.Harness{NoCycle: true}},
-		{name: "no GracefulShutdown", personality: fakebmc.Personality{ResetTypes: []string{"On", "ForceOff", "ForceRestart", "PowerCycle"}}, known: powertest.Harness{NoSoftOff: true}},
-		{name: "Once is Continuous", personality: fakebmc.Personality{OnceIsContinuous: true}, known: powertest.Harness{OnlyPersist: true}},
+		{
+			name: "no GracefulShutdown", personality: fakebmc.Personality{
+				ResetTypes: []string{"On", "ForceOff", "ForceRestart", "PowerCycle"},
+			}, known: powertest.Harness{NoSoftOff: true},
+		},
+		{
+			name: "Once is Continuous", personality: fakebmc.Personality{OnceIsContinuous: true},
+			known: powertest.Harness{OnlyPersist: true},
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
-			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 10 * time.Millisecond}, tt.personality, func(c *redfish.Config) {
-				if tt.change != nil {
-					tt.change(c)
-				}
-			})
+			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 10 * time.Millisecond}, tt.personality,
+				func(c *redfish.Config) {
+					if tt.change != nil {
+						tt.change(c)
+					}
+				})
 			silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and says nothing
 			require.NoError(t, err)
 			defer silent.Close()
@@ -232,9 +253,18 @@ func TestSetBootTriesVariantsInOrder(t *testing.T) {
 		{"standard", fakebmc.Personality{}, []string{sys + full}, ""},
 		{"refuses the mode", fakebmc.Personality{RejectsMode: true}, []string{sys + full, sys + less}, ""},
 		{"wants If-Match", fakebmc.Personality{WantsIfMatch: true}, []string{sys + full, sys + full + ` "0"`}, ""},
-		{"weak ETag", fakebmc.Personality{WantsIfMatch: true, WeakETag: true}, []string{sys + full, sys + full + ` W/"0"`, sys + full + ` "0"`}, ""},
-		{"settings", fakebmc.Personality{WantsSettings: true}, []string{strings.TrimSpace(sys), strings.TrimSpace(sys), sd + full}, ""},
-		{"501", fakebmc.Personality{NotImplemented: []string{"Boot"}}, []string{sys + full, sys + less}, lifecycle.Invalid},
+		{
+			"weak ETag", fakebmc.Personality{WantsIfMatch: true, WeakETag: true},
+			[]string{sys + full, sys + full + ` W/"0"`, sys + full + ` "0"`}, "",
+		},
+		{
+			"settings", fakebmc.Personality{WantsSettings: true},
+			[]string{strings.TrimSpace(sys), strings.TrimSpace(sys), sd + full}, "",
+		},
+		{
+			"501", fakebmc.Personality{NotImplemented: []string{"Boot"}}, []string{sys + full, sys + less},
+			lifecycle.Invalid,
+		},
 		{"late", fakebmc.Personality{WriteDelay: time.Hour}, []string{sys + full}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -257,7 +287,8 @@ func TestSetBootTriesVariantsInOrder(t *testing.T) {
 	}
 }
 
-// Boot also finds an override in the settings object that another process wrote, and the override applies after the next reset.
+// Boot also finds an override in the settings object that another process wrote, and the override
+// applies after the next reset.
 func TestPendingBoot(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{WantsSettings: true})
 	want := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
@@ -282,8 +313,8 @@ func TestPendingBoot(t *testing.T) {
 
 func actionList(a ...power.Action) []power.Action { return a }
 
-// With BMCs that ignore commands or report false states, the functions of package power succeed only if the machine has reached
-// the state.
+// With BMCs that ignore commands or report false states, the functions of package power succeed
+// only if the machine has reached the state.
 func TestPersonality(t *testing.T) {
 	on := func() *powertest.Machine { return &powertest.Machine{Initial: power.On} }
 	off := func() *powertest.Machine { return &powertest.Machine{} }
@@ -302,44 +333,140 @@ func TestPersonality(t *testing.T) {
 		message     string
 		sent        []power.Action
 	}{
-		{name: "ignores writes, off", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on, commands sent: 3"},
-		{name: "ignores writes, on", personality: fakebmc.Personality{IgnoresWrites: true}, machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off, commands sent: 3"},
-		{name: "ignores writes, cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout},
-		{name: "ignores writes, native cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.Cycle, opts: append(short, power.WithNativeCycle()), kind: lifecycle.Unknown, message: "the cycle command was accepted, and its effect was not observed"},
-		{name: "ignores writes, boot", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: setBoot, kind: lifecycle.Unavailable, message: `it keeps "no override" after 3 writes`},
-		{name: "lies that it is on, off", personality: fakebmc.Personality{FixedPowerState: power.On}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on", sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
-		{name: "lies that it is on, cycle", personality: fakebmc.Personality{FixedPowerState: power.On}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout, sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
-		{name: "lies that it is off, on", personality: fakebmc.Personality{FixedPowerState: power.Off}, machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off", sent: actionList(power.ActionOn, power.ActionOn, power.ActionOn)},
-		{name: "late, off", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
-		{name: "late, cycle", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
-		{name: "late, boot", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(), do: setBoot},
-		{name: "501, native cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, opts: []power.Option{power.WithNativeCycle()}, kind: lifecycle.Invalid, message: "501"},
-		{name: "501, cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
-		{name: "501, off", personality: fakebmc.Personality{NotImplemented: []string{"ForceOff"}}, machine: on(), do: power.TurnOff, kind: lifecycle.Invalid},
-		{name: "501, boot", personality: fakebmc.Personality{NotImplemented: []string{"Boot"}}, machine: on(), do: setBoot, kind: lifecycle.Invalid, message: "501"},
-		{name: "Once is Continuous, boot", personality: fakebmc.Personality{OnceIsContinuous: true}, machine: on(), do: setBoot, kind: lifecycle.Unavailable, message: `asked the BMC for "pxe, UEFI, next boot only", it keeps "pxe, UEFI, persistent" after 3 writes`},
+		{
+			name: "ignores writes, off", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
+			do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on, commands sent: 3",
+		},
+		{
+			name: "ignores writes, on", personality: fakebmc.Personality{IgnoresWrites: true}, machine: off(),
+			do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off, commands sent: 3",
+		},
+		{
+			name: "ignores writes, cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
+			do: power.Cycle, opts: short, kind: lifecycle.Timeout,
+		},
+		{
+			name: "ignores writes, native cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
+			do: power.Cycle, opts: append(short, power.WithNativeCycle()), kind: lifecycle.Unknown,
+			message: "the cycle command was accepted, and its effect was not observed",
+		},
+		{
+			name: "ignores writes, boot", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
+			do: setBoot, kind: lifecycle.Unavailable, message: `it keeps "no override" after 3 writes`,
+		},
+		{
+			name: "lies that it is on, off", personality: fakebmc.Personality{FixedPowerState: power.On}, machine: on(),
+			do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on",
+			sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff),
+		},
+		{
+			name: "lies that it is on, cycle", personality: fakebmc.Personality{FixedPowerState: power.On},
+			machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout,
+			sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff),
+		},
+		{
+			name: "lies that it is off, on", personality: fakebmc.Personality{FixedPowerState: power.Off},
+			machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off",
+			sent: actionList(power.ActionOn, power.ActionOn, power.ActionOn),
+		},
+		{
+			name: "late, off", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(),
+			do: power.TurnOff, sent: actionList(power.ActionOff),
+		},
+		{
+			name: "late, cycle", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(),
+			do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn),
+		},
+		{
+			name: "late, boot", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond},
+			machine: on(), do: setBoot,
+		},
+		{
+			name: "501, native cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}},
+			machine: on(), do: power.Cycle, opts: []power.Option{power.WithNativeCycle()}, kind: lifecycle.Invalid,
+			message: "501",
+		},
+		{
+			name: "501, cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(),
+			do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn),
+		},
+		{
+			name: "501, off", personality: fakebmc.Personality{NotImplemented: []string{"ForceOff"}}, machine: on(),
+			do: power.TurnOff, kind: lifecycle.Invalid,
+		},
+		{
+			name: "501, boot", personality: fakebmc.Personality{NotImplemented: []string{"Boot"}}, machine: on(),
+			do: setBoot, kind: lifecycle.Invalid, message: "501",
+		},
+		{
+			name: "Once is Continuous, boot", personality: fakebmc.Personality{OnceIsContinuous: true}, machine: on(),
+			do: setBoot, kind: lifecycle.Unavailable,
+			message: `asked the BMC for "pxe, UEFI, next boot only", it keeps "pxe, UEFI, persistent" after 3 writes`,
+		},
 		{name: "If-Match, boot", personality: fakebmc.Personality{WantsIfMatch: true}, machine: on(), do: setBoot},
-		{name: "settings object, boot", personality: fakebmc.Personality{WantsSettings: true}, machine: on(), do: setBoot},
+		{
+			name: "settings object, boot", personality: fakebmc.Personality{WantsSettings: true},
+			machine: on(), do: setBoot,
+		},
 		{name: "no mode, boot", personality: fakebmc.Personality{RejectsMode: true}, machine: on(), do: setBoot},
-		{name: "no mode, legacy boot", personality: fakebmc.Personality{RejectsMode: true}, machine: on(), kind: lifecycle.Unavailable, message: `it keeps "pxe, UEFI, next boot only"`,
+		{name: "no mode, legacy boot", personality: fakebmc.Personality{RejectsMode: true}, machine: on(),
+			kind: lifecycle.Unavailable, message: `it keeps "pxe, UEFI, next boot only"`,
 			do: func(ctx context.Context, c power.Controller, b power.BMC, o ...power.Option) error {
 				return power.SetBoot(ctx, c, b, power.Boot{Device: power.PXE}, o...)
 			}},
-		{name: "session only, cycle", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
-		{name: "slow, off", personality: fakebmc.Personality{ResponseDelay: 20 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
-		{name: "no ForceOff, off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, kind: lifecycle.Invalid, message: "it offers On, GracefulShutdown"},
-		{name: "no ForceOff, soft off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftShutdownOnly()}, sent: actionList(power.ActionSoftOff)},
-		{name: "503 while it boots, off", personality: fakebmc.Personality{Booting: 2}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
-		{name: "503 for long, off", personality: fakebmc.Personality{Booting: 1 << 30}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "it never reported its state"},
-		{name: "null and PoweringOn, on", personality: fakebmc.Personality{PowerStates: []string{"null", "PoweringOn", "null"}}, machine: off(), do: power.TurnOn, sent: actionList(power.ActionOn)},
-		{name: "PoweringOff for ever, off", personality: fakebmc.Personality{PowerStates: slices.Repeat([]string{"PoweringOff"}, 10000)}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "it never reported its state, commands sent: 0"},
-		{name: "tasks, cycle", personality: fakebmc.Personality{HasTasks: true}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
-		{name: "409 for what is already so, off", personality: fakebmc.Personality{AlreadyIs409: true}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
+		{
+			name: "session only, cycle", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1},
+			machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn),
+		},
+		{
+			name: "slow, off", personality: fakebmc.Personality{ResponseDelay: 20 * time.Millisecond}, machine: on(),
+			do: power.TurnOff, sent: actionList(power.ActionOff),
+		},
+		{
+			name: "no ForceOff, off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}},
+			machine: on(), do: power.TurnOff, kind: lifecycle.Invalid, message: "it offers On, GracefulShutdown",
+		},
+		{
+			name: "no ForceOff, soft off", personality: fakebmc.Personality{
+				ResetTypes: []string{"On", "GracefulShutdown"},
+			}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftShutdownOnly()},
+			sent: actionList(power.ActionSoftOff),
+		},
+		{
+			name: "503 while it boots, off", personality: fakebmc.Personality{Booting: 2}, machine: on(),
+			do: power.TurnOff, sent: actionList(power.ActionOff),
+		},
+		{
+			name: "503 for long, off", personality: fakebmc.Personality{Booting: 1 << 30}, machine: on(),
+			do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "it never reported its state",
+		},
+		{
+			name: "null and PoweringOn, on", personality: fakebmc.Personality{
+				PowerStates: []string{"null", "PoweringOn", "null"},
+			}, machine: off(), do: power.TurnOn, sent: actionList(power.ActionOn),
+		},
+		{
+			name: "PoweringOff for ever, off", personality: fakebmc.Personality{
+				PowerStates: slices.Repeat([]string{"PoweringOff"}, 10000),
+			}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout,
+			message: "it never reported its state, commands sent: 0",
+		},
+		{
+			name: "tasks, cycle", personality: fakebmc.Personality{HasTasks: true}, machine: on(), do: power.Cycle,
+			sent: actionList(power.ActionOff, power.ActionOn),
+		},
+		{
+			name: "409 for what is already so, off", personality: fakebmc.Personality{AlreadyIs409: true},
+			machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff),
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // the number of commands depends on the clock
-				v := newVendorBMC(t, tt.machine, power.BMC{Name: name, Host: "10.1.0.7"}, withPowerCycle(tt.personality))
-				ctl := redfish.New(redfish.Config{HTTP: &http.Client{Transport: v}, Credentials: &countingCredentials{}})
+				v := newVendorBMC(t, tt.machine, power.BMC{Name: name, Host: "10.1.0.7"},
+					withPowerCycle(tt.personality))
+				ctl := redfish.New(redfish.Config{
+					HTTP: &http.Client{Transport: v}, Credentials: &countingCredentials{},
+				})
 				err := tt.do(t.Context(), ctl, v.bmc, slices.Concat(quick, tt.opts)...)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if tt.message != "" {
@@ -355,12 +482,16 @@ func TestPersonality(t *testing.T) {
 	}
 }
 
-// A command whose answer is lost is Unknown, is executed once, and the functions of package power check the machine's state.
+// A command whose answer is lost is Unknown, is executed once, and the functions of package power
+// check the machine's state.
 func TestLostAnswer(t *testing.T) {
 	for _, tt := range []struct {
 		action  power.Action
 		initial power.State
-	}{{power.ActionCycle, power.On}, {power.ActionReset, power.On}, {power.ActionOff, power.On}, {power.ActionOn, power.Off}} {
+	}{
+		{power.ActionCycle, power.On}, {power.ActionReset, power.On}, {power.ActionOff, power.On},
+		{power.ActionOn, power.Off},
+	} {
 		t.Run(string(tt.action), func(t *testing.T) {
 			m := &powertest.Machine{Initial: tt.initial, Hook: dropFirstResponse(powertest.Do)}
 			r := newBMCFixture(t, m, fakebmc.Personality{})
@@ -410,9 +541,11 @@ func dropFirstResponse(op powertest.Op) func(context.Context, powertest.Call) (b
 // Each answer to a command has the right error kind.
 func TestErrorKinds(t *testing.T) {
 	for backend, want := range map[lifecycle.Kind]lifecycle.Kind{
-		lifecycle.Precondition: lifecycle.Precondition, lifecycle.Invalid: lifecycle.Invalid, lifecycle.Denied: lifecycle.Denied,
-		lifecycle.Conflict: lifecycle.Conflict, lifecycle.NotFound: lifecycle.NotFound, lifecycle.Unavailable: lifecycle.Unavailable,
-		lifecycle.Internal: lifecycle.Unknown,
+		lifecycle.Precondition: lifecycle.Precondition, lifecycle.Invalid: lifecycle.Invalid,
+		lifecycle.Denied:   lifecycle.Denied,
+		lifecycle.Conflict: lifecycle.Conflict, lifecycle.NotFound: lifecycle.NotFound,
+		lifecycle.Unavailable: lifecycle.Unavailable,
+		lifecycle.Internal:    lifecycle.Unknown,
 	} {
 		t.Run(string(backend), func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
@@ -439,17 +572,42 @@ func TestPassword(t *testing.T) {
 		tries  int // that the BMC refuses, of two operations
 		logins int
 	}{
-		{"right, basic", redfish.Basic, false, lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, "", 0, 0},
-		{"right, session", redfish.Session, false, lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, "", 0, 2},
-		{"right, session only", "", true, lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, "", 1, 2},
-		{"wrong, basic", redfish.Basic, false, lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, lifecycle.Unauthenticated, 2, 0},
-		{"wrong, whatever", "", false, lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, lifecycle.Unauthenticated, 2, 0},
-		{"wrong, session", redfish.Session, false, lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, lifecycle.Unauthenticated, 2, 2},
-		{"no name", "", false, lifecycle.Credential{Password: lifecycle.NewSecret("canary-wrong")}, lifecycle.Invalid, 0, 0},
+		{
+			"right, basic", redfish.Basic, false,
+			lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, "", 0, 0,
+		},
+		{
+			"right, session", redfish.Session, false,
+			lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, "", 0, 2,
+		},
+		{
+			"right, session only", "", true,
+			lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, "", 1, 2,
+		},
+		{
+			"wrong, basic", redfish.Basic, false, lifecycle.Credential{
+				Username: user, Password: lifecycle.NewSecret("canary-wrong"),
+			}, lifecycle.Unauthenticated, 2, 0,
+		},
+		{
+			"wrong, whatever", "", false, lifecycle.Credential{
+				Username: user, Password: lifecycle.NewSecret("canary-wrong"),
+			}, lifecycle.Unauthenticated, 2, 0,
+		},
+		{
+			"wrong, session", redfish.Session, false, lifecycle.Credential{
+				Username: user, Password: lifecycle.NewSecret("canary-wrong"),
+			}, lifecycle.Unauthenticated, 2, 2,
+		},
+		{
+			"no name", "", false, lifecycle.Credential{Password: lifecycle.NewSecret("canary-wrong")},
+			lifecycle.Invalid, 0, 0,
+		},
 		{"colon", "", false, lifecycle.Credential{Username: "a:b"}, lifecycle.Invalid, 0, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: tt.only}, func(c *redfish.Config) { c.Auth = tt.auth })
+			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: tt.only},
+				func(c *redfish.Config) { c.Auth = tt.auth })
 			r.vault.answer = func(int) (lifecycle.Credential, error) { return tt.cred, nil }
 			for range 2 {
 				_, err := r.ctl.State(t.Context(), r.bmc)
@@ -488,7 +646,8 @@ func TestLoginIsRenewed(t *testing.T) {
 		require.Equal(t, 2, r.vault.asked)
 	})
 	t.Run("rotated, sessions", func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{},
+			func(c *redfish.Config) { c.Auth = redfish.Session })
 		current := password
 		r.vault.answer = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
@@ -512,7 +671,8 @@ func TestLoginIsRenewed(t *testing.T) {
 		require.Equal(t, actionList(power.ActionOff), m.RecordedActions(), "the refused one had no effect")
 	})
 	t.Run("no session left", func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{SessionOnly: true, Sessions: 1})
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On},
+			fakebmc.Personality{SessionOnly: true, Sessions: 1})
 		release := r.srv.OccupySessionSlots()
 		err := r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
@@ -522,18 +682,22 @@ func TestLoginIsRenewed(t *testing.T) {
 	})
 }
 
-// After a restart of the BMC, the Controller replaces the dead connection. If the BMC's certificate has changed, the call fails,
-// and no password is sent.
+// After a restart of the BMC, the Controller replaces the dead connection. If the BMC's certificate
+// has changed, the call fails, and no password is sent.
 func TestReconnectAfterBMCRestart(t *testing.T) {
 	for _, auth := range []redfish.Auth{redfish.Basic, redfish.Session} {
 		t.Run(string(auth), func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On}
-			conf := fakebmc.RedfishConfig{BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password)}
+			conf := fakebmc.RedfishConfig{
+				BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
+			}
 			first, err := fakebmc.ServeRedfish(conf)
 			require.NoError(t, err)
 			defer first.Close()
 			conf.Addr, conf.Certificate = first.Addr(), first.Certificate()
-			ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, Auth: auth, Pins: map[string][]string{name: {first.Fingerprint()}}})
+			ctl := redfish.New(redfish.Config{
+				Credentials: &countingCredentials{}, Auth: auth, Pins: map[string][]string{name: {first.Fingerprint()}},
+			})
 			defer ctl.Close()
 			bmc := power.BMC{Name: name, Host: first.Addr()}
 			_, err = ctl.State(t.Context(), bmc)

@@ -57,7 +57,8 @@ type transportError struct {
 func (e *transportError) Error() string { return e.err.Error() }
 func (e *transportError) Unwrap() error { return e.err }
 
-// asTransportError returns err as a *transportError, or nil. It does not unwrap, because a failed login, for example, wraps the *transportError of another request.
+// asTransportError returns err as a *transportError, or nil. It does not unwrap, because a failed
+// login, for example, wraps the *transportError of another request.
 func asTransportError(err error) *transportError {
 	l, _ := err.(*transportError) //nolint:errorlint // not one further down
 	return l
@@ -79,8 +80,11 @@ func (t *session) sendOnce(ctx context.Context, r request) (response, error) {
 		for ue := (*url.Error)(nil); errors.As(err, &ue); {
 			err = ue.Err // drop the URL, which the caller's message has already
 		}
-		// A custom RoundTripper may not call the trace hooks: then assume that the request was sent.
-		return response{}, &transportError{err: err, sent: connected.Load() || t.transport == nil, reusedConn: old.Load()}
+		// A custom RoundTripper may not call the trace hooks: then assume that the request was
+		// sent.
+		return response{}, &transportError{
+			err: err, sent: connected.Load() || t.transport == nil, reusedConn: old.Load(),
+		}
 	}
 	defer resp.Body.Close()
 	a := response{status: resp.StatusCode, header: resp.Header}
@@ -130,7 +134,9 @@ func (t *session) getJSONObject(ctx context.Context, path string) (jsonObject, r
 	return t.getWithRetry(ctx, request{method: http.MethodGet, path: path}, t.sendAuthenticated)
 }
 
-func (t *session) getWithRetry(ctx context.Context, r request, send func(context.Context, request) (response, error)) (o jsonObject, a response, err error) {
+func (t *session) getWithRetry(
+	ctx context.Context, r request, send func(context.Context, request) (response, error),
+) (o jsonObject, a response, err error) {
 	pause := initialBackoff
 	for n := range maxReadAttempts {
 		a, err = send(ctx, r)
@@ -146,10 +152,14 @@ func (t *session) getWithRetry(ctx context.Context, r request, send func(context
 		return nil, a, t.statusError("return "+r.path, a, false)
 	}
 	if media, _, err := mime.ParseMediaType(a.header.Get("Content-Type")); err == nil && media != "application/json" {
-		return nil, a, t.errorf(lifecycle.Invalid, "the BMC at %s answers for %s with %s instead of JSON: check that this is its address", t.addr, r.path, sanitizeLine(media))
+		return nil, a, t.errorf(lifecycle.Invalid,
+			"the BMC at %s answers for %s with %s instead of JSON: check that this is its address", t.addr, r.path,
+			sanitizeLine(media))
 	}
 	if o, err = parseStrictJSONObject(a.body); err != nil {
-		return nil, a, t.errorf(lifecycle.Invalid, "the BMC at %s, asked for %s: %w: check that this is its address, or upgrade its firmware", t.addr, r.path, err)
+		return nil, a, t.errorf(lifecycle.Invalid,
+			"the BMC at %s, asked for %s: %w: check that this is its address, or upgrade its firmware",
+			t.addr, r.path, err)
 	}
 	return o, a, nil
 }
@@ -193,7 +203,8 @@ func (t *session) sendCommand(ctx context.Context, what string, r request) (resp
 	l := asTransportError(err)
 	switch {
 	case l != nil && l.sent:
-		return a, t.errorf(lifecycle.Unknown, "%s was sent to the BMC at %s and not answered; look before you send it again: %w", what, t.addr, l.err)
+		return a, t.errorf(lifecycle.Unknown,
+			"%s was sent to the BMC at %s and not answered; look before you send it again: %w", what, t.addr, l.err)
 	case err != nil:
 		return a, t.noResponseError(ctx, "accept "+what, err)
 	case a.status >= 200 && a.status <= 299:
@@ -208,20 +219,28 @@ func isCertificateError(err error) bool {
 	return errors.As(err, &chain) || errors.Is(err, errPinMismatch)
 }
 
-// noResponseError returns the error for a read without an answer, or for a request that was not sent.
+// noResponseError returns the error for a read without an answer, or for a request that was not
+// sent.
 func (t *session) noResponseError(ctx context.Context, what string, err error) error {
 	var e *lifecycle.Error
 	switch {
 	case errors.As(err, &e):
 		return err
 	case isCertificateError(err):
-		return t.errorf(lifecycle.Denied, "the BMC at %s has an untrusted certificate, nothing was sent: set Config.Roots, or verify its fingerprint and add it to Config.Pins: %w", t.addr, err)
+		return t.errorf(lifecycle.Denied,
+			"the BMC at %s has an untrusted certificate, nothing was sent: set Config.Roots, or verify its "+
+				"fingerprint and add it to Config.Pins: %w", t.addr, err)
 	case errors.Is(err, errTooLarge):
-		return t.errorf(lifecycle.Invalid, "the BMC at %s was asked to %s: %w: check that this is its address", t.addr, what, err)
+		return t.errorf(lifecycle.Invalid, "the BMC at %s was asked to %s: %w: check that this is its address",
+			t.addr, what, err)
 	case ctx.Err() != nil:
-		return t.errorf(lifecycle.Unavailable, "the BMC at %s did not %s in time: check its network, and whether Redfish is enabled: %w", t.addr, what, err)
+		return t.errorf(lifecycle.Unavailable,
+			"the BMC at %s did not %s in time: check its network, and whether Redfish is enabled: %w",
+			t.addr, what, err)
 	}
-	return t.errorf(lifecycle.Unavailable, "the BMC at %s did not %s: check its address, its network, and whether Redfish is enabled: %w", t.addr, what, err)
+	return t.errorf(lifecycle.Unavailable,
+		"the BMC at %s did not %s: check its address, its network, and whether Redfish is enabled: %w",
+		t.addr, what, err)
 }
 
 // statusError returns the error for an answer with an error status.
@@ -232,7 +251,8 @@ func (t *session) statusError(what string, a response, command bool) error {
 		how = "does not say whether it did"
 	}
 	status := fmt.Sprintf("%d %s", a.status, http.StatusText(a.status))
-	return t.errorf(kind, "the BMC at %s %s %s: %s%s%s", t.addr, how, what, status, t.redactedErrorText(a), adviceForErrorKind(kind))
+	return t.errorf(kind, "the BMC at %s %s %s: %s%s%s", t.addr, how, what, status, t.redactedErrorText(a),
+		adviceForErrorKind(kind))
 }
 
 func adviceForErrorKind(kind lifecycle.Kind) string {
@@ -247,7 +267,8 @@ func adviceForErrorKind(kind lifecycle.Kind) string {
 	return ""
 }
 
-// errorKind returns the error kind of a status, for a read or for a command. Some statuses leave open whether a command was executed.
+// errorKind returns the error kind of a status, for a read or for a command. Some statuses leave
+// open whether a command was executed.
 func (a response) errorKind(command bool) lifecycle.Kind {
 	if kind := a.temporaryRefusalKind(); kind != "" {
 		return kind
@@ -299,7 +320,10 @@ func (a response) errorMessages() (all []errorMessage) {
 		list = append(o.getObjects("@Message.ExtendedInfo"), o.getObjects("Messages")...) // older firmware
 	}
 	for _, m := range list {
-		all = append(all, errorMessage{cmp.Or(m.getString("MessageId"), m.getString("MessageID")), m.getString("Message")}) // iLO 4: ID
+		// iLO 4: ID
+		all = append(all, errorMessage{
+			cmp.Or(m.getString("MessageId"), m.getString("MessageID")), m.getString("Message"),
+		})
 	}
 	if e := o.getObject("error"); len(all) == 0 && (e.getString("code") != "" || e.getString("message") != "") {
 		all = append(all, errorMessage{e.getString("code"), e.getString("message")})

@@ -17,7 +17,8 @@ const (
 	maxUsernameLen = 256                                   // bytes of a user name
 )
 
-// session is the state of one operation on one BMC. It belongs to the goroutine that has acquired the peer.
+// session is the state of one operation on one BMC. It belongs to the goroutine that has acquired
+// the peer.
 type session struct {
 	*peer
 	cred *bmcpeer.CachedCredential
@@ -31,7 +32,9 @@ type session struct {
 }
 
 // withSession runs f after earlier operations on the BMC.
-func (c *Controller) withSession(ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error) error {
+func (c *Controller) withSession(
+	ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error,
+) error {
 	if c.configErr != nil {
 		return c.configErr
 	}
@@ -68,8 +71,8 @@ func validateUsername(name string, c lifecycle.Credential) error {
 	return nil
 }
 
-// sendAuthenticated sends a request with authentication. After a 401 it retries once, with a new session or a newer password. More
-// attempts could lock the user out.
+// sendAuthenticated sends a request with authentication. After a 401 it retries once, with a new
+// session or a newer password. More attempts could lock the user out.
 func (t *session) sendAuthenticated(ctx context.Context, r request) (response, error) {
 	if t.token == "" && t.authMethod() == Session {
 		if err := t.login(ctx); err != nil {
@@ -151,7 +154,8 @@ func (t *session) refreshCredential(ctx context.Context, refused error) error {
 // unauthenticatedError returns the error for a refused user or password.
 func (t *session) unauthenticatedError(a response) error {
 	t.cred.Invalidate()
-	return t.errorf(lifecycle.Unauthenticated, "the BMC at %s does not know user %q, or not with this password%s: check the credential bmc/%s",
+	return t.errorf(lifecycle.Unauthenticated,
+		"the BMC at %s does not know user %q, or not with this password%s: check the credential bmc/%s",
 		t.addr, t.cred.Username, t.redactedErrorText(a), t.bmc)
 }
 
@@ -187,7 +191,8 @@ func (t *session) login(ctx context.Context) error {
 		a.status == http.StatusBadRequest && !a.isSessionLimitReached() && a.temporaryRefusalKind() == "":
 		return t.unauthenticatedError(a)
 	case a.status < 200 || a.status > 299 || a.isSessionLimitReached():
-		return t.errorf(lifecycle.Unavailable, "the BMC at %s refuses a new session (%d)%s: close an unused session, or wait for one to expire",
+		return t.errorf(lifecycle.Unavailable,
+			"the BMC at %s refuses a new session (%d)%s: close an unused session, or wait for one to expire",
 			t.addr, a.status, t.redactedErrorText(a))
 	}
 	link := a.header.Get("Location")
@@ -197,13 +202,16 @@ func (t *session) login(ctx context.Context) error {
 	session, err := resolveLocalLink(link, t.addr)
 	token := a.header.Get("X-Auth-Token")
 	if err != nil || token == "" {
-		return t.errorf(lifecycle.Invalid, "the BMC at %s opened a session without returning its token or location: use Config.Auth basic, or upgrade its firmware", t.addr)
+		return t.errorf(lifecycle.Invalid,
+			"the BMC at %s opened a session without returning its token or location: use Config.Auth basic, or "+
+				"upgrade its firmware", t.addr)
 	}
 	t.token, t.sessionPath = token, session
 	return nil
 }
 
-// logout ends the session, if there is one, even if ctx has ended. A failure is ignored, because the session expires anyway.
+// logout ends the session, if there is one, even if ctx has ended. A failure is ignored, because
+// the session expires anyway.
 func (t *session) logout(ctx context.Context) {
 	if t.token == "" {
 		return

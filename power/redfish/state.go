@@ -7,10 +7,12 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// State reads PowerState of the machine's ComputerSystem. While the machine is turning on or off, or its state is unknown, the
-// error is Unavailable. Kinds: Invalid for an unusable Config or address, a BMC that does not speak Redfish, invalid answers;
-// Unauthenticated; Denied for the user's rights, and for a certificate that is not trusted; NotFound when the machine's resource
-// is gone; Unavailable when the BMC does not answer, or is busy; Timeout and Canceled when ctx ends before the answer.
+// State reads PowerState of the machine's ComputerSystem. While the machine is turning on or off,
+// or its state is unknown, the error is Unavailable. Kinds: Invalid for an unusable Config or
+// address, a BMC that does not speak Redfish, invalid answers; Unauthenticated; Denied for the
+// user's rights, and for a certificate that is not trusted; NotFound when the machine's resource is
+// gone; Unavailable when the BMC does not answer, or is busy; Timeout and Canceled when ctx ends
+// before the answer.
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	var state power.State
 	err := c.withSession(ctx, "redfish.State", bmc, func(ctx context.Context, t *session) error {
@@ -19,7 +21,8 @@ func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, err
 			return err
 		}
 		if state = powerStateOf(m.jsonObject); state == "" {
-			return t.errorf(lifecycle.Unavailable, "the BMC at %s shows the PowerState %q, which is neither On nor Off: look again soon",
+			return t.errorf(lifecycle.Unavailable,
+				"the BMC at %s shows the PowerState %q, which is neither On nor Off: look again soon",
 				t.addr, sanitizeLine(m.getString("PowerState")))
 		}
 		return nil

@@ -25,7 +25,8 @@ func (t *session) discoverServicePaths(ctx context.Context) error {
 	o, a, err := t.getWithRetry(ctx, request{method: http.MethodGet, path: rootPath, anonymous: true}, t.sendOnce)
 	switch {
 	case a.status == http.StatusNotFound:
-		return t.errorf(lifecycle.Invalid, "the BMC at %s does not speak Redfish, or it is disabled: enable it, or use package ipmi", t.addr)
+		return t.errorf(lifecycle.Invalid,
+			"the BMC at %s does not speak Redfish, or it is disabled: enable it, or use package ipmi", t.addr)
 	case err != nil:
 		return err
 	}
@@ -37,7 +38,9 @@ func (t *session) discoverServicePaths(ctx context.Context) error {
 	}
 	link := o.getObject("Systems").getString("@odata.id")
 	if link == "" {
-		return t.errorf(lifecycle.Invalid, "the BMC at %s has no Systems: check that the address is that of a machine's BMC, not of a chassis controller", t.addr)
+		return t.errorf(lifecycle.Invalid,
+			"the BMC at %s has no Systems: check that the address is that of a machine's BMC, not of a "+
+				"chassis controller", t.addr)
 	}
 	systems, err := resolveLocalLink(link, t.addr)
 	if err != nil {
@@ -65,7 +68,8 @@ func (t *session) readComputerSystem(ctx context.Context) (resource, error) {
 	}
 	members := o.getObjects("Members")
 	if len(members) == 0 {
-		return resource{}, t.errorf(lifecycle.Unavailable, "the BMC at %s lists no System: wait until it has started, or look at its event log", t.addr)
+		return resource{}, t.errorf(lifecycle.Unavailable,
+			"the BMC at %s lists no System: wait until it has started, or look at its event log", t.addr)
 	}
 	return t.selectSystem(ctx, members)
 }
@@ -102,7 +106,8 @@ func (t *session) selectSystem(ctx context.Context, members []jsonObject) (resou
 	if unread != nil && t.cfg.Systems[t.name] != "" {
 		return resource{}, unread // that member may be the machine
 	}
-	return resource{}, t.errorf(lifecycle.Invalid, "the BMC at %s has %d systems: set Config.Systems of %s to the UUID or serial number of one: %s",
+	return resource{}, t.errorf(lifecycle.Invalid,
+		"the BMC at %s has %d systems: set Config.Systems of %s to the UUID or serial number of one: %s",
 		t.addr, len(members), t.name, strings.Join(others, "; "))
 }
 
@@ -113,7 +118,8 @@ func (t *session) checkSystemIdentity(r resource, err error) (resource, error) {
 	}
 	if t.cfg.Systems[t.name] != "" && !t.isConfiguredSystem(r.jsonObject) {
 		t.systemPath = ""
-		return r, t.errorf(lifecycle.Invalid, "the machine of the BMC at %s is not the one of Config.Systems, nothing was sent: it has %s",
+		return r, t.errorf(lifecycle.Invalid,
+			"the machine of the BMC at %s is not the one of Config.Systems, nothing was sent: it has %s",
 			t.addr, describeSystem(r.jsonObject))
 	}
 	return r, nil
@@ -131,7 +137,8 @@ func (t *session) isConfiguredSystem(o jsonObject) bool {
 }
 
 func describeSystem(o jsonObject) string {
-	return fmt.Sprintf("Id %q, UUID %q, serial number %q", sanitizeLine(o.getString("Id")), sanitizeLine(o.getString("UUID")), sanitizeLine(o.getString("SerialNumber")))
+	return fmt.Sprintf("Id %q, UUID %q, serial number %q", sanitizeLine(o.getString("Id")),
+		sanitizeLine(o.getString("UUID")), sanitizeLine(o.getString("SerialNumber")))
 }
 
 // readResource reads one resource with its ETag.

@@ -6,7 +6,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// temporaryRefusals lists the temporary refusals that had no effect, by the last part of their message ID. Precondition concerns the machine, Unavailable the BMC. The HTTP status does not distinguish them from final refusals (400) or from failures with an unknown outcome (500).
+// temporaryRefusals lists the temporary refusals that had no effect, by the last part of their
+// message ID. Precondition concerns the machine, Unavailable the BMC. The HTTP status does not
+// distinguish them from final refusals (400) or from failures with an unknown outcome (500).
 var temporaryRefusals = map[string]lifecycle.Kind{
 	// DMTF's Base registry (DSP8011).
 	"ChassisPowerStateOnRequired":   lifecycle.Precondition,

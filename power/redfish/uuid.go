@@ -8,8 +8,8 @@ import (
 
 var _ power.Identifier = (*Controller)(nil)
 
-// SystemUUID reads UUID of the machine's ComputerSystem (DMTF DSP0268). The result is "" if the BMC leaves this
-// optional property out. Kinds as for [Controller.State].
+// SystemUUID reads UUID of the machine's ComputerSystem (DMTF DSP0268). The result is "" if the BMC
+// leaves this optional property out. Kinds as for [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
 	err := c.withSession(ctx, "redfish.SystemUUID", bmc, func(ctx context.Context, t *session) error {

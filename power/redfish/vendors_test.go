@@ -51,10 +51,12 @@ func (v *vendorBMC) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// newController returns a Controller that has not talked to the BMC yet, like that of a new process.
+// newController returns a Controller that has not talked to the BMC yet, like that of a new
+// process.
 func (v *vendorBMC) newController() power.Controller {
 	return redfish.New(redfish.Config{
-		HTTP: &http.Client{Transport: v}, Systems: map[string]string{v.bmc.Name: vendorSerial}, Credentials: &countingCredentials{},
+		HTTP: &http.Client{Transport: v}, Systems: map[string]string{v.bmc.Name: vendorSerial},
+		Credentials: &countingCredentials{},
 	})
 }
 
@@ -67,7 +69,9 @@ func withVendor(t *testing.T, p fakebmc.Personality, f func(*testing.T, *vendorB
 }
 
 func busyPersonality(of string, status int, id string) fakebmc.Personality {
-	return fakebmc.Personality{Busy: fakebmc.BusyResponse{Match: of, For: 90 * time.Second, Status: status, MessageID: id}}
+	return fakebmc.Personality{
+		Busy: fakebmc.BusyResponse{Match: of, For: 90 * time.Second, Status: status, MessageID: id},
+	}
 }
 
 func TestRebuildBehindVendors(t *testing.T) {
@@ -88,24 +92,29 @@ func TestRebuildBehindVendors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				// The invariants of NewCluster cannot see an override that waits in a settings object.
+				// The invariants of NewCluster cannot see an override that waits in a settings
+				// object.
 				w := fakes.New(fakes.Layout{Workers: 3})
 				if !p.WantsSettings {
 					w = fakes.NewCluster(t, fakes.Layout{Workers: 3})
 				}
 				m, site := w.Machine("ncn-w001"), w.Site()
-				site.Power = newVendorBMC(t, w.Power(), power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}, p).newController()
+				site.Power = newVendorBMC(t, w.Power(),
+					power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}, p).newController()
 				require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
 			})
 		})
 	}
 }
 
-// An iLO refuses an override during the machine's self-test, and other BMCs have similar busy periods.
+// An iLO refuses an override during the machine's self-test, and other BMCs have similar busy
+// periods.
 func TestOverrideWaitsForPOST(t *testing.T) {
 	for _, p := range []fakebmc.Personality{
-		busyPersonality("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"), busyPersonality("PATCH", 400, "Base.1.18.ResourceInStandby"),
-		busyPersonality("PATCH", 500, "IDRAC.2.7.SYS518"), busyPersonality("PATCH", 409, "Vendor.1.0.Unlisted"), busyPersonality("", 400, "IDRAC.1.6.SWC0700"),
+		busyPersonality("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"),
+		busyPersonality("PATCH", 400, "Base.1.18.ResourceInStandby"),
+		busyPersonality("PATCH", 500, "IDRAC.2.7.SYS518"), busyPersonality("PATCH", 409, "Vendor.1.0.Unlisted"),
+		busyPersonality("", 400, "IDRAC.1.6.SWC0700"),
 	} {
 		withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 			require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), p.Busy.MessageID)
@@ -114,9 +123,11 @@ func TestOverrideWaitsForPOST(t *testing.T) {
 			require.Equal(t, pxe, kept)
 		})
 	}
-	withVendor(t, busyPersonality("PATCH", 400, "Base.1.8.PropertyUnknown"), func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-		require.ErrorIs(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), lifecycle.Invalid, "other refusals are final")
-	})
+	withVendor(t, busyPersonality("PATCH", 400, "Base.1.8.PropertyUnknown"),
+		func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+			require.ErrorIs(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), lifecycle.Invalid,
+				"other refusals are final")
+		})
 }
 
 // If the BMC keeps refusing a shutdown, force is used after the grace period, and not before.
@@ -124,7 +135,8 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 	p := busyPersonality("GracefulShutdown", 400, "iLO.2.15.InvalidOperationForSystemState")
 	withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 		began := time.Now()
-		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftShutdownFirst(time.Minute)))
+		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc,
+			power.WithSoftShutdownFirst(time.Minute)))
 		require.Equal(t, actionList(power.ActionOff), m.RecordedActions())
 		require.Greater(t, time.Since(began), time.Minute)
 	})
@@ -157,7 +169,8 @@ func TestClearWithoutTargetNone(t *testing.T) {
 func TestBladeShutsDownCleanly(t *testing.T) {
 	blade := fakebmc.Personality{ResetTypes: []string{"On", "ForceOff", "Off"}}
 	withVendor(t, blade, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
-		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftShutdownFirst(time.Minute)))
+		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc,
+			power.WithSoftShutdownFirst(time.Minute)))
 		require.Equal(t, actionList(power.ActionSoftOff), m.RecordedActions())
 	})
 }
@@ -177,6 +190,7 @@ func TestAbsentPropertyIsUnknown(t *testing.T) {
 	require.False(t, ok, "the override may or may not be enabled")
 
 	withVendor(t, fakebmc.Personality{ResetTypes: []string{}}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-		require.ErrorContains(t, v.newController().Do(t.Context(), v.bmc, power.ActionOff), "400", "an empty list forbids nothing: the BMC decides")
+		require.ErrorContains(t, v.newController().Do(t.Context(), v.bmc, power.ActionOff), "400",
+			"an empty list forbids nothing: the BMC decides")
 	})
 }

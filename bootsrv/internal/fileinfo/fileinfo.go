@@ -1,4 +1,5 @@
-// Package fileinfo reads the file metadata that differ between operating systems, and derives a version of the content from them.
+// Package fileinfo reads the file metadata that differ between operating systems, and derives a
+// version of the content from them.
 package fileinfo
 
 import (
@@ -8,12 +9,15 @@ import (
 	"time"
 )
 
-// TimestampResolution is the time after which another change also changes a file's timestamps. Within one tick of the file system, two changes may get the same timestamp.
+// TimestampResolution is the time after which another change also changes a file's timestamps.
+// Within one tick of the file system, two changes may get the same timestamp.
 const TimestampResolution = 50 * time.Millisecond
 
 var versionCounter atomic.Uint64
 
-// Version returns a version of the file's content, made of the size, timestamps and inode. A file that has just changed may change again without a change of its timestamps. Therefore each call returns a new version until TimestampResolution has passed.
+// Version returns a version of the file's content, made of the size, timestamps and inode. A file
+// that has just changed may change again without a change of its timestamps. Therefore each call
+// returns a new version until TimestampResolution has passed.
 func Version(info fs.FileInfo) string {
 	b := strconv.AppendInt(nil, info.Size(), 16)
 	b = strconv.AppendInt(append(b, '-'), info.ModTime().UnixNano(), 16)

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// inodeAndChangeTime returns a file's inode and ctime. Unlike the mtime, no program can set the ctime.
+// inodeAndChangeTime returns a file's inode and ctime. Unlike the mtime, no program can set the
+// ctime.
 func inodeAndChangeTime(info fs.FileInfo) (inode uint64, changed time.Time) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {

@@ -7,8 +7,10 @@ import (
 	"time"
 )
 
-// inodeAndChangeTime returns 0 and the time of modification, because package os has no inodes on this system.
+// inodeAndChangeTime returns 0 and the time of modification, because package os has no inodes on
+// this system.
 func inodeAndChangeTime(info fs.FileInfo) (inode uint64, changed time.Time) { return 0, info.ModTime() }
 
-// HardLinkCount returns 1, because package os does not tell the number of hard links on this system.
+// HardLinkCount returns 1, because package os does not tell the number of hard links on this
+// system.
 func HardLinkCount(fs.FileInfo) uint64 { return 1 }

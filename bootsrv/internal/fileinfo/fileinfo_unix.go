@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// inodeAndChangeTime returns a file's inode and mtime. The ctime would be safer, but its field differs between systems.
+// inodeAndChangeTime returns a file's inode and mtime. The ctime would be safer, but its field
+// differs between systems.
 func inodeAndChangeTime(info fs.FileInfo) (inode uint64, changed time.Time) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {

@@ -21,18 +21,21 @@ var detectScript string
 //go:embed scripts/install.sh
 var installScript string
 
-// PlatformDetectionScript returns a script that detects the machine's CPU and system, and requests the installer for them from the server at the URL base.
+// PlatformDetectionScript returns a script that detects the machine's CPU and system, and requests
+// the installer for them from the server at the URL base.
 func PlatformDetectionScript(base string) []byte {
 	return BuildScriptWithVariables(commonScript+"\n"+detectScript, "base", base)
 }
 
-// InstallScript returns a script that downloads the named packages from the server at the URL base, and installs them.
+// InstallScript returns a script that downloads the named packages from the server at the URL base,
+// and installs them.
 func InstallScript(base string, m Target, names []string) []byte {
 	return BuildScriptWithVariables(commonScript+"\n"+installScript,
 		"base", base, "cpu", m.CPU, "os", m.OS, "pkg", m.PackageType, "packages", strings.Join(names, " "))
 }
 
-// BuildScriptWithVariables returns a script that starts by setting variables. Each value is quoted as one word.
+// BuildScriptWithVariables returns a script that starts by setting variables. Each value is quoted
+// as one word.
 func BuildScriptWithVariables(text string, variables ...string) []byte {
 	script := []byte("#!/bin/sh\nset -eu\n")
 	for i := 0; i+1 < len(variables); i += 2 {

@@ -1,4 +1,5 @@
-// Package nodekey validates and normalizes the keys that identify a node: UID, UUID, serial number, MAC and IP address.
+// Package nodekey validates and normalizes the keys that identify a node: UID, UUID, serial number,
+// MAC and IP address.
 package nodekey
 
 import (
@@ -10,8 +11,8 @@ import (
 // MaxBytes is the maximum length of a UID, serial number or other name.
 const MaxBytes = 128
 
-// NormalizeUID returns a UID in the form of a UUID (with or without dashes) in lower case, because firmware uses either case.
-// Other UIDs are returned unchanged.
+// NormalizeUID returns a UID in the form of a UUID (with or without dashes) in lower case, because
+// firmware uses either case. Other UIDs are returned unchanged.
 func NormalizeUID(s string) string {
 	if len(s) != 32 && len(s) != 36 {
 		return s
@@ -37,8 +38,8 @@ func IsValidUID(s string) bool {
 	return true
 }
 
-// NormalizeUUID returns a UUID (8-4-4-4-12 hexadecimal digits) in lower case. UUIDs with 32 equal digits are refused, because
-// firmware uses them for "none".
+// NormalizeUUID returns a UUID (8-4-4-4-12 hexadecimal digits) in lower case. UUIDs with 32 equal
+// digits are refused, because firmware uses them for "none".
 func NormalizeUUID(s string) (string, bool) {
 	if len(s) != 36 {
 		return "", false
@@ -60,7 +61,8 @@ func NormalizeUUID(s string) (string, bool) {
 	return strings.ToLower(s), !alike
 }
 
-// NormalizeMAC returns a MAC address in lower case with colons, and false unless s is a unicast address in a usual notation.
+// NormalizeMAC returns a MAC address in lower case with colons, and false unless s is a unicast
+// address in a usual notation.
 func NormalizeMAC(s string) (string, bool) {
 	var bare [12]byte
 	n := 0
@@ -115,7 +117,8 @@ func hasValidMACSeparators(s string) bool {
 	return true
 }
 
-// IsValidSerial reports whether s is printable ASCII without leading or trailing spaces, and not too long.
+// IsValidSerial reports whether s is printable ASCII without leading or trailing spaces, and not
+// too long.
 func IsValidSerial(s string) bool {
 	if len(s) > MaxBytes || s != strings.TrimSpace(s) {
 		return false
@@ -128,7 +131,8 @@ func IsValidSerial(s string) bool {
 	return true
 }
 
-// NormalizeArch returns an architecture's name in rpm, for the names of rpm and Debian. "" stays "".
+// NormalizeArch returns an architecture's name in rpm, for the names of rpm and Debian. "" stays
+// "".
 func NormalizeArch(s string) (string, bool) {
 	switch s {
 	case "", "x86_64", "aarch64":

@@ -8,7 +8,9 @@ import (
 )
 
 func FuzzNormalMAC(f *testing.F) {
-	for _, mac := range []string{"52:54:00:12:34:56", "52-54-00-12-34-56", "5254.0012.3456", "525400123456", "ff:ff:ff:ff:ff:ff", ""} {
+	for _, mac := range []string{
+		"52:54:00:12:34:56", "52-54-00-12-34-56", "5254.0012.3456", "525400123456", "ff:ff:ff:ff:ff:ff", "",
+	} {
 		f.Add(mac)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

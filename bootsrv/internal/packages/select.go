@@ -15,7 +15,8 @@ type packageFile struct {
 	rank             int // of the file's ending; 0 is preferred
 }
 
-// SelectBestFile returns the best file for name, or "". The result does not depend on the order of names.
+// SelectBestFile returns the best file for name, or "". The result does not depend on the order of
+// names.
 func SelectBestFile(names []string, typ, arch, name string) string {
 	if name == "" {
 		return ""
@@ -41,8 +42,8 @@ func SelectBestFile(names []string, typ, arch, name string) string {
 	return best.file
 }
 
-// parsePackageFileName parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's <stem>[.-_]<arch>. parsePackageFileName returns
-// nil for other names.
+// parsePackageFileName parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's
+// <stem>[.-_]<arch>. parsePackageFileName returns nil for other names.
 func parsePackageFileName(typ, file string) *packageFile {
 	stem, rank, ok := cutExtension(typ, file)
 	if !ok {
@@ -82,7 +83,8 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 // cutArch removes the architecture from a tar's name, if there is one.
 func cutArch(stem string) (rest, arch string) {
 	for _, arch := range []string{
-		"x86_64", "amd64", "aarch64", "arm64", "noarch", "all", "i386", "i486", "i586", "i686", "armhf", "armel", "armv7hl", "ppc64le", "ppc64el",
+		"x86_64", "amd64", "aarch64", "arm64", "noarch", "all", "i386", "i486", "i586", "i686", "armhf", "armel",
+		"armv7hl", "ppc64le", "ppc64el",
 		"riscv64", "s390x", "src",
 	} {
 		rest, ok := strings.CutSuffix(stem, arch)
@@ -103,8 +105,8 @@ func (p *packageFile) supportsArch(arch string) bool {
 	return err == nil && own == arch
 }
 
-// matchesName reports whether name is the package's name, with or without the version. For a tar, matchesName also sets the version,
-// because only name tells where the version begins.
+// matchesName reports whether name is the package's name, with or without the version. For a tar,
+// matchesName also sets the version, because only name tells where the version begins.
 func (p *packageFile) matchesName(name string) bool {
 	if name == p.stem {
 		return true
@@ -125,7 +127,8 @@ func (p *packageFile) matchesName(name string) bool {
 	return true
 }
 
-// comparePreference returns a positive number if p is better than q: newer, or as new and made for arch.
+// comparePreference returns a positive number if p is better than q: newer, or as new and made for
+// arch.
 func (p *packageFile) comparePreference(q *packageFile, arch string) int {
 	own := func(p *packageFile) int {
 		if a, err := ParseArch(p.arch); err == nil && p.arch != "" && a == arch {

@@ -1,4 +1,5 @@
-// Package packages selects the best rpm, deb or tar file for a package name, and limits the conversions of rpms to tars.
+// Package packages selects the best rpm, deb or tar file for a package name, and limits the
+// conversions of rpms to tars.
 package packages
 
 import (
@@ -18,7 +19,8 @@ const (
 // DefaultArch is the architecture of a client that names none.
 const DefaultArch = "x86_64"
 
-// ParseType returns the package type that the client asked for, or else the one of the file name's ending. Default: rpm.
+// ParseType returns the package type that the client asked for, or else the one of the file name's
+// ending. Default: rpm.
 func ParseType(asked, name string) (string, error) {
 	switch asked {
 	case RPM, Deb:

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// compareVersions compares versions like rpm (rpmvercmp, rpm-version(7)). Versions are split into numbers and words. Numbers
-// are compared as numbers, and are newer than words. The sign ~ sorts before everything, even the end, and ^ directly after the
-// end.
+// compareVersions compares versions like rpm (rpmvercmp, rpm-version(7)). Versions are split into
+// numbers and words. Numbers are compared as numbers, and are newer than words. The sign ~ sorts
+// before everything, even the end, and ^ directly after the end.
 func compareVersions(a, b string) int {
 	for a != "" || b != "" {
 		a, b = strings.TrimLeftFunc(a, isVersionSeparator), strings.TrimLeftFunc(b, isVersionSeparator)
@@ -52,8 +52,8 @@ func compareVersions(a, b string) int {
 	return cmp.Compare(len(a), len(b)) // the longer one is newer
 }
 
-// compareTildeOrCaret compares a version that begins with ~ or ^ with another version that does not. The result is atEnd if other has ended,
-// and otherwise -1.
+// compareTildeOrCaret compares a version that begins with ~ or ^ with another version that does
+// not. The result is atEnd if other has ended, and otherwise -1.
 func compareTildeOrCaret(other string, atEnd int) int {
 	if other == "" {
 		return atEnd

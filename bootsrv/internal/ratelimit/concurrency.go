@@ -10,8 +10,9 @@ import (
 
 const limitShards = 16
 
-// ConcurrencyLimiter limits concurrent requests or connections, in all and per client. A ConcurrencyLimiter refuses requests above the limits instead
-// of queueing them, because refused nodes retry, and queued requests could time out. A ConcurrencyLimiter is safe for concurrent use.
+// ConcurrencyLimiter limits concurrent requests or connections, in all and per client. A
+// ConcurrencyLimiter refuses requests above the limits instead of queueing them, because refused
+// nodes retry, and queued requests could time out. A ConcurrencyLimiter is safe for concurrent use.
 type ConcurrencyLimiter struct {
 	max, perClient int64
 	used           atomic.Int64
@@ -25,7 +26,8 @@ type limiterShard struct {
 	_  [40]byte             // one cache line each
 }
 
-// NewConcurrencyLimiter returns a Limiter that allows most slots in total, and perClient for each client.
+// NewConcurrencyLimiter returns a Limiter that allows most slots in total, and perClient for each
+// client.
 func NewConcurrencyLimiter(most, perClient int) *ConcurrencyLimiter {
 	l := &ConcurrencyLimiter{max: int64(most), perClient: int64(perClient), seed: maphash.MakeSeed()}
 	for i := range l.shards {
@@ -34,7 +36,8 @@ func NewConcurrencyLimiter(most, perClient int) *ConcurrencyLimiter {
 	return l
 }
 
-// TryAcquire counts a request of client, and reports false if a limit is reached. After true, the caller must call Release.
+// TryAcquire counts a request of client, and reports false if a limit is reached. After true, the
+// caller must call Release.
 func (l *ConcurrencyLimiter) TryAcquire(client netip.Addr) bool {
 	if l.used.Add(1) > l.max {
 		l.used.Add(-1)

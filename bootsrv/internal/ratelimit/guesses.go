@@ -10,16 +10,18 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// GuessLimiter limits the rate of tried passwords, per client and in all. The zero value is ready to use, and safe for concurrent
-// use. The memory is limited, because the total rate is limited, and a client is removed when its bucket is full again.
+// GuessLimiter limits the rate of tried passwords, per client and in all. The zero value is ready
+// to use, and safe for concurrent use. The memory is limited, because the total rate is limited,
+// and a client is removed when its bucket is full again.
 type GuessLimiter struct {
 	mu   sync.Mutex
 	all  *rate.Limiter
 	from map[netip.Addr]*rate.Limiter
 }
 
-// guessesPerMinute is the number of guesses per minute that a client gets after its first ones. The number is low, so that a few
-// clients cannot use up the guesses of all, and lock out the administrators.
+// guessesPerMinute is the number of guesses per minute that a client gets after its first ones. The
+// number is low, so that a few clients cannot use up the guesses of all, and lock out the
+// administrators.
 const guessesPerMinute = 1
 
 // ReserveGuess counts a guess and returns 0, or returns how long the client must wait.
@@ -50,7 +52,8 @@ func (g *GuessLimiter) TrackedClientCount() int {
 	return len(g.from)
 }
 
-// MaskIPv6To64 returns the first address of an IPv6 address's /64 network. An IPv4 address is returned unchanged.
+// MaskIPv6To64 returns the first address of an IPv6 address's /64 network. An IPv4 address is
+// returned unchanged.
 func MaskIPv6To64(from netip.Addr) netip.Addr {
 	from = from.Unmap().WithZone("")
 	if from.Is6() {

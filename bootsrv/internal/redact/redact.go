@@ -12,19 +12,22 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// credentialWords occur in the names of secret settings. The names gpgkey, sslcacert and keyfile are not secret.
+// credentialWords occur in the names of secret settings. The names gpgkey, sslcacert and keyfile
+// are not secret.
 const credentialWords = `pass|pwd|secret|token|credential|api[_-]?key|access[_-]?key|private[_-]?key|authorization|signature|cookie`
 
 var (
 	credentialName  = regexp.MustCompile(`(?i)` + credentialWords + `|^auth$|[_-]auth$|^auth[_-]`)
 	credentialLine  = regexp.MustCompile(`(?im)^[ \t]*[\w.-]*(?:` + credentialWords + `)[\w.-]*[ \t]*[=:].*\n?`)
 	credentialUser  = regexp.MustCompile(`([A-Za-z][A-Za-z0-9+.-]*://)[^/\s?#]*@`)
-	credentialQuery = regexp.MustCompile(`(?i)([?&;][^=&;#\s]*(?:` + credentialWords + `|sig|key|auth)[^=&;#\s]*=)[^&;#\s"']*`)
+	credentialQuery = regexp.MustCompile(
+		`(?i)([?&;][^=&;#\s]*(?:` + credentialWords + `|sig|key|auth)[^=&;#\s]*=)[^&;#\s"']*`)
 )
 
 func isCredentialKey(key string) bool { return credentialName.MatchString(key) }
 
-// JSON returns a JSON value without everything that looks like a credential, and the keys of the removed parts.
+// JSON returns a JSON value without everything that looks like a credential, and the keys of the
+// removed parts.
 func JSON(v any, at string) (public any, removed []string) {
 	switch v := v.(type) {
 	case map[string]any:

@@ -10,13 +10,18 @@ import (
 	"unicode/utf8"
 )
 
-// escapeFuncs returns the template functions that escape a value for its context. Parse adds the variable's name as the
-// first argument. Each function returns an error for a value that cannot be escaped. The errors never contain the value.
+// escapeFuncs returns the template functions that escape a value for its context. Parse adds the
+// variable's name as the first argument. Each function returns an error for a value that cannot be
+// escaped. The errors never contain the value.
 func escapeFuncs() texttemplate.FuncMap {
-	return texttemplate.FuncMap{"sh": escapeShell, "arg": requireSafeKernelArg, "json": escapeJSON, "yaml": escapeYAML, "token": requireSafeToken}
+	return texttemplate.FuncMap{
+		"sh": escapeShell, "arg": requireSafeKernelArg, "json": escapeJSON, "yaml": escapeYAML,
+		"token": requireSafeToken,
+	}
 }
 
-// valueError names the variable with the bad value. The error does not contain the value, which may be a secret.
+// valueError names the variable with the bad value. The error does not contain the value, which may
+// be a secret.
 type valueError struct{ name, text string }
 
 func (e *valueError) Error() string { return e.name + " " + e.text }
@@ -34,16 +39,19 @@ func scalarText(name string, v any) (string, error) {
 	return "", &valueError{name, "is not one value: print its parts"}
 }
 
-// requireSafeToken accepts only characters without a special meaning in shells, kickstart files, JSON strings and kernel command
-// lines.
+// requireSafeToken accepts only characters without a special meaning in shells, kickstart files,
+// JSON strings and kernel command lines.
 func requireSafeToken(name string, v any) (string, error) {
 	s, err := scalarText(name, v)
 	if err != nil {
 		return "", err
 	}
-	odd := func(r rune) bool { return !IsSafeUnescapedRune(r) && (name != ".base" || r != '[' && r != ']') } // base may be an IPv6 address
+	// base may be an IPv6 address
+	odd := func(r rune) bool { return !IsSafeUnescapedRune(r) && (name != ".base" || r != '[' && r != ']') }
 	if strings.IndexFunc(s, odd) >= 0 {
-		return "", &valueError{name, "has characters besides A-Z a-z 0-9 . _ : / @ + , = -: escape the value with sh, arg, json or yaml"}
+		return "", &valueError{
+			name, "has characters besides A-Z a-z 0-9 . _ : / @ + , = -: escape the value with sh, arg, json or yaml",
+		}
 	}
 	return s, nil
 }
@@ -53,8 +61,9 @@ func IsSafeUnescapedRune(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._:/@+,=-", r)
 }
 
-// escapeShell returns the value as one quoted word of a POSIX shell. Control characters and line separators are refused: a
-// shell would accept most of them, but kickstart files are split into lines first.
+// escapeShell returns the value as one quoted word of a POSIX shell. Control characters and line
+// separators are refused: a shell would accept most of them, but kickstart files are split into
+// lines first.
 func escapeShell(name string, v any) (string, error) {
 	s, err := scalarText(name, v)
 	if err != nil {
@@ -69,13 +78,14 @@ func escapeShell(name string, v any) (string, error) {
 // QuoteShell quotes s for a POSIX shell.
 func QuoteShell(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// isControl reports whether r is a control character, except tab, or a line separator. These include all line ends of Python's
-// str.splitlines, and so of the kickstart parser.
+// isControl reports whether r is a control character, except tab, or a line separator. These
+// include all line ends of Python's str.splitlines, and so of the kickstart parser.
 func isControl(r rune) bool {
 	return r < 0x20 && r != '\t' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029'
 }
 
-// requireSafeKernelArg accepts a value that is one argument of a kernel command line, also after a shell, GRUB or iPXE has parsed it.
+// requireSafeKernelArg accepts a value that is one argument of a kernel command line, also after a
+// shell, GRUB or iPXE has parsed it.
 func requireSafeKernelArg(name string, v any) (string, error) {
 	s, err := scalarText(name, v)
 	if err != nil {
@@ -83,7 +93,10 @@ func requireSafeKernelArg(name string, v any) (string, error) {
 	}
 	odd := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"'`\\$;&|<>(){}", r) }
 	if strings.IndexFunc(s, odd) >= 0 || strings.HasPrefix(s, "#") {
-		return "", &valueError{name, "is not one kernel argument: it has a space, a quote, a control character, or a character that boot loaders interpret"}
+		return "", &valueError{
+			name, "is not one kernel argument: it has a space, a quote, a control character, or a character that " +
+				"boot loaders interpret",
+		}
 	}
 	return s, nil
 }
@@ -102,7 +115,8 @@ func escapeJSON(name string, v any) (string, error) {
 	if err := enc.Encode(v); err != nil {
 		return "", &valueError{name, "cannot be written as JSON"}
 	}
-	return strings.ReplaceAll(strings.TrimSuffix(b.String(), "\n"), "\u0085", `\u0085`), nil // package json escapes the others
+	// package json escapes the others
+	return strings.ReplaceAll(strings.TrimSuffix(b.String(), "\n"), "\u0085", `\u0085`), nil
 }
 
 // escapeYAML returns a double-quoted YAML scalar, by YAML 1.2 section 7.3.1.

@@ -26,7 +26,10 @@ func TestTemplateYAML(t *testing.T) {
 
 // Any value is either escaped safely, or refused with an error that does not contain the value.
 func FuzzEscape(f *testing.F) {
-	for _, value := range []string{"", "plain", "two words", "'; reboot; '", "$(reboot)", "`reboot`", "a\nb", "\x00", "\xff", "\"", "\\", "#", "\u2028", "=cmd"} {
+	for _, value := range []string{
+		"", "plain", "two words", "'; reboot; '", "$(reboot)", "`reboot`", "a\nb", "\x00", "\xff", "\"", "\\", "#",
+		"\u2028", "=cmd",
+	} {
 		f.Add(value)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
@@ -41,7 +44,8 @@ func FuzzEscape(f *testing.F) {
 		if got, ok := render("{{.attr.v}}"); ok && (got != value || strings.ContainsAny(got, " \n'\"\\$`;&|<>(){}#")) {
 			t.Errorf("token: %q", got)
 		}
-		if got, ok := render("{{arg .attr.v}}"); ok && (got != value || strings.ContainsAny(got, " \t\r\n'\"\\$`;&|<>(){}")) {
+		if got, ok := render("{{arg .attr.v}}"); ok &&
+			(got != value || strings.ContainsAny(got, " \t\r\n'\"\\$`;&|<>(){}")) {
 			t.Errorf("arg: %q", got)
 		}
 		if got, ok := render("{{json .attr.v}}"); ok {
@@ -56,7 +60,8 @@ func FuzzEscape(f *testing.F) {
 				t.Errorf("yaml of %q: %s: %q, %v", value, got, back["a"], err)
 			}
 		}
-		if got, ok := render("{{sh .attr.v}}"); ok && (strings.ContainsAny(got, "\n\x00") || strings.ReplaceAll(got, `'\''`, "") != "'"+strings.ReplaceAll(value, "'", "")+"'") {
+		if got, ok := render("{{sh .attr.v}}"); ok && (strings.ContainsAny(got, "\n\x00") ||
+			strings.ReplaceAll(got, `'\''`, "") != "'"+strings.ReplaceAll(value, "'", "")+"'") {
 			t.Errorf("sh of %q: %s", value, got)
 		}
 	})
@@ -64,7 +69,9 @@ func FuzzEscape(f *testing.F) {
 
 // A real shell reads back what was quoted.
 func TestTemplateShell(t *testing.T) {
-	for _, value := range []string{"", "two words", "it's", "'", "''", "$(reboot)", "`x`", "\\", "\\'", "!", "*", "~", "a\tb", "ü", "-n"} {
+	for _, value := range []string{
+		"", "two words", "it's", "'", "''", "$(reboot)", "`x`", "\\", "\\'", "!", "*", "~", "a\tb", "ü", "-n",
+	} {
 		n := &Node{Attributes: map[string]string{"v": value}}
 		script, err := parseAndRender("f", "printf %s {{sh .attr.v}}", n, "", "", 0)
 		require.NoError(t, err)
@@ -74,7 +81,8 @@ func TestTemplateShell(t *testing.T) {
 	}
 }
 
-// The parser of kickstart files splits lines where str.splitlines of Python does: no value may bring such a character.
+// The parser of kickstart files splits lines where str.splitlines of Python does: no value may
+// bring such a character.
 func TestTemplateValuesStayOnTheirLine(t *testing.T) {
 	for _, border := range "\n\v\f\r\x1c\x1d\x1e\u0085\u2028\u2029" {
 		for _, escaper := range []string{"sh", "arg", "json", "yaml", "token"} {

@@ -1,4 +1,5 @@
-// Package render parses and renders the templates of the boot server, and escapes each value for its context.
+// Package render parses and renders the templates of the boot server, and escapes each value for
+// its context.
 package render
 
 import (
@@ -31,9 +32,10 @@ type Vars struct {
 
 // Template is a parsed template of package text/template. A Template is safe for concurrent use.
 //
-// The data are .name .uid .addr .mac .uuid .serial .arch .base and .attr.<name>. An unset value is an error, but index .attr
-// "x" returns an empty text. Actions escape values for their context with sh, arg, json or yaml. Without one of these, the
-// value must be a token, which is safe in all contexts.
+// The data are .name .uid .addr .mac .uuid .serial .arch .base and .attr.<name>. An unset value is
+// an error, but index .attr "x" returns an empty text. Actions escape values for their context with
+// sh, arg, json or yaml. Without one of these, the value must be a token, which is safe in all
+// contexts.
 type Template struct {
 	name string
 	tree *texttemplate.Template
@@ -43,7 +45,8 @@ type Template struct {
 	PerBase bool // ... on the URL of this server
 }
 
-// Parse parses the template called name. Errors are Precondition, because the file is wrong, and not the request.
+// Parse parses the template called name. Errors are Precondition, because the file is wrong, and
+// not the request.
 func Parse(name string, text []byte) (*Template, error) {
 	set, err := texttemplate.New(name).Option("missingkey=error").Funcs(escapeFuncs()).Parse(string(text))
 	if err != nil {
@@ -88,7 +91,8 @@ func (t *Template) addEscapersToNode(n parse.Node) error {
 	case *parse.WithNode:
 		return t.addEscapersToBranch(&n.BranchNode)
 	case *parse.TemplateNode:
-		if n.Pipe != nil && !isDotPipeline(n.Pipe) { // with all data as its argument, only the other template's own actions count
+		// with all data as its argument, only the other template's own actions count
+		if n.Pipe != nil && !isDotPipeline(n.Pipe) {
 			t.labelEscapersAndRecordUses(n.Pipe)
 		}
 		return nil
@@ -127,7 +131,8 @@ func isEscaper(c *parse.CommandNode) bool {
 	return ok && escapeFuncs()[id.Ident] != nil
 }
 
-// labelEscapersAndRecordUses adds the variable's name to the arguments of each escaper in a pipeline, and records the used data.
+// labelEscapersAndRecordUses adds the variable's name to the arguments of each escaper in a
+// pipeline, and records the used data.
 func (t *Template) labelEscapersAndRecordUses(p *parse.PipeNode) {
 	if p == nil {
 		return
@@ -207,11 +212,13 @@ func variableNames(p *parse.PipeNode) string {
 	return strings.Join(names, ", ")
 }
 
-// Render appends the result for node n to dst. n is nil for an unknown client; a template that needs a node then returns a
-// NotFound error. All other errors are Precondition. They name the line and the variable, and never contain a value.
+// Render appends the result for node n to dst. n is nil for an unknown client; a template that
+// needs a node then returns a NotFound error. All other errors are Precondition. They name the line
+// and the variable, and never contain a value.
 func (t *Template) Render(dst []byte, n *Node, v Vars) ([]byte, error) {
 	if n == nil && t.PerNode {
-		return nil, lifecycle.NotFound.Errorf("%s depends on the node, but no node has this address: add the node", t.name)
+		return nil, lifecycle.NotFound.Errorf("%s depends on the node, but no node has this address: add the node",
+			t.name)
 	}
 	w := &limitedBuffer{data: dst, left: v.Limit}
 	if v.Limit <= 0 {
@@ -223,7 +230,8 @@ func (t *Template) Render(dst []byte, n *Node, v Vars) ([]byte, error) {
 	return w.data, nil
 }
 
-// templateData returns the data for a template. Empty fields are left out, so that a template that uses them fails.
+// templateData returns the data for a template. Empty fields are left out, so that a template that
+// uses them fails.
 func templateData(n *Node, v Vars) map[string]any {
 	data := map[string]any{"attr": map[string]string(nil)}
 	set := func(name, value string) {
@@ -250,13 +258,16 @@ func templateData(n *Node, v Vars) map[string]any {
 
 var (
 	errTooLarge = errors.New("larger than allowed")
-	// unsetValuePattern matches the errors for unset values. Other errors of text/template are not passed on, because they may contain
-	// values.
-	unsetValuePattern = regexp.MustCompile(`:(\d+):\d+: executing ".*" at <(.*)>: (?:map has no entry for key "([^"]*)"|nil data; no entry for key "([^"]*)")$`)
+	// unsetValuePattern matches the errors for unset values. Other errors of text/template are not
+	// passed on, because they may contain values.
+	unsetValuePattern = regexp.MustCompile(
+		`:(\d+):\d+: executing ".*" at <(.*)>: (?:map has no entry for key "([^"]*)"|nil data; no entry for key "([^"]*)")$`,
+	)
 	lineNumberPattern = regexp.MustCompile(`^template: .*?:(\d+):\d+: `)
 )
 
-// sanitizeError returns a Precondition error without the text of text/template's error, which may contain values.
+// sanitizeError returns a Precondition error without the text of text/template's error, which may
+// contain values.
 func (t *Template) sanitizeError(err error, n *Node, v Vars) error {
 	host := ""
 	if n != nil {
@@ -277,13 +288,14 @@ func (t *Template) sanitizeError(err error, n *Node, v Vars) error {
 		return refuse("%s, line %s: %w", t.name, line, value)
 	}
 	if m := unsetValuePattern.FindStringSubmatch(err.Error()); m != nil {
-		return refuse("%s, line %s: %s is not set: set it for the node or one of its groups", t.name, m[1], unsetVariableName(m[2], m[3]+m[4]))
+		return refuse("%s, line %s: %s is not set: set it for the node or one of its groups", t.name, m[1],
+			unsetVariableName(m[2], m[3]+m[4]))
 	}
 	return refuse("%s, line %s: the action fails with the values of this node", t.name, line)
 }
 
-// unsetVariableName returns the name of an unset variable. at is the position in an error of text/template, which may be cut after
-// 20 characters, and key is the missing key.
+// unsetVariableName returns the name of an unset variable. at is the position in an error of
+// text/template, which may be cut after 20 characters, and key is the missing key.
 func unsetVariableName(at, key string) string {
 	if strings.HasSuffix(at, "."+key) && !strings.Contains(at, " ") {
 		return at

@@ -11,12 +11,15 @@ import (
 
 func newTestNode() *Node {
 	return &Node{
-		Name: "n1", UID: "uid-1", MACs: []string{"52:54:00:12:34:56", "52:54:00:12:34:57"}, UUID: "123e4567-e89b-12d3-a456-426614174000",
+		Name: "n1", UID: "uid-1", MACs: []string{"52:54:00:12:34:56", "52:54:00:12:34:57"},
+		UUID:   "123e4567-e89b-12d3-a456-426614174000",
 		Serial: "S1", Arch: "x86_64",
 		Attributes: map[string]string{
-			"_ignition": "a.ign", "token": "abc:DEF/0.9_@+,=-", "space": "hunter2 hunter3", "quote": "hunter2'\"$(reboot)", "line": "hunter2\nreboot",
-			"empty": "", "brace": "hunter2}", "dash": "#hunter2", "nul": "hunter2\x00", "bytes": "hunter2\xff", "separator": "hunter2\u2028%end\u2028rootpw owned",
-			"unicode": "ü\u2028\U0001F600\u007f\u0085",
+			"_ignition": "a.ign", "token": "abc:DEF/0.9_@+,=-", "space": "hunter2 hunter3",
+			"quote": "hunter2'\"$(reboot)", "line": "hunter2\nreboot",
+			"empty": "", "brace": "hunter2}", "dash": "#hunter2", "nul": "hunter2\x00", "bytes": "hunter2\xff",
+			"separator": "hunter2\u2028%end\u2028rootpw owned",
+			"unicode":   "ü\u2028\U0001F600\u007f\u0085",
 		},
 	}
 }
@@ -53,7 +56,10 @@ const templateBase = "http://10.0.0.1:8080"
 func TestTemplate(t *testing.T) {
 	for _, tt := range []struct{ text, want string }{
 		{"no actions", "no actions"},
-		{"{{.name}} {{.uid}} {{.mac}} {{.uuid}} {{.serial}} {{.arch}}", "n1 uid-1 52:54:00:12:34:56 123e4567-e89b-12d3-a456-426614174000 S1 x86_64"},
+		{
+			"{{.name}} {{.uid}} {{.mac}} {{.uuid}} {{.serial}} {{.arch}}",
+			"n1 uid-1 52:54:00:12:34:56 123e4567-e89b-12d3-a456-426614174000 S1 x86_64",
+		},
 		{"{{.addr}} {{.base}}", "10.0.0.7 " + templateBase},
 		{"{{.attr.token}} {{.attr._ignition}}", "abc:DEF/0.9_@+,=- a.ign"},
 		{"[{{.attr.empty}}] [{{index .attr \"unset\"}}]", "[] []"},
@@ -134,11 +140,16 @@ func TestTemplateWithoutNode(t *testing.T) {
 // Nodes share a rendered config only if all values that it depends on are equal.
 func TestTemplateTracksUsedVariables(t *testing.T) {
 	for text, want := range map[string]string{
-		"x": "", "{{.name}}": "node", "{{.attr.x}}": "node", "{{.addr}}": "addr", "{{sh .base}}": "base", "{{$.uid}}": "node",
+		"x": "", "{{.name}}": "node", "{{.attr.x}}": "node", "{{.addr}}": "addr", "{{sh .base}}": "base",
+		"{{$.uid}}":                    "node",
 		"{{if .base}}{{.addr}}{{end}}": "addr base", "{{with .attr}}x{{else}}{{.addr}}{{end}}": "node addr",
-		"{{json .}}": "node addr base", "{{$x := .}}": "node addr base", "{{range $k, $v := $}}x{{end}}": "node addr base",
-		`{{define "p"}}{{.name}}{{end}}{{template "p" .}}`: "node", `{{define "p"}}x{{end}}{{template "p" .name}}`: "node",
-		`{{index . "addr"}}`: "node addr base", `{{(index .attr "x")}}`: "node", `{{(print .base).x}}`: "base", `{{"text"}}`: "",
+		"{{json .}}": "node addr base", "{{$x := .}}": "node addr base",
+		"{{range $k, $v := $}}x{{end}}":                    "node addr base",
+		`{{define "p"}}{{.name}}{{end}}{{template "p" .}}`: "node",
+		`{{define "p"}}x{{end}}{{template "p" .name}}`:     "node",
+		`{{index . "addr"}}`:                               "node addr base", `{{(index .attr "x")}}`: "node",
+		`{{(print .base).x}}`:             "base",
+		`{{"text"}}`:                      "",
 		`{{block "b" .}}{{.addr}}{{end}}`: "addr", `{{eq "a" (print .uid)}}`: "node",
 	} {
 		got, err := templateDependencies(text)

@@ -44,15 +44,19 @@ func newIssuer(t testing.TB) *issuer {
 	var err error
 	i.key, err = rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
-	keys, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: i.key.Public(), KeyID: "k1", Use: "sig"}}})
+	keys, err := json.Marshal(jose.JSONWebKeySet{
+		Keys: []jose.JSONWebKey{{Key: i.key.Public(), KeyID: "k1", Use: "sig"}},
+	})
 	require.NoError(t, err)
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(keys) }))
 	t.Cleanup(web.Close)
 	i.world = fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1, Compute: 1})
 	n := i.world.Site()
 	i.server = api.New(api.Config{
-		Site:      n,
-		Jobs:      site.NewJobService(n, crus.Session{Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm()}, maintenance.Config{}),
+		Site: n,
+		Jobs: site.NewJobService(n, crus.Session{
+			Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm(),
+		}, maintenance.Config{}),
 		Authorize: trustKeysAt(web.URL), TokenURL: "https://idp.test/token",
 		Log: slog.New(slog.NewTextHandler(i.log, nil)),
 	})
@@ -70,7 +74,8 @@ type claims struct {
 
 func (i *issuer) signToken(t testing.TB, alg jose.SignatureAlgorithm, key any, change func(*claims)) string {
 	c := claims{Scope: "admin", Claims: jwt.Claims{
-		Issuer: "https://idp.test", Subject: "alice", Audience: jwt.Audience{"lifecycle"}, Expiry: jwt.NewNumericDate(time.Now().Add(time.Hour)),
+		Issuer: "https://idp.test", Subject: "alice", Audience: jwt.Audience{"lifecycle"},
+		Expiry: jwt.NewNumericDate(time.Now().Add(time.Hour)),
 	}}
 	if change != nil {
 		change(&c)
@@ -104,14 +109,23 @@ func TestAuthorization(t *testing.T) {
 		code   int // of a route that needs the scope admin
 		public bool
 	}{
-		"no token":                  {"", 401, false},
-		"not a bearer token":        {"Basic " + admin, 401, false},
-		"expired":                   {"Bearer " + rs256(func(c *claims) { c.Expiry = jwt.NewNumericDate(time.Now().Add(-time.Minute)) }), 401, false},
-		"without an end":            {"Bearer " + rs256(func(c *claims) { c.Expiry = nil }), 401, false},
-		"another audience":          {"Bearer " + rs256(func(c *claims) { c.Audience = jwt.Audience{"account"} }), 401, false},
-		"another issuer":            {"Bearer " + rs256(func(c *claims) { c.Issuer = "https://evil.test" }), 401, false},
-		"another key":               {"Bearer " + i.signToken(t, jose.RS256, other, nil), 401, false},
-		"alg none":                  {"Bearer " + part(`{"alg":"none"}`) + "." + strings.Split(admin, ".")[1] + ".", 401, false},
+		"no token":           {"", 401, false},
+		"not a bearer token": {"Basic " + admin, 401, false},
+		"expired": {
+			"Bearer " + rs256(func(c *claims) { c.Expiry = jwt.NewNumericDate(time.Now().Add(-time.Minute)) }), 401,
+			false,
+		},
+		"without an end": {"Bearer " + rs256(func(c *claims) { c.Expiry = nil }), 401, false},
+		"another audience": {
+			"Bearer " + rs256(func(c *claims) { c.Audience = jwt.Audience{"account"} }), 401, false,
+		},
+		"another issuer": {
+			"Bearer " + rs256(func(c *claims) { c.Issuer = "https://evil.test" }), 401, false,
+		},
+		"another key": {"Bearer " + i.signToken(t, jose.RS256, other, nil), 401, false},
+		"alg none": {
+			"Bearer " + part(`{"alg":"none"}`) + "." + strings.Split(admin, ".")[1] + ".", 401, false,
+		},
 		"HS256 with the public key": {"Bearer " + i.signToken(t, jose.HS256, public, nil), 401, false},
 		"no scope":                  {"Bearer " + rs256(func(c *claims) { c.Scope = "email" }), 403, false},
 		"read":                      {"Bearer " + rs256(func(c *claims) { c.Scope = "email read" }), 403, true},
@@ -125,14 +139,16 @@ func TestAuthorization(t *testing.T) {
 						if len(route.Scopes) == 2 && c.public {
 							want = authorized
 						}
-						req := httptest.NewRequest(route.Method, prefix+pathValue.ReplaceAllString(route.Path, "nothing"), nil)
+						req := httptest.NewRequest(route.Method,
+							prefix+pathValue.ReplaceAllString(route.Path, "nothing"), nil)
 						if c.header != "" {
 							req.Header.Set("Authorization", c.header)
 						}
 						w := httptest.NewRecorder()
 						h.ServeHTTP(w, req)
 						if want == authorized {
-							require.NotContains(t, []int{401, 403}, w.Code, "%s %s: %s", route.Method, route.Path, w.Body)
+							require.NotContains(t, []int{401, 403}, w.Code, "%s %s: %s", route.Method,
+								route.Path, w.Body)
 						} else {
 							require.Equal(t, want, w.Code, "%s %s: %s", route.Method, route.Path, w.Body)
 						}
@@ -198,7 +214,8 @@ func (p pipeListener) Accept() (net.Conn, error) {
 func (p pipeListener) Close() error   { return nil }
 func (p pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
-// A client without a token that never sends the body of its request gets an answer, and cannot keep the connection open.
+// A client without a token that never sends the body of its request gets an answer, and cannot keep
+// the connection open.
 func TestStalledRequestBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := fakes.New(fakes.Layout{Workers: 1}).Site()
@@ -231,8 +248,15 @@ func FuzzRequest(f *testing.F) {
 	f.Add("", "none", `{"hosts":["ncn-x1"],"dryRun":true,"imageId":"/"}`, uint8(17))
 	f.Add(admin[:len(admin)-3], "none", ``, uint8(0))
 	f.Add("e30.e30.", "%2e%2e", ``, uint8(13))
-	f.Add("", "none", `{"hosts":[],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[]}`, uint8(24))
-	f.Add("", "none", `{"starting_label":"a","upgrading_label":"b","failed_label":"c","upgrade_step_size":1,"upgrade_template_id":"d","workload_manager_type":"slurm"}`, uint8(30))
+	f.Add("", "none",
+		`{"hosts":[],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[]}`,
+		uint8(24))
+	f.Add(
+		"",
+		"none",
+		`{"starting_label":"a","upgrading_label":"b","failed_label":"c","upgrade_step_size":1,"upgrade_template_id":"d","workload_manager_type":"slurm"}`,
+		uint8(30),
+	)
 	f.Fuzz(func(t *testing.T, token, name, body string, n uint8) {
 		route := routes[int(n)%len(routes)]
 		if token == "" {

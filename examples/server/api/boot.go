@@ -7,7 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// buildBootOpenAPIDocument describes the boot-time endpoints, which package bootsrv serves on another listener.
+// buildBootOpenAPIDocument describes the boot-time endpoints, which package bootsrv serves on
+// another listener.
 func buildBootOpenAPIDocument() object {
 	host := object{"default": "head", "description": "The host and the port of the boot listener."}
 	server := object{"url": "http://{host}", "variables": object{"host": host}}
@@ -53,7 +54,9 @@ func bootContract() Contract {
 			get("getIgnitionConfig", "/ignition/{uid}", "Get the Ignition config of a node"),
 			get("getHeadInstaller", "/install/head/scyld-install", "Get a script that joins a head node"),
 			{"checkPassword", "POST", "/install/password", nil, http.StatusOK, "Check the password of the database",
-				Handler{request: reflect.TypeFor[PasswordRequest](), reply: result, otherCode: http.StatusUnauthorized}},
+				Handler{
+					request: reflect.TypeFor[PasswordRequest](), reply: result, otherCode: http.StatusUnauthorized,
+				}},
 			{"getRepository", "GET", "/install/repo", nil, http.StatusOK,
 				"Get the repository configuration for another head node", Handler{reply: result}},
 			get("getClientInstaller", "/install/client/installer", "Get a script that installs the client packages",

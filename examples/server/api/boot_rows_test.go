@@ -32,7 +32,8 @@ const leafUID = "c1bf1574-9d72-4105-bce9-e07a3d79cb69"
 
 // ignitionConfig is a config whose hostname tells where it came from.
 func ignitionConfig(from string) string {
-	return `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/from","contents":{"source":"data:,` + from + `"}}]}}`
+	return `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/from","contents":{"source":"data:,` +
+		from + `"}}]}}`
 }
 
 // newBootFixture serves nodes that boot. The client's address is that of the node "leaf".
@@ -49,9 +50,12 @@ func newBootFixture(t *testing.T) *serverFixture {
 	require.NoError(t, err)
 	for name, text := range map[string]string{
 		"nodes/nodes.yaml": "nodes:\n" +
-			"  - {name: leaf, uid: " + leafUID + ", addresses: [127.0.0.1], arch: x86_64, attributes: {_boot_config: 'ztp:leaf.sh', _ignition: local.ign}}\n" +
-			"  - {name: url, uid: by-url, addresses: [192.0.2.1], attributes: {_ignition: 'https://" + host + "/url.ign'}}\n" +
-			"  - {name: git, uid: by-git, addresses: [192.0.2.2], attributes: {_ignition: 'git+https://" + host + "/repo.git//node.ign?ref=main'}}\n",
+			"  - {name: leaf, uid: " + leafUID + ", addresses: [127.0.0.1], arch: x86_64, attributes: {_boot_config: " +
+			"'ztp:leaf.sh', _ignition: local.ign}}\n" +
+			"  - {name: url, uid: by-url, addresses: [192.0.2.1], attributes: {_ignition: 'https://" + host +
+			"/url.ign'}}\n" +
+			"  - {name: git, uid: by-git, addresses: [192.0.2.2], attributes: {_ignition: 'git+https://" + host +
+			"/repo.git//node.ign?ref=main'}}\n",
 		"boot/kickstarts/ks.cfg":                     "text\nreboot\n",
 		"boot/kickstarts/leaf.sh":                    "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n",
 		"boot/kickstarts/local.ign":                  ignitionConfig("file"),
@@ -71,13 +75,16 @@ func newBootFixture(t *testing.T) *serverFixture {
 		require.NoError(t, os.WriteFile(name, []byte(text), 0o644))
 	}
 	loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	b := site.Boot{Root: filepath.Join(dir, "boot"), Nodes: filepath.Join(dir, "nodes"), Sources: []string{"127.0.0.1"}, Private: loopback,
+	b := site.Boot{Root: filepath.Join(dir, "boot"), Nodes: filepath.Join(dir, "nodes"), Sources: []string{"127.0.0.1"},
+		Private:  loopback,
 		Password: filepath.Join(dir, "hash")}
 	cfg, nodes, err := b.BuildServerConfig(t.Context(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, nodes.Load(t.Context()))
 	egress := bootsrv.Egress{Hosts: b.Sources, Private: loopback}
-	trust := &tls.Config{RootCAs: remote.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs, MinVersion: tls.VersionTLS12}
+	trust := &tls.Config{
+		RootCAs: remote.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs, MinVersion: tls.VersionTLS12,
+	}
 	cfg.Sources = map[string]bootsrv.Source{ // the same, but for whom they trust
 		"https":     bootsrv.NewURLSource(bootsrv.URLConfig{Egress: egress, TLS: trust}),
 		"git+https": gitsource.New(gitsource.Config{Egress: egress, TLS: trust}),
@@ -100,7 +107,8 @@ func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
 	git := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "git", args...)
 		cmd.Dir = repo
-		cmd.Env = append(os.Environ(), "GIT_CONFIG_GLOBAL=/dev/null", "GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a@b.c", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@b.c")
+		cmd.Env = append(os.Environ(), "GIT_CONFIG_GLOBAL=/dev/null", "GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a@b.c",
+			"GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@b.c")
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, string(out))
 		return strings.TrimSpace(string(out))
@@ -112,7 +120,9 @@ func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
 	git("commit", "--quiet", "--message=Configs")
 	git("clone", "--quiet", "--bare", ".", "../repo.git")
 	mux := http.NewServeMux()
-	mux.HandleFunc("/url.ign", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, ignitionConfig("url")) })
+	mux.HandleFunc("/url.ign", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, ignitionConfig("url"))
+	})
 	mux.Handle("/repo.git/", &cgi.Handler{
 		Path: filepath.Join(git("--exec-path"), "git-http-backend"), Stderr: io.Discard,
 		Env: []string{"GIT_PROJECT_ROOT=" + dir, "GIT_HTTP_EXPORT_ALL=1", "GIT_CONFIG_GLOBAL=/dev/null"},
@@ -169,15 +179,20 @@ func bootRows() map[string]rowCheck {
 		require.Len(t, kept, 1, "stored for the next client")
 	}
 	return map[string]rowCheck{
-		"boot-time | GET /kickstart/<NAME>":           allChecks(expectBody("/kickstart/ks.cfg", "text\nreboot\n"), expectStatus("/kickstart/none.cfg", 404)),
-		"boot-time | GET /ztp/script, by address":     expectBody("/ztp/script", "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
-		`boot-time | _boot_config "ztp:<script>"`:     expectBody("/ztp/script", "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
-		"boot-time | GET /ignition/bin":               expectBody("/ignition/bin", "the binary"),
-		"boot-time | GET /ignition/<UID>":             allChecks(ignited(leafUID, "file"), expectStatus("/ignition/none", 404)),
-		"boot-time | _ignition: URL":                  ignited("by-url", "url"),
-		"boot-time | _ignition: git repo URL":         ignited("by-git", "git"),
-		"boot-time | _ignition: local file":           ignited(leafUID, "file"),
-		"boot-time | GET /install/head/scyld-install": expectBody("/install/head/scyld-install", "#!/bin/sh\necho join\n"),
+		"boot-time | GET /kickstart/<NAME>": allChecks(expectBody("/kickstart/ks.cfg", "text\nreboot\n"),
+			expectStatus("/kickstart/none.cfg", 404)),
+		"boot-time | GET /ztp/script, by address": expectBody("/ztp/script",
+			"#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
+		`boot-time | _boot_config "ztp:<script>"`: expectBody("/ztp/script",
+			"#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
+		"boot-time | GET /ignition/bin": expectBody("/ignition/bin", "the binary"),
+		"boot-time | GET /ignition/<UID>": allChecks(ignited(leafUID, "file"),
+			expectStatus("/ignition/none", 404)),
+		"boot-time | _ignition: URL":          ignited("by-url", "url"),
+		"boot-time | _ignition: git repo URL": ignited("by-git", "git"),
+		"boot-time | _ignition: local file":   ignited(leafUID, "file"),
+		"boot-time | GET /install/head/scyld-install": expectBody("/install/head/scyld-install",
+			"#!/bin/sh\necho join\n"),
 		"boot-time | POST /install/password": func(t require.TestingT, r *serverFixture) {
 			for password, code := range map[string]int{"correct horse": 200, "wrong": 401} {
 				answer := r.sendRequest("", "POST", "/install/password", `{"admin_pass":"`+password+`"}`)
@@ -193,13 +208,21 @@ func bootRows() map[string]rowCheck {
 			require.True(t, repo.Success)
 			require.Equal(t, "cw", repo.Data.Name)
 		},
-		"boot-time | GET /install/client/installer, pre-installation script": func(t require.TestingT, r *serverFixture) {
-			require.Contains(t, r.sendRequest("", "GET", "/install/client/installer", "").body, "install/client/installer?cpu=$cpu&os=$os&pkg=$pkg")
+		"boot-time | GET /install/client/installer, pre-installation script": func(
+			t require.TestingT, r *serverFixture,
+		) {
+			require.Contains(t, r.sendRequest("", "GET", "/install/client/installer", "").body,
+				"install/client/installer?cpu=$cpu&os=$os&pkg=$pkg")
 		},
-		"boot-time | cpu=": allChecks(expectInstaller("?cpu=x86_64", "cpu=x86_64 os=rhel pkg=rpm"), expectInstaller("?cpu=aarm64&os=debian&pkg=deb", "cpu=aarch64 os=debian pkg=deb"), expectStatus("/install/client/installer?cpu=mips", 400)),
-		"boot-time | os=":  allChecks(expectInstaller("?os=rhel8&cpu=x86_64&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"), expectStatus("/install/client/installer?os=beos", 400)),
-		"boot-time | pkg=": allChecks(expectInstaller("?pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"), expectStatus("/install/client/installer?pkg=zip", 400)),
-		"boot-time | best match when some are left out":            expectInstaller("?os=rhel", "cpu=x86_64 os=rhel pkg=rpm"),
+		"boot-time | cpu=": allChecks(expectInstaller("?cpu=x86_64", "cpu=x86_64 os=rhel pkg=rpm"),
+			expectInstaller("?cpu=aarm64&os=debian&pkg=deb", "cpu=aarch64 os=debian pkg=deb"),
+			expectStatus("/install/client/installer?cpu=mips", 400)),
+		"boot-time | os=": allChecks(expectInstaller("?os=rhel8&cpu=x86_64&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"),
+			expectStatus("/install/client/installer?os=beos", 400)),
+		"boot-time | pkg=": allChecks(expectInstaller("?pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"),
+			expectStatus("/install/client/installer?pkg=zip", 400)),
+		"boot-time | best match when some are left out": expectInstaller("?os=rhel",
+			"cpu=x86_64 os=rhel pkg=rpm"),
 		"boot-time | GET /install/client/download/<PKGSYS>/<NAME>": expectBody(download+"/deb/kit", "deb"),
 		"boot-time | text, no envelope; public": func(t require.TestingT, r *serverFixture) {
 			answer := r.sendRequest("", "GET", "/kickstart/ks.cfg", "")
@@ -207,11 +230,13 @@ func bootRows() map[string]rowCheck {
 			require.Equal(t, "text\nreboot", answer.body)
 		},
 
-		"client downloads | " + download + "/{pkgname}":       expectBody(download+"/tool", "rpm of tool"),
-		"client downloads | …/{pkgtype}/{pkgname}":            expectBody(download+"/tar/done", "tar"),
-		"client downloads | …/{pkgtype}/{pkgarch}/{pkgname}":  expectBody(download+"/rpm/aarch64/kit", "rpm for ARM"),
-		"client downloads | pkgtype, aliases, default rpm":    allChecks(expectBody(download+"/tgz/done", "tar"), expectBody(download+"/tar.gz/done", "tar"), expectBody(download+"/kit?arch=arm64", "rpm for ARM")),
-		"client downloads | pkgarch, aliases, default x86_64": allChecks(expectBody(download+"/deb/kit", "deb"), expectBody(download+"/deb/amd64/kit", "deb"), expectBody(download+"/deb/arm64/kit", "deb for ARM")),
+		"client downloads | " + download + "/{pkgname}":      expectBody(download+"/tool", "rpm of tool"),
+		"client downloads | …/{pkgtype}/{pkgname}":           expectBody(download+"/tar/done", "tar"),
+		"client downloads | …/{pkgtype}/{pkgarch}/{pkgname}": expectBody(download+"/rpm/aarch64/kit", "rpm for ARM"),
+		"client downloads | pkgtype, aliases, default rpm": allChecks(expectBody(download+"/tgz/done", "tar"),
+			expectBody(download+"/tar.gz/done", "tar"), expectBody(download+"/kit?arch=arm64", "rpm for ARM")),
+		"client downloads | pkgarch, aliases, default x86_64": allChecks(expectBody(download+"/deb/kit", "deb"),
+			expectBody(download+"/deb/amd64/kit", "deb"), expectBody(download+"/deb/arm64/kit", "deb for ARM")),
 		"client downloads | ?pkg= ?arch=, /api/v1/download": func(t require.TestingT, r *serverFixture) {
 			answer := r.sendRequest("", "GET", "/api/v1/download/kit?pkg=deb&arch=arm64", "")
 			require.Equal(t, "deb for ARM", answer.body)

@@ -97,8 +97,8 @@ func (w *workspace) saveDocuments(t *testing.T) {
 // scenes change the cluster, or let time pass. A script plays one with POST /scene/NAME.
 type scenes map[string]func()
 
-// runAgainstBubble runs a script against a server in a bubble of synctest. The bubble's clock stands
-// still between the script's requests, so what the script sees does not depend on its speed.
+// runAgainstBubble runs a script against a server in a bubble of synctest. The bubble's clock
+// stands still between the script's requests, so what the script sees does not depend on its speed.
 func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*testing.T) (embeddedServer, scenes)) {
 	requests, ended := make(chan func(http.Handler)), make(chan struct{})
 	web := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
@@ -127,7 +127,8 @@ func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*te
 		e.serveJobs(t)
 		mux := http.NewServeMux()
 		mux.Handle("/lifecycle/", e.handler)
-		mux.HandleFunc("POST /scene/{name}", func(_ http.ResponseWriter, r *http.Request) { all[r.PathValue("name")]() })
+		mux.HandleFunc("POST /scene/{name}",
+			func(_ http.ResponseWriter, r *http.Request) { all[r.PathValue("name")]() })
 		for {
 			select {
 			case serve := <-requests:
@@ -160,7 +161,8 @@ func TestGeneratedClientSendsTheFlows(t *testing.T) {
 	for _, name := range []string{"api", "boot"} {
 		require.True(t, w.runNode(t, "node_modules/.bin/openapi-typescript", name+".json", "--output", name+".ts"))
 	}
-	require.True(t, w.runNode(t, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", "flows.ts"))
+	require.True(t, w.runNode(t, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module",
+		"nodenext", "flows.ts"))
 	w.env = append(w.env, "BOOT_URL="+newBootFixture(t).url)
 	w.runAgainstBubble(t, "flows.js", func(t *testing.T) (embeddedServer, scenes) {
 		var notes recordingPlugins
@@ -198,11 +200,14 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		time.Sleep(10 * time.Minute)
 		return lifecycle.Internal.Errorf("%s\n  the second line of the output", hostileHTML)
 	}
-	e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000}, map[string]maintenance.Plugin{
-		"flash": {Steps: func(maintenance.Task) ([]lifecycle.Step, error) {
-			return []lifecycle.Step{{ID: "flash", Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash}}, nil
-		}},
-	})
+	e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000},
+		map[string]maintenance.Plugin{
+			"flash": {Steps: func(maintenance.Task) ([]lifecycle.Step, error) {
+				return []lifecycle.Step{
+					{ID: "flash", Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash},
+				}, nil
+			}},
+		})
 	e.Jobs = e.Jobs.With(lifecycle.WithActor("alice"), lifecycle.WithOwner("lifecycle@admin01 pid 4711"))
 	var id string
 	submit := func(spec job.Spec) {
@@ -232,7 +237,9 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		"master boots": func() {
 			hosts, err := lifecycle.ExpandHosts("ncn-s[001-003]", "ncn-m[001-003]", "ncn-w[001-005]")
 			require.NoError(t, err)
-			submit(ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2}})
+			submit(ncn.Spec{
+				Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2},
+			})
 			runUntilStep(5, "boot-script")
 		},
 		"upgrade ends": func() {
@@ -241,7 +248,8 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		},
 		"plug-in waits": func() {
 			submit(maintenance.Session{
-				Hosts: []string{"ncn-w001"}, State: maintenance.StateWaiting, StartAt: maintenance.Time{Time: time.Now()},
+				Hosts: []string{"ncn-w001"}, State: maintenance.StateWaiting,
+				StartAt:  maintenance.Time{Time: time.Now()},
 				Workflow: "default", Actions: []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}},
 			})
 			runUntilStep(0, "action-flash")

@@ -49,7 +49,9 @@ func crusErrorResponse(code int, err error) (int, any) {
 	if errors.As(err, &fields) {
 		code = http.StatusUnprocessableEntity
 	}
-	return code, Problem{Type: "about:blank", Title: http.StatusText(code), Status: code, Detail: err.Error(), Errors: fields}
+	return code, Problem{
+		Type: "about:blank", Title: http.StatusText(code), Status: code, Detail: err.Error(), Errors: fields,
+	}
 }
 
 // Session is the request for an upgrade.

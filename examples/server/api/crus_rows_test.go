@@ -35,7 +35,8 @@ func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s crus.Status
 	return s
 }
 
-// runCRUSUpgrade sends the document's own request, once, and returns the reply and the session when it has ended. One node fails.
+// runCRUSUpgrade sends the document's own request, once, and returns the reply and the session when
+// it has ended. One node fails.
 func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended crus.Status) {
 	nodes := r.lab.Cluster().Compute()
 	const key = "upgrade"
@@ -89,7 +90,9 @@ func crusRows() map[string]rowCheck {
 	unknown := func(method string) rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
 			_, ended := r.runCRUSUpgrade(t)
-			for _, id := range []string{"c926acf6-b5c6-411e-ba6c-ea0448cab2ee", "x", ended.UpgradeID + "-nodes-to-upgrade.0"} {
+			for _, id := range []string{
+				"c926acf6-b5c6-411e-ba6c-ea0448cab2ee", "x", ended.UpgradeID + "-nodes-to-upgrade.0",
+			} {
 				requireCRUSProblem(t, r.sendRequest(r.admin, method, "/session/"+id, ""), 404, "")
 			}
 		}
@@ -100,48 +103,58 @@ func crusRows() map[string]rowCheck {
 		r.lab.Cluster().Compute().CreateGroup("one", r.lab.Cluster().Compute().Nodes()[0])
 		r.lab.Cluster().Compute().CreateGroup("two")
 		r.lab.Cluster().Compute().CreateGroup("three")
-		one := decodeCRUSStatus(t, r.sendRequest(r.admin, "POST", "/session", `{"starting_label":"one","upgrading_label":"two","failed_label":"three","upgrade_step_size":1,`+
-			`"upgrade_template_id":"my-bos-session-template","workload_manager_type":"slurm"}`), 201)
+		one := decodeCRUSStatus(t, r.sendRequest(r.admin, "POST", "/session",
+			`{"starting_label":"one","upgrading_label":"two","failed_label":"three","upgrade_step_size":1,`+
+				`"upgrade_template_id":"my-bos-session-template","workload_manager_type":"slurm"}`), 201)
 		gone := decodeCRUSStatus(t, r.sendRequest(r.admin, "DELETE", "/apis/crus/session/"+one.UpgradeID, ""), 200)
 		require.Equal(t, crus.Deleting, gone.State)
-		for end := time.Now().Add(time.Minute); r.sendRequest(r.read, "GET", "/session/"+one.UpgradeID, "").code != 404; time.Sleep(20 * time.Millisecond) {
+		for end := time.Now().Add(time.Minute); r.sendRequest(r.read, "GET", "/session/"+one.UpgradeID,
+			"").code != 404; time.Sleep(20 * time.Millisecond) {
 			require.True(t, time.Now().Before(end), "the session is still there")
 		}
 	}
 	rows := map[string]rowCheck{
-		"procedure | divide the set into groups by step size": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
-			require.Equal(t, 30, ended.UpgradeStepSize)
-			require.Contains(t, ended.Messages, "Quiesce requested in step 1: moving to QUIESCING", "40 nodes are two steps")
-			require.NotContains(t, ended.Messages, "Quiesce requested in step 2: moving to QUIESCING")
-		}),
+		"procedure | divide the set into groups by step size": all(
+			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
+				require.Equal(t, 30, ended.UpgradeStepSize)
+				require.Contains(t, ended.Messages, "Quiesce requested in step 1: moving to QUIESCING",
+					"40 nodes are two steps")
+				require.NotContains(t, ended.Messages, "Quiesce requested in step 2: moving to QUIESCING")
+			}),
 		"procedure | quiesce by the workload manager": said("All nodes quiesced in step 1: moving to QUIESCED"),
-		"procedure | take out of service": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
-			require.Equal(t, 30, c.PeakDrainedNodes())
-		}),
-		"procedure | BOS reboot with the template": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
-			for _, x := range c.Nodes() {
-				require.Equal(t, "my-bos-session-template", c.LastBootedImage(x))
-			}
-		}),
-		"procedure | put back into service": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
-			for _, x := range c.Nodes() {
-				if state, _ := c.SlurmState(x); !slices.Contains(c.GroupMembers("nodes-that-failed"), x) {
-					require.NotContains(t, state, "+", x)
+		"procedure | take out of service": all(
+			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+				require.Equal(t, 30, c.PeakDrainedNodes())
+			}),
+		"procedure | BOS reboot with the template": all(
+			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+				for _, x := range c.Nodes() {
+					require.Equal(t, "my-bos-session-template", c.LastBootedImage(x))
 				}
-			}
-		}),
-		"procedure | each group ends before the next begins": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
-			require.Equal(t, 30, c.PeakDrainedNodes())
-			require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
-				slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
-		}),
-		"procedure | list of in-progress and completed": all(func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
-			require.Contains(t, r.sendRequest(r.read, "GET", "/session", "").body, ended.UpgradeID)
-		}),
-		"procedure | HSM groups viewed and modified": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
-			require.Len(t, c.GroupMembers("nodes-that-failed"), 1)
-			require.Empty(t, c.GroupMembers("nodes-currently-upgrading"))
-		}),
+			}),
+		"procedure | put back into service": all(
+			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+				for _, x := range c.Nodes() {
+					if state, _ := c.SlurmState(x); !slices.Contains(c.GroupMembers("nodes-that-failed"), x) {
+						require.NotContains(t, state, "+", x)
+					}
+				}
+			}),
+		"procedure | each group ends before the next begins": all(
+			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
+				require.Equal(t, 30, c.PeakDrainedNodes())
+				require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
+					slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
+			}),
+		"procedure | list of in-progress and completed": all(
+			func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
+				require.Contains(t, r.sendRequest(r.read, "GET", "/session", "").body, ended.UpgradeID)
+			}),
+		"procedure | HSM groups viewed and modified": all(
+			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+				require.Len(t, c.GroupMembers("nodes-that-failed"), 1)
+				require.Empty(t, c.GroupMembers("nodes-currently-upgrading"))
+			}),
 
 		"endpoints | POST /session": func(t require.TestingT, r *serverFixture) {
 			created, _ := r.runCRUSUpgrade(t)
@@ -155,25 +168,34 @@ func crusRows() map[string]rowCheck {
 			}
 			require.Equal(t, want, got)
 		},
-		"endpoints | GET /session": all(func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
-			var list []crus.Status
-			require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/apis/crus/session", "").body), &list))
-			require.True(t, slices.ContainsFunc(list, func(s crus.Status) bool { return s.UpgradeID == ended.UpgradeID && s.Completed }))
-		}),
+		"endpoints | GET /session": all(
+			func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
+				var list []crus.Status
+				require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/apis/crus/session", "").body),
+					&list))
+				require.True(t, slices.ContainsFunc(list, func(s crus.Status) bool {
+					return s.UpgradeID == ended.UpgradeID && s.Completed
+				}))
+			}),
 		"endpoints | GET /session/{upgrade_id}":    said("Upgrade Session Completed"),
 		"endpoints | DELETE /session/{upgrade_id}": deleted,
 		"endpoints | codes 201 400 422": func(t require.TestingT, r *serverFixture) {
 			r.runCRUSUpgrade(t)
 			good := readCRUSSample(t, sampleBody)
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", "{"), 400, "")
-			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "30", `"30"`, 1)), 422, "upgrade_step_size")
-			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "{", `{"limit":1,`, 1)), 422, "limit")
-			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "my-bos", "no-bos", 1)), 422, "")
-			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", good), 422, "failed_label") // it is not empty any more
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "30", `"30"`, 1)),
+				422, "upgrade_step_size")
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session",
+				strings.Replace(good, "{", `{"limit":1,`, 1)), 422, "limit")
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session",
+				strings.Replace(good, "my-bos", "no-bos", 1)), 422, "")
+			// it is not empty any more
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", good), 422, "failed_label")
 		},
-		"endpoints | code 200 of the list": all(func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, _ crus.Status) {
-			require.Equal(t, 200, r.sendRequest(r.read, "GET", "/session", "").code)
-		}),
+		"endpoints | code 200 of the list": all(
+			func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, _ crus.Status) {
+				require.Equal(t, 200, r.sendRequest(r.read, "GET", "/session", "").code)
+			}),
 		"endpoints | codes 200 404 of GET":    unknown("GET"),
 		"endpoints | codes 200 404 of DELETE": unknown("DELETE"),
 		"endpoints | bearerAuth": func(t require.TestingT, r *serverFixture) {
@@ -182,21 +204,26 @@ func crusRows() map[string]rowCheck {
 			requireCRUSProblem(t, r.sendRequest(r.read, "POST", "/session", readCRUSSample(t, sampleBody)), 403, "")
 		},
 		"endpoints | samples: curl, Python, Go": func(t require.TestingT, r *serverFixture) {
-			r.runCRUSUpgrade(t)                                                            // with the document's body: 201
+			// with the document's body: 201
+			r.runCRUSUpgrade(t)
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", ""), 400, "") // the samples send none
 		},
 	}
 	const where = "parameters and schema | "
 	for name, value := range map[string]string{
-		"failed_label": `"nodes-that-failed"`, "starting_label": `"nodes-to-upgrade"`, "upgrade_step_size": `30`, "upgrade_template_id": `"my-bos-session-template"`,
-		"workload_manager_type (slurm)": `"slurm"`, "upgrading_label": `"nodes-currently-upgrading"`, "api_version": `"1.0.0"`, "completed": `true`,
-		"kind": `"ComputeUpgradeSession"`, "upgrade_id (uuid)": "", "messages": "", "state CREATED READY DELETING UPDATING": `"READY"`,
+		"failed_label": `"nodes-that-failed"`, "starting_label": `"nodes-to-upgrade"`, "upgrade_step_size": `30`,
+		"upgrade_template_id":           `"my-bos-session-template"`,
+		"workload_manager_type (slurm)": `"slurm"`, "upgrading_label": `"nodes-currently-upgrading"`,
+		"api_version": `"1.0.0"`, "completed": `true`,
+		"kind": `"ComputeUpgradeSession"`, "upgrade_id (uuid)": "", "messages": "",
+		"state CREATED READY DELETING UPDATING": `"READY"`,
 	} {
 		field, _, _ := strings.Cut(name, " ")
 		rows[where+name] = func(t require.TestingT, r *serverFixture) {
 			created, ended := r.runCRUSUpgrade(t)
 			var fields map[string]json.RawMessage
-			require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/session/"+ended.UpgradeID, "").body), &fields))
+			require.NoError(t,
+				json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/session/"+ended.UpgradeID, "").body), &fields))
 			switch field {
 			case "upgrade_id":
 				require.Regexp(t, `^"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"$`, string(fields[field]))

@@ -15,11 +15,14 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// A rebuild destroys the OSDs of a storage node only when the request says so, and a reboot never does.
+// A rebuild destroys the OSDs of a storage node only when the request says so, and a reboot never
+// does.
 func TestDestroyOSDs(t *testing.T) {
 	i := newIssuer(t)
 	n := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4}).Site()
-	h := api.New(api.Config{Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize}).Handler()
+	h := api.New(api.Config{
+		Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize,
+	}).Handler()
 	for _, c := range []struct {
 		path, option string
 		code         int
@@ -30,7 +33,8 @@ func TestDestroyOSDs(t *testing.T) {
 		{"/ncn/rebuild", `,"destroyOSDs":true`, 200, true},
 		{"/ncn/reboot", `,"destroyOSDs":true`, 400, false},
 	} {
-		req := httptest.NewRequest(http.MethodPost, c.path, strings.NewReader(`{"hosts":["ncn-s001"],"dryRun":true`+c.option+`}`))
+		req := httptest.NewRequest(http.MethodPost, c.path,
+			strings.NewReader(`{"hosts":["ncn-s001"],"dryRun":true`+c.option+`}`))
 		req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, req)

@@ -99,7 +99,8 @@ func TestOnlyTheKindsOfTheJobServiceHaveRoutes(t *testing.T) {
 func TestReaderSeesNoPluginMetadata(t *testing.T) {
 	plugin := (&recordingPlugins{}).newPlugin()
 	e := newEmbeddedServer(t, fakes.Layout{Workers: 2}, map[string]maintenance.Plugin{"flash": plugin})
-	created := e.sendRequest(api.Admin, "POST", "/lifecycle/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
+	created := e.sendRequest(api.Admin, "POST", "/lifecycle/v1/maintenance",
+		`{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
 		"maintenance_at": "2999-01-01 00:00:00", "workflow": "default", "metadata": {"a": "canary"},
 		"actions": [{"plugin": "flash", "type": "host", "metadata": {"b": "canary"}}]}`)
 	require.Equal(t, 200, created.Code, created.Body)

@@ -55,7 +55,8 @@ func medianDuration(times []time.Duration) time.Duration {
 	return times[len(times)/2]
 }
 
-// estimateMakespan returns the time in which tasks are done, if they are dealt out in turn to width lanes.
+// estimateMakespan returns the time in which tasks are done, if they are dealt out in turn to width
+// lanes.
 func estimateMakespan(tasks []time.Duration, width int) time.Duration {
 	lanes := make([]time.Duration, max(1, min(width, len(tasks))))
 	for i, task := range tasks {

@@ -117,7 +117,8 @@ func TestClientHangsUp(t *testing.T) {
 	require.Equal(t, 2, boots, "the lab's first boot, and one reboot")
 }
 
-// A node that waits for its turn in an open rollout is refused, and the rollout is named. A rollout whose time has not come keeps no node.
+// A node that waits for its turn in an open rollout is refused, and the rollout is named. A rollout
+// whose time has not come keeps no node.
 func TestNodeThatWaitsInARollout(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
@@ -165,14 +166,16 @@ func TestJobThatWaits(t *testing.T) {
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/skip?host=ncn-w001", "").code)
 }
 
-// A job that is run again is refused while another operation has one of its nodes, and its record names who asked for it.
+// A job that is run again is refused while another operation has one of its nodes, and its record
+// names who asked for it.
 func TestRerunOfAJob(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
 	}
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	body := `{"hosts":["ncn-w001"]}`
-	first, err := r.site.Jobs(lifecycle.WithActor("alice")).Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
+	first, err := r.site.Jobs(lifecycle.WithActor("alice")).Submit(t.Context(),
+		ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 	require.NoError(t, err)
 	require.NoError(t, r.site.Jobs().Watch(t.Context(), first, func(job.Status) error { return nil }))
 
@@ -195,7 +198,8 @@ func TestRerunOfAJob(t *testing.T) {
 	require.Equal(t, "admin-client", status.Actor)
 }
 
-// A maintenance session whose request is repeated is joined, and a failed one is continued by a PUT without a body.
+// A maintenance session whose request is repeated is joined, and a failed one is continued by a PUT
+// without a body.
 func TestRepeatedSession(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	const body = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[{"plugin":"os_upgrade","type":"host"}]}`
@@ -257,7 +261,9 @@ func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
 	i := newIssuer(t)
 	c := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	n := c.Site()
-	server := api.New(api.Config{Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize})
+	server := api.New(api.Config{
+		Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize,
+	})
 	req, w := httptest.NewRequest(http.MethodPost, "/ncn/ncn-w001/backup", nil), httptest.NewRecorder()
 	req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
 	req.Header.Set("Prefer", "respond-async")
@@ -274,7 +280,8 @@ func TestDamagedJobLeavesTheListsReadable(t *testing.T) {
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/backup", "").code)
 	damaged := 0
 	require.NoError(t, filepath.WalkDir(filepath.Dir(l.SiteFile()), func(name string, _ fs.DirEntry, _ error) error {
-		if strings.Contains(name, "/runs/") && strings.HasSuffix(name, ".jsonl") && !strings.Contains(name, "ncn-w001") {
+		if strings.Contains(name, "/runs/") && strings.HasSuffix(name, ".jsonl") &&
+			!strings.Contains(name, "ncn-w001") {
 			if data, _ := os.ReadFile(name); len(data) > 50 {
 				data[40] ^= 1
 				damaged++

@@ -18,8 +18,8 @@ func (s *Server) jobServiceAsCaller(c *Call) *job.Service {
 	return s.Jobs.With(lifecycle.WithActor(c.Caller.Name), lifecycle.WithRequestID(c.ID))
 }
 
-// runOperationOnNode runs an operation on the node that the path names. The reply is "ok" when the job has
-// ended, unless the client prefers an answer at once.
+// runOperationOnNode runs an operation on the node that the path names. The reply is "ok" when the
+// job has ended, unless the client prefers an answer at once.
 func (s *Server) runOperationOnNode(c *Call, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
 	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
@@ -51,8 +51,8 @@ func (s *Server) runOperationOnNode(c *Call, spec ncn.Spec) (string, error) {
 	return "ok", maskAuthErrorAsInternal(status.Err())
 }
 
-// maskAuthErrorAsInternal hides that a node has refused the site's credentials: a client would take 401 and
-// 403 for answers about its own token.
+// maskAuthErrorAsInternal hides that a node has refused the site's credentials: a client would take
+// 401 and 403 for answers about its own token.
 func maskAuthErrorAsInternal(err error) error {
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Unauthenticated || kind == lifecycle.Denied {
 		return lifecycle.Internal.Errorf("%s", err.Error())
@@ -70,8 +70,10 @@ type JobRequest struct {
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
 	DestroyOSDs bool   `json:"destroyOSDs,omitempty"`          // of storage nodes, when Ceph has moved their data
-	Unreachable bool   `json:"unreachable,omitempty"`          // rebuild nodes that do not answer from their last backups
-	Backup      string `json:"backup,omitempty"`               // the node's files: a backup's prefix, "current" or "none"
+	// rebuild nodes that do not answer from their last backups
+	Unreachable bool `json:"unreachable,omitempty"`
+	// the node's files: a backup's prefix, "current" or "none"
+	Backup string `json:"backup,omitempty"`
 
 	// Configuration is set in CFS together with the image. Default: each node keeps its own.
 	Configuration string `json:"desiredCfsConfig,omitempty"`
@@ -117,7 +119,8 @@ type JobList struct {
 	Jobs []job.Status `json:"jobs"`
 }
 
-// listJobsOfKind returns the jobs of a spec's kind, newest first. Damaged jobs are logged, and left out.
+// listJobsOfKind returns the jobs of a spec's kind, newest first. Damaged jobs are logged, and left
+// out.
 func (s *Server) listJobsOfKind(c *Call, kind job.Spec) ([]job.Status, error) {
 	all, err := s.Jobs.List(c.Context(), job.Filter{Kind: kind.JobKind()})
 	if err != nil && all != nil {
@@ -195,7 +198,8 @@ func (s *Server) newJobActionHandler(op ncn.Op) Handler {
 		case "resume":
 			err = jobs.Resume(ctx, id)
 		default:
-			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use continue, retry, rerun, pause, resume or skip?host=NAME",
+			err = lifecycle.NotFound.Errorf(
+				"a job has no action %.40q; use continue, retry, rerun, pause, resume or skip?host=NAME",
 				action)
 		}
 		return "ok", err

@@ -12,10 +12,12 @@ import (
 )
 
 // maintenanceContract is Fenix's maintenance API. Where its document is silent:
-//   - PUT continues a failed session at the step that failed. Fields in the body replace those of the session before that. The body
-//     may be missing.
-//   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are 422.
-//   - While a session has a host, another one for that host at the same time is 409. An equal one joins it.
+//   - PUT continues a failed session at the step that failed. Fields in the body replace those of
+//     the session before that. The body may be missing.
+//   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are
+//     422.
+//   - While a session has a host, another one for that host at the same time is 409. An equal one
+//     joins it.
 //   - GET /v1/maintenance/{session_id}/detail has the steps of each host. Only the scope admin
 //     sees the metadata of the session and of its actions.
 func (s *Server) maintenanceContract() Contract {

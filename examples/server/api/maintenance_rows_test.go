@@ -22,7 +22,8 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// recordingPlugins are plug-ins that write down what they did, and a source of downloads that has every file.
+// recordingPlugins are plug-ins that write down what they did, and a source of downloads that has
+// every file.
 type recordingPlugins struct {
 	mu     sync.Mutex
 	did    []string
@@ -43,7 +44,8 @@ func (n *recordingPlugins) newPlugin() maintenance.Plugin {
 			if n.broken == text {
 				return lifecycle.Precondition.Errorf("%s is broken", text)
 			}
-			n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["openstack_release"], " ", t.Action.Metadata["upgrade"]))
+			n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["openstack_release"], " ",
+				t.Action.Metadata["upgrade"]))
 			return nil
 		}}}, nil
 	}}
@@ -72,12 +74,15 @@ const (
 func startFenixLab(t *testing.T) *lab.Lab {
 	cfg := lab.Config{Masters: 1}
 	for i, name := range []string{nova1, nova2, nova3} {
-		cfg.Nodes = append(cfg.Nodes, lifecycle.Node{Name: name, Role: lifecycle.Worker, XName: fmt.Sprintf("x3001c0s%db0n0", i+1)})
+		cfg.Nodes = append(cfg.Nodes, lifecycle.Node{
+			Name: name, Role: lifecycle.Worker, XName: fmt.Sprintf("x3001c0s%db0n0", i+1),
+		})
 	}
 	return startLab(t, cfg)
 }
 
-// session is the life of the session in Fenix's document: it fails twice, is updated, continued, and deleted.
+// session is the life of the session in Fenix's document: it fails twice, is updated, continued,
+// and deleted.
 type session struct {
 	id                       string
 	created, listed, updated reply
@@ -132,7 +137,8 @@ func (r *serverFixture) waitForSession(t require.TestingT, s *session) (d api.Se
 	var now struct{ State string }
 	require.Eventually(t, func() bool {
 		got := r.sendRequest(r.read, "GET", "/v1/maintenance/"+s.id, "")
-		return json.Unmarshal([]byte(got.body), &now) == nil && (now.State == "MAINTENANCE_DONE" || now.State == "MAINTENANCE_FAILED")
+		return json.Unmarshal([]byte(got.body), &now) == nil &&
+			(now.State == "MAINTENANCE_DONE" || now.State == "MAINTENANCE_FAILED")
 	}, time.Minute, 10*time.Millisecond)
 	s.states = append(s.states, now.State)
 	s.detail = r.sendRequest(r.admin, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
@@ -145,10 +151,12 @@ func expectSession(f func(t require.TestingT, s session)) rowCheck {
 	return func(t require.TestingT, r *serverFixture) { f(t, r.runSessionLifecycle(t)) }
 }
 
-// newAsyncCapableHandler creates a session for the year 2999 with a change to its body, and returns the answer and the detail.
+// newAsyncCapableHandler creates a session for the year 2999 with a change to its body, and returns
+// the answer and the detail.
 func newAsyncCapableHandler(t require.TestingT, r *serverFixture, change string) (int, api.SessionDetail) {
 	var m maintenance.Session
-	require.NoError(t, m.Merge([]byte(`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2999-01-01 00:00:00", "workflow": "default"}`)))
+	require.NoError(t, m.Merge([]byte(
+		`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2999-01-01 00:00:00", "workflow": "default"}`)))
 	require.NoError(t, m.Merge([]byte(change)))
 	body, err := json.Marshal(m)
 	require.NoError(t, err)
@@ -159,7 +167,8 @@ func newAsyncCapableHandler(t require.TestingT, r *serverFixture, change string)
 	var d api.SessionDetail
 	if answer.code == 200 {
 		require.NoError(t, json.Unmarshal([]byte(answer.body), &id), answer.body)
-		require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &d))
+		require.NoError(t,
+			json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &d))
 		require.Equal(t, 200, r.sendRequest(r.admin, "DELETE", "/v1/maintenance/"+id.ID, "").code)
 	}
 	return answer.code, d
@@ -185,12 +194,15 @@ func maintenanceRows() map[string]rowCheck {
 			plugins = append(plugins, strings.Join(strings.Fields(d)[:2], " "))
 		}
 		require.Equal(t, []string{
-			"prepare Queens", "esw_upgrade " + nova1, "os_upgrade " + nova1, "esw_upgrade " + nova2, "os_upgrade " + nova2,
+			"prepare Queens", "esw_upgrade " + nova1, "os_upgrade " + nova1, "esw_upgrade " + nova2,
+			"os_upgrade " + nova2,
 			"esw_upgrade " + nova3, "os_upgrade " + nova3, "finalize Rocky",
 		}, plugins)
 	}
 	return map[string]rowCheck{
-		"endpoints | POST /v1/maintenance/": expectSession(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.done.State) }),
+		"endpoints | POST /v1/maintenance/": expectSession(func(t require.TestingT, s session) {
+			require.Equal(t, "MAINTENANCE_DONE", s.done.State)
+		}),
 		"endpoints | PUT /v1/maintenance/<id>/: update": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, "Rocky", s.done.Session.Metadata["openstack_release"])
 			require.Contains(t, s.detail, `"version":1.10`)
@@ -199,8 +211,12 @@ func maintenanceRows() map[string]rowCheck {
 			require.Equal(t, []string{"MAINTENANCE_FAILED", "MAINTENANCE_FAILED", "MAINTENANCE_DONE"}, s.states)
 			order(t, s)
 		}),
-		"endpoints | GET /v1/maintenance/":      expectSession(func(t require.TestingT, s session) { require.Contains(t, s.listed.body, s.id) }),
-		"endpoints | GET /v1/maintenance/<id>/": expectSession(func(t require.TestingT, s session) { require.Len(t, s.states, 3) }),
+		"endpoints | GET /v1/maintenance/": expectSession(func(t require.TestingT, s session) {
+			require.Contains(t, s.listed.body, s.id)
+		}),
+		"endpoints | GET /v1/maintenance/<id>/": expectSession(func(t require.TestingT, s session) {
+			require.Len(t, s.states, 3)
+		}),
 		"endpoints | DELETE /v1/maintenance/<id>/": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, 404, s.gone.code)
 		}),
@@ -239,7 +255,9 @@ func maintenanceRows() map[string]rowCheck {
 		"responses and future | list of session_id": expectSession(func(t require.TestingT, s session) {
 			require.Regexp(t, `^\{"session_id":\[.*"`+s.id+`".*\]\}$`, s.listed.body)
 		}),
-		"responses and future | state": expectSession(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.states[2]) }),
+		"responses and future | state": expectSession(func(t require.TestingT, s session) {
+			require.Equal(t, "MAINTENANCE_DONE", s.states[2])
+		}),
 		"responses and future | detail of the steps run": expectSession(func(t require.TestingT, s session) {
 			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == nova2 })
 			require.Equal(t, job.HostFailed, s.failed.Job.Hosts[at].State)

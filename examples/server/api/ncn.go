@@ -18,8 +18,8 @@ import (
 //   - A storage node has no member of etcd: 400.
 //   - DELETE needs the scope admin.
 //   - Reboot and rebuild jobs, 501 in the document, work.
-//   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job returns the node to service. If the
-//     node does not answer, that job needs "unreachable".
+//   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job
+//     returns the node to service. If the node does not answer, that job needs "unreachable".
 //   - Rollback jobs are new.
 func (s *Server) ncnContract() Contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
@@ -65,7 +65,8 @@ func (s *Server) ncnContract() Contract {
 			{"deleteRebootJob", "DELETE", "/ncn/reboot/{reboot_job_id}", adminScopes, ok,
 				"Delete a reboot job", s.newDeleteJobHandler(ncn.OpReboot)},
 			{"controlRebootJob", "POST", "/ncn/reboot/{reboot_job_id}/{action}", adminScopes, ok,
-				"Continue, retry, rerun, pause or resume a reboot job, or skip a host", s.newJobActionHandler(ncn.OpReboot)},
+				"Continue, retry, rerun, pause or resume a reboot job, or skip a host",
+				s.newJobActionHandler(ncn.OpReboot)},
 			{"createRebuildJob", "POST", "/ncn/rebuild", adminScopes, accepted,
 				"Rebuild nodes", s.newCreateJobHandler(ncn.OpRebuild)},
 			{"listRebuildJobs", "GET", "/ncn/rebuild", readScopes, ok,
@@ -76,7 +77,8 @@ func (s *Server) ncnContract() Contract {
 				"Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends",
 				s.newDeleteJobHandler(ncn.OpRebuild)},
 			{"controlRebuildJob", "POST", "/ncn/rebuild/{rebuild_job_id}/{action}", adminScopes, ok,
-				"Continue, retry, rerun, pause or resume a rebuild job, or skip a host", s.newJobActionHandler(ncn.OpRebuild)},
+				"Continue, retry, rerun, pause or resume a rebuild job, or skip a host",
+				s.newJobActionHandler(ncn.OpRebuild)},
 			{"createRollbackJob", "POST", "/ncn/rollback", adminScopes, accepted,
 				"Rebuild nodes with the images that they ran before", s.newCreateJobHandler(ncn.OpRollback)},
 			{"getRollbackJob", "GET", "/ncn/rollback/{rollback_job_id}", readScopes, ok,
@@ -109,16 +111,21 @@ func newAsyncCapableHandler[In any](f func(*Call, In) (string, error)) Handler {
 	return h
 }
 
-// newNodeOperationHandler runs an operation without further arguments on the node that the path names.
+// newNodeOperationHandler runs an operation without further arguments on the node that the path
+// names.
 func (s *Server) newNodeOperationHandler(op ncn.Op) Handler {
-	return newAsyncCapableHandler(func(c *Call, _ None) (string, error) { return s.runOperationOnNode(c, ncn.Spec{Op: op}) })
+	return newAsyncCapableHandler(func(c *Call, _ None) (string, error) {
+		return s.runOperationOnNode(c, ncn.Spec{Op: op})
+	})
 }
 
 func (s *Server) setBootParameters(c *Call, in BootParameters) (string, error) {
 	if in.Image == nil {
 		return "", lifecycle.Invalid.Errorf("the image is missing; give its path and version")
 	}
-	return s.runOperationOnNode(c, ncn.Spec{Op: ncn.OpSetBootParameters, Image: (*bss.Image)(in.Image), GlobalData: s.GlobalData})
+	return s.runOperationOnNode(c, ncn.Spec{
+		Op: ncn.OpSetBootParameters, Image: (*bss.Image)(in.Image), GlobalData: s.GlobalData,
+	})
 }
 
 // parseImage splits "PATH/VERSION", and returns nil for "".
@@ -138,7 +145,8 @@ func (s *Server) runPostRebuild(c *Call, _ None) (string, error) {
 	return s.runOperationOnNode(c, ncn.Spec{Op: ncn.OpPostRebuild, Docs: docs})
 }
 
-// findNewestDocsRPM returns the documentation package that was put into the folder last; "" when there is none.
+// findNewestDocsRPM returns the documentation package that was put into the folder last; "" when
+// there is none.
 func findNewestDocsRPM(folder string) (string, error) {
 	if folder == "" {
 		return "", nil

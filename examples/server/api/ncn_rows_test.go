@@ -66,7 +66,8 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 	all, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
 	for _, h := range slices.Backward(all) {
 		records, err := r.site.Journal.Records(ctx, h.Run)
-		if err != nil || slices.ContainsFunc(runs, func(old lifecycle.RunSummary) bool { return old.Run == h.Run }) || records[0].Plan.Target != host {
+		if err != nil || slices.ContainsFunc(runs, func(old lifecycle.RunSummary) bool { return old.Run == h.Run }) ||
+			records[0].Plan.Target != host {
 			continue
 		}
 		c.args = string(records[0].Plan.Args)
@@ -86,7 +87,8 @@ func (r *serverFixture) findNode(name string) lab.Node {
 	return nodes[slices.IndexFunc(nodes, func(n lab.Node) bool { return n.Name == name })]
 }
 
-// runRebuildFlow sends the whole flow to a node, once, and returns what one of its requests changed.
+// runRebuildFlow sends the whole flow to a node, once, and returns what one of its requests
+// changed.
 func (r *serverFixture) runRebuildFlow(host, name string) nodeChange {
 	for _, f := range flow {
 		if host == storage {
@@ -117,14 +119,17 @@ func expectSteps(host, name string, steps ...string) rowCheck {
 }
 
 // alsoExpect checks a change in the world besides.
-func (f rowCheck) alsoExpect(host, name string, more func(t require.TestingT, r *serverFixture, c nodeChange)) rowCheck {
+func (f rowCheck) alsoExpect(
+	host, name string, more func(t require.TestingT, r *serverFixture, c nodeChange),
+) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
 		f(t, r)
 		more(t, r, r.runRebuildFlow(host, name))
 	}
 }
 
-// expectSecondMasterRefused checks that another master was refused while etcd lacked the member of the first.
+// expectSecondMasterRefused checks that another master was refused while etcd lacked the member of
+// the first.
 func expectSecondMasterRefused(name string) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
 		r.runRebuildFlow(master, name)
@@ -138,7 +143,10 @@ func expectSecondMasterRefused(name string) rowCheck {
 // expectCall checks that a call came to the node.
 func expectCall(op fakes.Op, name string) func(require.TestingT, *serverFixture, nodeChange) {
 	return func(t require.TestingT, _ *serverFixture, c nodeChange) {
-		require.True(t, slices.ContainsFunc(c.calls, func(c fakes.Call) bool { return c.Op == op && strings.HasPrefix(c.Name, name) }), "%s %s is not in %v", op, name, c.calls)
+		require.True(t, slices.ContainsFunc(c.calls, func(c fakes.Call) bool {
+			return c.Op == op &&
+				strings.HasPrefix(c.Name, name)
+		}), "%s %s is not in %v", op, name, c.calls)
 	}
 }
 
@@ -167,7 +175,9 @@ func expectBackupFiles(host string, paths ...string) rowCheck {
 		m, err := backup.Verify(context.Background(), r.site.NCN.Backups, latest.Prefix)
 		require.NoError(t, err)
 		for _, p := range paths {
-			require.True(t, slices.ContainsFunc(m.Entries, func(e backup.Entry) bool { return strings.HasPrefix(e.Path, p) }), "%s is not in %v", p, m.Entries)
+			require.True(t, slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
+				return strings.HasPrefix(e.Path, p)
+			}), "%s is not in %v", p, m.Entries)
 		}
 	}
 }
@@ -209,7 +219,8 @@ func (r *serverFixture) runJob(t require.TestingT, kind, host string) job.Status
 	c, ok := r.changes[key]
 	if !ok {
 		c = nodeChange{was: r.findNode(host)}
-		c.reply = r.sendRequest(r.admin, "POST", "/ncn/"+kind, `{"hosts":["`+host+`"],"dryRun":false,"labels":{"for":"test"},"imageId":"","bootTimeoutInSeconds":900,"destroyOSDs":false}`)
+		c.reply = r.sendRequest(r.admin, "POST", "/ncn/"+kind, `{"hosts":["`+host+
+			`"],"dryRun":false,"labels":{"for":"test"},"imageId":"","bootTimeoutInSeconds":900,"destroyOSDs":false}`)
 		if r.changes == nil {
 			r.changes = map[string]nodeChange{}
 		}
@@ -241,7 +252,8 @@ func jobRows(kind, host string) map[string]rowCheck {
 			again := r.sendRequest(r.admin, "POST", path, `{"hosts":["`+host+`"]}`)
 			require.Equal(t, 202, again.code, again.body)
 			require.Equal(t, 200, r.sendRequest(r.admin, "DELETE", again.header.Get("Location"), "").code)
-			for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) { // it is canceled at its next safe point
+			// it is canceled at its next safe point
+			for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 				if code := r.sendRequest(r.admin, "GET", again.header.Get("Location"), "").code; code == 404 {
 					break
 				}
@@ -250,7 +262,8 @@ func jobRows(kind, host string) map[string]rowCheck {
 		},
 		where + "parameter " + kind + "_job_id": func(t require.TestingT, r *serverFixture) {
 			for _, verb := range []string{"GET", "DELETE"} {
-				require.Equal(t, kind+"_job_id", r.findOperation(t, verb+" "+path+"/{"+kind+"_job_id}").Parameters[0].Name)
+				require.Equal(t, kind+"_job_id",
+					r.findOperation(t, verb+" "+path+"/{"+kind+"_job_id}").Parameters[0].Name)
 				answer := r.sendRequest(r.admin, verb, path+"/rollout-none", "")
 				require.Equal(t, 404, answer.code, answer.body)
 				requireProblem(t, answer)
@@ -321,7 +334,9 @@ func ncnRows() map[string]rowCheck {
 				require.Contains(t, commands, "/srv/cray/scripts/common/pre-load-images.sh")
 				return
 			}
-			for _, script := range []string{"apply-networking-manifests.sh", "apply-coredns-pod-affinity.sh", "upgrade_control_plane.sh"} {
+			for _, script := range []string{
+				"apply-networking-manifests.sh", "apply-coredns-pod-affinity.sh", "upgrade_control_plane.sh",
+			} {
 				_, err := world.Machine(first).ReadFile("/var/log/csm/" + script)
 				require.NoError(t, err)
 			}
@@ -331,10 +346,11 @@ func ncnRows() map[string]rowCheck {
 	rows := map[string]rowCheck{
 		"flow | K8s end-to-end flow, worker": expectFullRebuild(worker),
 		"flow | K8s end-to-end flow, master": expectFullRebuild(master),
-		"flow | note: wait for boot": expectSteps(worker, reboot, "boot").alsoExpect(worker, reboot, func(t require.TestingT, _ *serverFixture, c nodeChange) {
-			require.True(t, c.is.Up && c.is.Finished)
-			require.NotEqual(t, c.was.BootID, c.is.BootID)
-		}),
+		"flow | note: wait for boot": expectSteps(worker, reboot, "boot").alsoExpect(worker, reboot,
+			func(t require.TestingT, _ *serverFixture, c nodeChange) {
+				require.True(t, c.is.Up && c.is.Finished)
+				require.NotEqual(t, c.was.BootID, c.is.BootID)
+			}),
 		"flow | after all nodes: /ncn/kubernetes/post-upgrade": upgraded("kubernetes"),
 		"flow | Ceph Storage Node (a heading without text)": func(t require.TestingT, r *serverFixture) {
 			for _, name := range []string{backups, wipe, boot, reboot, restore, rebuilt, validate} {
@@ -348,31 +364,42 @@ func ncnRows() map[string]rowCheck {
 		}),
 		etcd + " | pre: etcd healthy":         allChecks(expectSteps(master, etcd), expectSecondMasterRefused(etcd)),
 		etcd + " | pre: quorum after removal": allChecks(expectSteps(master, etcd), expectSecondMasterRefused(etcd)),
-		etcd + " | remove the member":         expectSteps(master, etcd).alsoExpect(master, etcd, expectCall(fakes.EtcdChange, "remove")),
-		etcd + " | stop etcd services":        expectSteps(master, etcd).alsoExpect(master, etcd, expectCall(fakes.Exec, "ncn.etcd-stop")),
-		etcd + " | add it back":               expectSteps(master, etcd).alsoExpect(master, etcd, expectCall(fakes.EtcdChange, "add")),
-		etcd + " | no-op for workers":         expectSteps(worker, etcd).alsoExpect(worker, etcd, func(t require.TestingT, _ *serverFixture, c nodeChange) { require.Equal(t, c.before, c.after) }),
+		etcd + " | remove the member": expectSteps(master, etcd).alsoExpect(master, etcd,
+			expectCall(fakes.EtcdChange, "remove")),
+		etcd + " | stop etcd services": expectSteps(master, etcd).alsoExpect(master, etcd,
+			expectCall(fakes.Exec, "ncn.etcd-stop")),
+		etcd + " | add it back": expectSteps(master, etcd).alsoExpect(master, etcd,
+			expectCall(fakes.EtcdChange, "add")),
+		etcd + " | no-op for workers": expectSteps(worker, etcd).alsoExpect(worker, etcd,
+			func(t require.TestingT, _ *serverFixture, c nodeChange) { require.Equal(t, c.before, c.after) }),
 
-		drain + " | endpoint":                             expectSteps(worker, drain, "drain").alsoExpect(worker, drain, cordoned),
-		drain + " | pre: is a master (i.e. masters, too)": expectSteps(master, drain, "drain").alsoExpect(master, drain, cordoned),
-		drain + " | pre: quorum after removal":            allChecks(expectSteps(master, drain, "drain"), expectSecondMasterRefused(drain)),
-		drain + " | drain node":                           expectSteps(worker, drain, "drain").alsoExpect(worker, drain, expectCall(fakes.KubeEvict, "")),
+		drain + " | endpoint": expectSteps(worker, drain, "drain").alsoExpect(worker,
+			drain, cordoned),
+		drain + " | pre: is a master (i.e. masters, too)": expectSteps(master, drain, "drain").alsoExpect(master,
+			drain, cordoned),
+		drain + " | pre: quorum after removal": allChecks(expectSteps(master, drain, "drain"),
+			expectSecondMasterRefused(drain)),
+		drain + " | drain node": expectSteps(worker, drain, "drain").alsoExpect(worker, drain,
+			expectCall(fakes.KubeEvict, "")),
 
-		after + " | endpoint": expectSteps(worker, after).alsoExpect(worker, after, func(t require.TestingT, _ *serverFixture, c nodeChange) {
-			require.Contains(t, c.after, "cordoned false")
-			require.Contains(t, c.before, "cordoned true")
-		}),
+		after + " | endpoint": expectSteps(worker, after).alsoExpect(worker, after,
+			func(t require.TestingT, _ *serverFixture, c nodeChange) {
+				require.Contains(t, c.after, "cordoned false")
+				require.Contains(t, c.before, "cordoned true")
+			}),
 		after + " | master: pre: is a master":           expectSteps(master, after),
 		after + " | master: update_kubeapi_istio_ca.sh": expectSteps(master, after, "api-audiences"),
-		after + " | worker: pre: is a worker": expectSteps(worker, after).alsoExpect(worker, after, func(t require.TestingT, r *serverFixture, _ nodeChange) {
-			require.Equal(t, 400, r.runRebuildFlow(storage, after).code)
-		}),
-		after + " | worker: redeploy cps": expectSteps(worker, after, "projection").alsoExpect(worker, after, func(t require.TestingT, r *serverFixture, _ nodeChange) {
-			hosts, err := r.lab.Cluster().ListCPSWorkers(context.Background(), worker)
-			require.NoError(t, err)
-			require.Len(t, hosts, 1)
-			require.NotEmpty(t, hosts[0].Pod)
-		}),
+		after + " | worker: pre: is a worker": expectSteps(worker, after).alsoExpect(worker, after,
+			func(t require.TestingT, r *serverFixture, _ nodeChange) {
+				require.Equal(t, 400, r.runRebuildFlow(storage, after).code)
+			}),
+		after + " | worker: redeploy cps": expectSteps(worker, after, "projection").alsoExpect(worker, after,
+			func(t require.TestingT, r *serverFixture, _ nodeChange) {
+				hosts, err := r.lab.Cluster().ListCPSWorkers(context.Background(), worker)
+				require.NoError(t, err)
+				require.Len(t, hosts, 1)
+				require.NotEmpty(t, hosts[0].Pod)
+			}),
 		after + " | worker: cfs wait_for_configuration":   expectSteps(worker, after, "configured"),
 		after + " | worker: ENSURE_KEY_PODS_HAVE_STARTED": expectSteps(worker, after, "key-pods"),
 
@@ -384,27 +411,34 @@ func ncnRows() map[string]rowCheck {
 		backups + " | master: SAT file":                  expectBackupFiles(master, "root/.config/sat"),
 		backups + " | m001: ifcfg-lan0":                  expectBackupFiles(first, "etc/sysconfig/network/ifcfg-lan0"),
 		backups + " | worker: ssh keys, authorized_keys": expectBackupFiles(worker, "root/.ssh/authorized_keys"),
-		backups + " | upload to s3":                      expectBackupFiles(worker).alsoExpect(worker, backups, transferredArchive("PUT")),
-		backups + " | storage (no text)":                 expectBackupFiles(storage, "etc/ceph", "var/lib/ceph"),
+		backups + " | upload to s3": expectBackupFiles(worker).alsoExpect(worker, backups,
+			transferredArchive("PUT")),
+		backups + " | storage (no text)": expectBackupFiles(storage, "etc/ceph", "var/lib/ceph"),
 
 		boot + " | endpoint": expectSteps(worker, boot, "boot-parameters"),
-		boot + " | update cloud-init global data": expectSteps(worker, boot).alsoExpect(worker, boot, func(t require.TestingT, r *serverFixture, _ nodeChange) {
-			e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
-			require.NoError(t, err)
-			value, _ := bss.GetMetaData(e, "upgrade")
-			require.Equal(t, "2026-12", value)
-		}),
-		boot + " | set which image to boot": expectSteps(worker, boot).alsoExpect(worker, boot, func(t require.TestingT, r *serverFixture, c nodeChange) {
-			require.Contains(t, c.after, "ncn-images/k8s/0.2.99")
-			require.NotContains(t, c.before, "0.2.99")
-			require.Contains(t, r.findNode(worker).Image, "0.2.99", "the node has booted it since")
-		}),
-		boot + " | parameter bootParameters, models.BootParameters, ImageObject": func(t require.TestingT, r *serverFixture) {
+		boot + " | update cloud-init global data": expectSteps(worker, boot).alsoExpect(worker, boot,
+			func(t require.TestingT, r *serverFixture, _ nodeChange) {
+				e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
+				require.NoError(t, err)
+				value, _ := bss.GetMetaData(e, "upgrade")
+				require.Equal(t, "2026-12", value)
+			}),
+		boot + " | set which image to boot": expectSteps(worker, boot).alsoExpect(worker, boot,
+			func(t require.TestingT, r *serverFixture, c nodeChange) {
+				require.Contains(t, c.after, "ncn-images/k8s/0.2.99")
+				require.NotContains(t, c.before, "0.2.99")
+				require.Contains(t, r.findNode(worker).Image, "0.2.99", "the node has booted it since")
+			}),
+		boot + " | parameter bootParameters, models.BootParameters, ImageObject": func(
+			t require.TestingT, r *serverFixture,
+		) {
 			schema := string(r.findOperation(t, boot).RequestBody.Content["application/json"].Schema)
 			for _, field := range []string{"image", "path", "version"} {
 				require.Contains(t, schema, `"`+field+`"`)
 			}
-			for _, body := range []string{``, `{}`, `{"image":{}}`, `{"image":{"path":"ncn-images/k8s"}}`, `{"kernel":"x"}`, `[]`, `{`} {
+			for _, body := range []string{
+				``, `{}`, `{"image":{}}`, `{"image":{"path":"ncn-images/k8s"}}`, `{"kernel":"x"}`, `[]`, `{`,
+			} {
 				answer := r.sendRequest(r.admin, "PUT", "/ncn/ncn-w001/boot-parameters", body)
 				require.Equal(t, 400, answer.code, "%s: %s", body, answer.body)
 			}
@@ -416,36 +450,45 @@ func ncnRows() map[string]rowCheck {
 				expectSteps(host, rebuilt, "disarm")(t, r)
 			}
 		},
-		rebuilt + " | install latest docs-csm rpm": expectSteps(worker, rebuilt, "docs").alsoExpect(worker, rebuilt, func(t require.TestingT, r *serverFixture, _ nodeChange) {
-			_, installed := r.lab.Cluster().Machine(worker).InstalledPackage("docs-csm")
-			require.True(t, installed)
-		}),
+		rebuilt + " | install latest docs-csm rpm": expectSteps(worker, rebuilt, "docs").alsoExpect(worker, rebuilt,
+			func(t require.TestingT, r *serverFixture, _ nodeChange) {
+				_, installed := r.lab.Cluster().Machine(worker).InstalledPackage("docs-csm")
+				require.True(t, installed)
+			}),
 		rebuilt + " | metal.no-wipe=1":   expectSteps(worker, rebuilt, "disarm").alsoExpect(worker, rebuilt, disarmed),
 		rebuilt + " | storage (no text)": expectSteps(storage, rebuilt, "disarm"),
 
-		reboot + " | endpoint":      expectSteps(worker, reboot).alsoExpect(worker, reboot, booted),
-		reboot + " | boot from pxe": expectSteps(worker, reboot, "boot-device").alsoExpect(worker, reboot, expectCall(fakes.PowerSetBoot, "")),
-		reboot + " | power cycle":   expectSteps(worker, reboot, "power-off", "power-on").alsoExpect(worker, reboot, booted),
+		reboot + " | endpoint": expectSteps(worker, reboot).alsoExpect(worker, reboot, booted),
+		reboot + " | boot from pxe": expectSteps(worker, reboot, "boot-device").alsoExpect(worker, reboot,
+			expectCall(fakes.PowerSetBoot, "")),
+		reboot + " | power cycle": expectSteps(worker, reboot, "power-off", "power-on").alsoExpect(worker,
+			reboot, booted),
 
-		restore + " | endpoint":         expectSteps(worker, restore).alsoExpect(worker, restore, keys),
-		restore + " | download from s3": expectSteps(worker, restore).alsoExpect(worker, restore, keys).alsoExpect(worker, restore, transferredArchive("GET")),
-		restore + " | untar":            expectSteps(worker, restore, "restore").alsoExpect(worker, restore, keys),
+		restore + " | endpoint": expectSteps(worker, restore).alsoExpect(worker, restore, keys),
+		restore + " | download from s3": expectSteps(worker, restore).alsoExpect(worker, restore, keys).alsoExpect(
+			worker, restore, transferredArchive("GET")),
+		restore + " | untar": expectSteps(worker, restore, "restore").alsoExpect(worker, restore, keys),
 
 		validate + " | endpoint":      expectSteps(worker, validate),
 		validate + " | run goss test": expectSteps(worker, validate, "validate"),
 
 		wipe + " | endpoint": expectSteps(worker, wipe).alsoExpect(worker, wipe, erased),
-		wipe + " | pre: the role": expectSteps(worker, wipe).alsoExpect(worker, wipe, func(t require.TestingT, _ *serverFixture, c nodeChange) {
-			require.Contains(t, c.args, `"role":"worker"`, "the plan is for a worker")
-		}),
-		wipe + " | master: wipe disk":                   expectSteps(master, wipe, "wipe").alsoExpect(master, wipe, erased),
-		wipe + " | master: no-wipe=0":                   expectSteps(master, wipe).alsoExpect(master, wipe, armed),
-		wipe + " | worker: wipe disk":                   expectSteps(worker, wipe, "wipe").alsoExpect(worker, wipe, erased),
-		wipe + " | worker: no-wipe=0":                   expectSteps(worker, wipe, "arm").alsoExpect(worker, wipe, armed),
+		wipe + " | pre: the role": expectSteps(worker, wipe).alsoExpect(worker, wipe,
+			func(t require.TestingT, _ *serverFixture, c nodeChange) {
+				require.Contains(t, c.args, `"role":"worker"`, "the plan is for a worker")
+			}),
+		wipe + " | master: wipe disk": expectSteps(master, wipe, "wipe").alsoExpect(master,
+			wipe, erased),
+		wipe + " | master: no-wipe=0": expectSteps(master, wipe).alsoExpect(master, wipe, armed),
+		wipe + " | worker: wipe disk": expectSteps(worker, wipe, "wipe").alsoExpect(worker,
+			wipe, erased),
+		wipe + " | worker: no-wipe=0": expectSteps(worker, wipe, "arm").alsoExpect(worker, wipe,
+			armed),
 		wipe + " | storage: wipe disk (members of md1)": expectSteps(storage, wipe),
-		wipe + " | storage: no-wipe=0": expectSteps(storage, wipe).alsoExpect(storage, wipe, func(t require.TestingT, _ *serverFixture, c nodeChange) {
-			require.False(t, c.is.Armed, "an armed boot would destroy its OSDs")
-		}),
+		wipe + " | storage: no-wipe=0": expectSteps(storage, wipe).alsoExpect(storage, wipe,
+			func(t require.TestingT, _ *serverFixture, c nodeChange) {
+				require.False(t, c.is.Armed, "an armed boot would destroy its OSDs")
+			}),
 
 		upgrade + " | endpoint":                                upgraded("kubernetes"),
 		upgrade + " | pre: the class":                          upgraded("kubernetes"),
@@ -465,7 +508,10 @@ func ncnRows() map[string]rowCheck {
 
 		"all | credentials: k8s secret, jwt token": usedSecrets,
 		"all | utils.ResponseError {message}": func(t require.TestingT, r *serverFixture) {
-			for _, answer := range []reply{r.sendRequest("", "GET", "/ncn/reboot", ""), r.sendRequest(r.admin, "GET", "/nowhere", ""), r.sendRequest(r.admin, "POST", "/ncn/ncn-x9/wipe", "")} {
+			for _, answer := range []reply{
+				r.sendRequest("", "GET", "/ncn/reboot", ""), r.sendRequest(r.admin, "GET", "/nowhere", ""),
+				r.sendRequest(r.admin, "POST", "/ncn/ncn-x9/wipe", ""),
+			} {
 				require.GreaterOrEqual(t, answer.code, 400)
 				requireProblem(t, answer)
 			}
@@ -489,7 +535,10 @@ func ncnRows() map[string]rowCheck {
 			}
 		},
 	}
-	for name, body := range map[string]string{etcd: "", drain: "", after: "", backups: "", boot: image, rebuilt: "", reboot: "", restore: "", validate: "", wipe: ""} {
+	for name, body := range map[string]string{
+		etcd: "", drain: "", after: "", backups: "", boot: image, rebuilt: "", reboot: "", restore: "",
+		validate: "", wipe: "",
+	} {
 		f := expectStatusCodes(name, body)
 		rows[name+" | parameter hostname"] = func(t require.TestingT, r *serverFixture) {
 			require.Equal(t, "hostname", r.findOperation(t, name).Parameters[0].Name)
@@ -513,7 +562,8 @@ func ncnRows() map[string]rowCheck {
 	return rows
 }
 
-// expectedCodes are in the names of the rows. Decisions: 401 and 403 also where a table forgot them.
+// expectedCodes are in the names of the rows. Decisions: 401 and 403 also where a table forgot
+// them.
 func expectedCodes(name string) []string {
 	switch {
 	case strings.Contains(name, "/etcd/"):
@@ -548,8 +598,10 @@ func preRebuildRows() map[string]rowCheck {
 		where + "worker: ENSURE_ETCD_PODS_RUNNING":               expectSteps(worker, name, "etcd-pods"),
 		where + "worker: ENSURE_POSTGRES_HEALTHY":                expectSteps(worker, name, "postgres"),
 		where + "worker: cfs wait_for_configuration":             expectSteps(worker, name, "configuration"),
-		where + "worker: snapshot cps deployment": expectSteps(worker, name).alsoExpect(worker, name, func(t require.TestingT, r *serverFixture, _ nodeChange) {
-			expectSteps(worker, "POST /kubernetes/{hostname}/post-rebuild", "projection")(t, r) // which knows it from the journal
-		}),
+		where + "worker: snapshot cps deployment": expectSteps(worker, name).alsoExpect(worker, name,
+			func(t require.TestingT, r *serverFixture, _ nodeChange) {
+				// which knows it from the journal
+				expectSteps(worker, "POST /kubernetes/{hostname}/post-rebuild", "projection")(t, r)
+			}),
 	}
 }

@@ -34,8 +34,8 @@ func (s *Server) buildOpenAPIDocument() object {
 	return document
 }
 
-// contractsToOpenAPI returns an OpenAPI document, by the Go types that the handlers use. The version
-// is 3.0, because several generators of clients cannot read 3.1.
+// contractsToOpenAPI returns an OpenAPI document, by the Go types that the handlers use. The
+// version is 3.0, because several generators of clients cannot read 3.1.
 func contractsToOpenAPI(title string, server object, contracts ...Contract) object {
 	paths, named := map[string]object{}, schemaRegistry{}
 	var tags []object
@@ -69,7 +69,9 @@ func (c *Contract) openAPIOperation(r Route, named schemaRegistry) object {
 		"parameters": openAPIParameters(r), "responses": c.openAPIResponses(r, named),
 	}
 	if h := r.Handler; h.request != nil {
-		op["requestBody"] = object{"required": !h.optional, "content": openAPIContent("application/json", named.schemaForType(h.request))}
+		op["requestBody"] = object{
+			"required": !h.optional, "content": openAPIContent("application/json", named.schemaForType(h.request)),
+		}
 	}
 	return op
 }
@@ -122,7 +124,9 @@ func (c *Contract) openAPIResponses(r Route, named schemaRegistry) object {
 			headers["X-Request-Id"] = object{"description": "The ID of the request.", "schema": stringSchema()}
 		}
 		if code == http.StatusAccepted {
-			headers["Location"] = object{"description": "The path that tells the job's state.", "schema": stringSchema()}
+			headers["Location"] = object{
+				"description": "The path that tells the job's state.", "schema": stringSchema(),
+			}
 		}
 		response["headers"] = headers
 		all[strconv.Itoa(code)] = response
@@ -130,7 +134,8 @@ func (c *Contract) openAPIResponses(r Route, named schemaRegistry) object {
 	_, problem := c.errorResponse(lifecycle.Internal)
 	for _, code := range append(slices.Collect(maps.Values(c.Codes)), http.StatusInternalServerError) {
 		all[strconv.Itoa(code)] = object{
-			"description": http.StatusText(code), "content": openAPIContent(c.errorContentType(), named.schemaForValue(problem)),
+			"description": http.StatusText(code),
+			"content":     openAPIContent(c.errorContentType(), named.schemaForValue(problem)),
 		}
 	}
 	return all

@@ -25,7 +25,8 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 		f.Nodes[name] = site.Node{Addr: n.Addr}
 	}
 	text, err := yaml.Marshal(site.File{
-		Cluster: f.Cluster, Inventory: site.FromKubernetes, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal, Nodes: f.Nodes, Poll: f.Poll,
+		Cluster: f.Cluster, Inventory: site.FromKubernetes, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal,
+		Nodes: f.Nodes, Poll: f.Poll,
 		Settle: f.Settle,
 	})
 	require.NoError(t, err)

@@ -17,7 +17,8 @@ const (
 	maxJobLimit     = 1000
 )
 
-// progressContract shows the jobs of all kinds, and changes nothing. The page uses only these routes.
+// progressContract shows the jobs of all kinds, and changes nothing. The page uses only these
+// routes.
 func (s *Server) progressContract() Contract {
 	const ok = http.StatusOK
 	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
@@ -27,11 +28,15 @@ func (s *Server) progressContract() Contract {
 			lifecycle.Invalid: 400, lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []Route{
-			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first", Handle(s.listJobSummaries).withParameters(
-				parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
-				parameter{"limit", "The maximum number of jobs.", limit})},
+			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first",
+				Handle(s.listJobSummaries).withParameters(
+					parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
+					parameter{"limit", "The maximum number of jobs.", limit})},
 			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", Handle(s.getJobProgress)},
-			{"getRun", "GET", "/runs/{id}", readScopes, ok, "Get the steps of one host's run", Handle(s.getRunProgress)},
+			{
+				"getRun", "GET", "/runs/{id}", readScopes, ok, "Get the steps of one host's run",
+				Handle(s.getRunProgress),
+			},
 			{"getTolerance", "GET", "/tolerance", readScopes, ok,
 				"Get the fault tolerance of etcd and Ceph", Handle(s.getCachedFaultTolerance)},
 		},
@@ -62,10 +67,11 @@ type JobProgress struct {
 	Job       job.Status `json:"job"`
 	Operation string     `json:"operation"`
 	Now       time.Time  `json:"now"` // by the server's clock
-	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host, and
-	// while the job is paused, halted or canceled.
+	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host,
+	// and while the job is paused, halted or canceled.
 	SecondsLeft *int `json:"secondsLeft,omitempty"`
-	// Next are the commands with which an operator goes on after a failure, a pause or at a handover.
+	// Next are the commands with which an operator goes on after a failure, a pause or at a
+	// handover.
 	Next []string `json:"next,omitempty"`
 }
 
@@ -89,7 +95,8 @@ func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
 	}
 	for _, j := range all {
 		summary := JobSummary{
-			ID: j.ID, Operation: jobOperationOrKind(j), State: j.State, Paused: j.Paused, Actor: j.Actor, Began: j.Began,
+			ID: j.ID, Operation: jobOperationOrKind(j), State: j.State, Paused: j.Paused, Actor: j.Actor,
+			Began:  j.Began,
 			Counts: map[job.HostState]int{},
 		}
 		for _, h := range j.Hosts {
@@ -137,7 +144,8 @@ func (s *Server) suggestNcnctlCommands(j job.Status) (commands []string) {
 		}
 	}
 	isPaused := j.State == lifecycle.StateOpen && j.Paused != ""
-	canReopen := j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone && j.Spec != nil // a single run has no spec
+	// a single run has no spec
+	canReopen := j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone && j.Spec != nil
 	if isPaused || canReopen {
 		commands = append(commands, "ncnctl continue "+j.ID)
 	}

@@ -77,7 +77,9 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		id, err := e.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{"ncn-w001", "ncn-w002"}, State: maintenance.StateWaiting, Workflow: "default",
 			StartAt: maintenance.Time{Time: time.Now()},
-			Actions: []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost, Metadata: map[string]any{"a": "canary"}}},
+			Actions: []maintenance.Action{
+				{Plugin: "flash", Type: maintenance.ActionHost, Metadata: map[string]any{"a": "canary"}},
+			},
 		})
 		require.NoError(t, err)
 		time.Sleep(4 * time.Minute)
@@ -93,11 +95,14 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		_, err = e.Jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
 		steps = getJSON[api.RunProgress](t, e, run).Steps
-		assert.False(t, slices.ContainsFunc(steps, func(s api.StepProgress) bool { return s.Current || s.WaitsFor != "" }))
+		assert.False(t, slices.ContainsFunc(steps, func(s api.StepProgress) bool {
+			return s.Current || s.WaitsFor != ""
+		}))
 		assert.Equal(t, lifecycle.OutcomeFailed, steps[at].Outcome)
 		assert.Contains(t, steps[at].Output, "bad checksum")
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
-		assert.Equal(t, []string{"ncnctl show ncn-w001", "ncnctl continue " + id}, getJSON[api.JobProgress](t, e, "/jobs/"+id).Next)
+		assert.Equal(t, []string{"ncnctl show ncn-w001", "ncnctl continue " + id},
+			getJSON[api.JobProgress](t, e, "/jobs/"+id).Next)
 		assert.Equal(t, 404, e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+id, "").Code, "a job is no host's run")
 	})
 }
@@ -108,7 +113,8 @@ func TestJobsOfAllKindsAreListed(t *testing.T) {
 		require.NoError(t, e.Jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001"}}))
 		time.Sleep(time.Second)
 		_, err := e.Jobs.Submit(t.Context(), maintenance.Session{
-			Hosts: []string{}, State: maintenance.StateWaiting, Workflow: "default", StartAt: maintenance.Time{Time: time.Now()},
+			Hosts: []string{}, State: maintenance.StateWaiting, Workflow: "default",
+			StartAt: maintenance.Time{Time: time.Now()},
 		})
 		require.NoError(t, err)
 		all := getJSON[api.JobSummaries](t, e, "/jobs").Jobs
@@ -134,12 +140,14 @@ func TestToleranceFallsWhileANodeIsDown(t *testing.T) {
 		ask()
 		require.Len(t, e.world.Calls(), calls, "a second reader causes no command")
 		for host, want := range map[string]string{
-			"ncn-m002": `{"etcd":{"nodes":0},"ceph":{"nodes":1}}`, "ncn-s001": `{"etcd":{"nodes":1},"ceph":{"nodes":0}}`,
+			"ncn-m002": `{"etcd":{"nodes":0},"ceph":{"nodes":1}}`,
+			"ncn-s001": `{"etcd":{"nodes":1},"ceph":{"nodes":0}}`,
 		} {
 			id, err := e.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{host}})
 			require.NoError(t, err)
 			var seen []string
-			for ; getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.State == lifecycle.StateOpen; time.Sleep(30 * time.Second) {
+			for ; getJSON[api.JobProgress](t, e,
+				"/jobs/"+id).Job.State == lifecycle.StateOpen; time.Sleep(30 * time.Second) {
 				seen = append(seen, ask())
 			}
 			assert.Contains(t, seen, want)

@@ -45,7 +45,8 @@ func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	for node, path := range map[string]string{ // what only real nodes have
-		"ncn-m001": "/etc/sysconfig/network/ifcfg-lan0", "ncn-m002": "/root/.config/sat/sat.toml", "ncn-s001": "/etc/ceph/ceph.conf",
+		"ncn-m001": "/etc/sysconfig/network/ifcfg-lan0", "ncn-m002": "/root/.config/sat/sat.toml",
+		"ncn-s001": "/etc/ceph/ceph.conf",
 	} {
 		if m := l.Cluster().Machine(node); m != nil {
 			require.NoError(t, m.PutFile(path, fakes.File{Mode: 0o600, Data: []byte("content\n")}))
@@ -73,7 +74,8 @@ func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Han
 	r := &serverFixture{lab: l, site: s, folder: t.TempDir()}
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	server := api.New(api.Config{
-		Site: s.NCN, Jobs: site.NewJobService(s.NCN, s.Compute, r.notes.maintenanceConfig(r.folder)).With(lifecycle.WithStop(stop)),
+		Site: s.NCN, Jobs: site.NewJobService(s.NCN, s.Compute, r.notes.maintenanceConfig(r.folder)).With(
+			lifecycle.WithStop(stop)),
 		Authorize: bearer.New(file.Tokens.Config).Authorize, TokenURL: file.Tokens.URL,
 		Docs: filepath.Dir(l.SiteFile()), GlobalData: map[string]any{"upgrade": "2026-12"},
 		Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
@@ -90,7 +92,8 @@ func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Han
 		web.Close()
 		require.NoError(t, s.Close())
 	})
-	r.url, r.admin, r.read = web.URL, fetchToken(t, l, file.Tokens.URL, "admin"), fetchToken(t, l, file.Tokens.URL, "read")
+	r.url, r.admin, r.read = web.URL, fetchToken(t, l, file.Tokens.URL, "admin"),
+		fetchToken(t, l, file.Tokens.URL, "read")
 	return r
 }
 
@@ -102,7 +105,8 @@ func fetchToken(t require.TestingT, l *lab.Lab, tokenURL, scope string) string {
 	require.NoError(t, json.Unmarshal(text, &secrets))
 	client := secrets["token"]
 	resp, err := http.PostForm(tokenURL, url.Values{
-		"grant_type": {"client_credentials"}, "client_id": {client.Username}, "client_secret": {client.Password}, "scope": {scope},
+		"grant_type": {"client_credentials"}, "client_id": {client.Username}, "client_secret": {client.Password},
+		"scope": {scope},
 	})
 	require.NoError(t, err)
 	defer resp.Body.Close()

@@ -17,14 +17,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Contract describes one of the server's APIs. The router, the OpenAPI document and the tests are made from the
-// contracts.
+// Contract describes one of the server's APIs. The router, the OpenAPI document and the tests are
+// made from the contracts.
 type Contract struct {
 	Title       string
 	Description string
 	Prefix      string                 // the routes are served under it as well: the path at the site's gateway
 	Codes       map[lifecycle.Kind]int // status codes of errors; other kinds are 500
-	// Problem makes the body of an error, and may choose another code than that of Codes. Default: a [ResponseError].
+	// Problem makes the body of an error, and may choose another code than that of Codes. Default:
+	// a [ResponseError].
 	Problem     func(code int, err error) (int, any)
 	ProblemType string // content type of an error. Default: application/json
 	Routes      []Route
@@ -66,8 +67,8 @@ func (h Handler) withExtraSuccessCode(code int) Handler {
 // None is the type for requests and replies without a body.
 type None struct{}
 
-// Handle returns the handler that decodes a request, calls f, and encodes its result. Unknown fields and a missing body are
-// refused as [lifecycle.Invalid].
+// Handle returns the handler that decodes a request, calls f, and encodes its result. Unknown
+// fields and a missing body are refused as [lifecycle.Invalid].
 func Handle[In, Out any](f func(*Call, In) (Out, error)) Handler {
 	body := func(t reflect.Type) reflect.Type {
 		if t == reflect.TypeFor[None]() {
@@ -127,7 +128,8 @@ type Call struct {
 	prefix string
 }
 
-// Accepted makes the reply a 202, whose Location is the path under which the client can ask for the end of the job.
+// Accepted makes the reply a 202, whose Location is the path under which the client can ask for the
+// end of the job.
 func (c *Call) Accepted(path string) {
 	c.Code = http.StatusAccepted
 	c.Reply.Set("Location", c.prefix+path)
@@ -159,8 +161,10 @@ var requestIDPattern = regexp.MustCompile(`^[\w.:-]{1,64}$`)
 func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		began := time.Now()
-		if req.ContentLength != 0 { // else net/http waits for ever for a body that does not come, before it sends the answer
-			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyReadTimeout)) // net/http removes it when the body has been read
+		// else net/http waits for ever for a body that does not come, before it sends the answer
+		if req.ContentLength != 0 {
+			// net/http removes it when the body has been read
+			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyReadTimeout))
 		}
 		call := &Call{
 			Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code,

@@ -27,8 +27,8 @@ type StepProgress struct {
 	Started time.Time         `json:"started,omitzero"`
 	Ended   time.Time         `json:"ended,omitzero"`
 	Output  string            `json:"output,omitempty"` // the error or a remark, and the kept output
-	// WaitsFor tells what the current step waits for, and why. The journal does not keep that, so only
-	// the server that drives the job knows it.
+	// WaitsFor tells what the current step waits for, and why. The journal does not keep that, so
+	// only the server that drives the job knows it.
 	WaitsFor string `json:"waitsFor,omitempty"`
 }
 
@@ -63,8 +63,8 @@ func (s *Server) getRunProgress(c *Call, _ None) (RunProgress, error) {
 	return reply, nil
 }
 
-// findStepStartTimes returns, by step, the time of the record before the step's last attempt. A step
-// may wait for long before its own first record.
+// findStepStartTimes returns, by step, the time of the record before the step's last attempt. A
+// step may wait for long before its own first record.
 func findStepStartTimes(records []lifecycle.Record) map[string]time.Time {
 	starts, hasIntent := map[string]time.Time{}, map[string]bool{}
 	for i, r := range records {

@@ -25,7 +25,8 @@ const dryRunState lifecycle.State = "dry run"
 // enums are the values of string types.
 var enums = map[reflect.Type][]any{
 	reflect.TypeFor[lifecycle.State](): {
-		lifecycle.StateOpen, lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed, lifecycle.StateCanceled,
+		lifecycle.StateOpen, lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed,
+		lifecycle.StateCanceled,
 		lifecycle.StateUnknown, lifecycle.StateNeedsHuman, dryRunState,
 	},
 	reflect.TypeFor[lifecycle.Outcome](): { // the steps of a dry run have verdicts
@@ -39,7 +40,8 @@ var enums = map[reflect.Type][]any{
 		lifecycle.Internal,
 	},
 	reflect.TypeFor[job.HostState](): {
-		job.HostWaiting, job.HostHeld, job.HostRunning, job.HostSkipped, job.HostDone, job.HostRefused, job.HostFailed, job.HostCanceled,
+		job.HostWaiting, job.HostHeld, job.HostRunning, job.HostSkipped, job.HostDone, job.HostRefused, job.HostFailed,
+		job.HostCanceled,
 		job.HostUnknown, job.HostNeedsHuman,
 	},
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
@@ -91,7 +93,8 @@ func schemaName(t reflect.Type) string {
 
 func (s schemaRegistry) schemaForValue(v any) object { return s.schemaForType(reflect.TypeOf(v)) }
 
-// schemaForType returns the schema of a type's JSON. Structs and enums are added to s, and referred to.
+// schemaForType returns the schema of a type's JSON. Structs and enums are added to s, and referred
+// to.
 func (s schemaRegistry) schemaForType(t reflect.Type) object {
 	switch t {
 	case reflect.TypeFor[time.Time]():

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-// startLabWithSecrets starts a lab with the credentials of the seeds' tables: SSH, IPMI and etcd have
-// them in Kubernetes Secrets, and BSS and S3 take the gateway's token.
+// startLabWithSecrets starts a lab with the credentials of the seeds' tables: SSH, IPMI and etcd
+// have them in Kubernetes Secrets, and BSS and S3 take the gateway's token.
 func startLabWithSecrets(t *testing.T) *lab.Lab {
 	l := startLab(t, lab.Config{Stock: true})
 	text, err := os.ReadFile(l.SiteFile())
@@ -23,7 +23,8 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 	var f site.File
 	require.NoError(t, yaml.Unmarshal(text, &f))
 	move := func(credential, secret, username, password string) {
-		require.NoError(t, l.SetSecret("default", secret, map[string]string{"username": username, "password": password}))
+		require.NoError(t, l.SetSecret("default", secret,
+			map[string]string{"username": username, "password": password}))
 		f.Secrets[credential] = site.Secret{Namespace: "default", Name: secret}
 	}
 
@@ -55,7 +56,8 @@ func (r *serverFixture) readWireEvents() []lab.Event {
 // requireRequest fails unless a request whose path contains part was answered with 200.
 func requireRequest(t require.TestingT, events []lab.Event, face lab.Source, method, part string) {
 	require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
-		return e.Source == face && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) && e.HTTP.Status == 200
+		return e.Source == face && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) &&
+			e.HTTP.Status == 200
 	}), "%s has not answered %s …%s…", face, method, part)
 }
 

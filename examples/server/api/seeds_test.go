@@ -19,10 +19,12 @@ import (
 
 var printSeeds = flag.Bool("seeds", false, "print each row of the seeds, and whether it works")
 
-// A rowCheck finds out whether a row works. It fails like a test, and never changes what another check looks at.
+// A rowCheck finds out whether a row works. It fails like a test, and never changes what another
+// check looks at.
 type rowCheck func(t require.TestingT, r *serverFixture)
 
-// allRowChecks has the check of each row, by its place and name in testdata/rows.txt. A row without a check does not work.
+// allRowChecks has the check of each row, by its place and name in testdata/rows.txt. A row without
+// a check does not work.
 func allRowChecks() map[string]rowCheck {
 	all := map[string]rowCheck{}
 	for _, rows := range []map[string]rowCheck{ncnRows(), preRebuildRows(), crusRows(), maintenanceRows(), bootRows()} {
@@ -52,7 +54,8 @@ func TestSeeds(t *testing.T) {
 	csm := newServerFixture(t, startLabWithSecrets(t), nil)
 	upgraded := newServerFixture(t, startLab(t, lab.Config{}), nil) // all nodes run the same image
 	rigs := map[string]*serverFixture{
-		"000": csm, "001": upgraded, "002": newServerFixture(t, startFenixLab(t), nil), "003": csm, "004": newBootFixture(t),
+		"000": csm, "001": upgraded, "002": newServerFixture(t, startFenixLab(t), nil), "003": csm,
+		"004": newBootFixture(t),
 	}
 	rows, lacking, reasons := readLines(t, "testdata/rows.txt"), readLines(t, "testdata/missing.txt"), readReasons(t)
 	checks, counts := allRowChecks(), map[string]int{}
@@ -108,7 +111,8 @@ func readReasons(t *testing.T) map[string]string {
 	return reasons
 }
 
-// A server that answers "ok" to everything, and does nothing, fulfils no row: the checks look at what became of the cluster.
+// A server that answers "ok" to everything, and does nothing, fulfils no row: the checks look at
+// what became of the cluster.
 func TestSeedsNoticeAServerThatDoesNothing(t *testing.T) {
 	idle := func(http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`"ok"`)) })
@@ -161,7 +165,8 @@ var (
 	scopeRow = regexp.MustCompile(`(?m)^\| OAuth2Application \|(.*)\|$`)
 )
 
-// readSeedOperations reads the operations of the NCN lifecycle API from its document, by method and path.
+// readSeedOperations reads the operations of the NCN lifecycle API from its document, by method and
+// path.
 func readSeedOperations(t require.TestingT) map[string]seedOperation {
 	text, err := os.ReadFile("testdata/seeds/000.txt")
 	require.NoError(t, err)
@@ -235,7 +240,8 @@ func (r *serverFixture) findOperation(t require.TestingT, name string) operation
 	return op
 }
 
-// expectStatusCodes checks the status codes of an operation on a node: all that the seed lists, and no others.
+// expectStatusCodes checks the status codes of an operation on a node: all that the seed lists, and
+// no others.
 func expectStatusCodes(name, body string) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
 		op, want := r.findOperation(t, name), readSeedOperations(t)[name]
@@ -251,8 +257,12 @@ func expectStatusCodes(name, body string) rowCheck {
 		for _, c := range []struct {
 			token, host string
 			code        int
-		}{{"", "ncn-w001", 401}, {"x.y.z", "ncn-w001", 401}, {r.admin, "Not_A_Name", 400}, {r.admin, "ncn-x999", 404}, {r.read, "ncn-w001", 403}} {
-			if c.code == 404 && strings.Contains(path, "{type}") || c.code == 403 && slices.Contains(want.scopes, "read") {
+		}{
+			{"", "ncn-w001", 401}, {"x.y.z", "ncn-w001", 401}, {r.admin, "Not_A_Name", 400}, {r.admin, "ncn-x999", 404},
+			{r.read, "ncn-w001", 403},
+		} {
+			if c.code == 404 && strings.Contains(path, "{type}") ||
+				c.code == 403 && slices.Contains(want.scopes, "read") {
 				continue
 			}
 			answer := r.sendRequest(c.token, verb, at(c.host), body)

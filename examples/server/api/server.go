@@ -1,4 +1,5 @@
-// Package api serves the library over HTTP, with the routes, codes and bodies of the APIs that it replaces.
+// Package api serves the library over HTTP, with the routes, codes and bodies of the APIs that it
+// replaces.
 //
 //	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: authorize, BasePath: "/lifecycle"})
 //	go s.Serve(ctx) // drives the jobs
@@ -6,12 +7,13 @@
 //
 // The package imports no transport: the caller brings the site, and an [Authorizer].
 //
-// Each API is a [Contract]: a table of routes in a file of its own. A handler decodes the request, calls one function of the
-// library, and encodes its result.
+// Each API is a [Contract]: a table of routes in a file of its own. A handler decodes the request,
+// calls one function of the library, and encodes its result.
 //
-// Every operation that changes something is a durable job. The reply is sent when the job has ended, or at once, with 202 and
-// a Location, if the client sends "Prefer: respond-async". The job continues when the client hangs up, and when the server is
-// started again. A repeated request joins its unfinished job.
+// Every operation that changes something is a durable job. The reply is sent when the job has
+// ended, or at once, with 202 and a Location, if the client sends "Prefer: respond-async". The job
+// continues when the client hangs up, and when the server is started again. A repeated request
+// joins its unfinished job.
 package api
 
 import (
@@ -41,8 +43,9 @@ type Config struct {
 	BasePath   string
 	TokenURL   string         // where clients get an OAuth2 token, for /openapi.json
 	GlobalData map[string]any // is written with boot parameters, see [ncn.GlobalData]
-	Docs       string         // folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
-	Log        *slog.Logger   // nil means discard
+	// folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
+	Docs string
+	Log  *slog.Logger // nil means discard
 }
 
 // Server serves the contracts. A Server is safe for concurrent use.
@@ -133,8 +136,9 @@ func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 	})
 }
 
-// CheckInventory returns an error when the inventory does not answer. The error is of kind [lifecycle.Invalid] when a node is called
-// "reboot" or "rebuild", because these are words of the routes.
+// CheckInventory returns an error when the inventory does not answer. The error is of kind
+// [lifecycle.Invalid] when a node is called "reboot" or "rebuild", because these are words of the
+// routes.
 func (s *Server) CheckInventory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -144,7 +148,8 @@ func (s *Server) CheckInventory(ctx context.Context) error {
 	}
 	for _, n := range nodes {
 		if n.Name == "reboot" || n.Name == "rebuild" {
-			return lifecycle.Errorf(lifecycle.Invalid, "api.Check", n.Name, "a node cannot have this name, which is a word of the routes: rename it in the inventory")
+			return lifecycle.Errorf(lifecycle.Invalid, "api.Check", n.Name,
+				"a node cannot have this name, which is a word of the routes: rename it in the inventory")
 		}
 	}
 	return nil

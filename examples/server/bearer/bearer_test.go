@@ -62,7 +62,9 @@ func (i *issuer) newVerifier(c bearer.Config) *bearer.Verifier {
 func (i *issuer) newRequest(t *testing.T, claims object) *http.Request {
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: i.key}, nil)
 	require.NoError(t, err)
-	all := object{"iss": realm, "aud": []string{"shasta", "account"}, "sub": "someone", "exp": time.Now().Add(time.Hour).Unix()}
+	all := object{
+		"iss": realm, "aud": []string{"shasta", "account"}, "sub": "someone", "exp": time.Now().Add(time.Hour).Unix(),
+	}
 	maps.Copy(all, claims)
 	token, err := jwt.Signed(signer).Claims(all).Serialize()
 	require.NoError(t, err)
@@ -103,8 +105,10 @@ func TestOnlyConfiguredClaimsGrantScopes(t *testing.T) {
 		"roles by default":       {bearer.Config{}, roles("shasta", "admin"), nil},
 		"role of another client": {bearer.Config{Claims: csm}, roles("grafana", "admin"), nil},
 		"scope, not configured":  {bearer.Config{Claims: csm}, object{"scope": "admin"}, nil},
-		"users may read":         {bearer.Config{Claims: csm, Read: "user"}, roles("shasta", "user"), []string{api.Read}},
-		"replaced value":         {bearer.Config{Admin: "ops"}, object{"scope": "admin"}, nil},
+		"users may read": {
+			bearer.Config{Claims: csm, Read: "user"}, roles("shasta", "user"), []string{api.Read},
+		},
+		"replaced value": {bearer.Config{Admin: "ops"}, object{"scope": "admin"}, nil},
 		"name with dots": {
 			bearer.Config{Claims: []string{"https://example.org/roles"}, Admin: "ops"},
 			object{"https://example.org/roles": []string{"ops"}}, []string{api.Admin},

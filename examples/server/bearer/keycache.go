@@ -61,7 +61,8 @@ func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.J
 		return payload, nil
 	}
 	if isUnreachable {
-		return nil, lifecycle.Unavailable.Errorf("the issuer's keys cannot be fetched to check the token; try again later")
+		return nil, lifecycle.Unavailable.Errorf(
+			"the issuer's keys cannot be fetched to check the token; try again later")
 	}
 	return nil, lifecycle.Unauthenticated.Errorf("no key of the issuer has signed the bearer token")
 }
@@ -82,7 +83,8 @@ func (s *keySet) verifySignature(token *jose.JSONWebSignature) (payload []byte, 
 	return nil, false
 }
 
-// refreshKeysUnlessRecent fetches the keys, unless the last attempt is recent. The caller holds c.fetching.
+// refreshKeysUnlessRecent fetches the keys, unless the last attempt is recent. The caller holds
+// c.fetching.
 func (c *keyCache) refreshKeysUnlessRecent(ctx context.Context) {
 	if time.Since(c.lastAttempt) < minFetchInterval {
 		return

@@ -144,7 +144,9 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 	for _, h := range heads {
 		kind := strings.TrimPrefix(h.Kind, lifecycle.JobKindPrefix)
 		if counts[kind] == nil { // a series that appears only with its first failure defeats increase()
-			counts[kind] = map[lifecycle.State]int{lifecycle.StateOpen: 0, lifecycle.StateDone: 0, lifecycle.StateFailed: 0}
+			counts[kind] = map[lifecycle.State]int{
+				lifecycle.StateOpen: 0, lifecycle.StateDone: 0, lifecycle.StateFailed: 0,
+			}
 		}
 		counts[kind][h.State]++
 	}
@@ -196,8 +198,8 @@ func needsPerson(s lifecycle.State) bool {
 	return s == lifecycle.StateNeedsHuman || s == lifecycle.StateUnknown
 }
 
-// listManagementAndStuckHosts returns the management nodes, and those other hosts, such as compute nodes, that need a
-// person in a job that is not done.
+// listManagementAndStuckHosts returns the management nodes, and those other hosts, such as compute
+// nodes, that need a person in a job that is not done.
 func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string]bool, error) {
 	hosts := map[string]bool{}
 	nodes, err := c.site.Inventory.Nodes(ctx)
@@ -225,7 +227,8 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 	return hosts, err
 }
 
-// findLastMutatingRun passes over runs that have changed nothing, because these repair nothing either.
+// findLastMutatingRun passes over runs that have changed nothing, because these repair nothing
+// either.
 func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (lifecycle.RunSummary, error) {
 	for q := (lifecycle.Query{Target: host, Limit: 4}); ; {
 		heads, err := c.site.Journal.Find(ctx, q)

@@ -20,7 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// scrapeMetrics returns values by name and label values, without the prefix; of a histogram, the sum.
+// scrapeMetrics returns values by name and label values, without the prefix; of a histogram, the
+// sum.
 func scrapeMetrics(t *testing.T, c *metrics.Collector) map[string]float64 {
 	registry := prometheus.NewPedanticRegistry()
 	require.NoError(t, registry.Register(c))
@@ -48,23 +49,24 @@ type flash struct {
 func (flash) JobKind() string { return "flash" }
 
 func flashKind() job.Kind {
-	return job.Define(job.Definition[flash, struct{}]{Rollout: func(_ string, f flash, _ struct{}) (*rollout.Rollout, error) {
-		plan := &lifecycle.Plan{ID: "flash", Kind: "flash", Target: f.Host, Steps: []lifecycle.Step{{
-			ID: "write", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-				if time.Sleep(90 * time.Second); f.Fails != "" {
-					return f.Fails.Errorf("no answer")
-				}
-				return nil
-			},
-		}}}
-		return &rollout.Rollout{
-			Hosts: []string{f.Host},
-			Plan:  func(context.Context, string) (*lifecycle.Plan, error) { return plan, nil },
-			Planner: func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-				return plan, nil
-			},
-		}, nil
-	}})
+	return job.Define(
+		job.Definition[flash, struct{}]{Rollout: func(_ string, f flash, _ struct{}) (*rollout.Rollout, error) {
+			plan := &lifecycle.Plan{ID: "flash", Kind: "flash", Target: f.Host, Steps: []lifecycle.Step{{
+				ID: "write", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
+					if time.Sleep(90 * time.Second); f.Fails != "" {
+						return f.Fails.Errorf("no answer")
+					}
+					return nil
+				},
+			}}}
+			return &rollout.Rollout{
+				Hosts: []string{f.Host},
+				Plan:  func(context.Context, string) (*lifecycle.Plan, error) { return plan, nil },
+				Planner: func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+					return plan, nil
+				},
+			}, nil
+		}})
 }
 
 func setUp(t *testing.T) (*fakes.Cluster, *job.Service, *metrics.Collector) {

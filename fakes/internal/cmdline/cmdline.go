@@ -1,5 +1,5 @@
-// Package cmdline reads kernel command lines as the initramfs of a node does. The fakes do not use the parser of package
-// bss, so that a bug in that parser cannot hide itself.
+// Package cmdline reads kernel command lines as the initramfs of a node does. The fakes do not use
+// the parser of package bss, so that a bug in that parser cannot hide itself.
 package cmdline
 
 import (
@@ -17,8 +17,8 @@ func Value(params, key string) string {
 	return last
 }
 
-// NoWipeValue returns the value of metal.no-wipe for dracut. The value is "0" if the parameter is missing, or if it has several
-// different values, because their precedence is undefined.
+// NoWipeValue returns the value of metal.no-wipe for dracut. The value is "0" if the parameter is
+// missing, or if it has several different values, because their precedence is undefined.
 func NoWipeValue(params string) string {
 	seen := ""
 	for _, word := range strings.Fields(params) {

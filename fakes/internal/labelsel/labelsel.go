@@ -9,7 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Matches reports whether a label selector matches the labels. A nil selector matches nothing, and an empty one everything.
+// Matches reports whether a label selector matches the labels. A nil selector matches nothing, and
+// an empty one everything.
 func Matches(s *kube.Selector, labels map[string]string) bool {
 	if s == nil {
 		return false
@@ -27,7 +28,8 @@ func MatchesAll(expressions []kube.Requirement, labels map[string]string) bool {
 	for _, r := range expressions {
 		got, ok := labels[r.Key]
 		in := ok && slices.Contains(r.Values, got)
-		if r.Operator == "In" && !in || r.Operator == "NotIn" && in || r.Operator == "Exists" && !ok || r.Operator == "DoesNotExist" && ok {
+		if r.Operator == "In" && !in || r.Operator == "NotIn" && in || r.Operator == "Exists" && !ok ||
+			r.Operator == "DoesNotExist" && ok {
 			return false
 		}
 	}

@@ -33,7 +33,8 @@ func (c *Cluster) formatHealth() string {
 			continue
 		}
 		if rank < monitors {
-			missing = append(missing, fmt.Sprintf("mon.%s (rank %d) addr v2:10.252.1.%d:3300/0 is down (out of quorum)", node, rank, rank+1))
+			missing = append(missing,
+				fmt.Sprintf("mon.%s (rank %d) addr v2:10.252.1.%d:3300/0 is down (out of quorum)", node, rank, rank+1))
 		}
 		before := len(osds)
 		for _, id := range c.OSDsOf(node) {
@@ -46,13 +47,15 @@ func (c *Cluster) formatHealth() string {
 		}
 	}
 	if len(missing) > 0 {
-		warn("MON_DOWN", fmt.Sprintf("%d/%d mons down, quorum %s", len(missing), monitors, strings.Join(quorum, ",")), missing...)
+		warn("MON_DOWN", fmt.Sprintf("%d/%d mons down, quorum %s", len(missing), monitors, strings.Join(quorum, ",")),
+			missing...)
 	}
 	if len(osds) > 0 {
 		warn("OSD_DOWN", fmt.Sprintf("%d osds down", len(osds)), osds...)
 	}
 	if len(flags) > 0 {
-		warn("OSD_FLAGS", fmt.Sprintf("%d OSDs or CRUSH {nodes, device-classes} have {NOUP,NODOWN,NOIN,NOOUT} flags set", len(flags)), flags...)
+		warn("OSD_FLAGS", fmt.Sprintf(
+			"%d OSDs or CRUSH {nodes, device-classes} have {NOUP,NODOWN,NOIN,NOOUT} flags set", len(flags)), flags...)
 	}
 	if len(hosts) > 0 {
 		plural := "s"
@@ -70,7 +73,8 @@ func (c *Cluster) formatHealth() string {
 	return "HEALTH_WARN " + strings.Join(warnings, "; ") + "\n" + detail
 }
 
-// RunCommand simulates the commands of Ceph 16 that ncn uses. fakes/testdata/ceph.txt has the answers of a real cluster.
+// RunCommand simulates the commands of Ceph 16 that ncn uses. fakes/testdata/ceph.txt has the
+// answers of a real cluster.
 func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int) {
 	if len(args) == 0 {
 		return "", "ceph: no command is given\n", 1
@@ -90,7 +94,8 @@ func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int)
 		return c.monitorOKToStop(last)
 	case begins("osd set-group noout "), begins("osd unset-group noout "):
 		if !known {
-			return "", fmt.Sprintf("Error EINVAL: unable to parse osd id or crush node or device class: %q. \n", last), 22
+			return "", fmt.Sprintf("Error EINVAL: unable to parse osd id or crush node or device class: %q. \n",
+				last), 22
 		}
 		if c.noout == nil {
 			c.noout = map[string]bool{}
@@ -130,7 +135,8 @@ func (c *Cluster) monitorOKToStop(node string) (stdout, stderr string, status in
 	quorum, all := c.monitorQuorum()
 	left := slices.DeleteFunc(quorum, func(n string) bool { return n == node })
 	if 2*len(left) <= all {
-		return "", fmt.Sprintf("Error EBUSY: not enough monitors would be available (%s) after stopping mons [%s]\n", strings.Join(left, ","), node), 16
+		return "", fmt.Sprintf("Error EBUSY: not enough monitors would be available (%s) after stopping mons [%s]\n",
+			strings.Join(left, ","), node), 16
 	}
 	return "", fmt.Sprintf("quorum should be preserved (%s) after stopping [%s]\n", strings.Join(left, ","), node), 0
 }
@@ -220,8 +226,8 @@ func (c *Cluster) runOSDCommand(verb string, args []string) (stdout, stderr stri
 	return "", "Error EINVAL: invalid command\n", 22
 }
 
-// markOSDInOrOut simulates `ceph osd in` and `ceph osd out`. The data of an OSD that is out move to other nodes, if enough other nodes
-// have OSDs.
+// markOSDInOrOut simulates `ceph osd in` and `ceph osd out`. The data of an OSD that is out move to
+// other nodes, if enough other nodes have OSDs.
 func (c *Cluster) markOSDInOrOut(id int, verb string) string {
 	osd := c.osds[id]
 	switch {
@@ -307,16 +313,19 @@ func (c *Cluster) runOrchCommand(args []string) (stdout, stderr string, status i
 // containerImageOptionNames are the options of Ceph that name container images.
 func containerImageOptionNames() []string {
 	const prefix = "mgr/cephadm/container_image_"
-	return []string{"container_image", prefix + "prometheus", prefix + "node_exporter", prefix + "alertmanager", prefix + "grafana"}
+	return []string{
+		"container_image", prefix + "prometheus", prefix + "node_exporter", prefix + "alertmanager", prefix + "grafana",
+	}
 }
 
-// runConfigCommand simulates `ceph config get WHO OPTION` and `set WHO OPTION VALUE` for images. By default,
-// the images are in Nexus (docs-csm, storage.add-node-to-ceph.yaml).
+// runConfigCommand simulates `ceph config get WHO OPTION` and `set WHO OPTION VALUE` for images. By
+// default, the images are in Nexus (docs-csm, storage.add-node-to-ceph.yaml).
 func (c *Cluster) runConfigCommand(args []string) (stdout, stderr string, status int) {
 	switch {
 	case len(args) == 3 && args[0] == "get":
 		_, daemon, _ := strings.Cut(args[2], "container_image_")
-		inNexus := "registry.local/artifactory.algol60.net/csm-docker/stable/quay.io/ceph/" + cmp.Or(daemon, "ceph") + ":v1"
+		inNexus := "registry.local/artifactory.algol60.net/csm-docker/stable/quay.io/ceph/" + cmp.Or(daemon,
+			"ceph") + ":v1"
 		return cmp.Or(c.config[args[2]], inNexus) + "\n", "", 0
 	case len(args) == 4 && args[0] == "set":
 		if c.config == nil {

@@ -34,8 +34,9 @@ type Hosts interface {
 	CreateOSDs(node string)
 }
 
-// Cluster simulates the Ceph cluster of the storage nodes, as far as its command line shows and changes it. The first three
-// nodes run a monitor each. The pools have three copies of the data, each on another node.
+// Cluster simulates the Ceph cluster of the storage nodes, as far as its command line shows and
+// changes it. The first three nodes run a monitor each. The pools have three copies of the data,
+// each on another node.
 type Cluster struct {
 	hosts    Hosts
 	clock    *simenv.Clock
@@ -120,7 +121,8 @@ func (c *Cluster) SetDaemonsRunning(node string, runs bool) {
 // IsOSDDataMoved reports whether the data of an existing OSD were moved to other OSDs.
 func (c *Cluster) IsOSDDataMoved(osd int) bool { return c.osds[osd].moved }
 
-// DeployedServices returns the services deployed with `ceph orch apply`, in the order of the commands.
+// DeployedServices returns the services deployed with `ceph orch apply`, in the order of the
+// commands.
 func (c *Cluster) DeployedServices() []string { return slices.Clone(c.services) }
 
 // AddCrashReport adds a crash report, about which Ceph warns until the report is archived.

@@ -14,8 +14,8 @@ type Env struct {
 	sync.Locker
 	*Clock
 
-	// RunCall executes a client's call with hooks and injected faults, and records the call. RunCall
-	// takes the lock, and runs the due timers before the effect.
+	// RunCall executes a client's call with hooks and injected faults, and records the call.
+	// RunCall takes the lock, and runs the due timers before the effect.
 	RunCall func(ctx context.Context, call Call, effect func(*Call) error) error
 	// AddViolation records a broken invariant. The caller holds the lock.
 	AddViolation func(invariant, format string, args ...any)

@@ -1,4 +1,5 @@
-// Package stableid derives IDs, names and keys that look random, but are the same in each run of a test.
+// Package stableid derives IDs, names and keys that look random, but are the same in each run of a
+// test.
 package stableid
 
 import (
@@ -39,7 +40,8 @@ func DiskWWNAndSerial(seed ...any) (wwn, serial string) {
 	return "0x5" + strings.ReplaceAll(id, "-", "")[:15], "S" + strings.ToUpper(id[:8])
 }
 
-// PodSuffix returns five letters and digits from Kubernetes' alphabet for names (apimachinery, rand.SafeEncodeString).
+// PodSuffix returns five letters and digits from Kubernetes' alphabet for names (apimachinery,
+// rand.SafeEncodeString).
 func PodSuffix(parts ...any) string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	sum := sha256.Sum256([]byte(fmt.Sprintln(parts...)))

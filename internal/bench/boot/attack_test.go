@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// holdSlowConnections opens connections from 127.0.0.9, which send half a request, or one and nothing more, and keeps them until standard
-// input ends.
+// holdSlowConnections opens connections from 127.0.0.9, which send half a request, or one and
+// nothing more, and keeps them until standard input ends.
 func holdSlowConnections() error {
 	text := "GET /kickstart/ks.cfg HTTP/1.1\r\nHost: head\r\n"
 	if *halves {
@@ -50,12 +50,13 @@ func holdSlowConnections() error {
 	return nil
 }
 
-// TestAttack lets one client open more connections than anybody has use for, and asks from another address meanwhile. A real
-// attacker has processors of its own. Here the attackers get only the time that the server leaves, or the figures would tell how
-// they share the processors.
+// TestAttack lets one client open more connections than anybody has use for, and asks from another
+// address meanwhile. A real attacker has processors of its own. Here the attackers get only the
+// time that the server leaves, or the figures would tell how they share the processors.
 func TestAttack(t *testing.T) {
 	s := startServer(t, "-boot.role=ours", "-boot.dir="+writeContent(t), "-boot.perclient=64") // the default
-	getBody(t, "http://"+s.addr+"/kickstart/ks.cfg")                                           // a new file is served only after a second
+	// a new file is served only after a second
+	getBody(t, "http://"+s.addr+"/kickstart/ks.cfg")
 	for _, wave := range []struct {
 		name      string
 		args      []string
@@ -70,15 +71,17 @@ func TestAttack(t *testing.T) {
 			opening.Go(func() { startNice(t, 19, append(wave.args, "-boot.role=attack", "-boot.addr="+s.addr)...) })
 		}
 		go func() { opening.Wait(); cancel() }()
-		t.Logf("bootsrv: %s: while they open, a node elsewhere is answered within %s", wave.name, s.measureLatency(t, opened.Done()))
+		t.Logf("bootsrv: %s: while they open, a node elsewhere is answered within %s", wave.name,
+			s.measureLatency(t, opened.Done()))
 		after, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		t.Logf("bootsrv: %s: then within %s; peak %.0f MiB", wave.name, s.measureLatency(t, after.Done()), s.peakRSS())
 	}
 }
 
-// TestFullQueue has a node ask behind 4,000 connections that the kernel has accepted and the server has not: the worst that an
-// attacker of any speed can do, because the queue holds 4,096 (listen(2)).
+// TestFullQueue has a node ask behind 4,000 connections that the kernel has accepted and the server
+// has not: the worst that an attacker of any speed can do, because the queue holds 4,096
+// (listen(2)).
 func TestFullQueue(t *testing.T) {
 	s := startServer(t, "-boot.role=ours", "-boot.dir="+writeContent(t), "-boot.perclient=64")
 	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
@@ -101,14 +104,16 @@ func TestFullQueue(t *testing.T) {
 		resp, err := http.ReadResponse(bufio.NewReader(node), nil)
 		require.NoError(t, err)
 		require.Equal(t, http.StatusOK, resp.StatusCode)
-		t.Logf("bootsrv: a node behind %d connections is answered within %.0f ms", len(conns), time.Since(began).Seconds()*1e3)
+		t.Logf("bootsrv: a node behind %d connections is answered within %.0f ms", len(conns),
+			time.Since(began).Seconds()*1e3)
 		for _, c := range append(conns, node) {
 			_ = c.Close()
 		}
 	}
 }
 
-// measureLatency asks for a kickstart file on a new connection again and again until end, and tells how long that took.
+// measureLatency asks for a kickstart file on a new connection again and again until end, and tells
+// how long that took.
 func (s server) measureLatency(t *testing.T, end <-chan struct{}) string {
 	client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	var times []time.Duration
@@ -117,7 +122,8 @@ func (s server) measureLatency(t *testing.T, end <-chan struct{}) string {
 		case <-end:
 			slices.Sort(times)
 			ms := func(d time.Duration) float64 { return d.Seconds() * 1e3 }
-			return fmt.Sprintf("%.1f ms (p50), %.1f ms (p99), %.1f ms (all)", ms(times[len(times)/2]), ms(times[len(times)*99/100]), ms(times[len(times)-1]))
+			return fmt.Sprintf("%.1f ms (p50), %.1f ms (p99), %.1f ms (all)", ms(times[len(times)/2]),
+				ms(times[len(times)*99/100]), ms(times[len(times)-1]))
 		default:
 		}
 		began := time.Now()

@@ -29,9 +29,10 @@ import (
 
 // The roles that the test binary plays in processes of its own.
 var (
-	role      = flag.String("boot.role", "", "what this process is: ours, bare, load, attack")
-	dir       = flag.String("boot.dir", "", "directory of what is served")
-	addr      = flag.String("boot.addr", "", "address of the server that load asks, and that bare takes its bodies from")
+	role = flag.String("boot.role", "", "what this process is: ours, bare, load, attack")
+	dir  = flag.String("boot.dir", "", "directory of what is served")
+	addr = flag.String("boot.addr", "",
+		"address of the server that load asks, and that bare takes its bodies from")
 	nodes     = flag.Int("boot.nodes", 1000, "how many nodes are known")
 	asked     = flag.Int("boot.asked", 1000, "how many of them ask")
 	clients   = flag.Int("boot.clients", 32, "connections of load and attack")
@@ -103,7 +104,8 @@ func serveOurs() error {
 		defer file.Close()
 		lines := bufio.NewWriter(file)
 		cfg.Audit = func(f bootsrv.FetchRecord) {
-			fmt.Fprintln(lines, f.At.UnixNano(), f.Took, f.Endpoint, f.Name, f.Client, f.Node, f.Status, f.ETag, f.Bytes, f.Note)
+			fmt.Fprintln(lines, f.At.UnixNano(), f.Took, f.Endpoint, f.Name, f.Client, f.Node, f.Status, f.ETag,
+				f.Bytes, f.Note)
 		}
 	}
 	s := bootsrv.New(cfg)
@@ -115,7 +117,8 @@ func serveOurs() error {
 	return serveUntilEOF(s.HTTPServer(""), fmt.Sprintf("warm after %.1f s", time.Since(began).Seconds()))
 }
 
-// serveBare writes the same bytes with the same headers behind the same limits of net/http, and does nothing else.
+// serveBare writes the same bytes with the same headers behind the same limits of net/http, and
+// does nothing else.
 func serveBare() error {
 	type ready struct {
 		header http.Header
@@ -216,14 +219,16 @@ func (s server) runLoad(t *testing.T, args ...string) loaded {
 	t.Helper()
 	self, err := os.Executable()
 	require.NoError(t, err)
-	out, err := exec.CommandContext(t.Context(), self, append([]string{"-boot.role=load", "-boot.addr=" + s.addr}, args...)...).Output()
+	out, err := exec.CommandContext(t.Context(), self,
+		append([]string{"-boot.role=load", "-boot.addr=" + s.addr}, args...)...).Output()
 	require.NoError(t, err, "%s", out)
 	var l loaded
 	require.NoError(t, json.Unmarshal(out, &l))
 	return l
 }
 
-// writeContent writes what is served: the template of an Ignition config of 8 KiB, a kickstart file, and a package of 64 MiB.
+// writeContent writes what is served: the template of an Ignition config of 8 KiB, a kickstart
+// file, and a package of 64 MiB.
 func writeContent(t *testing.T) string {
 	root := t.TempDir()
 	write := func(name string, data []byte) {
@@ -233,11 +238,15 @@ func writeContent(t *testing.T) string {
 	}
 	var files []string
 	for i := range 24 {
-		files = append(files, fmt.Sprintf(`{"path":"/etc/part-%02d.conf","mode":420,"contents":{"source":"data:,%s-%s"}}`,
-			i, "{{.name}}", strings.Repeat("0123456789", 24)))
+		files = append(files,
+			fmt.Sprintf(`{"path":"/etc/part-%02d.conf","mode":420,"contents":{"source":"data:,%s-%s"}}`,
+				i, "{{.name}}", strings.Repeat("0123456789", 24)))
 	}
 	text := `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/hostname","mode":420,"contents":{"source":"data:,{{.name}}"}},` +
-		`{"path":"/etc/role","mode":420,"contents":{"source":"data:,{{.attr.role}}"}},` + strings.Join(files, ",") + `]}}`
+		`{"path":"/etc/role","mode":420,"contents":{"source":"data:,{{.attr.role}}"}},` + strings.Join(
+		files,
+		",",
+	) + `]}}`
 	write("kickstarts/node.ign.tmpl", []byte(text))
 	write("kickstarts/ks.cfg", []byte("text\nreboot\n"))
 	big := make([]byte, fileSize)
@@ -246,7 +255,8 @@ func writeContent(t *testing.T) string {
 	return root
 }
 
-// startNginx serves what ours serves, as files, with the log that is named. ok is false where there is no nginx.
+// startNginx serves what ours serves, as files, with the log that is named. ok is false where there
+// is no nginx.
 func startNginx(t *testing.T, from server, root, log string) (s server, ok bool) {
 	path, err := exec.LookPath("nginx")
 	if err != nil {
@@ -327,12 +337,15 @@ func (s server) runWrk(t *testing.T, connections int, path string) (requests, by
 	script := filepath.Join(t.TempDir(), "ask.lua")
 	lua := fmt.Sprintf("request = function() return wrk.format('GET', %q) end\n", path)
 	if path == "" {
-		lua = fmt.Sprintf("request = function() return wrk.format('GET', string.format('/ignition/n%%06d', math.random(0, %d))) end\n", *asked-1)
+		lua = fmt.Sprintf("request = function() return wrk.format('GET', string.format('/ignition/n%%06d', "+
+			"math.random(0, %d))) end\n", *asked-1)
 	}
-	lua += "done = function(s, l, r) io.write(string.format('figures %d %d %d %d\\n', s.requests, s.duration, s.bytes," +
+	lua += "done = function(s, l, r) io.write(string.format('figures %d %d %d %d\\n', s.requests, " +
+		"s.duration, s.bytes," +
 		" s.errors.status + s.errors.connect + s.errors.read + s.errors.write + s.errors.timeout)) end\n"
 	require.NoError(t, os.WriteFile(script, []byte(lua), 0o600))
-	out, err := exec.CommandContext(t.Context(), "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d"+wrkTime.String(), "--timeout", "30s", "-s", script, "http://"+s.addr).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d"+wrkTime.String(),
+		"--timeout", "30s", "-s", script, "http://"+s.addr).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	_, figures, _ := strings.Cut(string(out), "figures ")
 	var n, micro, b, failed float64
@@ -342,7 +355,8 @@ func (s server) runWrk(t *testing.T, connections int, path string) (requests, by
 	return n / micro * 1e6, b / micro * 1e6
 }
 
-// TestBoot compares the servers in one run, round by round: without a log, and with one as Debian's nginx writes.
+// TestBoot compares the servers in one run, round by round: without a log, and with one as Debian's
+// nginx writes.
 func TestBoot(t *testing.T) {
 	if _, err := exec.LookPath("wrk"); err != nil {
 		t.Skip("wrk is not installed: bash internal/bench/install.sh")
@@ -390,7 +404,8 @@ func TestBoot(t *testing.T) {
 		half := int(speed / 2)
 		for range *rounds {
 			l := ours.runLoad(t, "-boot.rate="+strconv.Itoa(half), "-boot.lasts=5s", "-boot.clients=64")
-			t.Logf("bootsrv: open loop of %d requests/s: %.0f/s served, p50 %.2f ms, p99 %.2f ms", half, l.PerSecond, l.P50, l.P99)
+			t.Logf("bootsrv: open loop of %d requests/s: %.0f/s served, p50 %.2f ms, p99 %.2f ms", half,
+				l.PerSecond, l.P50, l.P99)
 		}
 	})
 	t.Logf("bootsrv: peak %.0f MiB with 1,000 nodes", ours.peakRSS())
@@ -420,7 +435,8 @@ func medianOf(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// logComparison logs what was measured, and the median of how the first did in comparison with each other one, turn by turn.
+// logComparison logs what was measured, and the median of how the first did in comparison with each
+// other one, turn by turn.
 func logComparison(t *testing.T, what, unit string, names []string, figures [][]float64, per float64) {
 	for i, name := range names {
 		var all []string

@@ -16,8 +16,9 @@ import (
 	"time"
 )
 
-// generateLoad asks a server for nodes' configs over kept connections, and prints what it measured: all of them once in random
-// order, or for a time; as fast as answers come (closed loop), or at a rate that does not wait for answers (open loop).
+// generateLoad asks a server for nodes' configs over kept connections, and prints what it measured:
+// all of them once in random order, or for a time; as fast as answers come (closed loop), or at a
+// rate that does not wait for answers (open loop).
 func generateLoad() error {
 	l := loader{addr: *addr, nodes: *nodes, asked: *asked, rate: *rate}
 	l.order = rand.New(rand.NewPCG(1, 2)).Perm(l.nodes)[:l.asked]
@@ -88,7 +89,8 @@ func (l *loader) runClient() (times []time.Duration, err error) {
 			due = l.began.Add(time.Duration(float64(i) / float64(l.rate) * 1e9))
 			time.Sleep(time.Until(due))
 		}
-		request = fmt.Appendf(request[:0], "GET /ignition/%s HTTP/1.1\r\nHost: head\r\n\r\n", nodeUID(l.order[i%int64(l.asked)]))
+		request = fmt.Appendf(request[:0], "GET /ignition/%s HTTP/1.1\r\nHost: head\r\n\r\n",
+			nodeUID(l.order[i%int64(l.asked)]))
 		if _, err := conn.Write(request); err != nil {
 			return nil, err
 		}

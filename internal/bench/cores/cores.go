@@ -1,5 +1,5 @@
-// Package cores tells how much processor time a machine spends. A benchmark whose peers share the machine needs it to say what is
-// possible.
+// Package cores tells how much processor time a machine spends. A benchmark whose peers share the
+// machine needs it to say what is possible.
 package cores
 
 import (
@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// BusySeconds returns the seconds that the machine's cores have worked since it started, for all programs together. 0 means unknown.
+// BusySeconds returns the seconds that the machine's cores have worked since it started, for all
+// programs together. 0 means unknown.
 func BusySeconds() float64 {
 	text, _ := os.ReadFile("/proc/stat")
 	line, _, _ := strings.Cut(string(text), "\n")

@@ -1,5 +1,6 @@
-// Command s3backup backs up files from an SSH server into an S3 store, verifies that, and tells what it needed: in a process of
-// its own, so that its memory is seen apart. It reads its orders from standard input, and answers on standard output.
+// Command s3backup backs up files from an SSH server into an S3 store, verifies that, and tells
+// what it needed: in a process of its own, so that its memory is seen apart. It reads its orders
+// from standard input, and answers on standard output.
 package main
 
 import (
@@ -79,7 +80,9 @@ func runBenchmarkFromStdin(profile string) error {
 func measureBackup(o request) (a result, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	runner := sshrun.New(sshrun.Config{KeyFile: o.Dir + "/id", KnownHosts: o.Dir + "/known_hosts", Ciphers: []string{o.Cipher}})
+	runner := sshrun.New(sshrun.Config{
+		KeyFile: o.Dir + "/id", KnownHosts: o.Dir + "/known_hosts", Ciphers: []string{o.Cipher},
+	})
 	defer func() { err = errors.Join(err, runner.Close()) }()
 	store := s3store.New(s3store.Config{
 		Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o,
@@ -113,7 +116,8 @@ func measureBackup(o request) (a result, err error) {
 	return a, errors.Join(err, backup.Remove(ctx, store, prefix))
 }
 
-// measureDirectUpload stores the files of a directory as one object, and returns how long that takes.
+// measureDirectUpload stores the files of a directory as one object, and returns how long that
+// takes.
 func measureDirectUpload(ctx context.Context, store backup.Store, dir string) (seconds float64, err error) {
 	names, err := filepath.Glob(dir + "/*")
 	if err != nil {

@@ -1,5 +1,6 @@
-// Command s3client stores one object of random content, in a process of its own, so that a test can kill it and measure
-// its memory. It reads its orders from standard input, and answers on standard output.
+// Command s3client stores one object of random content, in a process of its own, so that a test can
+// kill it and measure its memory. It reads its orders from standard input, and answers on standard
+// output.
 package main
 
 import (
@@ -41,7 +42,9 @@ func uploadRandomObject() error {
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return err
 	}
-	store := s3store.New(s3store.Config{Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o})
+	store := s3store.New(s3store.Config{
+		Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o,
+	})
 	var stream io.Reader = io.LimitReader(rand.NewChaCha8([32]byte{1}), o.Size)
 	if o.Hang {
 		stream = io.MultiReader(stream, blockingReader{})

@@ -1,5 +1,5 @@
-// Package contract has the rules that all implementations of [lifecycle.Journal] share: the checks of
-// arguments, the summary and order of runs, and the errors.
+// Package contract has the rules that all implementations of [lifecycle.Journal] share: the checks
+// of arguments, the summary and order of runs, and the errors.
 package contract
 
 import (
@@ -22,7 +22,8 @@ func checkTargetName(target string) error {
 		"characters, and not only dots", target)
 }
 
-// TargetNameIfValid returns the Host of an error about target, or "" for a target that would garble the message.
+// TargetNameIfValid returns the Host of an error about target, or "" for a target that would garble
+// the message.
 func TargetNameIfValid(target string) string {
 	if checkTargetName(target) != nil {
 		return ""

@@ -20,8 +20,9 @@ func UnfinishedRunError(target, run, owner string) error {
 
 // LeaseLostError refuses a lease that is no longer valid.
 func LeaseLostError(lease lifecycle.Lease) error {
-	return lifecycle.Conflict.Errorf("the lease of run %s (epoch %d) is not valid: it was released or superseded, or another journal "+
-		"issued it; nothing was written: stop, and resume the run to drive it again", lease.Run, lease.Epoch)
+	return lifecycle.Conflict.Errorf(
+		"the lease of run %s (epoch %d) is not valid: it was released or superseded, or another journal "+
+			"issued it; nothing was written: stop, and resume the run to drive it again", lease.Run, lease.Epoch)
 }
 
 // TargetMismatchError refuses a second target for a run.

@@ -11,7 +11,9 @@ import (
 // Summarize returns the summary of a run, without its Owner. recs must not be empty.
 func Summarize(recs []lifecycle.Record) lifecycle.RunSummary {
 	first, last := &recs[0], &recs[len(recs)-1]
-	h := lifecycle.RunSummary{Run: first.Run, State: lifecycle.StateOpen, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time}
+	h := lifecycle.RunSummary{
+		Run: first.Run, State: lifecycle.StateOpen, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time,
+	}
 	if p := first.Plan; p != nil {
 		h.Target, h.Kind, h.ReadOnly = p.Target, p.Kind, p.ReadOnly
 	}
@@ -26,8 +28,11 @@ func compareNewestFirst(a, b lifecycle.RunSummary) int {
 	return cmp.Or(b.Began.Compare(a.Began), strings.Compare(b.Run, a.Run))
 }
 
-// SortAndPaginate sorts the summaries that match q, and applies After and Limit. after is the summary of q.After, which may no longer match.
-func SortAndPaginate(heads []lifecycle.RunSummary, q lifecycle.Query, after lifecycle.RunSummary) []lifecycle.RunSummary {
+// SortAndPaginate sorts the summaries that match q, and applies After and Limit. after is the
+// summary of q.After, which may no longer match.
+func SortAndPaginate(
+	heads []lifecycle.RunSummary, q lifecycle.Query, after lifecycle.RunSummary,
+) []lifecycle.RunSummary {
 	isCursor := func(h lifecycle.RunSummary) bool { return h.Run == q.After }
 	if q.After != "" && !slices.ContainsFunc(heads, isCursor) {
 		heads = append(heads, after)

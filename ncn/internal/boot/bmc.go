@@ -29,7 +29,8 @@ func (b BMC) Address() power.BMC {
 	return power.BMC{Name: node.BMC, Host: node.BMC}
 }
 
-// powerOptions returns options that report the progress of a power operation to the run's observers.
+// powerOptions returns options that report the progress of a power operation to the run's
+// observers.
 func (b BMC) powerOptions(ctx context.Context) []power.Option {
 	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.NotifyWaiting(ctx, what, why) })}
 	if poll := b.Machine.SitePollInterval; poll > 0 {
@@ -69,7 +70,9 @@ func (b BMC) setOneTimeBootDevice(ctx context.Context, device power.Device) erro
 	return power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: device, EFI: true}, b.powerOptions(ctx)...)
 }
 
-// TestBootOverrideStep sets a boot override as a test, and undoes it. Pass the checks of the following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or "bmc-recheck".
+// TestBootOverrideStep sets a boot override as a test, and undoes it. Pass the checks of the
+// following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or
+// "bmc-recheck".
 func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
@@ -125,8 +128,12 @@ func (b BMC) CheckOff(ctx context.Context) error {
 	return err
 }
 
-// VerifyBelongsToNode checks the BMC of a node that does not answer (I2), and reports whether the machine's board still has the DMI UUID known. An unknown board is accepted as a replacement if the machine is off, or if all other nodes answer with other UUIDs.
-func (b BMC) VerifyBelongsToNode(ctx context.Context, inventory lifecycle.Inventory, known string) (isSameBoard bool, err error) {
+// VerifyBelongsToNode checks the BMC of a node that does not answer (I2), and reports whether the
+// machine's board still has the DMI UUID known. An unknown board is accepted as a replacement if
+// the machine is off, or if all other nodes answer with other UUIDs.
+func (b BMC) VerifyBelongsToNode(
+	ctx context.Context, inventory lifecycle.Inventory, known string,
+) (isSameBoard bool, err error) {
 	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
 	all, err := inventory.Nodes(ctx)
 	if err != nil {
@@ -140,7 +147,8 @@ func (b BMC) VerifyBelongsToNode(ctx context.Context, inventory lifecycle.Invent
 	if err != nil || uuid != "" && power.SameUUID(uuid, known) {
 		return err == nil, err
 	}
-	if off, err := b.HasPowerState(ctx, power.Off); off || err != nil { // a machine that is off cannot be another node in service
+	// a machine that is off cannot be another node in service
+	if off, err := b.HasPowerState(ctx, power.Off); off || err != nil {
 		return false, err
 	}
 	unproven := func(why string) error {

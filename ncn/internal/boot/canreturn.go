@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// ReturnGate checks that a node can boot again (I16). Once the run has wiped the node, a boot is the only way to recover it, so all checks pass.
+// ReturnGate checks that a node can boot again (I16). Once the run has wiped the node, a boot is
+// the only way to recover it, so all checks pass.
 type ReturnGate struct {
 	Params    Params
 	BMC       BMC
@@ -21,12 +22,13 @@ type ReturnGate struct {
 	Kube      kube.API // may be nil
 	// ImageName returns the name of an image in IMS. nil means that the site has no IMS.
 	ImageName func(ctx context.Context, id string) (string, error)
-	// Installs means that the boot installs a system. AllowErase permits the installation without a wipe.
+	// Installs means that the boot installs a system. AllowErase permits the installation without a
+	// wipe.
 	Installs, AllowErase bool
 	// Unreachable means that the node did not answer at planning.
 	Unreachable bool
-	// ChecksPods checks the pods of the boot services outside a run too. A plan is not refused for a
-	// pod that another node's drain is moving: its steps wait for the pod.
+	// ChecksPods checks the pods of the boot services outside a run too. A plan is not refused for
+	// a pod that another node's drain is moving: its steps wait for the pod.
 	ChecksPods bool
 }
 
@@ -56,9 +58,9 @@ func (r ReturnGate) checkBMCAndNetworkBoot(ctx context.Context, next gate.Networ
 	return gate.CheckCanNetworkBoot(ctx, next)
 }
 
-// CanBoot refuses to restart a node that could not boot: at a site with BSS, a node tries the network
-// first, however it is restarted. A node that is erased or off is refused only for a wrong image,
-// unless the caller asks to erase it.
+// CanBoot refuses to restart a node that could not boot: at a site with BSS, a node tries the
+// network first, however it is restarted. A node that is erased or off is refused only for a wrong
+// image, unless the caller asks to erase it.
 func (r ReturnGate) CanBoot(ctx context.Context) error {
 	if r.Params.BSS == nil || step.Succeeded(ctx, "wipe") {
 		return nil
@@ -86,7 +88,8 @@ func (r ReturnGate) readNextNetworkBoot(ctx context.Context) (b gate.NetworkBoot
 	b = gate.NetworkBoot{
 		Node: m.Node, BSS: r.Params.BSS, Installs: r.Installs, Down: r.Unreachable, ImageName: r.imageName,
 		Head: func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error) {
-			out, err := m.Exec.Run(ctx, from, machine.ScriptCommand("ncn.http-status", machine.PrefixWithCount(urls)...))
+			out, err := m.Exec.Run(ctx, from,
+				machine.ScriptCommand("ncn.http-status", machine.PrefixWithCount(urls)...))
 			return strings.Fields(string(out.Stdout)), err
 		},
 		HasBootSource: func(ctx context.Context, node lifecycle.Node, what string) (bool, error) {

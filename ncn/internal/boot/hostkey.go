@@ -32,11 +32,13 @@ type HostKeyChange struct {
 
 const verifyKeyAdvice = "compare the key with the node's console, and add it to the known hosts if it matches"
 
-// CheckHostKeySource refuses a source that does not vouch for the node's current host key. id is the node's identity.
+// CheckHostKeySource refuses a source that does not vouch for the node's current host key. id is
+// the node's identity.
 func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machine.Machine, id machine.Identity) error {
 	refuse := func(problem, advice string) error {
 		return lifecycle.Precondition.Errorf(
-			"%s, so the key of a new installation would be refused; %s, or use the host key source %s", problem, advice, HostKeyFirstBoot)
+			"%s, so the key of a new installation would be refused; %s, or use the host key source %s", problem, advice,
+			HostKeyFirstBoot)
 	}
 	if source == HostKeyCA && !id.Certified {
 		return refuse("the node has shown no host certificate of a trusted CA", "have its key signed at the first boot")
@@ -54,7 +56,8 @@ func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machi
 		_, err = m.ReadIdentityWithCommand(ctx, cmd)
 	}
 	if len(keys) == 0 || errors.Is(err, lifecycle.Denied) {
-		return refuse("the node has not announced its current host key to BSS", "have the first boot post the key to /phone-home")
+		return refuse("the node has not announced its current host key to BSS",
+			"have the first boot post the key to /phone-home")
 	}
 	return err
 }
@@ -69,7 +72,8 @@ func announcedHostKeys(ctx context.Context, api bss.API, node lifecycle.Node) (k
 	return keys, err
 }
 
-// inspectCommandForNewKey returns the command that inspects a machine with an unknown host key, or the reason why no such key is acceptable yet. Call it only after the run's power-on.
+// inspectCommandForNewKey returns the command that inspects a machine with an unknown host key, or
+// the reason why no such key is acceptable yet. Call it only after the run's power-on.
 func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
 	if !step.Succeeded(ctx, "boot-script") {
 		if fetched, err := r.hasFetchedBootScript(ctx); err != nil || !fetched {
@@ -97,7 +101,8 @@ func (r *Restart) checkMachineIdentity(id machine.Identity) error {
 	}
 	if want := r.expectedUUID(); want != "" && id.UUID != want {
 		return lifecycle.Precondition.Errorf(
-			"the machine with the new host key %s has the DMI UUID %q, and the node had %s; if the board was replaced, %s",
+			"the machine with the new host key %s has the DMI UUID %q, and the node had %s; if the board was "+
+				"replaced, %s",
 			SSHKeyFingerprint(id.HostKey), id.UUID, want, verifyKeyAdvice)
 	}
 	return nil
@@ -107,7 +112,8 @@ func (r *Restart) expectedUUID() string { return cmp.Or(r.seen.uuid, r.HostKey.U
 
 // storeHostKey stores the key of the connection that reported id, and records both fingerprints.
 func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
-	remark := fmt.Sprintf("host key %s, was %s", cmp.Or(SSHKeyFingerprint(id.HostKey), "unknown"), cmp.Or(r.HostKey.Old, "unknown"))
+	remark := fmt.Sprintf("host key %s, was %s", cmp.Or(SSHKeyFingerprint(id.HostKey), "unknown"),
+		cmp.Or(r.HostKey.Old, "unknown"))
 	if r.expectedUUID() == "" {
 		remark += "; the DMI UUID was not compared, because the board is new, or no backup names it"
 	}
@@ -128,7 +134,8 @@ func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 	return nil
 }
 
-// SSHKeyFingerprint returns what ssh-keygen -l prints for a key in authorized_keys form, or "" for no key.
+// SSHKeyFingerprint returns what ssh-keygen -l prints for a key in authorized_keys form, or "" for
+// no key.
 func SSHKeyFingerprint(key string) string {
 	fields := strings.Fields(key)
 	if len(fields) < 2 {

@@ -9,9 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 )
 
-// How a storage node is reinstalled depends on the next image. Images of CSM 1.2 create the system's
-// arrays again if they find no partition table. Later images need the arrays, and reset the system's
-// overlay if a kernel parameter is set.
+// How a storage node is reinstalled depends on the next image. Images of CSM 1.2 create the
+// system's arrays again if they find no partition table. Later images need the arrays, and reset
+// the system's overlay if a kernel parameter is set.
 const (
 	OldImages = "ncn-images/"  // CSM 1.2
 	NewImages = "boot-images/" // CSM 1.3 and later
@@ -48,7 +48,8 @@ func ResetsOverlay(params string) bool {
 	return set && value != "0" && value != "no" && value != "off"
 }
 
-// LiveDirFromCmdline returns the directory of the image and its overlay, with the default of dracut.
+// LiveDirFromCmdline returns the directory of the image and its overlay, with the default of
+// dracut.
 func LiveDirFromCmdline(params string) string {
 	dir, _ := bss.ParseParams(params).Get(liveDir)
 	return cmp.Or(dir, "LiveOS")

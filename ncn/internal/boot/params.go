@@ -125,7 +125,8 @@ func (p Params) DisarmDiskWipeStep(id string) lifecycle.Step {
 	}
 }
 
-// CheckDiskWipeArmed refuses a node that was disarmed since its wipe, and would boot without its erased disks.
+// CheckDiskWipeArmed refuses a node that was disarmed since its wipe, and would boot without its
+// erased disks.
 func (p Params) CheckDiskWipeArmed(ctx context.Context) error {
 	for try := 1; ; try++ { // BSS may return a stale entry
 		e, err := p.BSS.Get(ctx, p.Machine.Node.XName)
@@ -142,14 +143,15 @@ func (p Params) CheckDiskWipeArmed(ctx context.Context) error {
 	}
 }
 
-// CheckBootKeepsSystem refuses a node whose next boot from the network would erase its disks or files,
-// or start its system with the kernel of another image.
+// CheckBootKeepsSystem refuses a node whose next boot from the network would erase its disks or
+// files, or start its system with the kernel of another image.
 func (p Params) CheckBootKeepsSystem(ctx context.Context) error {
 	node := p.Machine.Node
 	refuse := lifecycle.Precondition.Errorf
 	if p.BSS == nil {
 		if p.Running.Wiped {
-			return refuse("the node is wiped, and only a boot from the network installs it; use a site with BSS and BMCs")
+			return refuse(
+				"the node is wiped, and only a boot from the network installs it; use a site with BSS and BMCs")
 		}
 		return nil
 	}
@@ -158,16 +160,19 @@ func (p Params) CheckBootKeepsSystem(ctx context.Context) error {
 	case err != nil:
 		return err
 	case bss.IsDiskWipeArmed(e):
-		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; disarm it (operation disarm)")
+		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; " +
+			"disarm it (operation disarm)")
 	case ResetsOverlay(e.Params):
-		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter (operation post-rebuild does)", resetOverlay)
+		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter "+
+			"(operation post-rebuild does)", resetOverlay)
 	case p.Machine.BootID != "" && LiveDirFromCmdline(e.Params) != p.Running.LiveDir:
 		return refuse("its next boot would start a new system without its files, because %s has changed in BSS; "+
 			"set it back to %q, or rebuild the node", liveDir, p.Running.LiveDir)
 	}
 	runs, boots := p.Running.RunningImage, ImageFromCmdline(e.Params)
 	// Until its first reboot, a node names the installer as its source (docs-csm, ncn_kernel.md).
-	if fromInstaller := strings.Trim(runs, "/") == node.Name; runs != boots && runs != "" && boots != "" && !fromInstaller {
+	if fromInstaller := strings.Trim(runs, "/") == node.Name; runs != boots && runs != "" && boots != "" &&
+		!fromInstaller {
 		return refuse("the node has the system of %s, and this boot would start it with the kernel of %s; "+
 			"install the new image (operation rebuild), or set the old one (operation boot-parameters)", runs, boots)
 	}
@@ -196,13 +201,14 @@ func (p Params) SetOverlayResetStep(dir string, before ...step.Check) lifecycle.
 	}
 }
 
-// ClearOverlayResetStep undoes SetOverlayResetStep. While the parameter is set, every boot empties the node's
-// file systems.
+// ClearOverlayResetStep undoes SetOverlayResetStep. While the parameter is set, every boot empties
+// the node's file systems.
 func (p Params) ClearOverlayResetStep(id string) lifecycle.Step {
 	node := p.Machine.Node
 	return lifecycle.Step{
-		ID: id, Effect: lifecycle.Idempotent, Summary: "remove the overlay reset, so that " + node.Name + " keeps its system at its next boots",
-		Help: "Run the operation post-rebuild before anybody boots the node.",
+		ID: id, Effect: lifecycle.Idempotent,
+		Summary: "remove the overlay reset, so that " + node.Name + " keeps its system at its next boots",
+		Help:    "Run the operation post-rebuild before anybody boots the node.",
 		Done: func(ctx context.Context) (bool, error) {
 			e, err := p.BSS.Get(ctx, node.XName)
 			return err == nil && !HasOverlayResetParam(e.Params), err

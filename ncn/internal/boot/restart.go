@@ -41,7 +41,9 @@ type Restart struct {
 	seen preShutdownState
 }
 
-// preShutdownState is the state of the node right before this driver turned it off, because the node may have rebooted since planning. A driver that takes the run over after the power-on knows only the facts of the plan.
+// preShutdownState is the state of the node right before this driver turned it off, because the
+// node may have rebooted since planning. A driver that takes the run over after the power-on knows
+// only the facts of the plan.
 type preShutdownState struct {
 	uuid, boot string
 	fetched    *int64 // time of the last boot script fetch
@@ -53,7 +55,8 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes"
 	s.Do = func(ctx context.Context) error {
 		timeout := shutdownTimeout + 3*machine.ProbeTimeout // for the check, and for the cut
-		return r.turnOff(ctx, power.WithSoftShutdownFirst(shutdownTimeout), power.WithCheckBeforeForceOff(r.checkMayCutPower), power.WithTimeout(timeout))
+		return r.turnOff(ctx, power.WithSoftShutdownFirst(shutdownTimeout),
+			power.WithCheckBeforeForceOff(r.checkMayCutPower), power.WithTimeout(timeout))
 	}
 	return s
 }
@@ -81,8 +84,9 @@ func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// turnOff turns the node off, and, if its UUID is known, verifies that it no longer answers. If the node still answers after
-// three tries, the BMC belongs to another machine, which turnOff turns on again.
+// turnOff turns the node off, and, if its UUID is known, verifies that it no longer answers. If the
+// node still answers after three tries, the BMC belongs to another machine, which turnOff turns on
+// again.
 func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	bmc := r.BMC.Address()
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
@@ -98,12 +102,14 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 		}
 	}
 	err := lifecycle.Precondition.Errorf(
-		"the BMC at %s belongs to another machine, which was turned off and is turned on again: the BMC reports off, but the node still answers; correct the BMC's address", bmc.Host)
+		"the BMC at %s belongs to another machine, which was turned off and is turned on again: the BMC reports off, "+
+			"but the node still answers; correct the BMC's address", bmc.Host)
 	// Even if this run is canceled, the other machine must not stay off.
 	return errors.Join(err, power.TurnOn(context.WithoutCancel(ctx), r.BMC.Power, bmc, opts...))
 }
 
-// isReachable reports whether the node's machine answers now, identified by its UUID. The result is false if the UUID is unknown.
+// isReachable reports whether the node's machine answers now, identified by its UUID. The result is
+// false if the UUID is unknown.
 func (r *Restart) isReachable(ctx context.Context) bool {
 	uuid := cmp.Or(r.Machine.UUID, r.seen.uuid)
 	if uuid == "" {
@@ -113,7 +119,8 @@ func (r *Restart) isReachable(ctx context.Context) bool {
 	return err == nil && id.UUID == uuid
 }
 
-// CheckKnownImageGeneration refuses an image of an unknown generation, because the generation decides how a storage node is reinstalled.
+// CheckKnownImageGeneration refuses an image of an unknown generation, because the generation
+// decides how a storage node is reinstalled.
 func (r *Restart) CheckKnownImageGeneration(context.Context) error {
 	if strings.HasPrefix(r.Image, OldImages) || strings.HasPrefix(r.Image, NewImages) {
 		return nil
@@ -134,7 +141,8 @@ func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// PowerOnForNetbootStep is PowerOnStep for a boot from the network, which WaitBootScriptFetchStep verifies.
+// PowerOnForNetbootStep is PowerOnStep for a boot from the network, which WaitBootScriptFetchStep
+// verifies.
 func (r *Restart) PowerOnForNetbootStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
 	s.Do = r.recordLastFetchAndTurnOn
@@ -169,10 +177,11 @@ func (r *Restart) PowerOnFromDiskStep(before step.Check) lifecycle.Step {
 
 func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 	var last int64
-	err := lifecycle.Wait(ctx, "BSS", r.Machine.PollInterval(), shutdownTimeout, func(ctx context.Context) (_ bool, _ string, err error) {
-		last, err = r.BSS.LastFetchTime(ctx, r.Machine.Node.XName, bss.BootScript)
-		return err == nil, "", err
-	})
+	err := lifecycle.Wait(ctx, "BSS", r.Machine.PollInterval(), shutdownTimeout,
+		func(ctx context.Context) (_ bool, _ string, err error) {
+			last, err = r.BSS.LastFetchTime(ctx, r.Machine.Node.XName, bss.BootScript)
+			return err == nil, "", err
+		})
 	if err != nil {
 		return err
 	}
@@ -180,7 +189,8 @@ func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 	return r.BMC.turnOn(ctx)
 }
 
-// RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end, so a repeated command does nothing. That boot may be later than the boot at planning.
+// RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end,
+// so a repeated command does nothing. That boot may be later than the boot at planning.
 func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 	node := r.Machine.Node
 	return []lifecycle.Step{
@@ -224,7 +234,8 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 // recordedBootID returns the boot that the step "reboot" ends, or "" in a plan without that step.
 func recordedBootID(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
 
-// PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. BSS may depend on the node itself: if keepsSystem gets no answer, the node boots from its disks.
+// PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. BSS may
+// depend on the node itself: if keepsSystem gets no answer, the node boots from its disks.
 func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "final-power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
@@ -249,19 +260,21 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	}
 }
 
-// isOnAfterShutdownSettles reports whether the node is on, and no shutdown of this run is under way.
+// isOnAfterShutdownSettles reports whether the node is on, and no shutdown of this run is under
+// way.
 func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err error) {
 	kind := lifecycle.LastRecord(ctx, "power-off").Kind
 	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
 	began := time.Now()
 	what := r.Machine.Node.Name + " to finish its shutdown"
-	err = lifecycle.Wait(ctx, what, r.Machine.PollInterval(), step.PowerTimeout, func(ctx context.Context) (bool, string, error) {
-		if on, err = r.BMC.HasPowerState(ctx, power.On); err != nil || !on || step.Succeeded(ctx, "power-off") {
-			return true, "", err
-		}
-		id, silent := r.Machine.Inspect(ctx)
-		isUp := silent == nil && !id.Stopping
-		return isUp && (refused || time.Since(began) > shutdownTimeout), "the node is still on", nil
-	})
+	err = lifecycle.Wait(ctx, what, r.Machine.PollInterval(), step.PowerTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			if on, err = r.BMC.HasPowerState(ctx, power.On); err != nil || !on || step.Succeeded(ctx, "power-off") {
+				return true, "", err
+			}
+			id, silent := r.Machine.Inspect(ctx)
+			isUp := silent == nil && !id.Stopping
+			return isUp && (refused || time.Since(began) > shutdownTimeout), "the node is still on", nil
+		})
 	return on, err
 }

@@ -32,28 +32,29 @@ func (r *Restart) hasFetchedBootScript(ctx context.Context) (bool, error) {
 	return last != r.LastFetch, err
 }
 
-// waitBootScriptFetch also turns the node on again if it went off, up to twice: a slow BMC may execute a repeated off command after
-// the on command.
+// waitBootScriptFetch also turns the node on again if it went off, up to twice: a slow BMC may
+// execute a repeated off command after the on command.
 func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
 	again, began := 0, time.Now()
-	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.PollInterval(), r.Timeout, func(ctx context.Context) (bool, string, error) {
-		if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
-			return fetched, "", err
-		}
-		// A cancel disarms the node, so let a boot that is under way install the node first.
-		if err := step.CheckInterrupted(ctx); err != nil && time.Since(began) > step.PowerTimeout {
-			return false, "", err
-		}
-		state, err := r.BMC.Power.State(ctx, r.BMC.Address())
-		if err != nil {
-			return false, "", step.AsTemporary(err)
-		}
-		if state == power.On || again == 2 {
-			return false, "not fetched since the node was turned on", nil
-		}
-		again++
-		return false, "the node was off again", r.BMC.turnOn(ctx)
-	})
+	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.PollInterval(), r.Timeout,
+		func(ctx context.Context) (bool, string, error) {
+			if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
+				return fetched, "", err
+			}
+			// A cancel disarms the node, so let a boot that is under way install the node first.
+			if err := step.CheckInterrupted(ctx); err != nil && time.Since(began) > step.PowerTimeout {
+				return false, "", err
+			}
+			state, err := r.BMC.Power.State(ctx, r.BMC.Address())
+			if err != nil {
+				return false, "", step.AsTemporary(err)
+			}
+			if state == power.On || again == 2 {
+				return false, "not fetched since the node was turned on", nil
+			}
+			again++
+			return false, "the node was off again", r.BMC.turnOn(ctx)
+		})
 }
 
 // WaitForBootSteps returns the step "boot", and "host-key" if the boot installs a system.
@@ -63,7 +64,9 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 		ID: "boot", Effect: lifecycle.Read, Timeout: r.Timeout,
 		Summary: "wait until " + node + " is up on a new boot",
 		Help:    "Check the node's console.",
-		Do:      func(ctx context.Context) error { return r.waitForNewBoot(ctx, r.Timeout, r.checkBootedPlannedSystem) },
+		Do: func(ctx context.Context) error {
+			return r.waitForNewBoot(ctx, r.Timeout, r.checkBootedPlannedSystem)
+		},
 	}
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
@@ -77,16 +80,17 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	}}
 }
 
-// FinalStoreHostKeySteps returns the step that stores the new host key if the run ends while the node boots.
-// Only this run can accept that key.
+// FinalStoreHostKeySteps returns the step that stores the new host key if the run ends while the
+// node boots. Only this run can accept that key.
 func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return nil
 	}
 	return []lifecycle.Step{{
 		ID: "final-host-key", Effect: lifecycle.Idempotent, Timeout: 2 * r.Timeout,
-		Summary: "if " + r.Machine.Node.Name + " is still booting, wait for it, and store its host key; another cancel ends this wait",
-		Help:    "Check the node's console. Without its new host key, the node counts as unreachable.",
+		Summary: "if " + r.Machine.Node.Name +
+			" is still booting, wait for it, and store its host key; another cancel ends this wait",
+		Help: "Check the node's console. Without its new host key, the node counts as unreachable.",
 		Do: func(ctx context.Context) error {
 			if !step.Succeeded(ctx, "power-on") || step.Succeeded(ctx, "host-key") {
 				return nil
@@ -104,25 +108,29 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 	}}
 }
 
-// waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its identity.
-func (r *Restart) waitForNewBoot(ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error) error {
+// waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its
+// identity.
+func (r *Restart) waitForNewBoot(
+	ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error,
+) error {
 	what := r.Machine.Node.Name + " to be up on a new boot"
-	return lifecycle.Wait(ctx, what, r.Machine.PollInterval(), timeout, func(ctx context.Context) (bool, string, error) {
-		id, why, err := r.inspectNewBoot(ctx)
-		if err == nil && why == "" && r.HostKey != nil && id.CloudInit != "finished" {
-			why = "cloud-init is running" // it writes the xname, and may replace the host key
-		}
-		if err != nil {
-			return false, "", err
-		}
-		if why != "" {
-			return false, why, step.CheckInterrupted(ctx)
-		}
-		if err := r.checkMachineIdentity(id); err != nil {
-			return false, "", err
-		}
-		return true, "", use(ctx, id)
-	})
+	return lifecycle.Wait(ctx, what, r.Machine.PollInterval(), timeout,
+		func(ctx context.Context) (bool, string, error) {
+			id, why, err := r.inspectNewBoot(ctx)
+			if err == nil && why == "" && r.HostKey != nil && id.CloudInit != "finished" {
+				why = "cloud-init is running" // it writes the xname, and may replace the host key
+			}
+			if err != nil {
+				return false, "", err
+			}
+			if why != "" {
+				return false, why, step.CheckInterrupted(ctx)
+			}
+			if err := r.checkMachineIdentity(id); err != nil {
+				return false, "", err
+			}
+			return true, "", use(ctx, id)
+		})
 }
 
 // inspectNewBoot reads the identity of a node on a new boot, or says why that is not possible yet.
@@ -130,7 +138,8 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	id, err = r.Machine.ReadIdentityWithCommand(ctx, machine.ScriptCommand("ncn.inspect"))
 	if errors.Is(err, lifecycle.Denied) {
 		if r.HostKey == nil {
-			return id, "", fmt.Errorf("the host key changed, although this boot installs nothing: %w; %s", err, verifyKeyAdvice)
+			return id, "", fmt.Errorf("the host key changed, although this boot installs nothing: %w; %s", err,
+				verifyKeyAdvice)
 		}
 		var cmd lifecycle.Command
 		if cmd, why, err = r.inspectCommandForNewKey(ctx); err != nil || why != "" {
@@ -165,7 +174,8 @@ func (r *Restart) checkBootedPlannedSystem(_ context.Context, id machine.Identit
 			"the node booted its old system instead of a new installation%s", advice)
 	}
 	if r.MustErase && !bss.IsDiskWipeArmed(bss.Entry{Params: id.CmdLine}) && !ResetsOverlay(id.CmdLine) {
-		return lifecycle.Precondition.Errorf("the node booted with parameters that keep its old system; rebuild it again")
+		return lifecycle.Precondition.Errorf(
+			"the node booted with parameters that keep its old system; rebuild it again")
 	}
 	if image := ImageFromCmdline(id.CmdLine); r.Image != "" && image != r.Image {
 		return lifecycle.Precondition.Errorf(

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Client runs administrative commands about a host on the first other storage node where they succeed. The host itself may lack the keys, or have a new host key, while it is being installed.
+// Client runs administrative commands about a host on the first other storage node where they
+// succeed. The host itself may lack the keys, or have a new host key, while it is being installed.
 type Client struct {
 	Inventory lifecycle.Inventory
 	Exec      lifecycle.Runner

@@ -10,7 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// OSDDestroyer has the steps of a rebuild that destroys the OSDs in Host.Destroyed. The node's armed boot erases them.
+// OSDDestroyer has the steps of a rebuild that destroys the OSDs in Host.Destroyed. The node's
+// armed boot erases them.
 type OSDDestroyer struct {
 	Host  Host
 	Wiper disk.Wiper
@@ -27,8 +28,11 @@ func (d OSDDestroyer) CheckNoUnplannedOSDs(ctx context.Context) error {
 		return err
 	}
 	osds, err := d.Host.osdsOnDisks(ctx, d.Wiper.Selection.Kept, d.Host.Destroyed.FSID)
-	if err == nil && slices.ContainsFunc(osds, func(osd int) bool { return !slices.Contains(d.Host.Destroyed.All, osd) }) {
-		err = lifecycle.Precondition.Errorf("the disks have the OSDs %v, and had %v when the plan was made; make a new plan", osds, d.Host.Destroyed.All)
+	if err == nil && slices.ContainsFunc(osds, func(osd int) bool {
+		return !slices.Contains(d.Host.Destroyed.All, osd)
+	}) {
+		err = lifecycle.Precondition.Errorf("the disks have the OSDs %v, and had %v when the plan was made; "+
+			"make a new plan", osds, d.Host.Destroyed.All)
 	}
 	return err
 }
@@ -57,28 +61,32 @@ func (d OSDDestroyer) DrainStep() lifecycle.Step {
 		Help:         "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
 		Precondition: d.CheckNoUnplannedOSDs,
 		Do: func(ctx context.Context) error {
-			if err := d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "out", d.Host.Destroyed.All); err != nil {
+			if err := d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "out",
+				d.Host.Destroyed.All); err != nil {
 				return err
 			}
 			what := "Ceph to move the data of " + d.Host.Destroyed.String() + " to other nodes"
-			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.PollInterval(), moveTimeout, func(ctx context.Context) (bool, string, error) {
-				why, err := d.Host.Client.whyUnsafeToDestroy(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
-				if err == nil && why != "" {
-					err = lifecycle.SafePoint(ctx)
-				}
-				return err == nil && why == "", why, err
-			})
+			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.PollInterval(), moveTimeout,
+				func(ctx context.Context) (bool, string, error) {
+					why, err := d.Host.Client.whyUnsafeToDestroy(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
+					if err == nil && why != "" {
+						err = lifecycle.SafePoint(ctx)
+					}
+					return err == nil && why == "", why, err
+				})
 		},
 	}
 }
 
-// WasTurnedOffByRun is the Done function of the power-off. It refuses a node that was off before this run
-// turned it off: its disks cannot be compared with the plan, and the armed boot would erase any disk.
+// WasTurnedOffByRun is the Done function of the power-off. It refuses a node that was off before
+// this run turned it off: its disks cannot be compared with the plan, and the armed boot would
+// erase any disk.
 func (d OSDDestroyer) WasTurnedOffByRun(ctx context.Context) (bool, error) {
 	off, err := d.IsOff(ctx)
 	if off && !step.WasBegunWithoutResult(ctx) {
-		return false, lifecycle.Precondition.Errorf("the node is off, and this run has not turned it off, so that its " +
-			"disks cannot be checked: turn it on, run the operation post-rebuild, and make a new plan")
+		return false, lifecycle.Precondition.Errorf(
+			"the node is off, and this run has not turned it off, so that its " +
+				"disks cannot be checked: turn it on, run the operation post-rebuild, and make a new plan")
 	}
 	return off, err
 }
@@ -97,8 +105,10 @@ func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 			}
 			volumes, err := d.Host.readLVMTags(ctx)
 			for name, tags := range volumes {
-				if osd, ok := parseOSDTags(tags, d.Host.Destroyed.FSID); ok && err == nil && slices.Contains(d.Host.Destroyed.All, osd) {
-					err = lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console", osd, name)
+				if osd, ok := parseOSDTags(tags, d.Host.Destroyed.FSID); ok && err == nil &&
+					slices.Contains(d.Host.Destroyed.All, osd) {
+					err = lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console", osd,
+						name)
 				}
 			}
 			return err
@@ -109,18 +119,21 @@ func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 	}
 }
 
-// RemoveOSDFilesStep removes the restored files of the destroyed OSDs. It is a separate step, because Ceph later creates new OSDs with the same IDs, whose files are in the same place.
+// RemoveOSDFilesStep removes the restored files of the destroyed OSDs. It is a separate step,
+// because Ceph later creates new OSDs with the same IDs, whose files are in the same place.
 func (d OSDDestroyer) RemoveOSDFilesStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "osds-remove-files", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
-		Help: "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
+		ID: "osds-remove-files", Effect: lifecycle.Idempotent,
+		Summary: "remove the restored files of " + d.Host.Destroyed.String(),
+		Help:    "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
 		Done: func(ctx context.Context) (bool, error) { // only a plan that finishes another one can find new OSDs
 			status, err := d.Host.Client.HostStatus(ctx, d.Host.Machine.Node.Name)
 			return err == nil && status.OSDs > 0 && !lifecycle.InDryRun(ctx), err
 		},
 		Precondition: d.Host.Machine.CheckIdentity,
 		Do: func(ctx context.Context) error {
-			return d.Host.Machine.RunScript(ctx, "ncn.osds-remove-files", append([]string{d.Host.Destroyed.FSID}, formatOSDIDs(d.Host.Destroyed.All)...)...)
+			return d.Host.Machine.RunScript(ctx, "ncn.osds-remove-files",
+				append([]string{d.Host.Destroyed.FSID}, formatOSDIDs(d.Host.Destroyed.All)...)...)
 		},
 	}
 }
@@ -128,8 +141,9 @@ func (d OSDDestroyer) RemoveOSDFilesStep() lifecycle.Step {
 // MarkSurvivingOSDsInStep marks the OSDs in again that this run marked out and did not destroy.
 func (d OSDDestroyer) MarkSurvivingOSDsInStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "mark " + d.Host.Destroyed.String() + " in again if they were not destroyed",
-		Help: "Run ceph osd in for the OSDs of the node.",
+		ID: "osds-cleanup", Effect: lifecycle.Idempotent,
+		Summary: "mark " + d.Host.Destroyed.String() + " in again if they were not destroyed",
+		Help:    "Run ceph osd in for the OSDs of the node.",
 		Do: func(ctx context.Context) error {
 			if !step.WasAttempted(ctx, "osds-drain") || d.Host.mayBeErased(ctx) {
 				return nil

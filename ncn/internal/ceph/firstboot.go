@@ -16,7 +16,8 @@ const (
 	bootstrapCeph = "storage-ceph-cloudinit.sh" // creates a new cluster, and may erase the disks of this one
 )
 
-// FirstBoot checks and changes the settings in BSS for the first boot of a storage node. A storage node is armed only to destroy its OSDs, because an armed boot erases their disks.
+// FirstBoot checks and changes the settings in BSS for the first boot of a storage node. A storage
+// node is armed only to destroy its OSDs, because an armed boot erases their disks.
 type FirstBoot struct {
 	BSS  bss.API
 	Node lifecycle.Node
@@ -58,7 +59,8 @@ func (f FirstBoot) CheckKeepsOSDs(ctx context.Context) error {
 		return err
 	}
 	if commands, _ := bss.GetUserData(e, "runcmd"); strings.Contains(fmt.Sprint(commands), bootstrapCeph) {
-		return refuse("its first boot would make a new Ceph cluster: take %s out of runcmd in its user-data", bootstrapCeph)
+		return refuse("its first boot would make a new Ceph cluster: take %s out of runcmd in its user-data",
+			bootstrapCeph)
 	}
 	global, err := f.BSS.Get(ctx, bss.Global)
 	if err != nil {
@@ -70,22 +72,27 @@ func (f FirstBoot) CheckKeepsOSDs(ctx context.Context) error {
 	return nil
 }
 
-// DisableClusterBootstrapStep removes the settings from BSS with which a storage node makes a new Ceph cluster at its
-// boot, and erases the disks of this one. The installation of the whole cluster may have left them.
+// DisableClusterBootstrapStep removes the settings from BSS with which a storage node makes a new
+// Ceph cluster at its boot, and erases the disks of this one. The installation of the whole cluster
+// may have left them.
 func (f FirstBoot) DisableClusterBootstrapStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "keep-osds", Effect: lifecycle.Idempotent,
 		Summary: "let " + f.Node.Name + " join the existing Ceph cluster when it boots",
 		Help:    "Check BSS.",
 		Do: func(ctx context.Context) error {
-			err := bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "no") })
+			err := bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error {
+				return bss.SetMetaData(e, "wipe-ceph-osds", "no")
+			})
 			if err != nil {
 				return err
 			}
 			return bss.Update(ctx, f.BSS, f.Node.XName, func(e *bss.Entry) error {
 				value, _ := bss.GetUserData(*e, "runcmd")
 				commands, _ := value.([]any)
-				rest := slices.DeleteFunc(slices.Clone(commands), func(c any) bool { return strings.Contains(fmt.Sprint(c), bootstrapCeph) })
+				rest := slices.DeleteFunc(slices.Clone(commands), func(c any) bool {
+					return strings.Contains(fmt.Sprint(c), bootstrapCeph)
+				})
 				if len(rest) == len(commands) {
 					return nil
 				}
@@ -98,8 +105,9 @@ func (f FirstBoot) DisableClusterBootstrapStep() lifecycle.Step {
 // EnableImagePreloadStep makes all storage nodes load Ceph's images at their first boot.
 func (f FirstBoot) EnableImagePreloadStep(inventory lifecycle.Inventory) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "preload-images", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "make storage nodes load Ceph's images when they are rebuilt",
-		Help: "Check BSS.",
+		ID: "preload-images", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary: "make storage nodes load Ceph's images when they are rebuilt",
+		Help:    "Check BSS.",
 		Do: func(ctx context.Context) error {
 			nodes, err := inventory.Nodes(ctx)
 			if err != nil {
@@ -118,18 +126,22 @@ func (f FirstBoot) EnableImagePreloadStep(inventory lifecycle.Inventory) lifecyc
 	}
 }
 
-// addImagePreload changes the commands that a storage node runs at its first boot, so that they load Ceph's images.
+// addImagePreload changes the commands that a storage node runs at its first boot, so that they
+// load Ceph's images.
 func addImagePreload(e *bss.Entry) error {
 	value, _ := bss.GetUserData(*e, "runcmd")
 	old, _ := value.([]any)
 	var commands []any
 	for _, c := range old {
 		text := fmt.Sprint(c)
-		if strings.Contains(text, bootstrapCeph) || strings.Contains(text, "cray-node-exporter-1.2.2") || strings.Contains(text, loadImages) {
+		if strings.Contains(text, bootstrapCeph) || strings.Contains(text, "cray-node-exporter-1.2.2") ||
+			strings.Contains(text, loadImages) {
 			continue
 		}
 		commands = append(commands, c)
 	}
-	at := slices.IndexFunc(commands, func(c any) bool { return strings.Contains(fmt.Sprint(c), "update_ca_certs.py") }) + 1
+	at := slices.IndexFunc(commands, func(c any) bool {
+		return strings.Contains(fmt.Sprint(c), "update_ca_certs.py")
+	}) + 1
 	return bss.SetUserData(e, "runcmd", slices.Insert(commands, at, any(loadImages)))
 }

@@ -39,14 +39,18 @@ func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 		h.SetNooutStep(),
 		{
 			ID: "ceph-stop", Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
-			Help:         "If another storage node has failed, repair that one first.",
-			Precondition: step.ChainChecks(h.Machine.CheckSameBoot, mayGoDown), // another node may have failed since the step ceph-ready
-			Do:           func(ctx context.Context) error { return h.Machine.RunScript(ctx, "ncn.ceph-service", "disable") },
+			Help: "If another storage node has failed, repair that one first.",
+			// another node may have failed since the step ceph-ready
+			Precondition: step.ChainChecks(h.Machine.CheckSameBoot, mayGoDown),
+			Do: func(ctx context.Context) error {
+				return h.Machine.RunScript(ctx, "ncn.ceph-service", "disable")
+			},
 		},
 	}
 }
 
-// CheckStopped refuses if Ceph was started again on the node. Before a retry, the Finally steps have started it.
+// CheckStopped refuses if Ceph was started again on the node. Before a retry, the Finally steps
+// have started it.
 func (h Host) CheckStopped(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
 	if err != nil {
@@ -60,10 +64,11 @@ func (h Host) CheckStopped(ctx context.Context) error {
 }
 
 func (h Host) waitForStatus(ctx context.Context, what string, ok func(status HostStatus) bool) error {
-	return lifecycle.Wait(ctx, what, 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(), func(ctx context.Context) (bool, string, error) {
-		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
-		return err == nil && ok(status), status.Summary, err
-	})
+	return lifecycle.Wait(ctx, what, 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(),
+		func(ctx context.Context) (bool, string, error) {
+			status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
+			return err == nil && ok(status), status.Summary, err
+		})
 }
 
 // newStatusCheck returns a Done function that tests the host's status in Ceph.
@@ -74,7 +79,8 @@ func (h Host) newStatusCheck(ok func(status HostStatus) bool) func(context.Conte
 	}
 }
 
-// areDaemonsRunning reports whether the node's monitor and OSDs run. After a rebuild that destroyed the OSDs, the same number of new OSDs must run.
+// areDaemonsRunning reports whether the node's monitor and OSDs run. After a rebuild that destroyed
+// the OSDs, the same number of new OSDs must run.
 func (h Host) areDaemonsRunning(status HostStatus) bool {
 	return status.Up && (h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All))
 }
@@ -123,17 +129,19 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 
 func (h Host) clearNoOutStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "ceph-noout-clear", Effect: lifecycle.Idempotent, Summary: "let Ceph replace the OSDs of " + h.Machine.Node.Name + " when they are missing",
-		Help: "Run ceph osd unset-group noout for the node.",
-		Done: h.newStatusCheck(func(status HostStatus) bool { return !status.NoOut }),
+		ID: "ceph-noout-clear", Effect: lifecycle.Idempotent,
+		Summary: "let Ceph replace the OSDs of " + h.Machine.Node.Name + " when they are missing",
+		Help:    "Run ceph osd unset-group noout for the node.",
+		Done:    h.newStatusCheck(func(status HostStatus) bool { return !status.NoOut }),
 		Do: func(ctx context.Context) error {
 			return h.Client.changeNoOut(ctx, h.Machine.Node.Name, "unset")
 		},
 	}
 }
 
-// RestartAndClearNooutStep handles a node on which this run has stopped Ceph. If the node was not erased, Ceph is started again; otherwise the
-// run ends with StateNeedsHuman. In both cases the flag noout is removed.
+// RestartAndClearNooutStep handles a node on which this run has stopped Ceph. If the node was not
+// erased, Ceph is started again; otherwise the run ends with StateNeedsHuman. In both cases the
+// flag noout is removed.
 func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
@@ -153,7 +161,8 @@ func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	}
 }
 
-// RestartUnlessWipedStep is RestartAndClearNooutStep for a plan that is meant to leave a wiped node out of Ceph.
+// RestartUnlessWipedStep is RestartAndClearNooutStep for a plan that is meant to leave a wiped node
+// out of Ceph.
 func (h Host) RestartUnlessWipedStep() lifecycle.Step {
 	s := h.RestartAndClearNooutStep()
 	undo := s.Do
@@ -183,7 +192,8 @@ func (h Host) mayBeErased(ctx context.Context) bool {
 	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.WasAttempted(ctx, "power-on")
 }
 
-// CheckStillWiped refuses the overlay reset of a reboot if the node was brought back into service since its wipe.
+// CheckStillWiped refuses the overlay reset of a reboot if the node was brought back into service
+// since its wipe.
 func (h Host) CheckStillWiped(ctx context.Context) error {
 	if step.Succeeded(ctx, "power-off") {
 		return nil

@@ -26,8 +26,9 @@ func (h Host) pullImages(ctx context.Context) error {
 	return h.Machine.RunScript(ctx, "ncn.ceph-pull", machine.PrefixWithCount(images)...)
 }
 
-// awaitHealthArchivingCrashes waits for a healthy Ceph. Daemons may crash once while they are deployed, and Ceph warns
-// until their reports are archived (docs-csm, storage.ceph-health-check.yaml).
+// awaitHealthArchivingCrashes waits for a healthy Ceph. Daemons may crash once while they are
+// deployed, and Ceph warns until their reports are archived (docs-csm,
+// storage.ceph-health-check.yaml).
 func (h Host) awaitHealthArchivingCrashes(ctx context.Context) error {
 	node := h.Machine.Node.Name
 	return lifecycle.Wait(ctx, "Ceph to be healthy", 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(),

@@ -27,7 +27,8 @@ type OSDs struct {
 
 func (o *OSDs) String() string { return "osd." + strings.Join(formatOSDIDs(o.All), ", osd.") }
 
-// FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them. For a node that does not answer, FindOSDsToDestroy returns all OSDs that Ceph lists.
+// FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them.
+// For a node that does not answer, FindOSDsToDestroy returns all OSDs that Ceph lists.
 func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	answer, err := h.Client.runOnOtherStorageNode(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
 	if err != nil {
@@ -80,7 +81,8 @@ func (h Host) readLVMTags(ctx context.Context) (map[string]string, error) {
 
 var osdTag = regexp.MustCompile(`(?:^|,)ceph\.osd_id=([0-9]+)(?:,|$)`)
 
-// parseOSDTags returns the OSD to which a volume with these tags belongs, if it is one of this Ceph cluster.
+// parseOSDTags returns the OSD to which a volume with these tags belongs, if it is one of this Ceph
+// cluster.
 func parseOSDTags(tags, fsid string) (osd int, ok bool) {
 	id := osdTag.FindStringSubmatch(tags)
 	if id == nil || !slices.Contains(strings.Split(tags, ","), "ceph.cluster_fsid="+fsid) {
@@ -90,7 +92,9 @@ func parseOSDTags(tags, fsid string) (osd int, ok bool) {
 	return osd, err == nil
 }
 
-func findOSDsOnDevices(devices []disk.Device, disks []disk.Disk, tags map[string]string, fsid string) (osds []int, err error) {
+func findOSDsOnDevices(
+	devices []disk.Device, disks []disk.Disk, tags map[string]string, fsid string,
+) (osds []int, err error) {
 	refuse := func(d *disk.Device, why string) {
 		if err == nil {
 			err = lifecycle.Precondition.Errorf("%s %s; find its owner, or take the disk out of this node", d.Name, why)
@@ -169,7 +173,8 @@ func (c cephOSDs) osdsOfHost(node string) []cephNode {
 // nearFullRatio is the usage of an OSD at which Ceph warns.
 const nearFullRatio = 0.85
 
-// checkOthersCanHoldData refuses if the other nodes cannot take the data of a node's OSDs. It returns the OSDs that have data.
+// checkOthersCanHoldData refuses if the other nodes cannot take the data of a node's OSDs. It
+// returns the OSDs that have data.
 func (c cephOSDs) checkOthersCanHoldData(node string, osds []int) (in []int, err error) {
 	refuse := func(format string, args ...any) ([]int, error) {
 		return nil, lifecycle.Precondition.Errorf(format, args...)
@@ -189,9 +194,11 @@ func (c cephOSDs) checkOthersCanHoldData(node string, osds []int) (in []int, err
 			used += osd.Used
 			switch {
 			case here && !planned:
-				return refuse("Ceph lists osd.%d on the node, but none of its disks has that OSD; purge the OSD if its disk is gone", id)
+				return refuse("Ceph lists osd.%d on the node, but none of its disks has that OSD; purge the OSD if "+
+					"its disk is gone", id)
 			case !here && planned:
-				return refuse("the node has a disk of osd.%d, which Ceph lists on %s; correct its location (ceph osd crush)", id, host.Name)
+				return refuse("the node has a disk of osd.%d, which Ceph lists on %s; correct its location "+
+					"(ceph osd crush)", id, host.Name)
 			case here && osd.Weight > 0:
 				in = append(in, id)
 			case !here && osd.Status == "up" && osd.Weight > 0:
@@ -209,11 +216,13 @@ func (c cephOSDs) checkOthersCanHoldData(node string, osds []int) (in []int, err
 	}
 	for _, pool := range c.pools {
 		if pool.Size > hosts {
-			return refuse("Ceph cannot spare its OSDs: the pool %s has %d copies on as many nodes, and %d other nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
+			return refuse("Ceph cannot spare its OSDs: the pool %s has %d copies on as many nodes, and %d other "+
+				"nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
 		}
 	}
 	if float64(used) > nearFullRatio*float64(size) {
-		return refuse("Ceph cannot spare its OSDs: %s are stored, and the other nodes have %s; add disks or delete data first", formatKiB(used), formatKiB(size))
+		return refuse("Ceph cannot spare its OSDs: %s are stored, and the other nodes have %s; add disks or "+
+			"delete data first", formatKiB(used), formatKiB(size))
 	}
 	return in, nil
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// SetUpAuxiliaryServicesSteps set up the services that the first boot of a storage node leaves out (docs-csm,
-// workflows/templates: storage.add-to-haproxy-keepalived.yaml and storage.wait-for-cfs.yaml).
+// SetUpAuxiliaryServicesSteps set up the services that the first boot of a storage node leaves out
+// (docs-csm, workflows/templates: storage.add-to-haproxy-keepalived.yaml and
+// storage.wait-for-cfs.yaml).
 func (h Host) SetUpAuxiliaryServicesSteps() []lifecycle.Step {
 	name := h.Machine.Node.Name
 	setUp := func(id, offer, summary, help string, do func(context.Context) error) lifecycle.Step {
@@ -30,7 +31,8 @@ func (h Host) SetUpAuxiliaryServicesSteps() []lifecycle.Step {
 		"enable Ceph's units, haproxy and keepalived on "+name, "Check haproxy and keepalived", h.startS3LoadBalancer)}
 	if slices.Contains([]string{"ncn-s001", "ncn-s002", "ncn-s003"}, name) {
 		steps = append(steps, setUp("admin-conf", machine.AdminConf,
-			"copy admin.conf from a master to "+name, "Check /etc/kubernetes/admin.conf on the masters", h.copyKubeconfigFromMaster))
+			"copy admin.conf from a master to "+name, "Check /etc/kubernetes/admin.conf on the masters",
+			h.copyKubeconfigFromMaster))
 	}
 	return append(steps, setUp("spire", "spire-agent",
 		"join "+name+" to Spire, from a master", "Check the pods of Spire", h.joinSpire))
@@ -40,7 +42,8 @@ func (h Host) startS3LoadBalancer(ctx context.Context) error {
 	if _, err := h.Machine.RunWithLeaseCheck(ctx, machine.ScriptCommand("ncn.s3-balancer")); err != nil {
 		return err
 	}
-	return h.Machine.WaitForFileOrService(ctx, machine.S3Balancer, "see systemctl status haproxy keepalived, then run the operation post-rebuild")
+	return h.Machine.WaitForFileOrService(ctx, machine.S3Balancer,
+		"see systemctl status haproxy keepalived, then run the operation post-rebuild")
 }
 
 func (h Host) copyKubeconfigFromMaster(ctx context.Context) error {
@@ -50,7 +53,8 @@ func (h Host) copyKubeconfigFromMaster(ctx context.Context) error {
 		if _, err := h.Machine.RunWithLeaseCheck(ctx, install); err != nil {
 			return err
 		}
-		return h.Machine.WaitForFileOrService(ctx, machine.AdminConf, "check /etc/kubernetes/admin.conf, then run the operation post-rebuild")
+		return h.Machine.WaitForFileOrService(ctx, machine.AdminConf,
+			"check /etc/kubernetes/admin.conf, then run the operation post-rebuild")
 	})
 }
 
@@ -60,12 +64,15 @@ func (h Host) joinSpire(ctx context.Context) error {
 		return err
 	}
 	keys := strings.FieldsFunc(string(out.Stdout), func(r rune) bool { return r == '\n' })
-	return h.runOnMaster(ctx, machine.ScriptCommand("ncn.spire-join", append([]string{h.Machine.Node.Name}, machine.PrefixWithCount(keys)...)...), func([]byte) error {
-		return h.Machine.WaitForFileOrService(ctx, "spire-agent", "see systemctl status spire-agent, then run the operation post-rebuild")
+	return h.runOnMaster(ctx, machine.ScriptCommand("ncn.spire-join",
+		append([]string{h.Machine.Node.Name}, machine.PrefixWithCount(keys)...)...), func([]byte) error {
+		return h.Machine.WaitForFileOrService(ctx, "spire-agent",
+			"see systemctl status spire-agent, then run the operation post-rebuild")
 	})
 }
 
-// runOnMaster runs a command on the first master where it succeeds, and passes the output to then. If the inventory has no masters, runOnMaster does nothing.
+// runOnMaster runs a command on the first master where it succeeds, and passes the output to then.
+// If the inventory has no masters, runOnMaster does nothing.
 func (h Host) runOnMaster(ctx context.Context, cmd lifecycle.Command, then func([]byte) error) error {
 	nodes, err := h.Client.Inventory.Nodes(ctx)
 	for _, n := range nodes {

@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// RestartAPIServerIfNeededStep restarts a master's API server unless it can read secrets: the server loads the keys
-// only at its start (docs-csm, troubleshooting/kubernetes, "kube-apiserver Failing").
+// RestartAPIServerIfNeededStep restarts a master's API server unless it can read secrets: the
+// server loads the keys only at its start (docs-csm, troubleshooting/kubernetes, "kube-apiserver
+// Failing").
 func RestartAPIServerIfNeededStep(m machine.Machine) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "api-server", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
@@ -22,13 +23,15 @@ func RestartAPIServerIfNeededStep(m machine.Machine) lifecycle.Step {
 			if err := m.RunScript(ctx, "ncn.api-restart"); err != nil {
 				return err
 			}
-			return m.WaitForFileOrService(ctx, "secrets", "its API server cannot read secrets: restore /"+files.EncryptionKeys+
-				" (operation restore) or copy it from another master, then run the operation post-rebuild-kube")
+			return m.WaitForFileOrService(ctx, "secrets",
+				"its API server cannot read secrets: restore /"+files.EncryptionKeys+
+					" (operation restore) or copy it from another master, then run the operation post-rebuild-kube")
 		},
 	}
 }
 
-// ReloadEncryptionKeysStep is RestartAPIServerIfNeededStep for a restore, which leaves a master without keys alone.
+// ReloadEncryptionKeysStep is RestartAPIServerIfNeededStep for a restore, which leaves a master
+// without keys alone.
 func ReloadEncryptionKeysStep(m machine.Machine) lifecycle.Step {
 	s := RestartAPIServerIfNeededStep(m)
 	s.Done = func(ctx context.Context) (bool, error) {
@@ -40,8 +43,8 @@ func ReloadEncryptionKeysStep(m machine.Machine) lifecycle.Step {
 	return s
 }
 
-// AddIstioTokenAudienceStep lets the API server of a rebuilt master accept the tokens of Istio. Images of CSM 1.3
-// and later do so already.
+// AddIstioTokenAudienceStep lets the API server of a rebuilt master accept the tokens of Istio.
+// Images of CSM 1.3 and later do so already.
 func AddIstioTokenAudienceStep(m machine.Machine) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "api-audiences", Effect: lifecycle.Idempotent,

@@ -1,4 +1,5 @@
-// Package controlplane keeps the control plane available while a master is out of service (I1). It handles the master's etcd member, the first master, and the API server.
+// Package controlplane keeps the control plane available while a master is out of service (I1). It
+// handles the master's etcd member, the first master, and the API server.
 package controlplane
 
 import (
@@ -28,7 +29,8 @@ import (
 type Member struct {
 	Peer string `json:"peer"`         // peer URL
 	ID   string `json:"id,omitempty"` // hexadecimal; empty if the member had left or never started
-	// Tolerance is the number of further members that could fail at planning, and Lowest the number until the node is back.
+	// Tolerance is the number of further members that could fail at planning, and Lowest the number
+	// until the node is back.
 	Tolerance int `json:"tolerance"`
 	Lowest    int `json:"lowest"`
 }
@@ -67,7 +69,8 @@ func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 	return m, etcd.CheckCanLeave(members, own[0])
 }
 
-// FailureTolerance returns how many members may fail now, and the minimum while the masters are taken out one by one.
+// FailureTolerance returns how many members may fail now, and the minimum while the masters are
+// taken out one by one.
 func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, worst int, err error) {
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
@@ -81,8 +84,11 @@ func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, wors
 	return now, slices.Min(while), nil
 }
 
-// findMembersOfMasters returns all members, and those of the masters. A master that has left gets the ID 0.
-func (e Etcd) findMembersOfMasters(ctx context.Context, peers map[string]string, masters ...string) (all, found []etcd.Member, err error) {
+// findMembersOfMasters returns all members, and those of the masters. A master that has left gets
+// the ID 0.
+func (e Etcd) findMembersOfMasters(
+	ctx context.Context, peers map[string]string, masters ...string,
+) (all, found []etcd.Member, err error) {
 	if all, err = e.Cluster.Members(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -98,7 +104,8 @@ func (e Etcd) findMembersOfMasters(ctx context.Context, peers map[string]string,
 	return all, found, nil
 }
 
-// readPeerURLs returns the peer URLs of all masters, by name. A master that boots expects exactly these members.
+// readPeerURLs returns the peer URLs of all masters, by name. A master that boots expects exactly
+// these members.
 func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 	global, err := e.BSS.Get(ctx, bss.Global)
 	if err != nil {
@@ -121,7 +128,8 @@ func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 			return slices.Contains(aliases, any(n.Name+".nmn"))
 		})
 		if at < 0 {
-			return nil, lifecycle.Precondition.Errorf("BSS has no address for %s.nmn: add it to host_records in the meta-data of Global", n.Name)
+			return nil, lifecycle.Precondition.Errorf(
+				"BSS has no address for %s.nmn: add it to host_records in the meta-data of Global", n.Name)
 		}
 		peers[n.Name] = fmt.Sprintf("https://%v:2380", all[at].(map[string]any)["ip"])
 	}
@@ -147,8 +155,8 @@ func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
 	}
 }
 
-// writeSnapshot writes a tar archive with a complete snapshot. A tar header contains the size, so the snapshot is first written to a
-// temporary file, which is already unlinked.
+// writeSnapshot writes a tar archive with a complete snapshot. A tar header contains the size, so
+// the snapshot is first written to a temporary file, which is already unlinked.
 func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Time) error {
 	f, err := os.CreateTemp("", "etcd-snapshot-")
 	if err != nil {
@@ -172,7 +180,9 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 		return err
 	}
 	archive := tar.NewWriter(out)
-	if err := archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: "etcd-snapshot.db", Mode: 0o600, Size: size, ModTime: created}); err != nil {
+	if err := archive.WriteHeader(&tar.Header{
+		Typeflag: tar.TypeReg, Name: "etcd-snapshot.db", Mode: 0o600, Size: size, ModTime: created,
+	}); err != nil {
 		return err
 	}
 	if _, err := io.Copy(archive, f); err != nil {
@@ -181,7 +191,8 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 	return archive.Close()
 }
 
-// LeaveStep removes the node from etcd. The removal invalidates the node's data, so all checks for the wipe come first.
+// LeaveStep removes the node from etcd. The removal invalidates the node's data, so all checks for
+// the wipe come first.
 func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-leave", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
@@ -192,11 +203,15 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 				return true, nil
 			}
 			members, err := e.Cluster.Members(ctx)
-			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == e.plannedMember().ID }), err
+			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool {
+				return m.ID == e.plannedMember().ID
+			}), err
 		},
 		Help:         "Repair the master or the member of etcd that the reason names.",
 		Precondition: before,
-		Do:           func(ctx context.Context) error { return etcd.RemoveMemberSafely(ctx, e.Cluster, e.plannedMember()) },
+		Do: func(ctx context.Context) error {
+			return etcd.RemoveMemberSafely(ctx, e.Cluster, e.plannedMember())
+		},
 	}
 }
 
@@ -237,7 +252,9 @@ func (e Etcd) JoinStep() lifecycle.Step {
 		Done: func(ctx context.Context) (bool, error) {
 			members, err := e.Cluster.Members(ctx)
 			old := e.plannedMember()
-			return err == nil && slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Peer == old.Peer && m.ID != old.ID }), err
+			return err == nil && slices.ContainsFunc(members, func(m etcd.Member) bool {
+				return m.Peer == old.Peer && m.ID != old.ID
+			}), err
 		},
 		Do: func(ctx context.Context) error {
 			old := e.plannedMember()
@@ -249,8 +266,8 @@ func (e Etcd) JoinStep() lifecycle.Step {
 	}
 }
 
-// checkMembersMatchBSS refuses if the members of etcd differ from BSS's list of masters, because the etcd of a booting master would then exit
-// at once.
+// checkMembersMatchBSS refuses if the members of etcd differ from BSS's list of masters, because
+// the etcd of a booting master would then exit at once.
 func (e Etcd) checkMembersMatchBSS(ctx context.Context) error {
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
@@ -271,19 +288,22 @@ func (e Etcd) checkMembersMatchBSS(ctx context.Context) error {
 	slices.Sort(got)
 	if !slices.Equal(want, got) {
 		return lifecycle.Precondition.Errorf(
-			"the members of etcd are %s, and BSS has the masters %s; a master that boots joins only if both are the same: correct the wrong one",
+			"the members of etcd are %s, and BSS has the masters %s; a master that boots joins only if both are the "+
+				"same: correct the wrong one",
 			strings.Join(got, ", "), strings.Join(want, ", "))
 	}
 	return nil
 }
 
-// RejoinUnlessErasedStep handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
-// without its old data. If the node is not a healthy member within 2 minutes, the run ends with StateNeedsHuman.
+// RejoinUnlessErasedStep handles a master that this run removed from etcd and that is not back. A
+// master that was not erased joins again, without its old data. If the node is not a healthy member
+// within 2 minutes, the run ends with StateNeedsHuman.
 func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{
-		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, add it again",
-		Help: "Rebuild the node. No other master may fail until then.",
+		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary: "if " + node + " has left etcd and was not erased, add it again",
+		Help:    "Rebuild the node. No other master may fail until then.",
 		Do: func(ctx context.Context) error {
 			if !step.WasAttempted(ctx, "etcd-leave") {
 				return nil
@@ -303,7 +323,8 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 			}
 			gates.Interruptible = true
 			if err := gates.WaitEtcdMemberHealthy(ctx, e.Machine.Node, 2*time.Minute); err != nil {
-				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other master may fail; rebuild the node again: %w", err)
+				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other "+
+					"master may fail; rebuild the node again: %w", err)
 			}
 			return nil
 		},
@@ -319,11 +340,14 @@ func (e Etcd) rejoinEtcd(ctx context.Context) error {
 	if _, err := etcd.AddMemberIfAbsent(ctx, e.Cluster, old.Peer, old.ID); err != nil {
 		return err
 	}
-	return e.Machine.RunScript(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID, disk.WipeToken(ctx))
+	return e.Machine.RunScript(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID,
+		disk.WipeToken(ctx))
 }
 
 // HasHealthyMember reports whether the node has a healthy member.
 func (e Etcd) HasHealthyMember(ctx context.Context) (bool, error) {
 	members, err := e.Cluster.Members(ctx)
-	return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == e.Machine.Node.Name && m.Healthy }), err
+	return slices.ContainsFunc(members, func(m etcd.Member) bool {
+		return m.Name == e.Machine.Node.Name && m.Healthy
+	}), err
 }

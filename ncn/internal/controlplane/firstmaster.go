@@ -29,10 +29,12 @@ func (f FirstMaster) CheckNotFirstMaster(ctx context.Context) error {
 	case err != nil:
 		return err
 	case first == "":
-		return lifecycle.Precondition.Errorf("BSS does not name the first master: set first-master-hostname in the meta-data of Global")
+		return lifecycle.Precondition.Errorf(
+			"BSS does not name the first master: set first-master-hostname in the meta-data of Global")
 	case first == f.Machine.Node.Name:
-		return lifecycle.Precondition.Errorf("the node is the first master, and would create a new cluster at its boot; " +
-			"promote another master first (operation pre-rebuild)")
+		return lifecycle.Precondition.Errorf(
+			"the node is the first master, and would create a new cluster at its boot; " +
+				"promote another master first (operation pre-rebuild)")
 	}
 	return nil
 }
@@ -59,7 +61,8 @@ func (f FirstMaster) PromoteOtherMasterStep() lifecycle.Step {
 	}
 }
 
-// promoteOtherMaster tries to promote the other masters, one after the other. CSM's promotion script always exits with status 0, so promote.sh checks the files that the script writes.
+// promoteOtherMaster tries to promote the other masters, one after the other. CSM's promotion
+// script always exits with status 0, so promote.sh checks the files that the script writes.
 func (f FirstMaster) promoteOtherMaster(ctx context.Context) error {
 	nodes, err := f.Inventory.Nodes(ctx)
 	if err != nil {
@@ -79,18 +82,21 @@ func (f FirstMaster) promoteOtherMaster(ctx context.Context) error {
 			err = f.Machine.Peer(m).RunScript(ctx, "ncn.promote")
 		}
 		if err == nil {
-			return bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "first-master-hostname", m.Name) })
+			return bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error {
+				return bss.SetMetaData(e, "first-master-hostname", m.Name)
+			})
 		}
 		if ctx.Err() != nil {
 			return err
 		}
 		refusals = append(refusals, err.Error())
 	}
-	return lifecycle.Precondition.Errorf("no other master could be promoted; repair one of them first: %s", strings.Join(refusals, "; "))
+	return lifecycle.Precondition.Errorf("no other master could be promoted; repair one of them first: %s",
+		strings.Join(refusals, "; "))
 }
 
-// checkPromotionCandidate refuses to promote a master that is out of service, or armed: a first master that is
-// installed anew creates a new cluster.
+// checkPromotionCandidate refuses to promote a master that is out of service, or armed: a first
+// master that is installed anew creates a new cluster.
 func (f FirstMaster) checkPromotionCandidate(ctx context.Context, master lifecycle.Node) error {
 	e, err := f.BSS.Get(ctx, master.XName)
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// randomDisk is one disk of a random machine, and what a wipe must make of it, decided by its ID alone.
+// randomDisk is one disk of a random machine, and what a wipe must make of it, decided by its ID
+// alone.
 type randomDisk struct {
 	tree map[string]any // as lsblk prints it; names are given later
 	sigs []string       // of the disk, and of what is on it
@@ -28,7 +29,8 @@ func randomMachine(r *rand.Rand) []randomDisk {
 	for i := range 1 + r.IntN(6) {
 		wwn := fmt.Sprintf("0x5000c500%06x", r.IntN(1<<20)*16+i)
 		d := randomDisk{id: "wwn-" + wwn, sigs: []string{"gpt"}, want: "victim", tree: map[string]any{
-			"type": "disk", "size": 480103981056, "tran": "sata", "wwn": wwn, "serial": "S", "model": "M", "ro": false, "mountpoint": nil,
+			"type": "disk", "size": 480103981056, "tran": "sata", "wwn": wwn, "serial": "S", "model": "M", "ro": false,
+			"mountpoint": nil,
 		}}
 		part := map[string]any{"type": "part", "size": 1 << 30, "mountpoint": nil}
 		switch r.IntN(13) {
@@ -73,7 +75,9 @@ func randomMachine(r *rand.Rand) []randomDisk {
 			d.sigs = append(d.sigs, []string{"", "xfs", "ext4", "LVM2_member", "linux_raid_member"}[kind])
 			d.tell = []string{"", "label %s CONLIB", "label %s K8SLET", "owner %s -", "owner %s MD_NAME=any:AUX"}[kind]
 			if kind > 0 && d.want == "victim" && part["mountpoint"] == nil && r.IntN(8) == 0 {
-				d.tell = []string{"", "label %s HOME", "", "owner %s ceph-1 used -", "owner %s MD_NAME=other:data"}[kind]
+				d.tell = []string{
+					"", "label %s HOME", "", "owner %s ceph-1 used -", "owner %s MD_NAME=other:data",
+				}[kind]
 				d.want = "refuse"
 			}
 		}
@@ -82,7 +86,8 @@ func randomMachine(r *rand.Rand) []randomDisk {
 	return disks
 }
 
-// formatDiskListing names the disks in a random order, as the kernel might, and returns the output of disks.sh.
+// formatDiskListing names the disks in a random order, as the kernel might, and returns the output
+// of disks.sh.
 func formatDiskListing(t *testing.T, r *rand.Rand, disks []randomDisk) []byte {
 	t.Helper()
 	var list []any
@@ -106,8 +111,9 @@ func formatDiskListing(t *testing.T, r *rand.Rand, disks []randomDisk) []byte {
 	return append(append(text, '\n'), signatures.String()...)
 }
 
-// Whatever the kernel calls them and in whatever order, the disks that are erased are those that their IDs say, all of
-// them and no other; one that must not be erased refuses all (reliability, row 14).
+// Whatever the kernel calls them and in whatever order, the disks that are erased are those that
+// their IDs say, all of them and no other; one that must not be erased refuses all (reliability,
+// row 14).
 func TestRandomMachines(t *testing.T) {
 	for seed := range uint64(1000) {
 		r := rand.New(rand.NewPCG(seed, 14))

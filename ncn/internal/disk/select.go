@@ -28,14 +28,15 @@ func FormatSize(bytes int64) string { return fmt.Sprintf("%.1f GB", float64(byte
 
 // Selection lists the devices that a wipe would erase, release or keep.
 type Selection struct {
-	WipeTargets []Disk   `json:"wipeTargets"`      // disks to erase
-	Kept        []Disk   `json:"kept,omitempty"`   // disks for the OSDs of a storage node
-	System      []Disk   `json:"system,omitempty"` // disks of the running system, which the armed node erases at its next boot
-	Umounts     []string `json:"umounts,omitempty"`
-	Groups      []string `json:"groups,omitempty"` // volume groups
-	Arrays      []string `json:"arrays,omitempty"` // MD arrays
-	Crypts      []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
-	Media       []string `json:"media,omitempty"`  // USB sticks that CSM was installed from, to eject
+	WipeTargets []Disk `json:"wipeTargets"`    // disks to erase
+	Kept        []Disk `json:"kept,omitempty"` // disks for the OSDs of a storage node
+	// disks of the running system, which the armed node erases at its next boot
+	System  []Disk   `json:"system,omitempty"`
+	Umounts []string `json:"umounts,omitempty"`
+	Groups  []string `json:"groups,omitempty"` // volume groups
+	Arrays  []string `json:"arrays,omitempty"` // MD arrays
+	Crypts  []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
+	Media   []string `json:"media,omitempty"`  // USB sticks that CSM was installed from, to eject
 }
 
 // Device is a block device as lsblk prints it, with the results of a probe.
@@ -139,7 +140,8 @@ func newRefusal(format string, args ...any) error {
 	return lifecycle.Precondition.Errorf(format, args...)
 }
 
-// installation lists the mounts, services and volumes of a node's own installation on the disks that a wipe erases.
+// installation lists the mounts, services and volumes of a node's own installation on the disks
+// that a wipe erases.
 type installation struct {
 	mounts   []string // in the order in which a wipe unmounts them
 	services []string // units that use the mounts
@@ -150,18 +152,25 @@ type installation struct {
 func installationLayoutOfRole(role lifecycle.Role) installation {
 	if role == lifecycle.Master {
 		return installation{
-			mounts:   []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"},        // the first is an overlay, which keeps the second busy
-			services: []string{"etcd.service", "kubelet.service", "containerd.service"}, // the pods of DaemonSets keep /run/lib-etcd in use
+			// the first is an overlay, which keeps the second busy
+			mounts: []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"},
+			// the pods of DaemonSets keep /run/lib-etcd in use
+			services: []string{"etcd.service", "kubelet.service", "containerd.service"},
 			group:    "etcdvg0",
 			crypt:    "ETCDLVM",
 		}
 	}
 	if role == lifecycle.Storage {
-		return installation{mounts: []string{"/var/lib/containers", "/var/lib/ceph", "/etc/ceph"}, services: []string{"ceph.target"}}
+		return installation{
+			mounts: []string{"/var/lib/containers", "/var/lib/ceph", "/etc/ceph"}, services: []string{"ceph.target"},
+		}
 	}
 	return installation{
-		// CSM 1.2 to 1.5 have an overlay at /var/lib/containerd, which keeps /run/lib-containerd busy.
-		mounts:   []string{"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu"},
+		// CSM 1.2 to 1.5 have an overlay at /var/lib/containerd, which keeps /run/lib-containerd
+		// busy.
+		mounts: []string{
+			"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu",
+		},
 		services: []string{"kubelet.service", "containerd.service"},
 	}
 }
@@ -172,25 +181,34 @@ func (i installation) ownsVolumeGroup(group string) bool {
 }
 
 var (
-	// systemMounts are the mount points of a system that runs from its disks (dracut-metal-mdsquash).
+	// systemMounts are the mount points of a system that runs from its disks
+	// (dracut-metal-mdsquash).
 	systemMounts = []string{"/", "/run/initramfs", "/metal/recovery"}
-	// cephDevices are volumes of the Ceph cluster that pods have mounted. lsblk lists them as disks, but they are not in the
-	// machine.
+	// cephDevices are volumes of the Ceph cluster that pods have mounted. lsblk lists them as
+	// disks, but they are not in the machine.
 	cephDevices = "/dev/rbd"
-	// networkTransports are the transports of disks outside the machine, which an armed boot would erase too.
+	// networkTransports are the transports of disks outside the machine, which an armed boot would
+	// erase too.
 	networkTransports = []string{"fc", "fcoe", "iscsi"}
-	// mediumMounts are where the first installation has its USB stick mounted, in the order in which a wipe unmounts them.
+	// mediumMounts are where the first installation has its USB stick mounted, in the order in
+	// which a wipe unmounts them.
 	mediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
-	// knownSignatures are the signatures of a node's own installation; those in fileSystems also need a label of ourLabels.
-	knownSignatures = []string{"", "gpt", "dos", "gpt dos", "PMBR", "LVM2_member", "linux_raid_member", "xfs", "ext4", "vfat", "vfat dos"}
-	fileSystems     = []string{"xfs", "ext4", "vfat", "vfat dos"}
-	ourLabels       = []string{"BOOTRAID", "SQFSRAID", "ROOTRAID", "CRAYS3CACHE", "CONRUN", "CONLIB", "K8SLET", "CRAYSDU"}
+	// knownSignatures are the signatures of a node's own installation; those in fileSystems also
+	// need a label of ourLabels.
+	knownSignatures = []string{
+		"", "gpt", "dos", "gpt dos", "PMBR", "LVM2_member", "linux_raid_member", "xfs", "ext4", "vfat", "vfat dos",
+	}
+	fileSystems = []string{"xfs", "ext4", "vfat", "vfat dos"}
+	ourLabels   = []string{
+		"BOOTRAID", "SQFSRAID", "ROOTRAID", "CRAYS3CACHE", "CONRUN", "CONLIB", "K8SLET", "CRAYSDU",
+	}
 	// ourArrays are the names of the system's arrays, as their members have them.
 	ourArrays = []string{"BOOT", "SQFS", "ROOT", "AUX"}
 )
 
-// SelectForWipe decides which devices a wipe would erase, or refuses. SelectForWipe is a pure function. SelectForWipe runs when planning, and again
-// right before the erasing, and both selections must be equal.
+// SelectForWipe decides which devices a wipe would erase, or refuses. SelectForWipe is a pure
+// function. SelectForWipe runs when planning, and again right before the erasing, and both
+// selections must be equal.
 func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
 	own := installationLayoutOfRole(role)
 	var s Selection
@@ -204,17 +222,20 @@ func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
 			continue
 		}
 		if slices.Contains(networkTransports, d.Tran) {
-			return s, newRefusal("%s is reached over a storage network (%s), and other machines may use it; disconnect it from this node first", d.Name, d.Tran)
+			return s, newRefusal("%s is reached over a storage network (%s), and other machines may use it; "+
+				"disconnect it from this node first", d.Name, d.Tran)
 		}
 		if d.Tran == "nvme" && !isLocalNVMe(d.transport) {
-			return s, newRefusal("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; disconnect it from this node first", d.Name, d.transport)
+			return s, newRefusal("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; "+
+				"disconnect it from this node first", d.Name, d.transport)
 		}
 		disk, err := d.StableIdentity()
 		if err != nil {
 			return s, err
 		}
 		if other, twice := names[disk.ID]; twice {
-			return s, newRefusal("%s and %s have the same ID, %s: they are two paths to one disk, or a disk and its clone; remove one of them", other, disk.Name, disk.ID)
+			return s, newRefusal("%s and %s have the same ID, %s: they are two paths to one disk, or a disk and its "+
+				"clone; remove one of them", other, disk.Name, disk.ID)
 		}
 		names[disk.ID] = disk.Name
 		if d.holdsRunningSystem() {
@@ -240,7 +261,8 @@ func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
 			return s, err
 		}
 	} else if len(s.WipeTargets) == 0 {
-		return s, newRefusal("no disk would be erased: every one is missing, on USB, read-only or carries the running system")
+		return s, newRefusal(
+			"no disk would be erased: every one is missing, on USB, read-only or carries the running system")
 	}
 	byID := func(a, b Disk) int { return strings.Compare(a.ID, b.ID) }
 	slices.SortFunc(s.WipeTargets, byID)
@@ -255,7 +277,8 @@ func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
 	return s, nil
 }
 
-// addInstallerUSBStick selects a USB stick that CSM was installed from for ejection, because a boot from the stick would start another installation.
+// addInstallerUSBStick selects a USB stick that CSM was installed from for ejection, because a boot
+// from the stick would start another installation.
 func (s *Selection) addInstallerUSBStick(d *Device) {
 	if d.Tran != "usb" && d.Type != "loop" { // an image on the stick is mounted, too
 		return
@@ -271,7 +294,8 @@ func (s *Selection) addInstallerUSBStick(d *Device) {
 	}
 }
 
-// addSystemVolumes adds the volumes of a storage node's own installation, which are on the disks of the running system.
+// addSystemVolumes adds the volumes of a storage node's own installation, which are on the disks of
+// the running system.
 func (s *Selection) addSystemVolumes(own installation, d *Device) {
 	d.Walk(func(part *Device) {
 		for _, at := range own.mounts {
@@ -283,8 +307,8 @@ func (s *Selection) addSystemVolumes(own installation, d *Device) {
 	})
 }
 
-// checkSystemDisksSmallest refuses a storage node whose next boot might install the system on the disk of an OSD: the boot uses the two smallest
-// disks.
+// checkSystemDisksSmallest refuses a storage node whose next boot might install the system on the
+// disk of an OSD: the boot uses the two smallest disks.
 func (s *Selection) checkSystemDisksSmallest() error {
 	if len(s.System) != 2 {
 		return newRefusal("the running system is on %d disks, but must be on 2", len(s.System))
@@ -292,7 +316,8 @@ func (s *Selection) checkSystemDisksSmallest() error {
 	for _, osd := range s.Kept {
 		for _, system := range s.System {
 			if osd.Size <= system.Size {
-				return newRefusal("%s is not larger than %s, which carries the running system: the next boot might install the system on it", osd.Name, system.Name)
+				return newRefusal("%s is not larger than %s, which carries the running system: the next boot might "+
+					"install the system on it", osd.Name, system.Name)
 			}
 		}
 	}
@@ -317,11 +342,13 @@ func (d *Device) holdsRunningSystem() bool {
 	return found
 }
 
-// checkNoForeignData refuses a disk of the running system that may also have foreign data, which the armed boot would erase too.
+// checkNoForeignData refuses a disk of the running system that may also have foreign data, which
+// the armed boot would erase too.
 func (d *Device) checkNoForeignData(own installation, disk Disk) (refused error) {
 	d.Walk(func(part *Device) {
 		if why := part.whyContentIsForeign(own); why != "" && refused == nil {
-			refused = newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", part.Name, disk.ID, why)
+			refused = newRefusal("%s (%s) %s; find its owner, or take the disk out of this node",
+				part.Name, disk.ID, why)
 		}
 	})
 	return refused
@@ -343,10 +370,12 @@ func (s *Selection) addWipeTarget(own installation, d *Device, disk Disk) error 
 	return nil
 }
 
-// addResourcesToRelease checks one device on a disk, and adds the mounts, volume groups, arrays and LUKS containers that the wipe must release.
+// addResourcesToRelease checks one device on a disk, and adds the mounts, volume groups, arrays and
+// LUKS containers that the wipe must release.
 func (s *Selection) addResourcesToRelease(own installation, disk Disk, d *Device) error {
 	if d.Mountpoint != "" && !slices.Contains(own.mounts, d.Mountpoint) {
-		return newRefusal("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, or take the disk out", d.Name, disk.ID, d.Mountpoint)
+		return newRefusal("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, "+
+			"or take the disk out", d.Name, disk.ID, d.Mountpoint)
 	}
 	if why := d.whyContentIsForeign(own); why != "" {
 		return newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", d.Name, disk.ID, why)
@@ -367,7 +396,8 @@ func (s *Selection) addResourcesToRelease(own installation, disk Disk, d *Device
 	case d.Type == "lvm":
 		group := volumeGroupOf(d.Name)
 		if !own.ownsVolumeGroup(group) {
-			return newRefusal("%s (%s) belongs to the volume group %s, which does not belong to this node's own installation", d.Name, disk.ID, group)
+			return newRefusal("%s (%s) belongs to the volume group %s, which does not belong to this node's own "+
+				"installation", d.Name, disk.ID, group)
 		}
 		s.Groups = append(s.Groups, group)
 	case d.Type == "crypt" && path.Base(d.Name) == own.crypt:
@@ -378,7 +408,8 @@ func (s *Selection) addResourcesToRelease(own installation, disk Disk, d *Device
 	return nil
 }
 
-// whyContentIsForeign returns the reason why the device's content may not belong to this node's own installation. The result is "" for own content, and for an empty device.
+// whyContentIsForeign returns the reason why the device's content may not belong to this node's own
+// installation. The result is "" for own content, and for an empty device.
 func (d *Device) whyContentIsForeign(own installation) string {
 	switch {
 	case d.Signature == "crypto_LUKS" && d.label == own.crypt && own.crypt != "":
@@ -390,27 +421,33 @@ func (d *Device) whyContentIsForeign(own installation) string {
 	case d.Signature == "LVM2_member" && len(d.Owner) == 0:
 		return "belongs to an unknown volume group (see pvs)"
 	case d.Signature == "LVM2_member" && d.Owner[0] != "-" && !own.ownsVolumeGroup(d.Owner[0]):
-		return fmt.Sprintf("belongs to the volume group %s, which does not belong to this node's own installation", d.Owner[0])
+		return fmt.Sprintf("belongs to the volume group %s, which does not belong to this node's own installation",
+			d.Owner[0])
 	case d.Signature == "linux_raid_member" && len(d.Children) == 0: // the content of a running array is checked itself
 		name := strings.TrimPrefix(strings.TrimPrefix(strings.Join(d.Owner, " "), "MD_NAME="), "any:")
 		if !slices.Contains(ourArrays, name) {
-			return fmt.Sprintf("belongs to an array that is not running, and does not belong to this node's own installation (its name is %q)", name)
+			return fmt.Sprintf("belongs to an array that is not running, and does not belong to this node's own "+
+				"installation (its name is %q)", name)
 		}
-	case slices.Contains(fileSystems, d.Signature) && d.Type != "lvm" && d.Mountpoint == "" && !slices.Contains(ourLabels, d.label):
-		return fmt.Sprintf("has a file system (%s, label %q) that does not belong to this node's own installation", d.Signature, d.label)
+	case slices.Contains(fileSystems, d.Signature) && d.Type != "lvm" && d.Mountpoint == "" &&
+		!slices.Contains(ourLabels, d.label):
+		return fmt.Sprintf("has a file system (%s, label %q) that does not belong to this node's own installation",
+			d.Signature, d.label)
 	}
 	return ""
 }
 
-// volumeGroupOf returns the volume group in the name of a mapped device: "/dev/mapper/metalvg0-CONLIB" is of metalvg0. In such
-// names a hyphen of the group itself is doubled (lvm(8), "Naming").
+// volumeGroupOf returns the volume group in the name of a mapped device:
+// "/dev/mapper/metalvg0-CONLIB" is of metalvg0. In such names a hyphen of the group itself is
+// doubled (lvm(8), "Naming").
 func volumeGroupOf(name string) string {
 	base := strings.ReplaceAll(path.Base(name), "--", "\x00")
 	group, _, _ := strings.Cut(base, "-")
 	return strings.ReplaceAll(group, "\x00", "-")
 }
 
-// checkUnchanged returns an error for the first difference between the planned selection and the current one.
+// checkUnchanged returns an error for the first difference between the planned selection and the
+// current one.
 func (s Selection) checkUnchanged(now Selection) error {
 	ids := func(disks []Disk) []string {
 		var list []string
@@ -446,7 +483,10 @@ func (s Selection) checkUnchanged(now Selection) error {
 	return nil
 }
 
-// SystemDiskLacksPartitionTable reports whether a disk of the running system has lost its partition table.
+// SystemDiskLacksPartitionTable reports whether a disk of the running system has lost its partition
+// table.
 func SystemDiskLacksPartitionTable(devices []Device) bool {
-	return slices.ContainsFunc(devices, func(d Device) bool { return d.Type == "disk" && d.holdsRunningSystem() && d.Signature == "" })
+	return slices.ContainsFunc(devices, func(d Device) bool {
+		return d.Type == "disk" && d.holdsRunningSystem() && d.Signature == ""
+	})
 }

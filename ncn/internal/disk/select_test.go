@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// listing is what disks.sh printed on a machine with util-linux 2.38.1, shortened; the first two devices are a mirror.
+// listing is what disks.sh printed on a machine with util-linux 2.38.1, shortened; the first two
+// devices are a mirror.
 const listing = `{
    "blockdevices": [
       {"name":"/dev/sda","type":"disk","size":480103981056,"tran":"sata","wwn":"0x5002538e1","serial":"S45","model":"SAMSUNG MZ7LH480","ro":false,"mountpoint":null,
@@ -44,8 +45,11 @@ func TestSelect(t *testing.T) {
 	require.NoError(t, err)
 	s, err := SelectForWipe(devices, lifecycle.Worker)
 	require.NoError(t, err)
-	require.Equal(t, []Disk{{ID: "wwn-eui.0025385", Size: 1920383410176, Model: "MZQL2", Name: "/dev/nvme0n1"}}, s.WipeTargets)
-	require.Equal(t, []Disk{{ID: "wwn-0x5002538e1", Size: 480103981056, Model: "SAMSUNG MZ7LH480", Name: "/dev/sda"}}, s.System)
+	require.Equal(t, []Disk{{ID: "wwn-eui.0025385", Size: 1920383410176, Model: "MZQL2", Name: "/dev/nvme0n1"}},
+		s.WipeTargets)
+	require.Equal(t, []Disk{
+		{ID: "wwn-0x5002538e1", Size: 480103981056, Model: "SAMSUNG MZ7LH480", Name: "/dev/sda"},
+	}, s.System)
 	require.Equal(t, []string{"/var/lib/containerd"}, s.Umounts)
 	require.Equal(t, []string{"metal-vg0"}, s.Groups)
 	require.NoError(t, s.checkUnchanged(s))
@@ -55,8 +59,22 @@ func TestSelect(t *testing.T) {
 func TestSelectMirrors(t *testing.T) {
 	mirrors := func(disk string) Device {
 		return Device{Name: disk, Type: "disk", Size: 1, WWN: disk, Signature: "gpt", Children: []Device{
-			{Name: disk + "1", Type: "part", Children: []Device{{Name: "/dev/md1", Type: "raid1", Children: []Device{{Name: "/dev/mapper/metalvg1-A", Type: "lvm"}}}}},
-			{Name: disk + "2", Type: "part", Children: []Device{{Name: "/dev/md0", Type: "raid1", Children: []Device{{Name: "/dev/mapper/metalvg0-B", Type: "lvm"}}}}},
+			{
+				Name: disk + "1", Type: "part", Children: []Device{
+					{
+						Name: "/dev/md1", Type: "raid1",
+						Children: []Device{{Name: "/dev/mapper/metalvg1-A", Type: "lvm"}},
+					},
+				},
+			},
+			{
+				Name: disk + "2", Type: "part", Children: []Device{
+					{
+						Name: "/dev/md0", Type: "raid1",
+						Children: []Device{{Name: "/dev/mapper/metalvg0-B", Type: "lvm"}},
+					},
+				},
+			},
 		}}
 	}
 	s, err := SelectForWipe([]Device{mirrors("/dev/sda"), mirrors("/dev/sdb")}, lifecycle.Worker)
@@ -81,7 +99,8 @@ func TestSelectionDetectsChangedDisks(t *testing.T) {
 		"wwn-eui.other":    strings.ReplaceAll(listing, "eui.0025385", "eui.other"),
 		"wwn-0xother":      strings.ReplaceAll(listing, "0x5002538e1", "0xother"),
 		"/var/lib/kubelet": strings.ReplaceAll(listing, "/var/lib/containerd", "/var/lib/kubelet"),
-		"metalother":       strings.ReplaceAll(strings.ReplaceAll(listing, "metal--vg0", "metalother"), "metal-vg0", "metalother"),
+		"metalother": strings.ReplaceAll(strings.ReplaceAll(listing, "metal--vg0", "metalother"), "metal-vg0",
+			"metalother"),
 	} {
 		err := was.checkUnchanged(chosen(text))
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -115,13 +134,24 @@ func TestVolumeGroupOf(t *testing.T) {
 
 func TestParseWipeStatus(t *testing.T) {
 	for text, want := range map[string]wipeStatus{
-		"boot b1\nabsent\n":                                      {boot: "b1", state: "absent"},
-		"boot b1\nend\n":                                         {boot: "b1", state: "running", detail: "beginning"},
-		"boot b1\npid 7\nerasing\nalive\nend\n":                  {boot: "b1", state: "running", detail: "erasing", writes: true, alive: true},
-		"boot b1\npid 7\nerasing\nerased /dev/sdc\nalive\nend\n": {boot: "b1", state: "running", detail: "erased /dev/sdc", writes: true, erased: []string{"/dev/sdc"}, alive: true},
-		"boot b1\npid 7\nerasing\nerased /dev/sdc\ndone\nend\n":  {boot: "b1", state: "done", detail: "", writes: true, erased: []string{"/dev/sdc"}},
-		"boot b1\npid 7\nrefused no disk is named\nend\n":        {boot: "b1", state: "refused", detail: "no disk is named"},
-		"boot b1\npid 7\nfailed /dev/sdc is held\nend\n":         {boot: "b1", state: "failed", detail: "/dev/sdc is held"},
+		"boot b1\nabsent\n": {boot: "b1", state: "absent"},
+		"boot b1\nend\n":    {boot: "b1", state: "running", detail: "beginning"},
+		"boot b1\npid 7\nerasing\nalive\nend\n": {
+			boot: "b1", state: "running", detail: "erasing", writes: true, alive: true,
+		},
+		"boot b1\npid 7\nerasing\nerased /dev/sdc\nalive\nend\n": {
+			boot: "b1", state: "running", detail: "erased /dev/sdc", writes: true,
+			erased: []string{"/dev/sdc"}, alive: true,
+		},
+		"boot b1\npid 7\nerasing\nerased /dev/sdc\ndone\nend\n": {
+			boot: "b1", state: "done", detail: "", writes: true, erased: []string{"/dev/sdc"},
+		},
+		"boot b1\npid 7\nrefused no disk is named\nend\n": {
+			boot: "b1", state: "refused", detail: "no disk is named",
+		},
+		"boot b1\npid 7\nfailed /dev/sdc is held\nend\n": {
+			boot: "b1", state: "failed", detail: "/dev/sdc is held",
+		},
 	} {
 		require.Equal(t, want, parseWipeStatus([]byte(text)), text)
 	}

@@ -44,14 +44,15 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// CheckDisksUnchanged refuses if the current selection of disks differs from the selection at planning.
+// CheckDisksUnchanged refuses if the current selection of disks differs from the selection at
+// planning.
 func (w Wiper) CheckDisksUnchanged(ctx context.Context) error {
 	_, err := w.recheckDisksAndDigest(ctx)
 	return err
 }
 
-// recheckDisksAndDigest lists the disks, selects again, and refuses if the selection differs from the plan. recheckDisksAndDigest returns the digest of
-// the checked listing.
+// recheckDisksAndDigest lists the disks, selects again, and refuses if the selection differs from
+// the plan. recheckDisksAndDigest returns the digest of the checked listing.
 func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err error) {
 	devices, digest, err := ListBlockDevices(ctx, w.Machine)
 	if err != nil {
@@ -73,27 +74,34 @@ func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err er
 	return digest, nil
 }
 
-// CheckNoDiskAdded refuses a disk that was added after the wipe, because the armed boot would erase it too. A node that does not answer for two minutes passes unchecked, with a remark in the step's record, because only a boot can recover the node.
+// CheckNoDiskAdded refuses a disk that was added after the wipe, because the armed boot would erase
+// it too. A node that does not answer for two minutes passes unchecked, with a remark in the step's
+// record, because only a boot can recover the node.
 func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 	node := w.Machine.Node
 	var devices []Device
-	err := lifecycle.Wait(ctx, node.Name+" to list its disks", w.Machine.PollInterval(), 2*time.Minute, func(ctx context.Context) (bool, string, error) {
-		var err error
-		devices, _, err = ListBlockDevices(ctx, w.Machine)
-		return err == nil, "", err
-	})
+	err := lifecycle.Wait(ctx, node.Name+" to list its disks", w.Machine.PollInterval(), 2*time.Minute,
+		func(ctx context.Context) (bool, string, error) {
+			var err error
+			devices, _, err = ListBlockDevices(ctx, w.Machine)
+			return err == nil, "", err
+		})
 	if errors.Is(err, lifecycle.Timeout) && ctx.Err() == nil {
-		lifecycle.SetStepMessage(ctx, node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its boot may erase them too")
+		lifecycle.SetStepMessage(ctx,
+			node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its boot may "+
+				"erase them too")
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	now, err := SelectForWipe(devices, w.Machine.Node.Role)
-	if err != nil || node.Role == lifecycle.Storage { // its boot uses only the two smallest disks, which Select has checked
+	// its boot uses only the two smallest disks, which Select has checked
+	if err != nil || node.Role == lifecycle.Storage {
 		return err
 	}
-	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.checkUnchanged(Selection{WipeTargets: now.WipeTargets, System: now.System})
+	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.checkUnchanged(
+		Selection{WipeTargets: now.WipeTargets, System: now.System})
 }
 
 // wipeDisks starts the wipe on the node, and waits until it has ended.
@@ -105,7 +113,8 @@ func (w Wiper) wipeDisks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := lifecycle.CheckLease(ctx); err != nil { // again: this process may have been paused, and another one may have ended the run
+	// again: this process may have been paused, and another one may have ended the run
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return w.startAndWait(ctx, WipeToken(ctx), w.buildScriptInput(digest, w.Selection.WipeTargets))
@@ -116,7 +125,8 @@ func WipeToken(ctx context.Context) string {
 	return step.RunID(ctx)
 }
 
-// MayHaveErased reports whether this run's wipe has begun to write to the node's disks. The result is true if the node does not answer.
+// MayHaveErased reports whether this run's wipe has begun to write to the node's disks. The result
+// is true if the node does not answer.
 func (w Wiper) MayHaveErased(ctx context.Context) bool {
 	l, err := w.readStatus(ctx, WipeToken(ctx))
 	stopped := l.state == "absent" || l.state == "refused" || l.state == "failed"
@@ -134,7 +144,8 @@ func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	switch answer := strings.TrimSpace(string(out.Stdout)); answer {
 	case "started", "already":
 	case "stale":
-		return lifecycle.Conflict.Errorf("a later driver of this run has marked the node; leave the node to that driver")
+		return lifecycle.Conflict.Errorf(
+			"a later driver of this run has marked the node; leave the node to that driver")
 	default:
 		return lifecycle.Unknown.Errorf("the node answered %q", answer)
 	}
@@ -189,26 +200,30 @@ func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
 // waitForCompletion waits until the wipe has ended, and returns its error.
 func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 	dead, look := false, w.statusPoller(token)
-	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.SitePollInterval, time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
-		l, err := look(ctx)
-		if err != nil {
-			return false, "", err
-		}
-		switch {
-		case l.state == "done":
-			return true, "", nil
-		case l.state == "refused":
-			return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s", l.detail)
-		case l.state == "failed":
-			return false, "", lifecycle.Internal.Errorf("the erasing stopped: %s; %s; look at %s on the node", l.detail, l.describeErasedDisks(), "/run/lifecycle/wipe/"+token)
-		case l.state == "absent" && l.boot != w.Machine.BootID:
-			return false, "", lifecycle.Unknown.Errorf("the node was rebooted while it was being erased")
-		case l.state != "absent" && !l.alive && dead:
-			return false, "", lifecycle.Unknown.Errorf("the erasing died: %s; look at %s on the node", l.detail, "/run/lifecycle/wipe/"+token)
-		}
-		dead = !l.alive // a process that has just begun may not be visible yet
-		return false, l.detail, nil
-	})
+	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.SitePollInterval, time.Second),
+		wipeTimeout, func(ctx context.Context) (bool, string, error) {
+			l, err := look(ctx)
+			if err != nil {
+				return false, "", err
+			}
+			switch {
+			case l.state == "done":
+				return true, "", nil
+			case l.state == "refused":
+				return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s", l.detail)
+			case l.state == "failed":
+				return false, "", lifecycle.Internal.Errorf("the erasing stopped: %s; %s; look at %s on the node",
+					l.detail,
+					l.describeErasedDisks(), "/run/lifecycle/wipe/"+token)
+			case l.state == "absent" && l.boot != w.Machine.BootID:
+				return false, "", lifecycle.Unknown.Errorf("the node was rebooted while it was being erased")
+			case l.state != "absent" && !l.alive && dead:
+				return false, "", lifecycle.Unknown.Errorf("the erasing died: %s; look at %s on the node", l.detail,
+					"/run/lifecycle/wipe/"+token)
+			}
+			dead = !l.alive // a process that has just begun may not be visible yet
+			return false, l.detail, nil
+		})
 }
 
 // isWiped reports whether the wipe of this run has happened.
@@ -234,32 +249,38 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// waitForReliableStatus retries until the node answers, because the wipe may continue after a connection broke. If the step had begun, the token must be missing in two consecutive polls, because the start command may still be in transit. Before the second poll, a new driver makes the node refuse the commands of earlier drivers, which could otherwise arrive after the run has ended.
+// waitForReliableStatus retries until the node answers, because the wipe may continue after a
+// connection broke. If the step had begun, the token must be missing in two consecutive polls,
+// because the start command may still be in transit. Before the second poll, a new driver makes the
+// node refuse the commands of earlier drivers, which could otherwise arrive after the run has
+// ended.
 func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (l wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, look := 0, w.statusPoller(token)
-	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.PollInterval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
-		if l, err = look(ctx); err != nil {
-			return false, "", err
-		}
-		if l.state == "absent" && absent == 0 && e.Begun && e.Resumed && l.boot == w.Machine.BootID {
-			err := w.Machine.RunScript(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
-			if errors.Is(err, lifecycle.Unknown) { // the command may be repeated
-				err = step.AsTemporary(err)
-			}
-			if err != nil {
+	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.PollInterval(),
+		wipeTimeout, func(ctx context.Context) (bool, string, error) {
+			if l, err = look(ctx); err != nil {
 				return false, "", err
 			}
-		}
-		if l.state == "absent" {
-			absent++
-		}
-		return l.state != "absent" || absent == 2 || !e.Begun, "no wipe was found", nil
-	})
+			if l.state == "absent" && absent == 0 && e.Begun && e.Resumed && l.boot == w.Machine.BootID {
+				err := w.Machine.RunScript(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
+				if errors.Is(err, lifecycle.Unknown) { // the command may be repeated
+					err = step.AsTemporary(err)
+				}
+				if err != nil {
+					return false, "", err
+				}
+			}
+			if l.state == "absent" {
+				absent++
+			}
+			return l.state != "absent" || absent == 2 || !e.Begun, "no wipe was found", nil
+		})
 	return l, err
 }
 
-// areDisksBlank reports whether all selected disks are empty. That is the only evidence of the wipe on a node that was rebooted since planning, and so has lost the token.
+// areDisksBlank reports whether all selected disks are empty. That is the only evidence of the wipe
+// on a node that was rebooted since planning, and so has lost the token.
 func (w Wiper) areDisksBlank(ctx context.Context) (bool, error) {
 	devices, _, err := ListBlockDevices(ctx, w.Machine)
 	if err != nil {
@@ -300,10 +321,12 @@ func (l wipeStatus) describeErasedDisks() string {
 	return "erased before that: " + strings.Join(l.erased, ", ")
 }
 
-// refusalTime is the time that a wrong machine gets to report that it refused the wipe. The script checks the machine's identity first.
+// refusalTime is the time that a wrong machine gets to report that it refused the wipe. The script
+// checks the machine's identity first.
 const refusalTime = 5 * time.Second
 
-// statusPoller returns readStatus for one wait. The wait ends when another machine has answered for refusalTime.
+// statusPoller returns readStatus for one wait. The wait ends when another machine has answered for
+// refusalTime.
 func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, error) {
 	var since time.Time
 	return func(ctx context.Context) (wipeStatus, error) {
@@ -311,7 +334,8 @@ func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, err
 		if err == nil {
 			since = time.Time{}
 		}
-		if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied { // Denied: wrong host key
+		// Denied: wrong host key
+		if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
 			return l, err
 		}
 		if since.IsZero() {
@@ -339,7 +363,8 @@ func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error)
 	}
 	return wipeStatus{}, lifecycle.Conflict.Errorf(
 		"another machine answers as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+
-			"find the right one by its console, and look there at /run/lifecycle/wipe/%s before anything else is done to it",
+			"find the right one by its console, and look there at /run/lifecycle/wipe/%s before anything else "+
+			"is done to it",
 		m.Node.Name, l.xname, l.uuid, m.Node.XName, m.UUID, token)
 }
 

@@ -30,8 +30,9 @@ func (i Installer) InstallFromMasterStep(inventory lifecycle.Inventory) lifecycl
 	}
 }
 
-// EnsureInstalled installs docs-csm on a master that lacks it, as CSM does before a promotion and after a
-// rebuild (docs-csm, ncn-upgrade-master-nodes.sh). The package is the named one, or else a master's.
+// EnsureInstalled installs docs-csm on a master that lacks it, as CSM does before a promotion and
+// after a rebuild (docs-csm, ncn-upgrade-master-nodes.sh). The package is the named one, or else a
+// master's.
 func (i Installer) EnsureInstalled(ctx context.Context, inventory lifecycle.Inventory, master machine.Machine) error {
 	i.Machine = master
 	if features, err := master.Features(ctx); err != nil || features.Has(machine.Docs) {
@@ -51,8 +52,11 @@ func (i Installer) EnsureInstalled(ctx context.Context, inventory lifecycle.Inve
 	return i.installWithRetry(ctx)
 }
 
-// fetchFromMasterOrBackup reads the package from a master, or else from the backup of a master that has lost it.
-func (i Installer) fetchFromMasterOrBackup(ctx context.Context, inventory lifecycle.Inventory) (data []byte, from string, err error) {
+// fetchFromMasterOrBackup reads the package from a master, or else from the backup of a master that
+// has lost it.
+func (i Installer) fetchFromMasterOrBackup(
+	ctx context.Context, inventory lifecycle.Inventory,
+) (data []byte, from string, err error) {
 	source, err := i.Machine.FindMasterByFeatures(ctx, inventory, HasDocsRPM)
 	if source == nil && i.ReadSaved != nil {
 		data, unread := i.ReadSaved(ctx, PackagePath)
@@ -61,7 +65,8 @@ func (i Installer) fetchFromMasterOrBackup(ctx context.Context, inventory lifecy
 		}
 	}
 	if source == nil {
-		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", i.Machine.Node.Name, Missing))
+		return nil, "", cmp.Or(err,
+			lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", i.Machine.Node.Name, Missing))
 	}
 	var rpm limitedBuffer
 	fetch := machine.ScriptCommand("ncn.docs-fetch")

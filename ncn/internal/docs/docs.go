@@ -70,7 +70,8 @@ func (i Installer) InstallPackageSteps() []lifecycle.Step {
 			now, err := ReadRPMInfo(i.Path)
 			if err == nil && *now != *docs {
 				err = lifecycle.Precondition.Errorf(
-					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back", i.Path, now.NEVRA, docs.NEVRA)
+					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back", i.Path,
+					now.NEVRA, docs.NEVRA)
 			}
 			return err
 		},
@@ -83,13 +84,14 @@ func (i Installer) isInstalled(ctx context.Context) (bool, error) {
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "installed", err
 }
 
-// installWithRetry retries after every failure of rpm, because a held lock has no exit status of its own. After a lost answer,
-// install first checks whether the package is installed.
+// installWithRetry retries after every failure of rpm, because a held lock has no exit status of
+// its own. After a lost answer, install first checks whether the package is installed.
 func (i Installer) installWithRetry(ctx context.Context) error {
 	node := i.Machine.Node.Name
 	for try := 1; ; try++ {
 		why, err := i.tryInstall(ctx)
-		if kind := lifecycle.KindOf(err); (kind == lifecycle.Unknown || kind == lifecycle.Unavailable) && ctx.Err() == nil {
+		if kind := lifecycle.KindOf(err); (kind == lifecycle.Unknown || kind == lifecycle.Unavailable) &&
+			ctx.Err() == nil {
 			why = err.Error()
 			if installed, err := i.isInstalled(ctx); err == nil && installed {
 				return nil
@@ -97,10 +99,12 @@ func (i Installer) installWithRetry(ctx context.Context) error {
 		} else if err != nil || why == "" {
 			return err
 		}
-		lifecycle.NotifyWaiting(ctx, fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.File.NEVRA, node, try, maxTries), why)
+		lifecycle.NotifyWaiting(ctx,
+			fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.File.NEVRA, node, try, maxTries), why)
 		if try == maxTries {
 			return lifecycle.Timeout.Errorf(
-				"rpm did not install %s, %d times %v apart: %s; find the program that holds rpm's lock on the node, such as a configuration run or zypper", i.File.NEVRA, maxTries, retryInterval, why)
+				"rpm did not install %s, %d times %v apart: %s; find the program that holds rpm's lock on the node, "+
+					"such as a configuration run or zypper", i.File.NEVRA, maxTries, retryInterval, why)
 		}
 		if err := step.Sleep(ctx, min(retryInterval, cmp.Or(i.Machine.SitePollInterval, retryInterval))); err != nil {
 			return err

@@ -1,6 +1,6 @@
-// Package fence wraps transports whose targets cannot detect an old driver. Right before each write,
-// the wrapper checks the run's lease (I6). So a driver that was paused and replaced in the meantime
-// changes nothing when it continues.
+// Package fence wraps transports whose targets cannot detect an old driver. Right before each
+// write, the wrapper checks the run's lease (I6). So a driver that was paused and replaced in the
+// meantime changes nothing when it continues.
 package fence
 
 import (
@@ -34,7 +34,8 @@ func EtcdWithLeaseCheck(c etcd.Cluster) etcd.Cluster { return fencedEtcd{c} }
 // CPSWithLeaseCheck fences the content projection service.
 func CPSWithLeaseCheck(p services.Projection) services.Projection { return fencedCPS{p} }
 
-// RunnerWithLeaseCheck fences commands that do not check the driver's marker on the node themselves.
+// RunnerWithLeaseCheck fences commands that do not check the driver's marker on the node
+// themselves.
 func RunnerWithLeaseCheck(r lifecycle.Runner) lifecycle.Runner { return fencedRunner{r} }
 
 // ReaderWithLeaseCheck fences a stream.
@@ -92,7 +93,8 @@ func (f fencedPower) SystemUUID(ctx context.Context, b power.BMC) (string, error
 	return power.SystemUUID(ctx, f.Controller, b)
 }
 
-// StoreWithLeaseCheck fences a backup store, and keeps the methods of a store that encrypts. Without them, archives would be stored unencrypted.
+// StoreWithLeaseCheck fences a backup store, and keeps the methods of a store that encrypts.
+// Without them, archives would be stored unencrypted.
 func StoreWithLeaseCheck(s backup.Store) backup.Store {
 	if sealer, ok := s.(backup.Sealer); ok {
 		return fencedSealer{fencedStore{s}, sealer}
@@ -114,8 +116,9 @@ func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
 	return f.Store.Put(ctx, key, ReaderWithLeaseCheck(ctx, r))
 }
 
-// fencedReader returns an error when its driver was replaced in the meantime. It checks at the end of the stream, so that an
-// object is not stored, and once per second, so that a driver that continues in the middle soon stops.
+// fencedReader returns an error when its driver was replaced in the meantime. It checks at the end
+// of the stream, so that an object is not stored, and once per second, so that a driver that
+// continues in the middle soon stops.
 type fencedReader struct {
 	ctx       context.Context
 	r         io.Reader

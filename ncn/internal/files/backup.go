@@ -44,22 +44,24 @@ type backupContents struct {
 	options  []backup.Option // limits of the archive
 }
 
-// M001 is the only node with a link to the site's network, and has the scripts and credentials of the installation. Another master
-// may be the first master of the cluster.
+// M001 is the only node with a link to the site's network, and has the scripts and credentials of
+// the installation. Another master may be the first master of the cluster.
 const M001 = "ncn-m001"
 
 // EncryptionKeys is the directory with the keys of Kubernetes secrets, from CSM 1.3 on. Its
 // current.yaml is a relative link while encryption is on, and otherwise an absolute one.
 const EncryptionKeys = "etc/cray/kubernetes/encryption"
 
-// backupContentsForRole returns the files to back up for a node's role, as in the lifecycle API and CSM's own scripts.
+// backupContentsForRole returns the files to back up for a node's role, as in the lifecycle API and
+// CSM's own scripts.
 func backupContentsForRole(node lifecycle.Node) backupContents {
 	switch node.Role {
 	case lifecycle.Master:
 		c := backupContents{
 			paths: []string{
 				"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
-				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", EncryptionKeys, "root/docs-csm-latest.noarch.rpm",
+				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", EncryptionKeys,
+				"root/docs-csm-latest.noarch.rpm",
 			},
 			options: []backup.Option{backup.AllowEmpty(), backup.AllowLinksTo("/" + EncryptionKeys)},
 		}
@@ -77,7 +79,10 @@ func backupContentsForRole(node lifecycle.Node) backupContents {
 		}
 	}
 	// Unknown role: accept the archives of all roles.
-	return backupContents{options: append(BackupOptionsForRole(lifecycle.Node{Role: lifecycle.Storage}), backup.AllowLinksTo("/"+EncryptionKeys))}
+	return backupContents{
+		options: append(BackupOptionsForRole(lifecycle.Node{Role: lifecycle.Storage}),
+			backup.AllowLinksTo("/"+EncryptionKeys)),
+	}
 }
 
 // BackupOptionsForRole returns the limits and required paths of the archives of a node's role.
@@ -116,7 +121,9 @@ func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 // staleAfter is the age at which the backup of a run is compared with the node again.
 const staleAfter = 10 * time.Minute
 
-// CheckReadableAndCurrent refuses a wipe unless the new backup and the source can be read (I4). If the run was interrupted since its backup, the node's files must be unchanged (I18). In an uninterrupted run they may change, so that a log file among them does not prevent the rebuild.
+// CheckReadableAndCurrent refuses a wipe unless the new backup and the source can be read (I4). If
+// the run was interrupted since its backup, the node's files must be unchanged (I18). In an
+// uninterrupted run they may change, so that a log file among them does not prevent the rebuild.
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
 	if err == nil && f.Source != f.Prefix && f.Source != None {
@@ -124,7 +131,8 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	}
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	made := lifecycle.LastRecord(ctx, "backup")
-	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone && time.Since(made.Time).Abs() < staleAfter
+	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone &&
+		time.Since(made.Time).Abs() < staleAfter
 	if err != nil || isFresh || isEncryptedAndUnread(m) || f.Machine.BootID == "" {
 		return err
 	}
@@ -143,9 +151,11 @@ func isEncryptedAndUnread(m backup.Manifest) bool { return m.Sealed != nil && le
 
 // BackupStep makes the backup after the checks in before, and reads it back.
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
-	summary, check := "copy "+strings.Join(f.backupPaths(), ", ")+" to "+f.Prefix+", and read it back", f.Machine.CheckSameBoot
+	summary, check := "copy "+strings.Join(f.backupPaths(), ", ")+" to "+f.Prefix+", and read it back",
+		f.Machine.CheckSameBoot
 	if f.Machine.BootID == "" {
-		summary, check = "record the labels and the image of "+f.Machine.Node.Name+" in "+f.Prefix, f.Machine.CheckUnreachable
+		summary, check = "record the labels and the image of "+f.Machine.Node.Name+" in "+f.Prefix,
+			f.Machine.CheckUnreachable
 	}
 	switch f.Record.Source {
 	case f.Prefix:
@@ -173,7 +183,8 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// createAndVerify makes the backup, and reads it back. The required paths may be missing unless the backup is the source of the node's files.
+// createAndVerify makes the backup, and reads it back. The required paths may be missing unless the
+// backup is the source of the node's files.
 func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error) {
 	if f.Info.Meta, err = json.Marshal(f.Record); err != nil {
 		return err
@@ -185,7 +196,8 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamTarFromNode(ctx, paths, w) }
 	_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, opts...)
 	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
-		_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, append(slices.Clip(opts), backup.AllowMissing())...)
+		_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write,
+			append(slices.Clip(opts), backup.AllowMissing())...)
 	}
 	if err != nil {
 		return err
@@ -193,7 +205,8 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	return f.Verify(ctx)
 }
 
-// wasRestoredIncomplete reports whether the caller has chosen files for the node that lack a required path. Such a choice must not prevent later backups. A storage node has no such choice.
+// wasRestoredIncomplete reports whether the caller has chosen files for the node that lack a
+// required path. Such a choice must not prevent later backups. A storage node has no such choice.
 func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	id, err := f.Machine.Inspect(ctx)
 	if err != nil || f.Machine.Node.Role == lifecycle.Storage {
@@ -201,23 +214,27 @@ func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	}
 	s, err := f.LocateNodeFiles(ctx, id)
 	restored := id.Mark.Source
-	return err == nil && (!s.OnNode || restored == Current || f.LacksRequiredPaths(ctx, restored) || f.LacksRequiredPaths(ctx, s.Source))
+	return err == nil && (!s.OnNode || restored == Current || f.LacksRequiredPaths(ctx, restored) ||
+		f.LacksRequiredPaths(ctx, s.Source))
 }
 
-// LacksRequiredPaths reports whether a source is known to lack a path that the node's role requires.
+// LacksRequiredPaths reports whether a source is known to lack a path that the node's role
+// requires.
 func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 	if source == "" || source == None {
 		return source == None
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
-	return err == nil && !isEncryptedAndUnread(m) && slices.ContainsFunc(backupContentsForRole(f.Machine.Node).required, func(root string) bool {
-		return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
-			return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
+	return err == nil && !isEncryptedAndUnread(m) &&
+		slices.ContainsFunc(backupContentsForRole(f.Machine.Node).required, func(root string) bool {
+			return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
+				return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
+			})
 		})
-	})
 }
 
-// streamTarFromNode writes a tar archive of the node's files, and returns the paths that the node lacks.
+// streamTarFromNode writes a tar archive of the node's files, and returns the paths that the node
+// lacks.
 func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
 	if paths == nil {
 		return nil, tar.NewWriter(w).Close()
@@ -236,7 +253,8 @@ func backupCommand(paths []string, w io.Writer) lifecycle.Command {
 	return cmd
 }
 
-// tarFileChangedPattern matches GNU tar's messages about files that were changed, truncated or removed while tar read them.
+// tarFileChangedPattern matches GNU tar's messages about files that were changed, truncated or
+// removed while tar read them.
 var tarFileChangedPattern = regexp.MustCompile(`: (file changed as|File removed before) we read it|: File shrank by `)
 
 // parseAbsentPaths returns the paths that backup.sh did not find.

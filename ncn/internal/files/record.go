@@ -31,9 +31,11 @@ const (
 	Restored  = "restored"
 )
 
-// Record is the metadata in the manifest of each backup. Each record repeats the values of the previous record that are still valid, so a later run needs only the newest record.
+// Record is the metadata in the manifest of each backup. Each record repeats the values of the
+// previous record that are still valid, so a later run needs only the newest record.
 type Record struct {
-	// Source is the backup that has the node's files: this one, an older one, or None. An empty Source means that the choice between the older backup and this one is still open.
+	// Source is the backup that has the node's files: this one, an older one, or None. An empty
+	// Source means that the choice between the older backup and this one is still open.
 	Source string `json:"source"`
 	// Installation is the last installation that was seen with the node's files.
 	Installation string   `json:"installation,omitempty"`
@@ -87,8 +89,8 @@ func (s State) BackupPrefixes() (all []string) {
 	return all
 }
 
-// NextBackupTime returns the time for the prefix of a new backup. The prefixes give the order of the
-// backups, so the time is later than all others, whatever the clocks say.
+// NextBackupTime returns the time for the prefix of a new backup. The prefixes give the order of
+// the backups, so the time is later than all others, whatever the clocks say.
 func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 	if len(all) > 0 && now.Before(all[0].Time.Add(time.Second)) {
 		return all[0].Time.Add(time.Second)
@@ -96,8 +98,8 @@ func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 	return now
 }
 
-// LocateNodeFiles reads the newest record, and compares it with the node's answer. id is zero for a node
-// that does not answer. LocateNodeFiles reads no archive: see [Backup.DetectSourceAmbiguity].
+// LocateNodeFiles reads the newest record, and compares it with the node's answer. id is zero for a
+// node that does not answer. LocateNodeFiles reads no archive: see [Backup.DetectSourceAmbiguity].
 func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
 	if s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name); err != nil {
 		return s, err
@@ -150,7 +152,9 @@ func isMissingOrDamaged(err error) bool {
 	return errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Precondition)
 }
 
-// DetectSourceAmbiguity sets the ambiguities that only the archive and the node's files reveal: the source is damaged, or files have changed since the first boot of an installation that was never restored.
+// DetectSourceAmbiguity sets the ambiguities that only the archive and the node's files reveal: the
+// source is damaged, or files have changed since the first boot of an installation that was never
+// restored.
 func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, error) {
 	if s.Ambiguity != "" || s.Source == None {
 		return s, nil
@@ -172,15 +176,16 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 		}
 	}
 	if len(unsaved) > 0 {
-		s.Ambiguity = fmt.Sprintf("the node was installed after the backup %s and never restored, and /%s has changed since",
+		s.Ambiguity = fmt.Sprintf(
+			"the node was installed after the backup %s and never restored, and /%s has changed since",
 			s.Source, unsaved[0])
 		s.Overwrites = len(filesOverwrittenByRestore(m, unsaved)) > 0
 	}
 	return s, err
 }
 
-// listUnsavedChanges returns the files beneath roots that have changed since the node's first boot, and
-// that the backup lacks or has with other content.
+// listUnsavedChanges returns the files beneath roots that have changed since the node's first boot,
+// and that the backup lacks or has with other content.
 func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
 	var out strings.Builder // the output can exceed the limit of Result
 	cmd := machine.ScriptCommand("ncn.changed-files", machine.PrefixWithCount(roots)...)

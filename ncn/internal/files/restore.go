@@ -21,13 +21,15 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// RestoreSteps put the files back, and activate the restored link of ncn-m001 to the site's network.
+// RestoreSteps put the files back, and activate the restored link of ncn-m001 to the site's
+// network.
 func (f Backup) RestoreSteps() []lifecycle.Step {
 	steps := []lifecycle.Step{f.restoreStep()}
 	if f.Machine.Node.Name == M001 && f.restoresFromArchive() {
 		steps = append(steps, lifecycle.Step{
-			ID: "site-network", Effect: lifecycle.Idempotent, Summary: "reconfigure lan0 of " + M001 + " (wicked ifreload)",
-			Help: "Run wicked ifreload lan0 on the node.",
+			ID: "site-network", Effect: lifecycle.Idempotent,
+			Summary: "reconfigure lan0 of " + M001 + " (wicked ifreload)",
+			Help:    "Run wicked ifreload lan0 on the node.",
 			Do: func(ctx context.Context) error {
 				return f.Machine.RunScript(ctx, "ncn.reload-network", "lan0")
 			},
@@ -102,14 +104,15 @@ func (f Backup) restoreStep() lifecycle.Step {
 	}
 }
 
-// prefersSurvivingCephFiles reports whether files that a storage node has kept take precedence over the backup.
+// prefersSurvivingCephFiles reports whether files that a storage node has kept take precedence over
+// the backup.
 func (f Backup) prefersSurvivingCephFiles() bool {
 	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.restoresFromArchive() && !f.HasExplicitSource
 }
 
-// hasSurvivingCephFiles reports whether a new installation has the files of Ceph's daemons already, because no
-// wipe has removed their volumes. These files are newer than the backup, and a restore over them
-// would mix two databases of the monitor.
+// hasSurvivingCephFiles reports whether a new installation has the files of Ceph's daemons already,
+// because no wipe has removed their volumes. These files are newer than the backup, and a restore
+// over them would mix two databases of the monitor.
 func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
 	if !f.prefersSurvivingCephFiles() {
 		return false, nil
@@ -151,7 +154,8 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
 }
 
-// restoreArchive restores the source backup. It calls before once the archive is verified and no directory conflicts with it.
+// restoreArchive restores the source backup. It calls before once the archive is verified and no
+// directory conflicts with it.
 func (f Backup) restoreArchive(ctx context.Context, before func(context.Context, backup.Manifest) error) error {
 	m, err := backup.Restore(ctx, f.Store, f.Source, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
 		had, err := f.statPaths(ctx, manifestPaths(m))
@@ -163,7 +167,8 @@ func (f Backup) restoreArchive(ctx context.Context, before func(context.Context,
 		}
 		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeRestoreChanges(m, had))
 		if err = f.unpackOnNode(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
-			if now, unseen := f.statPaths(ctx, manifestPaths(m)); unseen == nil && firstPathDifferingFromManifest(m, now) == "" {
+			if now, unseen := f.statPaths(ctx, manifestPaths(m)); unseen == nil &&
+				firstPathDifferingFromManifest(m, now) == "" {
 				return nil
 			}
 		}
@@ -174,13 +179,14 @@ func (f Backup) restoreArchive(ctx context.Context, before func(context.Context,
 	}
 	now, err := f.statPaths(ctx, manifestPaths(m))
 	if path := firstPathDifferingFromManifest(m, now); err == nil && path != "" {
-		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system", path)
+		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",
+			path)
 	}
 	return err
 }
 
-// backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). Links are left
-// out, because a backup refuses one that leads out of the archive.
+// backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). Links
+// are left out, because a backup refuses one that leads out of the archive.
 func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) error {
 	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
 	if unsaved = filesOverwrittenByRestore(m, unsaved); err != nil || len(unsaved) == 0 {
@@ -203,14 +209,17 @@ func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) e
 // topLevelManifestPaths returns the entries of a manifest that lie in no other entry.
 func topLevelManifestPaths(m backup.Manifest) []string {
 	all := expectedStats(m)
-	return slices.DeleteFunc(manifestPaths(m), func(name string) bool { return name == "." || all[path.Dir(name)] != fileStat{} })
+	return slices.DeleteFunc(manifestPaths(m), func(name string) bool {
+		return name == "." || all[path.Dir(name)] != fileStat{}
+	})
 }
 
 // MarkRebuildCompleteStep records on the node that its rebuild is complete.
 func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "finish", Effect: lifecycle.Idempotent, Summary: "record on " + f.Machine.Node.Name + " that its rebuild is complete",
-		Help: "Check that /var/lib/lifecycle on the node can be written.",
+		ID: "finish", Effect: lifecycle.Idempotent,
+		Summary: "record on " + f.Machine.Node.Name + " that its rebuild is complete",
+		Help:    "Check that /var/lib/lifecycle on the node can be written.",
 		Done: func(ctx context.Context) (bool, error) {
 			if lifecycle.InDryRun(ctx) && f.Installs {
 				return false, nil
@@ -233,11 +242,15 @@ func (f Backup) checkMayRestore(ctx context.Context) error {
 	if id, err := f.Machine.ReadVerifiedIdentity(ctx); err != nil || id.Ceph == "" || !f.restoresFromArchive() {
 		return err
 	}
-	return lifecycle.Precondition.Errorf("Ceph runs on the node, and its monitor could not start again after its files " +
-		"were replaced; stop Ceph there first (systemctl stop ceph.target)")
+	return lifecycle.Precondition.Errorf(
+		"Ceph runs on the node, and its monitor could not start again after its files " +
+			"were replaced; stop Ceph there first (systemctl stop ceph.target)")
 }
 
-// checkUnchangedSinceInstall refuses the restore of a rebuild that is resumed long after its backup, if the restore would replace changed files: the node may have been put to use. After a short interruption, the changes are attributed to the configuration service, as in an uninterrupted run.
+// checkUnchangedSinceInstall refuses the restore of a rebuild that is resumed long after its
+// backup, if the restore would replace changed files: the node may have been put to use. After a
+// short interruption, the changes are attributed to the configuration service, as in an
+// uninterrupted run.
 func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	saved := lifecycle.LastRecord(ctx, "backup").Time
@@ -250,7 +263,8 @@ func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	}
 	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
 	if unsaved = filesOverwrittenByRestore(m, unsaved); len(unsaved) > 0 {
-		return lifecycle.Precondition.Errorf("/%s has changed since the node was installed; make a new plan", unsaved[0])
+		return lifecycle.Precondition.Errorf("/%s has changed since the node was installed; make a new plan",
+			unsaved[0])
 	}
 	return err
 }
@@ -261,7 +275,8 @@ type fileStat struct {
 	sum          string // of the content, or of the target of a symbolic link
 }
 
-func (f fileStat) isDir() bool { return strings.HasPrefix(f.modeAndOwner, "4") } // the type is the first digit of the mode: inode(7)
+// the type is the first digit of the mode: inode(7)
+func (f fileStat) isDir() bool { return strings.HasPrefix(f.modeAndOwner, "4") }
 
 func (f fileStat) isFile() bool { return strings.HasPrefix(f.modeAndOwner, "8") }
 
@@ -323,12 +338,14 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 	return should
 }
 
-// checkNoDirectoryConflict refuses a directory on the node where the backup has a file or a link. Its content would be lost.
+// checkNoDirectoryConflict refuses a directory on the node where the backup has a file or a link.
+// Its content would be lost.
 func (f Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileStat) error {
 	for _, e := range m.Entries {
 		if e.Type != backup.Dir && had[e.Path].isDir() {
 			return lifecycle.Precondition.Errorf(
-				"nothing was changed: /%s is a directory, but the backup has a %s there; move the directory away, and restore again", e.Path, e.Type)
+				"nothing was changed: /%s is a directory, but the backup has a %s there; move the directory away, "+
+					"and restore again", e.Path, e.Type)
 		}
 	}
 	return nil
@@ -344,7 +361,8 @@ func summarizeRestoreChanges(m backup.Manifest, had map[string]fileStat) string 
 	for _, c := range backup.PredictRestoreChanges(m, sums) {
 		n[c.Effect]++
 	}
-	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", n[backup.Added], n[backup.Replaced], n[backup.Unchanged])
+	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", n[backup.Added], n[backup.Replaced],
+		n[backup.Unchanged])
 }
 
 func restoreCommand(args []string, tar io.Reader) lifecycle.Command {

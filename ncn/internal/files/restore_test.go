@@ -69,7 +69,8 @@ func (r shellRunner) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comm
 	n, sent := io.Copy(stdin, in)
 	killed := r.kill > 0 && n == int64(r.kill)
 	if killed {
-		time.Sleep(time.Duration(rand.IntN(3000)) * time.Microsecond) // it is somewhere, or has come to the end of its input
+		// it is somewhere, or has come to the end of its input
+		time.Sleep(time.Duration(rand.IntN(3000)) * time.Microsecond)
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	}
 	_ = stdin.Close()
@@ -137,7 +138,8 @@ func (tr tree) putEntry(t *testing.T, name, content string, mode uint32, owner i
 // state is what is known of a path, by its name.
 type state map[string]string
 
-// snapshotTree describes everything in the tree but the directories in which a restore unpacks, which only their owner may enter.
+// snapshotTree describes everything in the tree but the directories in which a restore unpacks,
+// which only their owner may enter.
 func (tr tree) snapshotTree(t *testing.T) (all state, left int) {
 	t.Helper()
 	all = state{}
@@ -236,7 +238,8 @@ func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 	prefix := backup.Prefix(node.Name, created, "run-1")
 	r := &restoreFixture{tree: tr, box: box, was: was}
 	r.backup = Backup{
-		Machine: machine.Machine{Node: node, Exec: r.newRunner(0)}, Store: dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
+		Machine: machine.Machine{Node: node, Exec: r.newRunner(0)},
+		Store:   dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
 		Options: append(BackupOptionsForRole(node), backup.AllowLinksTo(tr.pathOf("ssh"))),
 	}
 	r.backUp(t)
@@ -265,7 +268,8 @@ func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 func (r *restoreFixture) backUp(t *testing.T) {
 	t.Helper()
 	node := r.backup.Machine.Node
-	_, err := backup.Create(t.Context(), r.backup.Store, r.backup.Prefix, backup.Info{Host: node.Name, XName: node.XName, Run: "run-1"},
+	_, err := backup.Create(t.Context(), r.backup.Store, r.backup.Prefix,
+		backup.Info{Host: node.Name, XName: node.XName, Run: "run-1"},
 		func(ctx context.Context, tar io.Writer) ([]string, error) {
 			_, err := r.backup.Machine.Exec.Run(ctx, node, backupCommand([]string{strings.TrimPrefix(r.dir, "/")}, tar))
 			return nil, err
@@ -284,8 +288,9 @@ func (r *restoreFixture) runRestore(ctx context.Context, runner lifecycle.Runner
 	return b.restoreArchive(ctx, func(context.Context, backup.Manifest) error { return nil })
 }
 
-// requireOldOrNew fails when something is neither as it was before the restore nor as it is after it. A directory that gets
-// another mode and another owner may meanwhile have fewer permissions than before and after.
+// requireOldOrNew fails when something is neither as it was before the restore nor as it is after
+// it. A directory that gets another mode and another owner may meanwhile have fewer permissions
+// than before and after.
 func (r *restoreFixture) requireOldOrNew(t *testing.T, where string) {
 	t.Helper()
 	is, _ := r.snapshotTree(t)
@@ -328,8 +333,8 @@ func (r *restoreFixture) requireRestored(t *testing.T, where string) {
 	require.True(t, os.SameFile(one, two), "%s: the hard link", where)
 }
 
-// Killed at any byte of what it is sent, a restore leaves every file as it was, or as it is in the backup. The next restore
-// ends where an undisturbed one does.
+// Killed at any byte of what it is sent, a restore leaves every file as it was, or as it is in the
+// backup. The next restore ends where an undisturbed one does.
 func TestRestoreKilledAtAnyByte(t *testing.T) {
 	kills := 200
 	if testing.Short() {
@@ -384,7 +389,8 @@ func (r *countingRunner) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Killed before any of the commands that it runs, a restore leaves what it leaves when it is killed at any byte.
+// Killed before any of the commands that it runs, a restore leaves what it leaves when it is killed
+// at any byte.
 func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts hundreds of shells")
@@ -396,7 +402,8 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 		for _, name := range []string{"rm", "mkdir", "tar", "sync", "mv", "chmod", "chown"} {
 			tool, err := exec.LookPath(name)
 			require.NoError(t, err)
-			script := fmt.Sprintf("#!/bin/sh\necho >>%[1]s/ran\n[ \"$(wc -l <%[1]s/ran)\" -ne %[2]d ] || { kill -9 $PPID; exit; }\nexec %[3]s \"$@\"\n", bin, k, tool)
+			script := fmt.Sprintf("#!/bin/sh\necho >>%[1]s/ran\n[ \"$(wc -l <%[1]s/ran)\" -ne %[2]d ] || { kill -9 "+
+				"$PPID; exit; }\nexec %[3]s \"$@\"\n", bin, k, tool)
 			require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(script), 0o700))
 		}
 		r.damage(t)
@@ -416,7 +423,8 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 	}
 }
 
-// An archive that arrives in part changes nothing, wherever it ends: tar takes one that ends between two files for whole.
+// An archive that arrives in part changes nothing, wherever it ends: tar takes one that ends
+// between two files for whole.
 func TestRestoreOfAPartChangesNothing(t *testing.T) {
 	for _, box := range listToolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
@@ -512,7 +520,8 @@ func TestBackupOfPathWithBackslash(t *testing.T) {
 		file := filepath.Join(t.TempDir(), `with\tbackslash`)
 		require.NoError(t, os.WriteFile(file, nil, 0o600))
 		var out bytes.Buffer
-		_, err := shellRunner{box.shell, box.path, 0, 0}.Run(t.Context(), lifecycle.Node{}, backupCommand([]string{file[1:]}, &out))
+		_, err := shellRunner{box.shell, box.path, 0, 0}.Run(t.Context(), lifecycle.Node{},
+			backupCommand([]string{file[1:]}, &out))
 		require.NoError(t, err, box.name)
 		entries, err := backup.ValidateTar(t.Context(), &out)
 		require.NoError(t, err, box.name)

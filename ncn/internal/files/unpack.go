@@ -19,11 +19,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// unpackName is the beginning of the names of directories in which restore.sh unpacks files. backup.sh skips these directories.
+// unpackName is the beginning of the names of directories in which restore.sh unpacks files.
+// backup.sh skips these directories.
 const unpackName = ".lifecycle-restore-"
 
-// unpackOnNode sends the files of an archive to the node. No file on the node changes before files was read to its end without an
-// error, which proves that the archive agrees with the manifest.
+// unpackOnNode sends the files of an archive to the node. No file on the node changes before files
+// was read to its end without an error, which proves that the archive agrees with the manifest.
 func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Manifest) error {
 	there, err := f.statPaths(ctx, manifestDirsAndParents(m))
 	if err != nil {
@@ -33,7 +34,9 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	r, sent := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		sent.CloseWithError(guard.Call("the packing", func() error { return u.writeArchive(sent, fence.ReaderWithLeaseCheck(ctx, files)) }))
+		sent.CloseWithError(guard.Call("the packing", func() error {
+			return u.writeArchive(sent, fence.ReaderWithLeaseCheck(ctx, files))
+		}))
 	})
 	defer wg.Wait()
 	defer func() { _ = r.Close() }()
@@ -41,8 +44,8 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	return err
 }
 
-// manifestDirsAndParents returns the directories in a manifest, and their parents. The parents end in "/.", so that a symbolic link to a
-// directory counts as a directory.
+// manifestDirsAndParents returns the directories in a manifest, and their parents. The parents end
+// in "/.", so that a symbolic link to a directory counts as a directory.
 func manifestDirsAndParents(m backup.Manifest) []string {
 	var all []string
 	listed := map[string]bool{".": true}
@@ -71,8 +74,8 @@ type unpackPlan struct {
 	steps []string
 }
 
-// newUnpackPlan decides from the directories that exist on the node. A missing directory is unpacked in its nearest existing
-// parent, and renamed with its content.
+// newUnpackPlan decides from the directories that exist on the node. A missing directory is
+// unpacked in its nearest existing parent, and renamed with its content.
 func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
 	u := &unpackPlan{name: unpackName + rand.Text(), stay: []string{"."}, at: map[string]string{}}
 	stays := map[string]bool{".": true}
@@ -126,8 +129,9 @@ func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
 	return u
 }
 
-// chmodAndChownSteps returns the steps that set the mode and owner of a directory. The steps in narrow only remove permissions, and run
-// before files are moved into the directory, so that the directory never has more permissions than before or afterwards.
+// chmodAndChownSteps returns the steps that set the mode and owner of a directory. The steps in
+// narrow only remove permissions, and run before files are moved into the directory, so that the
+// directory never has more permissions than before or afterwards.
 func chmodAndChownSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 	var mode, uid, gid int
 	_, _ = fmt.Sscanf(has.modeAndOwner, "%x:%d:%d", &mode, &uid, &gid)
@@ -150,12 +154,14 @@ func (u *unpackPlan) scriptArgs() []string {
 	return slices.Concat([]string{u.name}, machine.PrefixWithCount(u.stay), machine.PrefixWithCount(u.uses))
 }
 
-// writeArchive writes the archive for restore.sh: the entries of r with the names under which they are unpacked, and then, only if r
-// ended without an error, the list of steps.
+// writeArchive writes the archive for restore.sh: the entries of r with the names under which they
+// are unpacked, and then, only if r ended without an error, the list of steps.
 func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 	in, out := tar.NewReader(r), tar.NewWriter(w)
 	for _, dir := range u.above {
-		if err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755, ModTime: time.Now(), Format: tar.FormatGNU}); err != nil {
+		if err := out.WriteHeader(&tar.Header{
+			Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755, ModTime: time.Now(), Format: tar.FormatGNU,
+		}); err != nil {
 			return err
 		}
 	}
@@ -175,7 +181,10 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 		return err
 	}
 	list := strings.Join(u.steps, "\n") + "\n"
-	h := &tar.Header{Typeflag: tar.TypeReg, Name: path.Join(u.uses[0], u.name, u.name), Mode: 0o600, Size: int64(len(list)), ModTime: time.Now(), Format: tar.FormatGNU}
+	h := &tar.Header{
+		Typeflag: tar.TypeReg, Name: path.Join(u.uses[0], u.name, u.name), Mode: 0o600, Size: int64(len(list)),
+		ModTime: time.Now(), Format: tar.FormatGNU,
+	}
 	if err := out.WriteHeader(h); err != nil {
 		return err
 	}
@@ -185,15 +194,17 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 	return out.Close()
 }
 
-// writeEntry writes one entry in a form that every tar supports: busybox ignores the names in pax headers.
+// writeEntry writes one entry in a form that every tar supports: busybox ignores the names in pax
+// headers.
 func (u *unpackPlan) writeEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
 	at, moved := u.at[path.Clean(h.Name)]
 	if !moved {
 		return nil
 	}
 	to := &tar.Header{
-		Typeflag: h.Typeflag, Name: at, Linkname: h.Linkname, Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime,
-		Format: tar.FormatGNU,
+		Typeflag: h.Typeflag, Name: at, Linkname: h.Linkname, Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid,
+		ModTime: h.ModTime,
+		Format:  tar.FormatGNU,
 	}
 	switch h.Typeflag {
 	case tar.TypeDir:

@@ -39,12 +39,16 @@ type NetworkBoot struct {
 	HasBootSource func(ctx context.Context, node lifecycle.Node, what string) (bool, error)
 }
 
-// CheckCanNetworkBoot refuses a boot that cannot succeed (I16), and changes nothing. No check depends on the
-// health of the node itself. [CheckBMCUsable] and [TryBootOverride] check the node's BMC.
+// CheckCanNetworkBoot refuses a boot that cannot succeed (I16), and changes nothing. No check
+// depends on the health of the node itself. [CheckBMCUsable] and [TryBootOverride] check the node's
+// BMC.
 //
 // Errors: Precondition, and Unavailable for a service that may come back by itself.
 func CheckCanNetworkBoot(ctx context.Context, b NetworkBoot) error {
-	checks := []func(context.Context) error{b.checkImageSupportsEncryption, b.checkOtherS3Balancer, b.CheckImage, b.checkFirstBootFileSources, b.checkBootServicePodsReady}
+	checks := []func(context.Context) error{
+		b.checkImageSupportsEncryption, b.checkOtherS3Balancer, b.CheckImage, b.checkFirstBootFileSources,
+		b.checkBootServicePodsReady,
+	}
 	for _, check := range checks {
 		if err := check(ctx); err != nil {
 			return err
@@ -63,8 +67,9 @@ const setAnotherImage = "give another image, or set one (operation boot-paramete
 //
 // The files in ncn-images are public, and are requested from the nodes' network (docs-csm 1.2,
 // NCN_Worker_Image_Customization.md). An ID in boot-images is looked up in IMS (docs-csm 1.6,
-// set-bss-images-cfs-config.yaml). The other images in boot-images, of CSM 1.3, are private and have
-// no record, and RGW answers 403 for missing objects too: they are installed only if a node runs them.
+// set-bss-images-cfs-config.yaml). The other images in boot-images, of CSM 1.3, are private and
+// have no record, and RGW answers 403 for missing objects too: they are installed only if a node
+// runs them.
 func (b NetworkBoot) CheckImage(ctx context.Context) error {
 	params := bss.ParseParams(b.Entry.Params)
 	root, _ := params.Get("metal.server")
@@ -81,7 +86,8 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 		files = append(files, root)
 	}
 	if slices.Contains(files, "") {
-		return newCanReturnError(lifecycle.Precondition, "BSS lacks the kernel, initrd or metal.server: %s", setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "BSS lacks the kernel, initrd or metal.server: %s",
+			setAnotherImage)
 	}
 	var urls, images []string
 	for _, file := range files {
@@ -98,14 +104,16 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 		private := status == "403" && strings.HasPrefix(files[i], "s3://") // BSS signs the address for the node
 		if status != "200" && !private {
 			file, _, _ := strings.Cut(files[i], "?")
-			return newCanReturnError(lifecycle.Precondition, "the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
+			return newCanReturnError(lifecycle.Precondition,
+				"the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
 				file, status, setAnotherImage)
 		}
 	}
 	return err
 }
 
-// probeImageURLs asks up to three nodes that answer, because a failure may be the fault of one node.
+// probeImageURLs asks up to three nodes that answer, because a failure may be the fault of one
+// node.
 func (b NetworkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
 	var why error
 	asked := 0
@@ -133,15 +141,16 @@ func (b NetworkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 		return nil, ctx.Err()
 	}
 	return nil, cmp.Or(ctx.Err(), newCanReturnError(lifecycle.Unavailable,
-		"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes", why.Error()))
+		"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes",
+		why.Error()))
 }
 
 func (b NetworkBoot) otherNodes() []lifecycle.Node {
 	return slices.DeleteFunc(slices.Clone(b.Nodes), func(n lifecycle.Node) bool { return n.Name == b.Node.Name })
 }
 
-// checkImageExistsForRole looks an image up in IMS, and checks its role. CSM's images have the role in their
-// path or name. Any other image has the role of the nodes that are set to boot it.
+// checkImageExistsForRole looks an image up in IMS, and checks its role. CSM's images have the role
+// in their path or name. Any other image has the role of the nodes that are set to boot it.
 func (b NetworkBoot) checkImageExistsForRole(ctx context.Context, image string) (err error) {
 	name := image
 	if dir, id := path.Split(image); dir == "boot-images/" {
@@ -152,16 +161,20 @@ func (b NetworkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 	forKube := strings.Contains(name, "/k8s/") || strings.Contains(name, "kubernetes")
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
-		return newCanReturnError(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image, setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image,
+			setAnotherImage)
 	case err != nil || !b.Installs:
 		return err
 	case strings.HasPrefix(image, "boot-images/") && name == image && !b.anyNodeRunsImage(ctx, image):
 		return newCanReturnError(lifecycle.Precondition,
-			"no node runs the private image %s, so nothing shows that it exists: register it in IMS (ncn-ims-image-upload.sh), and give its ID", image)
+			"no node runs the private image %s, so nothing shows that it exists: register it in IMS "+
+				"(ncn-ims-image-upload.sh), and give its ID", image)
 	case foreignImage.MatchString(name):
-		return newCanReturnError(lifecycle.Precondition, "the image %s is not for a management node: %s", name, setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "the image %s is not for a management node: %s", name,
+			setAnotherImage)
 	case forStorage != forKube && forStorage != storage:
-		return newCanReturnError(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role, setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role,
+			setAnotherImage)
 	case forStorage != forKube:
 		return nil
 	}
@@ -174,7 +187,8 @@ func (b NetworkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 			return err
 		}
 		if strings.Contains(e.Params, "/"+image+"/") {
-			return newCanReturnError(lifecycle.Precondition, "the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
+			return newCanReturnError(lifecycle.Precondition,
+				"the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
 				n.Role, n.Name, image, b.Node.Role, setAnotherImage)
 		}
 	}
@@ -191,15 +205,18 @@ func (b NetworkBoot) anyNodeRunsImage(ctx context.Context, image string) bool {
 	})
 }
 
-// checkImageSupportsEncryption refuses a master of CSM 1.3 whose secrets are encrypted, because its cloud-init would
-// not finish (docs-csm 1.3, operations/kubernetes/encryption/README.md). An ID does not tell the release.
+// checkImageSupportsEncryption refuses a master of CSM 1.3 whose secrets are encrypted, because its
+// cloud-init would not finish (docs-csm 1.3, operations/kubernetes/encryption/README.md). An ID
+// does not tell the release.
 func (b NetworkBoot) checkImageSupportsEncryption(ctx context.Context) error {
-	if !b.Installs || b.Down || b.Node.Role != lifecycle.Master || !strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/k8s/") {
+	if !b.Installs || b.Down || b.Node.Role != lifecycle.Master ||
+		!strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/k8s/") {
 		return nil
 	}
 	encrypted, err := b.HasBootSource(ctx, b.Node, "encryption-keys")
 	if encrypted {
-		return newCanReturnError(lifecycle.Precondition, "an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
+		return newCanReturnError(lifecycle.Precondition,
+			"an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
 	}
 	return err
 }
@@ -218,11 +235,13 @@ func (b NetworkBoot) checkOtherS3Balancer(ctx context.Context) error {
 		}
 	}
 	return cmp.Or(ctx.Err(), newCanReturnError(lifecycle.Precondition,
-		"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one (operation post-rebuild)"))
+		"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one "+
+			"(operation post-rebuild)"))
 }
 
-// checkFirstBootFileSources checks the nodes from which a new master or worker copies files (node-images,
-// kubernetes-cloudinit.sh and metal/lib.sh). The first master is replaced before its own rebuild.
+// checkFirstBootFileSources checks the nodes from which a new master or worker copies files
+// (node-images, kubernetes-cloudinit.sh and metal/lib.sh). The first master is replaced before its
+// own rebuild.
 func (b NetworkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	if !b.Installs || b.Node.Role == lifecycle.Storage {
 		return nil
@@ -254,9 +273,9 @@ func (b NetworkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	return nil
 }
 
-// checkBootServicePodsReady requires a ready pod of each service that the boot needs, if the cluster has that service
-// (docs-csm: move-critical-singleton-pods.yaml, drain-worker.yaml). A pod on the node itself counts
-// until the drain has moved it.
+// checkBootServicePodsReady requires a ready pod of each service that the boot needs, if the
+// cluster has that service (docs-csm: move-critical-singleton-pods.yaml, drain-worker.yaml). A pod
+// on the node itself counts until the drain has moved it.
 func (b NetworkBoot) checkBootServicePodsReady(ctx context.Context) error {
 	if b.Kube == nil {
 		return nil
@@ -291,8 +310,8 @@ func (b NetworkBoot) checkBootServicePodsReady(ctx context.Context) error {
 
 const unusableBMC = "the BMC cannot be used, but is needed to restart the node after the erasing: %w"
 
-// CheckBMCUsable refuses a BMC that rejects the login, has no boot override, or reports a running machine
-// as off. CheckBMCUsable only reads.
+// CheckBMCUsable refuses a BMC that rejects the login, has no boot override, or reports a running
+// machine as off. CheckBMCUsable only reads.
 func CheckBMCUsable(ctx context.Context, ctl power.Controller, bmc power.BMC, running bool) error {
 	state, err := ctl.State(ctx, bmc)
 	if err == nil {
@@ -303,7 +322,8 @@ func CheckBMCUsable(ctx context.Context, ctl power.Controller, bmc power.BMC, ru
 		return fmt.Errorf(unusableBMC, err)
 	case running && state != power.On:
 		return newCanReturnError(lifecycle.Precondition,
-			"the BMC at %s reports that the machine is off: correct the BMC address in the inventory, or check whether the node has just lost power", bmc.Host)
+			"the BMC at %s reports that the machine is off: correct the BMC address in the inventory, or check "+
+				"whether the node has just lost power", bmc.Host)
 	}
 	return nil
 }

@@ -37,8 +37,8 @@ type Cluster struct {
 	// PollInterval is the polling interval of waits.
 	PollInterval time.Duration
 	Timeouts     step.Timeouts
-	// MinUptime is the time for which a node must stay on one boot. A restart that a script or a BMC has
-	// accepted may begin seconds later.
+	// MinUptime is the time for which a node must stay on one boot. A restart that a script or a
+	// BMC has accepted may begin seconds later.
 	MinUptime time.Duration
 }
 
@@ -85,9 +85,11 @@ func IsTemporaryBlocker(err error) bool {
 	return errors.As(err, &b) && b.Temporary
 }
 
-// WaitUntilUnblocked calls check until it returns nil, or an error that is not temporary. The Timeout error names
-// the last blocker.
-func (c Cluster) WaitUntilUnblocked(ctx context.Context, what string, timeout time.Duration, check func(context.Context) error) error {
+// WaitUntilUnblocked calls check until it returns nil, or an error that is not temporary. The
+// Timeout error names the last blocker.
+func (c Cluster) WaitUntilUnblocked(
+	ctx context.Context, what string, timeout time.Duration, check func(context.Context) error,
+) error {
 	return lifecycle.Wait(ctx, what, c.PollInterval, timeout, func(ctx context.Context) (bool, string, error) {
 		err := check(ctx)
 		if IsTemporaryBlocker(err) && c.Interruptible {

@@ -27,7 +27,8 @@ func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine,
 	return m, ""
 }
 
-// whyOutOfService returns the reason why a master or worker is out of service, or "". A Node stays Ready for 40 to 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
+// whyOutOfService returns the reason why a master or worker is out of service, or "". A Node stays
+// Ready for 40 to 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
 func (c Cluster) whyOutOfService(ctx context.Context, node lifecycle.Node, n kube.Node) string {
 	switch ready, why := n.Ready(); {
 	case n.Name == "":
@@ -71,11 +72,13 @@ func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.No
 	return err
 }
 
-// listEtcdMembers returns the members of etcd. Without Cluster.Etcd, each master and each other Node of
-// the control plane stands for a member, or only those with the role etcd, if any. Such a member is healthy while the Node and the static pods
-// of its control plane are ready (kubeadm labels them tier=control-plane), and while the systemd
-// unit of etcd runs, if the node has one.
-func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node) ([]etcd.Member, error) {
+// listEtcdMembers returns the members of etcd. Without Cluster.Etcd, each master and each other
+// Node of the control plane stands for a member, or only those with the role etcd, if any. Such a
+// member is healthy while the Node and the static pods of its control plane are ready (kubeadm
+// labels them tier=control-plane), and while the systemd unit of etcd runs, if the node has one.
+func (c Cluster) listEtcdMembers(
+	ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node,
+) ([]etcd.Member, error) {
 	if c.Etcd != nil {
 		return c.Etcd.Members(ctx)
 	}
@@ -83,7 +86,9 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node, 
 	if err != nil {
 		return nil, err
 	}
-	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool { return !nodes[name].IsControlPlane() })
+	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool {
+		return !nodes[name].IsControlPlane()
+	})
 	for _, m := range masters {
 		names = append(names, m.Name)
 	}
@@ -100,7 +105,8 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node, 
 				m.Healthy, m.Reason = false, "the pod "+pod.Name+" is not ready"
 			}
 		}
-		if at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name }); at >= 0 && m.Healthy {
+		if at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name }); at >= 0 &&
+			m.Healthy {
 			if machine, err := c.Inspect(ctx, masters[at]); err != nil || machine.EtcdStopped {
 				m.Healthy, m.Reason = false, "the node does not answer, or etcd.service does not run"
 			}
@@ -118,9 +124,9 @@ func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 	return etcd.Member{Reason: "no started member has its name"}
 }
 
-// checkMachineMatchesKubeNode refuses a master or worker whose machine is not the one behind its Node. A drain of
-// that Node would leave the machine's pods running. A machine that does not answer, or is wiped,
-// runs no pods.
+// checkMachineMatchesKubeNode refuses a master or worker whose machine is not the one behind its
+// Node. A drain of that Node would leave the machine's pods running. A machine that does not
+// answer, or is wiped, runs no pods.
 func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle.Node) error {
 	if c.Inspect == nil || node.Role == lifecycle.Storage {
 		return nil
@@ -141,8 +147,10 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID }); i >= 0 && all[i].Name != node.Name {
-		return newBlocker("the machine that answers is the Node %s; correct the name or the address in the inventory", all[i].Name)
+	if i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID }); i >= 0 &&
+		all[i].Name != node.Name {
+		return newBlocker("the machine that answers is the Node %s; correct the name or the address in the inventory",
+			all[i].Name)
 	}
 	if ready, _ := own.Ready(); ready {
 		return newTemporaryBlocker("%s; if that lasts, the address or the kubeconfig is wrong", staleKubelet)
@@ -150,8 +158,9 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	return c.checkKubeMatchesInventory(ctx, all)
 }
 
-// checkKubeMatchesInventory requires that one machine of the inventory is behind one of the Nodes. Otherwise a
-// missing or silent Node proves nothing. Without any ready Node, no pod can be drained either.
+// checkKubeMatchesInventory requires that one machine of the inventory is behind one of the Nodes.
+// Otherwise a missing or silent Node proves nothing. Without any ready Node, no pod can be drained
+// either.
 func (c Cluster) checkKubeMatchesInventory(ctx context.Context, all []kube.Node) error {
 	ready := slices.DeleteFunc(slices.Clone(all), func(n kube.Node) bool { ok, _ := n.Ready(); return !ok })
 	asked := 0
@@ -173,7 +182,8 @@ func (c Cluster) checkKubeMatchesInventory(ctx context.Context, all []kube.Node)
 	if len(ready) == 0 {
 		return nil
 	}
-	return newTemporaryBlocker("no Node in Kubernetes matches this machine or any other machine of the inventory; check the kubeconfig")
+	return newTemporaryBlocker(
+		"no Node in Kubernetes matches this machine or any other machine of the inventory; check the kubeconfig")
 }
 
 // maxWitnesses is the number of other nodes that checkKubeMatchesInventory tries.

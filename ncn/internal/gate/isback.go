@@ -9,9 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it ready
-// on this boot, etcd or Ceph is healthy with it, and the site's health command passes. Cordons are
-// ignored. After an action on the node, call WaitBackInService instead.
+// IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it
+// ready on this boot, etcd or Ceph is healthy with it, and the site's health command passes.
+// Cordons are ignored. After an action on the node, call WaitBackInService instead.
 func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 	m, why := c.probeNode(ctx, node)
 	if why != "" {
@@ -31,8 +31,9 @@ func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, time
 	})
 }
 
-// WaitBackInService waits until IsBack holds by evidence that is newer than the call: the node has stayed on
-// one boot, and its kubelet has sent another heartbeat. No clocks of two machines are compared.
+// WaitBackInService waits until IsBack holds by evidence that is newer than the call: the node has
+// stayed on one boot, and its kubelet has sent another heartbeat. No clocks of two machines are
+// compared.
 func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.WaitUntilUnblocked(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
@@ -138,7 +139,8 @@ func (c Cluster) checkCephHealthy(ctx context.Context, node lifecycle.Node) erro
 
 // WaitEtcdMemberHealthy waits until a master is healthy in Cluster.Etcd, which must be set.
 func (c Cluster) WaitEtcdMemberHealthy(ctx context.Context, master lifecycle.Node, timeout time.Duration) error {
-	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy member of etcd", timeout, func(ctx context.Context) error {
-		return c.checkEtcdMemberHealthy(ctx, master, kube.Node{})
-	})
+	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy member of etcd", timeout,
+		func(ctx context.Context) error {
+			return c.checkEtcdMemberHealthy(ctx, master, kube.Node{})
+		})
 }

@@ -18,7 +18,8 @@ func lockHolderForRun(ctx context.Context, node lifecycle.Node) kube.LockHolder 
 	return kube.LockHolder{Owner: e.Run, Node: node.Name}
 }
 
-// AcquireRoleLock takes the lock of the node's role for the run of ctx. The lock of another run is a [Blocker].
+// AcquireRoleLock takes the lock of the node's role for the run of ctx. The lock of another run is
+// a [Blocker].
 func (c Cluster) AcquireRoleLock(ctx context.Context, node lifecycle.Node) error {
 	name, ours := roleLockName(node), lockHolderForRun(ctx, node)
 	holder, err := kube.TryLock(ctx, c.Kube, name, ours)
@@ -47,14 +48,15 @@ func (c Cluster) HoldsRoleLock(ctx context.Context, node lifecycle.Node) (bool, 
 // CheckRoleLockAvailable returns a [Blocker] while another run holds the lock of the node's role.
 func (c Cluster) CheckRoleLockAvailable(ctx context.Context, node lifecycle.Node) error {
 	holder, err := kube.ReadLockHolder(ctx, c.Kube, roleLockName(node))
-	if err != nil || holder == (kube.LockHolder{}) || holder == lockHolderForRun(ctx, node) || c.HasEnded(ctx, holder.Owner) {
+	if err != nil || holder == (kube.LockHolder{}) || holder == lockHolderForRun(ctx, node) ||
+		c.HasEnded(ctx, holder.Owner) {
 		return err
 	}
 	return lockedError(node, holder)
 }
 
-// CheckNotLockedByOtherRun returns a [Blocker] while another run holds the lock for this very node. A lock that
-// cannot be read blocks nothing, because Kubernetes may need the node to come back.
+// CheckNotLockedByOtherRun returns a [Blocker] while another run holds the lock for this very node.
+// A lock that cannot be read blocks nothing, because Kubernetes may need the node to come back.
 func (c Cluster) CheckNotLockedByOtherRun(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Worker {
 		return nil
@@ -67,8 +69,9 @@ func (c Cluster) CheckNotLockedByOtherRun(ctx context.Context, node lifecycle.No
 
 func lockedError(node lifecycle.Node, holder kube.LockHolder) error {
 	return &Blocker{
-		Reason: fmt.Sprintf("run %s is at work on %s; wait for its end, or resume or cancel it; if its journal is lost: "+
-			"kubectl delete lease -n %s %s", holder.Owner, holder.Node, kube.LockNamespace, roleLockName(node)),
+		Reason: fmt.Sprintf(
+			"run %s is at work on %s; wait for its end, or resume or cancel it; if its journal is lost: "+
+				"kubectl delete lease -n %s %s", holder.Owner, holder.Node, kube.LockNamespace, roleLockName(node)),
 		Locked: &lifecycle.LockedError{Resource: roleLockName(node), Run: holder.Owner},
 	}
 }

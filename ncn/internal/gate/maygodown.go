@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// MayGoDown returns a [Blocker] unless the node may lose its power or its disks now: the cluster can
-// spare the node, and the node is empty.
+// MayGoDown returns a [Blocker] unless the node may lose its power or its disks now: the cluster
+// can spare the node, and the node is empty.
 func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	spare := c.CanSpare(ctx, node)
 	if spare != nil && !IsTemporaryBlocker(spare) {
@@ -28,7 +28,8 @@ func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	return spare
 }
 
-// CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves nothing can always be spared, so that its own fault never prevents its repair.
+// CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves
+// nothing can always be spared, so that its own fault never prevents its repair.
 func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
 	sameNode := c.checkMachineMatchesKubeNode(ctx, node)
 	if sameNode != nil && !IsTemporaryBlocker(sameNode) {
@@ -65,13 +66,15 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 // lastSpare caches the name of the worker that the job last found in service.
 type lastSpare struct{ name atomic.Value }
 
-// isCachedSpareWorkerUp passes the gate of a worker without listing all nodes. Only the name of the other worker is cached; its state is read again. If the result is false, the full check decides.
+// isCachedSpareWorkerUp passes the gate of a worker without listing all nodes. Only the name of the
+// other worker is cached; its state is read again. If the result is false, the full check decides.
 func (c Cluster) isCachedSpareWorkerUp(ctx context.Context, node lifecycle.Node) bool {
 	name, _ := jobscope.SharedValue[lastSpare](ctx).name.Load().(string)
 	if name == "" || name == node.Name {
 		return false
 	}
-	if own, err := c.Kube.Node(ctx, node.Name); err != nil && !errors.Is(err, lifecycle.NotFound) || own.IsControlPlane() {
+	if own, err := c.Kube.Node(ctx, node.Name); err != nil && !errors.Is(err, lifecycle.NotFound) ||
+		own.IsControlPlane() {
 		return false
 	}
 	peer, err := c.Inventory.Node(ctx, name)
@@ -83,7 +86,9 @@ func (c Cluster) isCachedSpareWorkerUp(ctx context.Context, node lifecycle.Node)
 }
 
 // canSpareWorker requires another worker in service. The pods of the only worker have to wait.
-func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
+func (c Cluster) canSpareWorker(
+	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
+) error {
 	if nodes[node.Name].IsControlPlane() {
 		return newBlocker("Kubernetes has the node in its control plane; give it the role master in the inventory")
 	}
@@ -106,9 +111,12 @@ func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers 
 }
 
 // canSpareMaster requires every other master in service, and a quorum without the node.
-func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
+func (c Cluster) canSpareMaster(
+	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
+) error {
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
-		isListed := name == node.Name || slices.ContainsFunc(peers, func(n lifecycle.Node) bool { return n.Name == name })
+		isListed := name == node.Name ||
+			slices.ContainsFunc(peers, func(n lifecycle.Node) bool { return n.Name == name })
 		if c.Etcd == nil && nodes[name].IsControlPlane() && !isListed { // its Node alone may be stale
 			return newBlocker("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
 		}
@@ -132,10 +140,12 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 			_, why = c.probeNode(ctx, peer)
 		}
 		if why != "" {
-			return newBlocker("the master %s is not in service (%s), and etcd needs the others; bring it back first", peer.Name, why)
+			return newBlocker("the master %s is not in service (%s), and etcd needs the others; bring it back first",
+				peer.Name, why)
 		}
 		if m := findEtcdMember(members, peer.Name); m.Name == "" && c.Etcd != nil {
-			return newBlocker("the master %s is not a member of etcd, or its member has not started; bring it back first", peer.Name)
+			return newBlocker(
+				"the master %s is not a member of etcd, or its member has not started; bring it back first", peer.Name)
 		}
 	}
 	if len(members) == 1 && own.Name != "" && !c.KeepsControlPlane {
@@ -150,7 +160,9 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 	return nil
 }
 
-// canSpareStorage requires that Ceph reports the node as OK to stop. Ceph needs about 20 s to notice a host that lost its power (osd_heartbeat_grace), so the other storage nodes must answer too.
+// canSpareStorage requires that Ceph reports the node as OK to stop. Ceph needs about 20 s to
+// notice a host that lost its power (osd_heartbeat_grace), so the other storage nodes must answer
+// too.
 func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
 		return c.CheckNotLockedByOtherRun(ctx, node)
@@ -163,18 +175,21 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 		return err
 	}
 	if !status.OKToStop {
-		return newTemporaryBlocker("Ceph cannot do without its monitor and OSDs now (%s); see ceph health detail", status.Summary)
+		return newTemporaryBlocker("Ceph cannot do without its monitor and OSDs now (%s); see ceph health detail",
+			status.Summary)
 	}
 	for _, peer := range peers {
 		if _, why := c.probeNode(ctx, peer); why != "" && status.Up {
-			return newTemporaryBlocker("the storage node %s is not in service (%s); bring it back first", peer.Name, why)
+			return newTemporaryBlocker("the storage node %s is not in service (%s); bring it back first",
+				peer.Name, why)
 		}
 	}
 	return nil
 }
 
-// CheckCanStartMaintenance is CanSpare for the start of work on a node. Ceph must also be healthy, unless the
-// storage node itself is the cause, because the node will count as back only with a healthy Ceph.
+// CheckCanStartMaintenance is CanSpare for the start of work on a node. Ceph must also be healthy,
+// unless the storage node itself is the cause, because the node will count as back only with a
+// healthy Ceph.
 func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.Node) error {
 	if err := c.CanSpare(ctx, node); err != nil || node.Role != lifecycle.Storage {
 		return err
@@ -203,7 +218,8 @@ func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.No
 	return nil
 }
 
-// checkNodeDrained requires that no evictable pod runs on the node, and that their volumes are detached.
+// checkNodeDrained requires that no evictable pod runs on the node, and that their volumes are
+// detached.
 func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Storage {
 		return nil
@@ -211,7 +227,9 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
 		left, err := c.Kube.Pods(ctx, kube.PodQuery{Node: node.Name})
-		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool { return p.Deleting.IsZero() && !p.IsMirror() && !p.IsFinished() }) {
+		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool {
+			return p.Deleting.IsZero() && !p.IsMirror() && !p.IsFinished()
+		}) {
 			return newTemporaryBlocker("its Node was deleted, and still has pods")
 		}
 		return err
@@ -234,13 +252,15 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 		return newBlocker("the node is not cordoned, and may get a pod at any moment; drain it first")
 	}
 	if blocked := p.BlockedPods(); len(blocked) > 0 {
-		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod, blocked[0].Reason)
+		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod,
+			blocked[0].Reason)
 	}
 	volumes, err := kube.AttachedVolumes(ctx, c.Kube, node.Name, c.Drain...)
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
-	return newTemporaryBlocker("volumes are still attached (%s); see kubectl get volumeattachments", joinFirstFive(volumes))
+	return newTemporaryBlocker("volumes are still attached (%s); see kubectl get volumeattachments",
+		joinFirstFive(volumes))
 }
 
 func (c Cluster) isWiped(ctx context.Context, node lifecycle.Node) bool {

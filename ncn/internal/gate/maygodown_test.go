@@ -44,7 +44,9 @@ func TestCanSpareNeedsNewEvidenceInAJob(t *testing.T) {
 				a: kube.Node{Meta: kube.Meta{Name: "a"}, Conditions: ready},
 				b: kube.Node{Meta: kube.Meta{Name: "b"}, Conditions: ready},
 			}
-			inventory := lifecycle.StaticInventory{{Name: "a", Role: lifecycle.Worker}, {Name: "b", Role: lifecycle.Worker}}
+			inventory := lifecycle.StaticInventory{
+				{Name: "a", Role: lifecycle.Worker}, {Name: "b", Role: lifecycle.Worker},
+			}
 			var machine gate.Machine
 			c := gate.Cluster{Inventory: inventory, Kube: k}
 			c.Inspect = func(context.Context, lifecycle.Node) (gate.Machine, error) { return machine, nil }

@@ -61,7 +61,8 @@ func (o Outage) PrecheckEviction(ctx context.Context) error {
 	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
 }
 
-// PrecheckShutdown is MayGoDown without temporary blockers. Pods are ignored if the plan drains the node.
+// PrecheckShutdown is MayGoDown without temporary blockers. Pods are ignored if the plan drains the
+// node.
 func (o Outage) PrecheckShutdown(ctx context.Context) error {
 	if o.drains {
 		return o.PrecheckCapacity(ctx)
@@ -76,14 +77,15 @@ func ignoreTemporary(err error) error {
 	return err
 }
 
-// CheckHealthCommandExists refuses a node that lacks the site's health command. Other failures of the
-// command may be the reason for the outage.
+// CheckHealthCommandExists refuses a node that lacks the site's health command. Other failures of
+// the command may be the reason for the outage.
 func (o Outage) CheckHealthCommandExists(ctx context.Context) error {
 	if o.Cluster.CheckHealth == nil {
 		return nil
 	}
 	const notFound = 127
-	if exit, ok := errors.AsType[*lifecycle.ExitError](o.Cluster.CheckHealth(ctx, o.Node)); ok && exit.Status == notFound {
+	if exit, ok := errors.AsType[*lifecycle.ExitError](o.Cluster.CheckHealth(ctx, o.Node)); ok &&
+		exit.Status == notFound {
 		return lifecycle.Invalid.Errorf("the node lacks the site's health command; correct or install it: %w", exit)
 	}
 	return nil
@@ -91,13 +93,14 @@ func (o Outage) CheckHealthCommandExists(ctx context.Context) error {
 
 // WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
 func (o Outage) WaitForCapacity(ctx context.Context) error {
-	return lifecycle.Wait(ctx, o.DescribeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
-		err := o.CanSpare(ctx)
-		if errors.As(err, new(*Blocker)) {
-			return false, err.Error(), lifecycle.SafePoint(ctx)
-		}
-		return err == nil, "", err
-	})
+	return lifecycle.Wait(ctx, o.DescribeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
+		func(ctx context.Context) (bool, string, error) {
+			err := o.CanSpare(ctx)
+			if errors.As(err, new(*Blocker)) {
+				return false, err.Error(), lifecycle.SafePoint(ctx)
+			}
+			return err == nil, "", err
+		})
 }
 
 // DescribeCapacityWait describes the condition of WaitForCapacity, for progress messages.
@@ -109,9 +112,12 @@ func (o Outage) DescribeCapacityWait() string {
 }
 
 // waitForGate waits for a gate. The run can be stopped or canceled meanwhile.
-func (o Outage) waitForGate(ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error) error {
+func (o Outage) waitForGate(
+	ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error,
+) error {
 	o.Cluster.Interruptible = true
-	return o.Cluster.WaitUntilUnblocked(ctx, what, timeout, func(ctx context.Context) error { return check(ctx, o.Node) })
+	return o.Cluster.WaitUntilUnblocked(ctx, what, timeout,
+		func(ctx context.Context) error { return check(ctx, o.Node) })
 }
 
 // WaitCanSpareStep waits until the other nodes of the role, etcd and Ceph can do without the node.
@@ -131,7 +137,8 @@ func (o Outage) WaitCanSpareStep() lifecycle.Step {
 			return nil
 		},
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.CheckCanStartMaintenance)
+			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout,
+				o.Cluster.CheckCanStartMaintenance)
 		},
 	}
 }
@@ -151,7 +158,8 @@ func (o Outage) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 
 // checkMayGoDownHoldingLock is the gate for a run, which must still hold the lock that it took.
 func (o Outage) checkMayGoDownHoldingLock(ctx context.Context, node lifecycle.Node) error {
-	if err := o.Cluster.MayGoDown(ctx, node); err != nil || !step.Succeeded(ctx, stepLock) || step.Succeeded(ctx, "wipe") {
+	if err := o.Cluster.MayGoDown(ctx, node); err != nil || !step.Succeeded(ctx, stepLock) ||
+		step.Succeeded(ctx, "wipe") {
 		return err
 	}
 	held, err := o.Cluster.HoldsRoleLock(ctx, node)
@@ -161,7 +169,8 @@ func (o Outage) checkMayGoDownHoldingLock(ctx context.Context, node lifecycle.No
 	return err
 }
 
-// RecheckMayGoDown asks the gate again right before an effect, because the run may have been interrupted.
+// RecheckMayGoDown asks the gate again right before an effect, because the run may have been
+// interrupted.
 func (o Outage) RecheckMayGoDown(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		if o.drains {
@@ -170,13 +179,14 @@ func (o Outage) RecheckMayGoDown(ctx context.Context) error {
 		return o.Cluster.MayGoDown(ctx, o.Node)
 	}
 	var last error
-	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout, func(ctx context.Context) error {
-		err := o.checkMayGoDownHoldingLock(ctx, o.Node)
-		if ctx.Err() == nil {
-			last = err
-		}
-		return err
-	})
+	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
+		func(ctx context.Context) error {
+			err := o.checkMayGoDownHoldingLock(ctx, o.Node)
+			if ctx.Err() == nil {
+				last = err
+			}
+			return err
+		})
 	if errors.Is(err, lifecycle.Timeout) && IsTemporaryBlocker(last) {
 		err = last // the run would retry a Timeout
 	}
@@ -191,9 +201,10 @@ func (o Outage) AcquireRoleLockStep() lifecycle.Step {
 		Help:         "Another run has a node of this role out of service. Wait for that run, or cancel it.",
 		Precondition: func(ctx context.Context) error { return o.Cluster.CheckRoleLockAvailable(ctx, o.Node) },
 		Do: func(ctx context.Context) error {
-			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to take the lock", 5*time.Minute, func(ctx context.Context) error {
-				return o.Cluster.AcquireRoleLock(ctx, o.Node)
-			})
+			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to take the lock", 5*time.Minute,
+				func(ctx context.Context) error {
+					return o.Cluster.AcquireRoleLock(ctx, o.Node)
+				})
 		},
 	}
 }
@@ -205,9 +216,10 @@ func (o Outage) ReleaseRoleLockStep() lifecycle.Step {
 		Summary: "let other runs take a " + string(o.Node.Role) + " node down",
 		Help:    "The next run with this journal takes the Lease over.",
 		Do: func(ctx context.Context) error {
-			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to release the lock", step.SettleTimeout, func(ctx context.Context) error {
-				return o.Cluster.ReleaseRoleLock(ctx, o.Node)
-			})
+			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to release the lock", step.SettleTimeout,
+				func(ctx context.Context) error {
+					return o.Cluster.ReleaseRoleLock(ctx, o.Node)
+				})
 		},
 	}
 }
@@ -235,8 +247,8 @@ func (o Outage) WaitEtcdMemberHealthyStep() lifecycle.Step {
 	}
 }
 
-// UncordonIfBackStep undoes the run's cordon, however the run ends, unless the node is not back (I17).
-// leftBy is the failed run whose cordon this run takes over, or "".
+// UncordonIfBackStep undoes the run's cordon, however the run ends, unless the node is not back
+// (I17). leftBy is the failed run whose cordon this run takes over, or "".
 func (o Outage) UncordonIfBackStep(leftBy string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "uncordon", Effect: lifecycle.Idempotent, Timeout: o.BackTimeout + step.SettleTimeout + time.Minute,
@@ -244,7 +256,8 @@ func (o Outage) UncordonIfBackStep(leftBy string) lifecycle.Step {
 		Help:    "Check Kubernetes, then run the operation uncordon.",
 		Do: func(ctx context.Context) error {
 			if !o.IsSafeToUncordon(ctx) {
-				lifecycle.SetStepMessage(ctx, o.Node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
+				lifecycle.SetStepMessage(ctx,
+					o.Node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
 				return ctx.Err()
 			}
 			opts := []kube.Option{kube.WithTimeout(step.SettleTimeout), kube.WithPollInterval(o.Cluster.PollInterval)}

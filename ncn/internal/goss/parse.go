@@ -15,19 +15,21 @@ import (
 // Answer is the result of one run of a suite.
 type Answer struct {
 	Tests []Test
-	// Requested is the time of the request, and Started the time of the first test, both by the node's own clock. If Started is
-	// before Requested, the answer is from a cache. A zero Started means unknown: goss before 0.4 has no times.
+	// Requested is the time of the request, and Started the time of the first test, both by the
+	// node's own clock. If Started is before Requested, the answer is from a cache. A zero Started
+	// means unknown: goss before 0.4 has no times.
 	Requested, Started time.Time
 }
 
 // Test is the result of one test of a suite.
 type Test struct {
-	Title    string        `json:"title"`             // "Kubernetes: all nodes are ready"; default: Resource
-	Resource string        `json:"resource"`          // the tested property: "Command: k8s_nodes_ready: exit-status"
-	Passed   bool          `json:"passed"`            // false for a skipped test too
-	Skipped  bool          `json:"skipped,omitempty"` // the test was not run
-	Message  string        `json:"message,omitempty"` // of a failed test: the observation, in one line of at most 500 bytes
-	Duration time.Duration `json:"took"`              // nanoseconds
+	Title    string `json:"title"`             // "Kubernetes: all nodes are ready"; default: Resource
+	Resource string `json:"resource"`          // the tested property: "Command: k8s_nodes_ready: exit-status"
+	Passed   bool   `json:"passed"`            // false for a skipped test too
+	Skipped  bool   `json:"skipped,omitempty"` // the test was not run
+	// of a failed test: the observation, in one line of at most 500 bytes
+	Message  string        `json:"message,omitempty"`
+	Duration time.Duration `json:"took"` // nanoseconds
 }
 
 // Failed reports whether the test was run and did not pass.
@@ -42,8 +44,8 @@ const (
 	maxMessage    = 500
 )
 
-// gossAnswer is the output of `goss validate --format json` and `goss serve --format json` (goss v0.3 and v0.4), as far as it is
-// used here. Required fields are pointers.
+// gossAnswer is the output of `goss validate --format json` and `goss serve --format json` (goss
+// v0.3 and v0.4), as far as it is used here. Required fields are pointers.
 type gossAnswer struct {
 	Results []gossResult `json:"results"`
 	Summary *struct {
@@ -69,7 +71,8 @@ type gossResult struct {
 	} `json:"matcher-result"`
 }
 
-// Parse reads the output of goss with --format json. Parse removes secrets from the messages, before they are shortened, so that no part of a secret is left.
+// Parse reads the output of goss with --format json. Parse removes secrets from the messages,
+// before they are shortened, so that no part of a secret is left.
 func Parse(text []byte, secrets ...lifecycle.Secret) (Answer, error) {
 	var a gossAnswer
 	fail := func(format string, args ...any) (Answer, error) {
@@ -111,12 +114,14 @@ func Parse(text []byte, secrets ...lifecycle.Secret) (Answer, error) {
 	return answer, nil
 }
 
-// checkHasTests refuses an answer without a test that was run, because an empty suite does not prove that the node is healthy.
+// checkHasTests refuses an answer without a test that was run, because an empty suite does not
+// prove that the node is healthy.
 func (a Answer) checkHasTests() error {
 	if slices.ContainsFunc(a.Tests, func(t Test) bool { return !t.Skipped }) {
 		return nil
 	}
-	return lifecycle.Internal.Errorf("none of the suite's %d tests was run: look at the suite's file and its variables", len(a.Tests))
+	return lifecycle.Internal.Errorf("none of the suite's %d tests was run: look at the suite's file and its variables",
+		len(a.Tests))
 }
 
 // recordEarliestStart records the earliest start, and ignores malformed times.
@@ -137,7 +142,10 @@ func (r gossResult) toTest(clean func(string) string) Test {
 			parts = append(parts, part)
 		}
 	}
-	t := Test{Title: printable.SanitizeLine(clean(r.Title), maxTitle), Resource: printable.SanitizeLine(strings.Join(parts, ": "), maxResource), Duration: max(0, r.Duration)}
+	t := Test{
+		Title:    printable.SanitizeLine(clean(r.Title), maxTitle),
+		Resource: printable.SanitizeLine(strings.Join(parts, ": "), maxResource), Duration: max(0, r.Duration),
+	}
 	if t.Title == "" {
 		t.Title = t.Resource
 	}

@@ -38,7 +38,8 @@ type Suite struct {
 	Name     string `json:"name"`
 	Requests int    `json:"asked"` // number of requests
 	Tests    []Test `json:"tests"` // of the last answer
-	// Err tells why the last answer does not count, such as a [StaleError], or why there is none. Problem is its text.
+	// Err tells why the last answer does not count, such as a [StaleError], or why there is none.
+	// Problem is its text.
 	Err     error  `json:"-"`
 	Problem string `json:"problem,omitempty"`
 }
@@ -96,8 +97,8 @@ func (e *ValidationError) Unwrap() []error {
 	return errs
 }
 
-// StaleError is the error of a suite whose answer is from a cache, and older than the validation. By default, goss serve keeps
-// answers for 5 s, and with --cache 0s for ever.
+// StaleError is the error of a suite whose answer is from a cache, and older than the validation.
+// By default, goss serve keeps answers for 5 s, and with --cache 0s for ever.
 type StaleError struct {
 	Suite   string
 	Started time.Time // when the tests ran

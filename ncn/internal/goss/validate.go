@@ -114,12 +114,14 @@ func (v *validation) runUntilPassed(ctx context.Context) error {
 	window := v.config.RetryWindow
 	var err error
 	if window == 0 {
-		err = lifecycle.Wait(ctx, v.report.Host+" to run its tests again", time.Second, gossCache, func(ctx context.Context) (bool, string, error) {
-			_, why, err := v.runFailedSuites(ctx)
-			return !slices.ContainsFunc(v.report.Suites, Suite.isStale), why, err
-		})
+		err = lifecycle.Wait(ctx, v.report.Host+" to run its tests again", time.Second, gossCache,
+			func(ctx context.Context) (bool, string, error) {
+				_, why, err := v.runFailedSuites(ctx)
+				return !slices.ContainsFunc(v.report.Suites, Suite.isStale), why, err
+			})
 	} else {
-		err = lifecycle.Wait(ctx, v.report.Host+" to pass its tests", cmp.Or(v.config.Machine.SitePollInterval, validatePoll), window, v.runFailedSuites)
+		err = lifecycle.Wait(ctx, v.report.Host+" to pass its tests",
+			cmp.Or(v.config.Machine.SitePollInterval, validatePoll), window, v.runFailedSuites)
 	}
 	if err != nil && (lifecycle.KindOf(err) != lifecycle.Timeout || ctx.Err() != nil) {
 		return err
@@ -127,7 +129,9 @@ func (v *validation) runUntilPassed(ctx context.Context) error {
 	if v.report.Passed() {
 		return nil
 	}
-	return lifecycle.Wrap(&lifecycle.Error{Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.report, RetriedFor: window}}, "ncn.Validate", v.report.Host)
+	return lifecycle.Wrap(&lifecycle.Error{
+		Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.report, RetriedFor: window},
+	}, "ncn.Validate", v.report.Host)
 }
 
 // runFailedSuites runs the suites that have not passed yet.
@@ -177,9 +181,10 @@ func (v *validation) runSuiteAndRecord(ctx context.Context, s *Suite) error {
 	return nil
 }
 
-// excuseNodesReadyTest reports CSM's test of all Nodes as skipped, if this node is ready and Kubernetes
-// explains the failure. That test fails for any cordon, even the one that stays until this validation
-// has passed (csm-testing, goss-k8s-nodes-ready.yaml). The gates judge the other nodes.
+// excuseNodesReadyTest reports CSM's test of all Nodes as skipped, if this node is ready and
+// Kubernetes explains the failure. That test fails for any cordon, even the one that stays until
+// this validation has passed (csm-testing, goss-k8s-nodes-ready.yaml). The gates judge the other
+// nodes.
 func (v *validation) excuseNodesReadyTest(ctx context.Context, tests []Test) {
 	isFailed := func(t Test) bool { return t.Failed() && strings.HasPrefix(t.Resource, "Command: k8s_nodes_ready:") }
 	if v.config.Kube == nil || !slices.ContainsFunc(tests, isFailed) {
@@ -198,7 +203,8 @@ func (v *validation) excuseNodesReadyTest(ctx context.Context, tests []Test) {
 	if !isSelfReady || len(out) == 0 {
 		return
 	}
-	why := printable.SanitizeLine(v.report.Host+" is ready; cordoned or not ready: "+strings.Join(out, ", "), maxMessage)
+	why := printable.SanitizeLine(v.report.Host+" is ready; cordoned or not ready: "+strings.Join(out, ", "),
+		maxMessage)
 	for i, t := range tests {
 		if isFailed(t) {
 			tests[i].Skipped, tests[i].Message = true, why
@@ -214,7 +220,8 @@ func (v *validation) applyWaivers(ctx context.Context, tests []Test) []Test {
 	tests = slices.Clone(tests)
 	for i, t := range tests {
 		if reason := v.config.Waiver(t.Title); reason != "" && t.Failed() {
-			tests[i].Skipped, tests[i].Message = true, "waived ("+printable.SanitizeLine(reason, maxMessage)+"): "+t.Message
+			tests[i].Skipped, tests[i].Message = true,
+				"waived ("+printable.SanitizeLine(reason, maxMessage)+"): "+t.Message
 			v.waived = slices.Compact(slices.Sorted(slices.Values(append(v.waived, t.Title))))
 			lifecycle.SetStepMessage(ctx, "failed, and waived: "+strings.Join(v.waived, "; "))
 		}
@@ -222,8 +229,8 @@ func (v *validation) applyWaivers(ctx context.Context, tests []Test) []Test {
 	return tests
 }
 
-// isTemporary reports whether the error may disappear when the node has finished starting: its services and the packages with the
-// tests come late.
+// isTemporary reports whether the error may disappear when the node has finished starting: its
+// services and the packages with the tests come late.
 func isTemporary(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Unknown:
@@ -232,7 +239,8 @@ func isTemporary(err error) bool {
 	return errors.As(err, new(*lifecycle.ExitError))
 }
 
-// checkNotStale refuses an answer that is older than the first request, or that repeats the test run of the previous answer. A cached answer that is newer than the first request is accepted.
+// checkNotStale refuses an answer that is older than the first request, or that repeats the test
+// run of the previous answer. A cached answer that is newer than the first request is accepted.
 func (v *validation) checkNotStale(suite string, a Answer) error {
 	before, asked := v.before[suite]
 	if !asked || a.Requested.Before(before.Requested) { // the node's clock was set back
@@ -293,7 +301,8 @@ func (v *validation) runSuiteOverSSH(ctx context.Context, suite string) (Answer,
 	}
 	a, err := Parse(out.Stdout, password)
 	if err != nil {
-		return Answer{}, fmt.Errorf("%w; it wrote %q", err, printable.SanitizeLine(redactSecrets(string(out.Stderr), password), maxMessage))
+		return Answer{}, fmt.Errorf("%w; it wrote %q", err,
+			printable.SanitizeLine(redactSecrets(string(out.Stderr), password), maxMessage))
 	}
 	return a, nil
 }

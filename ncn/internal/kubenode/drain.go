@@ -20,7 +20,8 @@ type Drain struct {
 	Policy   kube.Policy
 	Timeout  time.Duration
 	Services Services
-	// GoesDown means that the node loses its power afterwards. Postgres leaders then move away first, and pods that no kubelet can terminate go down with the node.
+	// GoesDown means that the node loses its power afterwards. Postgres leaders then move away
+	// first, and pods that no kubelet can terminate go down with the node.
 	GoesDown bool
 	// RemovesNode means that the Node object is deleted afterwards, and its cordon with it.
 	RemovesNode bool
@@ -37,8 +38,9 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 		Done: func(ctx context.Context) (bool, error) {
 			return d.predictionSatisfies(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.IsNodeDrained() })
 		},
-		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Outage.PrecheckCapacity, d.Outage.PrecheckEviction),
-		Do:           d.cordonAndEvict,
+		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Outage.PrecheckCapacity,
+			d.Outage.PrecheckEviction),
+		Do: d.cordonAndEvict,
 	}
 }
 
@@ -58,7 +60,8 @@ func (d Drain) drainOptions() []kube.Option {
 	return opts
 }
 
-// cordonAndEvict cordons the node while another worker can take its pods, and evicts them. After a failure it uncordons the node.
+// cordonAndEvict cordons the node while another worker can take its pods, and evicts them. After a
+// failure it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
 	node := d.Outage.Node.Name
 	err := d.waitForEtcdAndPostgres(ctx)
@@ -83,8 +86,9 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions()...))
 }
 
-// waitForEtcdAndPostgres repeats the checks from before the backup, because that may be long ago, and other nodes may have been drained
-// since. Once the node's own drain has begun, the checks are skipped: the drain itself may make them fail.
+// waitForEtcdAndPostgres repeats the checks from before the backup, because that may be long ago,
+// and other nodes may have been drained since. Once the node's own drain has begun, the checks are
+// skipped: the drain itself may make them fail.
 func (d Drain) waitForEtcdAndPostgres(ctx context.Context) error {
 	if !d.GoesDown {
 		return nil
@@ -97,14 +101,16 @@ func (d Drain) waitForEtcdAndPostgres(ctx context.Context) error {
 	if kube.CordonedBy(n) == step.RunID(ctx) || !ready {
 		return nil
 	}
-	if err := services.WaitForEtcdPods(ctx, d.Node.API, d.Services.waitOptions()...); err != nil || d.Services.WaivesPostgres {
+	if err := services.WaitForEtcdPods(ctx, d.Node.API, d.Services.waitOptions()...); err != nil ||
+		d.Services.WaivesPostgres {
 		return err
 	}
 	return services.WaitForPostgres(ctx, d.Node.API, d.Services.waitOptions()...)
 }
 
-// cordonWhenCapacityAllows cordons the node. Two workers that are drained at the same time must not wait for each other for ever. So if no worker
-// is left to take the pods, cordonWhenCapacityAllows uncordons the node again, and waits. The node whose name comes first tries again first.
+// cordonWhenCapacityAllows cordons the node. Two workers that are drained at the same time must not
+// wait for each other for ever. So if no worker is left to take the pods, cordonWhenCapacityAllows
+// uncordons the node again, and waits. The node whose name comes first tries again first.
 func (d Drain) cordonWhenCapacityAllows(ctx context.Context) error {
 	for {
 		if err := d.Outage.WaitForCapacity(ctx); err != nil {
@@ -126,7 +132,9 @@ func (d Drain) cordonWhenCapacityAllows(ctx context.Context) error {
 		if err := kube.Uncordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.kubeOptions()...); err != nil {
 			return err
 		}
-		if slices.ContainsFunc(nodes, func(n kube.Node) bool { return kube.CordonedBy(n) != "" && n.Name < d.Outage.Node.Name }) {
+		if slices.ContainsFunc(nodes, func(n kube.Node) bool {
+			return kube.CordonedBy(n) != "" && n.Name < d.Outage.Node.Name
+		}) {
 			lifecycle.NotifyWaiting(ctx, d.Outage.DescribeCapacityWait(), "another node is drained first")
 			if err := step.Sleep(ctx, 2*d.Node.Machine.PollInterval()); err != nil {
 				return err
@@ -135,29 +143,34 @@ func (d Drain) cordonWhenCapacityAllows(ctx context.Context) error {
 	}
 }
 
-// checkNoForeignCordon refuses if somebody else has cordoned the node since planning: the cordon would be lost with the Node object.
+// checkNoForeignCordon refuses if somebody else has cordoned the node since planning: the cordon
+// would be lost with the Node object.
 func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	if !d.RemovesNode {
 		return nil
 	}
 	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
 	by := kube.CordonedBy(n)
-	if err == nil && n.Unschedulable && by != step.RunID(ctx) && (by == "" || by != d.Node.CordonedByRun) && !d.Node.Snapshot.Cordoned {
+	if err == nil && n.Unschedulable && by != step.RunID(ctx) && (by == "" || by != d.Node.CordonedByRun) &&
+		!d.Node.Snapshot.Cordoned {
 		err = lifecycle.Precondition.Errorf(
-			"somebody cordoned the node after the plan was made, and the cordon would be lost; ask why, and make a new plan")
+			"somebody cordoned the node after the plan was made, and the cordon would be lost; ask why, and " +
+				"make a new plan")
 	}
 	return err
 }
 
-// predictionSatisfies applies test to the current drain prediction. A node that was not in Kubernetes at planning passes if it is still missing.
+// predictionSatisfies applies test to the current drain prediction. A node that was not in
+// Kubernetes at planning passes if it is still missing.
 func (d Drain) predictionSatisfies(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
 	p, err := d.Predict(ctx)
 	switch {
 	case errors.Is(err, lifecycle.NotFound) && d.Node.Snapshot.UID == "":
 		return true, nil
 	case errors.Is(err, lifecycle.NotFound):
-		return false, lifecycle.Precondition.Errorf("the node was in Kubernetes when the plan was made, and is not any more; " +
-			"check that this is the right cluster, and make a new plan")
+		return false, lifecycle.Precondition.Errorf(
+			"the node was in Kubernetes when the plan was made, and is not any more; " +
+				"check that this is the right cluster, and make a new plan")
 	case err != nil || !test(p):
 		return false, err
 	}

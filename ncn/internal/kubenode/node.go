@@ -26,7 +26,8 @@ type Node struct {
 	CordonedByRun string            // the ended run whose cordon this plan takes over, or ""
 	// HasEnded reports whether a run is known to have ended.
 	HasEnded func(ctx context.Context, run string) bool
-	// IsBack checks that the node is back in service. It is nil if the site cannot run commands on the node.
+	// IsBack checks that the node is back in service. It is nil if the site cannot run commands on
+	// the node.
 	IsBack step.Check
 	// MayRemove refuses to remove a Node that differs from Snapshot. nil is allowed.
 	MayRemove step.Check
@@ -45,7 +46,8 @@ func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
 // Annotations are restored last.
 const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 
-// HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node without its labels and taints.
+// HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node
+// without its labels and taints.
 func HasLostLabels(now, had kube.NodeSnapshot) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
@@ -84,7 +86,8 @@ func (n Node) DeleteNodeObjectStep() lifecycle.Step {
 			return step.ChainChecks(n.MayRemove)(ctx)
 		},
 		Do: func(ctx context.Context) error {
-			return kube.RemoveNode(ctx, n.API, n.Snapshot, n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))...)
+			return kube.RemoveNode(ctx, n.API, n.Snapshot,
+				n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))...)
 		},
 	}
 }
@@ -104,7 +107,8 @@ func (n Node) RejoinAndRestoreLabelsStep() lifecycle.Step {
 			return ok, err
 		},
 		Do: func(ctx context.Context) error {
-			return kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(step.BootTimeout))...)
+			return kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(),
+				n.kubeOptions(kube.WithTimeout(step.BootTimeout))...)
 		},
 	}
 }
@@ -120,7 +124,9 @@ func (n Node) UncordonStep() lifecycle.Step {
 			return err == nil && !now.Unschedulable, err
 		},
 		Precondition: n.checkMayUncordon,
-		Do:           func(ctx context.Context) error { return kube.Uncordon(ctx, n.API, name, kube.UncordonAnyOwner()) },
+		Do: func(ctx context.Context) error {
+			return kube.Uncordon(ctx, n.API, name, kube.UncordonAnyOwner())
+		},
 	}
 }
 
@@ -139,7 +145,8 @@ func (n Node) checkMayUncordon(ctx context.Context) error {
 	switch {
 	case n.HasEnded(ctx, by), kube.CordonedOutsideRun(now):
 		if err := step.ChainChecks(n.IsBack)(ctx); err != nil {
-			return fmt.Errorf("the node is not back: %w; repair it, or overrule this with kubectl uncordon %s", err, name)
+			return fmt.Errorf("the node is not back: %w; repair it, or overrule this with kubectl uncordon %s", err,
+				name)
 		}
 		return nil
 	case by == "":
@@ -180,7 +187,8 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 				return n.cordonHalfRebuiltNode(ctx)
 			}
 			if isWiped && !o.IsSafeToUncordon(ctx) { // the new Node has registered without a cordon
-				lifecycle.SetStepMessage(ctx, name+" is cordoned, because it is not back; repair the node, and uncordon it")
+				lifecycle.SetStepMessage(ctx,
+					name+" is cordoned, because it is not back; repair the node, and uncordon it")
 				return kube.Cordon(ctx, n.API, name, n.kubeOptions()...)
 			}
 			return lifecycle.Wait(ctx, "Kubernetes, to uncordon "+name, n.Machine.PollInterval(), step.SettleTimeout,
@@ -191,15 +199,17 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 	}
 }
 
-// cordonHalfRebuiltNode cordons a node that was erased and not restored, and puts its labels and taints back. If the node was turned on, its new
-// system may register itself in Kubernetes after the run was canceled or has failed.
+// cordonHalfRebuiltNode cordons a node that was erased and not restored, and puts its labels and
+// taints back. If the node was turned on, its new system may register itself in Kubernetes after
+// the run was canceled or has failed.
 func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 	node, timeout := n.Machine.Node.Name, step.BootTimeout
 	if !n.mayBeBooting(ctx) {
 		timeout = undoTimeout
 	}
 	var now kube.Node
-	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned", n.Machine.PollInterval(), timeout,
+	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned",
+		n.Machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
 			err := kube.Cordon(ctx, n.API, node, n.kubeOptions()...)
 			if err == nil {
@@ -229,7 +239,8 @@ func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 
 // mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
 func (n Node) mayBeBooting(ctx context.Context) bool {
-	if !step.WasAttempted(ctx, "power-on") || step.HasFailedPermanently(ctx, "boot-script", "boot", "host-key", "rejoin") {
+	if !step.WasAttempted(ctx, "power-on") ||
+		step.HasFailedPermanently(ctx, "boot-script", "boot", "host-key", "rejoin") {
 		return false
 	}
 	off, _ := n.IsOff(ctx)
@@ -244,7 +255,8 @@ func (n Node) uncordonUnlessErased(ctx context.Context, mayBeErased func(context
 	case err != nil:
 		return err
 	case now.UID == n.Snapshot.UID && kube.CordonedBy(now) == step.RunID(ctx) && mayBeErased(ctx):
-		lifecycle.SetStepMessage(ctx, name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
+		lifecycle.SetStepMessage(ctx,
+			name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
 		return nil
 	}
 	return kube.Uncordon(ctx, n.API, name, n.kubeOptions()...)

@@ -28,7 +28,8 @@ type Services struct {
 	UsesCFS, UsesCPS bool
 	// The request has waived these checks.
 	WaivesPostgres, WaivesCFS bool
-	// IsHalfBuilt means that the node is wiped or not fully installed, so its configuration does not matter.
+	// IsHalfBuilt means that the node is wiped or not fully installed, so its configuration does
+	// not matter.
 	IsHalfBuilt bool
 
 	Images      []string // images that the other workers must have
@@ -36,13 +37,16 @@ type Services struct {
 }
 
 func (s Services) newWorker() services.Worker {
-	return services.Worker{API: s.API, Exec: fence.RunnerWithLeaseCheck(s.Machine.Exec), Inventory: s.Inventory, Node: s.Machine.Node}
+	return services.Worker{
+		API: s.API, Exec: fence.RunnerWithLeaseCheck(s.Machine.Exec), Inventory: s.Inventory, Node: s.Machine.Node,
+	}
 }
 
 func (s Services) waitOptions() []services.Option {
 	m := s.Machine
 	return []services.Option{
-		services.WithPollInterval(m.SitePollInterval), services.WithTimeout(m.Timeouts.Services), services.IgnoreFaultsOf(m.Node.Name),
+		services.WithPollInterval(m.SitePollInterval), services.WithTimeout(m.Timeouts.Services),
+		services.IgnoreFaultsOf(m.Node.Name),
 	}
 }
 
@@ -95,16 +99,18 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 	return steps
 }
 
-// pullNexusImagesOnPeers retries when a worker did not answer, or showed an unknown host key. Such a worker may be in a rebuild itself: it is
-// skipped once Kubernetes reports it as not ready, and answers after its rebuild.
+// pullNexusImagesOnPeers retries when a worker did not answer, or showed an unknown host key. Such
+// a worker may be in a rebuild itself: it is skipped once Kubernetes reports it as not ready, and
+// answers after its rebuild.
 func (s Services) pullNexusImagesOnPeers(ctx context.Context) error {
-	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.PollInterval(), s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
-		err := services.PullImages(ctx, s.newWorker(), s.Images)
-		if err != nil && areAllUnreachable(err) {
-			return false, err.Error(), nil
-		}
-		return err == nil, "", err
-	})
+	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.PollInterval(),
+		s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
+			err := services.PullImages(ctx, s.newWorker(), s.Images)
+			if err != nil && areAllUnreachable(err) {
+				return false, err.Error(), nil
+			}
+			return err == nil, "", err
+		})
 }
 
 // areAllUnreachable reports whether all errors mean that nodes were not reached.
@@ -114,7 +120,9 @@ func areAllUnreachable(err error) bool {
 	if !errors.As(err, &all) {
 		return lifecycle.KindOf(err) == lifecycle.Unavailable
 	}
-	return !slices.ContainsFunc(all.Errors, func(err error) bool { return !slices.Contains(temporary, lifecycle.KindOf(err)) })
+	return !slices.ContainsFunc(all.Errors, func(err error) bool {
+		return !slices.Contains(temporary, lifecycle.KindOf(err))
+	})
 }
 
 // AfterReturnSteps returns the steps for a worker that has come back.
@@ -169,7 +177,8 @@ func (s Services) WaitCFSConfiguredStep() lifecycle.Step {
 	}
 }
 
-// CheckCFSNotFailed refuses a node that CFS would not configure after a reboot (docs-csm, Reboot_NCNs.md).
+// CheckCFSNotFailed refuses a node that CFS would not configure after a reboot (docs-csm,
+// Reboot_NCNs.md).
 func (s Services) CheckCFSNotFailed(ctx context.Context) error {
 	xname := s.Machine.Node.XName
 	if _, _, err := services.CheckCFSIdle(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) && !s.WaivesCFS {

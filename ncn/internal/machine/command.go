@@ -8,8 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// scripts are the programs that run on nodes. Each is constant, and reads its arguments from standard input. The command ncn.wipe-start
-// runs scripts/wipe-start.sh.
+// scripts are the programs that run on nodes. Each is constant, and reads its arguments from
+// standard input. The command ncn.wipe-start runs scripts/wipe-start.sh.
 //
 //go:embed scripts/*.sh
 var scripts embed.FS
@@ -27,7 +27,8 @@ func Scripts() map[string]string {
 
 // ScriptCommand returns the command of a script, such as "ncn.inspect".
 func ScriptCommand(name string, args ...string) lifecycle.Command {
-	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "ncn.") + ".sh") // a runner refuses a command without a script
+	// a runner refuses a command without a script
+	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "ncn.") + ".sh")
 	return lifecycle.Command{Name: name, Script: string(script), Args: args}
 }
 

@@ -37,9 +37,11 @@ func (m Machine) Features(ctx context.Context) (Features, error) {
 	return strings.Fields(string(out.Stdout)), nil
 }
 
-// FindMasterByFeatures returns a master, this node included, whose features match. If there is none, the error
-// is that of a master that did not answer, or nil.
-func (m Machine) FindMasterByFeatures(ctx context.Context, inventory lifecycle.Inventory, match func(Features) bool) (*Machine, error) {
+// FindMasterByFeatures returns a master, this node included, whose features match. If there is
+// none, the error is that of a master that did not answer, or nil.
+func (m Machine) FindMasterByFeatures(
+	ctx context.Context, inventory lifecycle.Inventory, match func(Features) bool,
+) (*Machine, error) {
 	nodes, err := inventory.Nodes(ctx)
 	for _, n := range nodes {
 		if n.Role != lifecycle.Master {

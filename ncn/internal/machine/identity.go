@@ -31,12 +31,13 @@ type Identity struct {
 	NewKey    bool   // the runner does not trust HostKey yet
 }
 
-// Mark is the restore state that mark-files.sh has recorded on an installation. It is zero before the first restore.
+// Mark is the restore state that mark-files.sh has recorded on an installation. It is zero before
+// the first restore.
 type Mark struct {
 	Stage  string
 	Source string // of the files
-	// Image is the image that was installed, if known. The kernel command line does not prove that: a
-	// boot that keeps the disks starts the old system with the parameters of a new image.
+	// Image is the image that was installed, if known. The kernel command line does not prove that:
+	// a boot that keeps the disks starts the old system with the parameters of a new image.
 	Image string
 }
 
@@ -46,7 +47,8 @@ func (id Identity) InstalledAt() time.Time {
 	return time.Unix(int64(seconds), 0)
 }
 
-// CheckReachable returns an error unless an installed system with a known host key answers at the node's address.
+// CheckReachable returns an error unless an installed system with a known host key answers at the
+// node's address.
 func (m Machine) CheckReachable(ctx context.Context) error {
 	id, err := m.Inspect(ctx)
 	if err == nil && id.XName == "" && m.Node.XName != "" { // its first boot has failed
@@ -58,7 +60,8 @@ func (m Machine) CheckReachable(ctx context.Context) error {
 // CheckUnreachable refuses a node that answers, for a plan that has not backed up the node's files.
 func (m Machine) CheckUnreachable(ctx context.Context) error {
 	if m.CheckReachable(ctx) == nil {
-		return lifecycle.Precondition.Errorf("the node answers now, and may have newer files than its backup; make a new plan")
+		return lifecycle.Precondition.Errorf(
+			"the node answers now, and may have newer files than its backup; make a new plan")
 	}
 	return ctx.Err()
 }
@@ -69,9 +72,12 @@ func (m Machine) Inspect(ctx context.Context) (Identity, error) {
 	return id, m.addAdviceToError(err)
 }
 
-// ReadIdentityWithCommand is Inspect with the caller's choice of host keys in cmd, and adds no advice to errors.
+// ReadIdentityWithCommand is Inspect with the caller's choice of host keys in cmd, and adds no
+// advice to errors.
 func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Command) (Identity, error) {
-	out, err := QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) { return m.Exec.Run(ctx, m.Node, cmd) })
+	out, err := QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
+		return m.Exec.Run(ctx, m.Node, cmd)
+	})
 	if err != nil {
 		return Identity{}, err
 	}
@@ -83,7 +89,8 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 // ProbeTimeout limits one question to a node.
 const ProbeTimeout = 2 * time.Minute
 
-// QueryWithTimeout runs a read-only query with ProbeTimeout. A node that hangs is reported as Unavailable.
+// QueryWithTimeout runs a read-only query with ProbeTimeout. A node that hangs is reported as
+// Unavailable.
 func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
 	limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
@@ -99,8 +106,9 @@ func parseIdentity(out []byte) (Identity, error) {
 	var system, mark string
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
-		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph, "system": &system,
-		"etcd": &id.Etcd, "files": &mark,
+		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
+		"system": &system,
+		"etcd":   &id.Etcd, "files": &mark,
 	}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
@@ -118,19 +126,24 @@ func parseIdentity(out []byte) (Identity, error) {
 	return id, nil
 }
 
-// CheckXNameAndUUID refuses a machine other than the planned one. The runner has checked the host key; CheckXNameAndUUID compares the xname and the DMI UUID, which are independent of the key and of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
+// CheckXNameAndUUID refuses a machine other than the planned one. The runner has checked the host
+// key; CheckXNameAndUUID compares the xname and the DMI UUID, which are independent of the key and
+// of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
 func (m Machine) CheckXNameAndUUID(id Identity) error {
 	switch {
 	case m.Node.XName != "" && (id.XName == "" || id.UUID == ""):
 		return lifecycle.Precondition.Errorf(
-			"the machine does not report its xname and UUID; check /etc/cray/xname and /sys/class/dmi/id/product_uuid on it")
+			"the machine does not report its xname and UUID; check /etc/cray/xname and " +
+				"/sys/class/dmi/id/product_uuid on it")
 	case m.Node.XName != "" && id.XName != m.Node.XName:
 		return lifecycle.Precondition.Errorf(
-			"the machine that answers as %s says that it is %s, and the inventory has %s; look for a swapped cable or a reused address",
+			"the machine that answers as %s says that it is %s, and the inventory has %s; look for a swapped cable "+
+				"or a reused address",
 			m.Node.Name, id.XName, m.Node.XName)
 	case m.UUID != "" && id.UUID != m.UUID:
 		return lifecycle.Precondition.Errorf(
-			"the machine's DMI UUID is %s, and the plan has %s; if the board was replaced, make a new plan", id.UUID, m.UUID)
+			"the machine's DMI UUID is %s, and the plan has %s; if the board was replaced, make a new plan",
+			id.UUID, m.UUID)
 	}
 	return nil
 }

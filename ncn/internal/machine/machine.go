@@ -17,7 +17,8 @@ import (
 type Machine struct {
 	Node lifecycle.Node
 	Exec lifecycle.Runner
-	// UUID is the DMI UUID, and BootID the kernel's boot ID. Both are empty if planning did not ask.
+	// UUID is the DMI UUID, and BootID the kernel's boot ID. Both are empty if planning did not
+	// ask.
 	UUID, BootID string
 	// SitePollInterval is the site's polling interval; 0 means the default of each wait.
 	SitePollInterval time.Duration
@@ -75,8 +76,8 @@ func (m Machine) HasFileOrService(ctx context.Context, what string) (bool, error
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "yes", err
 }
 
-// WaitForFileOrService waits until a service that was just started works. A kubelet needs up to 5 minutes to
-// start a container that has crashed.
+// WaitForFileOrService waits until a service that was just started works. A kubelet needs up to 5
+// minutes to start a container that has crashed.
 func (m Machine) WaitForFileOrService(ctx context.Context, what, advice string) error {
 	return lifecycle.Wait(ctx, what+" on "+m.Node.Name, m.PollInterval(), 10*time.Minute,
 		func(ctx context.Context) (bool, string, error) {

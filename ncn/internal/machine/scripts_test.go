@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The disks that are erased are compared with those that were judged: both scripts list them in the same way.
+// The disks that are erased are compared with those that were judged: both scripts list them in the
+// same way.
 func TestWipeListsDisksAsDisksScript(t *testing.T) {
 	_, listing, ok := strings.Cut(Scripts()["ncn.disks"], "\nset -eu\n")
 	require.True(t, ok)
@@ -50,7 +51,8 @@ func TestFenceScript(t *testing.T) {
 }
 
 func TestInspectScript(t *testing.T) {
-	const enabled, status, result = "/run/cloud-init/enabled", "/run/cloud-init/status.json", "/run/cloud-init/result.json"
+	const enabled, status, result = "/run/cloud-init/enabled", "/run/cloud-init/status.json",
+		"/run/cloud-init/result.json"
 	type files = map[string]string
 	finished, running := Identity{CloudInit: "finished"}, Identity{CloudInit: "running"}
 	stopping := Identity{CloudInit: "finished", Stopping: true}
@@ -63,13 +65,22 @@ func TestInspectScript(t *testing.T) {
 		{"CSM", files{"/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u"},
 			Identity{XName: "x", UUID: "u", Installed: "7.000000000", CloudInit: "finished"}},
 		{"cloud-init has not started", files{enabled: ""}, running},
-		{"cloud-init has disabled itself and still runs", files{enabled: "", status: "", "/etc/cloud/cloud-init.disabled": ""}, running},
+		{
+			"cloud-init has disabled itself and still runs",
+			files{enabled: "", status: "", "/etc/cloud/cloud-init.disabled": ""}, running,
+		},
 		{"cloud-init has finished", files{enabled: "", status: "", result: ""}, finished},
 		{"cloud-init is disabled", files{"/run/cloud-init/disabled": ""}, finished},
 		{"later boot of CSM", files{status: "", "/etc/cloud/cloud-init.disabled": ""}, finished},
-		{"log of an earlier boot", files{enabled: "", "/var/log/cloud-init-output.log": "The system is finally up"}, running},
+		{
+			"log of an earlier boot", files{enabled: "", "/var/log/cloud-init-output.log": "The system is finally up"},
+			running,
+		},
 		{"scheduled shutdown", files{"/run/systemd/shutdown/scheduled": ""}, stopping},
-		{"shutdown", files{"/bin/systemctl": "#!/bin/sh\n[ $1 != is-system-running ] || echo stopping\nexit 1\n"}, stopping},
+		{
+			"shutdown", files{"/bin/systemctl": "#!/bin/sh\n[ $1 != is-system-running ] || echo stopping\nexit 1\n"},
+			stopping,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
@@ -91,28 +102,41 @@ func TestInspectScript(t *testing.T) {
 	}
 }
 
-// Scripts that change a text file keep its last line, also when no newline ends it, as after an edit by hand.
+// Scripts that change a text file keep its last line, also when no newline ends it, as after an
+// edit by hand.
 func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
 	for _, tt := range []struct{ script, dir, file, stdin, was, want string }{
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\nssh-rsa TWO", "ssh-rsa ONE\nssh-rsa TWO\nssh-rsa CEPH ceph\n"},
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa CEPH ceph", "ssh-rsa CEPH ceph"},
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\n", "ssh-rsa ONE\nssh-rsa CEPH ceph\n"},
+		{
+			"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\nssh-rsa TWO",
+			"ssh-rsa ONE\nssh-rsa TWO\nssh-rsa CEPH ceph\n",
+		},
+		{
+			"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa CEPH ceph",
+			"ssh-rsa CEPH ceph",
+		},
+		{
+			"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\n",
+			"ssh-rsa ONE\nssh-rsa CEPH ceph\n",
+		},
 		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "", "ssh-rsa CEPH ceph\n"},
 		{
 			"ncn.api-audiences", "/etc/kubernetes/manifests", "kube-apiserver.yaml", "",
-			"    - --tls-private-key-file=/x\n  volumes: []", "    - --tls-private-key-file=/x\n    - --api-audiences=api,istio-ca\n  volumes: []\n",
+			"    - --tls-private-key-file=/x\n  volumes: []",
+			"    - --tls-private-key-file=/x\n    - --api-audiences=api,istio-ca\n  volumes: []\n",
 		},
 		{
 			"ncn.etcd-restart", "/etc/systemd/system", "etcd.service", "x\nu\nb\nrun-1\n",
-			"ExecStart=etcd --initial-cluster-state new\nWantedBy=multi-user.target", "ExecStart=etcd --initial-cluster-state existing\nWantedBy=multi-user.target\n",
+			"ExecStart=etcd --initial-cluster-state new\nWantedBy=multi-user.target",
+			"ExecStart=etcd --initial-cluster-state existing\nWantedBy=multi-user.target\n",
 		},
 	} {
 		t.Run(tt.script, func(t *testing.T) {
 			root := t.TempDir()
 			file := filepath.Join(root, tt.dir, tt.file)
 			writeFilesUnderRoot(t, root, map[string]string{
-				tt.dir + "/" + tt.file: tt.was, "/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u", "/proc/sys/kernel/random/boot_id": "b",
-				"/bin/systemctl": "#!/bin/sh\n",
+				tt.dir + "/" + tt.file: tt.was, "/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u",
+				"/proc/sys/kernel/random/boot_id": "b",
+				"/bin/systemctl":                  "#!/bin/sh\n",
 			})
 			runScriptUnderRoot(t, root, tt.script, tt.stdin)
 			got, err := os.ReadFile(file)
@@ -135,7 +159,9 @@ func FuzzParseIdentity(f *testing.F) {
 // A copy that keeps an old time of modification counts as a change too.
 func TestChangedScript(t *testing.T) {
 	root := t.TempDir()
-	writeFilesUnderRoot(t, root, map[string]string{"/root/.ssh/copied": "", "/etc/cray/xname": "", "/etc/cloud/cloud-init.disabled": ""})
+	writeFilesUnderRoot(t, root, map[string]string{
+		"/root/.ssh/copied": "", "/etc/cray/xname": "", "/etc/cloud/cloud-init.disabled": "",
+	})
 	require.NoError(t, os.Chtimes(root+"/root/.ssh/copied", time.Time{}, time.Unix(7, 0)))
 	list := func(firstBootEnded time.Time) string {
 		require.NoError(t, os.Chtimes(root+"/etc/cloud/cloud-init.disabled", time.Time{}, firstBootEnded))

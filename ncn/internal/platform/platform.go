@@ -61,14 +61,15 @@ type Node struct {
 	RenewsSessions          bool   // the site has a command for the iSCSI clients
 }
 
-// DetectFeatures reads the facts, given Facts.IsOutOfService. A node that is out has no clients, and none of its scripts
-// is run before the outage.
+// DetectFeatures reads the facts, given Facts.IsOutOfService. A node that is out has no clients,
+// and none of its scripts is run before the outage.
 func (n Node) DetectFeatures(ctx context.Context) (f Facts, err error) {
 	role, answers := n.Machine.Node.Role, n.Machine.BootID != ""
 	f.IsOutOfService = n.Facts.IsOutOfService
 	if role == lifecycle.Master {
 		if n.Erases && !n.HasDocsPackage {
-			source, _ := n.Machine.FindMasterByFeatures(ctx, n.Inventory, docs.HasDocsRPM) // checkDocsPackageAvailable reports a failure
+			// checkDocsPackageAvailable reports a failure
+			source, _ := n.Machine.FindMasterByFeatures(ctx, n.Inventory, docs.HasDocsRPM)
 			f.DocsOnMaster = source != nil
 		}
 		return f, ctx.Err()
@@ -108,7 +109,8 @@ func UsesCilium(ctx context.Context, api bss.API) (bool, error) {
 	return cni == "cilium", err
 }
 
-// CheckNoExclusionLabel refuses a node that the site has excluded with a label of CSM's upgrade framework.
+// CheckNoExclusionLabel refuses a node that the site has excluded with a label of CSM's upgrade
+// framework.
 func (n Node) CheckNoExclusionLabel(ctx context.Context) error {
 	if n.Machine.Node.Role == lifecycle.Storage {
 		return nil
@@ -119,7 +121,8 @@ func (n Node) CheckNoExclusionLabel(ctx context.Context) error {
 	}
 	labels, err := n.readLabels(ctx)
 	if labels[label] == "true" {
-		return lifecycle.Precondition.Errorf("the node has the label %s=true; skip the node, or remove the label", label)
+		return lifecycle.Precondition.Errorf("the node has the label %s=true; skip the node, or remove the label",
+			label)
 	}
 	return err
 }

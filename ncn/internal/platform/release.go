@@ -19,11 +19,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// imageVersion finds the version in the names that CSM gives its images, and that SAT keeps in those
-// of customized images. 0.4.x is of CSM 1.4, 5.x of 1.5, 6.x of 1.6.
+// imageVersion finds the version in the names that CSM gives its images, and that SAT keeps in
+// those of customized images. 0.4.x is of CSM 1.4, 5.x of 1.5, 6.x of 1.6.
 var imageVersion = regexp.MustCompile(`(?:kubernetes|storage-ceph)-(?:0\.)?([1-9])\.\d`)
 
-// csmReleaseOfImage returns 6 for an image of CSM 1.6, and 0 if the image's path and name do not tell.
+// csmReleaseOfImage returns 6 for an image of CSM 1.6, and 0 if the image's path and name do not
+// tell.
 func (n Node) csmReleaseOfImage(ctx context.Context, image string) (int, error) {
 	switch parts := strings.Split(image, "/"); {
 	case strings.HasPrefix(image, boot.OldImages):
@@ -57,14 +58,15 @@ func readImageName(ctx context.Context, lookUp NameLookup, image string) (string
 var baseImage = regexp.MustCompile(`kubernetes-\d+\.\d+\.\d+`)
 
 // BaseImage returns "kubernetes-6.1.94" for the path of an image that IMS has under a name such as
-// worker-secure-kubernetes-6.1.94-x86_64.squashfs. If the name does not tell, the result is the path.
+// worker-secure-kubernetes-6.1.94-x86_64.squashfs. If the name does not tell, the result is the
+// path.
 func BaseImage(ctx context.Context, lookUp NameLookup, image string) (string, error) {
 	name, err := readImageName(ctx, lookUp, image)
 	return cmp.Or(baseImage.FindString(name), image), err
 }
 
-// checkImageRole refuses a new image that was customized for the other role. Only the image of workers
-// has their drivers (docs-csm 1.4 to 1.6, prepare_images.md).
+// checkImageRole refuses a new image that was customized for the other role. Only the image of
+// workers has their drivers (docs-csm 1.4 to 1.6, prepare_images.md).
 func (n Node) checkImageRole(ctx context.Context) error {
 	if n.NextImage == n.RunningImage {
 		return nil
@@ -81,8 +83,9 @@ func (n Node) checkImageRole(ctx context.Context) error {
 	return err
 }
 
-// checkClusterPreparedForRelease refuses the first image of a newer release, until CSM's scripts have prepared
-// the cluster. They record that since CSM 1.5. Since 1.6, the services come before the nodes.
+// checkClusterPreparedForRelease refuses the first image of a newer release, until CSM's scripts
+// have prepared the cluster. They record that since CSM 1.5. Since 1.6, the services come before
+// the nodes.
 // The scripts run on ncn-m001, and their records are lost with its system.
 func (n Node) checkClusterPreparedForRelease(ctx context.Context) error {
 	if n.NextImage == n.RunningImage || n.Facts.IsOutOfService && n.Machine.Node.Name == files.M001 {
@@ -113,7 +116,8 @@ func (n Node) checkClusterPreparedForRelease(ctx context.Context) error {
 		"run %s of docs-csm first", next, scripts)
 }
 
-// newestRunningCSMRelease returns the newest release that any node runs. The search stops at the release enough.
+// newestRunningCSMRelease returns the newest release that any node runs. The search stops at the
+// release enough.
 func (n Node) newestRunningCSMRelease(ctx context.Context, enough int) (newest int, err error) {
 	nodes, err := n.Inventory.Nodes(ctx)
 	if err != nil {
@@ -129,7 +133,8 @@ func (n Node) newestRunningCSMRelease(ctx context.Context, enough int) (newest i
 	return newest, ctx.Err()
 }
 
-// checkNoUpgradeMarker refuses a node that would install the interim Kubernetes of the upgrade to CSM 1.7.
+// checkNoUpgradeMarker refuses a node that would install the interim Kubernetes of the upgrade to
+// CSM 1.7.
 func (n Node) checkNoUpgradeMarker(ctx context.Context) error {
 	const marker = "touch /etc/cray/kubernetes/upgrade"
 	e, err := n.BSS.Get(ctx, n.Machine.Node.XName)
@@ -158,7 +163,8 @@ func (n Node) checkNoLegacyEtcdClusters(ctx context.Context) error {
 	return err
 }
 
-// checkDocsPackageAvailable refuses a master if a promotion or a post-upgrade would lack its script.
+// checkDocsPackageAvailable refuses a master if a promotion or a post-upgrade would lack its
+// script.
 func (n Node) checkDocsPackageAvailable(ctx context.Context) error {
 	if n.HasDocsPackage || n.Facts.DocsOnMaster {
 		return nil
@@ -168,7 +174,8 @@ func (n Node) checkDocsPackageAvailable(ctx context.Context) error {
 		if source != nil {
 			return nil
 		}
-		return cmp.Or(err, lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, and %s", docs.Missing))
+		return cmp.Or(err, lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, and %s",
+			docs.Missing))
 	}
 	global, err := n.BSS.Get(ctx, bss.Global)
 	if first, _ := bss.GetMetaData(global, "first-master-hostname"); err != nil || first != n.Machine.Node.Name {
@@ -183,7 +190,8 @@ func (n Node) checkDocsPackageAvailable(ctx context.Context) error {
 			return nil
 		}
 	}
-	return cmp.Or(err, ctx.Err(), lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, and %s", docs.Missing))
+	return cmp.Or(err, ctx.Err(),
+		lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, and %s", docs.Missing))
 }
 
 // checkMasterHasSpireScript refuses a storage node that could not join Spire again.
@@ -200,16 +208,20 @@ func (n Node) checkMasterHasSpireScript(ctx context.Context) error {
 		"which joins the node to Spire; install the package platform-utils")
 }
 
-// checkCephImagesNotLocal refuses an image of CSM 1.4 or later while Ceph's images are only in the registries
-// of the storage nodes (docs-csm 1.4, Stage_0_Prerequisites.md).
+// checkCephImagesNotLocal refuses an image of CSM 1.4 or later while Ceph's images are only in the
+// registries of the storage nodes (docs-csm 1.4, Stage_0_Prerequisites.md).
 func (n Node) checkCephImagesNotLocal(ctx context.Context) error {
 	if !strings.HasPrefix(n.NextImage, boot.NewImages) || strings.HasPrefix(n.NextImage, boot.NewImages+"ceph/") {
 		return nil
 	}
 	images, err := n.Ceph.ListContainerImages(ctx, n.Machine.Node.Name)
-	if at := slices.IndexFunc(images, func(image string) bool { return strings.HasPrefix(image, "localhost") }); at >= 0 {
-		return lifecycle.Precondition.Errorf("Ceph uses the local image %.200s, which the rebuilt node would lack; move the "+
-			"images to Nexus with ceph-upgrade-tool.py and redeploy_monitoring_stack_to_nexus.sh of docs-csm", images[at])
+	if at := slices.IndexFunc(images, func(image string) bool {
+		return strings.HasPrefix(image, "localhost")
+	}); at >= 0 {
+		return lifecycle.Precondition.Errorf(
+			"Ceph uses the local image %.200s, which the rebuilt node would lack; move the "+
+				"images to Nexus with ceph-upgrade-tool.py and redeploy_monitoring_stack_to_nexus.sh of docs-csm",
+			images[at])
 	}
 	return err
 }

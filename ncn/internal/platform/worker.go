@@ -43,7 +43,8 @@ func (n Node) checkEnoughServingWorkers(ctx context.Context, feature string, wid
 		minServers+spare, what, serving, advice)
 }
 
-// countServingWorkers counts the other workers that serve, and those that a run has taken out of service.
+// countServingWorkers counts the other workers that serve, and those that a run has taken out of
+// service.
 func (n Node) countServingWorkers(ctx context.Context, feature string) (serving, busy int, err error) {
 	nodes, err := n.Inventory.Nodes(ctx)
 	if err != nil {
@@ -64,7 +65,8 @@ func (n Node) countServingWorkers(ctx context.Context, feature string) (serving,
 		features, _ := n.Machine.Peer(peer).Features(ctx) // a worker that does not answer does not count
 		serves := features.Has(feature)
 		if serves && feature == machine.DVS && n.CPS != nil {
-			serves, _, err = services.CheckProjected(ctx, n.CPS, services.Projections{Node: peer.Name, WasProjector: true})
+			serves, _, err = services.CheckProjected(ctx, n.CPS,
+				services.Projections{Node: peer.Name, WasProjector: true})
 			if errors.Is(err, lifecycle.NotFound) { // the site has DVS without CPS
 				serves = true
 			} else if err != nil {
@@ -78,16 +80,20 @@ func (n Node) countServingWorkers(ctx context.Context, feature string) (serving,
 	return serving, busy, ctx.Err()
 }
 
-// checkISCSISessionRenewal refuses to leave iSCSI clients with sessions to a target whose LUNs get new numbers.
+// checkISCSISessionRenewal refuses to leave iSCSI clients with sessions to a target whose LUNs get
+// new numbers.
 func (n Node) checkISCSISessionRenewal(context.Context) error {
 	if n.RenewsSessions {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("compute nodes hang after the rebuild of their iSCSI target, unless they log in "+
-		"again; add a command named %s after each node, which runs iscsi_post_rollout.sh on them", CheckISCSISessions)
+	return lifecycle.Precondition.Errorf(
+		"compute nodes hang after the rebuild of their iSCSI target, unless they log in "+
+			"again; add a command named %s after each node, which runs iscsi_post_rollout.sh on them",
+		CheckISCSISessions)
 }
 
-// checkNoCustomArgoHooks refuses a site that has added steps to CSM's workflow, because only Argo can run them.
+// checkNoCustomArgoHooks refuses a site that has added steps to CSM's workflow, because only Argo
+// can run them.
 func (n Node) checkNoCustomArgoHooks(ctx context.Context) error {
 	ofCSM := []string{ // docs-csm 1.3 to 1.6, workflows/ncn/hooks
 		"check-dvs-services", "cos-prechecks-for-worker-reboots", "ensure-critical-pods-are-running",
@@ -145,8 +151,8 @@ func (n Node) BeforeOutageSteps() (steps []lifecycle.Step) {
 	return steps
 }
 
-// WaitForServingWorkersSteps returns the wait for other servers. The node is cordoned by then, so that two runs
-// cannot count on each other's nodes.
+// WaitForServingWorkersSteps returns the wait for other servers. The node is cordoned by then, so
+// that two runs cannot count on each other's nodes.
 func (n Node) WaitForServingWorkersSteps() []lifecycle.Step {
 	var features []string
 	if n.Facts.DVS && !n.IsWaived(CheckDVS) {
@@ -183,7 +189,9 @@ func (n Node) WaitForISCSITargetSteps() []lifecycle.Step {
 		})}
 }
 
-func (n Node) waitStep(id, what string, timeout time.Duration, cond func(context.Context) (bool, string, error)) lifecycle.Step {
+func (n Node) waitStep(
+	id, what string, timeout time.Duration, cond func(context.Context) (bool, string, error),
+) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Read, Timeout: timeout + time.Minute, Summary: "wait for " + what,
 		Help: "Check the service that the reason names on the workers.",

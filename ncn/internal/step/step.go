@@ -1,4 +1,5 @@
-// Package step has helpers for the steps of all operations: lists of checks, queries of the current run's records, and timeouts.
+// Package step has helpers for the steps of all operations: lists of checks, queries of the current
+// run's records, and timeouts.
 package step
 
 import (
@@ -23,7 +24,8 @@ const (
 // Check is a precondition. It changes nothing on the cluster.
 type Check = func(context.Context) error
 
-// ChainChecks returns a check that makes the checks in order, up to the first refusal. It skips nil checks.
+// ChainChecks returns a check that makes the checks in order, up to the first refusal. It skips nil
+// checks.
 func ChainChecks(checks ...Check) Check {
 	return func(ctx context.Context) error {
 		for _, check := range checks {
@@ -38,7 +40,8 @@ func ChainChecks(checks ...Check) Check {
 	}
 }
 
-// SkipRestInDryRun is a check that ends a list in a dry run, because the rest depends on earlier steps.
+// SkipRestInDryRun is a check that ends a list in a dry run, because the rest depends on earlier
+// steps.
 func SkipRestInDryRun(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return lifecycle.NotYet
@@ -69,7 +72,8 @@ func Succeeded(ctx context.Context, step string) bool {
 	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound
 }
 
-// AnyFailed reports whether one of the steps has failed by itself, and not because the run was canceled.
+// AnyFailed reports whether one of the steps has failed by itself, and not because the run was
+// canceled.
 func AnyFailed(ctx context.Context, steps ...string) bool {
 	return slices.ContainsFunc(steps, func(step string) bool {
 		r := lifecycle.LastRecord(ctx, step)
@@ -77,7 +81,8 @@ func AnyFailed(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// HasFailedPermanently reports whether one of the steps has timed out, or has refused the node's state. After other failures, such as an outage of a service, a boot may still be under way.
+// HasFailedPermanently reports whether one of the steps has timed out, or has refused the node's
+// state. After other failures, such as an outage of a service, a boot may still be under way.
 func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
 	return slices.ContainsFunc(steps, func(step string) bool {
@@ -85,7 +90,8 @@ func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// CheckInterrupted returns an error if an operator has asked to end a long wait: the run was stopped or canceled, or, in a Finally step, canceled a second time.
+// CheckInterrupted returns an error if an operator has asked to end a long wait: the run was
+// stopped or canceled, or, in a Finally step, canceled a second time.
 func CheckInterrupted(ctx context.Context) error {
 	if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) {
 		return err
@@ -105,8 +111,8 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// AsTemporary makes the error of a read temporary, so that the read is retried. A broken connection or a failed command tells
-// nothing about an effect.
+// AsTemporary makes the error of a read temporary, so that the read is retried. A broken connection
+// or a failed command tells nothing about an effect.
 func AsTemporary(err error) error {
 	if errors.Is(err, lifecycle.Denied) {
 		return err

@@ -71,13 +71,16 @@ func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 		return err
 	}
 	fmt.Fprintf(out, "The lab is up. In another terminal:\n")
-	for _, command := range []string{"nodes", "rebuild ncn-w001 --dry-run", "rebuild ncn-w001", "jobs", "logs ncn-w001"} {
+	for _, command := range []string{
+		"nodes", "rebuild ncn-w001 --dry-run", "rebuild ncn-w001", "jobs", "logs ncn-w001",
+	} {
 		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
 	}
 	kubernetes, storage := l.Cluster().Release().NextImages()
 	fmt.Fprintf(out, "  ncnctl --site %s upgrade --all --image %s:%s --storage-image %s:%s\n",
 		l.SiteFile(), kubernetes.Path, kubernetes.Version, storage.Path, storage.Version)
-	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n", filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
+	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n",
+		filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
 	if f.ReadyFile != "" {
 		err = renameio.WriteFile(f.ReadyFile, []byte(l.SiteFile()+"\n"), 0o600)
 	}
