@@ -82,7 +82,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 		}
 	}
 	media, text := formatErrorBody(r.endpoint, sanitizeLine(reason))
-	slow := s.newWriteDeadline(w)
+	slow := s.newDeadlineSetter(w)
 	slow.extendTimeout()
 	defer slow.flushAndClear()
 	h := w.Header()

@@ -24,7 +24,7 @@ func newCachedBody(data []byte) *cachedBody {
 // writeReply writes a reply. If the file cannot be read to its end, the connection breaks, so that
 // the client does not take the answer for complete.
 func (s *Server) writeReply(w http.ResponseWriter, r *request, p *reply) (status int, written int64, etag string) {
-	slow := s.newWriteDeadline(w)
+	slow := s.newDeadlineSetter(w)
 	defer slow.flushAndClear()
 	if p.body == nil {
 		defer p.file.Body.Close()
@@ -94,7 +94,7 @@ type writeDeadline struct {
 	timeout time.Duration
 }
 
-func (s *Server) newWriteDeadline(w http.ResponseWriter) writeDeadline {
+func (s *Server) newDeadlineSetter(w http.ResponseWriter) writeDeadline {
 	return writeDeadline{*http.NewResponseController(w), s.cfg.Limits.WriteTimeout}
 }
 

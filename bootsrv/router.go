@@ -123,14 +123,14 @@ func matchInstallEndpoint(r *request, path []string) handler {
 		r.endpoint = Installer
 		return (*Server).handleInstaller
 	case len(path) >= 3 && len(path) <= 5 && path[0] == "client" && path[1] == "download":
-		return matchDownloadEndpoint(r, path[2:])
+		return parseDownloadRequest(r, path[2:])
 	}
 	return nil
 }
 
-// matchDownloadEndpoint parses the path of a download. The query has the type and architecture if
+// parseDownloadRequest parses the path of a download. The query has the type and architecture if
 // the path does not.
-func matchDownloadEndpoint(r *request, path []string) handler {
+func parseDownloadRequest(r *request, path []string) handler {
 	r.endpoint, r.name = Download, path[len(path)-1]
 	if len(path) > 1 {
 		r.pkgType = path[0]

@@ -62,8 +62,8 @@ func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(node
 	return own.err
 }
 
-// batchQuery is [batcher.batchUpdate] for a function with one result for each node.
-func batchQuery[T any](
+// queryNodeInBatch is [batcher.batchUpdate] for a function with one result for each node.
+func queryNodeInBatch[T any](
 	ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error),
 ) (v T, err error) {
 	own, i := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })

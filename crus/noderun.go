@@ -172,7 +172,7 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 
 // readWLMState returns the node's present state in the workload manager.
 func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
-	state, err := batchQuery(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
+	state, err := queryNodeInBatch(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
 		return n.WLM.NodeStates(ctx, nodes)
 	})
 	if err == nil && state.State == "" {

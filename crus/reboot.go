@@ -17,7 +17,7 @@ const raceWarning = "somebody resumed the node during its reboot, so a job may h
 
 func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
 	id := loadStepResult[bootRequest](ctx, stepDrain).ID
-	return batchQuery(ctx, n.batcher, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
+	return queryNodeInBatch(ctx, n.batcher, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
 		return n.Boot.Status(ctx, id, nodes)
 	})
 }

@@ -51,7 +51,7 @@ func (c *Cluster) Check() []Violation {
 	c.clock.RunDueTimers()
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
-		m.checkRunNotDoneWhileDown()
+		m.checkOutageRunStillOpen()
 		params, _ := c.bss.KernelCommandLine(m.node.XName)
 		if cmdline.NoWipeValue(params) != "1" && !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) {
 			c.addViolation("I7", "%s is armed (metal.no-wipe is not 1), and no run is responsible for it", m.node.Name)

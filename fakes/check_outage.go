@@ -65,13 +65,13 @@ func (m *Machine) attributeOutageToRun() {
 
 // clearOutage records that a machine works again.
 func (m *Machine) clearOutage() {
-	m.checkRunNotDoneWhileDown()
+	m.checkOutageRunStillOpen()
 	m.outage.downBy = ""
 }
 
-// checkRunNotDoneWhileDown checks that the run which took the machine down has not reported it as
+// checkOutageRunStillOpen checks that the run which took the machine down has not reported it as
 // back (I17).
-func (m *Machine) checkRunNotDoneWhileDown() {
+func (m *Machine) checkOutageRunStillOpen() {
 	if m.outage.downBy == "" {
 		return
 	}

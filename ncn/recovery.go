@@ -248,7 +248,7 @@ func (r *factReader) planBackup(ctx context.Context) (err error) {
 	if !r.files.OnNode {
 		r.files, err = r.newBackup().DetectSourceAmbiguity(ctx, r.files)
 	}
-	r.setBackupPrefix()
+	r.setBackupFacts()
 	switch {
 	case r.files.OnNode:
 		r.updateBackupRecord(r.facts.Backup)
@@ -271,7 +271,7 @@ func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
 
 func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice string) error {
 	f := r.facts
-	if r.setBackupPrefix(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
+	if r.setBackupFacts(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
 		f.Source = CurrentFiles
 	} else if err := r.newBackupSelector().selectRestoreSource(ctx, choice, !f.Finishes); err != nil {
 		return err
@@ -345,7 +345,7 @@ func (r *factReader) selectBackupToRestore(ctx context.Context) error {
 	return r.newBackupSelector().selectRestoreSource(ctx, r.spec.Backup, false)
 }
 
-func (r *factReader) setBackupPrefix() {
+func (r *factReader) setBackupFacts() {
 	f := r.facts
 	f.Backup = backup.Prefix(f.Node.Name, files.NextBackupTime(r.files.Backups, f.Planned), f.Plan)
 	f.Newest, f.LacksFiles = r.files.NewestBackupPrefix(), !r.files.OnNode

@@ -134,7 +134,7 @@ func (k *Cluster) checkAPIServerUp(host string) error {
 func (k *Cluster) notifyControllers(it *item, old, rec *record) {
 	switch it.table {
 	case k.pods:
-		k.handlePodChange(it, old, rec)
+		k.updatePodIndexes(it, old, rec)
 	case k.nodes:
 		k.dirty, k.needsScheduling = true, true
 		for _, s := range k.workloads {
@@ -143,7 +143,7 @@ func (k *Cluster) notifyControllers(it *item, old, rec *record) {
 	}
 }
 
-func (k *Cluster) handlePodChange(it *item, old, rec *record) {
+func (k *Cluster) updatePodIndexes(it *item, old, rec *record) {
 	k.dirty = true
 	if old != nil {
 		k.podsPerNode[old.Pod.Node]--
