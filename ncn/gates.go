@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
@@ -175,6 +177,18 @@ func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
 
 func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
 	return s.kindOfEndedRun(ctx, run) != ""
+}
+
+// mayHaveRunSince reports whether Site.Journal has a run that has locked the node since the given
+// time, or cannot be read.
+func (s *Site) mayHaveRunSince(ctx context.Context, node string, since time.Time) bool {
+	if isNil(s.Journal) {
+		return false
+	}
+	runs, err := s.Journal.Find(ctx, lifecycle.Query{Target: node})
+	return err != nil || slices.ContainsFunc(runs, func(r lifecycle.RunSummary) bool {
+		return !r.ReadOnly && (r.State == lifecycle.StateOpen || !r.Ended.Before(since))
+	})
 }
 
 func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {

@@ -109,6 +109,7 @@ func (p *planner) newKubeServices() kubenode.Services {
 		UsesCPS: p.facts.usesOptionalTransport(viaCPS),
 		Images:  p.facts.Images, Projections: p.facts.Projections, IsHalfBuilt: p.facts.HalfBuilt,
 		WaivesPostgres: p.site.isWaived(waivePostgres), WaivesCFS: p.site.isWaived(waiveConfiguration),
+		MayHaveRunSince: p.site.mayHaveRunSince,
 	}
 }
 

@@ -153,7 +153,7 @@ func pullImagesOnOtherWorkers(ctx context.Context, w Worker, images []string) er
 			return fmt.Errorf("worker %s of the cluster is not in the inventory; add it: %w", n.Name, err)
 		}
 	}
-	failed := pullOnAllNodes(ctx, w.Exec, workers, images)
+	failed := pullOnAllNodes(ctx, w, workers, images)
 	if ctx.Err() != nil {
 		return fmt.Errorf("stopped while pulling the images of Nexus: %w", ctx.Err())
 	}
@@ -194,7 +194,7 @@ func (l *pullLog) workersNeedingPull(
 
 // pullOnAllNodes pulls on several nodes at a time, and returns the errors of each node.
 // pullOnAllNodes notifies observers from the caller's goroutine, as they require.
-func pullOnAllNodes(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node, images []string) [][]error {
+func pullOnAllNodes(ctx context.Context, w Worker, nodes []lifecycle.Node, images []string) [][]error {
 	var (
 		pulling sync.WaitGroup
 		failed  = make([][]error, len(nodes))
@@ -208,7 +208,7 @@ func pullOnAllNodes(ctx context.Context, exec lifecycle.Runner, nodes []lifecycl
 	for range min(maxConcurrentPulls, len(nodes)) {
 		pulling.Go(func() {
 			for i := range next {
-				failed[i] = pullOnNode(ctx, exec, nodes[i], images, told)
+				failed[i] = pullOnNode(ctx, w.Exec, nodes[i], images, told)
 			}
 		})
 	}
@@ -217,9 +217,15 @@ func pullOnAllNodes(ctx context.Context, exec lifecycle.Runner, nodes []lifecycl
 		close(told)
 	}()
 	for what := range told {
-		lifecycle.NotifyWaiting(ctx, "the images of Nexus", what)
+		w.notifyProgress(ctx, what)
 	}
 	return failed
+}
+
+func (w Worker) notifyProgress(ctx context.Context, text string) {
+	if !w.Quiet {
+		lifecycle.NotifyWaiting(ctx, "the images of Nexus", text)
+	}
 }
 
 // listOtherSchedulableWorkers returns the workers that could take Nexus while w.Node is away.
@@ -252,7 +258,7 @@ func listOtherSchedulableWorkers(ctx context.Context, w Worker) ([]kube.Node, er
 			cmp.Or(joinReasons(unfit), "none is in Kubernetes"))
 	}
 	if len(unfit) > 0 {
-		lifecycle.NotifyWaiting(ctx, "the images of Nexus", "not pulled where it cannot start: "+joinReasons(unfit))
+		w.notifyProgress(ctx, "not pulled where it cannot start: "+joinReasons(unfit))
 	}
 	return workers, nil
 }
@@ -322,8 +328,13 @@ type pullError struct {
 }
 
 func (e *pullError) Error() string {
-	return "cannot pull " + e.image + ": " + e.reason + "; try crictl pull " + e.image + " there"
+	text := "cannot pull " + e.image + ": " + e.reason
+	if kind := lifecycle.KindOf(e.err); kind == lifecycle.Denied || kind == lifecycle.Unauthenticated {
+		return text // SSH has refused, so the pull did not begin
+	}
+	return text + "; try crictl pull " + e.image + " there"
 }
+
 func (e *pullError) Unwrap() error { return e.err }
 
 func lastLine(text string) string {

@@ -19,6 +19,7 @@ type Worker struct {
 	Exec      lifecycle.Runner    // runs commands on the other workers
 	Inventory lifecycle.Inventory // knows how to reach them
 	Node      lifecycle.Node      // the worker that is rebuilt
+	Quiet     bool                // tells the run's observers nothing, for example during a retry
 }
 
 type transport struct {

@@ -31,6 +31,8 @@ type Services struct {
 	// IsHalfBuilt means that the node is wiped or not fully installed, so its configuration does
 	// not matter.
 	IsHalfBuilt bool
+	// MayHaveRunSince reports whether a run may have changed a node since the given time.
+	MayHaveRunSince func(ctx context.Context, node string, since time.Time) bool
 
 	Images      []string // images that the other workers must have
 	Projections services.Projections
@@ -99,30 +101,45 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 	return steps
 }
 
-// pullNexusImagesOnPeers retries when a worker did not answer, or showed an unknown host key. Such
-// a worker may be in a rebuild itself: it is skipped once Kubernetes reports it as not ready, and
-// answers after its rebuild.
+// pullNexusImagesOnPeers retries until the pulls succeed, or one fails permanently. The run can be
+// stopped or canceled between two attempts.
 func (s Services) pullNexusImagesOnPeers(ctx context.Context) error {
+	worker := s.newWorker()
 	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.PollInterval(),
 		s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
-			err := services.PullImages(ctx, s.newWorker(), s.Images)
-			if err != nil && areAllUnreachable(err) {
-				return false, err.Error(), nil
+			began := time.Now()
+			err := services.PullImages(ctx, worker, s.Images)
+			if err == nil || ctx.Err() != nil {
+				return err == nil, "", err
 			}
-			return err == nil, "", err
+			worker.Quiet = true // the progress of a retry would hide the failure
+			var pulls *multierror.Error
+			if !errors.As(err, &pulls) {
+				if !lifecycle.KindOf(err).Temporary() {
+					return false, "", err
+				}
+				return false, err.Error(), lifecycle.SafePoint(ctx)
+			}
+			permanent := slices.DeleteFunc(slices.Clone(pulls.Errors), func(err error) bool {
+				return s.isPullFailureTemporary(ctx, err, began)
+			})
+			if len(permanent) > 0 {
+				return false, "", multierror.Append(nil, permanent...)
+			}
+			return false, pulls.Errors[0].Error(), lifecycle.SafePoint(ctx)
 		})
 }
 
-// areAllUnreachable reports whether all errors mean that nodes were not reached.
-func areAllUnreachable(err error) bool {
-	temporary := []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Unknown, lifecycle.Denied}
-	var all *multierror.Error
-	if !errors.As(err, &all) {
-		return lifecycle.KindOf(err) == lifecycle.Unavailable
+// isPullFailureTemporary reports whether a worker did not answer, or may be in a rebuild itself. A
+// rebuilt worker can be ready in Kubernetes before its run has stored the new host key. Without
+// such a run, waiting cannot cure a refused host key.
+func (s Services) isPullFailureTemporary(ctx context.Context, err error, began time.Time) bool {
+	kind := lifecycle.KindOf(err)
+	var pull *lifecycle.Error
+	if kind == lifecycle.Denied && errors.As(err, &pull) {
+		return s.MayHaveRunSince(ctx, pull.Host, began)
 	}
-	return !slices.ContainsFunc(all.Errors, func(err error) bool {
-		return !slices.Contains(temporary, lifecycle.KindOf(err))
-	})
+	return kind.Temporary() || kind == lifecycle.Unknown
 }
 
 // AfterReturnSteps returns the steps for a worker that has come back.
