@@ -24,6 +24,10 @@ type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr
 
 // HandleCommand sets the function for commands of that name. The scripts of a maintenance.Command
 // are named "maintenance.PLUGIN" and "maintenance.PLUGIN.check".
+//
+// HandleCommand cannot replace a script that the cluster simulates itself, such as "ncn.inspect":
+// f is then never called. To make such a script fail, use [Cluster.Fail] with Exec.Command(name),
+// or [Cluster.OnCall]. To change its output, wrap the runner that [Cluster.Exec] returns.
 func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
