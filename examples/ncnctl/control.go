@@ -86,9 +86,8 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	// a host's newest job may be weeks old
 	if before.State != lifecycle.StateOpen && before.Err() != nil && id != c.Job {
 		printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
-		printSanitizedLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id,
-			jobOperationOrKind(before),
-			len(before.Hosts), joinFirstNames(jobHostNames(before)), before.State, formatTime(before.Updated))
+		printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", id,
+			jobOperationOrKind(before), joinFirstNames(jobHostNames(before)), before.State, formatTime(before.Updated))
 		if err := a.askConfirmation(ctx, c.confirmFlag, jobHostNames(before)); err != nil {
 			return err
 		}

@@ -47,7 +47,7 @@ func (f *checkFlags) checkInvariants(ctx context.Context, out io.Writer) error {
 		fmt.Fprintf(out, "%s: %s\n", b.Invariant, b.Detail)
 	}
 	if n := len(answer.Breaches); n > 0 {
-		return fmt.Errorf("%d invariants were broken", n)
+		return fmt.Errorf("broken invariants: %d", n)
 	}
 	fmt.Fprintln(out, "no invariant was broken")
 	return nil
