@@ -32,21 +32,21 @@ import (
 )
 
 type bootsrvCmd struct {
-	Init  writeBootExampleCmd `cmd:"" help:"Write a small example of nodes and files to serve."`
-	Serve bootServeCmd        `cmd:"" help:"Serve nodes that boot, until Ctrl-C."`
-	Lint  bootLintCmd         `cmd:"" help:"Check the files and configs of all nodes, or show those of one node."`
-	Hash  hashPasswordCmd     `cmd:"" help:"Print the hash of the password on standard input, for --password-hash."`
+	Init  bootInitCmd  `cmd:"" help:"Write a small example of nodes and files to serve."`
+	Serve bootServeCmd `cmd:"" help:"Serve nodes that boot, until Ctrl-C."`
+	Lint  bootLintCmd  `cmd:"" help:"Check the files and configs of all nodes, or show those of one node."`
+	Hash  bootHashCmd  `cmd:"" help:"Print the hash of the password on standard input, for --password-hash."`
 }
 
 //go:embed bootsrv_example
 var bootExample embed.FS
 
-type writeBootExampleCmd struct {
+type bootInitCmd struct {
 	Dir string `arg:"" help:"New directory for the example." type:"path"`
 }
 
 // Run writes the example, and says how to serve it.
-func (c *writeBootExampleCmd) Run(a *app) error {
+func (c *bootInitCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
 		return errorWithAdvice("bootsrv init",
 			lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
@@ -312,10 +312,10 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	return lintAndPrintFindings(ctx, a, cfg)
 }
 
-type hashPasswordCmd struct{}
+type bootHashCmd struct{}
 
 // Run prints the hash of a password.
-func (*hashPasswordCmd) Run(a *app) error {
+func (*bootHashCmd) Run(a *app) error {
 	line, err := a.lines.ReadString('\n')
 	if line == "" {
 		return errorWithAdvice("bootsrv hash",

@@ -35,29 +35,29 @@ type commands struct {
 	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run plug-ins, and return them to service."`
 	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
 
-	Jobs     listJobsCmd       `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
-	Show     showJobOrHostCmd  `cmd:"" group:"Follow and control jobs:" help:"Show a job or a host, and what to do next."`
-	Logs     stepLogsCmd       `cmd:"" group:"Follow and control jobs:" help:"Show times, outcomes and output of steps."`
-	Continue continueCmd       `cmd:"" group:"Follow and control jobs:" help:"Go on after a stop, a pause or a failure."`
-	Pause    pauseCmd          `cmd:"" group:"Follow and control jobs:" help:"Start no further hosts, or hold some back."`
-	Skip     skipHostsCmd      `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
-	Cancel   cancelCmd         `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
-	Serve    driveAllJobsCmd   `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
-	Move     moveControllerCmd `cmd:"" group:"Follow and control jobs:" help:"Move journal and backups to another node."`
+	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
+	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a host, and what to do next."`
+	Logs     logsCmd     `cmd:"" group:"Follow and control jobs:" help:"Show times, outcomes and output of steps."`
+	Continue continueCmd `cmd:"" group:"Follow and control jobs:" help:"Go on after a stop, a pause or a failure."`
+	Pause    pauseCmd    `cmd:"" group:"Follow and control jobs:" help:"Start no further hosts, or hold some back."`
+	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
+	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
+	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
+	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move journal and backups to another node."`
 
-	Drain    drainCmd         `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
-	Uncordon uncordonCmd      `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
-	Power    powerCmd         `cmd:"" group:"Single steps:" help:"Turn nodes on or off."`
-	Step     runSingleStepCmd `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or disarm."`
+	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
+	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
+	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off."`
+	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or disarm."`
 
-	Init       initSiteFileCmd     `cmd:"" help:"Write a commented site file for CSM, Kubernetes or Slurm."`
-	Doctor     doctorCmd           `cmd:"" help:"Check services, credentials, host keys, BMCs and gates."`
-	Nodes      listNodesCmd        `cmd:"" help:"List role, power, image and state of the nodes."`
-	Backups    backupsCmd          `cmd:"" help:"List, verify or unpack the backups of a node."`
-	Bootsrv    bootsrvCmd          `cmd:"" help:"Serve nodes that boot: kickstart, ZTP, Ignition, installers, packages."`
-	Version    versionCmd          `cmd:"" help:"Print the version."`
-	Completion completionScriptCmd `cmd:"" help:"Print a shell's completion script: source <(ncnctl completion bash)."`
-	Complete   completeWordCmd     `cmd:"" hidden:""`
+	Init       initCmd       `cmd:"" help:"Write a commented site file for CSM, Kubernetes or Slurm."`
+	Doctor     doctorCmd     `cmd:"" help:"Check services, credentials, host keys, BMCs and gates."`
+	Nodes      nodesCmd      `cmd:"" help:"List role, power, image and state of the nodes."`
+	Backups    backupsCmd    `cmd:"" help:"List, verify or unpack the backups of a node."`
+	Bootsrv    bootsrvCmd    `cmd:"" help:"Serve nodes that boot: kickstart, ZTP, Ignition, installers, packages."`
+	Version    versionCmd    `cmd:"" help:"Print the version."`
+	Completion completionCmd `cmd:"" help:"Print a shell's completion script: source <(ncnctl completion bash)."`
+	Complete   completeCmd   `cmd:"" hidden:""`
 }
 
 // run carries out the command line, and returns the exit code. Tests replace the site with setUp.

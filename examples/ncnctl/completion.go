@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-type completionScriptCmd struct {
+type completionCmd struct {
 	Shell string `arg:"" help:"bash, zsh or fish." enum:"bash,zsh,fish"`
 }
 
@@ -39,17 +39,17 @@ complete -c ncnctl -f -a '(_ncnctl)'
 }
 
 // Run prints the script.
-func (c *completionScriptCmd) Run(a *app) error {
+func (c *completionCmd) Run(a *app) error {
 	_, err := fmt.Fprint(a.stdout, completionScripts[c.Shell])
 	return err
 }
 
-type completeWordCmd struct {
+type completeCmd struct {
 	Words []string `arg:"" optional:"" help:"The words after the program's name. The last one is completed."`
 }
 
 // Run prints the possible completions of the last word, one on each line.
-func (c *completeWordCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
+func (c *completeCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
 	if len(c.Words) == 0 {
 		return nil
 	}

@@ -157,20 +157,20 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	return nil
 }
 
-type skipHostsCmd struct {
+type skipCmd struct {
 	jobArg
 	hostArgs
 	reasonFlag
 }
 
 // Help shows examples.
-func (*skipHostsCmd) Help() string {
+func (*skipCmd) Help() string {
 	return "The hosts must not have begun, or must have failed. A failed host stays as it is.\n\n" +
 		formatExamples("skip ncn-w003 --reason 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --reason 'in use'")
 }
 
 // Run makes the job go on without some hosts.
-func (c *skipHostsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err

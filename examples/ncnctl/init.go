@@ -6,13 +6,13 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-type initSiteFileCmd struct {
+type initCmd struct {
 	Kind    string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"One of ${enum}. Default: csm."`
 	Cluster string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
 }
 
 // Help shows examples.
-func (*initSiteFileCmd) Help() string {
+func (*initCmd) Help() string {
 	return "The file is that of --site. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
 		"init slurm --site /etc/ncnctl/site.yaml",
@@ -20,7 +20,7 @@ func (*initSiteFileCmd) Help() string {
 }
 
 // Run writes the site file.
-func (c *initSiteFileCmd) Run(a *app) error {
+func (c *initCmd) Run(a *app) error {
 	if err := site.WriteTemplateFile(a.Site, c.Kind, cmp.Or(c.Cluster, c.Kind)); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("init", "--help"))
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type listJobsCmd struct {
+type jobsCmd struct {
 	Open  bool              `help:"Only jobs that have not ended."`
 	Kind  string            `help:"Only this kind: ncn, crus, maintenance, or an operation such as rebuild."`
 	Host  string            `help:"Only jobs with this host."`
@@ -22,7 +22,7 @@ type listJobsCmd struct {
 }
 
 // Run lists the jobs. If a job cannot be read, Run lists the others and then returns an error.
-func (c *listJobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	list, listErr := c.listJobs(ctx, jobs)
 	if len(list) == 0 && listErr != nil {
 		return listErr
@@ -51,7 +51,7 @@ func (c *listJobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	return cmp.Or(err, listErr)
 }
 
-func (c *listJobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {
+func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {
 	filter := job.Filter{Kind: c.Kind, Host: c.Host, Open: c.Open, Labels: c.Label, Limit: c.Limit}
 	if !slices.Contains(ncn.Ops(), ncn.Op(c.Kind)) {
 		return jobs.List(ctx, filter)
@@ -65,15 +65,15 @@ func (c *listJobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.St
 	return list, err
 }
 
-type driveAllJobsCmd struct{}
+type serveCmd struct{}
 
 // Help says what stops the server.
-func (*driveAllJobsCmd) Help() string {
+func (*serveCmd) Help() string {
 	return "Ctrl-C or a closed pipe (| head) stops the jobs at their next safe point. The next server continues them."
 }
 
 // Run drives all jobs, also those that other programs made, until the user stops the program.
-func (*driveAllJobsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
 	a.printToStderr("running the jobs of %s; Ctrl-C stops this server", translateAndSanitizeLine(s.File.Cluster))

@@ -14,14 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-type stepLogsCmd struct {
+type logsCmd struct {
 	jobArg
 	Step string `arg:"" optional:"" help:"Only this step."`
 	Host string `help:"Only this host of the job."`
 }
 
 // Help shows examples.
-func (*stepLogsCmd) Help() string {
+func (*logsCmd) Help() string {
 	return formatExamples("logs ncn-w001", "logs ncn-w001 drain", "logs ID --host ncn-w002")
 }
 
@@ -37,7 +37,7 @@ type logEntry struct {
 }
 
 // Run prints every attempt at the steps, host by host.
-func (c *stepLogsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err

@@ -13,19 +13,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type moveControllerCmd struct {
+type moveCmd struct {
 	Node string `arg:"" help:"Node on which ncnctl runs from now on."`
 	Dir  string `placeholder:"PATH" help:"New directory on that node. Default: /var/lib/ncnctl/CLUSTER."`
 }
 
 // Help says what is moved.
-func (*moveControllerCmd) Help() string {
+func (*moveCmd) Help() string {
 	return "The journal with its jobs, the known hosts, local backups, credentials and keys are copied and verified. " +
 		"The copy on this node then refuses to run. The other node needs ncnctl.\n\n" + formatExamples("move ncn-m002")
 }
 
 // Run moves the controller, and prints how to go on with the open jobs.
-func (c *moveControllerCmd) Run(ctx context.Context, a *app, s *site.Site) error {
+func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	dir := cmp.Or(c.Dir, path.Join("/var/lib/ncnctl", s.File.Cluster))
 	if err := s.MoveStateToNode(ctx, c.Node, dir); errors.Is(err, lifecycle.Unknown) {
 		return errorWithAdvice("", err, a.formatOriginalCommand())

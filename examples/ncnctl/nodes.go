@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type listNodesCmd struct {
+type nodesCmd struct {
 	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Nodes, or ranges. Default: all."`
 	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
 }
@@ -24,7 +24,7 @@ type nodeView struct {
 }
 
 // Run lists the nodes. A source that does not answer leaves its column empty, and is named.
-func (c *listNodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	hosts, err := lifecycle.ExpandHosts(c.Hosts...)
 	if err != nil {
 		return err

@@ -174,13 +174,13 @@ func (c *powerCmd) Run(ctx context.Context, a *app) error {
 	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Action], Force: c.Force})
 }
 
-type runSingleStepCmd struct {
+type stepCmd struct {
 	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
 	nodeJob
 	Path      []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
 	From      string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: newest."`
 	Image     imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
-	Global    map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: meta-data of Global in BSS."`
+	Global    map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: global BSS meta-data."`
 	Suite     []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
 	TimeLimit time.Duration     `placeholder:"TIME" help:"validate: how long failed tests are repeated. Default: 1h."`
 	Once      bool              `help:"validate: run the tests once."`
@@ -189,7 +189,7 @@ type runSingleStepCmd struct {
 }
 
 // Help lists the steps.
-func (*runSingleStepCmd) Help() string {
+func (*stepCmd) Help() string {
 	var rows [][]string
 	for _, name := range stepSubcommandNames() {
 		rows = append(rows, []string{"    " + name, ncn.Op(name).Summary()})
@@ -203,7 +203,7 @@ func (*runSingleStepCmd) Help() string {
 }
 
 // Run runs the step. The library refuses a flag that the step does not use.
-func (c *runSingleStepCmd) Run(ctx context.Context, a *app) error {
+func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	spec := ncn.Spec{
 		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value,
 		GlobalData:    parseJSONOrTextValues(c.Global),

@@ -12,12 +12,12 @@ import (
 // policyFlags has the common fields of a [rollout.Policy]. Programs can set the others.
 type policyFlags struct {
 	MaxConcurrent  int                  `placeholder:"N" help:"Number of nodes that run at once. Default: 1."`
-	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Limit for nodes out, also by others. Default: --max-concurrent."`
-	Canary         int                  `placeholder:"N" help:"Number of nodes that must succeed before the others start."`
+	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes down in total. Default: --max-concurrent."`
+	Canary         int                  `placeholder:"N" help:"Nodes that must succeed before the others start."`
 	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
 	WaveGrowth     float64              `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
-	Soak           time.Duration        `placeholder:"TIME" help:"Pause after the canaries and between waves, such as 10m."`
-	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail before the job halts. Default: 0."`
+	Soak           time.Duration        `placeholder:"TIME" help:"Pause after canaries and between waves, such as 10m."`
+	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail without a halt. Default: 0."`
 	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
 	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
 }

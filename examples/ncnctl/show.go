@@ -17,18 +17,18 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type showJobOrHostCmd struct {
+type showCmd struct {
 	jobArg
 	Watch bool `short:"w" help:"Follow the job until it ends, and end with its exit code."`
 }
 
 // Help shows examples.
-func (*showJobOrHostCmd) Help() string {
+func (*showCmd) Help() string {
 	return "For a host, the node's present state is shown too.\n\n" + formatExamples("show ncn-w001", "show ID --watch")
 }
 
 // Run shows a job, or a host with its job.
-func (c *showJobOrHostCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err == nil && c.Watch {
 		return a.watchJob(ctx, jobs, id)
