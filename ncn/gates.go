@@ -179,13 +179,13 @@ func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
 	return s.kindOfEndedRun(ctx, run) != ""
 }
 
-// mayHaveRunSince reports whether Site.Journal has a run that has locked the node since the given
+// mayHaveRunSince reports whether the journal has a run that has locked the node since the given
 // time, or cannot be read.
-func (s *Site) mayHaveRunSince(ctx context.Context, node string, since time.Time) bool {
-	if isNil(s.Journal) {
+func mayHaveRunSince(ctx context.Context, j lifecycle.Journal, node string, since time.Time) bool {
+	if isNil(j) {
 		return false
 	}
-	runs, err := s.Journal.Find(ctx, lifecycle.Query{Target: node})
+	runs, err := j.Find(ctx, lifecycle.Query{Target: node})
 	return err != nil || slices.ContainsFunc(runs, func(r lifecycle.RunSummary) bool {
 		return !r.ReadOnly && (r.State == lifecycle.StateOpen || !r.Ended.Before(since))
 	})

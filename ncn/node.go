@@ -109,7 +109,9 @@ func (p *planner) newKubeServices() kubenode.Services {
 		UsesCPS: p.facts.usesOptionalTransport(viaCPS),
 		Images:  p.facts.Images, Projections: p.facts.Projections, IsHalfBuilt: p.facts.HalfBuilt,
 		WaivesPostgres: p.site.isWaived(waivePostgres), WaivesCFS: p.site.isWaived(waiveConfiguration),
-		MayHaveRunSince: p.site.mayHaveRunSince,
+		MayHaveRunSince: func(ctx context.Context, node string, since time.Time) bool {
+			return mayHaveRunSince(ctx, p.site.Journal, node, since)
+		},
 	}
 }
 
