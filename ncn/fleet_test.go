@@ -16,7 +16,7 @@ import (
 )
 
 // A fleet, ten at a time, with a loop and a semaphore: 500 workers, or 50 under the race detector,
-// which has enough to see with them. What takes the cluster hours takes seconds here.
+// which has enough to see with them. Hours of simulated time take seconds.
 func TestFleet(t *testing.T) {
 	const width = 10
 	size := workers

@@ -199,8 +199,8 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 	})
 }
 
-// A node's clock that was ahead is set back while the node is validated. What its tests say from
-// then on is not old.
+// A node's clock that was ahead is set back while the node is validated. Later test results do
+// not count as stale.
 func TestValidateWhileTheClockIsSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})

@@ -195,8 +195,8 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 }
 
 // A machine that is another one than the plan's, from some moment of its wipe on, ends the run at
-// once: it is not polled until the wipe's half hour is over. What became of the erasing is not
-// known, and is not learnt from that machine (I2, I9).
+// once: it is not polled until the wipe's half hour is over. The outcome of the wipe is
+// unknown, and is not learned from that machine (I2, I9).
 func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(t *testing.T, w *fakes.Cluster)

@@ -12,8 +12,8 @@ import (
 
 // rows says where each fault that reaches a node, its BMC, its backup and its etcd member is
 // tested: by the row of the fault table in the reliability study, with the tests of the packages
-// first and those against real programs last. What follows a colon is a case of a table in that
-// test.
+// first and those against real programs last. The text after a colon names a case in that
+// test's table.
 var rows = map[string][]string{
 	"3 the program dies between a member's removal and its return": {"etcd.TestPrepareResumesAfterACrash"},
 	"4 the answer about a new member is lost":                      {"etcd.TestLostAnswers", "etcd.TestOutcomeUnknown"},

@@ -465,8 +465,8 @@ func TestWipeFollowsRenamedDisks(t *testing.T) {
 	}
 }
 
-// lsblk's FSTYPE is udev's memory, and empty for a formatted disk that udev has not seen. What is
-// on a disk is probed, so that what is not this node's is found all the same.
+// lsblk's FSTYPE is udev's memory, and empty for a formatted disk that udev has not seen. The wipe
+// probes each disk, and so finds foreign data anyway.
 func TestDisksAreProbed(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)

@@ -26,7 +26,7 @@ func TestMutants(t *testing.T) {
 	for _, bug := range []struct{ name, scene, says string }{
 		{"mount-unknown", "a_rebuild", "is mounted at /run/lib-containerd"},
 		{"overlay-unseen", "a_rebuild", "is in use by what no list shows"},
-		{"inactive-group-accepted", "an_OSD", `expected: "refused"`},
+		{"inactive-group-accepted", "an_OSD", `does not contain "belongs to the volume group`},
 		{"array-stopped-first", "LVM_on_an_array", "volume group metalvg1 is not removed"},
 	} {
 		t.Run(bug.name, func(t *testing.T) {
