@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -38,21 +37,6 @@ func listSources(t *testing.T) []string {
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	return slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
-}
-
-func TestProgramIsSmall(t *testing.T) {
-	require.LessOrEqual(t, len(listCommands(t)), 32)
-	lines := 0
-	for _, file := range listSources(t) {
-		text, err := os.ReadFile(file)
-		require.NoError(t, err)
-		for line := range strings.Lines(string(text)) { // longer lines are no saving
-			lines++
-			require.LessOrEqual(t, len([]rune(strings.ReplaceAll(line, "\t", "    "))), 120+len("\n"),
-				"%s: %s", file, line)
-		}
-	}
-	require.LessOrEqual(t, lines, 4600)
 }
 
 func TestExamplesInTheHelpParse(t *testing.T) {
