@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stall"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
@@ -33,7 +34,6 @@ var (
 )
 
 const (
-	patience  = 20 * time.Minute // bounds every wait
 	hostIP    = "10.77.0.1"
 	apiServer = "https://" + hostIP + ":6443"
 )
@@ -45,6 +45,7 @@ type guest struct {
 
 // cluster has the test's own access to guests and control plane.
 type cluster struct {
+	ctx    context.Context // ends when the guests make no progress
 	dir    string
 	guests []guest
 	kube   *kubeclient.Client
@@ -57,6 +58,8 @@ func startCluster(t *testing.T) *cluster {
 	}
 	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make cluster`")
 	c := &cluster{dir: t.TempDir()}
+	// The logs of QEMU are the consoles. The disks tell nothing, as a stuck kubelet writes its log.
+	c.ctx = stall.Watch(t.Context(), c.filePath("qemu-*.log"), c.filePath("ncnctl-*.log"))
 	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
 		"link set br0 up", hostIP)
 	seeds, err := net.Listen("tcp", hostIP+":80")
@@ -73,7 +76,7 @@ func startCluster(t *testing.T) *cluster {
 	t.Cleanup(func() { c.ssh.Close() })
 	c.startControlPlane(t)
 	for _, g := range c.guests {
-		waitFor(t, g.Name+" to be ready", func() bool {
+		c.waitFor(t, g.Name+" to be ready", func() bool {
 			require.False(t, g.qemu.hasEnded(), "QEMU has ended")
 			n, _ := c.kube.Node(t.Context(), g.Name)
 			ready, _ := n.Ready()
@@ -138,7 +141,7 @@ func (c *cluster) startControlPlane(t *testing.T) {
 		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24",
 		"--service-account-key-file=sa.key", "--service-account-signing-key-file=sa.key",
 		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")
-	waitFor(t, "the API server", func() bool {
+	c.waitFor(t, "the API server", func() bool {
 		require.False(t, etcd.hasEnded() || api.hasEnded(), "the control plane has ended")
 		return callAPI(t.Context(), http.MethodGet, "/readyz", "") == nil
 	})
@@ -181,10 +184,8 @@ func (c *cluster) createObject(t *testing.T, collection, file string) {
 
 // runOn runs a script that changes nothing on a guest, as soon as the guest admits the user.
 func (c *cluster) runOn(t *testing.T, g guest, script string) (output string) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	waitFor(t, "a login on "+g.Name, func() bool {
-		out, err := c.ssh.Run(ctx, g.Node, lifecycle.Command{Name: "test", Script: script})
+	c.waitFor(t, "a login on "+g.Name, func() bool {
+		out, err := c.ssh.Run(c.ctx, g.Node, lifecycle.Command{Name: "test", Script: script})
 		require.NotErrorIs(t, err, lifecycle.Internal)
 		output = strings.TrimSpace(string(out.Stdout))
 		return err == nil
@@ -233,10 +234,12 @@ func (p *process) hasEnded() bool {
 	}
 }
 
-func waitFor(t *testing.T, what string, holds func() bool) {
+// waitFor polls a condition for as long as the guests make progress.
+func (c *cluster) waitFor(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for began := time.Now(); !holds(); time.Sleep(250 * time.Millisecond) {
-		require.Less(t, time.Since(began), patience, "waiting for %s", what)
+	for !holds() {
+		require.NoError(t, context.Cause(c.ctx), "waiting for %s", what)
+		time.Sleep(250 * time.Millisecond)
 	}
 }
 

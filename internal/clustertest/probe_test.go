@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,6 +22,9 @@ import (
 // container answers with a random ID from its start. Two equal answers prove that the container ran
 // all the time between them, so no gap can hide between two requests, and a slow answer is no gap.
 type probe struct {
+	api    kube.Objects
+	client *http.Client
+
 	mu    sync.Mutex
 	spans map[string]span // by ID
 }
@@ -29,30 +33,48 @@ type probe struct {
 type span struct{ from, to time.Time }
 
 func startProbe(t *testing.T, api kube.Objects) *probe {
-	p := &probe{spans: map[string]span{}}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 20 * time.Second}
+	p := &probe{
+		api:    api,
+		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 20 * time.Second},
+		spans:  map[string]span{},
+	}
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	wg.Go(func() {
 		for ctx := t.Context(); ctx.Err() == nil; time.Sleep(time.Second) {
-			pods, _ := api.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "pods", Namespace: "default"})
-			for _, object := range pods {
-				var pod struct{ Status struct{ PodIP string } }
-				if json.Unmarshal(object.JSON, &pod) == nil && pod.Status.PodIP != "" {
-					wg.Go(func() { p.askPod(ctx, client, pod.Status.PodIP) })
-				}
-			}
+			wg.Go(func() { p.askAllPods(ctx) })
 		}
 	})
 	return p
 }
 
-func (p *probe) askPod(ctx context.Context, client *http.Client, ip string) {
+// askAllPods asks each pod once, and returns the number of answers.
+func (p *probe) askAllPods(ctx context.Context) int {
+	pods, _ := p.api.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "pods", Namespace: "default"})
+	var answers atomic.Int32
+	var wg sync.WaitGroup
+	for _, object := range pods {
+		var pod struct{ Status struct{ PodIP string } }
+		if json.Unmarshal(object.JSON, &pod) != nil || pod.Status.PodIP == "" {
+			continue
+		}
+		wg.Go(func() {
+			if p.askPod(ctx, pod.Status.PodIP) {
+				answers.Add(1)
+			}
+		})
+	}
+	wg.Wait()
+	return int(answers.Load())
+}
+
+// askPod reports whether the pod has answered.
+func (p *probe) askPod(ctx context.Context, ip string) bool {
 	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+ip+":8080/id", nil)
 	sent := time.Now()
-	id, err := fetchBody(client, req)
+	id, err := fetchBody(p.client, req)
 	if err != nil || id == "" {
-		return
+		return false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,6 +86,7 @@ func (p *probe) askPod(ctx context.Context, client *http.Client, ip string) {
 		s.to = sent
 	}
 	p.spans[id] = s
+	return true
 }
 
 // coveredUntil returns the first moment after start at which no pod is proven to have run.
@@ -78,12 +101,11 @@ func (p *probe) coveredUntil(start time.Time) time.Time {
 	return start
 }
 
-// checkSince returns an error unless a pod has run at every moment from start until now.
-func (p *probe) checkSince(start time.Time, timeout time.Duration) error {
-	for now := time.Now(); p.coveredUntil(start).Before(now); time.Sleep(100 * time.Millisecond) {
-		if time.Since(now) > timeout {
-			return fmt.Errorf("no pod ran at %s", p.coveredUntil(start).Format(time.TimeOnly))
-		}
+// checkCovered returns an error unless the answers so far prove that a pod has run at every moment
+// from start to end.
+func (p *probe) checkCovered(start, end time.Time) error {
+	if until := p.coveredUntil(start); until.Before(end) {
+		return fmt.Errorf("no pod ran at %s", until.Format(time.TimeOnly))
 	}
 	return nil
 }

@@ -30,7 +30,9 @@ func TestCluster(t *testing.T) {
 				require.Equal(t, before[i]+1, g.countBoots(t), "boots of %s", g.Name)
 			}
 			c.requireInService(t)
-			require.NoError(t, pods.checkSince(began, time.Minute))
+			ended := time.Now()
+			c.waitForPods(t, pods)
+			require.NoError(t, pods.checkCovered(began, ended))
 		})
 		require.True(t, passed, "later scenes need an intact cluster")
 	}
@@ -43,8 +45,9 @@ func TestCluster(t *testing.T) {
 		for _, g := range c.guests {
 			g.qemu.kill()
 		}
-		require.Equal(t, 2, c.countHealthyPods(t), "the API has not noticed")
-		require.Error(t, pods.checkSince(began, 5*time.Second))
+		cut := time.Now()
+		pods.askAllPods(c.ctx) // the API has not noticed yet, and still lists them
+		require.Error(t, pods.checkCovered(began, cut))
 	})
 }
 
@@ -93,7 +96,7 @@ func (c *cluster) runScriptThatReboots(t *testing.T) {
 // runNcnctl runs a command that must succeed, and returns its output.
 func (c *cluster) runNcnctl(t *testing.T, args string) string {
 	p := c.startProcess(t, *ncnctl, strings.Fields(args)...)
-	waitFor(t, "ncnctl "+args, p.hasEnded)
+	c.waitFor(t, "ncnctl "+args, p.hasEnded)
 	out := readFile(t, p.log)
 	t.Logf("ncnctl %s\n%s", args, out)
 	require.Zero(t, p.cmd.ProcessState.ExitCode(), "exit code")
@@ -102,7 +105,7 @@ func (c *cluster) runNcnctl(t *testing.T, args string) string {
 
 func (c *cluster) killNcnctlWhen(t *testing.T, args, what string, holds func() bool) {
 	p := c.startProcess(t, *ncnctl, strings.Fields(args)...)
-	waitFor(t, what, func() bool { return p.hasEnded() || holds() })
+	c.waitFor(t, what, func() bool { return p.hasEnded() || holds() })
 	p.kill()
 	t.Logf("ncnctl %s\n%s", args, readFile(t, p.log))
 	require.False(t, p.cmd.ProcessState.Exited(), "ncnctl ended before the kill")
@@ -131,11 +134,8 @@ func (c *cluster) countHealthyPods(t *testing.T) int {
 	return budgets[0].Healthy
 }
 
-// waitForPods returns a moment at which the Deployment is complete and answers the probe.
-func (c *cluster) waitForPods(t *testing.T, pods *probe) (at time.Time) {
-	waitFor(t, "two pods", func() bool {
-		at = time.Now()
-		return c.countHealthyPods(t) == 2 && pods.checkSince(at, 5*time.Second) == nil
-	})
-	return at
+// waitForPods returns a moment at which the Deployment is complete, and both pods have answered.
+func (c *cluster) waitForPods(t *testing.T, pods *probe) time.Time {
+	c.waitFor(t, "two pods", func() bool { return c.countHealthyPods(t) == 2 && pods.askAllPods(c.ctx) >= 2 })
+	return time.Now()
 }

@@ -163,6 +163,7 @@ func TestAllowedImports(t *testing.T) {
 		"internal/httpx":       {"", "internal/printable"},
 		"internal/etcdconn":    {""},
 		"internal/shell":       {},
+		"internal/stall":       {},
 		"internal/clustertest": {},
 		"internal/compattest":  {},
 		"internal/guard":       {},

@@ -7,7 +7,8 @@
 //
 // The images are made first, by root on Debian, and kept in the user's cache (images.sh). The tests
 // install each node once, take a snapshot, and begin each scene with it. Without images they are
-// skipped by name. KVM is not needed; a node has 640 MiB of memory.
+// skipped by name. KVM is not needed; a node has 640 MiB of memory. A scene fails when its node has
+// written nothing to console or disks for five minutes.
 //
 // All else is a cluster of package fakes, which plays the node's site: inventory, boot parameters,
 // Kubernetes, etcd, Ceph. Its checks hold here too ([fakes.Cluster.Check]), and its faults act on

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -27,6 +28,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/internal/stall"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/power"
@@ -60,6 +62,7 @@ type nodeFixture struct {
 type lab struct {
 	*fakes.Cluster
 	t       *testing.T
+	ctx     context.Context // ends when the machine makes no progress
 	home    *nodeFixture
 	vm      *machine
 	node    lifecycle.Node
@@ -150,7 +153,7 @@ func (h *nodeFixture) newScene(t *testing.T) *lab {
 
 func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.Cluster) *lab {
 	t.Helper()
-	l := &lab{t: t, home: h, ups: make(chan boot, 9)}
+	l := &lab{t: t, home: h, ups: make(chan boot, 9), ctx: watchProgress(t, h.dir)}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
@@ -211,6 +214,18 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 	return l
 }
 
+// watchProgress returns a context that ends, and fails the test, when the machine in dir has stopped
+// writing to its console and disks.
+func watchProgress(t *testing.T, dir string) context.Context {
+	ctx := stall.Watch(t.Context(), filepath.Join(dir, "console.log"), filepath.Join(dir, "*.qcow2"))
+	t.Cleanup(func() {
+		if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
+			t.Error(cause)
+		}
+	})
+	return ctx
+}
+
 // newServiceHandler is what the node finds on its network: the site's services, images, and our
 // key.
 func (l *lab) newServiceHandler(url string) http.Handler {
@@ -256,7 +271,7 @@ func (l *lab) newServiceHandler(url string) http.Handler {
 
 func (l *lab) setNoWipe(value string) {
 	l.t.Helper()
-	err := bss.Update(l.t.Context(), l.site.BSS, xname, func(e *bss.Entry) error {
+	err := bss.Update(l.ctx, l.site.BSS, xname, func(e *bss.Entry) error {
 		p := bss.ParseParams(e.Params)
 		err := p.Set("metal.no-wipe", value)
 		e.Params = p.String()
@@ -270,27 +285,36 @@ func (l *lab) waitUp() boot {
 	l.t.Helper()
 	select {
 	case b := <-l.ups:
-		require.NoError(l.t, l.exec.KeepHostKeys(l.t.Context(), l.node, []string{b.Key}))
+		require.NoError(l.t, l.exec.KeepHostKeys(l.ctx, l.node, []string{b.Key}))
 		return b
-	case <-time.After(20 * time.Minute):
+	case <-l.ctx.Done():
 		l.t.Fatal("the node does not come up")
 	}
 	return boot{}
 }
 
-// runShell runs a script on the node, past the cluster and its checks.
+// runShell runs a script on the node as soon as the node admits us, past the cluster and its checks.
 func (l *lab) runShell(script string) string {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), 10*time.Minute)
-	defer cancel()
-	out, err := l.exec.Run(ctx, l.node, lifecycle.Command{Name: "vmtest", Script: script})
+	var out lifecycle.Result
+	var err error
+	l.waitUntil("the node admits us", func() bool {
+		out, err = l.exec.Run(l.ctx, l.node, lifecycle.Command{Name: "vmtest", Script: script})
+		return lifecycle.KindOf(err) != lifecycle.Unavailable // the script was not sent
+	})
 	require.NoError(l.t, err, "%s", out.Stderr)
 	return strings.TrimSpace(string(out.Stdout))
 }
 
 func (l *lab) waitUntil(what string, holds func() bool) {
 	l.t.Helper()
-	require.Eventually(l.t, holds, 20*time.Minute, 5*time.Second, what)
+	for !holds() {
+		select {
+		case <-l.ctx.Done():
+			l.t.Fatal("gave up waiting until", what)
+		case <-time.After(time.Second):
+		}
+	}
 }
 
 // usedPorts counts the ports that freePort has tried.

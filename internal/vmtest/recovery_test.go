@@ -14,7 +14,7 @@ import (
 // rebuildOnBlankDisks replaces all disks of a worker. The node gets the files of its last backup.
 func (l *lab) rebuildOnBlankDisks() {
 	const wwns = "lsblk --nodeps --noheadings --output WWN | sort"
-	ctx := l.t.Context()
+	ctx := l.ctx
 	before, oldDisks := l.runShell(layout), l.runShell(wwns)
 	l.runShell("echo kept >/root/.ssh/config")
 	require.NoError(l.t, ncn.Backup(ctx, l.ncnHost(), ncn.Worker))
@@ -31,7 +31,7 @@ func (l *lab) rebuildOnBlankDisks() {
 func (l *lab) rollBackBrokenImage() {
 	before := l.runShell(layout)
 	l.runShell("echo kept >/root/.ssh/config")
-	ctx := l.t.Context()
+	ctx := l.ctx
 	p, err := l.ncnHost().Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", brokenVersion))
 	require.NoError(l.t, err)
 	ended := make(chan error, 1)

@@ -108,7 +108,7 @@ func (l *lab) ncnHost() ncn.Host { return l.site.Host(l.node.Name) }
 func (l *lab) testRebuildWorker() {
 	before := l.runShell(layout)
 	l.runShell("echo kept >/root/.ssh/config; echo lost >/root/other")
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker))
+	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker))
 	l.requireRebuilt(before)
 	require.Equal(l.t, "kept", l.runShell("cat /root/.ssh/config"))
 	require.Equal(l.t, "gone", l.runShell("test -e /root/other || echo gone"))
@@ -117,7 +117,7 @@ func (l *lab) testRebuildWorker() {
 func (l *lab) rebuildMaster() {
 	before := l.runShell(layout)
 	l.runShell("cd /etc/cray/kubernetes/encryption; echo secret: k >d857.yaml; ln -sf d857.yaml current.yaml")
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Master))
+	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Master))
 	require.Equal(l.t, "d857.yaml", l.runShell("readlink /etc/cray/kubernetes/encryption/current.yaml"))
 	require.Equal(l.t, "secret: k", l.runShell("cat /run/kube-apiserver.keys"))
 	l.requireRebuilt(before)
@@ -134,7 +134,7 @@ func (l *lab) rebuildStorage(image ncn.Option) {
 		}
 		return nil
 	})
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Storage, image))
+	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Storage, image))
 	l.runShell("curl --fail http://127.0.0.1/ && systemctl is-active keepalived.service && ls " +
 		"/etc/systemd/system/*.wants/ceph-*@osd.*")
 	require.Equal(l.t, "600", l.runShell("stat -c %a /etc/kubernetes/admin.conf"))
@@ -172,9 +172,9 @@ func (l *lab) resetWhileErasing() {
 	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "sleep infinity")
 	ended := make(chan error, 1)
-	go func() { ended <- ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker) }()
+	go func() { ended <- ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker) }()
 	l.waitPaused()
-	require.NoError(l.t, l.vm.Do(l.t.Context(), power.BMC{}, power.ActionReset))
+	require.NoError(l.t, l.vm.Do(l.ctx, power.BMC{}, power.ActionReset))
 
 	err := <-ended
 	require.ErrorIs(l.t, err, lifecycle.Unknown)
@@ -184,7 +184,7 @@ func (l *lab) resetWhileErasing() {
 	require.Equal(l.t, 1, l.machine.Generation())
 	require.NotEqual(l.t, before, l.runShell(layout))
 
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker))
+	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker))
 	l.requireRebuilt(before)
 }
 
@@ -194,22 +194,20 @@ func (l *lab) cutWhileErasing() {
 	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "until ip -oneline link show eth0 | grep -q NO-CARRIER; do sleep 0.1; done")
 	ended := make(chan error, 1)
-	go func() { ended <- ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker) }()
+	go func() { ended <- ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker) }()
 	l.waitPaused()
 
 	var cut atomic.Bool
-	unanswered := make(chan struct{}, 99)
+	var unanswered atomic.Int32
 	l.OnCall(func(c fakes.Call) error {
 		if c.Name == "ncn.wipe-status" && cut.Load() {
-			unanswered <- struct{}{}
+			unanswered.Add(1)
 		}
 		return nil
 	}, nil)
 	require.NoError(l.t, l.vm.setNetworkLink("off"))
 	cut.Store(true)
-	for range 2 { // the second question is asked when the first has failed
-		<-unanswered
-	}
+	l.waitUntil("a question has failed, and the run asks again", func() bool { return unanswered.Load() >= 2 })
 	require.NoError(l.t, l.vm.setNetworkLink("on"))
 	require.NoError(l.t, <-ended)
 	l.requireRebuilt(before)
@@ -220,7 +218,7 @@ func (l *lab) cutWhileErasing() {
 func (l *lab) killedWhileErasing() {
 	before := l.runShell(layout)
 	first := l.Journal().Controller("first")
-	ctx, cancel := context.WithCancel(l.t.Context())
+	ctx, cancel := context.WithCancel(l.ctx)
 	defer cancel()
 	var dead atomic.Bool
 	killed := func(c fakes.Call) error {
@@ -240,7 +238,7 @@ func (l *lab) killedWhileErasing() {
 	l.OnCall(nil, nil)
 	require.True(l.t, dead.Load())
 
-	require.NoError(l.t, l.site.Resume(l.t.Context(), p.ID))
+	require.NoError(l.t, l.site.Resume(l.ctx, p.ID))
 	l.requireRebuilt(before)
 }
 
@@ -249,7 +247,7 @@ func (l *lab) killedWhileErasing() {
 func (l *lab) testBusyMount() {
 	before := l.runShell(layout)
 	l.runShell("(cd /var/lib/kubelet && exec setsid sleep infinity) </dev/null >/dev/null 2>&1 &")
-	err := ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker)
+	err := ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker)
 	require.ErrorIs(l.t, err, lifecycle.Internal)
 	require.ErrorContains(l.t, err, "/var/lib/kubelet does not unmount; its services run again; no disk was erased")
 	require.Equal(l.t, before, l.runShell(layout))
@@ -297,8 +295,8 @@ on=/dev/md/DATA
 
 func (l *lab) wipeThirdDisk() {
 	l.AllowArmed(l.node.Name)
-	require.NoError(l.t, ncn.Drain(l.t.Context(), l.ncnHost()))
-	require.NoError(l.t, ncn.Wipe(l.t.Context(), l.ncnHost(), ncn.Worker))
+	require.NoError(l.t, ncn.Drain(l.ctx, l.ncnHost()))
+	require.NoError(l.t, ncn.Wipe(l.ctx, l.ncnHost(), ncn.Worker))
 	require.Equal(l.t, "disk",
 		l.runShell("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE "+
 			"--output NAME | tail -n 1) | xargs"))
@@ -311,7 +309,7 @@ func (l *lab) testForeignOSD() {
 lvcreate --quiet --yes --name osd-block-6187f807 --extents 100%FREE ceph-8f54f12c
 vgchange --activate n ceph-8f54f12c`)
 	before := l.runShell(layout)
-	err := ncn.Wipe(l.t.Context(), l.ncnHost(), ncn.Worker)
+	err := ncn.Wipe(l.ctx, l.ncnHost(), ncn.Worker)
 	require.Equal(l.t, lifecycle.StateRefused, lifecycle.StateOf(err))
 	require.ErrorContains(l.t, err, "belongs to the volume group ceph-8f54f12c")
 	require.Equal(l.t, before, l.runShell(layout))
@@ -340,7 +338,7 @@ touch /run/pause`)
 func (l *lab) waitPaused() {
 	l.t.Helper()
 	l.waitUntil("the erasing gets that far", func() bool {
-		out, err := l.exec.Run(l.t.Context(), l.node,
+		out, err := l.exec.Run(l.ctx, l.node,
 			lifecycle.Command{Name: "vmtest", Script: "test -e /run/paused && echo yes || echo no"})
 		return err == nil && string(out.Stdout) == "yes\n"
 	})
@@ -355,7 +353,7 @@ func (l *lab) requireRebuilt(disks string) {
 
 func (l *lab) requireDisarmed() {
 	l.t.Helper()
-	e, err := l.site.BSS.Get(l.t.Context(), xname)
+	e, err := l.site.BSS.Get(l.ctx, xname)
 	require.NoError(l.t, err)
 	require.False(l.t, bss.IsDiskWipeArmed(e), e.Params)
 }
