@@ -309,8 +309,14 @@ func (s *apiServer) testDrain(t *testing.T) {
 		return err == nil && len(budgets) == 1 && budgets[0].Allowed == 2
 	}, patience, 10*time.Millisecond, "the controller counts the three pods")
 	here := map[string]kube.Rule{"kubetest": {Action: kube.Skip}} // what the suite has left
-	err := kube.Drain(ctx, c, "ncn-w001", kube.WithTimeout(10*time.Second),
-		kube.WithPolicy(kube.Policy{Namespaces: here}))
+	untilBlocked, expire := withManualDeadline(t)
+	err := kube.Drain(untilBlocked, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here}),
+		kube.WithProgress(func(p kube.Progress) {
+			if p.Gone == 2 && len(p.Blockers) == 1 && len(p.Blockers[0].Budgets) == 1 {
+				expire()
+			}
+		}))
+	require.NoError(t, ctx.Err(), "the drain did not report its blocker")
 	require.ErrorIs(t, err, lifecycle.Timeout)
 	require.ErrorContains(t, err, "default/web")
 	left, err := c.Pods(ctx, kube.PodQuery{Node: "ncn-w001", Namespace: "default"})

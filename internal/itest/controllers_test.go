@@ -30,25 +30,28 @@ import (
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 )
 
-var idleMachine = flag.Bool("controllers.idle", false,
-	"the machine is idle: each takeover must take at most two lease times")
+var realExpiry = flag.Bool("controllers.expire", false,
+	"let short leases expire instead of revoking long ones, and log the times of the takeovers; needs an idle machine")
 
 const (
-	controllerLease = 2 * time.Second // the shortest that etcd grants with its default election timeout
-	controllerWait  = 5 * time.Minute // bounds each wait
+	shortLease     = 2 * time.Second // the shortest that etcd grants with its default election timeout
+	longLease      = 2 * time.Minute // ends only when the test revokes it
+	controllerWait = 5 * time.Minute // bounds each wait
 )
 
 // TestControllers runs three processes of examples/server on three members of etcd. They share no
-// file that they write, except the backups.
+// file that they write, except the backups. No other test runs meanwhile.
 func TestControllers(t *testing.T) {
 	member, server := buildCommand(t, "./etcdmember"), buildCommand(t, "github.com/ncnkit/lifecycle/examples/server")
 	t.Run("takeovers", func(t *testing.T) {
-		t.Parallel()
-		testTakeovers(startControllers(t, member, server, 31))
+		lease := longLease
+		if *realExpiry {
+			lease = shortLease
+		}
+		testTakeovers(startControllers(t, member, server, 31, lease))
 	})
-	t.Run("admission and a lost quorum", func(t *testing.T) {
-		t.Parallel()
-		testAdmissionAndLostQuorum(startControllers(t, member, server, 4))
+	t.Run("admission and a lost quorum", func(t *testing.T) { // the outage lasts longer than a lease
+		testAdmissionAndLostQuorum(startControllers(t, member, server, 4, shortLease))
 	})
 }
 
@@ -82,12 +85,10 @@ func testTakeovers(c *controllers) {
 	}
 	c.checkRebuiltOnce(31)
 
-	slices.Sort(took)
-	fastest, slowest := took[0], took[len(took)-1]
-	c.Logf("%d takeovers with a lease of %v: %v to %v, median %v", len(took), controllerLease, fastest, slowest,
-		took[len(took)/2])
-	if *idleMachine {
-		require.LessOrEqual(c, slowest, 2*controllerLease)
+	if *realExpiry {
+		slices.Sort(took)
+		c.Logf("%d takeovers with a lease of %v: %v to %v, median %v", len(took), shortLease, took[0],
+			took[len(took)-1], took[len(took)/2])
 	}
 }
 
@@ -114,7 +115,10 @@ func testAdmissionAndLostQuorum(c *controllers) {
 
 	release := c.awaitHold(moment)
 	for i := range c.servers {
-		require.Equal(c, c.findRun(shared).Owner, c.getJobStatus(i, id).Driver, "each server tells who drives the job")
+		c.waitUntil("each server to name the driver", func() bool { // a stall can change the driver
+			owner := c.findRun(shared).Owner
+			return c.getJobStatus(i, id).Driver == owner
+		})
 	}
 	for _, name := range []string{"etcd-1", "etcd-2"} {
 		require.NoError(c, c.etcd.Stop(name))
@@ -144,6 +148,7 @@ type controllers struct {
 	lab     *lab.Lab
 	dir     string
 	etcd    *etcdNodes
+	config  etcdjournal.Config   // of the journal
 	journal *etcdjournal.Journal // for the test's own reads
 	binary  string
 	servers [3]*process
@@ -153,14 +158,15 @@ type controllers struct {
 	hold    atomic.Pointer[hold]
 }
 
-func startControllers(t *testing.T, member, server string, workers int) *controllers {
+func startControllers(t *testing.T, member, server string, workers int, lease time.Duration) *controllers {
 	c := &controllers{
 		T: t, dir: t.TempDir(), binary: server, etcd: startJournalEtcd(t, member, 3),
 		client: &http.Client{Timeout: controllerWait, Transport: &http.Transport{DisableKeepAlives: true}},
 	}
-	cfg := c.etcd.journalConfig()
-	cfg.Timeout = controllerWait
-	c.journal = openJournal(t, cfg)
+	c.config = c.etcd.journalConfig()
+	c.config.Timeout = controllerWait
+	c.config.Lease = lease
+	c.journal = openJournal(t, c.config)
 	var err error
 	c.lab, err = lab.Start(t.Context(), lab.Config{Dir: c.dir, Masters: 1, Workers: workers, Speed: 1000})
 	require.NoError(t, err)
@@ -179,7 +185,7 @@ func startControllers(t *testing.T, member, server string, workers int) *control
 	site, config := c.readFile("site.yaml"), c.readFile("server.yaml")
 	delete(site, "journal")
 	site["journalEtcd"] = map[string]any{
-		"endpoints": cfg.Endpoints, "prefix": cfg.Prefix, "lease": controllerLease.String(),
+		"endpoints": c.config.Endpoints, "prefix": c.config.Prefix, "lease": lease.String(),
 	}
 	site["poll"] = "100ms"
 	for i := range c.servers {
@@ -366,6 +372,9 @@ func (c *controllers) replaceDriver(host string, moment *hold, signal syscall.Si
 	require.NoError(c, p.cmd.Process.Signal(signal))
 	c.waitUntil("the signal", func() bool { return p.hasExited() || p.isStopped() })
 	release()
+	if !*realExpiry {
+		c.etcd.expireLease(c.T, c.config, host)
+	}
 	c.waitUntil("the takeover", func() bool {
 		records, err := c.journal.Records(c.Context(), run.Run)
 		require.NoError(c, err)

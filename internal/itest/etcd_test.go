@@ -225,6 +225,8 @@ func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 	writer := startProcess(t, filepath.Join(t.TempDir(), "acknowledged"), e.binary,
 		append([]string{"write"}, urls...)...)
 	for _, m := range members {
+		before := writer.countInLog(t, "\n")
+		waitUntil(t, "more writes", func() bool { return writer.countInLog(t, "\n") >= before+70 })
 		joined, err := etcd.PrepareMemberRejoin(t.Context(), e.cluster, m.Name, m.Peer,
 			func(context.Context) error { return e.Erase(m.Name) })
 		require.NoError(t, err)
@@ -249,13 +251,36 @@ func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 	t.Logf("%d acknowledged writes, none lost", len(acknowledged))
 }
 
+// oneAttempt is a cluster on which an operation times out when it begins its second attempt.
+type oneAttempt struct {
+	etcd.Cluster
+	attempts int
+	expire   func()
+}
+
+func (e *etcdNodes) limitToOneAttempt(t *testing.T) (context.Context, etcd.Cluster) {
+	ctx, expire := withManualDeadline(t)
+	return ctx, &oneAttempt{Cluster: e.cluster, expire: expire}
+}
+
+func (c *oneAttempt) Members(ctx context.Context) ([]etcd.Member, error) {
+	c.attempts++
+	if c.attempts == 1 {
+		return c.Cluster.Members(ctx)
+	}
+	c.expire()
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
 // Fault rows 8 and 9: other voters fail before and after one has left.
 func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 	members := e.waitHealthy()
 	m, other := members[0], members[1]
 
 	require.NoError(t, e.Pause(other.Name))
-	err := etcd.RemoveMemberSafely(t.Context(), e.cluster, m, etcd.WithTimeout(15*time.Second))
+	ctx, once := e.limitToOneAttempt(t)
+	err := etcd.RemoveMemberSafely(ctx, once, m)
 	if !errors.Is(err, lifecycle.Unavailable) { // on a busy machine the others may be without a leader for a while
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, other.Name)
@@ -266,11 +291,8 @@ func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 	require.NoError(t, e.Erase(m.Name))
 
 	require.NoError(t, e.Stop(other.Name)) // one of two: the quorum is lost
-	impatient := etcdv3.New(etcdv3.Config{ // so that the first attempt ends long before Join gives up
-		Endpoints: e.journalConfig().Endpoints, Timeout: time.Second,
-		Credentials: secrets{etcdv3.ClientCredential: e.client, etcdv3.CACredential: e.ca},
-	})
-	_, err = etcd.AddMemberIfAbsent(t.Context(), impatient, m.Peer, m.ID, etcd.WithTimeout(7*time.Second))
+	ctx, once = e.limitToOneAttempt(t)
+	_, err = etcd.AddMemberIfAbsent(ctx, once, m.Peer, m.ID)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, e.findMember(other.Name).https)
 	require.NoError(t, e.Start(other.Name))

@@ -62,11 +62,12 @@ func (e *etcdNodes) newClient(t *testing.T) *clientv3.Client {
 	return c
 }
 
-// expireLeases ends the leases of all drivers of a journal.
-func (e *etcdNodes) expireLeases(t *testing.T, cfg etcdjournal.Config) {
+// expireLease ends the etcd lease of the process that drives a target. An empty target means the
+// only one.
+func (e *etcdNodes) expireLease(t *testing.T, cfg etcdjournal.Config, target string) {
 	t.Helper()
 	c := e.newClient(t)
-	locks, err := c.Get(testContext(t), cfg.Prefix+"live/target/", clientv3.WithPrefix())
+	locks, err := c.Get(testContext(t), cfg.Prefix+"live/target/"+target, clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, locks.Kvs, 1)
 	id := clientv3.LeaseID(locks.Kvs[0].Lease)
@@ -146,7 +147,7 @@ func testJournalConformance(t *testing.T, e *etcdNodes) {
 				require.NoError(t, j.(*etcdjournal.Journal).Close())
 				e.waitUnlocked(t, cfg) // Close waits only a second for the end of its lease
 			},
-			Expire: func(lifecycle.Journal) { e.expireLeases(t, cfg) },
+			Expire: func(lifecycle.Journal) { e.expireLease(t, cfg, "") },
 		}
 	})
 }
@@ -320,7 +321,7 @@ func testNewSession(t *testing.T, e *etcdNodes) {
 	cfg := e.journalConfig()
 	j := openJournal(t, cfg)
 	old := beginRun(t, j, "r1")
-	e.expireLeases(t, cfg)
+	e.expireLease(t, cfg, "")
 	require.ErrorIs(t, j.CheckLease(t.Context(), old), lifecycle.Conflict)
 	lease, err := j.Acquire(t.Context(), "r1", "r1", "first")
 	require.NoError(t, err)

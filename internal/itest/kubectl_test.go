@@ -1,6 +1,7 @@
 package itest_test
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"fmt"
@@ -60,12 +61,18 @@ type kubectl struct {
 	config string
 }
 
-func (k kubectl) tryRun(args ...string) (stdout, stderr string, err error) {
+func (k kubectl) newCommand(args ...string) *exec.Cmd {
 	k.t.Helper()
 	self, err := os.Executable()
 	require.NoError(k.t, err)
 	command := exec.CommandContext(testContext(k.t), self, args...)
 	command.Env = []string{asKubectl + "=1", "KUBECONFIG=" + k.config, "HOME=" + filepath.Dir(k.config)}
+	return command
+}
+
+func (k kubectl) tryRun(args ...string) (stdout, stderr string, err error) {
+	k.t.Helper()
+	command := k.newCommand(args...)
 	var out, errs bytes.Buffer
 	command.Stdout, command.Stderr = &out, &errs
 	err = command.Run()
@@ -249,16 +256,21 @@ func TestKubectlDrains(t *testing.T) {
 	require.Equal(t, before-len(left), evicted)
 }
 
-// A budget that allows nothing: kubectl shows the server's words, and gives up in time.
+// A budget that allows nothing: kubectl shows the server's words, and keeps trying.
 func TestKubectlIsBlocked(t *testing.T) {
 	w, k := newServiceCluster(t)
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
-	// kubectl retries after 5 s
-	_, stderr, err := k.tryRun("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=4s")
-	require.Error(t, err)
-	require.Contains(t, stderr, "Cannot evict pod as it would violate the pod's disruption budget.")
-	require.Contains(t, stderr, "global timeout reached: 4s")
+	drain := k.newCommand("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data")
+	stderr, err := drain.StderrPipe()
+	require.NoError(t, err)
+	require.NoError(t, drain.Start())
+	defer drain.Wait()
+	defer drain.Process.Kill()
+	const refusal = "(will retry after 5s): Cannot evict pod as it would violate the pod's disruption budget."
+	for lines := bufio.NewScanner(stderr); !strings.Contains(lines.Text(), refusal); {
+		require.True(t, lines.Scan(), "kubectl has ended without the refusal")
+	}
 }
 
 func podsOn(w *fakes.Cluster, node string) []kube.Pod {

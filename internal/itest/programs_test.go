@@ -76,6 +76,28 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
+// withManualDeadline returns a context whose deadline passes when the test calls expire. A test can
+// so see a timeout right after an event, however long the event takes.
+func withManualDeadline(t *testing.T) (ctx context.Context, expire func()) {
+	t.Helper()
+	ctx, expire = context.WithCancel(testContext(t))
+	t.Cleanup(expire)
+	return manualDeadline{ctx}, expire
+}
+
+// manualDeadline reports its cancellation as an exceeded deadline.
+type manualDeadline struct{ context.Context }
+
+func (d manualDeadline) Err() error {
+	if d.Context.Err() != nil {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// Value hides the embedded context, from which derived contexts would take their error.
+func (manualDeadline) Value(any) any { return nil }
+
 // waitUntil waits until a condition holds.
 func waitUntil(t *testing.T, what string, holds func() bool) {
 	t.Helper()

@@ -94,7 +94,7 @@ func TestBoot(t *testing.T) {
 
 func TestRunningJobAndEpilog(t *testing.T) {
 	c := startCase(t, "Epilog=@/epilog")
-	c.runJob(nodeA, 4)
+	c.runJob(nodeA, pastTheDrain)
 	c.runUpgrade()
 	c.requireInService()
 }
@@ -108,7 +108,7 @@ func TestSuspendedJob(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startCase(t, conf...)
-			c.runJob(nodeA, 300)
+			c.runJob(nodeA, untilCanceled)
 			defer c.cancelJobs(nodeA)
 			c.runShell("scontrol suspend $(squeue -h -o %i)")
 			c.session.DrainTimeout = 10 * time.Second
@@ -194,7 +194,7 @@ func TestResumedBeforePowerOff(t *testing.T) {
 	c.beforeOff = onlyOnNodeA(func() {
 		wlm.mu.Lock()
 		c.updateNode("State=RESUME")
-		c.runJob(nodeA, 300)
+		c.runJob(nodeA, untilCanceled)
 		wlm.mu.Unlock()
 		c.waitForNodeText(nodeA, "upgrading-boot-session-failed")
 	})
@@ -218,7 +218,7 @@ func (w *pausableWLM) NodeStates(ctx context.Context, nodes []string) ([]crus.No
 // The drain of `scontrol reboot ASAP` ends by itself when the node registers.
 func TestRebootASAPPending(t *testing.T) {
 	c := startCase(t)
-	c.runJob(nodeA, 6)
+	c.runJob(nodeA, pastTheDrain)
 	c.runShell("scontrol reboot ASAP nextstate=RESUME " + nodeA)
 	c.runUpgrade()
 	c.requireInService()
@@ -227,7 +227,7 @@ func TestRebootASAPPending(t *testing.T) {
 // Without ASAP, Slurm reboots the node as soon as the session's drain has emptied it.
 func TestRebootPending(t *testing.T) {
 	c := startCase(t)
-	c.runJob(nodeA, 6)
+	c.runJob(nodeA, pastTheDrain)
 	c.runShell("scontrol reboot " + nodeA)
 	c.runUpgrade()
 	c.requireInService()
@@ -262,12 +262,13 @@ func TestUnknownNodeInList(t *testing.T) {
 // munged is away while the session waits for a job.
 func TestMungeRestart(t *testing.T) {
 	c := startCase(t)
-	c.runJob(nodeA, 20)
+	c.runJob(nodeA, "[ ! -e "+c.filePath("recovered")+" ]")
 	c.running.Go(func() {
 		c.waitForNodeText(nodeA, "DRAIN")
 		err := os.Rename(c.filePath("munge.socket"), c.filePath("away"))
-		time.Sleep(7 * time.Second)
+		c.waitUntil("a call to fail", func() bool { return c.fails.Load() > 0 })
 		assert.NoError(t, errors.Join(err, os.Rename(c.filePath("away"), c.filePath("munge.socket"))))
+		c.writeFile("recovered", "")
 	})
 	c.runUpgrade()
 }
@@ -295,15 +296,15 @@ compute:
   reboot: scontrol reboot "$NODE"
   health: touch "healthy.$NODE"
 `)
-	l.runJob(nodeA, 20)
-	l.runJob(nodeB, 10)
-	require.NoError(t, l.submitJob(t.Context(), 1, "-w", nodeA)) // runs after the reboot
+	l.runJob(nodeA, pastTheDrain)
+	l.runJob(nodeB, pastTheDrain)
+	require.NoError(t, l.submitJob(t.Context(), forOneSecond, "-w", nodeA)) // runs after the reboot
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	out, err = l.newCommand(ctx, ncnctl, "--site", "site.yaml", "crus", "--partition", "batch", "--max-booting", "2",
 		"--confirm", "hpc:3").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	l.waitUntil("all three jobs", func() bool { done, _ := os.ReadFile(l.filePath("done")); return len(done) == 3 })
+	l.waitUntil("all three jobs", func() bool { return l.countFinishedJobs() == 3 })
 	for _, node := range nodes {
 		require.FileExists(t, l.filePath("healthy."+node))
 		l.waitForNodeText(node, "State=IDLE ")

@@ -38,6 +38,7 @@ type slurmLab struct {
 	life  int               // of slurmctld
 	names map[string]string // Slurm's names by xname, where they differ
 	calls atomic.Int64      // of scontrol and squeue
+	fails atomic.Int64      // calls that have failed
 
 	broken    string            // a node that does not come back
 	beforeOff func(node string) // while a reboot can still be withdrawn
@@ -178,24 +179,43 @@ func (l *slurmLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comman
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(strings.Join(c.Args, "\n")+"\n"), c.Stdout, &stderr
 	err := cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
+		l.fails.Add(1)
 		err = &lifecycle.ExitError{Command: c.Name, Status: exit.ExitCode(), Stderr: stderr.String()}
 	}
 	return lifecycle.Result{}, err
 }
 
-// submitJob queues a job of some seconds, which ends early when the test does. While the job runs,
-// a file says where.
-func (l *slurmLab) submitJob(ctx context.Context, seconds int, flags ...string) error {
+// submitJob queues a job that sleeps a second at a time while a shell condition holds. The job also
+// ends when the test does. While the job runs, a file says where.
+func (l *slurmLab) submitJob(ctx context.Context, condition string, flags ...string) error {
 	cmd := l.newCommand(ctx, "sbatch", append([]string{"-p", "batch", "-o", "/dev/null"}, flags...)...)
-	cmd.Stdin = strings.NewReader(fmt.Sprintf("#!/bin/sh\nf=%[1]s/jobs/$SLURMD_NODENAME.$SLURM_JOB_ID\necho $$ >$f\n"+
-		"for i in $(seq %[2]d); do [ -f $f ] || exit; sleep 1; done\nrm $f\necho >>%[1]s/done\n", l.dir, seconds))
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(`#!/bin/sh
+f=%[1]s/jobs/$SLURMD_NODENAME.$SLURM_JOB_ID
+echo $$ >$f
+while %[2]s; do [ -f $f ] || exit; sleep 1; done
+rm $f
+echo >>%[1]s/done
+`, l.dir, condition))
 	return cmd.Run()
 }
 
+// Conditions for submitJob.
+const (
+	forOneSecond  = `[ $((n += 1)) -le 1 ]`
+	untilCanceled = `true`
+	// The job outlasts the drain of its node by five seconds, in which a wrong reboot would kill it.
+	pastTheDrain = `! scontrol show node $SLURMD_NODENAME | grep -q DRAIN || [ $((n += 1)) -le 5 ]`
+)
+
 // runJob returns when a job runs on the node.
-func (l *slurmLab) runJob(node string, seconds int) {
-	require.NoError(l.t, l.submitJob(l.t.Context(), seconds, "-w", node))
+func (l *slurmLab) runJob(node, condition string) {
+	require.NoError(l.t, l.submitJob(l.t.Context(), condition, "-w", node))
 	l.waitUntil("a job on "+node, func() bool { return len(l.jobsOn(node)) > 0 })
+}
+
+func (l *slurmLab) countFinishedJobs() int {
+	done, _ := os.ReadFile(l.filePath("done"))
+	return len(done)
 }
 
 // cancelJobs leaves no process of a job behind.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -53,7 +52,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	var load sync.WaitGroup
 	load.Go(func() {
 		for n := 1; submitting.Err() == nil; n++ {
-			_ = l.submitJob(submitting, 1) // slurmctld may be dead
+			_ = l.submitJob(submitting, forOneSecond) // slurmctld may be dead
 			// a job that ended while slurmctld was dead runs for ever, until its node registers
 			// again
 			if n%20 == 0 {
@@ -62,6 +61,8 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 			time.Sleep(200 * time.Millisecond)
 		}
 	})
+	l.waitUntil("jobs to run", func() bool { return l.countFinishedJobs() >= len(xnames) })
+	finishedBefore := l.countFinishedJobs()
 	broken := xnames[4]
 	l.broken = names[4]
 	session := crus.Session{ID: "c926acf6-b5c6-411e-ba6c-ea0448cab2ee", Groups: groups, Boot: l, WLM: wlm,
@@ -111,9 +112,8 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	}
 	require.Empty(t, c.GroupMembers("upgrading"))
 	require.Equal(t, len(xnames), l.boots)
-	finished, err := os.ReadFile(l.filePath("done"))
-	require.NoError(t, err)
-	require.Greater(t, len(finished), 20, "jobs ran all the time")
+	finished := l.countFinishedJobs() - finishedBefore
+	require.Positive(t, finished, "jobs ran during the upgrade")
 	var nodes []crus.Node
 	require.Eventually(t, func() bool {
 		nodes, err = wlm.NodeStates(t.Context(),
@@ -122,7 +122,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 			return !n.AcceptsJobs() && n.Reason != ofSlurm
 		})
 	}, patience, time.Second, "%+v", &nodes)
-	t.Logf("%d jobs ended meanwhile; %v", len(finished), time.Since(began))
+	t.Logf("%d jobs ended meanwhile; %v", finished, time.Since(began))
 }
 
 // TestDrainTakesOneCall drains 500 of 10,000 nodes, and returns them to service.

@@ -508,34 +508,17 @@ func TestSSHDDeadline(t *testing.T) {
 	s := startSSHD(t)
 	r := s.newRunner(t)
 	requireHello(t, r, s)
-	ctx := manualDeadline{context.Background(), make(chan struct{})}
+	ctx, expire := withManualDeadline(t)
 	stdin, held := io.Pipe()
 	defer held.Close()
 	_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
 		Name: "held", Script: "echo runs; exec cat", Stdin: stdin,
-		Stdout: &hookWriter{io.Discard, 1, func() { close(ctx.passed) }},
+		Stdout: &hookWriter{io.Discard, 1, expire},
 	})
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	requireHello(t, r, s)
 	require.Equal(t, 1, s.countLogins(t))
-}
-
-// manualDeadline is a context whose deadline passes when the test closes the channel.
-type manualDeadline struct {
-	context.Context
-	passed chan struct{}
-}
-
-func (d manualDeadline) Done() <-chan struct{} { return d.passed }
-
-func (d manualDeadline) Err() error {
-	select {
-	case <-d.passed:
-		return context.DeadlineExceeded
-	default:
-		return nil
-	}
 }
 
 func TestSSHDStreams(t *testing.T) {
