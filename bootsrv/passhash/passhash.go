@@ -45,19 +45,29 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	if err != nil {
 		return false, lifecycle.WrapOp(err, op)
 	}
-	timer := time.NewTimer(c.cfg.QueueTimeout)
-	defer timer.Stop()
-	select {
-	case c.slots <- struct{}{}:
-		defer func() { <-c.slots }()
-	case <-ctx.Done():
-		return false, lifecycle.WrapOp(ctx.Err(), op)
-	case <-timer.C:
-		return false, lifecycle.OpErrorf(lifecycle.Unavailable, op, "%d passwords are being checked: try again",
-			c.cfg.MaxConcurrent)
+	if err := c.takeSlot(ctx); err != nil {
+		return false, lifecycle.WrapOp(err, op)
 	}
+	defer func() { <-c.slots }()
 	if err := ctx.Err(); err != nil {
 		return false, lifecycle.WrapOp(err, op)
 	}
 	return h.matchesPassword(password), nil
+}
+
+// takeSlot takes a free slot, or waits for one until Config.QueueTimeout has passed.
+func (c *Checker) takeSlot(ctx context.Context) error {
+	select {
+	case c.slots <- struct{}{}:
+		return nil
+	default:
+	}
+	select {
+	case c.slots <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(c.cfg.QueueTimeout):
+		return lifecycle.Unavailable.Errorf("%d passwords are being checked: try again", c.cfg.MaxConcurrent)
+	}
 }
