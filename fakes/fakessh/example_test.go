@@ -36,7 +36,7 @@ func ExampleServe() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	exec := sshrun.New(sshrun.Config{Signers: []ssh.Signer{us}})
+	exec := sshrun.New(sshrun.Config{Signers: []ssh.Signer{us}, Timeout: time.Minute})
 	defer func() { _ = exec.Close() }()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

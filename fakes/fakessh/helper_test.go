@@ -94,7 +94,7 @@ func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	require.NoError(t, os.WriteFile(known, nil, 0o600))
-	l.exec = sshrun.New(sshrun.Config{User: "root", Signers: []ssh.Signer{us}, KnownHosts: known})
+	l.exec = sshrun.New(sshrun.Config{User: "root", Signers: []ssh.Signer{us}, KnownHosts: known, Timeout: time.Minute})
 	t.Cleanup(func() { require.NoError(t, l.exec.Close()) })
 	for _, m := range l.world.Machines() {
 		require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))

@@ -62,7 +62,7 @@ func TestEvents(t *testing.T) {
 
 func TestUnknownKeyIsRefused(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
-	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{newTestSigner(t, "stranger")}})
+	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{newTestSigner(t, "stranger")}, Timeout: time.Minute})
 	defer func() { require.NoError(t, r.Close()) }()
 	cmd := lifecycle.Command{
 		Name: "x", Script: "touch", HostKeys: []string{hostKeyLine(t, l.world.Machine("ncn-w001"))},
@@ -226,7 +226,7 @@ func TestAProcessOutlivesItsConnection(t *testing.T) {
 func newClient(t *testing.T, l *sshFixture) *sshrun.Runner {
 	t.Helper()
 	r := sshrun.New(sshrun.Config{
-		Signers: []ssh.Signer{newTestSigner(t, "us")}, KnownHosts: t.TempDir() + "/known_hosts",
+		Signers: []ssh.Signer{newTestSigner(t, "us")}, KnownHosts: t.TempDir() + "/known_hosts", Timeout: time.Minute,
 	})
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
 	for _, m := range l.world.Machines() {

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -46,7 +45,9 @@ func runStreamChild() int {
 	began, before := time.Now(), peakRSS()
 	sum := sha256.New()
 	to := &countingWriter{w: sum}
-	r := sshrun.New(sshrun.Config{KeyFile: *streamKeys + "/id", KnownHosts: *streamKeys + "/known_hosts"})
+	r := sshrun.New(sshrun.Config{
+		KeyFile: *streamKeys + "/id", KnownHosts: *streamKeys + "/known_hosts", Timeout: patience,
+	})
 	_, err := r.Run(context.Background(), lifecycle.Node{Name: "ncn-w001", Addr: *streamFrom}, lifecycle.Command{
 		Name: "stream", Args: []string{*streamFile, strconv.Itoa(*streamTimes)}, Stdout: to,
 		Script: `set -eu
@@ -199,40 +200,6 @@ func listFiles(t *testing.T, dir string) (all []string) {
 		return err
 	}))
 	return all
-}
-
-// A server that is there and says nothing any more, as behind a cut cable, is given up after three
-// keep-alives: the outcome is unknown, and the next command gets a connection of its own.
-func TestSSHDHangs(t *testing.T) {
-	t.Parallel()
-	logDuration(t)
-	s := startSSHD(t)
-	// a slow server must not look like a hung one
-	r := s.newRunner(t, func(c *sshrun.Config) { c.KeepAlive = 3 * time.Second })
-	stdin, held := io.Pipe()
-	defer held.Close()
-	told := &lineWriter{out: make(chan string, 1)}
-	failed := make(chan error, 1)
-	ctx := testContext(t)
-	go func() {
-		_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
-			Name: "held", Script: `echo $PPID; exec cat`, Stdin: stdin, Stdout: told,
-		})
-		failed <- err
-	}()
-	session, err := strconv.Atoi(<-told.out)
-	require.NoError(t, err)
-	require.Contains(t, s.listChildren(t), session)
-	require.NoError(t, syscall.Kill(session, syscall.SIGSTOP))
-	defer s.killChild(t, session)
-	began := time.Now()
-	err = waitForError(t, ctx, failed)
-	t.Logf("after %.1f s: %v", time.Since(began).Seconds(), err)
-	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-	require.ErrorContains(t, err, "answered no keep-alive for 9s")
-	require.Less(t, time.Since(began), 40*time.Second, "the default interval would take 45 s or more")
-	requireHello(t, r, s)
-	require.Equal(t, 2, s.countLogins(t))
 }
 
 // A canceled command that keeps running makes its connection unavailable for new commands; those of

@@ -55,7 +55,9 @@ func ExampleRunner_Run() {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 
-	exec := sshrun.New(sshrun.Config{Signers: []ssh.Signer{us}, KnownHosts: filepath.Join(dir, "known_hosts")})
+	exec := sshrun.New(sshrun.Config{
+		Signers: []ssh.Signer{us}, KnownHosts: filepath.Join(dir, "known_hosts"), Timeout: time.Minute,
+	})
 	defer func() { _ = exec.Close() }()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

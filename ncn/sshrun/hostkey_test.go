@@ -186,7 +186,7 @@ func TestHostKeys(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "known_hosts")
 			require.NoError(t, os.WriteFile(file, []byte(tt.known(s)), 0o600))
 			r := sshrun.New(sshrun.Config{
-				Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, HostCAs: tt.cas,
+				Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, HostCAs: tt.cas, Timeout: hangGuard,
 			})
 			result, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 			_, auths, texts := s.requestCounts()

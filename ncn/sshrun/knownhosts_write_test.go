@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -189,17 +190,21 @@ func TestKeepHostKeysIsSerialized(t *testing.T) {
 }
 
 func TestALockHeldElsewhereEndsWithTheContext(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "known_hosts")
-	lock, err := os.Create(file + ".lock")
-	require.NoError(t, err)
-	defer func() { _ = lock.Close() }()
-	locked, err := sshrun.TryLock(lock)
-	require.NoError(t, err)
-	require.True(t, locked)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-	defer cancel()
-	err = newKnownHostsRunner(t, file).KeepHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"},
-		[]string{authorizedKeyLine(keyFromSeed(t, "a"))})
-	require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
-	require.NoFileExists(t, file)
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "known_hosts")
+		lock, err := os.Create(file + ".lock")
+		require.NoError(t, err)
+		defer func() { _ = lock.Close() }()
+		locked, err := sshrun.TryLock(lock)
+		require.NoError(t, err)
+		require.True(t, locked)
+		begin := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err = newKnownHostsRunner(t, file).KeepHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"},
+			[]string{authorizedKeyLine(keyFromSeed(t, "a"))})
+		require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
+		require.Equal(t, time.Second, time.Since(begin))
+		require.NoFileExists(t, file)
+	})
 }

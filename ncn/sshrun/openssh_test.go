@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
@@ -43,6 +42,7 @@ func userCertificate(t *testing.T, seed string) *ssh.Certificate {
 // runOnce runs a command with a new Runner.
 func runOnce(t *testing.T, cfg sshrun.Config, node lifecycle.Node) error {
 	t.Helper()
+	cfg.Timeout = hangGuard
 	r := sshrun.New(cfg)
 	_, err := r.Run(contextWithDeadline(t), node, newCommand("x"))
 	require.NoError(t, r.Close())
@@ -190,7 +190,7 @@ func TestProxyJump(t *testing.T) {
 		(&testServer{session: echoSession}).listenOnLoopback(t)
 	r := sshrun.New(sshrun.Config{
 		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, first, second, a, b),
-		ProxyJump: "ops@" + first.addr + "," + second.addr,
+		ProxyJump: "ops@" + first.addr + "," + second.addr, Timeout: hangGuard,
 	})
 	defer r.Close()
 	for _, s := range []*testServer{a, b} {
@@ -228,7 +228,7 @@ func TestJumpHostBootIDs(t *testing.T) {
 	}).listenOnLoopback(t)
 	r := sshrun.New(sshrun.Config{
 		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, first, second), Sudo: true,
-		ProxyJump: first.addr + "," + second.addr, Timeout: time.Minute,
+		ProxyJump: first.addr + "," + second.addr, Timeout: hangGuard,
 	})
 	defer r.Close()
 	require.Equal(t, []string{"boot of first"}, r.JumpHostBootIDs(contextWithDeadline(t)))

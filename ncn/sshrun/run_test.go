@@ -31,6 +31,7 @@ func (s *testServer) newRunner(t *testing.T, change ...func(*sshrun.Config)) *ss
 	t.Helper()
 	cfg := sshrun.Config{
 		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: filepath.Join(t.TempDir(), "known_hosts"),
+		Timeout: hangGuard,
 	}
 	for _, f := range change {
 		f(&cfg)
@@ -153,6 +154,7 @@ func TestInvalid(t *testing.T) {
 			tt.cfg.Dial = func(context.Context, string, string) (net.Conn, error) {
 				return nil, errors.New("it must not come to dialling")
 			}
+			tt.cfg.Timeout = hangGuard
 			r := sshrun.New(tt.cfg)
 			_, err := r.Run(contextWithDeadline(t), tt.node, tt.cmd)
 			require.ErrorIs(t, err, lifecycle.Invalid)
@@ -334,31 +336,28 @@ func TestParallelCommandsShareAConnection(t *testing.T) {
 }
 
 func TestAWaiterGivesUpWithItsContext(t *testing.T) {
-	gate := make(chan struct{})
-	started := make(chan struct{}, 1)
-	s := (&testServer{
-		session: func(_ ssh.Channel, _ string, r *sessionControl) {
-			started <- struct{}{}
-			<-gate
-			r.sendExitStatus(0)
-		},
-	}).listenOnLoopback(t)
-	r := s.newRunner(t, func(c *sshrun.Config) { c.MaxSessions = 1 })
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
-		require.NoError(t, err)
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+		var wg sync.WaitGroup
+		for range 4 { // the default of MaxSessions
+			wg.Go(func() {
+				_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
+				require.NoError(t, err)
+			})
+		}
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Minute, cancel)
+		begin := time.Now()
+		_, err := r.Run(ctx, s.asNode(), newCommand("y"))
+		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err))
+		require.Equal(t, time.Minute, time.Since(begin))
+		wg.Wait()
+		_, _, texts := s.requestCounts()
+		require.Equal(t, map[string]int{"x": 4}, texts)
+	}, func(_ ssh.Channel, _ string, r *sessionControl) {
+		time.Sleep(time.Hour)
+		r.sendExitStatus(0)
 	})
-	<-started
-	ctx, cancel := context.WithCancel(t.Context())
-	cancelled := time.AfterFunc(10*time.Millisecond, cancel)
-	defer cancelled.Stop()
-	_, err := r.Run(ctx, s.asNode(), newCommand("y"))
-	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err))
-	close(gate)
-	wg.Wait()
-	_, _, texts := s.requestCounts()
-	require.Equal(t, map[string]int{"x": 1}, texts)
 }
 
 // OpenSSH counts a session for a moment after its end, so a refused session is retried.
@@ -421,20 +420,19 @@ func TestADeadConnectionIsReplacedBeforeSending(t *testing.T) {
 }
 
 func TestBrokenStreamsAreUnknown(t *testing.T) {
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
-	r := s.newRunner(t)
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+		c := newCommand("x")
+		c.Stdin = io.MultiReader(strings.NewReader("half"), brokenReader{})
+		_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
+		require.ErrorIs(t, err, lifecycle.Unknown)
+		require.ErrorIs(t, err, errBroken)
 
-	c := newCommand("x")
-	c.Stdin = io.MultiReader(strings.NewReader("half"), brokenReader{})
-	_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
-	require.ErrorIs(t, err, lifecycle.Unknown)
-	require.ErrorIs(t, err, errBroken)
-
-	c = newCommand("x", "y")
-	c.Stdout = brokenWriter{}
-	_, err = r.Run(contextWithDeadline(t), s.asNode(), c)
-	require.ErrorIs(t, err, lifecycle.Unknown)
-	require.ErrorIs(t, err, errBroken)
+		c = newCommand("x", "y")
+		c.Stdout = brokenWriter{}
+		_, err = r.Run(contextWithDeadline(t), s.asNode(), c)
+		require.ErrorIs(t, err, lifecycle.Unknown)
+		require.ErrorIs(t, err, errBroken)
+	}, echoSession)
 }
 
 var errBroken = errors.New("broken")
@@ -525,12 +523,9 @@ func runInSynctest(
 			f(s)
 		}
 		s.applyDefaults(t)
-		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: known,
-			Dial: func(context.Context, string, string) (net.Conn, error) {
-				near, far := memPipe()
-				s.wg.Go(func() { s.serveConn(far) })
-				return near, nil
-			}})
+		r := sshrun.New(sshrun.Config{
+			Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: known, Dial: s.dialInMemory,
+		})
 		require.NoError(t, r.KeepHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
 		test(t, s, r)
 		require.NoError(t, r.Close())
@@ -551,6 +546,28 @@ func TestAHungPeerIsDetected(t *testing.T) {
 	}, func(ssh.Channel, string, *sessionControl) { <-release }, func(s *testServer) {
 		s.mute = true
 		release = make(chan struct{})
+	})
+}
+
+// A connection that goes silent, as behind a cut cable, is given up after three keep-alive
+// intervals. The next command gets a new connection.
+func TestASilentConnectionIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &testServer{addr: "10.0.0.1:22", session: freezeIfStuck, wrap: newFreezableConn}
+		s.applyDefaults(t)
+		r := s.newRunner(t, func(c *sshrun.Config) {
+			c.Dial = s.dialInMemory
+			c.KeepAlive = 3 * time.Second
+		})
+		begin := time.Now()
+		_, err := r.Run(t.Context(), s.asNode(), newCommand("stuck"))
+		require.ErrorIs(t, err, lifecycle.Unknown)
+		require.ErrorContains(t, err, "answered no keep-alive for 9s")
+		require.Equal(t, 12*time.Second, time.Since(begin))
+		_, err = r.Run(t.Context(), s.asNode(), newCommand("next"))
+		require.NoError(t, err)
+		dials, _, _ := s.requestCounts()
+		require.Equal(t, 2, dials)
 	})
 }
 
@@ -605,15 +622,16 @@ func TestAnAbandonedSessionThatIsNotAcknowledged(t *testing.T) {
 		require.Equal(t, 8*time.Second, time.Since(begin))
 		dials, _, _ := s.requestCounts()
 		require.Equal(t, 2, dials)
-	}, func(_ ssh.Channel, script string, r *sessionControl) {
-		if script == "stuck" {
-			r.conn.(*freezableConn).frozen.Store(true)
-			return
-		}
-		r.sendExitStatus(0)
-	}, func(s *testServer) {
-		s.wrap = func(c net.Conn) net.Conn { return &freezableConn{Conn: c} }
-	})
+	}, freezeIfStuck, func(s *testServer) { s.wrap = newFreezableConn })
+}
+
+// freezeIfStuck is a session that freezes its freezableConn for the script "stuck".
+func freezeIfStuck(_ ssh.Channel, script string, r *sessionControl) {
+	if script == "stuck" {
+		r.conn.(*freezableConn).frozen.Store(true)
+		return
+	}
+	r.sendExitStatus(0)
 }
 
 // freezableConn is a connection that, once frozen, lets nothing through but its end.
@@ -621,6 +639,8 @@ type freezableConn struct {
 	net.Conn
 	frozen atomic.Bool
 }
+
+func newFreezableConn(c net.Conn) net.Conn { return &freezableConn{Conn: c} }
 
 func (f *freezableConn) Read(p []byte) (int, error) {
 	for {
@@ -681,21 +701,20 @@ func TestAPeerThatOpensNoSession(t *testing.T) {
 }
 
 func TestCloseEndsCommands(t *testing.T) {
-	started := make(chan struct{})
-	s := (&testServer{
-		session: func(ch ssh.Channel, _ string, r *sessionControl) { close(started); _, _ = io.Copy(io.Discard, ch) },
-	}).listenOnLoopback(t)
-	r := s.newRunner(t)
-	failed := make(chan error, 1)
-	go func() {
-		c := newCommand("x")
-		c.Stdin = blockingReader{t.Context()}
-		_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
-		failed <- err
-	}()
-	<-started
-	require.NoError(t, r.Close())
-	require.ErrorIs(t, <-failed, lifecycle.Unknown)
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+		failed := make(chan error, 1)
+		go func() {
+			c := newCommand("x")
+			c.Stdin = blockingReader{t.Context()}
+			_, err := r.Run(t.Context(), s.asNode(), c)
+			failed <- err
+		}()
+		synctest.Wait()
+		begin := time.Now()
+		require.NoError(t, r.Close())
+		require.ErrorIs(t, <-failed, lifecycle.Unknown)
+		require.Equal(t, 2*time.Second, time.Since(begin), "the grace period for Stdin")
+	}, func(ch ssh.Channel, _ string, _ *sessionControl) { _, _ = io.Copy(io.Discard, ch) })
 }
 
 type blockingReader struct{ ctx context.Context }

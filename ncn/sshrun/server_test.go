@@ -24,6 +24,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// hangGuard is Config.Timeout for tests on the real clock. The default is tested in synctest.
+const hangGuard = time.Minute
+
 func contextWithDeadline(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -112,6 +115,13 @@ func (s *testServer) listenOnLoopback(t *testing.T) *testServer {
 	})
 	t.Cleanup(func() { _ = l.Close(); s.closeAllConns(); s.wg.Wait() })
 	return s
+}
+
+// dialInMemory is a Config.Dial for synctest.
+func (s *testServer) dialInMemory(context.Context, string, string) (net.Conn, error) {
+	near, far := memPipe()
+	s.wg.Go(func() { s.serveConn(far) })
+	return near, nil
 }
 
 func (s *testServer) applyDefaults(t *testing.T) {

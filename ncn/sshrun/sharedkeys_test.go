@@ -39,7 +39,9 @@ func TestSharedKeys(t *testing.T) {
 		[]byte("ncn-w001 "+authorizedKeyLine(old)+"@revoked * "+authorizedKeyLine(revoked)), 0o400))
 	store := &keyStore{keys: map[string][]string{}}
 	newController := func() *sshrun.Runner {
-		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, SharedKeys: store})
+		r := sshrun.New(sshrun.Config{
+			Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, SharedKeys: store, Timeout: hangGuard,
+		})
 		t.Cleanup(func() { _ = r.Close() })
 		return r
 	}
