@@ -24,7 +24,7 @@ func TestDir(t *testing.T) {
 	bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
 		dir := filepath.Join(t.TempDir(), "content")
 		require.NoError(t, os.Mkdir(dir, 0o755))
-		return bootsrvtest.ContentHarness{Content: bootsrv.NewDir(dir),
+		return bootsrvtest.ContentHarness{Content: bootsrv.NewDir(dir), Timeout: time.Minute,
 			Put: func(_ context.Context, name string, data []byte) error {
 				path := filepath.Join(dir, filepath.FromSlash(name))
 				return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, data, 0o644))

@@ -96,64 +96,68 @@ func (c *fakeConverter) Convert(ctx context.Context, rpm io.Reader, tarball io.W
 }
 
 func TestDownloadConverts(t *testing.T) {
-	dir := writeTempDir(t, map[string]string{
-		"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "arm",
-	})
-	c := &fakeConverter{}
-	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: c})
-	for _, path := range []string{
-		"tar/tool", "tgz/x86_64/tool", "tool?pkg=tar.gz", "tar/tool-1.0-1.x86_64.tar.gz", "tar/tool-1.0-1.x86_64.rpm",
-		"tar/tool-1.0",
-	} {
-		w := sendRequest(t, s, "GET", "http://head/install/client/download/"+path, "")
-		require.Equal(t, 200, w.Code, "%s: %s", path, w.Body)
-		require.Equal(t, "tar of rpm", w.Body.String(), path)
-		require.Equal(t, "application/gzip", w.Header().Get("Content-Type"))
-	}
-	require.EqualValues(t, 1, c.calls.Load(), "kept")
-	kept, err := os.ReadFile(filepath.Join(dir, "clientpkgs/tar/tool-1.0-1.x86_64.tar.gz"))
-	require.NoError(t, err)
-	require.Equal(t, "tar of rpm", string(kept))
-	w := sendRequest(t, s, "GET", "http://head/install/client/download/tar/aarch64/tool", "")
-	require.Equal(t, "tar of arm", w.Body.String())
+	synctest.Test(t, func(t *testing.T) {
+		dir := writeTempDir(t, map[string]string{
+			"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "arm",
+		})
+		c := &fakeConverter{}
+		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: c})
+		for _, path := range []string{
+			"tar/tool", "tgz/x86_64/tool", "tool?pkg=tar.gz", "tar/tool-1.0-1.x86_64.tar.gz",
+			"tar/tool-1.0-1.x86_64.rpm", "tar/tool-1.0",
+		} {
+			w := sendRequest(t, s, "GET", "http://head/install/client/download/"+path, "")
+			require.Equal(t, 200, w.Code, "%s: %s", path, w.Body)
+			require.Equal(t, "tar of rpm", w.Body.String(), path)
+			require.Equal(t, "application/gzip", w.Header().Get("Content-Type"))
+		}
+		require.EqualValues(t, 1, c.calls.Load(), "kept")
+		kept, err := os.ReadFile(filepath.Join(dir, "clientpkgs/tar/tool-1.0-1.x86_64.tar.gz"))
+		require.NoError(t, err)
+		require.Equal(t, "tar of rpm", string(kept))
+		w := sendRequest(t, s, "GET", "http://head/install/client/download/tar/aarch64/tool", "")
+		require.Equal(t, "tar of arm", w.Body.String())
 
-	none := newTestServer(t, bootsrv.Config{
-		Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})),
+		none := newTestServer(t, bootsrv.Config{
+			Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})),
+		})
+		require.Equal(t, 404, sendRequest(t, none, "GET", "http://head/install/client/download/tar/tool", "").Code,
+			"nothing converts")
 	})
-	require.Equal(t, 404, sendRequest(t, none, "GET", "http://head/install/client/download/tar/tool", "").Code,
-		"nothing converts")
 }
 
 // Concurrent requests share one conversion, which continues when some clients give up.
 func TestDownloadConvertsOnce(t *testing.T) {
-	c := &fakeConverter{gate: make(chan struct{})}
-	s := newTestServer(t, bootsrv.Config{
-		Content:   bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})),
-		Converter: c,
+	synctest.Test(t, func(t *testing.T) {
+		c := &fakeConverter{gate: make(chan struct{})}
+		dir := writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})
+		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: c})
+		const target = "http://head/install/client/download/tar/tool"
+		ctx, cancel := context.WithCancel(t.Context())
+		first := make(chan int)
+		go func() {
+			w := httptest.NewRecorder()
+			s.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", target, nil))
+			first <- w.Code
+		}()
+		synctest.Wait()
+		require.EqualValues(t, 1, c.calls.Load())
+		cancel()
+		<-first
+		var all sync.WaitGroup
+		for i := range 20 {
+			all.Go(func() {
+				w := sendRequestFrom(t, s, "10.0.1."+string(rune('0'+i%10)), "GET", target, "")
+				if w.Code != 200 || w.Body.String() != "tar of rpm" {
+					t.Errorf("%d: %s", w.Code, w.Body)
+				}
+			})
+		}
+		synctest.Wait()
+		c.gate <- struct{}{}
+		all.Wait()
+		require.EqualValues(t, 1, c.calls.Load())
 	})
-	const target = "http://head/install/client/download/tar/tool"
-	ctx, cancel := context.WithCancel(t.Context())
-	first := make(chan int)
-	go func() {
-		w := httptest.NewRecorder()
-		s.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", target, nil))
-		first <- w.Code
-	}()
-	require.Eventually(t, func() bool { return c.calls.Load() == 1 }, time.Minute, time.Millisecond)
-	cancel()
-	<-first
-	var all sync.WaitGroup
-	for i := range 20 {
-		all.Go(func() {
-			w := sendRequestFrom(t, s, "10.0.1."+string(rune('0'+i%10)), "GET", target, "")
-			if w.Code != 200 || w.Body.String() != "tar of rpm" {
-				t.Errorf("%d: %s", w.Code, w.Body)
-			}
-		})
-	}
-	c.gate <- struct{}{}
-	all.Wait()
-	require.EqualValues(t, 1, c.calls.Load())
 }
 
 // memContent is a Content and Storer without a disk, for tests in fake time.

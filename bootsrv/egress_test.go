@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -104,7 +103,6 @@ func (n *fakeDNSServer) newResolver() *net.Resolver {
 
 func (n *fakeDNSServer) serveConn(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
 	for {
 		var length [2]byte
 		if _, err := conn.Read(length[:]); err != nil {

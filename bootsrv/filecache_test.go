@@ -170,14 +170,17 @@ func TestBrokenTemplate(t *testing.T) {
 
 // A missing content directory is a failure of the store, not a 404.
 func TestMissingContentDirIsServerError(t *testing.T) {
-	dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a"})
-	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir)})
-	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code)
-	require.NoError(t, os.Rename(dir, dir+".away")) // the export is remounted, or the tree is being replaced
-	time.Sleep(1100 * time.Millisecond)
-	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code,
-		"while the store fails, what is in memory is served")
-	require.Equal(t, 503, sendRequest(t, s, http.MethodGet, "http://head/kickstart/b.ks", "").Code, "404 ends a boot")
+	synctest.Test(t, func(t *testing.T) {
+		dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a"})
+		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir)})
+		require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code)
+		require.NoError(t, os.Rename(dir, dir+".away")) // the export is remounted, or the tree is being replaced
+		time.Sleep(time.Second)
+		require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code,
+			"while the store fails, what is in memory is served")
+		require.Equal(t, 503, sendRequest(t, s, http.MethodGet, "http://head/kickstart/b.ks", "").Code,
+			"404 ends a boot")
+	})
 }
 
 // truncatingContent has files that end early, as if the disk failed or the file was truncated

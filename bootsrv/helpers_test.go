@@ -429,6 +429,23 @@ func (l *pipeListener) Close() error {
 
 func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 1} }
 
+// serveInMemory starts a server for synctest. Each call of send opens a connection from 127.0.0.1,
+// and writes the request to it.
+func serveInMemory(t *testing.T, cfg bootsrv.Config) (send func(request string) net.Conn) {
+	l := newPipeListener()
+	web := newTestServer(t, cfg).HTTPServer("")
+	go func() { _ = web.Serve(l) }()
+	t.Cleanup(func() { require.NoError(t, web.Close()) })
+	return func(request string) net.Conn {
+		near, far := net.Pipe()
+		t.Cleanup(func() { _ = near.Close() })
+		l.conns <- connFromAddr{far, "127.0.0.1:4711"}
+		_, err := io.WriteString(near, request)
+		require.NoError(t, err)
+		return near
+	}
+}
+
 // sendRequest sends a request to a server without a network.
 func sendRequest(t *testing.T, h http.Handler, method, target, body string) *httptest.ResponseRecorder {
 	t.Helper()

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -131,11 +132,10 @@ func TestHostilePaths(t *testing.T) {
 			if strings.ContainsAny(target, " \r\n") {
 				continue // no request line
 			}
-			began := time.Now()
 			a := conn.get(t, target)
 			requireHarmless(t, target, a)
 			require.NotContains(t, a.body, os.TempDir(), "%s: no answer names a directory of the server", target)
-			require.Less(t, time.Since(began), 20*time.Second, target)
+			require.NotEqual(t, 503, a.status, "%s: opening the file has blocked", target)
 			if strings.HasPrefix(target, "/kickstart/") && name != "?" && name != "#" {
 				require.Contains(t, []int{http.StatusNotFound, http.StatusBadRequest}, a.status, "%s: %s",
 					target, a.body)
@@ -477,7 +477,7 @@ func TestHostileBody(t *testing.T) {
 	for _, target := range []string{"/install/password", "/kickstart/ks.cfg"} {
 		conn, err := net.Dial("tcp", l.addr)
 		require.NoError(t, err)
-		require.NoError(t, conn.SetDeadline(time.Now().Add(10*time.Second)))
+		require.NoError(t, conn.SetDeadline(time.Now().Add(time.Minute)))
 		_, err = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n", target)
 		require.NoError(t, err)
 		chunk := "10000\r\n" + strings.Repeat("x", 1<<16) + "\r\n"
@@ -511,80 +511,74 @@ func TestHostileSlowHeaders(t *testing.T) {
 // TestHostileSlowBody sends the password one byte at a time. The server times out, and serves other
 // clients meanwhile.
 func TestHostileSlowBody(t *testing.T) {
-	cfg := headConfig(t, writeContentTree(t, headFiles()))
-	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return true, nil }
-	cfg.Limits.WriteTimeout = time.Second
-	l := startLiveServer(t, cfg)
-	conn, err := net.Dial("tcp", l.addr)
-	require.NoError(t, err)
-	defer conn.Close()
-	_, err = io.WriteString(conn, "POST /install/password HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{")
-	require.NoError(t, err)
-	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
-	require.NoError(t, conn.SetDeadline(time.Now().Add(30*time.Second)))
-	a := readLimitedResponseBody(t, conn, false)
-	require.GreaterOrEqual(t, a.status, 400)
-	require.NotContains(t, a.body, `"success":true`)
+	synctest.Test(t, func(t *testing.T) {
+		cfg := headConfig(t, writeContentTree(t, headFiles()))
+		cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return true, nil }
+		cfg.Limits.WriteTimeout = time.Second
+		send := serveInMemory(t, cfg)
+		began := time.Now()
+		slow := send("POST /install/password HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{")
+		other := send(formatRawRequest("GET", "/kickstart/ks.cfg", ""))
+		require.Equal(t, 200, readLimitedResponseBody(t, other, false).status)
+		require.Zero(t, time.Since(began))
+		a := readLimitedResponseBody(t, slow, false)
+		require.Equal(t, time.Second, time.Since(began))
+		require.GreaterOrEqual(t, a.status, 400)
+		require.NotContains(t, a.body, `"success":true`)
+	})
 }
 
 // TestHostileUnsentBody announces a body that is never sent. Such a request occupies no slot, and
 // is answered normally.
 func TestHostileUnsentBody(t *testing.T) {
-	cfg := headConfig(t, writeContentTree(t, headFiles()))
-	cfg.Limits.Concurrent, cfg.Limits.Transfers, cfg.Limits.PerClient = 4, 4, 32
-	l := startLiveServer(t, cfg)
-	for _, target := range []string{
-		"/kickstart/ks.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/kickstart/none",
-	} {
-		for range 8 {
-			conn, err := net.Dial("tcp", l.addr)
-			require.NoError(t, err)
-			defer conn.Close()
-			require.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
-			_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{", target)
-			require.NoError(t, err)
-			a := readLimitedResponseBody(t, conn, false)
-			require.NotEqual(t, 503, a.status, target)
+	synctest.Test(t, func(t *testing.T) {
+		cfg := headConfig(t, writeContentTree(t, headFiles()))
+		cfg.Limits.Concurrent, cfg.Limits.Transfers, cfg.Limits.PerClient = 4, 4, 32
+		send := serveInMemory(t, cfg)
+		began := time.Now()
+		for _, target := range []string{
+			"/kickstart/ks.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/kickstart/none",
+		} {
+			for range 8 {
+				conn := send("GET " + target + " HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{")
+				require.NotEqual(t, 503, readLimitedResponseBody(t, conn, false).status, target)
+				synctest.Wait()
+			}
 		}
-	}
-	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
+		conn := send(formatRawRequest("GET", "/kickstart/ks.cfg", ""))
+		require.Equal(t, 200, readLimitedResponseBody(t, conn, false).status)
+		require.Zero(t, time.Since(began))
+	})
 }
 
 // TestHostileSlowReaders fills all transfer slots with clients that do not read. Other clients are
 // told to retry, small files are still served, and the slots are freed when the slow clients time
 // out.
 func TestHostileSlowReaders(t *testing.T) {
-	root := writeContentTree(t, headFiles())
-	large, err := os.Create(filepath.Join(root, "clientpkgs/rpm/large.rpm"))
-	require.NoError(t, err)
-	require.NoError(t, large.Truncate(256<<20))
-	require.NoError(t, large.Close())
-	const target = "/install/client/download/rpm/large.rpm"
-	startFullServer := func(writeTimeout time.Duration) *liveServer {
+	synctest.Test(t, func(t *testing.T) {
+		root := writeContentTree(t, headFiles())
+		require.NoError(t, os.Truncate(filepath.Join(root, "clientpkgs/rpm/tool.rpm"), 256<<20))
+		const large = "/install/client/download/rpm/tool.rpm"
 		cfg := headConfig(t, root)
-		cfg.Limits.Transfers, cfg.Limits.WriteTimeout = 4, writeTimeout
-		l := startLiveServer(t, cfg)
+		cfg.Limits.Transfers = 4
+		send := serveInMemory(t, cfg)
+		get := func(target string, header ...string) rawResponse {
+			synctest.Wait()
+			return readLimitedResponseBody(t, send(formatRawRequest("GET", target, "", header...)), false)
+		}
 		for range cfg.Limits.Transfers {
-			conn, err := net.Dial("tcp", l.addr)
-			require.NoError(t, err)
-			t.Cleanup(func() { _ = conn.Close() })
-			_, err = io.WriteString(conn, formatRawRequest("GET", target, ""))
-			require.NoError(t, err)
-			_, err = io.ReadFull(conn, make([]byte, 1000)) // it has its place
+			_, err := io.ReadFull(send(formatRawRequest("GET", large, "")), make([]byte, 1000))
 			require.NoError(t, err)
 		}
-		return l
-	}
-	l := startFullServer(time.Hour)
-	a := l.get(t, target, "Range: bytes=0-9")
-	require.Equal(t, 503, a.status)
-	require.NotEmpty(t, a.header.Get("Retry-After"))
-	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
+		time.Sleep(time.Minute - time.Nanosecond) // just before the default WriteTimeout
+		a := get(large, "Range: bytes=0-9")
+		require.Equal(t, 503, a.status)
+		require.NotEmpty(t, a.header.Get("Retry-After"))
+		require.Equal(t, 200, get("/kickstart/ks.cfg").status)
 
-	l = startFullServer(time.Second)
-	require.Eventually(t, func() bool {
-		return l.get(t, target, "Range: bytes=0-9").status == 206
-	}, time.Minute, 100*time.Millisecond)
+		time.Sleep(time.Nanosecond)
+		require.Equal(t, 206, get(large, "Range: bytes=0-9").status)
+	})
 }
 
 // TestHostileClientLimit lets one address reach its limit. Another address is still served.

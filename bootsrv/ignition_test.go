@@ -53,17 +53,19 @@ func TestIgnitionFailureIsCached(t *testing.T) {
 }
 
 func TestIgnitionButane(t *testing.T) {
-	for _, name := range []string{"a.bu", "a.butane"} {
-		c := newCoreServer(t, func(cfg *bootsrv.Config) {
-			x, err := bootsrv.NewIndex([]bootsrv.Node{
-				{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: name}},
+	synctest.Test(t, func(t *testing.T) {
+		for _, name := range []string{"a.bu", "a.butane"} {
+			c := newCoreServer(t, func(cfg *bootsrv.Config) {
+				x, err := bootsrv.NewIndex([]bootsrv.Node{
+					{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: name}},
+				})
+				require.NoError(t, err)
+				cfg.Nodes = x
 			})
-			require.NoError(t, err)
-			cfg.Nodes = x
-		})
-		c.files.setFile("kickstarts/"+name, "text")
-		c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: text")
-	}
+			c.files.setFile("kickstarts/"+name, "text")
+			c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: text")
+		}
+	})
 }
 
 type textSource struct {

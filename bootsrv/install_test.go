@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -129,14 +130,16 @@ func TestRepoPasswordsAreRedacted(t *testing.T) {
 
 // Configs rendered for a node pass the gate, also below /install.
 func TestGateOfInstall(t *testing.T) {
-	c := newCoreServer(t, func(cfg *bootsrv.Config) {
-		cfg.Gate = gateFunc(func(*bootsrv.Node, netip.Addr, string) (string, error) {
-			return "", lifecycle.Denied.Errorf("no token")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
+			cfg.Gate = gateFunc(func(*bootsrv.Node, netip.Addr, string) (string, error) {
+				return "", lifecycle.Denied.Errorf("no token")
+			})
 		})
+		c.files.setFile("install/cw-install.tmpl", "#!/bin/sh\njoin {{.attr.role | sh}}\n")
+		c.files.setFile("install/repo.json.tmpl", `{"role":{{.attr.role | json}}}`)
+		require.Equal(t, 403, c.get("10.0.0.1", "/kickstart/host.ks").Code)
+		require.Equal(t, 403, c.get("10.0.0.1", "/install/head/cw-install").Code)
+		require.Equal(t, 403, c.get("10.0.0.1", "/install/repo").Code)
 	})
-	c.files.setFile("install/cw-install.tmpl", "#!/bin/sh\njoin {{.attr.role | sh}}\n")
-	c.files.setFile("install/repo.json.tmpl", `{"role":{{.attr.role | json}}}`)
-	require.Equal(t, 403, c.get("10.0.0.1", "/kickstart/host.ks").Code)
-	require.Equal(t, 403, c.get("10.0.0.1", "/install/head/cw-install").Code)
-	require.Equal(t, 403, c.get("10.0.0.1", "/install/repo").Code)
 }

@@ -377,7 +377,7 @@ func TestURLSourceIgnoresProxy(t *testing.T) {
 // The digest of a URL is checked over the wire too.
 func TestRemoteWithURLSource(t *testing.T) {
 	s := newConfigServer(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("one")) })
-	get := newRemoteGetter(bootsrv.NewURLSource(s.cfg), bootsrv.Limits{})
+	get := newRemoteGetter(bootsrv.NewURLSource(s.cfg), bootsrv.Limits{RemoteTimeout: time.Minute})
 	_, data, _, err := get(t.Context(),
 		s.urlFor("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed")
 	require.NoError(t, err)

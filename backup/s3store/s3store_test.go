@@ -56,7 +56,6 @@ func newTestConfig(t *testing.T, srv *fakeS3) s3store.Config {
 	return s3store.Config{
 		Endpoint: srv.URL, Bucket: bucket, Prefix: "site/a", PathStyle: true, PlainHTTP: srv.TLS == nil,
 		Credentials: &rotatingCredentials{}, HTTP: &http.Client{Transport: transport}, PartSize: 5 << 20,
-		Timeout: 10 * time.Second,
 	}
 }
 

@@ -3,6 +3,7 @@ package bootsrvtest_test
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -63,8 +65,8 @@ func (m *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, e
 	switch m.fault {
 	case "version of the size":
 		f.Version = fmt.Sprint(len(data))
-	case "version of the time":
-		f.Version = fmt.Sprint(time.Now().UnixNano())
+	case "version of the read":
+		f.Version = rand.Text()
 	case "quotes":
 		f.Version = `"1"`
 	case "cuts":
@@ -148,7 +150,7 @@ func TestRunContentDetectsFaults(t *testing.T) {
 		"folds case":          "a missing file is NotFound",
 		"has no kinds":        "a missing file is NotFound",
 		"version of the size": "Version changes only with the content",
-		"version of the time": "Version changes only with the content",
+		"version of the read": "Version changes only with the content",
 		"quotes":              "Open returns the content that was put",
 		"cuts":                "Body supports Seek",
 		"lists deep":          "a listing has the files of one directory",
@@ -161,16 +163,18 @@ func TestRunContentDetectsFaults(t *testing.T) {
 		"replaces":            "Store does not replace an existing file",
 	} {
 		t.Run(fault, func(t *testing.T) {
-			f := &recordingTB{ctx: t.Context()}
-			bootsrvtest.RunContent(f, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
-				m := &faultyContent{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
-				return bootsrvtest.ContentHarness{Content: m, Put: m.putFile, Timeout: 100 * time.Millisecond}
+			synctest.Test(t, func(t *testing.T) {
+				f := &recordingTB{ctx: t.Context()}
+				bootsrvtest.RunContent(f, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
+					m := &faultyContent{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
+					return bootsrvtest.ContentHarness{Content: m, Put: m.putFile, Timeout: 100 * time.Millisecond}
+				})
+				if want == "" {
+					require.Empty(t, f.all)
+					return
+				}
+				require.Contains(t, strings.Join(f.all, "\n"), want)
 			})
-			if want == "" {
-				require.Empty(t, f.all)
-				return
-			}
-			require.Contains(t, strings.Join(f.all, "\n"), want)
 		})
 	}
 }

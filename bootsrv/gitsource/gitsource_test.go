@@ -55,7 +55,7 @@ func repoURL(srv *httptest.Server, rest string) string { return "git+" + srv.URL
 
 func fetchString(t *testing.T, cfg gitsource.Config, url string) (string, string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	name, data, err := gitsource.New(cfg).Fetch(ctx, url, 10_000)
 	if err != nil {

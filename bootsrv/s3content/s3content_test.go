@@ -76,7 +76,7 @@ func TestContent(t *testing.T) {
 			s := newFakeS3()
 			cfg := startServer(t, s)
 			cfg.Prefix = prefix
-			return bootsrvtest.ContentHarness{Content: s3content.New(cfg),
+			return bootsrvtest.ContentHarness{Content: s3content.New(cfg), Timeout: time.Minute,
 				Put: func(_ context.Context, name string, data []byte) error {
 					s.putObject(strings.TrimPrefix(prefix+"/"+name, "/"), string(data))
 					return nil
@@ -375,10 +375,6 @@ func TestStoreFails(t *testing.T) {
 			writeS3Error(w, 400, "\n<x>'&lt;"+strings.Repeat("x", 900))
 			return true
 		}, lifecycle.Unavailable, "look at the store"},
-		"hangs": {
-			func(_ http.ResponseWriter, r *http.Request, _ string) bool { <-r.Context().Done(); return true },
-			lifecycle.Timeout, "waiting for the store",
-		},
 		"cut": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
 			w.Header().Set("Content-Length", "100")
 			_, _ = w.Write([]byte("x"))
@@ -399,16 +395,34 @@ func TestStoreFails(t *testing.T) {
 			s := newFakeS3()
 			s.putObject("kickstarts/a", "x")
 			s.setInterceptor(tt.answer)
-			cfg := startServer(t, s)
-			if name == "hangs" {
-				cfg.Timeout = 100 * time.Millisecond
-			}
-			_, err := s3content.New(cfg).Open(t.Context(), "kickstarts/a")
+			_, err := s3content.New(startServer(t, s)).Open(t.Context(), "kickstarts/a")
 			requireKind(t, tt.kind, err)
 			require.ErrorContains(t, err, tt.text)
 			require.Less(t, len(err.Error()), 500)
 		})
 	}
+}
+
+// silentTransport never answers.
+type silentTransport struct{}
+
+func (silentTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	<-r.Context().Done()
+	return nil, r.Context().Err()
+}
+
+func TestStoreHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		_, err := s3content.New(s3content.Config{
+			Endpoint: "http://s3.test", PlainHTTP: true, PathStyle: true, Bucket: bucket,
+			Credentials: &rotatingCredentials{}, HTTP: &http.Client{Transport: silentTransport{}},
+		}).Open(t.Context(), "kickstarts/a")
+		requireKind(t, lifecycle.Timeout, err)
+		require.ErrorContains(t, err, "waiting for the store")
+		require.Less(t, len(err.Error()), 500)
+		require.Equal(t, 10*time.Second, time.Since(began))
+	})
 }
 
 // After a failure, data that have arrived are not requested again.

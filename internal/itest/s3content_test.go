@@ -29,7 +29,7 @@ func (g *s3Server) contentConfig(t *testing.T) s3content.Config {
 	return s3content.Config{
 		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil, Credentials: store.Credentials,
 		HTTP:     store.HTTP,
-		CacheTTL: 10 * time.Millisecond, SpoolDir: t.TempDir(),
+		CacheTTL: 10 * time.Millisecond, Timeout: patience, SpoolDir: t.TempDir(),
 	}
 }
 
@@ -48,7 +48,7 @@ func TestS3ContentConformance(t *testing.T) {
 		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
 			g := startGatewayWith(t, secure)
 			s := g.newStore(t)
-			return bootsrvtest.ContentHarness{Content: s3content.New(g.contentConfig(t)),
+			return bootsrvtest.ContentHarness{Content: s3content.New(g.contentConfig(t)), Timeout: patience,
 				Put: func(ctx context.Context, name string, data []byte) error {
 					if backup.CheckKey(name) == nil {
 						return g.putObject(ctx, s, name, data)
