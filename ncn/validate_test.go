@@ -199,6 +199,37 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 	})
 }
 
+// Once limits the number of runs, not the time of a suite.
+func TestValidateOnceWaitsForSlowSuites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		w.Slow(fakes.GossRead.On("ncn-w001"), time.Minute)
+		w.Slow(fakes.Exec.Command("ncn.validate"), time.Minute)
+		began := time.Now()
+		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
+			ncn.WithValidation(ncn.ValidateArgs{Once: true}))
+		require.NoError(t, err)
+		require.Equal(t, 2*time.Minute, time.Since(began))
+	})
+}
+
+// Once gives up on a server that still sends an old answer after the cache of goss has expired.
+func TestValidateOnceGivesUpOnStaleAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		once := ncn.WithValidation(ncn.ValidateArgs{Once: true})
+		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), once)
+		require.NoError(t, err)
+		time.Sleep(time.Second)
+		w.ServeStale(fakes.GossRead.On("ncn-w001").Times(100))
+		began := time.Now()
+		report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), once)
+		require.ErrorAs(t, err, new(*ncn.ValidationError))
+		require.ErrorAs(t, report.Suites[0].Err, new(*ncn.StaleError))
+		require.Equal(t, 6*time.Second, time.Since(began))
+	})
+}
+
 // A node's clock that was ahead is set back while the node is validated. Later test results do
 // not count as stale.
 func TestValidateWhileTheClockIsSetBack(t *testing.T) {

@@ -114,11 +114,7 @@ func (v *validation) runUntilPassed(ctx context.Context) error {
 	window := v.config.RetryWindow
 	var err error
 	if window == 0 {
-		err = lifecycle.Wait(ctx, v.report.Host+" to run its tests again", time.Second, gossCache,
-			func(ctx context.Context) (bool, string, error) {
-				_, why, err := v.runFailedSuites(ctx)
-				return !slices.ContainsFunc(v.report.Suites, Suite.isStale), why, err
-			})
+		err = v.runOnce(ctx)
 	} else {
 		err = lifecycle.Wait(ctx, v.report.Host+" to pass its tests",
 			cmp.Or(v.config.Machine.SitePollInterval, validatePoll), window, v.runFailedSuites)
@@ -132,6 +128,21 @@ func (v *validation) runUntilPassed(ctx context.Context) error {
 	return lifecycle.Wrap(&lifecycle.Error{
 		Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.report, RetriedFor: window},
 	}, "ncn.Validate", v.report.Host)
+}
+
+// runOnce runs each suite once. A suite whose answer came from the cache of goss is requested
+// again, until that cache has expired.
+func (v *validation) runOnce(ctx context.Context) error {
+	var expiry time.Time
+	return lifecycle.Wait(ctx, v.report.Host+" to run its tests again", time.Second, suiteTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			isLastTry := !expiry.IsZero() && !time.Now().Before(expiry)
+			_, why, err := v.runFailedSuites(ctx)
+			if expiry.IsZero() {
+				expiry = time.Now().Add(gossCache)
+			}
+			return isLastTry || !slices.ContainsFunc(v.report.Suites, Suite.isStale), why, err
+		})
 }
 
 // runFailedSuites runs the suites that have not passed yet.
