@@ -2,6 +2,13 @@ package gitsource
 
 import "io"
 
+// NewWithoutHandshakeTimeout is New for tests on real sockets: only the fetch's timeout limits TLS.
+func NewWithoutHandshakeTimeout(cfg Config) *Source {
+	s := New(cfg)
+	s.transport.TLSHandshakeTimeout = 0
+	return s
+}
+
 // ParseLocation returns the parts of a URL.
 func ParseLocation(url string) (repo, file, ref string, ok bool) {
 	l, err := parseGitFileURL(url)

@@ -57,7 +57,7 @@ func fetchString(t *testing.T, cfg gitsource.Config, url string) (string, string
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	name, data, err := gitsource.New(cfg).Fetch(ctx, url, 10_000)
+	name, data, err := gitsource.NewWithoutHandshakeTimeout(cfg).Fetch(ctx, url, 10_000)
 	if err != nil {
 		require.Empty(t, data)
 		require.Empty(t, name)
@@ -396,12 +396,12 @@ func TestFetchSilentServer(t *testing.T) {
 	for _, scheme := range []string{"https", "ssh"} {
 		url := "git+" + scheme + "://" + l.Addr().String() + "/repo.git//f"
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		_, _, err := gitsource.New(cfg).Fetch(ctx, url, 100)
+		_, _, err := gitsource.NewWithoutHandshakeTimeout(cfg).Fetch(ctx, url, 100)
 		cancel()
 		requireKind(t, lifecycle.Timeout, err)
 		ctx, cancel = context.WithCancel(t.Context())
 		time.AfterFunc(50*time.Millisecond, cancel)
-		_, _, err = gitsource.New(cfg).Fetch(ctx, url, 100)
+		_, _, err = gitsource.NewWithoutHandshakeTimeout(cfg).Fetch(ctx, url, 100)
 		requireKind(t, lifecycle.Canceled, err)
 	}
 }

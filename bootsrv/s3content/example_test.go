@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http/httptest"
+	"time"
 
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
 )
@@ -18,7 +19,7 @@ func ExampleNew() {
 
 	content := s3content.New(s3content.Config{
 		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "boot",
-		Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
+		Credentials: &rotatingCredentials{}, HTTP: srv.Client(), Timeout: time.Minute,
 	})
 	names, err := content.List(ctx, "kickstarts")
 	fmt.Println(names, err)

@@ -636,7 +636,7 @@ func TestStoreOverTLS(t *testing.T) {
 	})
 	c := s3content.New(s3content.Config{
 		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
-		SpoolDir: t.TempDir(),
+		SpoolDir: t.TempDir(), Timeout: time.Minute,
 	})
 	require.NoError(t, c.Store(t.Context(), "a", func(w io.Writer) error {
 		_, err := w.Write([]byte("one"))
@@ -645,7 +645,7 @@ func TestStoreOverTLS(t *testing.T) {
 	require.Equal(t, "+XxdKZQb+xsv2rCHSQargg==", digest.Load())
 	srv.Client().Transport = nil
 	_, err := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{},
+		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, Timeout: time.Minute,
 	}).Open(t.Context(), "a")
 	requireKind(t, lifecycle.Unavailable, err)
 	require.ErrorContains(t, err, "CA bundle")
@@ -681,7 +681,7 @@ func FuzzOpen(f *testing.F) {
 	f.Cleanup(srv.Close)
 	c := s3content.New(s3content.Config{
 		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "site",
-		Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
+		Credentials: &rotatingCredentials{}, HTTP: srv.Client(), Timeout: time.Minute,
 	})
 	f.Fuzz(func(t *testing.T, name string) {
 		file, err := c.Open(t.Context(), name)
