@@ -80,7 +80,8 @@ func ExampleGuard() {
 			_, err := fmt.Printf("%s: %s is sent although it is %s: %s\n", o.BMC, o.Write, o.Refusal, o.Reason)
 			return err
 		}))
-	err = power.TurnOff(context.Background(), allowed, bmc, power.WithSettleTime(time.Millisecond))
+	err = power.TurnOff(context.Background(), allowed, bmc, power.WithSettleTime(time.Millisecond),
+		power.WithPollInterval(time.Millisecond, time.Second))
 	fmt.Println(err, ctl.RecordedActions())
 	// Output:
 	// true []

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -51,35 +52,35 @@ func TestStalePasswordIsInvalidated(t *testing.T) {
 			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
 			m.source = r.vault
-			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
-			if !first {
+			rotate := r.prepareRotation(t, "canary-new")
+			synctest.Test(t, func(t *testing.T) {
+				old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
+				if !first {
+					_, err := r.ctl.State(t.Context(), r.bmc)
+					require.NoError(t, err)
+					r.vault.asked = 0
+					old = m.kept["bmc/"+name]
+					rotate()
+				}
+				m.kept["bmc/"+name] = old
 				_, err := r.ctl.State(t.Context(), r.bmc)
 				require.NoError(t, err)
-				r.vault.asked = 0
-				old = m.kept["bmc/"+name]
-				r.restartWithPassword(t, "canary-new")
-			}
-			m.kept["bmc/"+name] = old
-			_, err := r.ctl.State(t.Context(), r.bmc)
-			require.NoError(t, err)
-			require.Equal(t, []string{"bmc/" + name}, m.forgot)
-			require.Equal(t, 1, r.vault.asked)
+				require.Equal(t, []string{"bmc/" + name}, m.forgot)
+				require.Equal(t, 1, r.vault.asked)
+			})
 		})
 	}
 }
 
-// restartWithPassword restarts the BMC with a new password, and stores that password in the vault.
-func (r *bmcFixture) restartWithPassword(t *testing.T, password string) {
+// prepareRotation starts a second BMC with a new password. rotate gives it the address of the first
+// BMC, and stores the password in the vault.
+func (r *bmcFixture) prepareRotation(t *testing.T, password string) (rotate func()) {
 	t.Helper()
-	addr := r.srv.Addr()
-	require.NoError(t, r.srv.Close())
-	again, err := fakebmc.Serve(fakebmc.Config{
-		Addr: addr, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(password),
-	})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, again.Close()) })
-	r.vault.answer = func(int) (lifecycle.Credential, error) {
-		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
+	cred := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
+	second := startBMC(t, fakebmc.Config{Backend: r.machine, Username: user, Password: cred.Password})
+	return func() {
+		r.net.bmcs[bmcAddr] = second
+		r.vault.answer = func(int) (lifecycle.Credential, error) { return cred, nil }
 	}
 }
 
@@ -88,18 +89,20 @@ func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
 	var setups atomic.Int32
-	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 		if p.ToBMC && p.Type == openSession {
 			setups.Add(1)
 		}
 		return fakebmc.Verdict{}
-	})
+	}
 	m.source = r.vault
 	r.vault.answer = func(int) (lifecycle.Credential, error) {
 		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
 	}
-	_, err := r.ctl.State(t.Context(), r.bmc)
-	require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
-	require.Equal(t, 2, r.vault.asked)
-	require.EqualValues(t, 1, setups.Load(), "more may lock the user out")
+	synctest.Test(t, func(t *testing.T) {
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
+		require.Equal(t, 2, r.vault.asked)
+		require.EqualValues(t, 1, setups.Load(), "more may lock the user out")
+	})
 }

@@ -2,10 +2,9 @@ package ipmi_test
 
 import (
 	"fmt"
-	"net"
 	"sync/atomic"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -29,11 +28,10 @@ func TestRepeatedSetup(t *testing.T) {
 	for _, message := range []byte{openSession, rakp1, rakp3} {
 		for name, always := range map[string]bool{"once": false, "always": true} {
 			t.Run(fmt.Sprintf("message %#x, %s", message, name), func(t *testing.T) {
-				t.Parallel()
 				var tries atomic.Int32
 				r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
 					func(c *fakebmc.Config) { c.Sessions = 8 })
-				r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+				r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 					if p.ToBMC && p.Type == openSession {
 						tries.Add(1)
 					}
@@ -41,16 +39,19 @@ func TestRepeatedSetup(t *testing.T) {
 						return fakebmc.Verdict{Duplicates: 1}
 					}
 					return fakebmc.Verdict{}
-				})
-				state, err := r.ctl.State(t.Context(), r.bmc)
-				if always && lifecycle.KindOf(err) == lifecycle.Unavailable { // it depends on which answer comes first
-					require.ErrorContains(t, err, "accepted the password")
-				} else {
-					require.NoError(t, err)
-					require.Equal(t, power.On, state)
 				}
-				require.LessOrEqual(t, tries.Load(), int32(2), "a BMC may lock the user out")
-				require.Equal(t, 1, r.vault.asked, "the credential is not asked for again")
+				synctest.Test(t, func(t *testing.T) {
+					state, err := r.ctl.State(t.Context(), r.bmc)
+					if always && message == rakp1 {
+						require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+						require.ErrorContains(t, err, "accepted the password")
+					} else {
+						require.NoError(t, err)
+						require.Equal(t, power.On, state)
+					}
+					require.LessOrEqual(t, tries.Load(), int32(2), "a BMC may lock the user out")
+					require.Equal(t, 1, r.vault.asked, "the credential is not asked for again")
+				})
 			})
 		}
 	}
@@ -61,47 +62,19 @@ func TestRepeatedSetup(t *testing.T) {
 func TestBMCThatRefusesEveryLogin(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{},
 		func(c *fakebmc.Config) { c.Sessions = 64 })
-	front, err := net.ListenPacket("udp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer front.Close()
 	var logins atomic.Int32
-	go func() {
-		back := map[string]net.Conn{}
-		buf := make([]byte, 2048)
-		for {
-			n, from, err := front.ReadFrom(buf)
-			if err != nil {
-				return
-			}
-			p := append([]byte(nil), buf[:n]...)
-			conn := back[from.String()]
-			if conn == nil {
-				conn, _ = net.Dial("udp", r.srv.Addr())
-				back[from.String()] = conn
-				t.Cleanup(func() { _ = conn.Close() })
-				go func() {
-					in := make([]byte, 2048)
-					for {
-						n, err := conn.Read(in)
-						if err != nil {
-							return
-						}
-						_, _ = front.WriteTo(in[:n], from)
-					}
-				}()
-			}
-			if len(p) > 26 && p[4] == 6 && p[5]&0x3f == rakp3 {
-				logins.Add(1)
-				p[25] ^= 1
-			}
-			_, _ = conn.Write(p)
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		if p.Type == rakp3 {
+			logins.Add(1)
+			p.Data[25] ^= 1
 		}
-	}()
-	r.bmc.Host = front.LocalAddr().String()
-	err = power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(10*time.Millisecond, 10*time.Millisecond),
-		power.WithTimeout(time.Minute))
-	require.ErrorIs(t, err, lifecycle.Denied)
-	require.LessOrEqual(t, logins.Load(), int32(3), "refused logins: the BMC locks the user out")
+		return fakebmc.Verdict{}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		err := power.TurnOn(t.Context(), r.ctl, r.bmc)
+		require.ErrorIs(t, err, lifecycle.Denied)
+		require.LessOrEqual(t, logins.Load(), int32(3), "refused logins: the BMC locks the user out")
+	})
 }
 
 // ipmi_sim encrypts its answer to a repeated RAKP message 3, so a random byte stands in the place

@@ -8,6 +8,16 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
+// NewWithDial is New with another dialer.
+func NewWithDial(cfg Config, dial dialFunc) *Controller {
+	c := New(cfg)
+	c.dial = dial
+	return c
+}
+
+// ProbeWithDial is ProbeCipherSuites with another dialer.
+var ProbeWithDial = probeCipherSuites
+
 // DecodeBootFlags reads boot flags.
 func DecodeBootFlags(flags []byte, invalid bool) power.Boot { return decodeBootFlags(flags, invalid) }
 

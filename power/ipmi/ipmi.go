@@ -1,7 +1,9 @@
 package ipmi
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/bougou/go-ipmi/pkg/types"
@@ -48,9 +50,13 @@ type Config struct {
 type Controller struct {
 	cfg       Config
 	configErr error // returned by every operation
+	dial      dialFunc
 
 	peers bmcpeer.PeerTable[peerState]
 }
+
+// dialFunc opens a socket. Tests use an in-memory connection instead.
+type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
 var _ power.Controller = (*Controller)(nil)
 
@@ -65,7 +71,7 @@ type peerState struct {
 // New returns a Controller, and does no I/O; for an invalid Config, every operation returns
 // Invalid.
 func New(cfg Config) *Controller {
-	c := &Controller{}
+	c := &Controller{dial: new(net.Dialer).DialContext}
 	if len(cfg.CipherSuites) == 0 {
 		cfg.CipherSuites = []int{17, 3}
 	}

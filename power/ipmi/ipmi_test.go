@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -32,9 +33,11 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	name     = "x3000c0s7b0"
-	user     = "root"
-	password = "canary-initial0"
+	name       = "x3000c0s7b0"
+	user       = "root"
+	password   = "canary-initial0"
+	bmcAddr    = "127.0.0.1:623" // of the fixture's BMC in its network
+	silentAddr = "192.0.2.1:623"
 )
 
 // countingCredentials counts its lookups.
@@ -57,11 +60,13 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// bmcFixture is a fake BMC, its recorded events, and a Controller for it.
+// bmcFixture is a fake BMC, its recorded events, and a Controller for it. Make the fixture outside
+// of testing/synctest, and use the Controller inside.
 type bmcFixture struct {
 	srv     *fakebmc.Server
 	machine *powertest.Machine
 	vault   *countingCredentials
+	net     *network
 	ctl     *ipmi.Controller
 	bmc     power.BMC
 
@@ -83,25 +88,22 @@ func newBMCFixture(t *testing.T, m *powertest.Machine, cfg ipmi.Config, change .
 	for _, f := range change {
 		f(&conf)
 	}
-	var err error
-	r.srv, err = fakebmc.Serve(conf)
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, r.srv.Close()) })
+	r.srv = startBMC(t, conf)
+	r.net = &network{t: t, bmcs: map[string]*fakebmc.Server{bmcAddr: r.srv}}
 	if cfg.Credentials == nil {
 		cfg.Credentials = r.vault
 	}
-	r.ctl = ipmi.New(cfg)
-	r.bmc = power.BMC{Name: name, Host: r.srv.Addr()}
+	r.ctl = ipmi.NewWithDial(cfg, r.net.dial)
+	r.bmc = power.BMC{Name: name, Host: bmcAddr}
 	return r
 }
 
-// insertRelay puts a relay with that rule between the Controller and the BMC.
-func (r *bmcFixture) insertRelay(t *testing.T, rule func(fakebmc.Packet) fakebmc.Verdict) {
+func startBMC(t *testing.T, conf fakebmc.Config) *fakebmc.Server {
 	t.Helper()
-	relay, err := fakebmc.NewRelay(r.srv.Addr(), rule)
+	srv, err := fakebmc.Serve(conf)
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, relay.Close()) })
-	r.bmc.Host = relay.Addr()
+	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+	return srv
 }
 
 // eventsOfKind returns what the BMC saw, of these kinds.
@@ -125,22 +127,21 @@ func TestConformance(t *testing.T) {
 			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
 			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 20 * time.Millisecond},
 				ipmi.Config{CipherSuites: []int{suite}})
-			silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-			require.NoError(t, err)
-			defer silent.Close()
-			powertest.Run(t, powertest.Harness{
-				Controller: r.ctl, BMC: r.bmc, UUID: uuid, PollInterval: time.Millisecond, Timeout: 2 * time.Second,
-				UnreachableBMC: power.BMC{Name: name, Host: silent.LocalAddr().String()},
+			synctest.Test(t, func(t *testing.T) {
+				powertest.Run(t, powertest.Harness{
+					Controller: r.ctl, BMC: r.bmc, UUID: uuid, PollInterval: time.Millisecond,
+					UnreachableBMC: power.BMC{Name: name, Host: silentAddr},
+				})
+				opened, closed := r.eventsOfKind(fakebmc.SessionOpened), r.eventsOfKind(fakebmc.SessionClosed)
+				require.Len(t, closed, len(opened), "every session is closed")
+				require.Zero(t, r.srv.SessionCount())
+				for _, e := range opened {
+					require.Equal(t, fakebmc.Event{
+						BMC: power.BMC{Name: name}, Type: fakebmc.SessionOpened, User: user, Suite: suite,
+					}, e)
+				}
+				require.Equal(t, 2, r.vault.asked, "once for each of two addresses, as long as it is accepted")
 			})
-			opened, closed := r.eventsOfKind(fakebmc.SessionOpened), r.eventsOfKind(fakebmc.SessionClosed)
-			require.Len(t, closed, len(opened), "every session is closed")
-			require.Zero(t, r.srv.SessionCount())
-			for _, e := range opened {
-				require.Equal(t, fakebmc.Event{
-					BMC: power.BMC{Name: name}, Type: fakebmc.SessionOpened, User: user, Suite: suite,
-				}, e)
-			}
-			require.Equal(t, 2, r.vault.asked, "once for each of two addresses, as long as it is accepted")
 		})
 	}
 }
@@ -156,151 +157,139 @@ func TestLostAnswer(t *testing.T) {
 		{power.ActionOn, power.Off},
 	} {
 		t.Run(string(tt.action), func(t *testing.T) {
-			t.Parallel()
 			r := newBMCFixture(t, &powertest.Machine{Initial: tt.initial}, ipmi.Config{Timeout: 2 * time.Second})
 			var sent atomic.Int32
-			r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+			r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 				if p.ToBMC && p.Session != 0 && p.Seq == 2 {
 					sent.Add(1)
 				}
 				return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2}
+			}
+			synctest.Test(t, func(t *testing.T) {
+				start := time.Now()
+				err := r.ctl.Do(t.Context(), r.bmc, tt.action)
+				require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
+				require.Equal(t, 2*time.Second, time.Since(start))
+				require.ErrorContains(t, err, "look before you send it again")
+				require.Equal(t, []power.Action{tt.action}, r.machine.RecordedActions())
+				require.EqualValues(t, 1, sent.Load())
+				require.Zero(t, r.srv.SessionCount(), "closed all the same")
 			})
-			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
-			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-			require.ErrorContains(t, err, "look before you send it again")
-			require.Equal(t, []power.Action{tt.action}, r.machine.RecordedActions())
-			require.EqualValues(t, 1, sent.Load())
-			require.Zero(t, r.srv.SessionCount(), "closed all the same")
 		})
 	}
 }
 
 // When the answer is lost, the functions of package power check the machine's state.
 func TestLostAnswerIsResolved(t *testing.T) {
-	m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-		if c.Op == powertest.Do && c.N == 1 {
-			return true, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
-		}
-		return true, nil
-	}}
-	r := newBMCFixture(t, m, ipmi.Config{Timeout: time.Second})
-	require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc,
-		power.WithPollInterval(time.Millisecond, time.Millisecond), power.WithSettleTime(time.Millisecond)))
-	require.Equal(t, []power.Action{power.ActionOff}, m.RecordedActions())
-	commands := r.eventsOfKind(fakebmc.ChassisCommand)
-	require.Len(t, commands, 1)
-	require.True(t, commands[0].Lost)
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+	var lost atomic.Bool
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		isFirstAfterCommand := !p.ToBMC && len(r.machine.RecordedActions()) > 0 && lost.CompareAndSwap(false, true)
+		return fakebmc.Verdict{Drop: isFirstAfterCommand}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc))
+		require.Equal(t, (10+1+10)*time.Second, time.Since(start), "timeout, polling interval, settle time")
+		require.Equal(t, []power.Action{power.ActionOff}, r.machine.RecordedActions())
+	})
 }
 
 // A lost command is Unknown, because the client cannot tell it from a lost answer.
 func TestLostCommand(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{Timeout: time.Second})
-	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		require.ErrorIs(t, r.ctl.Do(t.Context(), r.bmc, power.ActionCycle), lifecycle.Unknown)
+		require.Empty(t, r.machine.RecordedActions())
 	})
-	require.ErrorIs(t, r.ctl.Do(t.Context(), r.bmc, power.ActionCycle), lifecycle.Unknown)
-	require.Empty(t, r.machine.RecordedActions())
 }
 
 // A lost query is retried.
 func TestLostQueryIsRetried(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		state, err := r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, power.On, state)
+		require.Equal(t, time.Second, time.Since(start))
+		require.Len(t, r.eventsOfKind(fakebmc.SessionOpened), 1)
 	})
-	state, err := r.ctl.State(t.Context(), r.bmc)
-	require.NoError(t, err)
-	require.Equal(t, power.On, state)
-	require.Len(t, r.eventsOfKind(fakebmc.SessionOpened), 1)
 }
 
 // Late and duplicate answers are ignored.
 func TestLateAndRepeated(t *testing.T) {
 	t.Run("late in session setup", func(t *testing.T) {
-		t.Parallel()
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+		r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 			if !p.ToBMC && p.Client == 1 && p.Type == 0x13 {
 				return fakebmc.Verdict{Delay: 1100 * time.Millisecond}
 			}
 			return fakebmc.Verdict{}
+		}
+		synctest.Test(t, func(t *testing.T) {
+			state, err := r.ctl.State(t.Context(), r.bmc)
+			require.NoError(t, err)
+			require.Equal(t, power.On, state)
 		})
-		state, err := r.ctl.State(t.Context(), r.bmc)
-		require.NoError(t, err)
-		require.Equal(t, power.On, state)
 	})
 	t.Run("late in the session", func(t *testing.T) {
-		t.Parallel()
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+		r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 			if !p.ToBMC && p.Session != 0 && p.Seq == 2 {
 				return fakebmc.Verdict{Delay: 1100 * time.Millisecond}
 			}
+			if !p.ToBMC && p.Session != 0 && p.Seq == 3 { // the late answer arrives during the retry
+				return fakebmc.Verdict{Delay: 200 * time.Millisecond}
+			}
 			return fakebmc.Verdict{}
+		}
+		synctest.Test(t, func(t *testing.T) {
+			state, err := r.ctl.State(t.Context(), r.bmc)
+			require.NoError(t, err)
+			require.Equal(t, power.On, state)
 		})
-		state, err := r.ctl.State(t.Context(), r.bmc)
-		require.NoError(t, err)
-		require.Equal(t, power.On, state)
 	})
 	t.Run("everything from the BMC twice", func(t *testing.T) {
-		t.Parallel()
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+		r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 			if p.ToBMC {
 				return fakebmc.Verdict{}
 			}
 			return fakebmc.Verdict{Duplicates: 1}
-		})
-		for range 5 {
-			state, err := r.ctl.State(t.Context(), r.bmc)
-			require.NoError(t, err)
-			require.Equal(t, power.On, state)
 		}
+		synctest.Test(t, func(t *testing.T) {
+			for range 5 {
+				state, err := r.ctl.State(t.Context(), r.bmc)
+				require.NoError(t, err)
+				require.Equal(t, power.On, state)
+			}
+		})
 	})
 }
 
 // Forged answers without a valid signature are ignored.
 func TestForgedAnswer(t *testing.T) {
-	m := &powertest.Machine{Initial: power.On}
-	r := newBMCFixture(t, m, ipmi.Config{})
-	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	require.NoError(t, err)
-	defer front.Close()
-	back, err := net.Dial("udp", r.srv.Addr())
-	require.NoError(t, err)
-	defer back.Close()
-	var client atomic.Pointer[net.UDPAddr]
-	go func() { // from the client
-		buf := make([]byte, 4096)
-		for {
-			n, addr, err := front.ReadFromUDP(buf)
-			if err != nil {
-				return
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+	r.net.forge = func(request fakebmc.Packet) (forged [][]byte) {
+		if request.Session != 0 {
+			for seq := range byte(16) {
+				forged = append(forged, forgedStatusPackets(seq)...)
 			}
-			client.Store(addr)
-			if p := buf[:n]; p[4] == 0x06 && p[6]|p[7]|p[8]|p[9] != 0 {
-				for seq := range byte(16) { // more would fill the client's socket, and the BMC's answer would get lost
-					for _, forged := range forgedStatusPackets(seq) {
-						_, _ = front.WriteToUDP(forged, addr)
-					}
-				}
-			}
-			_, _ = back.Write(buf[:n])
 		}
-	}()
-	go func() { // from the BMC
-		buf := make([]byte, 4096)
-		for {
-			n, err := back.Read(buf)
-			if err != nil {
-				return
-			}
-			_, _ = front.WriteToUDP(buf[:n], client.Load())
-		}
-	}()
-	state, err := r.ctl.State(t.Context(), power.BMC{Name: name, Host: front.LocalAddr().String()})
-	require.NoError(t, err)
-	require.Equal(t, power.On, state, "the forged answers say off")
+		return forged
+	}
+	synctest.Test(t, func(t *testing.T) {
+		state, err := r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, power.On, state, "the forged answers say off")
+	})
 }
 
 // forgedStatusPackets are answers to Get Chassis Status that say "off": in the format of IPMI v1.5,
@@ -327,61 +316,73 @@ func forgedStatusPackets(seq byte) [][]byte {
 }
 
 func TestSilentBMC(t *testing.T) {
-	const allRetries = 7 * time.Second // how long a login takes if nothing ends it earlier
-	silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	require.NoError(t, err)
-	defer silent.Close()
-	bmc := power.BMC{Name: name, Host: silent.LocalAddr().String()}
-	ctl := ipmi.New(ipmi.Config{Credentials: &countingCredentials{}, Timeout: 1500 * time.Millisecond})
+	synctest.Test(t, func(t *testing.T) {
+		silent := &network{t: t}
+		bmc := power.BMC{Name: name, Host: silentAddr}
+		cfg := ipmi.Config{Credentials: &countingCredentials{}, Timeout: 1500 * time.Millisecond}
+		start := time.Now()
+		err := ipmi.NewWithDial(cfg, silent.dial).Do(t.Context(), bmc, power.ActionOff)
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.NotErrorIs(t, err, lifecycle.Unknown, "nothing was sent")
+		require.Equal(t, cfg.Timeout, time.Since(start))
 
-	start := time.Now()
-	err = ctl.Do(t.Context(), bmc, power.ActionOff)
-	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.NotErrorIs(t, err, lifecycle.Unknown, "nothing was sent")
-	require.Less(t, time.Since(start), allRetries)
+		ctl := ipmi.NewWithDial(ipmi.Config{Credentials: &countingCredentials{}}, silent.dial)
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		start = time.Now()
+		_, err = ctl.State(ctx, bmc)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, 200*time.Millisecond, time.Since(start))
 
-	ctl = ipmi.New(ipmi.Config{Credentials: &countingCredentials{}})
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	start = time.Now()
-	_, err = ctl.State(ctx, bmc)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.Less(t, time.Since(start), allRetries)
+		start = time.Now()
+		_, err = ctl.State(t.Context(), bmc)
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.Equal(t, (1+2+4)*time.Second, time.Since(start), "three attempts")
+	})
+}
 
-	require.NoError(t, silent.Close())
-	start = time.Now()
-	_, err = ctl.State(t.Context(), bmc)
-	require.ErrorIs(t, err, lifecycle.Unavailable, "refused by the host, at once")
-	require.Less(t, time.Since(start), allRetries)
+// When the host refuses the datagrams, the Controller does not wait for an answer.
+func TestClosedPort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go func() {
+				_, _ = far.Read(make([]byte, 1024))
+				_ = far.Close()
+			}()
+			return near, nil
+		}
+		ctl := ipmi.NewWithDial(ipmi.Config{Credentials: &countingCredentials{}}, dial)
+		start := time.Now()
+		_, err := ctl.State(t.Context(), power.BMC{Name: name, Host: bmcAddr})
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.Zero(t, time.Since(start))
+	})
 }
 
 // The caller's context ends an operation on a BMC that hangs.
 func TestHangingBMC(t *testing.T) {
-	cancels := make(chan context.CancelFunc, 1)
-	m := &powertest.Machine{Initial: power.On, Hook: func(ctx context.Context, c powertest.Call) (bool, error) {
-		select {
-		case cancel := <-cancels: // the caller gives up when its request has arrived
-			cancel()
-		default:
-		}
-		<-ctx.Done()
-		return false, ctx.Err()
-	}}
-	r := newBMCFixture(t, m, ipmi.Config{Timeout: 25 * time.Second}, func(c *fakebmc.Config) {
-		c.CallTimeout = 300 * time.Millisecond
-	})
-	ctx, cancel := context.WithCancel(t.Context())
-	cancels <- cancel
-	start := time.Now()
-	err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
-	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "it was sent: %v", err)
-	require.Less(t, time.Since(start), 20*time.Second, "before the timeout")
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq >= 2}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const untilCancel, untilClosed = 300 * time.Millisecond, 800 * time.Millisecond
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(untilCancel, cancel)
+		start := time.Now()
+		err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
+		require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "it was sent: %v", err)
+		require.Equal(t, untilClosed, time.Since(start), "closing has 500 ms")
 
-	ctx, cancel = context.WithCancel(t.Context())
-	cancels <- cancel
-	_, err = r.ctl.State(ctx, r.bmc)
-	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
-	require.Eventually(t, func() bool { return r.srv.SessionCount() == 0 }, 30*time.Second, 10*time.Millisecond)
+		ctx, cancel = context.WithCancel(t.Context())
+		time.AfterFunc(untilCancel, cancel)
+		start = time.Now()
+		_, err = r.ctl.State(ctx, r.bmc)
+		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
+		require.Equal(t, untilClosed, time.Since(start))
+		require.Zero(t, r.srv.SessionCount())
+	})
 }
 
 func TestPassword(t *testing.T) {
@@ -410,30 +411,32 @@ func TestPassword(t *testing.T) {
 		{"long user name", []lifecycle.Credential{{Username: strings.Repeat("u", 17)}}, 2, 0, lifecycle.Invalid},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
 			var setups atomic.Int32
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
-			r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+			r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 				if p.ToBMC && p.Type == 0x10 {
 					setups.Add(1)
 				}
 				return fakebmc.Verdict{}
-			})
+			}
 			r.vault.answer = func(n int) (lifecycle.Credential, error) {
 				return tt.answer[min(n, len(tt.answer))-1], nil
 			}
-			for range 2 {
-				_, err := r.ctl.State(t.Context(), r.bmc)
-				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-				if err != nil {
-					require.NotContains(t, fmt.Sprintf("%+v %#v", err, err), "canary")
+			synctest.Test(t, func(t *testing.T) {
+				for range 2 {
+					_, err := r.ctl.State(t.Context(), r.bmc)
+					require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+					if err != nil {
+						require.NotContains(t, fmt.Sprintf("%+v %#v", err, err), "canary")
+					}
 				}
-			}
-			require.Equal(t, tt.asked, r.vault.asked)
-			require.Len(t, r.eventsOfKind(fakebmc.SessionOpened), tt.opens)
-			if tt.kind == lifecycle.Unauthenticated {
-				require.EqualValues(t, 2, setups.Load(), "one refusal for each operation: more may lock the user out")
-			}
+				require.Equal(t, tt.asked, r.vault.asked)
+				require.Len(t, r.eventsOfKind(fakebmc.SessionOpened), tt.opens)
+				if tt.kind == lifecycle.Unauthenticated {
+					require.EqualValues(t, 2, setups.Load(),
+						"one refusal for each operation: more may lock the user out")
+				}
+			})
 		})
 	}
 }
@@ -441,47 +444,38 @@ func TestPassword(t *testing.T) {
 // After the BMC's password has changed, the Controller looks up the new one.
 func TestPasswordRotates(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
-	current := password
-	r.vault.answer = func(int) (lifecycle.Credential, error) {
-		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
-	}
-	_, err := r.ctl.State(t.Context(), r.bmc)
-	require.NoError(t, err)
-
-	host := r.srv.Addr()
-	require.NoError(t, r.srv.Close())
-	current = "canary-rotated"
-	again, err := fakebmc.Serve(fakebmc.Config{
-		Addr: host, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(current),
+	rotate := r.prepareRotation(t, "canary-rotated")
+	synctest.Test(t, func(t *testing.T) {
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err)
+		rotate()
+		_, err = r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, 2, r.vault.asked)
 	})
-	require.NoError(t, err)
-	defer again.Close()
-	_, err = r.ctl.State(t.Context(), r.bmc)
-	require.NoError(t, err)
-	require.Equal(t, 2, r.vault.asked)
 }
 
 func TestSessionSlots(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
 		func(c *fakebmc.Config) { c.Sessions = 1 })
 	// Somebody else's session: its end is lost, so that it keeps the slot.
-	other := ipmi.New(ipmi.Config{Credentials: r.vault})
-	relay, err := fakebmc.NewRelay(r.srv.Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
+	other := ipmi.NewWithDial(ipmi.Config{Credentials: r.vault}, r.net.dial)
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 3}
-	})
-	require.NoError(t, err)
-	defer relay.Close()
-	start := time.Now()
-	_, err = other.State(t.Context(), power.BMC{Name: name, Host: relay.Addr()})
-	require.NoError(t, err, "what went well does not fail because the session could not be closed")
-	require.Less(t, time.Since(start), 9*time.Second, "closing has 500 ms, not the 10 s of the operation")
-	require.Equal(t, 1, r.srv.SessionCount())
+	}
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		_, err := other.State(t.Context(), r.bmc)
+		require.NoError(t, err, "what went well does not fail because the session could not be closed")
+		require.Equal(t, 500*time.Millisecond, time.Since(start), "closing has 500 ms, not the 10 s of the operation")
+		require.Equal(t, 1, r.srv.SessionCount())
 
-	err = r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
-	require.ErrorContains(t, err, "another session holds it")
-	require.ErrorContains(t, err, "60 s")
-	require.Empty(t, r.machine.RecordedActions())
+		err = r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+		require.ErrorContains(t, err, "another session holds it")
+		require.ErrorContains(t, err, "60 s")
+		require.Empty(t, r.machine.RecordedActions())
+	})
 }
 
 // A BMC that refuses the session says why with a number. Some (ipmi_sim) send nothing but the
@@ -503,118 +497,96 @@ func TestSessionRefused(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%#02x", status), func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
-			r.bmc.Host = startSessionRefusingProxy(t, r.srv.Addr(), status)
-			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
-			require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
-			require.ErrorContains(t, err, want.says)
-			require.ErrorContains(t, err, fmt.Sprintf("RMCP+ status %#02x", status))
-			require.Empty(t, r.machine.RecordedActions())
+			r.refuseSessions(status)
+			synctest.Test(t, func(t *testing.T) {
+				err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
+				require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
+				require.ErrorContains(t, err, want.says)
+				require.ErrorContains(t, err, fmt.Sprintf("RMCP+ status %#02x", status))
+				require.Empty(t, r.machine.RecordedActions())
+			})
 		})
 	}
 }
 
-// startSessionRefusingProxy passes everything to the BMC but requests for a session, which it
-// answers itself, with two bytes.
-func startSessionRefusingProxy(t *testing.T, bmc string, status byte) (addr string) {
-	t.Helper()
-	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = front.Close() })
-	back, err := net.Dial("udp", bmc)
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = back.Close() })
-	go func() {
-		buf := make([]byte, 4096)
-		for {
-			n, client, err := front.ReadFromUDP(buf)
-			if err != nil {
-				return
-			}
-			if buf[4] == 0x06 && buf[5] == 0x10 {
-				_, _ = front.WriteToUDP([]byte{6, 0, 0xff, 7, 6, 0x11, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, status}, client)
-				continue
-			}
-			if _, err = back.Write(buf[:n]); err != nil {
-				return
-			}
-			if n, err = back.Read(buf); err != nil {
-				return
-			}
-			_, _ = front.WriteToUDP(buf[:n], client)
+// refuseSessions makes the network answer each request for a session, with two bytes.
+func (r *bmcFixture) refuseSessions(status byte) {
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict { return fakebmc.Verdict{Drop: p.Type == openSession} }
+	r.net.forge = func(request fakebmc.Packet) [][]byte {
+		if request.Type != openSession {
+			return nil
 		}
-	}()
-	return front.LocalAddr().String()
+		return [][]byte{{6, 0, 0xff, 7, 6, 0x11, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, status}}
+	}
 }
 
 // Operations on one BMC run one after the other: eight goroutines share one session slot.
 func TestConcurrent(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
 		func(c *fakebmc.Config) { c.Sessions = 1 })
-	var wg sync.WaitGroup
-	errs := make(chan error, 160)
-	for range 8 {
-		wg.Go(func() {
-			for range 20 {
-				_, err := r.ctl.State(t.Context(), r.bmc)
-				errs <- err
-			}
-		})
-	}
-	wg.Wait()
-	close(errs)
-	for err := range errs {
-		require.NoError(t, err)
-	}
-	require.Len(t, r.eventsOfKind(fakebmc.StatusRead), 160)
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		errs := make(chan error, 160)
+		for range 8 {
+			wg.Go(func() {
+				for range 20 {
+					_, err := r.ctl.State(t.Context(), r.bmc)
+					errs <- err
+				}
+			})
+		}
+		wg.Wait()
+		close(errs)
+		for err := range errs {
+			require.NoError(t, err)
+		}
+		require.Len(t, r.eventsOfKind(fakebmc.StatusRead), 160)
+	})
 }
 
 // An operation that waits for its turn waits no longer than its context.
 func TestQueuedOperationHonorsContext(t *testing.T) {
-	release := make(chan struct{})
-	entered := make(chan struct{}, 1)
-	m := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
-		select {
-		case entered <- struct{}{}:
-		default: // a retry
-		}
-		<-release
-		return true, nil
-	}}
-	r := newBMCFixture(t, m, ipmi.Config{})
-	first := make(chan error, 1)
-	go func() {
-		_, err := r.ctl.State(t.Context(), r.bmc)
-		first <- err
-	}()
-	<-entered
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	_, err := r.ctl.State(ctx, r.bmc)
-	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorContains(t, err, "another operation on this BMC")
-	close(release)
-	require.NoError(t, <-first)
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
+	r.net.rule = func(fakebmc.Packet) fakebmc.Verdict { return fakebmc.Verdict{Delay: 100 * time.Millisecond} }
+	synctest.Test(t, func(t *testing.T) {
+		first := make(chan error, 1)
+		go func() {
+			_, err := r.ctl.State(t.Context(), r.bmc)
+			first <- err
+		}()
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		start := time.Now()
+		_, err := r.ctl.State(ctx, r.bmc)
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.ErrorContains(t, err, "another operation on this BMC")
+		require.Equal(t, 50*time.Millisecond, time.Since(start))
+		require.NoError(t, <-first)
+	})
 }
 
 func TestCipherSuites(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
 	var setups atomic.Int32
-	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 		if p.ToBMC && p.Type == 0x10 {
 			setups.Add(1)
 		}
 		return fakebmc.Verdict{}
-	})
-	for range 3 {
-		_, err := r.ctl.State(t.Context(), r.bmc)
-		require.NoError(t, err)
 	}
-	require.EqualValues(t, 4, setups.Load(), "17 refused once, then 3 remembered")
+	synctest.Test(t, func(t *testing.T) {
+		for range 3 {
+			_, err := r.ctl.State(t.Context(), r.bmc)
+			require.NoError(t, err)
+		}
+		require.EqualValues(t, 4, setups.Load(), "17 refused once, then 3 remembered")
 
-	only17 := ipmi.New(ipmi.Config{Credentials: r.vault, CipherSuites: []int{17}})
-	_, err := only17.State(t.Context(), r.bmc)
-	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorContains(t, err, "cipher suite 17")
+		only17 := ipmi.NewWithDial(ipmi.Config{Credentials: r.vault, CipherSuites: []int{17}}, r.net.dial)
+		_, err := only17.State(t.Context(), r.bmc)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.ErrorContains(t, err, "cipher suite 17")
+	})
 }
 
 func TestCompletionCodes(t *testing.T) {
@@ -633,24 +605,28 @@ func TestCompletionCodes(t *testing.T) {
 				return false, lifecycle.OpErrorf(kind, "test", "no")
 			}}
 			r := newBMCFixture(t, m, ipmi.Config{})
-			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
-			require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
-			require.ErrorContains(t, err, want.code)
-			require.Len(t, m.RecordedActions(), 1)
-			_, err = r.ctl.BootOverride(t.Context(), r.bmc)
-			require.ErrorContains(t, err, want.code)
-			require.NotErrorIs(t, err, lifecycle.Unknown, "a question leaves nothing unknown")
+			synctest.Test(t, func(t *testing.T) {
+				err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
+				require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
+				require.ErrorContains(t, err, want.code)
+				require.Len(t, m.RecordedActions(), 1)
+				_, err = r.ctl.BootOverride(t.Context(), r.bmc)
+				require.ErrorContains(t, err, want.code)
+				require.NotErrorIs(t, err, lifecycle.Unknown, "a question leaves nothing unknown")
+			})
 		})
 	}
 }
 
 func TestPrivilege(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Privilege: ipmi.User})
-	_, err := r.ctl.State(t.Context(), r.bmc)
-	require.NoError(t, err)
-	err = r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
-	require.ErrorIs(t, err, lifecycle.Denied)
-	require.Empty(t, r.machine.RecordedActions())
+	synctest.Test(t, func(t *testing.T) {
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err)
+		err = r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
+		require.ErrorIs(t, err, lifecycle.Denied)
+		require.Empty(t, r.machine.RecordedActions())
+	})
 }
 
 // SetBoot stops the 60-second timer before it writes the flags.
@@ -678,20 +654,22 @@ func TestSetBootBytes(t *testing.T) {
 					return func() bool { return true }
 				}
 			})
-			require.NoError(t, r.ctl.SetBoot(t.Context(), r.bmc, tt.boot))
-			var got []written
-			for _, e := range r.eventsOfKind(fakebmc.BootWritten) {
-				require.Zero(t, e.Code)
-				got = append(got, written{e.Param, e.Data})
-			}
-			want := append(append([]written(nil), before...), written{5, tt.want})
-			if diff := cmp.Diff(want, got); diff != "" {
-				t.Errorf("boot options (-want +got):\n%s", diff)
-			}
-			require.Zero(t, timers.Load(), "flags that would expire")
-			kept, err := r.ctl.BootOverride(t.Context(), r.bmc)
-			require.NoError(t, err)
-			require.Equal(t, tt.boot, kept)
+			synctest.Test(t, func(t *testing.T) {
+				require.NoError(t, r.ctl.SetBoot(t.Context(), r.bmc, tt.boot))
+				var got []written
+				for _, e := range r.eventsOfKind(fakebmc.BootWritten) {
+					require.Zero(t, e.Code)
+					got = append(got, written{e.Param, e.Data})
+				}
+				want := append(append([]written(nil), before...), written{5, tt.want})
+				if diff := cmp.Diff(want, got); diff != "" {
+					t.Errorf("boot options (-want +got):\n%s", diff)
+				}
+				require.Zero(t, timers.Load(), "flags that would expire")
+				kept, err := r.ctl.BootOverride(t.Context(), r.bmc)
+				require.NoError(t, err)
+				require.Equal(t, tt.boot, kept)
+			})
 		})
 	}
 }
@@ -700,10 +678,11 @@ func TestSetBootBytes(t *testing.T) {
 func TestBootFlagsLost(t *testing.T) {
 	m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}
 	r := newBMCFixture(t, m, ipmi.Config{})
-	err := power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.PXE, EFI: true},
-		power.WithPollInterval(time.Millisecond, time.Millisecond), power.WithRetryInterval(5*time.Millisecond))
-	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorContains(t, err, `it keeps "pxe, legacy, next boot only" after 3 writes`)
+	synctest.Test(t, func(t *testing.T) {
+		err := power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.PXE, EFI: true})
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.ErrorContains(t, err, `it keeps "pxe, legacy, next boot only" after 3 writes`)
+	})
 }
 
 // An ignored command is repeated, each time in a new session.
@@ -712,9 +691,10 @@ func TestIgnoredCommand(t *testing.T) {
 		Hook: func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > 2, nil },
 	}
 	r := newBMCFixture(t, m, ipmi.Config{})
-	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc,
-		power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(20*time.Millisecond)))
-	require.Len(t, m.RecordedActions(), 3)
+	synctest.Test(t, func(t *testing.T) {
+		require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc))
+		require.Len(t, m.RecordedActions(), 3)
+	})
 }
 
 func TestInvalid(t *testing.T) {

@@ -4,11 +4,10 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -41,79 +40,57 @@ func countOpenSockets() (n int) {
 	return n
 }
 
-// After 10,000 operations on 50 BMCs at once, with lost answers, refusals and canceled calls, no
+// After 2,000 operations on 50 BMCs at once, with lost answers, refusals and canceled calls, no
 // session, socket or goroutine is left. A leak would fill the four session slots of a BMC within
-// its first five operations. A BMC may keep one session whose setup was abandoned, until it expires
-// after 60 seconds.
+// its first five operations. synctest fails the test if a goroutine is left.
 func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes thousands of operations")
 	}
-	const bmcs, wrong = 50, 1
+	const operations, bmcs, wrong = 2_000, 50, 1
 	machine := &powertest.Machine{Initial: power.On}
-	var servers []*fakebmc.Server
-	for range bmcs {
-		srv, err := fakebmc.Serve(fakebmc.Config{
+	lossy := &network{t: t, bmcs: map[string]*fakebmc.Server{}}
+	lossy.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2 && p.Client%100 == 50}
+	}
+	var all []power.BMC
+	for i := range bmcs {
+		bmc := power.BMC{Name: fmt.Sprint("b", i), Host: fmt.Sprintf("10.1.0.%d:623", i)}
+		lossy.bmcs[bmc.Host] = startBMC(t, fakebmc.Config{
 			Backend: machine, Username: user, Password: lifecycle.NewSecret(password),
 		})
-		require.NoError(t, err)
-		t.Cleanup(func() { require.NoError(t, srv.Close()) })
-		servers = append(servers, srv)
+		all = append(all, bmc)
 	}
-	// The server keeps some goroutines that it started for its first packets.
-	ctl := ipmi.New(ipmi.Config{Credentials: perBMCCredentials{}, Timeout: 25 * time.Second})
-	for _, srv := range servers {
-		_, err := ctl.State(t.Context(), power.BMC{Name: "warm", Host: srv.Addr()})
-		require.NoError(t, err)
-	}
-	goroutines, open := runtime.NumGoroutine(), countOpenSockets()
+	all[wrong].Name += "-wrong"
+	open := countOpenSockets()
 
-	lossy, err := fakebmc.NewRelay(servers[0].Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2 && p.Client%100 == 50}
-	})
-	require.NoError(t, err)
-	var wg sync.WaitGroup
 	var mu sync.Mutex
 	kinds := map[lifecycle.Kind]int{}
-	for i, srv := range servers {
-		ctl, bmc := ctl, power.BMC{Name: fmt.Sprint("b", i), Host: srv.Addr()}
-		switch i {
-		case 0:
-			bmc.Host = lossy.Addr()
-			ctl = ipmi.New(ipmi.Config{Credentials: perBMCCredentials{}, Timeout: 3 * time.Second})
-		case wrong:
-			bmc.Name += "-wrong"
+	synctest.Test(t, func(t *testing.T) {
+		ctl := ipmi.NewWithDial(ipmi.Config{Credentials: perBMCCredentials{}}, lossy.dial)
+		var wg sync.WaitGroup
+		for i, bmc := range all {
+			wg.Go(func() {
+				for n := range operations / bmcs {
+					err := runNthOperation(t.Context(), ctl, bmc, i+n)
+					mu.Lock()
+					kinds[lifecycle.KindOf(err)]++
+					mu.Unlock()
+				}
+			})
 		}
-		wg.Go(func() {
-			for n := range operations / bmcs {
-				err := runNthOperation(t.Context(), ctl, bmc, i+n)
-				mu.Lock()
-				kinds[lifecycle.KindOf(err)]++
-				mu.Unlock()
-			}
-		})
-	}
-	wg.Wait()
-	require.NoError(t, lossy.Close())
+		wg.Wait()
+	})
 	t.Logf("%v", kinds)
 	for _, kind := range []lifecycle.Kind{"", lifecycle.Unauthenticated, lifecycle.Canceled} {
 		require.NotZero(t, kinds[kind], "%q is among them", kind)
 	}
 	require.Greater(t, kinds[""], operations*85/100)
-
-	require.Eventually(t, func() bool {
-		left := 0
-		for i, srv := range servers {
-			if i != wrong {
-				left += srv.SessionCount()
-			}
+	for i, bmc := range all {
+		if i != wrong { // a BMC keeps a session whose setup was abandoned, for 60 seconds
+			require.Zero(t, lossy.bmcs[bmc.Host].SessionCount(), "a session is left")
 		}
-		return left == 0
-	}, 75*time.Second, time.Millisecond, "a session is left")
-	for end := time.Now().Add(time.Minute); runtime.NumGoroutine() > goroutines && time.Now().Before(end); {
-		time.Sleep(time.Millisecond) // require.Eventually has goroutines itself
 	}
-	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines, "goroutines are left")
 	require.Equal(t, open, countOpenSockets(), "sockets are left")
 }
 

@@ -55,13 +55,16 @@ const (
 //
 // Kinds: Invalid for a malformed address, Unavailable when the BMC answers neither query, Canceled.
 func ProbeCipherSuites(ctx context.Context, addr string) (CipherSuiteReport, error) {
+	return probeCipherSuites(ctx, new(net.Dialer).DialContext, addr)
+}
+
+func probeCipherSuites(ctx context.Context, dial dialFunc, addr string) (CipherSuiteReport, error) {
 	const op = "ipmi.ProbeCipherSuites"
 	target, err := bmcpeer.JoinHostPort(addr, defaultPort)
 	if err != nil {
 		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Invalid, op, addr, "%w", err)
 	}
-	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "udp", target)
+	conn, err := dial(ctx, "udp", target)
 	if err != nil {
 		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr, "reach the BMC: %w", err)
 	}

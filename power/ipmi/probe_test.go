@@ -3,8 +3,8 @@ package ipmi_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -30,13 +30,15 @@ func TestProbe(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) {
 				c.Suites, c.SuiteZero = tt.suites, tt.zero
 			})
-			got, err := ipmi.ProbeCipherSuites(t.Context(), r.srv.Addr())
-			require.NoError(t, err)
-			require.Equal(t, tt.want, got)
-			require.Zero(t, r.vault.asked, "no password is needed")
-			require.Empty(t, r.eventsOfKind(fakebmc.SessionOpened))
-			_, err = r.ctl.State(t.Context(), r.bmc)
-			require.NoError(t, err, "the BMC is as usable as before")
+			synctest.Test(t, func(t *testing.T) {
+				got, err := ipmi.ProbeWithDial(t.Context(), r.net.dial, bmcAddr)
+				require.NoError(t, err)
+				require.Equal(t, tt.want, got)
+				require.Zero(t, r.vault.asked, "no password is needed")
+				require.Empty(t, r.eventsOfKind(fakebmc.SessionOpened))
+				_, err = r.ctl.State(t.Context(), r.bmc)
+				require.NoError(t, err, "the BMC is as usable as before")
+			})
 		})
 	}
 }
@@ -44,34 +46,40 @@ func TestProbe(t *testing.T) {
 // The client never uses cipher suite 0, even if the BMC offers it.
 func TestNeverSuiteZero(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.SuiteZero = true })
-	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
 		if p.ToBMC && p.Type == 0x10 && p.Data[28] == 0 {
 			t.Error("asked for a session without authentication")
 		}
 		return fakebmc.Verdict{}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err)
+		_, err = ipmi.New(ipmi.Config{Credentials: r.vault, CipherSuites: []int{0}}).State(t.Context(), r.bmc)
+		require.ErrorIs(t, err, lifecycle.Invalid)
 	})
-	_, err := r.ctl.State(t.Context(), r.bmc)
-	require.NoError(t, err)
-	_, err = ipmi.New(ipmi.Config{Credentials: r.vault, CipherSuites: []int{0}}).State(t.Context(), r.bmc)
-	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
 func TestProbeSilent(t *testing.T) {
-	silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	require.NoError(t, err)
-	defer silent.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	_, err = ipmi.ProbeCipherSuites(ctx, silent.LocalAddr().String())
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+	synctest.Test(t, func(t *testing.T) {
+		silent := &network{t: t}
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		_, err := ipmi.ProbeWithDial(ctx, silent.dial, silentAddr)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+		require.Equal(t, 200*time.Millisecond, time.Since(start))
 
-	ctx, cancel = context.WithCancel(t.Context())
-	time.AfterFunc(50*time.Millisecond, cancel)
-	_, err = ipmi.ProbeCipherSuites(ctx, silent.LocalAddr().String())
-	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
+		start = time.Now()
+		ctx, cancel = context.WithCancel(t.Context())
+		time.AfterFunc(50*time.Millisecond, cancel)
+		_, err = ipmi.ProbeWithDial(ctx, silent.dial, silentAddr)
+		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
+		require.Equal(t, 50*time.Millisecond, time.Since(start))
 
-	_, err = ipmi.ProbeCipherSuites(t.Context(), "http://bmc")
-	require.ErrorIs(t, err, lifecycle.Invalid)
+		_, err = ipmi.ProbeCipherSuites(t.Context(), "http://bmc")
+		require.ErrorIs(t, err, lifecycle.Invalid)
+	})
 }
 
 // Malformed answers do not cause a panic, and do not count as a granted session.

@@ -127,8 +127,7 @@ var (
 func (c *Controller) tryOpenSession(
 	ctx context.Context, op string, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, d time.Duration,
 ) (*session, error) {
-	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "udp", addr)
+	conn, err := c.dial(ctx, "udp", addr)
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(), "reach the BMC at %s: %w", addr, err)
 	}

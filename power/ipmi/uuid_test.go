@@ -2,6 +2,7 @@ package ipmi_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -13,8 +14,10 @@ func TestSystemUUID(t *testing.T) {
 	// without a UUID, the BMC lacks the command
 	for _, want := range []string{"00112233-4455-4677-8899-aabbccddeeff", ""} {
 		r := newBMCFixture(t, &powertest.Machine{UUID: want}, ipmi.Config{})
-		got, err := r.ctl.SystemUUID(t.Context(), r.bmc)
-		require.NoError(t, err)
-		require.Equal(t, want, got)
+		synctest.Test(t, func(t *testing.T) {
+			got, err := r.ctl.SystemUUID(t.Context(), r.bmc)
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+		})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -48,7 +49,7 @@ func (m *cachingCredentials) Invalidate(what string) {
 // new password.
 func TestStalePasswordIsInvalidated(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
-		t.Run(when, func(t *testing.T) {
+		runInBubble(t, when, func(t *testing.T) {
 			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
 			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{},
 				func(c *redfish.Config) { c.Credentials = m })
@@ -75,28 +76,33 @@ func TestStalePasswordIsInvalidated(t *testing.T) {
 
 // When the vault has no newer password, the Controller does not log in a second time.
 func TestUnchangedPasswordIsNotRetried(t *testing.T) {
-	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Credentials = m })
-	m.source = r.vault
-	r.vault.answer = func(int) (lifecycle.Credential, error) {
-		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
-	}
-	_, err := r.ctl.State(t.Context(), r.bmc)
-	require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
-	require.Equal(t, 2, r.vault.asked)
-	refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e fakebmc.RedfishEvent) bool {
-		return e.Status != http.StatusUnauthorized
+	synctest.Test(t, func(t *testing.T) {
+		m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
+		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{},
+			func(c *redfish.Config) { c.Credentials = m })
+		m.source = r.vault
+		r.vault.answer = func(int) (lifecycle.Credential, error) {
+			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
+		}
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
+		require.Equal(t, 2, r.vault.asked)
+		refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e fakebmc.RedfishEvent) bool {
+			return e.Status != http.StatusUnauthorized
+		})
+		require.Len(t, refused, 1, "more may lock the user out")
 	})
-	require.Len(t, refused, 1, "more may lock the user out")
 }
 
 // The cache is also cleared for BMCs that only support sessions.
 func TestStalePasswordIsInvalidatedWithSessionAuth(t *testing.T) {
-	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true},
-		func(c *redfish.Config) { c.Credentials = m })
-	m.source = r.vault
-	m.kept["bmc/"+name] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
-	_, err := r.ctl.State(t.Context(), r.bmc)
-	require.NoError(t, err, "forgot %v", m.forgot)
+	synctest.Test(t, func(t *testing.T) {
+		m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
+		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true},
+			func(c *redfish.Config) { c.Credentials = m })
+		m.source = r.vault
+		m.kept["bmc/"+name] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err, "forgot %v", m.forgot)
+	})
 }

@@ -15,7 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/powertest"
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
@@ -93,7 +95,7 @@ func jsonHandler(doc string) http.HandlerFunc {
 	}
 }
 
-// Hostile and malformed answers end soon, with an error that names the problem.
+// Hostile and malformed answers end with an error that names the problem.
 func TestHostileAnswers(t *testing.T) {
 	elsewhere := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("somebody else was asked for %s with %q", r.URL, r.Header)
@@ -121,13 +123,6 @@ func TestHostileAnswers(t *testing.T) {
 				}
 			}
 		}, lifecycle.Invalid, "larger than Config.MaxBody"},
-		{"trickle", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
-			for r.Context().Err() == nil {
-				_, _ = w.Write([]byte(" "))
-				w.(http.Flusher).Flush()
-				time.Sleep(10 * time.Millisecond)
-			}
-		}, lifecycle.Unavailable, "in time"},
 		{
 			"deep", "/redfish/v1/Systems/1", jsonHandler(
 				strings.Repeat(`{"a":`, 5000) + "1" + strings.Repeat("}", 5000)), lifecycle.Invalid, "levels deep",
@@ -206,20 +201,38 @@ func TestHostileAnswers(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{"GET " + tt.path: tt.handler})
-			start := time.Now()
-			_, err := newTestController(t, srv, func(c *redfish.Config) {
-				if tt.name == "trickle" { // only this answer ends with the timeout
-					c.Timeout = 2 * time.Second
-				}
-			}).State(t.Context(), bmc)
+			_, err := newTestController(t, srv).State(t.Context(), bmc)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, tt.message)
 			require.NotContains(t, err.Error(), "canary")
 			require.NotContains(t, err.Error(), "\n")
 			require.Less(t, len(err.Error()), 1500)
-			require.Less(t, time.Since(start), time.Minute)
 		})
 	}
+}
+
+// An answer that trickles in ends with Config.Timeout.
+func TestTricklingAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{})
+		r.net.handler = newScriptedHandler(map[string]http.HandlerFunc{
+			"GET /redfish/v1/Systems/1": func(w http.ResponseWriter, _ *http.Request) {
+				conn, _, _ := w.(http.Hijacker).Hijack()
+				_, err := conn.Write([]byte("HTTP/1.1 200 OK\r\n\r\n"))
+				for err == nil {
+					time.Sleep(300 * time.Millisecond)
+					_, err = conn.Write([]byte(" "))
+				}
+			},
+		})
+		start := time.Now()
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+		require.ErrorContains(t, err, "in time")
+		require.NotContains(t, err.Error(), "canary")
+		require.Equal(t, 20*time.Second, time.Since(start))
+		time.Sleep(time.Second) // the handler notices the closed connection
+	})
 }
 
 // A BMC cannot delay the caller with a huge Retry-After.
@@ -238,7 +251,7 @@ func TestHugeRetryAfter(t *testing.T) {
 		require.NotContains(t, err.Error(), "canary")
 		require.NotContains(t, err.Error(), "\n")
 		require.Less(t, len(err.Error()), 1500)
-		require.Less(t, time.Since(start), 10*time.Second)
+		require.Equal(t, 4*time.Second, time.Since(start), "two pauses of 2 s")
 	})
 }
 

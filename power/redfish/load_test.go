@@ -10,6 +10,7 @@ import (
 	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -88,27 +89,25 @@ func TestPollingManyBMCsLeaksNoSockets(t *testing.T) {
 	const strays = 5 // other tests on this machine may dial a port that their own server had before
 	f := newFleet(t, n)
 	before := countOpenFiles(t)
-	ctl := redfish.New(redfish.Config{Credentials: f.creds, Pins: f.pins})
-	for range 5 {
-		start := time.Now()
-		require.NoError(t, readAllStates(t.Context(), ctl, f.viaRF))
-		t.Logf("status of %d BMCs over Redfish: %v", n, time.Since(start))
-		now, crowded := f.countConnections()
-		require.LessOrEqual(t, now, n+strays)
-		require.LessOrEqual(t, crowded, strays)
-	}
-	require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "both ends are ours")
-	require.NoError(t, ctl.Close())
+	// No timeout expires: the fake clock does not advance while the client reads from a socket.
+	synctest.Test(t, func(t *testing.T) {
+		noDialTimeout := &http.Client{Transport: &http.Transport{DialContext: new(net.Dialer).DialContext}}
+		ctl := redfish.New(redfish.Config{Credentials: f.creds, Pins: f.pins, HTTP: noDialTimeout})
+		defer ctl.Close()
+		for range 5 {
+			require.NoError(t, readAllStates(t.Context(), ctl, f.viaRF))
+			now, crowded := f.countConnections()
+			require.LessOrEqual(t, now, n+strays)
+			require.LessOrEqual(t, crowded, strays)
+		}
+		require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "both ends are ours")
+		require.NoError(t, ctl.Close())
+	})
 	require.Eventually(t, func() bool {
 		now, _ := f.countConnections()
 		return now == 0
 	}, time.Minute, 10*time.Millisecond)
 	require.Eventually(t, func() bool { return countOpenFiles(t) <= before }, time.Minute, 10*time.Millisecond)
-
-	other := ipmi.New(ipmi.Config{Credentials: f.creds})
-	start := time.Now()
-	require.NoError(t, readAllStates(t.Context(), other, f.viaIPMI))
-	t.Logf("status of %d BMCs over IPMI: %v", n, time.Since(start))
 }
 
 // countOpenFiles counts the file descriptors of this process.
@@ -156,41 +155,42 @@ func BenchmarkSweep(b *testing.B) {
 
 // Operations on one BMC run one after the other, and wait no longer than their context.
 func TestOperationsAreSerializedPerBMC(t *testing.T) {
-	release, entered := make(chan struct{}), make(chan struct{}, 1)
-	m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-		if c.Op == powertest.State && c.N == 1 {
-			entered <- struct{}{}
-			<-release
-		}
-		return true, nil
-	}}
-	r := newBMCFixture(t, m, fakebmc.Personality{})
-	first := make(chan error, 1)
-	go func() {
-		_, err := r.ctl.State(t.Context(), r.bmc)
-		first <- err
-	}()
-	<-entered
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	_, err := r.ctl.State(ctx, r.bmc)
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
-	require.ErrorContains(t, err, "another operation on this BMC")
+	synctest.Test(t, func(t *testing.T) {
+		release, entered := make(chan struct{}), make(chan struct{}, 1)
+		m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
+			if c.Op == powertest.State && c.N == 1 {
+				entered <- struct{}{}
+				<-release
+			}
+			return true, nil
+		}}
+		r := newBMCFixture(t, m, fakebmc.Personality{})
+		first := make(chan error, 1)
+		go func() {
+			_, err := r.ctl.State(t.Context(), r.bmc)
+			first <- err
+		}()
+		<-entered
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		start := time.Now()
+		_, err := r.ctl.State(ctx, r.bmc)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
+		require.ErrorContains(t, err, "another operation on this BMC")
+		require.Equal(t, 50*time.Millisecond, time.Since(start))
 
-	closed := make(chan error, 1)
-	go func() { closed <- r.ctl.Close() }()
-	select {
-	case <-closed:
-		t.Error("closed while an operation was under way")
-	case <-time.After(20 * time.Millisecond):
-	}
-	close(release)
-	require.NoError(t, <-first)
-	require.NoError(t, <-closed)
-	_, err = r.ctl.State(t.Context(), r.bmc)
-	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorContains(t, err, "is closed")
-	require.NoError(t, r.ctl.Close())
+		closed := make(chan error, 1)
+		go func() { closed <- r.ctl.Close() }()
+		synctest.Wait()
+		require.Empty(t, closed, "closed while an operation was under way")
+		close(release)
+		require.NoError(t, <-first)
+		require.NoError(t, <-closed)
+		_, err = r.ctl.State(t.Context(), r.bmc)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.ErrorContains(t, err, "is closed")
+		require.NoError(t, r.ctl.Close())
+	})
 }
 
 // A canceled call returns at once. If the command was sent, the error is Unknown.
@@ -209,14 +209,13 @@ func TestCanceledCallReturnsAtOnce(t *testing.T) {
 		hangs powertest.Op
 		want  lifecycle.Kind
 	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}} {
-		t.Run(string(tt.hangs), func(t *testing.T) {
+		runInBubble(t, string(tt.hangs), func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			r := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), fakebmc.Personality{},
 				func(c *redfish.Config) { c.Auth = redfish.Session })
-			start := time.Now()
 			err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
-			require.Less(t, time.Since(start), 15*time.Second, "the timeout is 20 s")
+			require.Zero(t, time.Since(r.machine.Calls(tt.hangs)[0].At))
 			require.Zero(t, r.srv.SessionCount(), "closed all the same")
 		})
 	}
@@ -292,115 +291,17 @@ func TestRoundTripper(t *testing.T) {
 
 // No password is sent to a BMC with an untrusted certificate.
 func TestUntrustedCertificateGetsNoPassword(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Roots = nil })
-	err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
-	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
-	require.ErrorContains(t, err, "set Config.Roots, or verify its fingerprint and add it to Config.Pins")
-	require.Empty(t, r.requestsWithMethod("GET", "POST"))
+	synctest.Test(t, func(t *testing.T) {
+		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Roots = nil })
+		err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
+		require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
+		require.ErrorContains(t, err, "set Config.Roots, or verify its fingerprint and add it to Config.Pins")
+		require.Empty(t, r.requestsWithMethod("GET", "POST"))
+	})
 
 	// After a refused connection, nothing was sent.
-	err = r.ctl.Do(t.Context(), power.BMC{Name: name, Host: "127.0.0.1:1"}, power.ActionOn)
+	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}})
+	defer ctl.Close()
+	err := ctl.Do(t.Context(), power.BMC{Name: name, Host: "127.0.0.1:1"}, power.ActionOn)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
-}
-
-// Fallback uses IPMI when Redfish fails.
-func TestFallbackToIPMI(t *testing.T) {
-	for _, tt := range []struct {
-		name        string
-		personality fakebmc.Personality
-		closed      bool // Redfish is not reachable
-		boot        string
-		off         string
-	}{
-		{"Redfish obeys", fakebmc.Personality{}, false, "redfish.Controller", "redfish.Controller"},
-		{
-			"Redfish has no ForceOff", fakebmc.Personality{ResetTypes: []string{"On"}}, false, "redfish.Controller",
-			"ipmi.Controller",
-		},
-		{
-			"Redfish has no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, false,
-			"ipmi.Controller", "redfish.Controller",
-		},
-		{
-			"Redfish keeps Once as Continuous", fakebmc.Personality{OnceIsContinuous: true}, false, "ipmi.Controller",
-			"redfish.Controller",
-		},
-		{"Redfish is down", fakebmc.Personality{}, true, "ipmi.Controller", "ipmi.Controller"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			m := &powertest.Machine{Initial: power.On}
-			rf := newBMCFixture(t, m, tt.personality)
-			srv, err := fakebmc.Serve(fakebmc.Config{
-				BMC: rf.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
-			})
-			require.NoError(t, err)
-			defer srv.Close()
-			if tt.closed {
-				require.NoError(t, rf.srv.Close())
-			}
-			port := func(addr string) int {
-				a, err := net.ResolveTCPAddr("tcp", addr)
-				require.NoError(t, err)
-				return a.Port
-			}
-			first := redfish.New(redfish.Config{
-				Credentials: rf.vault, Roots: rf.srv.RootCAs(), Port: port(rf.srv.Addr()),
-			})
-			defer first.Close()
-			ctl := power.Fallback(first, ipmi.New(ipmi.Config{Credentials: rf.vault, Port: port(srv.Addr())}))
-			served := map[string]string{}
-			ctl.Observer = func(a power.Attempt) {
-				if a.Err == nil {
-					served[a.Op] = a.Controller
-				}
-			}
-			bmc := power.BMC{Name: name, Host: "127.0.0.1"} // each on its own port
-			require.NoError(t, power.SetBoot(t.Context(), ctl, bmc, power.Boot{Device: power.PXE, EFI: true}, quick...))
-			require.NoError(t, power.TurnOff(t.Context(), ctl, bmc, quick...))
-			require.NoError(t, power.TurnOn(t.Context(), ctl, bmc, quick...))
-			require.Equal(t, tt.boot, served["SetBoot"])
-			require.Equal(t, tt.boot, served["Boot"], "read by who wrote it")
-			require.Equal(t, tt.off, served["off"])
-			require.Equal(t, actionList(power.ActionOff, power.ActionOn), m.RecordedActions())
-		})
-	}
-	t.Run("conforms", func(t *testing.T) {
-		m := &powertest.Machine{Initial: power.On, Delay: 5 * time.Millisecond}
-		r := newBMCFixture(t, m, fakebmc.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}})
-		srv, err := fakebmc.Serve(fakebmc.Config{
-			BMC: r.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
-		})
-		require.NoError(t, err)
-		defer srv.Close()
-		second := redirectingController{ipmi.New(ipmi.Config{Credentials: r.vault}), srv.Addr()}
-		powertest.Run(t, powertest.Harness{
-			Controller: power.Fallback(r.ctl, second), BMC: r.bmc, PollInterval: time.Millisecond, Timeout: time.Second,
-		})
-	})
-}
-
-// redirectingController talks to the BMC at another address.
-type redirectingController struct {
-	power.Controller
-	host string
-}
-
-func (e redirectingController) redirectedBMC(bmc power.BMC) power.BMC {
-	return power.BMC{Name: bmc.Name, Host: e.host}
-}
-
-func (e redirectingController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
-	return e.Controller.State(ctx, e.redirectedBMC(bmc))
-}
-
-func (e redirectingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	return e.Controller.Do(ctx, e.redirectedBMC(bmc), a)
-}
-
-func (e redirectingController) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
-	return e.Controller.BootOverride(ctx, e.redirectedBMC(bmc))
-}
-
-func (e redirectingController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	return e.Controller.SetBoot(ctx, e.redirectedBMC(bmc), b)
 }

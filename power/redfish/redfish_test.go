@@ -3,7 +3,6 @@ package redfish_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -59,16 +58,24 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// bmcFixture is a fake BMC, its recorded requests, and a Controller for it.
+// bmcFixture is a fake BMC, its recorded requests, and a Controller for it, for tests in
+// testing/synctest.
 type bmcFixture struct {
 	srv     *fakebmc.RedfishServer
 	machine *powertest.Machine
 	vault   *countingCredentials
 	ctl     *redfish.Controller
 	bmc     power.BMC
+	net     *network
 
 	mu   sync.Mutex
 	seen []fakebmc.RedfishEvent
+}
+
+// runInBubble runs a subtest in testing/synctest.
+func runInBubble(t *testing.T, name string, f func(*testing.T)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
 // withPowerCycle adds PowerCycle, which few BMCs offer, to the default reset types.
@@ -85,7 +92,7 @@ func newBMCFixture(
 	t.Helper()
 	r := &bmcFixture{machine: m, vault: &countingCredentials{}}
 	var err error
-	r.srv, err = fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+	r.srv, err = fakebmc.NewRedfish(fakebmc.RedfishConfig{
 		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
 		Personality: withPowerCycle(p),
 		OnEvent: func(e fakebmc.RedfishEvent) {
@@ -96,7 +103,8 @@ func newBMCFixture(
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, r.srv.Close()) })
-	cfg := redfish.Config{Credentials: r.vault, Roots: r.srv.RootCAs()}
+	r.net = newNetwork(t, r.srv.Certificate(), r.srv)
+	cfg := redfish.Config{Credentials: r.vault, Roots: r.srv.RootCAs(), HTTP: r.net.client()}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -104,10 +112,11 @@ func newBMCFixture(
 	t.Cleanup(func() {
 		require.NoError(t, r.ctl.Close())
 		require.Zero(t, r.srv.SessionCount(), "no session stays")
-		require.Eventually(t, func() bool { now, _ := r.srv.ConnectionCounts(); return now == 0 }, time.Minute,
-			time.Millisecond, "no connection stays")
+		synctest.Wait()
+		open, _ := r.net.connectionCounts()
+		require.Zero(t, open, "no connection stays")
 	})
-	r.bmc = power.BMC{Name: name, Host: r.srv.Addr()}
+	r.bmc = power.BMC{Name: name, Host: bmcAddr}
 	return r
 }
 
@@ -183,8 +192,7 @@ func TestConformance(t *testing.T) {
 			known: powertest.Harness{OnlyPersist: true},
 		},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, tt.name, func(t *testing.T) {
 			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
 			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 10 * time.Millisecond}, tt.personality,
 				func(c *redfish.Config) {
@@ -192,17 +200,14 @@ func TestConformance(t *testing.T) {
 						tt.change(c)
 					}
 				})
-			silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and says nothing
-			require.NoError(t, err)
-			defer silent.Close()
 			h := tt.known
 			h.UUID = uuid
 			h.Controller, h.BMC, h.PollInterval, h.Timeout = r.ctl, r.bmc, time.Millisecond, time.Second
 			if tt.name == "obeys" {
-				h.UnreachableBMC = power.BMC{Name: name, Host: silent.Addr().String()}
+				h.UnreachableBMC = power.BMC{Name: name, Host: silentAddr}
 			}
 			powertest.Run(t, h)
-			_, most := r.srv.ConnectionCounts()
+			_, most := r.net.connectionCounts()
 			require.LessOrEqual(t, most, 2, "one connection; another while a closed one is still counted")
 		})
 	}
@@ -227,7 +232,7 @@ func TestResetTypes(t *testing.T) {
 		{power.ActionCycle, power.Off, nil, "", lifecycle.Precondition},
 		{power.ActionReset, power.Off, nil, "", lifecycle.Precondition},
 	} {
-		t.Run(fmt.Sprint(tt.action, tt.lists, tt.on), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(tt.action, tt.lists, tt.on), func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{Initial: tt.on}, fakebmc.Personality{ResetTypes: tt.lists})
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -267,7 +272,7 @@ func TestSetBootTriesVariantsInOrder(t *testing.T) {
 		},
 		{"late", fakebmc.Personality{WriteDelay: time.Hour}, []string{sys + full}, ""},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runInBubble(t, tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, tt.personality)
 			err := r.ctl.SetBoot(t.Context(), r.bmc, power.Boot{Device: power.PXE, EFI: true})
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -290,25 +295,27 @@ func TestSetBootTriesVariantsInOrder(t *testing.T) {
 // Boot also finds an override in the settings object that another process wrote, and the override
 // applies after the next reset.
 func TestPendingBoot(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{WantsSettings: true})
-	want := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
-	require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, want, quick...))
-	own, err := r.machine.BootOverride(t.Context(), r.bmc)
-	require.NoError(t, err)
-	require.Equal(t, power.DeviceNone, own.Device, "not before the reset")
+	synctest.Test(t, func(t *testing.T) {
+		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{WantsSettings: true})
+		want := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
+		require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, want, quick...))
+		own, err := r.machine.BootOverride(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, power.DeviceNone, own.Device, "not before the reset")
 
-	other := redfish.New(redfish.Config{Credentials: r.vault, Roots: r.srv.RootCAs()})
-	defer other.Close()
-	kept, err := other.BootOverride(t.Context(), r.bmc)
-	require.NoError(t, err)
-	require.Equal(t, want, kept)
-	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, quick...))
-	own, err = r.machine.BootOverride(t.Context(), r.bmc)
-	require.NoError(t, err)
-	require.Equal(t, want, own)
-	kept, err = other.BootOverride(t.Context(), r.bmc)
-	require.NoError(t, err)
-	require.Equal(t, want, kept)
+		other := redfish.New(redfish.Config{Credentials: r.vault, Roots: r.srv.RootCAs(), HTTP: r.net.client()})
+		defer other.Close()
+		kept, err := other.BootOverride(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, want, kept)
+		require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, quick...))
+		own, err = r.machine.BootOverride(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, want, own)
+		kept, err = other.BootOverride(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, want, kept)
+	})
 }
 
 func actionList(a ...power.Action) []power.Action { return a }
@@ -492,7 +499,7 @@ func TestLostAnswer(t *testing.T) {
 		{power.ActionCycle, power.On}, {power.ActionReset, power.On}, {power.ActionOff, power.On},
 		{power.ActionOn, power.Off},
 	} {
-		t.Run(string(tt.action), func(t *testing.T) {
+		runInBubble(t, string(tt.action), func(t *testing.T) {
 			m := &powertest.Machine{Initial: tt.initial, Hook: dropFirstResponse(powertest.Do)}
 			r := newBMCFixture(t, m, fakebmc.Personality{})
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
@@ -501,20 +508,20 @@ func TestLostAnswer(t *testing.T) {
 			require.Equal(t, actionList(tt.action), m.RecordedActions())
 		})
 	}
-	t.Run("resolved", func(t *testing.T) {
+	runInBubble(t, "resolved", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: dropFirstResponse(powertest.Do)}
 		r := newBMCFixture(t, m, fakebmc.Personality{})
 		require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, quick...))
 		require.Equal(t, actionList(power.ActionOff), m.RecordedActions())
 	})
-	t.Run("boot override", func(t *testing.T) {
+	runInBubble(t, "boot override", func(t *testing.T) {
 		m := &powertest.Machine{Hook: dropFirstResponse(powertest.SetBoot)}
 		r := newBMCFixture(t, m, fakebmc.Personality{WantsSettings: false})
 		err := r.ctl.SetBoot(t.Context(), r.bmc, power.Boot{Device: power.PXE})
 		require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 		require.Len(t, r.requestsWithMethod("PATCH"), 1, "no other way is tried before somebody has looked")
 	})
-	t.Run("of a question", func(t *testing.T) {
+	runInBubble(t, "of a question", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.N == 1 {
 				return false, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
@@ -547,7 +554,7 @@ func TestErrorKinds(t *testing.T) {
 		lifecycle.Unavailable: lifecycle.Unavailable,
 		lifecycle.Internal:    lifecycle.Unknown,
 	} {
-		t.Run(string(backend), func(t *testing.T) {
+		runInBubble(t, string(backend), func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				if c.Op == powertest.Do {
 					return false, lifecycle.OpErrorf(backend, "test", "no")
@@ -605,7 +612,7 @@ func TestPassword(t *testing.T) {
 		},
 		{"colon", "", false, lifecycle.Credential{Username: "a:b"}, lifecycle.Invalid, 0, 0},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runInBubble(t, tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: tt.only},
 				func(c *redfish.Config) { c.Auth = tt.auth })
 			r.vault.answer = func(int) (lifecycle.Credential, error) { return tt.cred, nil }
@@ -633,7 +640,7 @@ func TestPassword(t *testing.T) {
 
 // After a changed password or an expired session, the Controller logs in again.
 func TestLoginIsRenewed(t *testing.T) {
-	t.Run("rotated", func(t *testing.T) {
+	runInBubble(t, "rotated", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{})
 		current := password
 		r.vault.answer = func(int) (lifecycle.Credential, error) {
@@ -645,7 +652,7 @@ func TestLoginIsRenewed(t *testing.T) {
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOff))
 		require.Equal(t, 2, r.vault.asked)
 	})
-	t.Run("rotated, sessions", func(t *testing.T) {
+	runInBubble(t, "rotated, sessions", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{},
 			func(c *redfish.Config) { c.Auth = redfish.Session })
 		current := password
@@ -658,7 +665,7 @@ func TestLoginIsRenewed(t *testing.T) {
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOff))
 		require.Equal(t, 2, r.vault.asked)
 	})
-	t.Run("the session expires", func(t *testing.T) {
+	runInBubble(t, "the session expires", func(t *testing.T) {
 		var r *bmcFixture
 		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.Op == powertest.State && c.N == 1 {
@@ -670,7 +677,7 @@ func TestLoginIsRenewed(t *testing.T) {
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOff))
 		require.Equal(t, actionList(power.ActionOff), m.RecordedActions(), "the refused one had no effect")
 	})
-	t.Run("no session left", func(t *testing.T) {
+	runInBubble(t, "no session left", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On},
 			fakebmc.Personality{SessionOnly: true, Sessions: 1})
 		release := r.srv.OccupySessionSlots()

@@ -1,0 +1,93 @@
+package ipmi_test
+
+import (
+	"net"
+	"net/http"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/ipmi"
+	"github.com/ncnkit/lifecycle/power/powertest"
+	"github.com/ncnkit/lifecycle/power/redfish"
+)
+
+// serveRedfish serves the fixture's machine over Redfish too, and returns a Controller for that.
+func (r *bmcFixture) serveRedfish(t *testing.T, p fakebmc.Personality) (*fakebmc.RedfishServer, *redfish.Controller) {
+	t.Helper()
+	srv, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+		BMC: r.bmc, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+	noDialTimeout := &http.Client{Transport: &http.Transport{DialContext: new(net.Dialer).DialContext}}
+	return srv, redfish.New(redfish.Config{
+		Credentials: r.vault, Roots: srv.RootCAs(), Port: int(netip.MustParseAddrPort(srv.Addr()).Port()),
+		HTTP:        noDialTimeout,
+		IdleTimeout: -1, // an open socket would stop the fake clock
+	})
+}
+
+// Fallback uses IPMI when Redfish fails.
+func TestFallbackToIPMI(t *testing.T) {
+	bmc := power.BMC{Name: name, Host: "127.0.0.1"} // each Controller adds its own port
+	for _, tt := range []struct {
+		name        string
+		personality fakebmc.Personality
+		closed      bool // Redfish is not reachable
+		boot        string
+		off         string
+	}{
+		{"Redfish obeys", fakebmc.Personality{}, false, "redfish.Controller", "redfish.Controller"},
+		{
+			"Redfish has no ForceOff", fakebmc.Personality{ResetTypes: []string{"On"}}, false, "redfish.Controller",
+			"ipmi.Controller",
+		},
+		{
+			"Redfish has no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, false,
+			"ipmi.Controller", "redfish.Controller",
+		},
+		{
+			"Redfish keeps Once as Continuous", fakebmc.Personality{OnceIsContinuous: true}, false, "ipmi.Controller",
+			"redfish.Controller",
+		},
+		{"Redfish is down", fakebmc.Personality{}, true, "ipmi.Controller", "ipmi.Controller"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+			srv, first := r.serveRedfish(t, tt.personality)
+			if tt.closed {
+				require.NoError(t, srv.Close())
+			}
+			ctl := power.Fallback(first, r.ctl)
+			served := map[string]string{}
+			ctl.Observer = func(a power.Attempt) {
+				if a.Err == nil {
+					served[a.Op] = a.Controller
+				}
+			}
+			synctest.Test(t, func(t *testing.T) {
+				require.NoError(t, power.SetBoot(t.Context(), ctl, bmc, power.Boot{Device: power.PXE, EFI: true}))
+				require.NoError(t, power.TurnOff(t.Context(), ctl, bmc))
+				require.NoError(t, power.TurnOn(t.Context(), ctl, bmc))
+			})
+			require.Equal(t, tt.boot, served["SetBoot"])
+			require.Equal(t, tt.boot, served["Boot"], "read by who wrote it")
+			require.Equal(t, tt.off, served["off"])
+			require.Equal(t, []power.Action{power.ActionOff, power.ActionOn}, r.machine.RecordedActions())
+		})
+	}
+	t.Run("conforms", func(t *testing.T) {
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On, Delay: 5 * time.Millisecond}, ipmi.Config{})
+		_, first := r.serveRedfish(t, fakebmc.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}})
+		synctest.Test(t, func(t *testing.T) {
+			powertest.Run(t, powertest.Harness{Controller: power.Fallback(first, r.ctl), BMC: bmc})
+		})
+	})
+}

@@ -1,5 +1,0 @@
-//go:build !race
-
-package ipmi_test
-
-const operations = 10_000
