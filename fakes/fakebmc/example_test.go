@@ -50,9 +50,15 @@ func ExampleNewRelay() {
 		return
 	}
 	defer srv.Close()
-	// Nothing that the BMC says in a session arrives.
+	// The answer to the command is lost, and the caller gives up.
+	ctx, giveUp := context.WithCancel(context.Background())
+	defer giveUp()
 	relay, err := fakebmc.NewRelay(srv.Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq > 1}
+		if !p.ToBMC && p.Session != 0 && p.Seq == 2 {
+			giveUp()
+			return fakebmc.Verdict{Drop: true}
+		}
+		return fakebmc.Verdict{}
 	})
 	if err != nil {
 		fmt.Println(err)
@@ -60,8 +66,8 @@ func ExampleNewRelay() {
 	}
 	defer relay.Close()
 
-	ctl := ipmi.New(ipmi.Config{Credentials: fixedCredentials(root), Timeout: 5e9})
-	err = ctl.Do(context.Background(), power.BMC{Host: relay.Addr()}, power.ActionOn)
+	ctl := ipmi.New(ipmi.Config{Credentials: fixedCredentials(root)})
+	err = ctl.Do(ctx, power.BMC{Host: relay.Addr()}, power.ActionOn)
 	fmt.Println(lifecycle.KindOf(err), machine.RecordedActions())
 	// Output: outcome unknown [on]
 }

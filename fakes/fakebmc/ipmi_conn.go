@@ -5,7 +5,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/bougou/go-ipmi/pkg/transport/udp"
+	"github.com/bougou/go-ipmi/pkg/transport"
 	"github.com/bougou/go-ipmi/pkg/types"
 )
 
@@ -28,7 +28,7 @@ const (
 // packetConn is the server's UDP socket. It reports new sessions, and drops the responses that
 // dropNextResponse selects.
 type packetConn struct {
-	*udp.Conn
+	transport.PacketConn
 	s *Server
 
 	mu      sync.Mutex
@@ -36,8 +36,8 @@ type packetConn struct {
 	lose    map[string]bool   // client addresses whose next answer within a session is lost
 }
 
-func newPacketConn(s *Server, conn *udp.Conn) *packetConn {
-	return &packetConn{Conn: conn, s: s, opening: make(map[string]uint32), lose: make(map[string]bool)}
+func newPacketConn(s *Server, conn transport.PacketConn) *packetConn {
+	return &packetConn{PacketConn: conn, s: s, opening: make(map[string]uint32), lose: make(map[string]bool)}
 }
 
 func hasPayloadType(p []byte, t byte) bool {
@@ -46,10 +46,10 @@ func hasPayloadType(p []byte, t byte) bool {
 
 // ReadFrom reads a packet, and records the session that a client is opening.
 func (w *packetConn) ReadFrom(buf []byte) (int, net.Addr, error) {
-	n, addr, err := w.Conn.ReadFrom(buf)
+	n, addr, err := w.PacketConn.ReadFrom(buf)
 	for err == nil && w.s.cfg.SuiteZero && requestsCipherSuiteZero(buf[:n]) {
-		if _, err = w.Conn.WriteTo(cipherSuiteZeroResponse(buf[:n]), addr); err == nil {
-			n, addr, err = w.Conn.ReadFrom(buf)
+		if _, err = w.PacketConn.WriteTo(cipherSuiteZeroResponse(buf[:n]), addr); err == nil {
+			n, addr, err = w.PacketConn.ReadFrom(buf)
 		}
 	}
 	if err == nil && hasPayloadType(buf[:n], rakpMessage3) {
@@ -74,7 +74,7 @@ func (w *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 			return len(p), nil
 		}
 	}
-	return w.Conn.WriteTo(p, addr)
+	return w.PacketConn.WriteTo(p, addr)
 }
 
 // dropNextResponse drops the next answer to addr within its session. The server handles a session's

@@ -11,6 +11,7 @@ import (
 	"github.com/bougou/go-ipmi/pkg/clock"
 	"github.com/bougou/go-ipmi/pkg/hal/mock"
 	"github.com/bougou/go-ipmi/pkg/server"
+	"github.com/bougou/go-ipmi/pkg/transport"
 	"github.com/bougou/go-ipmi/pkg/transport/udp"
 	"github.com/bougou/go-ipmi/pkg/types"
 
@@ -81,7 +82,13 @@ func Serve(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, op, cfg.BMC.String(), "choose another address: %w", err)
 	}
-	s := &Server{cfg: cfg, addr: conn.LocalAddr().String(), served: make(chan struct{})}
+	return serveOn(op, cfg, conn, conn.LocalAddr().String())
+}
+
+// serveOn starts a BMC with a valid Config on conn, whose address is addr.
+func serveOn(op string, cfg Config, conn transport.PacketConn, addr string) (*Server, error) {
+	s := &Server{cfg: cfg, addr: addr, served: make(chan struct{})}
+	var err error
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.bmc, err = newBMC(cfg)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bougou/go-ipmi/pkg/client"
@@ -98,7 +99,7 @@ func startIPMIServer(t *testing.T, backend power.Controller, change ...func(*fak
 	return s
 }
 
-// openIPMISession opens a session with go-ipmi's own client, which resends unanswered requests.
+// openIPMISession opens a session with go-ipmi's own client, over UDP.
 func openIPMISession(t *testing.T, addr string, suite types.CipherSuiteID) *client.Client {
 	t.Helper()
 	host, p, err := net.SplitHostPort(addr)
@@ -107,9 +108,33 @@ func openIPMISession(t *testing.T, addr string, suite types.CipherSuiteID) *clie
 	require.NoError(t, err)
 	c, err := client.NewClient(host, port, "root", secret.Reveal())
 	require.NoError(t, err)
-	c.WithCipherSuiteID(suite).WithTimeout(2 * time.Second).WithRetry(4)
+	c.WithCipherSuiteID(suite).WithTimeout(time.Minute).WithRetry(0)
 	require.NoError(t, c.Connect(t.Context()))
 	return c
+}
+
+// answerTimeout is how long the client of openPipeSession waits for an answer.
+const answerTimeout = 2 * time.Second
+
+// pipeDialer gives go-ipmi's client an existing connection.
+type pipeDialer struct{ conn net.Conn }
+
+func (d pipeDialer) Dial(string, string) (net.Conn, error) { return d.conn, nil }
+
+// openPipeSession starts a BMC and opens a session in memory, for tests in testing/synctest.
+func openPipeSession(t *testing.T, cfg fakebmc.Config) (*fakebmc.Server, *client.Client) {
+	t.Helper()
+	cfg.BMC = bmc
+	cfg.Username = "root"
+	cfg.Password = secret
+	srv, conn, err := fakebmc.ServePipe(cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+	c, err := client.NewClient("", 0, "root", secret.Reveal())
+	require.NoError(t, err)
+	c.WithUDPProxy(pipeDialer{conn}).WithCipherSuiteID(17).WithTimeout(answerTimeout).WithRetry(0)
+	require.NoError(t, c.Connect(t.Context()))
+	return srv, c
 }
 
 func closeSession(t *testing.T, c *client.Client) {
@@ -176,18 +201,20 @@ func TestOnEvent(t *testing.T) {
 
 // A resent request is executed twice, which is why power/ipmi must not resend.
 func TestRetransmissionExecutesTwice(t *testing.T) {
-	m := &powertest.Machine{Initial: power.On}
-	srv := startIPMIServer(t, m)
-	relay, err := fakebmc.NewRelay(srv.Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2}
+	synctest.Test(t, func(t *testing.T) {
+		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
+			if c.N == 1 {
+				return true, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
+			}
+			return true, nil
+		}}
+		_, c := openPipeSession(t, fakebmc.Config{Backend: m})
+		c.WithRetry(4)
+		_, err := c.ChassisControl(t.Context(), chassis.ChassisControlHardReset)
+		require.NoError(t, err)
+		closeSession(t, c)
+		require.Equal(t, []power.Action{power.ActionReset, power.ActionReset}, m.RecordedActions())
 	})
-	require.NoError(t, err)
-	defer relay.Close()
-	c := openIPMISession(t, relay.Addr(), 17)
-	_, err = c.ChassisControl(t.Context(), chassis.ChassisControlHardReset)
-	require.NoError(t, err)
-	closeSession(t, c)
-	require.Equal(t, []power.Action{power.ActionReset, power.ActionReset}, m.RecordedActions())
 }
 
 func TestBackendErrors(t *testing.T) {
@@ -205,23 +232,23 @@ func TestBackendErrors(t *testing.T) {
 		lifecycle.Canceled:        0,
 	} {
 		t.Run(string(kind), func(t *testing.T) {
-			var s eventRecorder
-			m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-				return true, lifecycle.OpErrorf(kind, "test", "no")
-			}}
-			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnEvent = s.recordEvent })
-			c := openIPMISession(t, srv.Addr(), 3)
-			c.WithRetry(0)
-			_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
-			require.Error(t, err)
-			r, answered := types.IsResponseError(err)
-			require.Equal(t, code != 0, answered, "%v", err)
-			if answered {
-				require.Equal(t, code, r.CompletionCode())
-			}
-			require.Equal(t, !answered, s.recordedEvents()[1].Lost)
-			closeSession(t, c)
-			require.Len(t, m.RecordedActions(), 1)
+			synctest.Test(t, func(t *testing.T) {
+				var s eventRecorder
+				m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
+					return true, lifecycle.OpErrorf(kind, "test", "no")
+				}}
+				_, c := openPipeSession(t, fakebmc.Config{Backend: m, OnEvent: s.recordEvent})
+				_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
+				require.Error(t, err)
+				r, answered := types.IsResponseError(err)
+				require.Equal(t, code != 0, answered, "%v", err)
+				if answered {
+					require.Equal(t, code, r.CompletionCode())
+				}
+				require.Equal(t, !answered, s.recordedEvents()[1].Lost)
+				closeSession(t, c)
+				require.Len(t, m.RecordedActions(), 1)
+			})
 		})
 	}
 }
@@ -313,48 +340,60 @@ func TestFlagsExpire(t *testing.T) {
 	}
 }
 
-// Flags also expire in real time, and by themselves.
+// With the default timer, flags expire after 60 seconds.
 func TestFlagsExpireByThemselves(t *testing.T) {
-	m := &powertest.Machine{}
-	srv := startIPMIServer(t, m, func(cfg *fakebmc.Config) {
-		cfg.AfterFunc = func(d time.Duration, f func()) func() bool { return time.AfterFunc(d/6000, f).Stop }
+	synctest.Test(t, func(t *testing.T) {
+		_, c := openPipeSession(t, fakebmc.Config{Backend: &powertest.Machine{}})
+		defer closeSession(t, c)
+		require.NoError(t, setBootOption(t, c, 5, 0xa0, 0x04, 0, 0, 0))
+		time.Sleep(time.Minute - time.Nanosecond)
+		require.Equal(t, []byte{0xa0, 0x04, 0, 0, 0}, getBootOption(t, c, 5))
+		time.Sleep(time.Nanosecond)
+		synctest.Wait()
+		require.Equal(t, []byte{0x20, 0x04, 0, 0, 0}, getBootOption(t, c, 5))
 	})
-	c := openIPMISession(t, srv.Addr(), 17)
-	defer closeSession(t, c)
-	require.NoError(t, setBootOption(t, c, 5, 0xa0, 0x04, 0, 0, 0))
-	require.Eventually(t, func() bool { return getBootOption(t, c, 5)[0]&0x80 == 0 }, time.Minute, time.Millisecond)
+}
+
+// A session that its client does not close expires after a minute.
+func TestAbandonedSessionExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv, c := openPipeSession(t, fakebmc.Config{Backend: &powertest.Machine{}})
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		require.Error(t, c.Close(ctx), "nothing is sent")
+		time.Sleep(time.Minute)
+		require.Equal(t, 1, srv.SessionCount())
+		time.Sleep(10 * time.Second) // the standard's tolerance, and the server's polling interval
+		require.Zero(t, srv.SessionCount())
+	})
 }
 
 // A hanging backend call is canceled after CallTimeout, or at once by Close.
 func TestBackendHangs(t *testing.T) {
-	ended := make(chan error, 10)
-	entered := make(chan struct{}, 10)
-	m := &powertest.Machine{Hook: func(ctx context.Context, _ powertest.Call) (bool, error) {
-		entered <- struct{}{}
-		<-ctx.Done()
-		ended <- ctx.Err()
-		return false, ctx.Err()
-	}}
-	srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.CallTimeout = 50 * time.Millisecond })
-	c := openIPMISession(t, srv.Addr(), 17)
-	c.WithRetry(0)
-	_, err := c.GetChassisStatus(t.Context())
-	require.Error(t, err)
-	require.ErrorIs(t, <-ended, context.DeadlineExceeded)
-	closeSession(t, c)
-	<-entered
+	synctest.Test(t, func(t *testing.T) {
+		ended := make(chan error, 1)
+		var lasted time.Duration
+		m := &powertest.Machine{Hook: func(ctx context.Context, c powertest.Call) (bool, error) {
+			<-ctx.Done()
+			lasted = time.Since(c.At)
+			ended <- ctx.Err()
+			return false, ctx.Err()
+		}}
+		_, c := openPipeSession(t, fakebmc.Config{Backend: m, CallTimeout: 50 * time.Millisecond})
+		_, err := c.GetChassisStatus(t.Context())
+		require.Error(t, err)
+		require.ErrorIs(t, <-ended, context.DeadlineExceeded)
+		require.Equal(t, 50*time.Millisecond, lasted)
+		closeSession(t, c)
 
-	srv = startIPMIServer(t, m)
-	c = openIPMISession(t, srv.Addr(), 17)
-	c.WithRetry(0)
-	go func() {
-		<-entered
-		_ = srv.Close()
-	}()
-	_, err = c.GetChassisStatus(t.Context())
-	require.Error(t, err)
-	require.ErrorIs(t, <-ended, context.Canceled)
-	_ = c.Close(context.WithoutCancel(t.Context())) // nobody is there to answer
+		srv, c := openPipeSession(t, fakebmc.Config{Backend: m})
+		time.AfterFunc(time.Second, func() { _ = srv.Close() })
+		_, err = c.GetChassisStatus(t.Context())
+		require.Error(t, err)
+		require.ErrorIs(t, <-ended, context.Canceled)
+		require.Equal(t, time.Second, lasted)
+		_ = c.Close(context.WithoutCancel(t.Context())) // nobody is there to answer
+	})
 }
 
 func TestInvalidConfig(t *testing.T) {

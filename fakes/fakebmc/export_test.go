@@ -1,0 +1,30 @@
+package fakebmc
+
+import "net"
+
+// ServePipe is Serve for one client in testing/synctest. ServePipe also returns the client's
+// connection.
+func ServePipe(cfg Config) (*Server, net.Conn, error) {
+	const op = "fakebmc.ServePipe"
+	if err := cfg.validateAndSetDefaults(op); err != nil {
+		return nil, nil, err
+	}
+	client, server := net.Pipe()
+	s, err := serveOn(op, cfg, pipeSocket{server}, server.LocalAddr().String())
+	return s, silentlyClosing{client}, err
+}
+
+// pipeSocket treats each write to a pipe as one datagram.
+type pipeSocket struct{ net.Conn }
+
+func (p pipeSocket) ReadFrom(buf []byte) (int, net.Addr, error) {
+	n, err := p.Read(buf)
+	return n, p.RemoteAddr(), err
+}
+
+func (p pipeSocket) WriteTo(data []byte, _ net.Addr) (int, error) { return p.Write(data) }
+
+// silentlyClosing hides Close from the server, as UDP does.
+type silentlyClosing struct{ net.Conn }
+
+func (silentlyClosing) Close() error { return nil }
