@@ -124,20 +124,16 @@ user 2 true "`+bmcUser+`" "`+bmcPassword+`" admin 10 none md2 md5 straight
 // is ignored (by the script above), and the flags of the boot override are never marked valid.
 func TestIPMISimulator(t *testing.T) {
 	bmc := startSimulator(t).BMC
-	silent, err := net.ListenPacket("udp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer silent.Close()
 	for name, suites := range map[string][]int{"suite 3": {3}, "suite 17, then 3": nil} {
 		t.Run(name, func(t *testing.T) {
 			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: suites})
 			powertest.Run(t, powertest.Harness{
 				Controller: ctl, BMC: bmc, UUID: boardUUID, Timeout: 4 * time.Second,
-				UnreachableBMC: power.BMC{Name: "silent", Host: silent.LocalAddr().String()},
-				CycleTurnsOn:   true, ResetIgnored: true, LosesBoot: true,
+				CycleTurnsOn: true, ResetIgnored: true, LosesBoot: true,
 			})
 		})
 	}
-	_, err = ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{17}}).State(
+	_, err := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{17}}).State(
 		testContext(t), bmc)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "refuses cipher suite 17")

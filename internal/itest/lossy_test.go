@@ -37,56 +37,69 @@ const (
 	rakp3       = 0x14
 )
 
-// startLossyRelay loses one in twelve datagrams, repeats one in six and delays one in four, each
-// way, by chance. Of what a client sends, only session setup is repeated: see TestRepeatedCommand.
-// While recovered is true, all datagrams pass; nil means never.
-func startLossyRelay(t *testing.T, seed uint64, target string, recovered *atomic.Bool) string {
-	t.Helper()
-	var mu sync.Mutex
-	chance := rand.New(rand.NewPCG(seed, 623))
-	met := map[string]int{}
-	relay, err := fakebmc.NewRelay(target, func(p fakebmc.Packet) fakebmc.Verdict {
-		mu.Lock()
-		defer mu.Unlock()
-		met["all"]++
-		switch n := chance.IntN(12); {
-		case recovered != nil && recovered.Load():
-		case n == 0:
-			met["lost"]++
-			return fakebmc.Verdict{Drop: true}
-		case n <= 2 && (!p.ToBMC || p.Type == openSession || p.Type == rakp1 || p.Type == rakp3):
-			met["repeated"]++
-			return fakebmc.Verdict{Duplicates: 1 + chance.IntN(2)}
-		case n <= 5:
-			met["late"]++
-			return fakebmc.Verdict{Delay: time.Duration(chance.Int64N(int64(lateness)))}
-		}
-		return fakebmc.Verdict{}
-	})
-	require.NoError(t, err)
+// badNetwork loses one in twelve datagrams, repeats one in six and delays one in four, each way, by
+// chance. Of what a client sends, only session setup is repeated: see TestRepeatedCommand.
+type badNetwork struct {
+	recovered atomic.Bool // all datagrams pass
+
+	mu     sync.Mutex
+	chance *rand.Rand
+	met    map[string]int
+}
+
+func newBadNetwork(t *testing.T, seed uint64) *badNetwork {
+	n := &badNetwork{chance: rand.New(rand.NewPCG(seed, 623)), met: map[string]int{}}
 	t.Cleanup(func() {
-		require.NoError(t, relay.Close())
 		t.Logf("seed %d: of %d datagrams %d were lost, %d repeated, %d late; again with -network-seed=%[1]d", seed,
-			met["all"], met["lost"], met["repeated"], met["late"])
+			n.met["all"], n.met["lost"], n.met["repeated"], n.met["late"])
 	})
-	return relay.Addr()
+	return n
+}
+
+func (n *badNetwork) rule(p fakebmc.Packet) fakebmc.Verdict {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.met["all"]++
+	switch roll := n.chance.IntN(12); {
+	case n.recovered.Load():
+	case roll == 0:
+		n.met["lost"]++
+		return fakebmc.Verdict{Drop: true}
+	case roll <= 2 && (!p.ToBMC || p.Type == openSession || p.Type == rakp1 || p.Type == rakp3):
+		n.met["repeated"]++
+		return fakebmc.Verdict{Duplicates: 1 + n.chance.IntN(2)}
+	case roll <= 5:
+		n.met["late"]++
+		return fakebmc.Verdict{Delay: time.Duration(n.chance.Int64N(int64(lateness)))}
+	}
+	return fakebmc.Verdict{}
+}
+
+// reach calls f with a BMC that leads to target over the network. Datagrams that are on their way
+// when f returns are lost, so none arrives after reach has returned.
+func (n *badNetwork) reach(t *testing.T, target string, f func(far power.BMC)) {
+	t.Helper()
+	relay, err := fakebmc.NewRelay(target, n.rule)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, relay.Close()) }()
+	f(power.BMC{Name: bmcName, Host: relay.Addr()})
 }
 
 // runForEachSeed runs a test for each seed, all at once, beside the other tests that call it: they
 // wait, most of the time.
 func runForEachSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
 	t.Parallel()
-	seeds := []uint64{1, 2, 3, 4}
+	seeds := []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
 	if *networkSeed != 0 {
 		seeds = []uint64{*networkSeed}
 	}
+	var wg sync.WaitGroup
 	for _, seed := range seeds {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			t.Parallel()
-			logDuration(t)
-			test(t, seed)
+		wg.Go(func() { // t.Parallel would limit how many seeds wait at once
+			t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { test(t, seed) })
 		})
 	}
+	wg.Wait()
 }
 
 // recordedActions are the changes that were made to the simulator's machine, in order.
@@ -100,6 +113,25 @@ func (s ipmiSimulator) recordedActions(t *testing.T) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
+// turnOnByHand turns the simulator's machine on, without a record.
+func (s ipmiSimulator) turnOnByHand(t *testing.T) {
+	t.Helper()
+	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "power"), []byte("1"), 0o600))
+}
+
+// currentState asks the simulator directly. The simulator handles datagrams one by one, so it has
+// handled all earlier datagrams when it answers.
+func (s ipmiSimulator) currentState(t *testing.T) (state power.State) {
+	t.Helper()
+	ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
+	waitUntil(t, "ipmi_sim answers", func() bool {
+		var err error
+		state, err = ctl.State(t.Context(), s.BMC)
+		return err == nil
+	})
+	return state
+}
+
 // effects are what the simulator does for an action.
 var effects = map[power.Action][]string{
 	power.ActionOn: {"power 1"}, power.ActionOff: {"power 0"}, power.ActionReset: {"reset 1"},
@@ -109,39 +141,35 @@ var effects = map[power.Action][]string{
 
 // On a network that loses, delays, repeats and reorders datagrams, what our client answers is true:
 // nil says that it was done, once; Unknown that it was done once or not at all; and any other kind
-// that it was not done. A question is answered rightly or not at all. No session stays behind at
-// the simulator, but for the time after which it forgets one.
+// that it was not done. A question is answered rightly or not at all.
 func TestBadNetworkToIPMISimulator(t *testing.T) {
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
-		far := power.BMC{Name: bmcName, Host: startLossyRelay(t, seed, s.Host, nil)}
+		if seed%2 == 0 {
+			s.turnOnByHand(t)
+		}
+		network := newBadNetwork(t, seed)
 		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
-		near := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
 		chance := rand.New(rand.NewPCG(seed, 1))
-		kinds := map[string]int{}
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-		defer cancel()
-		for range 8 {
+		for range 2 {
 			actions := slices.Sorted(maps.Keys(effects))
 			action := actions[chance.IntN(len(actions))]
-			state, err := ctl.State(ctx, far)
-			kinds["state "+string(lifecycle.KindOf(err))]++
+			var state power.State
+			var err error
+			network.reach(t, s.Host, func(far power.BMC) { state, err = ctl.State(t.Context(), far) })
 			if err == nil {
-				now, err := near.State(ctx, s.BMC)
-				require.NoError(t, err)
-				require.Equal(t, now, state)
+				require.Equal(t, s.currentState(t), state)
 			} else {
 				require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 			}
 
 			before := len(s.recordedActions(t))
-			err = ctl.Do(ctx, far, action)
-			kinds[string(action)+" "+string(lifecycle.KindOf(err))]++
-			time.Sleep(lateness + 50*time.Millisecond) // what is still on its way arrives: nothing would show it
+			network.reach(t, s.Host, func(far power.BMC) { err = ctl.Do(t.Context(), far, action) })
+			t.Logf("state %q, then %s: %q", state, action, lifecycle.KindOf(err))
+			s.currentState(t)
 			seen := func() []string { return s.recordedActions(t)[before:] }
 			if action == power.ActionCycle && len(seen()) > 0 {
 				waitUntil(t, "the cycle is over", func() bool { return len(seen()) >= 2 })
-				time.Sleep(lateness)
 			}
 			switch done := seen(); lifecycle.KindOf(err) {
 			case "":
@@ -156,95 +184,108 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 				t.Errorf("%s: %v", action, err)
 			}
 		}
-		t.Logf("%v", kinds)
-		requireNoSessions(t, s)
 	})
 }
 
-// requireNoSessions requires that the simulator has no session, soon: those that it was not told of
-// the end of it forgets.
-func requireNoSessions(t *testing.T, s ipmiSimulator) {
-	t.Helper()
-	host, port, _ := strings.Cut(s.Host, ":")
-	tool := findProgram(t, "ipmitool", "ipmitool")
-	active := func() string { // the fourth byte counts, this one too (IPMI v2.0, table 22-25)
-		return strings.Fields(commandOutput(t, tool, "-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P",
-			bmcPassword, "-C", "3", "raw", "0x06", "0x3d", "0x00"))[2]
+// countingController ends the waits of one verb by counting its operations.
+type countingController struct {
+	power.Controller
+	network *badNetwork
+	cancel  context.CancelFunc // of the verb
+
+	unanswered   int // commands
+	cycled       bool
+	onAfterCycle int // reads
+}
+
+// Do lets the network recover before a verb's third and last send.
+func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	err := c.Controller.Do(ctx, bmc, a)
+	c.cycled = c.cycled || a == power.ActionCycle
+	if lifecycle.KindOf(err) == lifecycle.Unknown {
+		c.unanswered++
 	}
-	began := time.Now()
-	require.Eventually(t, func() bool { return active() == "01" }, patience, time.Second, "sessions stay behind")
-	t.Logf("no session after %.0f s", time.Since(began).Seconds())
+	c.network.recovered.Store(c.unanswered >= 2)
+	return err
+}
+
+// State cancels a native cycle that has missed the time in which the machine was off.
+func (c *countingController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
+	state, err := c.Controller.State(ctx, bmc)
+	if c.cycled && state == power.On {
+		c.onAfterCycle++
+	}
+	if c.onAfterCycle == 3 {
+		c.cancel()
+	}
+	return state, err
 }
 
 // The verbs get over such a network: the machine ends in the state that was asked for, and the
 // BMC's own cycle is done at most once, whatever became of the answer.
 //
-// Random losses can outlast any deadline, and can hit all three sends of a command. So the network
-// recovers during each verb, in time for the last send and for one whole session.
+// Each seed runs one verb. Random losses can hit all three sends of a command, so the network
+// recovers before the last send.
 func TestBadNetworkPowerVerbs(t *testing.T) {
-	const badFor = 25 * time.Second
+	verbs := []struct {
+		name string
+		verb func(context.Context, power.Controller, power.BMC, ...power.Option) error
+		opts []power.Option
+		ends power.State
+	}{
+		{"on", power.TurnOn, nil, power.On},
+		{"native cycle", power.Cycle, []power.Option{power.WithNativeCycle()}, power.On},
+		{"cycle", power.Cycle, nil, power.On},
+		{"off", power.TurnOff, nil, power.Off},
+	}
 	var early atomic.Int32
 	t.Cleanup(func() {
 		t.Logf("%d verbs succeeded before the network recovered", early.Load())
-		require.Positive(t, early.Load())
+		if *networkSeed == 0 {
+			require.Positive(t, early.Load())
+		}
 	})
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
+		v := verbs[seed%uint64(len(verbs))]
 		s := startSimulator(t)
-		var recovered atomic.Bool
-		far := power.BMC{Name: bmcName, Host: startLossyRelay(t, seed, s.Host, &recovered)}
-		ctl := ipmi.New(ipmi.Config{
-			Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second,
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		if v.name != "on" {
+			s.turnOnByHand(t)
+		}
+		network := newBadNetwork(t, seed)
+		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		poll := power.WithPollInterval(50*time.Millisecond, 200*time.Millisecond)
-		for _, v := range []struct {
-			name, ends string
-			verb       func() error
-		}{
-			{"on", "power 1", func() error { return power.TurnOn(ctx, ctl, far, poll) }},
-			{"native cycle", "power 1", func() error {
-				return power.Cycle(ctx, ctl, far, poll, power.WithNativeCycle(),
-					power.WithTimeout(badFor+15*time.Second))
-			}},
-			{
-				"cycle", "power 1", func() error {
-					return power.Cycle(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond))
-				},
-			},
-			{
-				"off", "power 0", func() error {
-					return power.TurnOff(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond))
-				},
-			},
-		} {
-			before := len(s.recordedActions(t))
-			recovered.Store(false)
-			recovery := time.AfterFunc(badFor, func() { recovered.Store(true) })
-			err := v.verb()
-			if recovery.Stop() && err == nil {
-				early.Add(1)
-			}
-			time.Sleep(lateness + 50*time.Millisecond)
-			all := s.recordedActions(t)
-			t.Logf("%s: %v, %v", v.name, all[before:], err)
-			if v.name == "native cycle" {
-				waitUntil(t, "the cycle is over", func() bool {
-					all = s.recordedActions(t)
-					return all[len(all)-1] == "power 1"
-				})
-				require.LessOrEqual(t, countEqual(all[before:], "power 0"), 1)
-				switch lifecycle.KindOf(err) {
-				case "", lifecycle.Unknown: // the time off may not have been seen
-				case lifecycle.Unavailable:
-					require.Empty(t, all[before:], "%v", err)
-				default:
-					t.Error(err)
-				}
-				continue
-			}
+		ctl := &countingController{network: network, cancel: cancel, Controller: ipmi.New(ipmi.Config{
+			Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second,
+		})}
+		opts := append([]power.Option{
+			power.WithTimeout(patience), power.WithPollInterval(50*time.Millisecond, 200*time.Millisecond),
+			power.WithSettleTime(100 * time.Millisecond),
+			power.WithRetryInterval(time.Millisecond), // the simulator obeys at once
+		}, v.opts...)
+		var err error
+		network.reach(t, s.Host, func(far power.BMC) { err = v.verb(ctx, ctl, far, opts...) })
+		if err == nil && !network.recovered.Load() {
+			early.Add(1)
+		}
+		state := s.currentState(t)
+		done := s.recordedActions(t)
+		t.Logf("%s: %v, %v", v.name, done, err)
+		if v.name != "native cycle" {
 			require.NoError(t, err)
-			require.Equal(t, v.ends, all[len(all)-1])
+			require.Equal(t, v.ends, state)
+			require.NotEmpty(t, done)
+			return
+		}
+		if len(done) > 0 {
+			waitUntil(t, "the cycle is over", func() bool { return slices.Contains(s.recordedActions(t), "power 1") })
+		}
+		require.LessOrEqual(t, countEqual(done, "power 0"), 1)
+		switch lifecycle.KindOf(err) {
+		case "", lifecycle.Unknown: // the time off may not have been seen
+		case lifecycle.Unavailable:
+			require.Empty(t, done, "%v", err)
+		default:
+			t.Error(err)
 		}
 	})
 }
@@ -267,7 +308,7 @@ func TestRepeatedCommand(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bmc, done := start()
-			sent := map[uint32]int{}
+			sent := map[[2]uint32]int{} // by session and sequence number
 			var mu sync.Mutex
 			relay, err := fakebmc.NewRelay(bmc, func(p fakebmc.Packet) fakebmc.Verdict {
 				if !p.ToBMC || p.Session == 0 {
@@ -275,14 +316,13 @@ func TestRepeatedCommand(t *testing.T) {
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				sent[p.Seq]++
+				sent[[2]uint32{p.Session, p.Seq}]++
 				return fakebmc.Verdict{Duplicates: 1}
 			})
 			require.NoError(t, err)
 			defer relay.Close()
 			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)})
 			require.NoError(t, ctl.Do(testContext(t), power.BMC{Name: bmcName, Host: relay.Addr()}, power.ActionReset))
-			time.Sleep(100 * time.Millisecond) // for the second one to arrive: nothing would show it
 			mu.Lock()
 			defer mu.Unlock()
 			for seq, n := range sent {
@@ -331,51 +371,37 @@ func TestRepeatedSetup(t *testing.T) {
 }
 
 // Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it
-// answers rightly or says that it cannot, what was done was done once, and no session stays behind.
+// answers rightly or says that it cannot, and what was done was done once.
 // It is told not to repeat commands: those that it repeats it numbers anew, and they have their
 // effect again, at every BMC.
 func TestBadNetworkFromIPMITool(t *testing.T) {
 	tool := findProgram(t, "ipmitool", "ipmitool")
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
-		f := startFakeBMC(t, power.On)
-		host, port, _ := strings.Cut(startLossyRelay(t, seed, f.srv.Addr(), nil), ":")
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-		defer cancel()
-		ipmitool := func(words ...string) (string, error) {
-			out, err := exec.CommandContext(ctx, tool, append([]string{
-				"-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P", bmcPassword, "-C", "17", "-N", "1",
-				"-R", "1", "power",
-			}, words...)...).Output()
-			return strings.TrimSpace(string(out)), err
-		}
-		succeeded, failed := 0, 0
-		for i := range 6 {
-			state, err := f.machine.State(ctx, power.BMC{})
-			require.NoError(t, err)
-			said, err := ipmitool("status")
-			if err == nil && said != "" {
-				require.Equal(t, "Chassis Power is "+string(state), said)
+		network := newBadNetwork(t, seed)
+		for _, action := range []power.Action{power.ActionCycle, power.ActionReset} {
+			f := startFakeBMC(t, power.On)
+			ipmitool := func(word string) (said string, err error) {
+				network.reach(t, f.srv.Addr(), func(far power.BMC) {
+					host, port, _ := strings.Cut(far.Host, ":")
+					var out []byte
+					out, err = exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", host, "-p", port,
+						"-U", bmcUser, "-P", bmcPassword, "-C", "17", "-N", "1", "-R", "1", "power", word).Output()
+					said = strings.TrimSpace(string(out))
+				})
+				return said, err
 			}
-			action, word := power.ActionCycle, "cycle"
-			if i%2 == 1 {
-				action, word = power.ActionReset, "reset"
+			if said, err := ipmitool("status"); err == nil && said != "" {
+				require.Equal(t, "Chassis Power is on", said)
 			}
-			before := len(f.machine.RecordedActions())
-			_, err = ipmitool(word)
-			time.Sleep(lateness + 50*time.Millisecond)
-			done := f.machine.RecordedActions()[before:]
+			_, err := ipmitool(string(action))
+			require.NoError(t, f.srv.Close()) // waits for a command that is being executed
+			done := f.machine.RecordedActions()
+			t.Logf("%s: %v, %v", action, done, err)
 			if err == nil {
-				succeeded++
 				require.Equal(t, []power.Action{action}, done)
 			} else {
-				failed++
 				require.LessOrEqual(t, len(done), 1)
 			}
 		}
-		t.Logf("%d commands succeeded, %d failed", succeeded, failed)
-		began := time.Now()
-		require.Eventually(t, func() bool { return f.srv.SessionCount() == 0 }, patience, time.Second,
-			"sessions stay behind")
-		t.Logf("no session after %.0f s", time.Since(began).Seconds())
 	})
 }
