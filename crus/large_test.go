@@ -137,8 +137,9 @@ func measureUpgrade(t *testing.T, load jobEnds, order crus.Order) (makespan, idl
 	return makespan, idle
 }
 
-// TestCost compares a session on a full machine with a model of `scontrol reboot ASAP`: each node
-// reboots when its job ends, without a limit, and in the time that it needs on an empty machine.
+// TestCost holds a session on a full machine against a lower bound: each node reboots when its job
+// ends, without a limit, and in the time that a session needs on an empty machine. The bound comes
+// from our own run, so it says nothing about Slurm's `scontrol reboot`.
 func TestCost(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
@@ -154,16 +155,16 @@ func TestCost(t *testing.T) {
 		{"72 h limit, seed 2", generateJobMix(2, 72, 1)},
 		{"72 h limit, seed 3", generateJobMix(3, 72, 1)}, {"24 h limit, 8 nodes a job", generateJobMix(1, 24, 8)},
 	} {
-		asap := 0.0
+		bound := 0.0
 		for _, ends := range load.ends {
 			if len(ends) > 0 {
-				asap = max(asap, ends[0]+least/costNodes)
+				bound = max(bound, ends[0]+least/costNodes)
 			}
 		}
 		makespan, idle := measureUpgrade(t, load.ends, crus.AsFree)
-		t.Logf("%s: makespan %.1f h, %.3f times ASAP; %.1f idle node-hours, %.2f times ASAP",
-			load.name, makespan, makespan/asap, idle, idle/least)
+		t.Logf("%s: makespan %.1f h, %.3f times the bound; %.1f idle node-hours, %.2f times the bound",
+			load.name, makespan, makespan/bound, idle, idle/least)
 		require.LessOrEqual(t, idle, 1.5*least, load.name)
-		require.LessOrEqual(t, makespan, 1.1*asap, load.name)
+		require.LessOrEqual(t, makespan, 1.1*bound, load.name)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime/pprof"
 	"slices"
 	"strings"
@@ -28,7 +29,7 @@ import (
 )
 
 var profile = flag.String("bench.profile", "",
-	"file for a processor profile of what is ours: of TestSweep or TestBackup")
+	"file for a processor profile of what is ours: of TestRepeatedSweep or TestBackup")
 
 const (
 	bmcs        = 200
@@ -36,7 +37,7 @@ const (
 	bmcUser     = "admin"
 	bmcPassword = "benchmark"
 	ipmiPort    = "6230"
-	sweeps      = 25 // of one client, the first of which is cold
+	sweeps      = 25 // in each round
 )
 
 // bmcList is what the process that serves says, and the one that sweeps is told.
@@ -155,52 +156,67 @@ func timeSweeps(ctl power.Controller, hosts []string) (ms []float64, err error) 
 	return ms, nil
 }
 
-// TestSweep compares a look at the state of 200 BMCs at once, by one process with this module, by
-// one process of FreeIPMI, and by processes of ipmitool, 32 at a time. The BMCs are the same, in a
-// process of their own.
+// TestSweep compares programs that read the power state of the same 200 fake BMCs over IPMI:
+// powerstate, FreeIPMI's ipmipower, and ipmitool with 32 processes at a time. Each sweep starts a
+// new process, which logs in to every BMC with the same cipher suite.
 func TestSweep(t *testing.T) {
 	ipmipower, ipmitool := findProgram(t, "ipmipower"), findProgram(t, "ipmitool")
-	list := startBMCs(t)
-	var text bytes.Buffer
-	require.NoError(t, json.NewEncoder(&text).Encode(list))
-	got := map[string][]float64{}
+	powerstate := filepath.Join(t.TempDir(), "powerstate")
+	runProgram(t, nil, "go", "build", "-o", powerstate, "./powerstate")
+	addrs := startBMCs(t).IPMI
+	var hosts []string
+	for i := range bmcs {
+		hosts = append(hosts, bmcHost(i))
+	}
+	suite := fmt.Sprint(bmcSuite)
+	login := []string{"-u", bmcUser, "-p", bmcPassword, "-I", suite}
 	for range *rounds {
-		var ours swept
-		out := runProgram(t, bytes.NewReader(text.Bytes()), os.Args[0], "-bench.role=sweep", "-bench.profile="+*profile)
-		require.NoError(t, json.Unmarshal(out, &ours))
-		got["IPMI, first"] = append(got["IPMI, first"], ours.IPMI[0])
-		got["IPMI"] = append(got["IPMI"], medianOf(ours.IPMI[1:]))
-		got["Redfish, first"] = append(got["Redfish, first"], ours.Redfish[0])
-		got["Redfish"] = append(got["Redfish"], medianOf(ours.Redfish[1:]))
-
-		began := time.Now()
-		out = runProgram(t, nil, ipmipower, "-D", "LAN_2_0", "-h", strings.Join(list.IPMI, ","), "-u", bmcUser,
-			"-p", bmcPassword,
-			"-I", fmt.Sprint(bmcSuite), "--stat")
-		got["ipmipower"] = append(got["ipmipower"], time.Since(began).Seconds()*1000)
-		require.Equal(t, bmcs, strings.Count(string(out), ": on"), "%s", out)
-
-		hosts := make([]string, bmcs)
-		for i := range hosts {
-			hosts[i] = bmcHost(i)
+		var ours, peer sweepCosts
+		for range sweeps {
+			ours.measure(t, "", powerstate, slices.Concat(login, addrs)...)
+			peer.measure(t, "", ipmipower,
+				slices.Concat(login, []string{"-D", "LAN_2_0", "-h", strings.Join(addrs, ","), "--stat"})...)
 		}
-		began = time.Now()
-		out = runProgram(t, strings.NewReader(strings.Join(hosts, "\n")), "xargs", "-P32", "-I{}", ipmitool, "-I",
-			"lanplus", "-H", "{}",
-			"-p", ipmiPort, "-U", bmcUser, "-P", bmcPassword, "-C", fmt.Sprint(bmcSuite), "power", "status")
-		got["ipmitool"] = append(got["ipmitool"], time.Since(began).Seconds()*1000)
-		require.Equal(t, bmcs, strings.Count(string(out), "Chassis Power is on"), "%s", out)
+		var tool sweepCosts
+		tool.measure(t, strings.Join(hosts, "\n"), "xargs", "-P32", "-I{}", ipmitool, "-I", "lanplus", "-H", "{}",
+			"-p", ipmiPort, "-U", bmcUser, "-P", bmcPassword, "-C", suite, "power", "status")
+		t.Logf("sweep of %d BMCs: powerstate %v; ipmipower %v; ipmitool %v", bmcs, ours, peer, tool)
+		t.Logf("sweep of %d BMCs: %.2f times the duration of ipmipower, %.2f times its CPU; load %s", bmcs,
+			medianOf(ours.wall)/medianOf(peer.wall), medianOf(ours.cpu)/medianOf(peer.cpu), readLoadAverage())
 	}
-	for _, who := range []string{"IPMI, first", "IPMI", "Redfish, first", "Redfish", "ipmipower", "ipmitool"} {
-		var all []string
-		for _, ms := range got[who] {
-			all = append(all, fmt.Sprintf("%.0f", ms))
-		}
-		t.Logf("sweep of %d BMCs, %s: %s ms", bmcs, who, strings.Join(all, " / "))
+}
+
+// sweepCosts has the milliseconds of a program's runs, from the start of the process to its end.
+type sweepCosts struct{ wall, cpu []float64 }
+
+// measure runs a program that must report each BMC as on.
+func (c *sweepCosts) measure(t *testing.T, stdin, name string, args ...string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Stdin = strings.NewReader(stdin)
+	began := time.Now()
+	out, err := cmd.CombinedOutput()
+	c.wall = append(c.wall, time.Since(began).Seconds()*1000)
+	require.NoError(t, err, "%s", out)
+	require.Equal(t, bmcs, strings.Count(string(out), " on\n"), "%s", out)
+	c.cpu = append(c.cpu, (cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()).Seconds()*1000)
+}
+
+func (c sweepCosts) String() string {
+	return fmt.Sprintf("%.0f ms, %.0f ms of CPU", medianOf(c.wall), medianOf(c.cpu))
+}
+
+// TestRepeatedSweep measures a service that sweeps again and again. No peer does the same work.
+func TestRepeatedSweep(t *testing.T) {
+	list, err := json.Marshal(startBMCs(t))
+	require.NoError(t, err)
+	for range *rounds {
+		var got swept
+		out := runProgram(t, bytes.NewReader(list), os.Args[0], "-bench.role=sweep", "-bench.profile="+*profile)
+		require.NoError(t, json.Unmarshal(out, &got))
+		t.Logf("sweep of %d BMCs by a running process: IPMI %.0f ms; Redfish %.0f ms, and %.0f ms the first time",
+			bmcs, medianOf(got.IPMI[1:]), medianOf(got.Redfish[1:]), got.Redfish[0])
 	}
-	ours := medianOf(got["IPMI"])
-	t.Logf("sweep of %d BMCs: %.1f times as fast as ipmipower, %.0f times as fast as ipmitool; load %s", bmcs,
-		medianOf(got["ipmipower"])/ours, medianOf(got["ipmitool"])/ours, readLoadAverage())
 }
 
 func startBMCs(t *testing.T) (list bmcList) {

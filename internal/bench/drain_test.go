@@ -39,14 +39,12 @@ var (
 	role       = flag.String("bench.role", "", "what this process is: serve, ours, peer; serve-bmcs, sweep")
 	nodes      = flag.Int("bench.nodes", 1, "how many nodes")
 	pods       = flag.Int("bench.pods", 100, "how many pods on each")
+	podEnd     = flag.Duration("bench.podend", 0, "how long a pod takes to end")
 	kubeconfig = flag.String("bench.kubeconfig", "", "file that the server writes and the clients read")
 	rounds     = flag.Int("bench.rounds", 3, "how often each is measured")
 )
 
-const (
-	evictTime = 100 * time.Millisecond // how long the real server takes for one eviction, on two cores
-	podEnd    = 100 * time.Millisecond // how long a pod takes to end: very little
-)
+const evictTime = 100 * time.Millisecond // how long the real server takes for one eviction, on two cores
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -85,7 +83,7 @@ func serveCluster() error {
 		}
 	}
 	for _, p := range k.Pods() {
-		k.SetPodStopTime(p.Ref(), podEnd)
+		k.SetPodStopTime(p.Ref(), *podEnd)
 	}
 	var mu sync.Mutex
 	calls := map[string]int{}
@@ -209,14 +207,25 @@ func newKubectlDrain(clientset kubernetes.Interface) func(context.Context, strin
 	}
 }
 
+// drainCase is the work of one comparison.
+type drainCase struct {
+	nodes, pods int
+	podEnd      time.Duration
+}
+
+func (c drainCase) String() string {
+	return fmt.Sprintf("drain of %d x %d pods that end in %v", c.nodes, c.pods, c.podEnd)
+}
+
 // TestDrain compares kube.Drain with k8s.io/kubectl/pkg/drain on the same fake API server, one
-// after the other, each in a process of its own.
+// after the other, each in a process of its own. kubectl polls once a second, so pods that end at
+// once show only that interval. Pods that take seconds are the usual case.
 func TestDrain(t *testing.T) {
-	for _, c := range []struct{ nodes, pods int }{{1, 100}, {50, 30}} {
+	for _, c := range []drainCase{{1, 100, 5 * time.Second}, {50, 30, 5 * time.Second}, {1, 100, 100 * time.Millisecond}} {
 		got := map[string][]figure{}
 		for range *rounds {
 			for _, role := range []string{"peer", "ours"} {
-				got[role] = append(got[role], measureDrain(t, role, c.nodes, c.pods))
+				got[role] = append(got[role], measureDrain(t, role, c))
 			}
 		}
 		for _, role := range []string{"peer", "ours"} {
@@ -226,22 +235,23 @@ func TestDrain(t *testing.T) {
 				all = append(all, fmt.Sprintf("%.2f", f.Seconds))
 			}
 			f := got[role][len(got[role])/2]
-			t.Logf("drain of %d x %d, %s: %s s; %d calls; peak %.0f MiB; %v", c.nodes, c.pods, role,
+			t.Logf("%v, %s: %s s; %d calls; peak %.0f MiB; %v", c, role,
 				strings.Join(all, " / "), f.Calls["all"], f.PeakMiB, f.Calls)
 		}
 		mid := len(got["peer"]) / 2
-		t.Logf("drain of %d x %d: %.1f times as fast, %.1f times fewer calls", c.nodes, c.pods,
+		t.Logf("%v: %.1f times as fast, %.1f times fewer calls", c,
 			got["peer"][mid].Seconds/got["ours"][mid].Seconds,
 			float64(got["peer"][mid].Calls["all"])/float64(got["ours"][mid].Calls["all"]))
 	}
 }
 
-func measureDrain(t *testing.T, role string, nodes, pods int) figure {
+func measureDrain(t *testing.T, role string, c drainCase) figure {
 	self, err := os.Executable()
 	require.NoError(t, err)
 	config := filepath.Join(t.TempDir(), "kubeconfig")
 	size := []string{
-		"-bench.nodes=" + strconv.Itoa(nodes), "-bench.pods=" + strconv.Itoa(pods), "-bench.kubeconfig=" + config,
+		"-bench.nodes=" + strconv.Itoa(c.nodes), "-bench.pods=" + strconv.Itoa(c.pods),
+		"-bench.podend=" + c.podEnd.String(), "-bench.kubeconfig=" + config,
 	}
 	server := exec.CommandContext(t.Context(), self, append([]string{"-bench.role=serve"}, size...)...)
 	server.Stderr = os.Stderr
