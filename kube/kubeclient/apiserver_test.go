@@ -1,11 +1,12 @@
 package kubeclient_test
 
 import (
+	"context"
 	"encoding/pem"
-	"io"
-	"log"
 	"net"
+	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,53 +20,50 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// An apiServer is the API server of a fake cluster, over TLS, with HTTP/2 as the real one has.
+// An apiServer is the API server of a fake cluster, over TLS, with HTTP/2 as the real one has. Its
+// connections are in memory.
 type apiServer struct {
 	cfg     fakekube.Config
-	address string
 	handler *fakekube.Handler
-	server  *httptest.Server
+	server  atomic.Pointer[httptest.Server] // a restart replaces it while clients dial
 }
 
 func startAPIServer(t *testing.T, cfg fakekube.Config) *apiServer {
 	t.Helper()
 	cfg.Token = lifecycle.NewSecret("t0k3n")
-	s := &apiServer{cfg: cfg, address: "127.0.0.1:0"}
-	s.startListening(t)
+	s := &apiServer{cfg: cfg}
+	s.startListening()
 	t.Cleanup(func() { s.shutDown() })
 	return s
 }
 
-// startListening starts the server. A restart uses the same address.
-func (s *apiServer) startListening(t *testing.T) {
-	t.Helper()
-	l, err := net.Listen("tcp", s.address)
-	require.NoError(t, err)
-	s.address, s.handler = l.Addr().String(), fakekube.New(s.cfg)
-	s.server = httptest.NewUnstartedServer(s.handler)
-	require.NoError(t, s.server.Listener.Close())
-	s.server.Listener, s.server.EnableHTTP2 = l, true
-	s.server.Config.ErrorLog = log.New(io.Discard, "", 0)
-	s.server.StartTLS()
+// startListening starts or restarts the server.
+func (s *apiServer) startListening() {
+	s.handler = fakekube.New(s.cfg)
+	s.server.Store(startMemoryServer(s.handler, overHTTP2))
+}
+
+func (s *apiServer) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return s.server.Load().Client().Transport.(*http.Transport).DialContext(ctx, network, address)
 }
 
 // killConnections stops the server abruptly, including running requests.
 func (s *apiServer) killConnections() {
-	_ = s.server.Listener.Close()
-	s.server.CloseClientConnections()
+	_ = s.server.Load().Listener.Close()
+	s.server.Load().CloseClientConnections()
 	s.shutDown()
 }
 
 func (s *apiServer) shutDown() {
 	s.handler.Close()
-	s.server.Close()
+	s.server.Load().Close()
 }
 
 // restConfig is what client-go needs to reach the server. The transport is client-go's own.
 func (s *apiServer) restConfig(t *testing.T) *rest.Config {
 	t.Helper()
-	cfg := &rest.Config{Host: "https://" + s.address, BearerToken: "t0k3n", QPS: -1}
-	cfg.CAData = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.server.Certificate().Raw})
+	cfg := &rest.Config{Host: memoryURL, Dial: s.dial, BearerToken: "t0k3n", QPS: -1}
+	cfg.CAData = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.server.Load().Certificate().Raw})
 	return cfg
 }
 

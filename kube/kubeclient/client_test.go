@@ -280,17 +280,18 @@ func TestKubeconfig(t *testing.T) {
 
 // Without Limits calls are not slowed down; with them they are.
 func TestLimits(t *testing.T) {
-	_, cfg := startTestServer(t, (&requestRecorder{}).ServeHTTP)
-	calls := func(c *kubeclient.Client, n int) time.Duration {
-		began := time.Now()
-		for range n {
-			require.NoError(t, read(t.Context(), c))
+	serveInBubble(t, (&requestRecorder{}).ServeHTTP, overHTTP2, func(t *testing.T, cfg kubeclient.Config) {
+		calls := func(c *kubeclient.Client, n int) time.Duration {
+			began := time.Now()
+			for range n {
+				require.NoError(t, read(t.Context(), c))
+			}
+			return time.Since(began)
 		}
-		return time.Since(began)
-	}
-	require.Less(t, calls(kubeclient.NewFromConfig(cfg), 300), 50*time.Second, "at client-go's 5 per second: 58 s")
-	cfg.Limits = &kubeclient.Limits{QPS: 20, Burst: 1}
-	require.Greater(t, calls(kubeclient.NewFromConfig(cfg), 11), 400*time.Millisecond)
+		require.Zero(t, calls(kubeclient.NewFromConfig(cfg), 30), "client-go's default is 5 per second, after 10")
+		cfg.Limits = &kubeclient.Limits{QPS: 2, Burst: 1}
+		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
+	})
 
 	require.Equal(t, 128, cap(kubeclient.New(nil).EvictionSemaphore()))
 	require.Equal(t, 3, cap(kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3}).EvictionSemaphore()))

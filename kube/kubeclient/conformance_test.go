@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -34,9 +35,11 @@ func runConformanceSuite(t *testing.T, world *fakes.Cluster, c *kubeclient.Clien
 }
 
 func TestConformance(t *testing.T) {
-	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-	runConformanceSuite(t, world, c, kube.ObjectQuery{
-		Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
+	synctest.Test(t, func(t *testing.T) {
+		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		runConformanceSuite(t, world, c, kube.ObjectQuery{
+			Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
+		})
 	})
 }
 
@@ -67,47 +70,46 @@ func rolePermissions(t *testing.T, n int) (all []string) {
 
 // Package kube works with exactly the rights of the cluster role, and uses each of them.
 func TestClusterRole(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for drains in real time")
-	}
-	granted := rolePermissions(t, 0)
-	var mu sync.Mutex
-	used, lacking := map[string]bool{}, map[string]bool{}
-	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-	s := startAPIServer(t,
-		fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, _ string) bool {
-			if subresource != "" {
-				resource += "/" + subresource
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			r := formatPermission(verb, group, resource)
-			if !slices.Contains(granted, r) {
-				lacking[r] = true
-				return false
-			}
-			used[r] = true
-			return true
-		}})
-	c := s.newClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		granted := rolePermissions(t, 0)
+		var mu sync.Mutex
+		used, lacking := map[string]bool{}, map[string]bool{}
+		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		s := startAPIServer(t,
+			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, _ string) bool {
+				if subresource != "" {
+					resource += "/" + subresource
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				r := formatPermission(verb, group, resource)
+				if !slices.Contains(granted, r) {
+					lacking[r] = true
+					return false
+				}
+				used[r] = true
+				return true
+			}})
+		c := s.newClient(t)
 
-	runConformanceSuite(t, world, c, kube.ObjectQuery{})
-	runRebuildChecks(t, c)
-	site := world.Site()
-	site.Kube = c
-	require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
-	readNodeState(t, world, c)
-	drainAndRemoveNode(t, world, c)
+		runConformanceSuite(t, world, c, kube.ObjectQuery{})
+		runRebuildChecks(t, c)
+		site := world.Site()
+		site.Kube = c
+		require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
+		readNodeState(t, world, c)
+		drainAndRemoveNode(t, world, c)
 
-	mu.Lock()
-	defer mu.Unlock()
-	require.Empty(t, lacking, "the role lacks these")
-	var all []string
-	for r := range used {
-		all = append(all, r)
-	}
-	slices.Sort(all)
-	require.Empty(t, cmp.Diff(granted, all), "the role has rights that nothing uses (-)")
+		mu.Lock()
+		defer mu.Unlock()
+		require.Empty(t, lacking, "the role lacks these")
+		var all []string
+		for r := range used {
+			all = append(all, r)
+		}
+		slices.Sort(all)
+		require.Empty(t, cmp.Diff(granted, all), "the role has rights that nothing uses (-)")
+	})
 }
 
 // runRebuildChecks makes every read that the checks before and after a rebuild make.
@@ -172,22 +174,24 @@ func readNodeState(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 }
 
 func TestPostgresRole(t *testing.T) {
-	everywhere, local := rolePermissions(t, 0), rolePermissions(t, 1)
-	world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
-	c := startAPIServer(t,
-		fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
-			r := formatPermission(verb, group, resource)
-			return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
-		}}).newClient(t)
-	leaderNode := func() string {
-		list, err := c.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
-		require.NoError(t, err)
-		return list.Pods[0].Node
-	}
-	for range 2 { // the second switchover replaces the key of the first
-		from := services.Worker{API: c, Node: lifecycle.Node{Name: leaderNode()}}
-		require.NoError(t, services.MovePostgresLeaders(t.Context(), from,
-			services.WithPollInterval(20*time.Millisecond), services.WithTimeout(time.Minute)))
-		require.NotEqual(t, from.Node.Name, leaderNode())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		everywhere, local := rolePermissions(t, 0), rolePermissions(t, 1)
+		world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
+		c := startAPIServer(t,
+			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
+				r := formatPermission(verb, group, resource)
+				return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
+			}}).newClient(t)
+		leaderNode := func() string {
+			list, err := c.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
+			require.NoError(t, err)
+			return list.Pods[0].Node
+		}
+		for range 2 { // the second switchover replaces the key of the first
+			from := services.Worker{API: c, Node: lifecycle.Node{Name: leaderNode()}}
+			require.NoError(t, services.MovePostgresLeaders(t.Context(), from,
+				services.WithPollInterval(20*time.Millisecond), services.WithTimeout(time.Minute)))
+			require.NotEqual(t, from.Node.Name, leaderNode())
+		}
+	})
 }

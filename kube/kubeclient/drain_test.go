@@ -1,16 +1,16 @@
 package kubeclient_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"runtime"
+	"runtime/metrics"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -67,19 +67,21 @@ func podsToEvict(world *fakes.Cluster, node, namespace string) (pods []kube.Pod)
 }
 
 func TestDrain(t *testing.T) {
-	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-	world.Kubernetes().AddWorkload(newWorkload("web", 30, repeatString("ncn-w001", 30)...))
-	require.Len(t, podsToEvict(world, "ncn-w001", "default"), 30)
-	p, err := kube.PredictDrain(t.Context(), c, "ncn-w001", testPodsPolicy)
-	require.NoError(t, err)
-	require.Empty(t, p.BlockedPods())
-	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
-	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
-	n, _ := world.Kubernetes().Node("ncn-w001")
-	require.True(t, n.Unschedulable)
-	require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w001"))
-	n, _ = world.Kubernetes().Node("ncn-w001")
-	require.False(t, n.Unschedulable)
+	synctest.Test(t, func(t *testing.T) {
+		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		world.Kubernetes().AddWorkload(newWorkload("web", 30, repeatString("ncn-w001", 30)...))
+		require.Len(t, podsToEvict(world, "ncn-w001", "default"), 30)
+		p, err := kube.PredictDrain(t.Context(), c, "ncn-w001", testPodsPolicy)
+		require.NoError(t, err)
+		require.Empty(t, p.BlockedPods())
+		require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
+		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+		n, _ := world.Kubernetes().Node("ncn-w001")
+		require.True(t, n.Unschedulable)
+		require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w001"))
+		n, _ = world.Kubernetes().Node("ncn-w001")
+		require.False(t, n.Unschedulable)
+	})
 }
 
 // progressRecorder records when an eviction was first refused, and when a blocker was first
@@ -115,141 +117,148 @@ func TestDrainBlocked(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var told progressRecorder
-			world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-			c := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: told.recordRequest}).newClient(t)
-			k := world.Kubernetes()
-			k.AddWorkload(newWorkload("web", 2, "ncn-w001", "ncn-w002"))
-			for _, b := range budgets {
-				b.Selector = &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
-				k.AddBudget(b)
-			}
-			before := k.Pods()
-			node, _ := k.Node("ncn-w001")
-			const poll, deadline = 4 * time.Second, 10 * time.Second
-			err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy,
-				kube.WithPollInterval(poll), kube.WithProgress(told.recordProgress))
-			require.ErrorIs(t, err, lifecycle.Timeout)
-			pod := podsToEvict(world, "ncn-w001", "default")[0]
-			require.ErrorContains(t, err, pod.Name)
-			for _, b := range budgets {
-				require.ErrorContains(t, err, b.Name)
-			}
-			require.False(t, told.named.IsZero(), "the blocker was named")
-			require.Less(t, told.named.Sub(told.refused), 2*poll,
-				"within one poll of its refusal; the rest is for a busy machine")
-			require.Empty(t, cmp.Diff(before, k.Pods()), "nothing else was changed")
-			n, _ := k.Node("ncn-w001")
-			require.False(t, n.Unschedulable)
-			require.Empty(t, cmp.Diff(node.Taints, n.Taints))
-			require.Empty(t, cmp.Diff(node.Annotations, n.Annotations, cmpopts.EquateEmpty()))
+			synctest.Test(t, func(t *testing.T) {
+				var told progressRecorder
+				world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+				c := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: told.recordRequest}).newClient(t)
+				k := world.Kubernetes()
+				k.AddWorkload(newWorkload("web", 2, "ncn-w001", "ncn-w002"))
+				for _, b := range budgets {
+					b.Selector = &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
+					k.AddBudget(b)
+				}
+				before := k.Pods()
+				node, _ := k.Node("ncn-w001")
+				const poll, deadline = 4 * time.Second, 10 * time.Second
+				began := time.Now()
+				err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy,
+					kube.WithPollInterval(poll), kube.WithProgress(told.recordProgress))
+				require.ErrorIs(t, err, lifecycle.Timeout)
+				require.Equal(t, deadline, time.Since(began))
+				pod := podsToEvict(world, "ncn-w001", "default")[0]
+				require.ErrorContains(t, err, pod.Name)
+				for _, b := range budgets {
+					require.ErrorContains(t, err, b.Name)
+				}
+				require.False(t, told.named.IsZero(), "the blocker was named")
+				require.Equal(t, poll, told.named.Sub(told.refused))
+				require.Empty(t, cmp.Diff(before, k.Pods()), "nothing else was changed")
+				n, _ := k.Node("ncn-w001")
+				require.False(t, n.Unschedulable)
+				require.Empty(t, cmp.Diff(node.Taints, n.Taints))
+				require.Empty(t, cmp.Diff(node.Annotations, n.Annotations, cmpopts.EquateEmpty()))
+			})
 		})
 	}
 }
 
 // The drain continues after a restart of the API server.
 func TestDrainOverARestart(t *testing.T) {
-	const pods, middle = 40, 10
-	var seen requestCounter
-	var once sync.Once
-	kill := make(chan struct{})
-	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 50 * time.Millisecond})
-	s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: func(e fakekube.Event) {
-		seen.countRequest(e)
-		if e.Resource == "pods/eviction" && seen.evictions.Load() >= middle {
-			once.Do(func() { close(kill) })
-		}
-	}})
-	c := s.newClient(t)
-	world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
-	drained := make(chan error, 1)
-	go func() {
-		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
-			kube.WithPollInterval(100*time.Millisecond),
-			kube.WithMaxParallelEvictions(2))
-	}()
-	<-kill
-	s.killConnections()
-	require.NotEmpty(t, podsToEvict(world, "ncn-w001", "default"), "it was killed in the middle")
-	time.Sleep(300 * time.Millisecond) // it is down for a while
-	s.startListening(t)
-	require.NoError(t, <-drained)
-	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
-	require.GreaterOrEqual(t, seen.watches.Load(), int32(2), "the watch went on with the new server")
+	synctest.Test(t, func(t *testing.T) {
+		const pods, middle = 40, 10
+		var seen requestCounter
+		var once sync.Once
+		kill := make(chan struct{})
+		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 50 * time.Millisecond})
+		s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: func(e fakekube.Event) {
+			seen.countRequest(e)
+			if e.Resource == "pods/eviction" && seen.evictions.Load() >= middle {
+				once.Do(func() { close(kill) })
+			}
+		}})
+		c := s.newClient(t)
+		world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
+		drained := make(chan error, 1)
+		go func() {
+			drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
+				kube.WithPollInterval(100*time.Millisecond),
+				kube.WithMaxParallelEvictions(2))
+		}()
+		<-kill
+		s.killConnections()
+		require.NotEmpty(t, podsToEvict(world, "ncn-w001", "default"), "it was killed in the middle")
+		time.Sleep(300 * time.Millisecond) // it is down for a while
+		s.startListening()
+		require.NoError(t, <-drained)
+		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+		require.GreaterOrEqual(t, seen.watches.Load(), int32(2), "the watch went on with the new server")
+	})
 }
 
 // A watch that a restart has cut is Unavailable, and a new watch continues at the same version.
 func TestWatchOverARestart(t *testing.T) {
-	world, s, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 1})
-	l, err := c.Pods(t.Context(), kube.PodQuery{Namespace: "default"})
-	require.NoError(t, err)
-	var seen []string
-	last := l.Version
-	on := func(change kube.PodChange) error {
-		last = change.Pod.Version
-		if len(seen) == 1 && change.Pod.Name == seen[0] {
-			return nil
+	synctest.Test(t, func(t *testing.T) {
+		world, s, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 1})
+		q := kube.PodQuery{Namespace: "default"}
+		l, err := c.Pods(t.Context(), q)
+		require.NoError(t, err)
+		var seen []string
+		last := l.Version
+		on := func(change kube.PodChange) error {
+			last = change.Pod.Version
+			if len(seen) == 1 && change.Pod.Name == seen[0] {
+				return nil
+			}
+			seen = append(seen, change.Pod.Name)
+			if len(seen) == 1 {
+				s.killConnections()
+				return nil
+			}
+			return errors.New("enough")
 		}
-		seen = append(seen, change.Pod.Name)
-		if len(seen) == 1 {
-			s.killConnections()
-			return nil
-		}
-		return errors.New("enough")
-	}
-	world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
-	require.ErrorIs(t, c.WatchPods(t.Context(), kube.PodQuery{Namespace: "default"}, last, on), lifecycle.Unavailable)
-	require.ErrorIs(t, c.WatchPods(t.Context(), kube.PodQuery{Namespace: "default"}, last, on), lifecycle.Unavailable)
-	s.startListening(t)
-	world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "b"}, Node: "ncn-w001"})
-	require.EqualError(t, c.WatchPods(t.Context(), kube.PodQuery{Namespace: "default"}, last, on), "enough")
-	require.Equal(t, []string{"a", "b"}, seen)
+		world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
+		require.ErrorIs(t, c.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
+		require.ErrorIs(t, c.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
+		s.startListening()
+		world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "b"}, Node: "ncn-w001"})
+		require.EqualError(t, c.WatchPods(t.Context(), q, last, on), "enough")
+		require.Equal(t, []string{"a", "b"}, seen)
+	})
 }
 
 // When the Node is deleted, the drain continues until its pods are gone.
 func TestDrainOfADeletedNode(t *testing.T) {
-	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-	k := world.Kubernetes()
-	w := newWorkload("web", 5, repeatString("ncn-w001", 5)...)
-	w.StopTime = time.Second
-	k.AddWorkload(w)
-	var once sync.Once
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
-		kube.WithPollInterval(100*time.Millisecond),
-		kube.WithProgress(func(p kube.Progress) {
-			if p.Evicting > 0 {
-				once.Do(func() { k.RemoveNode("ncn-w001") })
-			}
-		}))
-	require.NoError(t, err)
-	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+	synctest.Test(t, func(t *testing.T) {
+		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		k := world.Kubernetes()
+		w := newWorkload("web", 5, repeatString("ncn-w001", 5)...)
+		w.StopTime = time.Second
+		k.AddWorkload(w)
+		var once sync.Once
+		err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
+			kube.WithPollInterval(100*time.Millisecond),
+			kube.WithProgress(func(p kube.Progress) {
+				if p.Evicting > 0 {
+					once.Do(func() { k.RemoveNode("ncn-w001") })
+				}
+			}))
+		require.NoError(t, err)
+		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+	})
 }
 
 // A pod with a finalizer is named as a blocker; the other pods are gone.
 func TestDrainHeldByAFinalizer(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for drains in real time")
-	}
-	t.Parallel() // it waits for its deadline, which the other pods must keep on a busy machine
-	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-	k := world.Kubernetes()
-	w := newWorkload("web", 3, repeatString("ncn-w001", 3)...)
-	w.Grace = time.Second
-	k.AddWorkload(w)
-	stuck := podsToEvict(world, "ncn-w001", "default")[0]
-	k.SetFinalizers(stuck.Ref(), "example.com/hold")
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy,
-		kube.WithPollInterval(100*time.Millisecond))
-	require.ErrorIs(t, err, lifecycle.Timeout)
-	require.ErrorContains(t, err, stuck.Name)
-	require.ErrorContains(t, err, "the pod is ending")
-	left := podsToEvict(world, "ncn-w001", "default")
-	require.Len(t, left, 1)
-	require.Equal(t, stuck.UID, left[0].UID)
-	k.SetFinalizers(stuck.Ref())
-	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy,
-		kube.WithPollInterval(100*time.Millisecond)))
+	synctest.Test(t, func(t *testing.T) {
+		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		k := world.Kubernetes()
+		w := newWorkload("web", 3, repeatString("ncn-w001", 3)...)
+		w.Grace = time.Second
+		k.AddWorkload(w)
+		stuck := podsToEvict(world, "ncn-w001", "default")[0]
+		k.SetFinalizers(stuck.Ref(), "example.com/hold")
+		err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy,
+			kube.WithPollInterval(100*time.Millisecond))
+		require.ErrorIs(t, err, lifecycle.Timeout)
+		require.ErrorContains(t, err, stuck.Name)
+		require.ErrorContains(t, err, "the pod is ending")
+		left := podsToEvict(world, "ncn-w001", "default")
+		require.Len(t, left, 1)
+		require.Equal(t, stuck.UID, left[0].UID)
+		k.SetFinalizers(stuck.Ref())
+		require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy,
+			kube.WithPollInterval(100*time.Millisecond)))
+	})
 }
 
 // requestCounter counts the requests.
@@ -270,87 +279,82 @@ func (w *requestCounter) countRequest(e fakekube.Event) {
 
 // A drain of 500 pods needs one eviction for each pod, and few other calls.
 func TestDrainOf500Pods(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for drains in real time")
-	}
-	var seen requestCounter
-	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
-	s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: seen.countRequest})
-	world.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
-	began := time.Now()
-	require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute),
-		testPodsPolicy))
-	t.Logf("500 pods in %s: %d evictions, %d lists, %d watches, %d other calls",
-		time.Since(began).Round(time.Millisecond),
-		seen.evictions.Load(), seen.lists.Load(), seen.watches.Load(), seen.others.Load())
-	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
-	require.EqualValues(t, 500, seen.evictions.Load())
-	require.LessOrEqual(t, seen.lists.Load()+seen.watches.Load()+seen.others.Load(), int32(10))
+	synctest.Test(t, func(t *testing.T) {
+		var seen requestCounter
+		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
+		s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: seen.countRequest})
+		world.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
+		require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute),
+			testPodsPolicy))
+		t.Logf("500 pods: %d evictions, %d lists, %d watches, %d other calls",
+			seen.evictions.Load(), seen.lists.Load(), seen.watches.Load(), seen.others.Load())
+		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+		require.EqualValues(t, 500, seen.evictions.Load())
+		require.LessOrEqual(t, seen.lists.Load()+seen.watches.Load()+seen.others.Load(), int32(10))
+	})
 }
 
 // One process drains 1,000 nodes with three pods each at once (100 with the race detector), with a
 // limited number of goroutines. Client and server run in the same process, and are counted
 // together.
 func TestDrainOfManyNodesAtOnce(t *testing.T) {
-	nodes := 1000 / raceSlowdown
-	if testing.Short() {
-		nodes = 50
-	}
-	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: nodes})
-	var names []string
-	for i := range nodes {
-		names = append(names, fmt.Sprintf("ncn-w%03d", i+1))
-		for j := range 3 {
-			world.Kubernetes().AddPod(kube.Pod{Node: names[i], Meta: kube.Meta{
-				Name: fmt.Sprintf("web-%d-%d", i, j),
-				Owners: []kube.Owner{
-					{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "r", Controller: true},
-				},
-			}})
+	synctest.Test(t, func(t *testing.T) {
+		nodes := 1000 / raceSlowdown
+		if testing.Short() {
+			nodes = 50
 		}
-	}
+		var peak peakUsage
+		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: nodes})
+		c := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: peak.measure}).newClient(t)
+		var names []string
+		for i := range nodes {
+			names = append(names, fmt.Sprintf("ncn-w%03d", i+1))
+			for j := range 3 {
+				world.Kubernetes().AddPod(kube.Pod{Node: names[i], Meta: kube.Meta{
+					Name: fmt.Sprintf("web-%d-%d", i, j),
+					Owners: []kube.Owner{
+						{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "r", Controller: true},
+					},
+				}})
+			}
+		}
 
-	peak, stop := measurePeakUsage()
-	began := time.Now()
-	var drains sync.WaitGroup
-	var failed atomic.Int32
-	for _, name := range names {
-		drains.Go(func() {
-			if err := kube.Drain(t.Context(), c, name, kube.WithTimeout(2*time.Minute), testPodsPolicy); err != nil {
-				if failed.Add(1) == 1 {
+		var drains sync.WaitGroup
+		var failed atomic.Int32
+		for _, name := range names {
+			drains.Go(func() {
+				err := kube.Drain(t.Context(), c, name, kube.WithTimeout(2*time.Minute), testPodsPolicy)
+				if err != nil && failed.Add(1) == 1 {
 					t.Error(err)
 				}
-			}
-		})
-	}
-	drains.Wait()
-	stop()
-	t.Logf("%d nodes in %s: at most %d goroutines, %d MiB of heap (client and server)", nodes,
-		time.Since(began).Round(time.Millisecond), peak.goroutines, peak.heap>>20)
-	require.Zero(t, failed.Load())
-	require.Less(t, peak.goroutines, 8*nodes+cap(c.EvictionSemaphore())+200)
-	require.Less(t, peak.heap>>20, uint64(1024))
+			})
+		}
+		drains.Wait()
+		peak.mu.Lock()
+		defer peak.mu.Unlock()
+		t.Logf("%d nodes: at most %d goroutines, %d MiB of heap (client and server)", nodes,
+			peak.goroutines, peak.heap>>20)
+		require.Zero(t, failed.Load())
+		require.Less(t, peak.goroutines, 8*nodes+cap(c.EvictionSemaphore())+200)
+		require.Less(t, peak.heap>>20, uint64(1024))
+	})
 }
 
-type resourceUsage struct {
+// peakUsage is the most that this process has used.
+type peakUsage struct {
+	mu         sync.Mutex
 	goroutines int
 	heap       uint64
 }
 
-// measurePeakUsage measures this process every few milliseconds, until it is stopped.
-func measurePeakUsage() (peak *resourceUsage, stop func()) {
-	peak = &resourceUsage{}
-	ctx, cancel := context.WithCancel(context.Background())
-	var done sync.WaitGroup
-	done.Go(func() {
-		for ctx.Err() == nil {
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			peak.heap, peak.goroutines = max(peak.heap, m.HeapAlloc), max(peak.goroutines, runtime.NumGoroutine())
-			time.Sleep(20 * time.Millisecond)
-		}
-	})
-	return peak, func() { cancel(); done.Wait() }
+// measure takes a sample at a request.
+func (p *peakUsage) measure(fakekube.Event) {
+	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+	metrics.Read(heap)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.heap = max(p.heap, heap[0].Value.Uint64())
+	p.goroutines = max(p.goroutines, runtime.NumGoroutine())
 }
 
 // Operators such as KubeVirt's and Strimzi's deny evictions, each with a status of its own, while
@@ -369,35 +373,38 @@ func TestWebhookRefusesEviction(t *testing.T) {
 		"unreachable": {500, `Internal error occurred: failed calling webhook "guard.example": EOF`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			world := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-			world.Kubernetes().AddWorkload(newWorkload("db", 1, "ncn-w001"))
-			api := fakekube.New(fakekube.Config{Cluster: world, Token: lifecycle.NewSecret("t0k3n")})
-			defer api.Close()
-			var tries atomic.Int32
-			var named atomic.Bool
-			server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				assert.NotEqual(t, http.MethodDelete, r.Method)
-				if strings.HasSuffix(r.URL.Path, "/eviction") && (tries.Add(1) <= 5 || !named.Load()) {
-					statusHandler(tt.code, "", tt.message, nil)(w, r)
-					return
-				}
-				api.ServeHTTP(w, r)
-			}))
-			defer server.Close()
-			s := &apiServer{address: server.Listener.Addr().String(), server: server}
-			policy := kube.Policy{
-				Default:    kube.Rule{Action: kube.Skip},
-				Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "test"}},
-			}
-			require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithPolicy(policy),
-				kube.WithPollInterval(10*time.Millisecond), kube.WithTimeout(time.Minute),
-				kube.WithProgress(func(p kube.Progress) {
-					if strings.Contains(p.String(), "guard.example") {
-						named.Store(true)
+			synctest.Test(t, func(t *testing.T) {
+				world := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+				world.Kubernetes().AddWorkload(newWorkload("db", 1, "ncn-w001"))
+				api := fakekube.New(fakekube.Config{Cluster: world, Token: lifecycle.NewSecret("t0k3n")})
+				defer api.Close()
+				var tries atomic.Int32
+				var named atomic.Bool
+				server := startMemoryServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					assert.NotEqual(t, http.MethodDelete, r.Method)
+					if strings.HasSuffix(r.URL.Path, "/eviction") && (tries.Add(1) <= 5 || !named.Load()) {
+						statusHandler(tt.code, "", tt.message, nil)(w, r)
+						return
 					}
-				})))
-			require.Greater(t, tries.Load(), int32(5))
-			require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+					api.ServeHTTP(w, r)
+				}), overHTTP2)
+				defer server.Close()
+				var s apiServer
+				s.server.Store(server)
+				policy := kube.Policy{
+					Default:    kube.Rule{Action: kube.Skip},
+					Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "test"}},
+				}
+				require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithPolicy(policy),
+					kube.WithPollInterval(10*time.Millisecond), kube.WithTimeout(time.Minute),
+					kube.WithProgress(func(p kube.Progress) {
+						if strings.Contains(p.String(), "guard.example") {
+							named.Store(true)
+						}
+					})))
+				require.Greater(t, tries.Load(), int32(5))
+				require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+			})
 		})
 	}
 }

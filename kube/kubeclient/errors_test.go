@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -226,20 +225,20 @@ func TestErrorKinds(t *testing.T) {
 }
 
 func TestErrorDetails(t *testing.T) {
-	_, cfg := startTestServer(t,
-		statusHandler(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
-			statusDetails(policyv1.DisruptionBudgetCause, 60)))
-	began := time.Now()
-	err := evict(t.Context(), kubeclient.NewFromConfig(cfg))
-	var blocked *kube.BlockedError
-	require.ErrorAs(t, err, &blocked)
-	require.Equal(t, &kube.BlockedError{
-		Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", RetryAfter: time.Minute,
-	}, blocked)
-	require.Less(t, time.Since(began), 50*time.Second,
-		"what blocks is told at once; client-go would sleep for Retry-After")
+	refuse := statusHandler(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
+		statusDetails(policyv1.DisruptionBudgetCause, 60))
+	serveInBubble(t, refuse, overHTTP2, func(t *testing.T, cfg kubeclient.Config) {
+		began := time.Now()
+		err := evict(t.Context(), kubeclient.NewFromConfig(cfg))
+		var blocked *kube.BlockedError
+		require.ErrorAs(t, err, &blocked)
+		require.Equal(t, &kube.BlockedError{
+			Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", RetryAfter: time.Minute,
+		}, blocked)
+		require.Zero(t, time.Since(began), "client-go would sleep for Retry-After")
+	})
 
-	_, cfg = startTestServer(t, statusHandler(410, metav1.StatusReasonExpired, "too old resource version: 5 (9)", nil))
+	_, cfg := startTestServer(t, statusHandler(410, metav1.StatusReasonExpired, "too old resource version: 5 (9)", nil))
 	var gone *kube.GoneError
 	require.ErrorAs(t, watch(t.Context(), kubeclient.NewFromConfig(cfg)), &gone)
 	require.Equal(t, "5", gone.Version)
@@ -250,64 +249,61 @@ func TestErrorDetails(t *testing.T) {
 	require.Equal(t, "w1", e.Host)
 }
 
-// Without an answer, a write is Unavailable if it was not sent, and Unknown if it may have been.
-func TestNoAnswer(t *testing.T) {
-	const refusing = "http://127.0.0.1:1"
-	release, arrived := make(chan struct{}), make(chan struct{}, 100)
-	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		arrived <- struct{}{}
-		<-release
-	}))
-	t.Cleanup(silent.Close)
-	t.Cleanup(func() { close(release) })
+// A write that was not sent has no effect, so its error is not Unknown.
+func TestConnectionRefused(t *testing.T) {
+	c := kubeclient.NewFromConfig(kubeclient.Config{
+		REST: &rest.Config{Host: "http://127.0.0.1:1", Transport: newTestTransport(t)},
+	})
+	for name, do := range map[string]clientCall{"read": read, "watch": watch, "write": evict} {
+		err := do(t.Context(), c)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%s: %v", name, err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	err := patch(ctx, c)
+	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
+	require.ErrorIs(t, err, context.Canceled)
+}
 
+// A call without an answer ends at its first limit. A write that was sent is Unknown.
+func TestNoAnswer(t *testing.T) {
+	const first, later = time.Second, time.Hour
+	silent := func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		<-r.Context().Done()
+	}
 	for _, tt := range []struct {
-		name    string
-		host    string
-		do      clientCall
-		timeout time.Duration // of a call
-		end     bool          // the caller stops
-		limit   bool          // the caller's deadline
-		want    lifecycle.Kind
+		name        string
+		do          clientCall
+		timeout     time.Duration // of the client
+		cancelAfter time.Duration
+		deadline    time.Duration // of the caller
+		want        lifecycle.Kind
 	}{
-		{"refused read", refusing, read, time.Minute, false, false, lifecycle.Unavailable},
-		{"refused watch", refusing, watch, time.Minute, false, false, lifecycle.Unavailable},
-		{"refused write", refusing, evict, time.Minute, false, false, lifecycle.Unavailable},
-		{"silent read", silent.URL, read, 50 * time.Millisecond, false, false, lifecycle.Unavailable},
-		{"silent watch", silent.URL, watch, 50 * time.Millisecond, false, false, lifecycle.Unavailable},
-		{"silent write", silent.URL, evict, 2 * time.Second, false, false, lifecycle.Unknown},
-		{"stopped read", silent.URL, read, time.Minute, true, false, lifecycle.Canceled},
-		{"stopped watch", silent.URL, watch, time.Minute, true, false, lifecycle.Canceled},
-		{"stopped write", silent.URL, patch, time.Minute, true, false, lifecycle.Unknown},
-		{"write that was stopped before", refusing, patch, time.Minute, true, false, lifecycle.Canceled},
-		{"read out of time", silent.URL, read, time.Minute, false, true, lifecycle.Timeout},
-		{"watch out of time", silent.URL, watch, time.Minute, false, true, lifecycle.Timeout},
-		{"write out of time", silent.URL, end, time.Minute, false, true, lifecycle.Unknown},
+		{"silent read", read, first, later, later, lifecycle.Unavailable},
+		{"silent watch", watch, first, later, later, lifecycle.Unavailable},
+		{"silent write", evict, first, later, later, lifecycle.Unknown},
+		{"stopped read", read, later, first, later, lifecycle.Canceled},
+		{"stopped watch", watch, later, first, later, lifecycle.Canceled},
+		{"stopped write", patch, later, first, later, lifecycle.Unknown},
+		{"read out of time", read, later, later, first, lifecycle.Timeout},
+		{"watch out of time", watch, later, later, first, lifecycle.Timeout},
+		{"write out of time", end, later, later, first, lifecycle.Unknown},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			switch {
-			case tt.end && tt.host == refusing:
-				cancel()
-			case tt.end:
-				for len(arrived) > 0 { // those of the rows before
-					<-arrived
-				}
-				go func() { <-arrived; cancel() }()
-			case tt.limit:
-				ctx, cancel = context.WithTimeout(ctx, 2*time.Second) // by then it is sent
+			forEachHTTPVersion(t, silent, func(t *testing.T, cfg kubeclient.Config) {
+				ctx, cancel := context.WithTimeout(t.Context(), tt.deadline)
 				defer cancel()
-			}
-			c := kubeclient.NewFromConfig(kubeclient.Config{
-				REST: &rest.Config{Host: tt.host, Transport: newTestTransport(t)}, Timeout: tt.timeout,
+				time.AfterFunc(tt.cancelAfter, cancel)
+				cfg.Timeout = tt.timeout
+				began := time.Now()
+				err := tt.do(ctx, kubeclient.NewFromConfig(cfg))
+				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+				require.Equal(t, first, time.Since(began))
+				if tt.want == lifecycle.Canceled {
+					require.ErrorIs(t, err, context.Canceled)
+				}
 			})
-			err := tt.do(ctx, c)
-			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
-			if tt.end && tt.want == lifecycle.Canceled {
-				require.ErrorIs(t, err, context.Canceled)
-			}
 		})
 	}
 }
@@ -391,26 +387,30 @@ func TestRetryAfter(t *testing.T) {
 	var calls atomic.Int32
 	var pause atomic.Value
 	pause.Store("1")
-	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
+	busyOnce := func(w http.ResponseWriter, r *http.Request) {
 		if calls.Add(1) == 1 {
 			w.Header().Set("Retry-After", pause.Load().(string))
 			textHandler(429, "Too many requests, please try again later.")(w, r)
 			return
 		}
 		textHandler(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
+	}
+	serveInBubble(t, busyOnce, overHTTP2, func(t *testing.T, cfg kubeclient.Config) {
+		began := time.Now()
+		require.NoError(t, read(t.Context(), kubeclient.NewFromConfig(cfg)))
+		require.EqualValues(t, 2, calls.Load())
+		require.Equal(t, time.Second, time.Since(began))
+
+		calls.Store(0)
+		require.ErrorIs(t, evict(t.Context(), kubeclient.NewFromConfig(cfg)), lifecycle.Unavailable)
+		require.EqualValues(t, 1, calls.Load())
+
+		calls.Store(0)
+		pause.Store("60")
+		cfg.Timeout = 50 * time.Second
+		began = time.Now()
+		require.ErrorContains(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), "too busy",
+			"the answer is told when there is no time to wait")
+		require.Zero(t, time.Since(began))
 	})
-	require.NoError(t, read(t.Context(), kubeclient.NewFromConfig(cfg)))
-	require.EqualValues(t, 2, calls.Load())
-
-	calls.Store(0)
-	require.ErrorIs(t, evict(t.Context(), kubeclient.NewFromConfig(cfg)), lifecycle.Unavailable)
-	require.EqualValues(t, 1, calls.Load())
-
-	calls.Store(0)
-	pause.Store("60")
-	cfg.Timeout = 50 * time.Second
-	began := time.Now()
-	require.ErrorContains(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), "too busy",
-		"the answer is told when there is no time to wait")
-	require.Less(t, time.Since(began), 40*time.Second)
 }

@@ -45,7 +45,7 @@ func ExampleNewFromConfig() {
 	defer done()
 	api := kubeclient.NewFromConfig(kubeclient.Config{
 		REST:         &rest.Config{Host: url}, // or Kubeconfig: "/etc/kubernetes/admin.conf", or InCluster: true
-		Timeout:      10 * time.Second,
+		Timeout:      time.Minute,
 		MaxEvictions: 16, // evictions at once, over all drains
 	})
 

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
 	"net/http"
-	"net/http/httptest"
 	"runtime"
-	"strings"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -53,25 +51,18 @@ func scriptedWatchHandler(stay bool, events ...string) http.HandlerFunc {
 	}
 }
 
-// forEachHTTPVersion runs f against the handler over HTTP/1.1 and over HTTP/2, which is what an API
-// server speaks.
+// forEachHTTPVersion runs f in a synctest bubble against the handler, over HTTP/1.1 and over
+// HTTP/2, which is what an API server speaks.
 func forEachHTTPVersion(t *testing.T, handler http.HandlerFunc, f func(t *testing.T, cfg kubeclient.Config)) {
 	t.Helper()
 	for _, two := range []bool{false, true} {
 		t.Run(map[bool]string{false: "HTTP/1.1", true: "HTTP/2"}[two], func(t *testing.T) {
-			srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			serveInBubble(t, func(w http.ResponseWriter, r *http.Request) {
 				if (r.ProtoMajor == 2) != two {
 					t.Errorf("this came over %s", r.Proto)
 				}
 				handler(w, r)
-			}))
-			srv.EnableHTTP2 = two
-			srv.Config.ErrorLog = log.New(io.Discard, "", 0)
-			srv.StartTLS()
-			t.Cleanup(srv.Close)
-			tr := srv.Client().Transport.(*http.Transport)
-			t.Cleanup(tr.CloseIdleConnections)
-			f(t, kubeclient.Config{REST: &rest.Config{Host: srv.URL, Transport: tr}})
+			}, two, f)
 		})
 	}
 }
@@ -149,21 +140,26 @@ func TestWatchReturnsTheCallersError(t *testing.T) {
 
 // The end of ctx ends a watch at once, whether it is silent or flooded.
 func TestWatchEndsWithItsContext(t *testing.T) {
-	flood := strings.Split(strings.Repeat(watchEventJSON("MODIFIED", "a")+" ", 5000), " ")
-	for name, handler := range map[string]http.HandlerFunc{
-		"silent": scriptedWatchHandler(true), "flooded": scriptedWatchHandler(true, flood[:5000]...),
+	const handling, cancelAfter = time.Second, 2500 * time.Millisecond
+	for name, tt := range map[string]struct {
+		events []string
+		takes  time.Duration
+	}{
+		"silent":  {nil, cancelAfter},
+		"flooded": {slices.Repeat([]string{watchEventJSON("MODIFIED", "a")}, 5000), 3 * handling},
 	} {
 		t.Run(name, func(t *testing.T) {
-			forEachHTTPVersion(t, handler, func(t *testing.T, cfg kubeclient.Config) {
+			forEachHTTPVersion(t, scriptedWatchHandler(true, tt.events...), func(t *testing.T, cfg kubeclient.Config) {
 				ctx, cancel := context.WithCancel(t.Context())
-				var ended time.Time
-				stop := time.AfterFunc(50*time.Millisecond, func() { ended = time.Now(); cancel() })
-				defer stop.Stop()
-				err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5",
-					func(kube.PodChange) error { return nil })
+				time.AfterFunc(cancelAfter, cancel)
+				began := time.Now()
+				err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(kube.PodChange) error {
+					time.Sleep(handling)
+					return nil
+				})
 				require.ErrorIs(t, err, lifecycle.Canceled)
 				require.ErrorIs(t, err, context.Canceled)
-				require.Less(t, time.Since(ended), 30*time.Second)
+				require.Equal(t, tt.takes, time.Since(began))
 			})
 		})
 	}
@@ -191,7 +187,7 @@ func TestWatchNoticesSilence(t *testing.T) {
 		began := time.Now()
 		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5",
 			func(kube.PodChange) error { return nil }))
-		require.GreaterOrEqual(t, time.Since(began), idle)
+		require.Equal(t, idle, time.Since(began))
 	})
 	a, b := watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")
 	for name, tt := range map[string]struct {
@@ -248,28 +244,26 @@ func (s scriptedWatchTransport) RoundTrip(r *http.Request) (*http.Response, erro
 // goroutines.
 func TestWatchGoroutines(t *testing.T) {
 	const watches = 100
-	var arrived sync.WaitGroup
 	ready := scriptedWatchHandler(true)
 	forEachHTTPVersion(t, func(w http.ResponseWriter, r *http.Request) {
 		if !r.URL.Query().Has("watch") {
 			textHandler(200, `{"kind":"Node","apiVersion":"v1"}`)(w, r)
 			return
 		}
-		arrived.Done()
 		ready(w, r)
 	}, func(t *testing.T, cfg kubeclient.Config) {
 		c := kubeclient.NewFromConfig(cfg)
 		require.NoError(t, read(t.Context(), c)) // else a burst of first calls makes a connection for each
 		ctx, cancel := context.WithCancel(t.Context())
+		synctest.Wait()
 		before := runtime.NumGoroutine()
-		arrived.Add(watches)
 		var done sync.WaitGroup
 		for range watches {
 			done.Go(func() {
 				_ = c.WatchPods(ctx, kube.PodQuery{Node: "w1"}, "5", func(kube.PodChange) error { return nil })
 			})
 		}
-		arrived.Wait()
+		synctest.Wait()
 		peak := runtime.NumGoroutine() - before
 		cancel()
 		done.Wait()
