@@ -30,11 +30,18 @@ func ExampleDrain() {
 	// Output: <nil> [kube-system/agent]
 }
 
-// The blockers of a drain are named while it waits, and at its deadline.
+// A drain names its blockers while it waits, and when it is canceled or runs out of time.
 func ExampleStuckError() {
 	api := newExampleCluster()
 	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
-	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithTimeout(time.Second),
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	giveUpIfOnlyBlockersAreLeft := func(p kube.Progress) {
+		if p.Evicting == 0 && p.Gone+len(p.Blockers) == p.Total {
+			cancel()
+		}
+	}
+	err := kube.Drain(ctx, api, "ncn-w001", kube.WithProgress(giveUpIfOnlyBlockersAreLeft),
 		kube.WithPollInterval(10*time.Millisecond))
 	stuck := (*kube.StuckError)(nil)
 	if errors.As(err, &stuck) {
