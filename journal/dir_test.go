@@ -36,7 +36,16 @@ const (
 )
 
 func TestDirConforms(t *testing.T) {
-	journaltest.Run(subtestRunner(t), func(journaltest.TB) journaltest.Store {
+	run := func(name string, f func(journaltest.TB)) {
+		t.Run(name, func(t *testing.T) {
+			if name == "requests" { // concurrent writers wait for each other for only 10 s
+				synctest.Test(t, func(t *testing.T) { f(t) })
+				return
+			}
+			f(t)
+		})
+	}
+	journaltest.Run(run, func(journaltest.TB) journaltest.Store {
 		dir := filepath.Join(t.TempDir(), "deep", "journal")
 		return journaltest.Store{
 			Open:  func() lifecycle.Journal { return journal.NewDir(dir) },

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
@@ -30,7 +31,10 @@ type Config struct {
 }
 
 // Client is an [etcd.Cluster], safe for concurrent use.
-type Client struct{ cfg Config }
+type Client struct {
+	cfg         Config
+	dialOptions []grpc.DialOption // tests connect in memory
+}
 
 var _ etcd.Cluster = (*Client)(nil)
 
@@ -47,8 +51,9 @@ func (c *Client) tlsLoginConfig() etcdconn.Login {
 }
 
 // dialEndpoint returns a client for one endpoint.
-func dialEndpoint(endpoint string, secure *tls.Config) (*clientv3.Client, error) {
+func (c *Client) dialEndpoint(endpoint string, secure *tls.Config) (*clientv3.Client, error) {
 	cfg := etcdconn.NewFailFastConfig(endpoint)
+	cfg.DialOptions = append(cfg.DialOptions, c.dialOptions...)
 	if etcdconn.IsHTTPS(endpoint) {
 		cfg.TLS = secure
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -14,61 +15,68 @@ import (
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 )
 
-func newTestClient(endpoints ...string) *etcdv3.Client {
-	return etcdv3.New(etcdv3.Config{Endpoints: endpoints, Timeout: time.Minute})
-}
+const defaultTimeout = 5 * time.Second
 
 func TestConformance(t *testing.T) {
-	w := newGRPCCluster(t)
-	etcdtest.Run(t, etcdv3.New(etcdv3.Config{Endpoints: w.clientURLs()}), w)
+	synctest.Test(t, func(t *testing.T) {
+		w := newGRPCCluster(t)
+		etcdtest.Run(t, w.newClient(w.clientURLs()...), w)
+	})
 }
 
 // One endpoint leads to the others by their client URLs.
 func TestOneEndpoint(t *testing.T) {
-	w := newGRPCCluster(t)
-	members, err := newTestClient(w.clientURLs()[0]).Members(t.Context())
-	require.NoError(t, err)
-	require.Equal(t, 1, etcd.FaultTolerance(members), "%+v", members)
+	synctest.Test(t, func(t *testing.T) {
+		w := newGRPCCluster(t)
+		members, err := w.newClient(w.clientURLs()[0]).Members(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, 1, etcd.FaultTolerance(members), "%+v", members)
+	})
 }
 
 func TestReachableUnhealthyMembers(t *testing.T) {
 	for name, row := range map[string]struct {
 		fault func(*grpcMember)
 		want  string
+		takes time.Duration
 	}{
 		"alarm": {
-			func(s *grpcMember) { s.alarms = []string{"memberID:7 alarm:NOSPACE "} }, "memberID:7 alarm:NOSPACE",
+			func(s *grpcMember) { s.alarms = []string{"memberID:7 alarm:NOSPACE "} }, "memberID:7 alarm:NOSPACE", 0,
 		},
 		"lags": {
-			func(s *grpcMember) { s.read = func(ctx context.Context) { <-ctx.Done() } }, "no answer in 2s",
+			func(s *grpcMember) { s.read = func(ctx context.Context) { <-ctx.Done() } },
+			"no answer in 5s", defaultTimeout,
 		},
 		"a URL of another one": {
-			func(s *grpcMember) { s.addr = s.w.servers[0].addr }, "none of its client URLs leads to this member",
+			func(s *grpcMember) { s.addr = s.w.servers[0].addr }, "none of its client URLs leads to this member", 0,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newGRPCCluster(t)
-			row.fault(w.servers[2])
-			client := newTestClient(w.clientURLs()...)
-			if name == "lags" { // only this row waits for the timeout
-				client = etcdv3.New(etcdv3.Config{Endpoints: w.clientURLs(), Timeout: 2 * time.Second})
-			}
-			members, err := client.Members(t.Context())
-			require.NoError(t, err)
-			require.True(t, members[1].Healthy)
-			require.False(t, members[2].Healthy)
-			require.Contains(t, members[2].Reason, row.want)
-			require.ErrorContains(t, etcd.CheckCanLeave(members, members[0]), "ncn-m003")
+			synctest.Test(t, func(t *testing.T) {
+				w := newGRPCCluster(t)
+				row.fault(w.servers[2])
+				client := w.newClient(w.clientURLs()...)
+				began := time.Now()
+				members, err := client.Members(t.Context())
+				require.NoError(t, err)
+				require.Equal(t, row.takes, time.Since(began))
+				require.True(t, members[1].Healthy)
+				require.False(t, members[2].Healthy)
+				require.Contains(t, members[2].Reason, row.want)
+				require.ErrorContains(t, etcd.CheckCanLeave(members, members[0]), "ncn-m003")
+			})
 		})
 	}
 }
 
 func TestEndpointOfAnotherCluster(t *testing.T) {
-	w := newGRPCCluster(t)
-	w.servers[2].cluster = 7
-	_, err := newTestClient(w.clientURLs()...).Members(t.Context())
-	require.ErrorIs(t, err, lifecycle.Conflict)
-	require.ErrorContains(t, err, w.clientURLs()[2])
+	synctest.Test(t, func(t *testing.T) {
+		w := newGRPCCluster(t)
+		w.servers[2].cluster = 7
+		_, err := w.newClient(w.clientURLs()...).Members(t.Context())
+		require.ErrorIs(t, err, lifecycle.Conflict)
+		require.ErrorContains(t, err, w.clientURLs()[2])
+	})
 }
 
 func TestSnapshotThatIsDamaged(t *testing.T) {
@@ -78,26 +86,31 @@ func TestSnapshotThatIsDamaged(t *testing.T) {
 		"empty":   func([]byte) []byte { return []byte{0} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newGRPCCluster(t)
-			for _, s := range w.servers {
-				s.snapshot = damage
-			}
-			require.ErrorIs(t, newTestClient(w.clientURLs()...).Snapshot(t.Context(), io.Discard), lifecycle.Invalid)
+			synctest.Test(t, func(t *testing.T) {
+				w := newGRPCCluster(t)
+				for _, s := range w.servers {
+					s.snapshot = damage
+				}
+				require.ErrorIs(t, w.newClient(w.clientURLs()...).Snapshot(t.Context(), io.Discard), lifecycle.Invalid)
+			})
 		})
 	}
 }
 
 func TestSnapshotThatStalls(t *testing.T) {
-	w := newGRPCCluster(t)
-	hold := make(chan struct{})
-	defer close(hold)
-	for _, s := range w.servers {
-		s.snapshot = func(b []byte) []byte { <-hold; return b }
-	}
-	err := etcdv3.New(etcdv3.Config{Endpoints: w.clientURLs(), Timeout: 2 * time.Second}).Snapshot(t.Context(),
-		io.Discard)
-	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorContains(t, err, "sent nothing for 2s")
+	synctest.Test(t, func(t *testing.T) {
+		w := newGRPCCluster(t)
+		hold := make(chan struct{})
+		defer close(hold)
+		for _, s := range w.servers {
+			s.snapshot = func(b []byte) []byte { <-hold; return b }
+		}
+		began := time.Now()
+		err := w.newClient(w.clientURLs()...).Snapshot(t.Context(), io.Discard)
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.ErrorContains(t, err, "sent nothing for 5s")
+		require.Equal(t, defaultTimeout, time.Since(began))
+	})
 }
 
 type credentialMap map[string]lifecycle.Credential
@@ -123,11 +136,12 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
+// A client that waited for its timeout would report "no answer" instead of the refusal.
 func TestAllEndpointsUnreachable(t *testing.T) {
-	began := time.Now()
-	_, err := newTestClient("http://127.0.0.1:1", "http://127.0.0.1:2").Members(t.Context())
+	endpoints := []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}
+	_, err := etcdv3.New(etcdv3.Config{Endpoints: endpoints, Timeout: time.Minute}).Members(t.Context())
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, "http://127.0.0.1:2")
 	require.ErrorContains(t, err, "connection refused")
-	require.Less(t, time.Since(began), time.Minute, "the refusal is known at once")
+	require.NotContains(t, err.Error(), "no answer")
 }

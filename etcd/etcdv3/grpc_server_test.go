@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -12,18 +13,17 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
-
-	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/fakes/memetcd"
 )
 
-// grpcCluster serves a fake cluster by gRPC, with an address for each node.
+// grpcCluster serves a fake cluster by gRPC in memory, with an address for each node.
 type grpcCluster struct {
 	*memetcd.Cluster
-	t       *testing.T
 	servers []*grpcMember
 }
 
@@ -40,10 +40,11 @@ type grpcMember struct {
 	read     func(context.Context)     // what a linearizable read waits for
 	snapshot func(whole []byte) []byte // what is sent
 
-	mu     sync.Mutex
-	id     uint64
-	grpc   *grpc.Server
-	paused chan struct{}
+	mu       sync.Mutex
+	id       uint64
+	grpc     *grpc.Server
+	listener *bufconn.Listener
+	paused   chan struct{}
 }
 
 func newGRPCCluster(t *testing.T) *grpcCluster {
@@ -51,9 +52,9 @@ func newGRPCCluster(t *testing.T) *grpcCluster {
 		{Name: "ncn-m001", Peer: "http://10.252.1.4:2380"}, {Name: "ncn-m002", Peer: "http://10.252.1.5:2380"},
 		{Name: "ncn-m003", Peer: "http://10.252.1.6:2380"},
 	}
-	w := &grpcCluster{Cluster: memetcd.New(nodes...), t: t}
+	w := &grpcCluster{Cluster: memetcd.New(nodes...)}
 	for _, n := range nodes {
-		s := &grpcMember{w: w, name: n.Name, addr: "127.0.0.1:0"}
+		s := &grpcMember{w: w, name: n.Name, addr: n.Name + ":2379"}
 		w.servers = append(w.servers, s)
 		s.startServing()
 		t.Cleanup(s.stopServing)
@@ -67,6 +68,19 @@ func (w *grpcCluster) clientURLs() []string {
 		urls = append(urls, "http://"+s.addr)
 	}
 	return urls
+}
+
+// newClient returns a client with the default timeout.
+func (w *grpcCluster) newClient(endpoints ...string) *etcdv3.Client {
+	return etcdv3.NewWithDialer(etcdv3.Config{Endpoints: endpoints}, w.dial)
+}
+
+func (w *grpcCluster) dial(ctx context.Context, addr string) (net.Conn, error) {
+	s := w.memberByName(strings.TrimSuffix(addr, ":2379"))
+	s.mu.Lock()
+	listener := s.listener
+	s.mu.Unlock()
+	return listener.DialContext(ctx)
 }
 
 func (w *grpcCluster) memberByName(name string) *grpcMember {
@@ -112,8 +126,7 @@ func (w *grpcCluster) Resume(name string) error {
 }
 
 func (s *grpcMember) startServing() {
-	l, err := net.Listen("tcp", s.addr)
-	require.NoError(s.w.t, err)
+	l := bufconn.Listen(64 << 10)
 	g := grpc.NewServer(grpc.UnaryInterceptor(
 		func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 			s.mu.Lock()
@@ -131,7 +144,9 @@ func (s *grpcMember) startServing() {
 	pb.RegisterClusterServer(g, s)
 	pb.RegisterMaintenanceServer(g, s)
 	s.mu.Lock()
-	s.addr, s.grpc, s.id = l.Addr().String(), g, 0
+	s.listener = l
+	s.grpc = g
+	s.id = 0
 	s.mu.Unlock()
 	go func() { _ = g.Serve(l) }()
 }

@@ -136,7 +136,7 @@ func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls
 func (c *Client) withEndpointClient(
 	ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error,
 ) error {
-	client, err := dialEndpoint(endpoint, secure)
+	client, err := c.dialEndpoint(endpoint, secure)
 	if err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
 	}

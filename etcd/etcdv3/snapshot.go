@@ -23,7 +23,7 @@ func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	from := v.statuses[slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil })].endpoint
-	client, err := dialEndpoint(from, v.tls)
+	client, err := c.dialEndpoint(from, v.tls)
 	if err != nil {
 		return err
 	}

@@ -7,14 +7,18 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"math/big"
 	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -111,29 +115,27 @@ func TestOrderKeySortsNewestFirst(t *testing.T) {
 	require.True(t, slices.IsSorted(keys), "%q", keys)
 }
 
-// The limit grows with the elapsed time, so a slow machine cannot fail the test.
+// The client reconnects 20 times per lease, however many requests it retries.
 func TestReconnectsPauseWhileEtcdIsDown(t *testing.T) {
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	dials := make(chan int, 1)
-	go func() {
-		for count := 0; ; count++ {
-			conn, err := listener.Accept()
-			if err != nil {
-				dials <- count
-				return
-			}
-			_ = conn.Close()
-		}
-	}()
+	synctest.Test(t, func(t *testing.T) {
+		const lease = 20 * time.Second
+		var dials atomic.Int32
+		refuse := grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+			dials.Add(1)
+			return nil, errors.New("connection refused")
+		})
+		j := New(Config{Endpoints: []string{"http://etcd.test:2379"}, Lease: lease, Timeout: lease / 2})
+		cfg, err := j.newClientConfig(t.Context())
+		require.NoError(t, err)
+		cfg.DialOptions = append(cfg.DialOptions, refuse)
+		j.client, err = clientv3.New(cfg)
+		require.NoError(t, err)
 
-	const lease, slack = time.Second, 10 // slack is for the connections of other processes
-	began := time.Now()
-	j := New(Config{Endpoints: []string{"http://" + listener.Addr().String()}, Lease: lease, Timeout: lease / 2})
-	_, err = j.Find(t.Context(), lifecycle.Query{})
-	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.NoError(t, j.Close())
-	require.NoError(t, listener.Close())
-	count := <-dials
-	require.LessOrEqual(t, count, int(time.Since(began)/(lease/20))+slack)
+		began := time.Now()
+		_, err = j.Find(t.Context(), lifecycle.Query{})
+		require.NoError(t, j.Close())
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.Equal(t, lease/2+retryInterval, time.Since(began))
+		require.EqualValues(t, 11, dials.Load(), "one at the start, and one after each second")
+	})
 }
