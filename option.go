@@ -90,24 +90,29 @@ func StopOnInterrupt(parent context.Context) (ctx context.Context, stop Option, 
 	go func() {
 		defer signal.Stop(signals)
 		defer signal.Stop(pipes)
-		var first time.Time
-		for {
-			var s os.Signal
-			select {
-			case s = <-signals:
-			case <-ctx.Done():
-				return
-			}
-			if first.IsZero() {
-				first = time.Now()
-				close(stopped)
-			} else if s != syscall.SIGHUP && time.Since(first) > time.Second {
-				// programs such as timeout(1) send one signal to the process and one to its group
-				cancel()
-			}
-		}
+		handleInterrupts(ctx, signals, stopped, cancel)
 	}()
 	return ctx, WithStop(stopped), cancel
+}
+
+// handleInterrupts closes stopped at the first signal, and calls cancel at a later one.
+func handleInterrupts(ctx context.Context, signals <-chan os.Signal, stopped chan<- struct{}, cancel func()) {
+	var first time.Time
+	for {
+		var s os.Signal
+		select {
+		case s = <-signals:
+		case <-ctx.Done():
+			return
+		}
+		if first.IsZero() {
+			first = time.Now()
+			close(stopped)
+		} else if s != syscall.SIGHUP && time.Since(first) > time.Second {
+			// programs such as timeout(1) send one signal to the process and one to its group
+			cancel()
+		}
+	}
 }
 
 // noJournal drops the records of a run without a journal.

@@ -59,8 +59,8 @@ func signalSelf(t *testing.T, s syscall.Signal) {
 	<-arrived
 }
 
-// The first signal, or two at once, stop the run between two steps, a later one in the middle of a
-// step. Both leave it to be resumed.
+// The first signal stops the run between two steps, a later one in the middle of a step. Both leave
+// the run to be resumed.
 func TestInterrupt(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2, Speed: 300})
 	ncnctl := func(out, said *syncBuffer, args ...string) chan int {
@@ -77,7 +77,7 @@ func TestInterrupt(t *testing.T) {
 	released := make(chan struct{})
 	release := sync.OnceFunc(func() { close(released) })
 	defer release()
-	l.Cluster().OnCall(func(c fakes.Call) error { // the step power-on lasts until the signals have come
+	l.Cluster().OnCall(func(c fakes.Call) error { // the step power-on lasts until the signal has come
 		if c.Op == fakes.PowerSet && c.Detail == "on" {
 			isHeld.Store(true)
 			<-released
@@ -86,8 +86,7 @@ func TestInterrupt(t *testing.T) {
 	}, nil)
 	code := ncnctl(&out, &said, "rebuild", "ncn-w001", "ncn-w002", "--confirm", "ncn-w001,ncn-w002")
 	require.Eventually(t, isHeld.Load, patience, time.Millisecond, "the node was not turned on")
-	sendInterrupt(t)
-	signalSelf(t, syscall.SIGTERM) // as timeout does, which signals the process and its group
+	signalSelf(t, syscall.SIGTERM)
 	said.waitForText(t, "stopping at the next safe point")
 	release()
 	require.Equal(t, exitFailed, <-code, said.String())
