@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -64,6 +65,22 @@ func (r *killFixture) captureWipeState(c fakes.Call) error {
 		}
 	}
 	return nil
+}
+
+// holdCalls makes the matching calls wait for release, so that the run cannot overtake the test.
+func (r *killFixture) holdCalls(matches func(fakes.Call) bool) (isHeld func() bool, release func()) {
+	var held atomic.Bool
+	released := make(chan struct{})
+	r.lab.Cluster().OnCall(func(c fakes.Call) error {
+		if matches(c) {
+			held.Store(true)
+			<-released
+		}
+		return r.captureWipeState(c)
+	}, nil)
+	release = sync.OnceFunc(func() { close(released) })
+	r.Cleanup(release)
+	return held.Load, release
 }
 
 // startProcess starts a child process.
@@ -137,54 +154,46 @@ func TestKillAndResume(t *testing.T) {
 	records, events := whole.countRecords(), whole.countEvents()
 	require.Greater(t, records, 20)
 
-	var mu sync.Mutex
-	landed := 0
-	t.Run("kills", func(t *testing.T) {
-		for _, at := range spreadKillPoints(*kills, records, before, events) {
-			t.Run(at.String(), func(t *testing.T) {
-				t.Parallel()
-				if newKillFixture(t).killAndResume(at) {
-					mu.Lock()
-					landed++
-					mu.Unlock()
-				}
-			})
-		}
-	})
-	// A fast run may be over before the last kill comes; then there was nothing to resume.
-	require.GreaterOrEqual(t, landed, *kills*8/10, "kills that met a run under way")
-	t.Logf("%d of %d kills met a run under way", landed, *kills)
+	for _, at := range spreadKillPoints(*kills, records, before, events) {
+		t.Run(at.String(), func(t *testing.T) {
+			t.Parallel()
+			newKillFixture(t).killAndResume(at)
+		})
+	}
 }
 
-// killAndResume reports whether the kill met a run under way.
-func (r *killFixture) killAndResume(at killPoint) bool {
+// killAndResume kills a rebuild at the point, or at the latest when it reads BSS for the last time.
+func (r *killFixture) killAndResume(at killPoint) {
+	var isValidated atomic.Bool
+	isAtEnd, release := r.holdCalls(func(c fakes.Call) bool {
+		if c.Name == "ncn.validate" {
+			isValidated.Store(true)
+		}
+		return c.Op == fakes.BSSGet && isValidated.Load()
+	})
 	cmd, out := r.startProcess("rebuild", victim, "--confirm", victim)
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	for end := time.Now().Add(patience); r.countRecords() < at.records || r.countEvents() < at.events; {
+	isDue := func() bool { return isAtEnd() || r.countRecords() >= at.records && r.countEvents() >= at.events }
+	for end := time.Now().Add(patience); !isDue(); {
 		require.True(r, time.Now().Before(end), "the moment did not come: %s", out)
 		select {
-		case err := <-ended: // with fewer events than the run before, on a busy machine
-			require.NoError(r, err, out)
-			r.checkEnd()
-			return false
+		case err := <-ended:
+			require.Fail(r, "the rebuild ended before the kill", "%v: %s", err, out)
 		case <-time.After(500 * time.Microsecond):
 		}
 	}
-	_ = cmd.Process.Kill() // an error means that it has just ended
-	killed := <-ended != nil
+	require.NoError(r, cmd.Process.Kill())
+	require.Error(r, <-ended)
+	release()
 
-	isOpen := r.jobState() == lifecycle.StateOpen
-	require.True(r, killed || !isOpen, "a command that succeeded left its job open")
-	if isOpen {
-		before := r.runStatus()
-		require.Regexp(r, victim+` +done `, r.runNcnctl("continue", victim), "continue says what it did")
-		if before.State == lifecycle.StateOpen {
-			require.Greater(r, r.runStatus().Epoch, before.Epoch)
-		}
+	require.Equal(r, lifecycle.StateOpen, r.jobState())
+	before := r.runStatus()
+	require.Regexp(r, victim+` +done `, r.runNcnctl("continue", victim), "continue says what it did")
+	if before.State == lifecycle.StateOpen {
+		require.Greater(r, r.runStatus().Epoch, before.Epoch)
 	}
 	r.checkEnd()
-	return isOpen
 }
 
 // A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed.
@@ -194,8 +203,10 @@ func TestClosedOutputAndHangup(t *testing.T) {
 		t.Skip("waits for nodes in real time")
 	}
 	r := newKillFixture(t)
-	run := func(hangUp func(*exec.Cmd, io.Closer) error, args ...string) int {
+	// run calls hangUp when the run has begun. The node command named held waits until then.
+	run := func(hangUp func(*exec.Cmd, *os.File) error, held string, args ...string) int {
 		t.Helper()
+		_, release := r.holdCalls(func(c fakes.Call) bool { return c.Name == held })
 		cmd, _ := r.newCommand(args...)
 		reader, writer, err := os.Pipe()
 		require.NoError(t, err)
@@ -203,16 +214,20 @@ func TestClosedOutputAndHangup(t *testing.T) {
 		cmd.Stdout, cmd.Stderr = writer, writer
 		require.NoError(t, cmd.Start())
 		require.NoError(t, writer.Close())
-		for lines := bufio.NewScanner(reader); !strings.Contains(lines.Text(), victim+" begins"); {
-			require.True(t, lines.Scan(), "the run did not begin")
-		}
+		readUntil(t, reader, victim+" begins")
 		require.NoError(t, hangUp(cmd, reader))
+		release()
 		_, _ = io.Copy(io.Discard, reader)
 		_ = cmd.Wait()
 		return cmd.ProcessState.ExitCode()
 	}
-	closePipe := func(_ *exec.Cmd, reader io.Closer) error { return reader.Close() }
-	closeTerminal := func(cmd *exec.Cmd, _ io.Closer) error { return cmd.Process.Signal(syscall.SIGHUP) }
+	closePipe := func(_ *exec.Cmd, reader *os.File) error { return reader.Close() }
+	closeTerminal := func(cmd *exec.Cmd, _ *os.File) error { return cmd.Process.Signal(syscall.SIGHUP) }
+	closeTerminalUntilNoticed := func(cmd *exec.Cmd, reader *os.File) error {
+		err := closeTerminal(cmd, reader)
+		readUntil(t, reader, "stopping at the next safe point")
+		return err
+	}
 	checkStopped := func() {
 		t.Helper()
 		status := r.runStatus()
@@ -222,19 +237,27 @@ func TestClosedOutputAndHangup(t *testing.T) {
 		}
 	}
 
-	require.Equal(t, exitFailed, run(closePipe, "rebuild", victim, "--confirm", victim))
+	require.Equal(t, exitFailed, run(closePipe, "ncn.backup", "rebuild", victim, "--confirm", victim))
 	checkStopped()
 
 	// A child process ignores SIGHUP if this process does, as under nohup(1), and does not if this
 	// process handles SIGHUP.
 	defer signal.Reset(syscall.SIGHUP)
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-	require.Equal(t, exitFailed, run(closeTerminal, "continue", victim))
+	require.Equal(t, exitFailed, run(closeTerminalUntilNoticed, "ncn.restore", "continue", victim))
 	checkStopped()
 
 	signal.Ignore(syscall.SIGHUP)
-	require.Equal(t, exitOK, run(closeTerminal, "continue", victim))
+	require.Equal(t, exitOK, run(closeTerminal, "ncn.validate", "continue", victim))
 	r.checkEnd()
+}
+
+// readUntil reads up to a line that contains the text, and may discard later lines.
+func readUntil(t *testing.T, r io.Reader, text string) {
+	t.Helper()
+	for lines := bufio.NewScanner(r); !strings.Contains(lines.Text(), text); {
+		require.True(t, lines.Scan(), "%q was not said", text)
+	}
 }
 
 // runStatus returns the state of the victim's run, or the zero Status before its first record.

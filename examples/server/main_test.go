@@ -4,20 +4,22 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -98,22 +100,39 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	text = bytes.Replace(text, []byte("127.0.0.1:8080"), []byte("127.0.0.1:0"), 1)
 	require.NoError(t, os.WriteFile(file, text, 0o600))
 
+	// Until the kill, no job gets beyond the restore of its node.
+	restoring := make(chan string, nodes)
+	killed := make(chan struct{})
+	release := sync.OnceFunc(func() { close(killed) })
+	defer release()
+	l.Cluster().OnCall(func(c fakes.Call) error {
+		if c.Name != "ncn.restore" {
+			return nil
+		}
+		restoring <- c.Host
+		<-killed
+		return errors.New("the server was killed")
+	}, nil)
+
 	cmd, url, _ := startServer(t, file)
 	c := client{t, url, fetchToken(t, dir, string(text))}
-	var jobs []string
+	jobs := map[string]string{} // by host
 	for i := range nodes {
+		host := fmt.Sprintf("ncn-w%03d", i+1)
 		var status job.Status
-		require.Equal(t, 202, c.sendRequest("POST", "/ncn/rebuild",
-			fmt.Sprintf(`{"hosts":["ncn-w%03d"]}`, i+1), &status))
-		jobs = append(jobs, status.ID)
+		require.Equal(t, 202, c.sendRequest("POST", "/ncn/rebuild", `{"hosts":["`+host+`"]}`, &status))
+		jobs[host] = status.ID
 	}
-	for end := time.Now().Add(patience); countInstallations(l) == 0; time.Sleep(time.Millisecond) {
-		require.True(t, time.Now().Before(end), "no node was installed")
+	var unfinished string
+	select {
+	case unfinished = <-restoring:
+	case <-time.After(patience):
+		require.Fail(t, "no node was installed")
 	}
 	require.NoError(t, cmd.Process.Kill())
 	_ = cmd.Wait()
-	unfinished := slices.IndexFunc(l.Nodes()[1:], func(n lab.Node) bool { return n.Generation == 1 })
-	require.NotEqual(t, -1, unfinished, "the kill met jobs under way")
+	l.Cluster().OnCall(nil, nil)
+	release()
 	var log <-chan string
 
 	cmd, c.url, log = startServer(t, file)
@@ -138,14 +157,6 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	require.Contains(t, rest, "stopping at the next safe point")
 	require.Contains(t, rest, "run "+jobs[unfinished]+" ended: done")
 	require.NoError(t, cmd.Wait())
-}
-
-func countInstallations(l *lab.Lab) int {
-	all := 0
-	for _, n := range l.Nodes() {
-		all += n.Generation - 1
-	}
-	return all
 }
 
 func fetchToken(t testing.TB, dir, config string) string {
