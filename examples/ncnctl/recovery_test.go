@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"flag"
 	"os"
 	"os/signal"
@@ -40,17 +39,22 @@ func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
 
 var nextLine = regexp.MustCompile(`(?m)^next: ncnctl (.*?)(   #.*)?$`)
 
-// runCommand runs a command, answers its question, and returns its exit code and its next: lines.
-func (o operator) runCommand(command string) (code int, next []string) {
-	var stdout, stderr bytes.Buffer
+// run runs a command line, and returns its exit code, stdout and stderr.
+func (o operator) run(args ...string) (code int, out, said string) {
+	var stdout, stderr syncBuffer
 	withSite := func(a *app) {
 		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewDir(o.t.TempDir())}
 	}
+	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr, noEnv, withSite)
+	o.t.Logf("$ ncnctl %s\n%s", strings.Join(args, " "), &stderr)
+	return code, stdout.String(), stderr.String()
+}
+
+// runCommand runs a command, answers its question, and returns its exit code and its next: lines.
+func (o operator) runCommand(command string) (code int, next []string) {
 	args := append(strings.Fields(regexp.MustCompile(`'.*'`).ReplaceAllString(command, "text")), "--quiet")
-	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr,
-		func(string) string { return "" }, withSite)
-	o.t.Logf("$ ncnctl %s\n%s", command, &stderr)
-	for _, m := range nextLine.FindAllStringSubmatch(stderr.String(), -1) {
+	code, _, said := o.run(args...)
+	for _, m := range nextLine.FindAllStringSubmatch(said, -1) {
 		next = append(next, m[1])
 	}
 	if len(next) == 1 && strings.Contains(next[0], "--confirm") && !strings.Contains(command, "--confirm") {

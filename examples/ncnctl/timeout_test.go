@@ -1,0 +1,126 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// These commands have time limits of seconds, so their tests run in a bubble and not in a script.
+
+// expect runs a command, requires its exit code, and returns its stdout and stderr.
+func (o operator) expect(want int, command string) (out, said string) {
+	o.t.Helper()
+	code, out, said := o.run(strings.Fields(command)...)
+	require.Equal(o.t, want, code, command)
+	return out, said
+}
+
+// detach creates a job, and returns its ID.
+func (o operator) detach(command string) string {
+	o.t.Helper()
+	out, _ := o.expect(exitOK, command+" --detach")
+	return strings.TrimSpace(out)
+}
+
+func (o operator) blockEvictionsOfBSS() {
+	o.Kubernetes().RemoveBudget("services", "cray-bss")
+	o.Kubernetes().AddBudget(kube.Budget{
+		Meta: kube.Meta{Namespace: "services", Name: "never"}, MaxUnavailable: "0",
+		Selector: &kube.Selector{MatchLabels: map[string]string{"app.kubernetes.io/name": "cray-bss"}},
+	})
+}
+
+// A budget is named while the drain waits and at the time limit. Then the node is uncordoned.
+func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.blockEvictionsOfBSS()
+		began := time.Now()
+		out, said := o.expect(exitFailed, "drain ncn-w001 --confirm ncn-w001 --time-limit 5m")
+		require.Equal(o.t, 5*time.Minute, time.Since(began))
+		require.Regexp(o.t, `(?m)^ncn-w001 +failed `, out)
+		const pod = `services/cray-bss-\S+ \(ReplicaSet/\S+\)`
+		require.Regexp(o.t, `drain: waits for ncn-w001 to be empty: 2 of 3 pods are gone, .*`+pod+
+			`, since [0-9:]+ \S+: budget never never allows`, said)
+		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: the node was not empty in time: .*`+pod+
+			`.*: budget never never allows `, said)
+		require.Contains(o.t, said, "\nnext: ncnctl drain ncn-w001 --dry-run\n")
+		require.NotContains(o.t, said, "nothing was changed")
+		out, _ = o.expect(exitOK, "drain ncn-w001 --dry-run")
+		require.Regexp(o.t, `(?m)^ncn-w001 is not cordoned$`, out)
+	})
+}
+
+func TestRebuildKeepsTheDisksAfterABlockedDrain(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.blockEvictionsOfBSS()
+		_, said := o.expect(exitFailed, "rebuild ncn-w001 --confirm ncn-w001 --drain-time-limit 5m")
+		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: .*services/cray-bss-`, said)
+		out, _ := o.expect(exitOK, "show ncn-w001")
+		require.Regexp(o.t, `(?m)^\d+ +wipe +- `, out)
+		require.NotRegexp(o.t, `(?m)^Problem`, out)
+		require.Equal(o.t, 1, o.Machine("ncn-w001").Generation())
+		require.Empty(o.t, o.Check())
+		o.expect(exitOK, "rebuild ncn-w001 --confirm ncn-w001 --drain-skip services")
+	})
+}
+
+func TestJobContinuesAfterTheTimeoutOfACommand(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.Hang(fakes.PowerSet.On("ncn-w003"))
+		o.detach("power cycle ncn-w003 --force hung --confirm ncn-w003")
+		began := time.Now()
+		_, said := o.expect(exitFailed, "continue ncn-w003 --timeout 3s")
+		require.Equal(o.t, 3*time.Second, time.Since(began))
+		require.Empty(o.t, o.UnfiredFaults())
+		require.Regexp(o.t, `(?m)^the time of --timeout 3s is over$`, said)
+		require.Regexp(o.t, `(?m)^next: ncnctl continue `, said)
+		out, _ := o.expect(exitOK, "continue ncn-w003")
+		require.Regexp(o.t, `(?m)^ncn-w003 +done `, out)
+	})
+}
+
+// Show asks the cluster for 5 s why no host starts.
+func TestShowNamesWhyNoHostStarts(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		id := o.detach("rebuild ncn-w[001-003] --confirm lab:3")
+		o.Kubernetes().Cordon("ncn-w002", "ops")
+		out, _ := o.expect(exitOK, "show "+id)
+		require.Contains(o.t, out,
+			"\nNo new host starts: 1 of 3 are unavailable, the limit is 1: ncn-w002 (cordoned by an administrator)\n")
+
+		o.Fail(fakes.Match{Op: fakes.KubeRead, Name: "nodes"}, lifecycle.Unavailable)
+		out, _ = o.expect(exitOK, "show "+id)
+		require.Contains(o.t, out, "\nNo new host starts: cannot determine which hosts are out of service: ")
+	})
+}
+
+func TestStoppedWatchReportsNoTroubleOfTheCluster(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		id := o.detach("reboot ncn-w001 ncn-w003 --confirm lab:2")
+		o.Hang(fakes.Match{Op: fakes.KubeRead, Name: "nodes"})
+		began := time.Now()
+		_, said := o.expect(exitFailed, "show "+id+" --watch --timeout 2s")
+		require.Equal(o.t, 2*time.Second, time.Since(began))
+		require.Empty(o.t, o.UnfiredFaults())
+		require.NotContains(o.t, said, "unknown")
+		require.NotContains(o.t, said, "cannot determine")
+	})
+}
+
+// Completion asks the site for 2 s.
+func TestCompletionOfNodesAndJobs(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		out, _ := o.expect(exitOK, "complete -- --site site.yaml rebuild ncn-w001 ncn-w")
+		require.Regexp(o.t, `(?m)^ncn-w002$`, out)
+		id := o.detach("reboot ncn-w001 --confirm ncn-w001")
+		_, out, _ = o.run("complete", "--", "show", "")
+		require.Contains(o.t, strings.Fields(out), id)
+	})
+}
