@@ -1,5 +1,5 @@
-# Commands for the root of a clone. `make demo` and `make test` need only Go and bash. `make test-all` also needs
-# a C compiler, for the race detector. The other targets install their own tools.
+# Commands for the root of a clone. `make demo` and `make test` need only Go and bash. `make race` and `make test-all`
+# also need a C compiler, for the race detector. The other targets install their own tools.
 
 SHELL = /bin/bash
 .SHELLFLAGS = -o pipefail -c
@@ -11,7 +11,7 @@ TESTFLAGS ?= -v
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
-.PHONY: demo page test test-all release seeds mutants sim itest vm vm-mutants cluster fmt lint tidy tidy-check bench fuzz
+.PHONY: demo page test race test-all release seeds mutants schedules sim itest vm vm-mutants cluster fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -26,6 +26,12 @@ page:
 PACKAGES_AT_ONCE ?= $(shell echo $$(( 2 * $$(getconf _NPROCESSORS_ONLN) )))
 test:
 	$(GO) test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m ./examples/... ./...
+
+## race: the quick tests with the race detector, for the packages that start goroutines
+HAS_GOROUTINES = grep -qsE '^[[:space:]]*go [A-Za-z]|\.Go\(|AfterFunc\(' --exclude='*_test.go'
+race:
+	$(GO) test -short -race -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m \
+		$$($(GO) list -f '{{.Dir}}' ./examples/... ./... | while read -r dir; do ! $(HAS_GOROUTINES) "$$dir"/*.go || echo "$$dir"; done)
 
 ## test-all: all unit, conformance and example tests, with the race detector and in random order
 test-all:
@@ -54,26 +60,31 @@ mutants:
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
 		./internal/mutant ./journal ./job/rollout ./maintenance ./fakes/sim
 
-## sim: the mutants, the kill points of a rebuild, seeds of the simulator, sequences of recoveries, a boot storm, without the race detector
+## schedules: the first SEEDS seeds of the simulator: single nodes, fleets, upgrades, and sequences of recoveries
 SEEDS ?= 1000
-sim: mutants
-	$(GO) test -count=1 -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
+schedules:
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run 'TestSeeds|TestReplay' -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) $(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	cd examples && $(GO) test -count=1 ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run 'TestRecovery$$' -sim.recoveries=$$(( $(SEEDS) * 2 )) | grep -vE '^ *(===|--- PASS)'
+
+## sim: mutants and schedules, every kill point, large fleets, upgrades of whole labs, and a boot storm, without the race detector
+sim: mutants schedules
+	$(GO) test -count=1 -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
+	cd examples && $(GO) test -count=1 ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
+	cd examples && $(GO) test -count=1 -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
 	$(GO) test -count=1 ./job/rollout -run TestDecide -decide-runs=20000
 	$(GO) test -count=1 -v -run 'Killed|Thousand' ./crus | grep -E '^(ok|FAIL|---|panic)|points|heap'
 	$(GO) test -count=1 -v -run TestStorm ./bootsrv | grep -E '^(ok|FAIL|---|panic)|booted'
 	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | grep -E '^(ok|FAIL|---|panic)|goroutines'
 
-## itest: real processes and real servers
+## itest: the programs against the lab, and the clients against real servers (without some tests: SKIP=TestCeph)
+SKIP =
 itest:
-	cd examples && $(GO) test -count=1 -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
+	cd examples && $(GO) test -count=1 -timeout 30m -p $(PACKAGES_AT_ONCE) -skip '$(SKIP)' ./...
 	bash internal/itest/install.sh
 	cd examples && $(GO) test -count=1 -timeout 30m $(TESTFLAGS) -run 'Redocly|GeneratedClientSends|Chromium|OpensThePage' ./server/api -clients | grep -vE '^=== (RUN|PAUSE|CONT)'
-	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
+	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) -skip '$(SKIP)' ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
 
 ## vm: rebuild virtual nodes with real disks, BMC and network boot; needs root on Debian, and no KVM (one scene: SCENE=TestWorker/a_rebuild)
 SCENE ?= .
@@ -121,7 +132,7 @@ bench:
 	cd internal/bench && $(GO) test -count=1 -v . -timeout 60m -bench.rounds=$(ROUNDS) | grep -E 'drain of|backup of|sweep of|SKIP|FAIL|panic'
 	cd internal/bench && PATH=$$PATH:/usr/sbin $(GO) test -count=1 -v ./boot -timeout 60m -bench.rounds=$(ROUNDS) -boot.many=$(BOOTING) | grep -E 'bootsrv:|SKIP|FAIL|panic'
 	cd internal/itest && $(GO) test -count=1 -v -run TestEtcdJournalCost -timeout 60m -journal.hosts=10000 . | grep -E 'etcd journal|FAIL|panic'
-	cd internal/itest && $(GO) test -count=1 -v -run TestControllers/takeovers -timeout 30m -controllers.idle . | grep -E 'takeovers with|FAIL|panic'
+	cd internal/itest && $(GO) test -count=1 -v -run TestControllers/takeovers -timeout 30m -controllers.expire . | grep -E 'takeovers with|FAIL|panic'
 	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./fakes/sim -sim.seeds=1000 | grep rebuilds
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
 	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./job/rollout | grep makespan

@@ -44,7 +44,7 @@ func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
 	return out + said
 }
 
-var runsUpgrades = flag.Bool("upgrades", false, "upgrade all nodes of a lab of each release, as make itest does")
+var runsUpgrades = flag.Bool("upgrades", false, "upgrade all nodes of a lab of each release, as make sim does")
 
 func TestDayOneAtACSMSite(t *testing.T) {
 	if testing.Short() {

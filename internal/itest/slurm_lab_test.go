@@ -203,7 +203,7 @@ echo >>%[1]s/done
 const (
 	forOneSecond  = `[ $((n += 1)) -le 1 ]`
 	untilCanceled = `true`
-	// The job outlasts the drain of its node by five seconds, in which a wrong reboot would kill it.
+	// The job outlasts the drain by five seconds, in which a wrong reboot would kill it.
 	pastTheDrain = `! scontrol show node $SLURMD_NODENAME | grep -q DRAIN || [ $((n += 1)) -le 5 ]`
 )
 

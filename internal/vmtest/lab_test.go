@@ -214,8 +214,8 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 	return l
 }
 
-// watchProgress returns a context that ends, and fails the test, when the machine in dir has stopped
-// writing to its console and disks.
+// watchProgress returns a context that ends, and fails the test, when the machine in dir has
+// stopped writing to its console and disks.
 func watchProgress(t *testing.T, dir string) context.Context {
 	ctx := stall.Watch(t.Context(), filepath.Join(dir, "console.log"), filepath.Join(dir, "*.qcow2"))
 	t.Cleanup(func() {
@@ -293,7 +293,8 @@ func (l *lab) waitUp() boot {
 	return boot{}
 }
 
-// runShell runs a script on the node as soon as the node admits us, past the cluster and its checks.
+// runShell runs a script on the node as soon as the node admits us, past the cluster and its
+// checks.
 func (l *lab) runShell(script string) string {
 	l.t.Helper()
 	var out lifecycle.Result
