@@ -58,8 +58,10 @@ func startCluster(t *testing.T) *cluster {
 	}
 	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make cluster`")
 	c := &cluster{dir: t.TempDir()}
-	// The logs of QEMU are the consoles. The disks tell nothing, as a stuck kubelet writes its log.
-	c.ctx = stall.Watch(t.Context(), c.filePath("qemu-*.log"), c.filePath("ncnctl-*.log"))
+	// QEMU logs the consoles, and the controller manager logs changes of nodes and pods. The disks
+	// tell nothing, because a stuck kubelet goes on writing its log.
+	c.ctx = stall.Watch(t.Context(),
+		c.filePath("qemu-*.log"), c.filePath("kube-controller-manager-*.log"), c.filePath("ncnctl-*.log"))
 	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
 		"link set br0 up", hostIP)
 	seeds, err := net.Listen("tcp", hostIP+":80")

@@ -9,5 +9,5 @@
 //
 // The test needs root, Debian 12, micromamba, 4 GiB of memory, and no KVM. images.sh installs the
 // rest. The test is the first process of new network and PID namespaces, so no process outlives it.
-// A wait fails when the guests' consoles and ncnctl have printed nothing for five minutes.
+// A wait fails when consoles, controller manager and ncnctl have been silent for five minutes.
 package clustertest

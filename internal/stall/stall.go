@@ -1,5 +1,5 @@
 // Package stall tells the tests of virtual machines when a guest has stopped making progress. A
-// slow guest gets all the time that it needs.
+// slow guest gets all the time that it needs. The timeout of `go test` still ends a boot loop.
 package stall
 
 import (

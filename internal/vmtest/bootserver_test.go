@@ -73,7 +73,7 @@ func TestBootServer(t *testing.T) {
 	case name := <-ups:
 		require.Equal(t, "n042", name)
 		t.Logf("took %v", time.Since(began).Round(time.Second))
-	case <-watchProgress(t, vm.dir).Done():
+	case <-watchProgress(t.Context(), t, vm.dir).Done():
 		t.Fatal("the machine does not run its script")
 	}
 }

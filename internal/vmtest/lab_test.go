@@ -118,7 +118,9 @@ func findImages(t *testing.T) string {
 func (h *nodeFixture) installNode(t *testing.T) {
 	t.Helper()
 	began := time.Now()
-	l := newLab(t, h, fakes.New)
+	installing, installed := context.WithCancel(t.Context()) // t lasts until all scenes have ended
+	defer installed()
+	l := newLab(installing, t, h, fakes.New)
 	l.AllowArmed(h.name)
 	l.setNoWipe("0")
 	require.NoError(t, l.vm.makeDisks())
@@ -139,7 +141,7 @@ func (h *nodeFixture) newScene(t *testing.T) *lab {
 	own.dir = filepath.Join(t.TempDir(), "node")
 	out, err := exec.Command("cp", "--recursive", "--sparse=always", "--reflink=auto", h.dir, own.dir).CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	l := newLab(t, &own, func(layout fakes.Layout) *fakes.Cluster { return fakes.NewCluster(t, layout) })
+	l := newLab(t.Context(), t, &own, func(layout fakes.Layout) *fakes.Cluster { return fakes.NewCluster(t, layout) })
 	require.NoError(t, l.vm.turnOn("installed"))
 	l.machine.ReportUp(h.installed.Boot, h.installed.CmdLine, false)
 	require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.node, []string{h.installed.Key}))
@@ -151,9 +153,9 @@ func (h *nodeFixture) newScene(t *testing.T) *lab {
 	return l
 }
 
-func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.Cluster) *lab {
+func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.Cluster) *lab {
 	t.Helper()
-	l := &lab{t: t, home: h, ups: make(chan boot, 9), ctx: watchProgress(t, h.dir)}
+	l := &lab{t: t, home: h, ups: make(chan boot, 9), ctx: watchProgress(ctx, t, h.dir)}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
@@ -216,8 +218,8 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 
 // watchProgress returns a context that ends, and fails the test, when the machine in dir has
 // stopped writing to its console and disks.
-func watchProgress(t *testing.T, dir string) context.Context {
-	ctx := stall.Watch(t.Context(), filepath.Join(dir, "console.log"), filepath.Join(dir, "*.qcow2"))
+func watchProgress(parent context.Context, t *testing.T, dir string) context.Context {
+	ctx := stall.Watch(parent, filepath.Join(dir, "console.log"), filepath.Join(dir, "*.qcow2"))
 	t.Cleanup(func() {
 		if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 			t.Error(cause)
