@@ -72,6 +72,9 @@ func TestMain(m *testing.M) {
 func serveCluster() error {
 	w := fakes.New(fakes.Layout{Workers: *nodes + 3, EvictTime: evictTime, Pace: 100})
 	k := w.Kubernetes()
+	for _, budget := range []string{"cray-bss", "cray-bos-etcd"} { // they would measure only the intervals of retries
+		k.RemoveBudget("services", budget)
+	}
 	for n := range *nodes {
 		for p := range *pods {
 			k.AddPod(kube.Pod{
