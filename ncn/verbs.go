@@ -46,9 +46,9 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // must be able to spare the node, its Postgres leaders move away, and its pods are evicted. Its BMC
 // then asks the system to shut down, cuts the power after 5 minutes if the cluster can still spare
 // the node, and turns the node on.
-// Reboot returns when the node is back on a new boot, configured by CFS, healthy by [Site.Checks],
-// and uncordoned. A node that is not back stays cordoned. Source: docs-csm,
-// operations/node_management/Reboot_NCNs.md.
+// Reboot returns when the node is back on a new boot, configured by CFS, and uncordoned. At a site
+// with BSS, the node must also pass [Site.Checks]. A node that is not back stays cordoned. Source:
+// docs-csm, operations/node_management/Reboot_NCNs.md.
 //
 // With Site.BSS and a BMC, the node boots once from the network, or from disk if it did so last
 // time. Otherwise it boots by its own boot order.
