@@ -29,8 +29,9 @@ test:
 
 ## race: the quick tests with the race detector, for the packages that start goroutines
 HAS_GOROUTINES = grep -qsE '^[[:space:]]*go [A-Za-z]|\.Go\(|AfterFunc\(' --exclude='*_test.go'
+# Kill points and seeds repeat the goroutines of other tests many times, so test-all has them.
 race:
-	$(GO) test -short -race -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m \
+	$(GO) test -short -race -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m -skip 'KillEnumeration|KilledAnywhere|UpgradeKilled|TestSeeds|TestFleets' \
 		$$($(GO) list -f '{{.Dir}}' ./examples/... ./... | while read -r dir; do ! $(HAS_GOROUTINES) "$$dir"/*.go || echo "$$dir"; done)
 
 ## test-all: all unit, conformance and example tests, with the race detector and in random order
@@ -82,9 +83,10 @@ sim: mutants schedules
 SKIP =
 itest:
 	cd examples && $(GO) test -count=1 -timeout 30m -p $(PACKAGES_AT_ONCE) -skip '$(SKIP)' ./...
+	$(GO) test -count=1 -run 'Agree|StorageScripts|RestoreKilledBefore' ./fakes/fakessh ./ncn/internal/files # in a real shell
 	bash internal/itest/install.sh
 	cd examples && $(GO) test -count=1 -timeout 30m $(TESTFLAGS) -run 'Redocly|GeneratedClientSends|Chromium|OpensThePage' ./server/api -clients | grep -vE '^=== (RUN|PAUSE|CONT)'
-	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) -skip '$(SKIP)' ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
+	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) -skip '$(SKIP)' ./... | grep -vE '^=== (RUN|PAUSE|CONT|NAME)'
 
 ## vm: rebuild virtual nodes with real disks, BMC and network boot; needs root on Debian, and no KVM (one scene: SCENE=TestWorker/a_rebuild)
 SCENE ?= .

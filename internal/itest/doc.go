@@ -12,7 +12,7 @@
 //
 // The tests log in as root on loopback, and run the scripts of package ncn on this very machine.
 // They need root, refuse to run on a management node, end only processes that they started, and
-// take about five minutes. Each of the long ones says how long it took.
+// take about twenty minutes. Each of the long ones says how long it took.
 //
 // [ncn.Wipe] runs unchanged, against a node that is played here: an SSH server in a mount
 // namespace, with an /etc, a /run, a /dev and a /sys/block of its own, in which there are only loop
