@@ -137,7 +137,7 @@ func measureUpgrade(t *testing.T, load jobEnds, order crus.Order) (makespan, idl
 	return makespan, idle
 }
 
-// TestCost holds a session on a full machine against a lower bound: each node reboots when its job
+// TestCost compares a session on a full machine with a lower bound: each node reboots when its job
 // ends, without a limit, and in the time that a session needs on an empty machine. The bound comes
 // from our own run, so it says nothing about Slurm's `scontrol reboot`.
 func TestCost(t *testing.T) {

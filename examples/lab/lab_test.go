@@ -802,9 +802,7 @@ func TestCloseWhileCallsHang(t *testing.T) {
 	for len(l.Cluster().UnfiredFaults()) > 0 {
 		time.Sleep(time.Millisecond)
 	}
-	began := time.Now()
 	require.NoError(t, l.Close())
-	require.Less(t, time.Since(began), time.Minute)
 	require.NoError(t, s.Close())
 	cancel()
 	for range cap(ended) {

@@ -114,7 +114,7 @@ func TestStoppedWatchReportsNoTroubleOfTheCluster(t *testing.T) {
 	})
 }
 
-// Completion asks the site for 2 s.
+// Completion has a timeout of 2 s.
 func TestCompletionOfNodesAndJobs(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		out, _ := o.expect(exitOK, "complete -- --site site.yaml rebuild ncn-w001 ncn-w")

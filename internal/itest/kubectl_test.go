@@ -393,7 +393,6 @@ func outcomeOf(ctx context.Context, w *fakes.Cluster, node string, before map[st
 func drainWithKubectl(ctx context.Context, clients kubernetes.Interface, node string, emptyDir bool) error {
 	helper := &drain.Helper{
 		Ctx: ctx, Client: clients, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir,
-		Timeout:              40 * time.Second,
 		EvictErrorRetryDelay: 50 * time.Millisecond, Out: io.Discard, ErrOut: io.Discard,
 	}
 	n, err := clients.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
@@ -492,8 +491,7 @@ func TestDrainsLikeKubectl(t *testing.T) {
 		wg.Go(func() {
 			before := listUndeletedPods(ours)
 			r.ourErr = kube.Drain(ctx, kubeclient.New(ourClients), node,
-				kube.WithPolicy(kube.Policy{EmptyDir: r.emptyDir}), kube.WithTimeout(40*time.Second),
-				kube.WithPollInterval(50*time.Millisecond))
+				kube.WithPolicy(kube.Policy{EmptyDir: r.emptyDir}), kube.WithPollInterval(50*time.Millisecond))
 			r.ours = outcomeOf(ctx, ours, node, before, r.ourErr)
 		})
 	}

@@ -267,8 +267,9 @@ func TestMungeRestart(t *testing.T) {
 		c.waitForNodeText(nodeA, "DRAIN")
 		err := os.Rename(c.filePath("munge.socket"), c.filePath("away"))
 		c.waitUntil("a call to fail", func() bool { return c.fails.Load() > 0 })
-		assert.NoError(t, errors.Join(err, os.Rename(c.filePath("away"), c.filePath("munge.socket"))))
+		err = errors.Join(err, os.Rename(c.filePath("away"), c.filePath("munge.socket")))
 		c.writeFile("recovered", "")
+		assert.NoError(t, err)
 	})
 	c.runUpgrade()
 }

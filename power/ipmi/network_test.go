@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
-
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 )
 
@@ -80,7 +78,8 @@ func (n *network) forward(client, bmc net.Conn, number int) {
 		copies, _ := n.applyRule(request)
 		for range copies {
 			answer, err := exchange(bmc, request.Data)
-			if !assert.NoError(n.t, err) {
+			if err != nil {
+				n.t.Error(err)
 				return
 			}
 			n.deliver(parsePacket(answer, false, number), answers)

@@ -22,8 +22,8 @@ const (
 // network serves a handler over TLS in memory at bmcAddr, for tests in testing/synctest. Other
 // addresses are silent.
 //
-// An http.Server cannot serve TLS over bufconn. The server interrupts a read after each request,
-// and crypto/tls treats bufconn's timeout as permanent.
+// An http.Server cannot keep an HTTP/1.1 connection alive over TLS on bufconn. The server
+// interrupts a read after each request, and crypto/tls treats bufconn's timeout as permanent.
 type network struct {
 	listener *bufconn.Listener
 	handler  http.Handler

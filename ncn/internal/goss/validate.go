@@ -134,7 +134,7 @@ func (v *validation) runUntilPassed(ctx context.Context) error {
 // again, until that cache has expired.
 func (v *validation) runOnce(ctx context.Context) error {
 	var expiry time.Time
-	return lifecycle.Wait(ctx, v.report.Host+" to run its tests again", time.Second, suiteTimeout,
+	return lifecycle.Wait(ctx, v.report.Host+" to run its tests", time.Second, suiteTimeout,
 		func(ctx context.Context) (bool, string, error) {
 			isLastTry := !expiry.IsZero() && !time.Now().Before(expiry)
 			_, why, err := v.runFailedSuites(ctx)
