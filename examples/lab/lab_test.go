@@ -803,6 +803,7 @@ func TestCloseWhileCallsHang(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	require.NoError(t, l.Close())
+	require.NoError(t, ctx.Err(), "Close waited until the callers gave up")
 	require.NoError(t, s.Close())
 	cancel()
 	for range cap(ended) {
