@@ -54,7 +54,7 @@ type HostStatus struct {
 	Run       string         `json:"run,omitempty"` // ID of the host's last run, once the host was started
 	State     HostState      `json:"state"`
 	ErrorKind lifecycle.Kind `json:"errorKind,omitempty"` // set if the host has failed
-	Message   string         `json:"message,omitempty"`   // the failure, or who held or skipped the host
+	Message   string         `json:"message,omitempty"`   // the failure, a note, or who held or skipped the host
 	Attempts  int            `json:"attempts,omitempty"`
 	Started   time.Time      `json:"started,omitzero"`
 	Ended     time.Time      `json:"ended,omitzero"`

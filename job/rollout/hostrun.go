@@ -39,6 +39,8 @@ type hostResult struct {
 	host int
 	err  error
 	open bool // the run is open: it was stopped, or failed to continue when err is set
+
+	run lifecycle.Status // for Rollout.Conclude
 }
 
 // launchHostRun starts or resumes the run of a host.
@@ -57,7 +59,7 @@ func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 	}
 	go func() {
 		err, open := h.driveToEnd(ctx, resume)
-		d.results <- hostResult{i, err, open}
+		d.results <- h.attachRun(ctx, hostResult{host: i, err: err, open: open})
 	}()
 }
 

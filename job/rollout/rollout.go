@@ -91,6 +91,9 @@ type Rollout struct {
 	// Deferred on waiting hosts, so that later hosts start first, and must change nothing else.
 	// Preview does not call Admit. Default: hosts start in their order.
 	Admit func(ctx context.Context, s *State)
+	// Conclude interprets the run of a host that has ended, before the result is recorded in s.
+	// Conclude does no I/O, and must not change s. Default: the state of the run is the result.
+	Conclude func(s *State, run lifecycle.Status) Conclusion
 	// Confirm is called right before the first host starts, and again after a retry and after a
 	// hold has ended. An error halts the rollout; a temporary one stops it. Package job sets
 	// Confirm.
@@ -739,7 +742,9 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.Timeout
 		rec.Message = fmt.Sprintf("the host was done, but ran longer than %v", d.rules.HostDeadline)
 	}
-	d.recordHostResult(ctx, rec)
+	if d.applyConclusion(ctx, res.run, &rec) {
+		d.recordHostResult(ctx, rec)
+	}
 }
 
 // recordHostResult records the result of a host.

@@ -1,0 +1,53 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+)
+
+// Conclusion is the result of [Rollout.Conclude]. The zero Conclusion changes nothing.
+type Conclusion struct {
+	Note    string // is added to the host's message
+	Skipped bool   // the run is done, but has left the host alone; ignored for a run that failed
+	Halt    string // why the rollout halts, whatever its budget
+}
+
+// attachRun adds the status of a run that has ended to its result, if Conclude needs it.
+func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
+	if res.open || h.d.rollout.Conclude == nil {
+		return res
+	}
+	var err error
+	res.run, err = lifecycle.StatusOf(ctx, h.journal, h.id)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) { // the next driver reads the run again
+		return hostResult{host: res.host, err: err, open: true}
+	}
+	return res
+}
+
+// applyConclusion completes the result record of a host, and reports whether to write the record.
+func (d *driver) applyConclusion(ctx context.Context, run lifecycle.Status, rec *lifecycle.Record) bool {
+	if run.Run == "" {
+		return true
+	}
+	var c Conclusion
+	if err := guard.Call("Conclude", func() error { c = d.rollout.Conclude(&d.state, run); return nil }); err != nil {
+		d.stopRollout(err)
+		return false
+	}
+	if c.Note != "" && rec.Message != "" {
+		rec.Message += "; "
+	}
+	rec.Message += c.Note
+	if c.Skipped && rec.Outcome == lifecycle.OutcomeDone {
+		rec.Outcome = lifecycle.OutcomeSkipped
+	}
+	if c.Halt == "" || d.state.Halted != "" || d.state.Canceled != "" {
+		return true
+	}
+	d.recordHalt(ctx, c.Halt) // before the result, so that a crash cannot lose the halt
+	return d.state.Halted != ""
+}

@@ -1,0 +1,48 @@
+package rollout_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func TestConclusionsAreRecorded(t *testing.T) {
+	conclusions := map[string]rollout.Conclusion{
+		"noted": {Note: "stays out"}, "left": {Skipped: true, Note: "asleep"},
+		"broken": {Skipped: true, Note: "stays out", Halt: "no proof"},
+	}
+	r := rollout.Rollout{Hosts: []string{"noted", "left", "broken", "last"}}
+	r.Policy.Budget.Total.Count = 3
+	r.Conclude = func(_ *rollout.State, run lifecycle.Status) rollout.Conclusion { return conclusions[run.Target] }
+	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
+		work := func(context.Context) error {
+			if host == "broken" {
+				return lifecycle.Precondition.Errorf("no disk")
+			}
+			return nil
+		}
+		steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: work}}
+		return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
+	}
+	j := journal.NewMemory()
+	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j))))
+
+	status, err := rollout.Load(t.Context(), j, r.ID)
+	require.NoError(t, err)
+	require.Equal(t, "no proof", status.Hosts.Halted)
+	for i, want := range []struct {
+		outcome lifecycle.Outcome
+		message string
+	}{
+		{lifecycle.OutcomeDone, "^stays out$"}, {lifecycle.OutcomeSkipped, "^asleep$"},
+		{lifecycle.OutcomeFailed, "no disk; stays out$"}, {"", "^$"},
+	} {
+		require.Equal(t, want.outcome, status.Hosts.Hosts[i].Outcome)
+		require.Regexp(t, want.message, status.Hosts.Hosts[i].Message)
+	}
+}
