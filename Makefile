@@ -135,6 +135,7 @@ bench:
 	cd internal/bench && PATH=$$PATH:/usr/sbin $(GO) test -count=1 -v ./boot -timeout 60m -bench.rounds=$(ROUNDS) -boot.many=$(BOOTING) | grep -E 'bootsrv:|SKIP|FAIL|panic'
 	cd internal/itest && $(GO) test -count=1 -v -run TestEtcdJournalCost -timeout 60m -journal.hosts=10000 . | grep -E 'etcd journal|FAIL|panic'
 	cd internal/itest && $(GO) test -count=1 -v -run TestControllers/takeovers -timeout 30m -controllers.expire . | grep -E 'takeovers with|FAIL|panic'
+	cd internal/itest && $(GO) test -count=1 -v -run TestSlurmRebootCost -timeout 60m -slurm.rounds=$(ROUNDS) . | grep -E 'slurm reboot|FAIL|panic'
 	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./fakes/sim -sim.seeds=1000 | grep rebuilds
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
 	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./job/rollout | grep makespan

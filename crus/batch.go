@@ -13,7 +13,7 @@ const maxLinger = 500 * time.Millisecond
 
 // batcher merges the calls of many nodes' runs into one call of a service.
 type batcher struct {
-	linger time.Duration
+	linger func() time.Duration
 
 	mu   sync.Mutex
 	open map[string]*batch // by key: the batches that still accept nodes
@@ -26,7 +26,7 @@ type batch struct {
 	err     error
 }
 
-func newBatcher(linger time.Duration) *batcher {
+func newBatcher(linger func() time.Duration) *batcher {
 	return &batcher{linger: linger, open: map[string]*batch{}}
 }
 
@@ -48,7 +48,7 @@ func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func
 		return own, i
 	}
 	defer close(own.done)
-	sleepContext(ctx, b.linger)
+	sleepContext(ctx, b.linger())
 	b.mu.Lock()
 	delete(b.open, key)
 	b.mu.Unlock()

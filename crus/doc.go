@@ -25,8 +25,11 @@
 //   - The session halts when MaxFailed nodes have failed. Nodes that boot then go on.
 //   - A node that fails after it was touched stays out of service, and its reboot is withdrawn. Any
 //     other node that is not upgraded returns to its earlier state.
-//   - A node that was drained or down is upgraded, and stays drained with its reason, unless the
-//     reason is exactly that of a failed upgrade. Its state at its turn counts.
+//   - A node that is dead before its turn, or runs the image already, is left alone. So is a
+//     sleeping node, unless the boot service can turn it on. Such a node is skipped, and uses
+//     neither a boot slot nor the failure budget. See [Preview].
+//   - A node that was drained or down, and answers, is upgraded last. It stays drained with its
+//     reason, unless the reason is exactly that of a failed upgrade. Its state at its turn counts.
 //   - A node that another session has drained fails, and is not touched.
 //   - An outage of a service of up to an hour fails no node, and counts towards no timeout.
 //   - The nodes are those that were selected when the session was created.
@@ -36,7 +39,8 @@
 // Each node is a host of the job, and has a run of its own. The results of its steps are durable:
 // record (state and reason before the drain), drain (the same at its turn, and the last boot time),
 // reboot (requested), boot (proven), verify, resume, cleanup. Another process continues from there
-// after a crash.
+// after a crash. The record says whose drain a node has. Slurm's reason counts only when somebody
+// has given a new one, because Slurm itself drops and replaces reasons.
 //
 // Pause and cancel take effect until a node's reboot begins: a node that drains returns to service,
 // and a node that boots is finished. [job.Service.Continue] tries the failed nodes of a halted

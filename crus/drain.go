@@ -1,29 +1,35 @@
 package crus
 
 import (
+	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-func (n *nodeRun) recordInitialState(ctx context.Context) error {
+// unknownReason stands for the reason of a node that was out of service without one.
+const unknownReason = "out of service before the upgrade"
+
+func (n *nodeRun) recordFirstState(ctx context.Context) error {
 	return n.pollUntil(ctx, "the workload manager", func(ctx context.Context, _ time.Duration) (string, error) {
 		state, err := n.readWLMState(ctx)
-		// The drain of "scontrol reboot ASAP" ends by itself.
-		isOut := (state.Drained || state.Down) && !state.Rebooting && !n.hasOurDrain(state)
-		saveStepResult(ctx, previousState{
-			State: state.State, Reason: state.Reason, IsOut: isOut, IsOnlyDown: state.Down && !state.Drained,
-		})
+		first := firstState{State: state.State, IsOnlyDown: state.Down && !state.Drained}
+		if state.isOut() && state.GivenReason() != n.ourReason() {
+			first.Reason = cmp.Or(state.GivenReason(), state.Reason, unknownReason)
+		}
+		saveStepResult(ctx, first)
 		return "", err
 	})
 }
 
-// drainAndAwaitBootSlot waits until the node is idle and may boot. During a pause the node is in
-// service.
-func (n *nodeRun) drainAndAwaitBootSlot(ctx context.Context) error {
-	var busyFrom time.Duration
+// drainAndAwaitTurn waits until the node is idle and may boot, or must be left alone.
+func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
+	if left, ok := n.left[n.name]; ok {
+		saveStepResult(ctx, turn{Left: &left})
+		return nil
+	}
+	var busyFrom, silentFrom time.Duration
 	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
 		isPaused, ending := n.scheduler.pauseAndStopState()
 		if ending != nil {
@@ -33,32 +39,61 @@ func (n *nodeRun) drainAndAwaitBootSlot(ctx context.Context) error {
 		if err != nil {
 			return "", err
 		}
-		if isPaused {
-			busyFrom, n.drainedSince = waited, time.Time{}
-			n.scheduler.setNodePhase(n.name, draining)
-			if n.hasOurDrain(state) {
-				err = n.resumeInWLM(ctx)
-			}
-			return "the session is paused", err
+		if !state.isSilent() {
+			silentFrom = waited
+		}
+		if e := n.classifyAtTurn(state, waited-silentFrom); e.IsLeft && !isPaused {
+			saveStepResult(ctx, turn{Left: &e})
+			return "", nil
+		}
+		switch {
+		case isPaused:
+			busyFrom = waited
+			n.scheduler.pauseNode(n.name)
+			return "the session is paused", n.returnToService(ctx, state)
+		case !n.scheduler.mayKeepDrained(state, n.hasOurDrain(ctx, state)):
+			busyFrom = waited
+			return "in service until it can boot soon", n.returnToService(ctx, state)
+		case state.isSilent(): // the workload manager soon knows whether the node is dead
+			return "no answer: " + state.State, nil
 		}
 		if why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
-			phase := draining
-			if state.Idle {
-				phase = starting
-			}
-			n.scheduler.setNodePhase(n.name, phase)
 			return why, err
 		}
 		busyFrom = waited
-		n.scheduler.setNodePhase(n.name, drained)
-		sleepContext(ctx, n.batcher.linger) // the other nodes report too, so that a step boots together
-		request := bootRequest{ID: n.requestID, LastBoot: state.Booted}
-		if !n.hasOurDrain(state) {
-			request.Earlier = previousState{State: state.State, Reason: state.Reason, IsOut: true}
-		}
-		saveStepResult(ctx, request)
-		return n.scheduler.tryAcquireBootSlot(n.name), nil
+		return n.tryTakeTurn(ctx, state), nil
 	})
+}
+
+// classifyAtTurn finds the nodes that have died or fallen asleep since the selection.
+func (n *nodeRun) classifyAtTurn(state Node, silentFor time.Duration) Exception {
+	if state.isSilent() && silentFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
+		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.State}
+	}
+	return n.classify(state, "")
+}
+
+// returnToService removes the session's drain from a node that has not begun to boot.
+func (n *nodeRun) returnToService(ctx context.Context, state Node) error {
+	n.drainedSince = time.Time{}
+	if !n.hasOurDrain(ctx, state) {
+		return nil
+	}
+	return n.resumeInWLM(ctx)
+}
+
+// tryTakeTurn lets a drained and idle node boot, or returns why the node must wait.
+func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string) {
+	n.scheduler.setNodePhase(n.name, drained)
+	if n.Order != AsFree {
+		sleepContext(ctx, n.linger()) // the other nodes report too, so that a step boots together
+	}
+	t := turn{Request: n.requestID, Time: time.Now(), LastBoot: state.Booted, WasAsleep: state.Asleep}
+	if !n.hasOurDrain(ctx, state) {
+		t.Reason = n.reasonOfDrain(ctx, state)
+	}
+	saveStepResult(ctx, t)
+	return n.scheduler.tryAcquireBootSlot(n.name)
 }
 
 // ensureDrainedAndIdle keeps the node drained, and returns why the node must not be rebooted yet,
@@ -69,9 +104,8 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 	} else if n.drainedSince.IsZero() {
 		n.drainedSince = time.Now()
 	}
-	plainReason, _, wasRebootedBySlurm := strings.Cut(state.Reason, " : reboot issued")
 	switch {
-	case state.IsDrainedBySession() && !n.hasOurDrain(state): // which may resume the node during our reboot
+	case state.IsDrainedBySession() && !n.hasOurDrain(ctx, state): // which may resume the node during our reboot
 		return "", permanentErrorf(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
 	case (!state.Idle || !state.Drained) && waited >= n.DrainTimeout:
@@ -80,7 +114,7 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 	case state.PoweringUp && !state.Drained:
 		return "the node powers up for a job", nil
 	case !state.Drained:
-		reason := n.drainReason(ctx)
+		reason := cmp.Or(loadStepResult[turn](ctx, stepDrain).Reason, n.ourReason())
 		if state.Down && state.Reason != "" { // keep the reason for which the node was set down
 			reason = state.Reason
 		}
@@ -90,8 +124,6 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		return "draining", permanentIfRefused(err)
 	case !state.Idle:
 		return "not idle: " + state.State, nil
-	case wasRebootedBySlurm: // at the next "scontrol reboot", Slurm 22.05 would replace the whole reason
-		return "draining", permanentIfRefused(n.drainInWLM(ctx, plainReason))
 	case time.Since(n.drainedSince) < n.SettleTime:
 		return "draining", nil
 	case time.Since(state.Booted) < 2*bootTimeJitter:
@@ -99,12 +131,4 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		return "the node has just booted", nil
 	}
 	return "", nil
-}
-
-// drainReason keeps the reason of a node that was out of service when its turn came.
-func (n *nodeRun) drainReason(ctx context.Context) string {
-	if earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier; earlier.IsOut && earlier.Reason != "" {
-		return earlier.Reason
-	}
-	return reasonDrain + n.ID
 }

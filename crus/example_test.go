@@ -35,3 +35,16 @@ func ExampleRun() {
 	// <nil> []
 	// cos-2.5
 }
+
+func ExamplePreview() {
+	session, compute := exampleSession()
+	compute.Drain("x1000c0s0b0n0", "ticket 4711")
+	selection, err := crus.Preview(context.Background(), session)
+	fmt.Println(err, len(selection.Nodes), selection.MaxUnavailable)
+	for _, e := range selection.Exceptions {
+		fmt.Printf("%s: %s\n", e.Node, e)
+	}
+	// Output:
+	// <nil> 5 2
+	// x1000c0s0b0n0: upgraded last, and stays out of service (IDLE+DRAIN: ticket 4711)
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
 // TestTenThousandNodes upgrades 10,000 nodes, 500 at a time, and logs the time and memory of the
@@ -29,7 +30,7 @@ func TestTenThousandNodes(t *testing.T) {
 }
 
 // TestCostOfDrainingAllNodes tells the figures for the worst case: 10,000 runs are open at once,
-// because all nodes have jobs, and these end long before the nodes can boot.
+// because all nodes have jobs, and MaxDraining lets all of them drain.
 func TestCostOfDrainingAllNodes(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
@@ -46,6 +47,9 @@ func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration)
 		w, c := newTestCluster(t, 10_000)
 		s := newTestSession(w)
 		s.UpgradeStepSize, s.Order = 500, order
+		if jobs > 0 {
+			s.MaxDraining = 10_000
+		}
 		c.KeepAllNodesBusy(jobs)
 		sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 		require.NoError(t, runSession(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
@@ -84,14 +88,33 @@ func generateJobMix(seed uint64, limit float64, width int) (all jobEnds) {
 	return all
 }
 
-// idleMeter sums the hours for which nodes are drained and have no job.
+// rebootTime is the time of a reboot in the simulated loads: the default POST of fakes.Layout, and
+// the rest for the operating system.
+const rebootTime, postTime = 10 * time.Minute, 90 * time.Second
+
+// idleMeter sums the hours for which nodes are drained and have no job. A node that is resumed
+// takes its next jobs.
 type idleMeter struct {
 	crus.WLM
-	began time.Time
-	ends  map[string][]float64
+	compute *memcompute.Admin
+	began   time.Time
 
-	mu    sync.Mutex
-	hours float64
+	mu      sync.Mutex
+	ends    map[string][]float64
+	hours   float64
+	returns int // of nodes to service, before their reboots
+}
+
+// startJobs runs jobs on a node that end at these hours.
+func (m *idleMeter) startJobs(x string, ends []float64) {
+	var lengths []time.Duration
+	last := time.Since(m.began).Hours()
+	for _, end := range ends {
+		lengths = append(lengths, time.Duration((end-last)*float64(time.Hour)))
+		last = end
+	}
+	m.ends[x] = ends
+	m.compute.RunJobs(x, lengths...)
 }
 
 func (m *idleMeter) Drain(ctx context.Context, nodes []string, reason string) error {
@@ -111,40 +134,47 @@ func (m *idleMeter) Resume(ctx context.Context, nodes []string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hours += time.Since(m.began).Hours() * float64(len(nodes))
+	for _, x := range nodes {
+		if m.compute.BootCount(x) > 0 {
+			continue
+		}
+		m.returns++
+		time.AfterFunc(2*time.Second, func() { // when the node answers again
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			next, _ := slices.BinarySearch(m.ends[x], time.Since(m.began).Hours())
+			m.startJobs(x, m.ends[x][next:])
+		})
+	}
 	return m.WLM.Resume(ctx, nodes)
 }
 
-// measureUpgrade returns the hours that a session takes under a load, and its idle node-hours.
-func measureUpgrade(t *testing.T, load jobEnds, order crus.Order) (makespan, idle float64) {
-	synctest.Test(t, func(t *testing.T) {
-		w, c := newTestCluster(t, costNodes)
-		meter := &idleMeter{WLM: w.Slurm(), began: time.Now(), ends: map[string][]float64{}}
-		for i, x := range c.Nodes() {
-			meter.ends[x] = load[i]
-			var lengths []time.Duration
-			last := 0.0
-			for _, end := range load[i] {
-				lengths, last = append(lengths, time.Duration((end-last)*float64(time.Hour))), end
-			}
-			c.RunJobs(x, lengths...)
+// measureUpgrade returns the hours that a session takes under a load, its idle node-hours, and how
+// often it returns a node to service for lack of room.
+func measureUpgrade(t *testing.T, load jobEnds, maxDraining int) (makespan, idle float64, returns int) {
+	runWithBMCs(t, costNodes, costStep, func(t *testing.T, c *scenario) {
+		meter := &idleMeter{WLM: c.s.WLM, compute: c.Admin, began: time.Now(), ends: map[string][]float64{}}
+		for i, x := range c.nodes {
+			c.SetBootTime(x, rebootTime-postTime)
+			meter.startJobs(x, load[i])
 		}
-		s := newTestSession(w)
-		s.WLM, s.UpgradeStepSize, s.Order, s.PollInterval = meter, costStep, order, time.Minute
-		require.NoError(t, runSession(t, w, s))
+		c.s.WLM = meter
+		c.s.MaxDraining = maxDraining
+		c.s.PollInterval = time.Minute
+		require.NoError(t, c.runSession())
 		require.Empty(t, c.KilledJobs())
-		makespan, idle = time.Since(meter.began).Hours(), meter.hours
+		makespan, idle, returns = time.Since(meter.began).Hours(), meter.hours, meter.returns
 	})
-	return makespan, idle
+	return makespan, idle, returns
 }
 
-// TestCost compares a session on a full machine with a lower bound: each node reboots when its job
-// ends, without a limit, and in the time that a session needs on an empty machine. The bound comes
-// from our own run, so it says nothing about Slurm's `scontrol reboot`.
+// TestCost compares a session on a full machine with an ideal: all nodes drain at once, and each
+// reboots in rebootTime when its job ends, without a limit or a proof. The second run of each load
+// drains all nodes right after the proof.
 func TestCost(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
 	}
-	_, least := measureUpgrade(t, make(jobEnds, costNodes), crus.InSteps)
 	oneJob := make(jobEnds, costNodes)
 	oneJob[0] = []float64{72}
 	for _, load := range []struct {
@@ -154,17 +184,20 @@ func TestCost(t *testing.T) {
 		{"one 3-day job", oneJob}, {"72 h limit, seed 1", generateJobMix(1, 72, 1)},
 		{"72 h limit, seed 2", generateJobMix(2, 72, 1)},
 		{"72 h limit, seed 3", generateJobMix(3, 72, 1)}, {"24 h limit, 8 nodes a job", generateJobMix(1, 24, 8)},
+		{"24 h limit, 128 nodes a job", generateJobMix(1, 24, 128)},
 	} {
-		bound := 0.0
+		idealTime, idealIdle := 0.0, costNodes*rebootTime.Hours()
 		for _, ends := range load.ends {
 			if len(ends) > 0 {
-				bound = max(bound, ends[0]+least/costNodes)
+				idealTime = max(idealTime, ends[0]+rebootTime.Hours())
 			}
 		}
-		makespan, idle := measureUpgrade(t, load.ends, crus.AsFree)
-		t.Logf("%s: makespan %.1f h, %.3f times the bound; %.1f idle node-hours, %.2f times the bound",
-			load.name, makespan, makespan/bound, idle, idle/least)
-		require.LessOrEqual(t, idle, 1.5*least, load.name)
-		require.LessOrEqual(t, makespan, 1.1*bound, load.name)
+		for _, maxDraining := range []int{0, costNodes} {
+			makespan, idle, returns := measureUpgrade(t, load.ends, maxDraining)
+			t.Logf("%s, max_draining %d: makespan %.1f h, %.2f times the ideal; %.1f idle node-hours, %.2f times "+
+				"the ideal; %d returns", load.name, maxDraining, makespan, makespan/idealTime, idle, idle/idealIdle, returns)
+			require.Less(t, idle, 2.5*idealIdle, "a node waits for at most one boot of others")
+			require.Less(t, makespan, 1.15*idealTime, load.name)
+		}
 	}
 }

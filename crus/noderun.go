@@ -1,11 +1,10 @@
 package crus
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -15,13 +14,13 @@ const nodeKind = "crus.node"
 
 // The steps of a node's run. Their records are the node's durable record.
 const (
-	stepRecord  = "record"  // its result is an previousState
-	stepDrain   = "drain"   // its result is a bootRequest
+	stepRecord  = "record"  // its result is a firstState
+	stepDrain   = "drain"   // its result is a turn
 	stepReboot  = "reboot"  // its intent means that the reboot may have been requested
-	stepBoot    = "boot"    // its result means that the boot is proven
+	stepBoot    = "boot"    // its result is a provenBoot
 	stepVerify  = "verify"  // image and health
-	stepResume  = "resume"  // its result means that the node is upgraded
-	stepCleanUp = "cleanup" // after any outcome
+	stepResume  = "resume"  // its result is a finalState, and means that the node is upgraded
+	stepCleanUp = "cleanup" // after any outcome; its result is a finalState, unless the node is upgraded
 )
 
 const (
@@ -31,30 +30,41 @@ const (
 	stepTimeout = 365 * 24 * time.Hour
 )
 
-// The reasons that the workload manager shows; the ID of the session follows. The original CRUS has
-// the same words.
-const (
-	reasonDrain  = "rolling-upgrade "
-	reasonFailed = "upgrading-boot-session-failed "
-	reasonLate   = "upgrading-time-out-wlm-waiting "
-)
-
-// previousState is the state of a node before the session changed it.
-type previousState struct {
+// firstState is the state of a node before the session changed it.
+type firstState struct {
 	State  string `json:"state"`
-	Reason string `json:"reason,omitempty"`
-	IsOut  bool   `json:"outOfService,omitempty"`
+	Reason string `json:"reason,omitempty"` // why somebody else keeps the node out of service
 	// IsOnlyDown means down and not drained. Such a node may return to service by itself.
 	IsOnlyDown bool `json:"onlyDown,omitempty"`
 }
 
-// bootRequest has the data that identify and verify a node's reboot.
-type bootRequest struct {
-	ID       string    `json:"request"`
-	LastBoot time.Time `json:"lastBoot,omitzero"`
-	// Earlier is the state to restore. The state is read when the node may boot, because the drain
-	// may have taken days, in which an administrator may have drained or resumed the node.
-	Earlier previousState `json:"earlier,omitzero"`
+// turn has the data that identify and verify a node's reboot, or says why the node has none.
+type turn struct {
+	Left *Exception `json:"left,omitempty"`
+
+	Request   string    `json:"request,omitempty"` // for Boot
+	Time      time.Time `json:"time,omitzero"`
+	LastBoot  time.Time `json:"lastBoot,omitzero"`
+	WasAsleep bool      `json:"asleep,omitempty"`
+	// Reason is why somebody else keeps the node out of service. The reason is read again when the
+	// node may boot, because an administrator may have drained or resumed the node in the days of
+	// its drain.
+	Reason string `json:"reason,omitempty"`
+}
+
+// provenBoot is the evidence of a node's new boot.
+type provenBoot struct {
+	Booted       time.Time `json:"booted"`
+	WasInService bool      `json:"wasInService,omitempty"` // see raceWarning
+	// DroppedReason is the reason of somebody else's drain, if the boot has made the workload
+	// manager drop it.
+	DroppedReason string `json:"droppedReason,omitempty"`
+}
+
+// finalState is the state in which a run leaves its node.
+type finalState struct {
+	Reason   string `json:"outOfService,omitempty"` // why the node stays out of service
+	WentDown bool   `json:"wentDown,omitempty"`     // the node has failed, but the reboot did reach it
 }
 
 // nodeRun takes one node through the upgrade.
@@ -62,7 +72,9 @@ type nodeRun struct {
 	*sessionDriver
 	name         string
 	drainedSince time.Time // as far as this process has seen
-	wasResumed   bool      // the node was seen in service after its reboot was requested
+	lastReason   string    // the last given reason that this process has seen since the node left service
+	wasInService bool      // the node was seen in service after its reboot was requested
+	wasWoken     bool
 }
 
 func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
@@ -73,21 +85,25 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 	}
 	// A retry starts over with the node's current state, so all steps but the last are Temporary.
 	step := func(id string, effect lifecycle.Effect, do func(context.Context) error, summary string) lifecycle.Step {
-		return lifecycle.Step{
+		s := lifecycle.Step{
 			ID: id, Summary: summary, Effect: effect, Do: do, Timeout: stepTimeout,
 			Temporary: id != stepResume && id != stepCleanUp, Commits: id == stepReboot, Help: help[id],
 		}
+		if id != stepDrain && id != stepCleanUp {
+			s.Done = n.isLeftAlone
+		}
+		return s
 	}
 	args, _ := json.Marshal(name) // a string
 	return &lifecycle.Plan{
 		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
 		Steps: []lifecycle.Step{
-			step(stepRecord, lifecycle.Read, n.recordInitialState, "record the node's state"),
-			step(stepDrain, lifecycle.Idempotent, n.drainAndAwaitBootSlot,
+			step(stepRecord, lifecycle.Read, n.recordFirstState, "record the node's state"),
+			step(stepDrain, lifecycle.Idempotent, n.drainAndAwaitTurn,
 				"drain, and wait for jobs to end and for a turn to boot"),
 			step(stepReboot, lifecycle.Idempotent, n.ensureRebootRequested, "request the reboot"),
 			step(stepBoot, lifecycle.Idempotent, n.awaitBoot, "wait until the node has booted and registered"),
-			step(stepVerify, lifecycle.Read, n.verifyImageAndHealth, "check image and health"),
+			step(stepVerify, lifecycle.Idempotent, n.verifyImageAndHealth, "check image and health"),
 			step(stepResume, lifecycle.Idempotent, n.resumeUnlessPreviouslyOut, "return the node to service"),
 		},
 		Finally: []lifecycle.Step{
@@ -95,6 +111,16 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 				"withdraw an unfinished reboot, and update the groups"),
 		},
 	}
+}
+
+// isLeftAlone reports whether the node needs no reboot.
+func (n *nodeRun) isLeftAlone(ctx context.Context) (bool, error) {
+	_, isLeft := n.left[n.name]
+	if !isLeft && loadStepResult[turn](ctx, stepDrain).Left == nil {
+		return false, nil
+	}
+	lifecycle.SetStepMessage(ctx, "not needed: the node is left alone")
+	return true, nil
 }
 
 // saveStepResult makes v the result of the current step.
@@ -112,6 +138,8 @@ func loadStepResult[T any](ctx context.Context, step string) (v T) {
 
 // permanentError ends a wait. All other errors count as outages, and are retried.
 type permanentError struct{ error }
+
+func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
 
 func permanentErrorf(kind lifecycle.Kind, format string, args ...any) error {
 	return permanentError{kind.Errorf(format, args...)}
@@ -159,9 +187,9 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 			told = why
 			lifecycle.NotifyWaiting(ctx, what, why)
 		}
-		now, interval := time.Now(), n.PollInterval
+		now, interval := time.Now(), n.pollInterval()
 		if execution.Step == stepDrain {
-			interval = n.scheduler.drainPollInterval()
+			interval *= n.scheduler.drainPollFactor()
 		}
 		sleepContext(ctx, now.Truncate(interval).Add(interval).Sub(now))
 		if outage += time.Since(began); err == nil {
@@ -175,8 +203,14 @@ func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
 	state, err := queryNodeInBatch(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
 		return n.WLM.NodeStates(ctx, nodes)
 	})
-	if err == nil && state.State == "" {
+	switch {
+	case err != nil:
+	case state.State == "":
 		err = permanentErrorf(lifecycle.NotFound, "the workload manager no longer knows the node")
+	case state.Drained || state.Down:
+		n.lastReason = cmp.Or(state.GivenReason(), n.lastReason)
+	default:
+		n.lastReason = ""
 	}
 	return state, err
 }
@@ -191,28 +225,14 @@ func (n *nodeRun) resumeInWLM(ctx context.Context) error {
 	return n.batcher.batchUpdate(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
 }
 
-// hasOurDrain reports whether the node still has the drain of this session. Another user's drain
-// replaces the reason; Slurm itself only appends to the reason.
-func (n *nodeRun) hasOurDrain(state Node) bool {
-	return state.Drained && trimSlurmReasonSuffix(state.Reason) == reasonDrain+n.ID
-}
-
-// trimSlurmReasonSuffix returns a reason without the text that Slurm has appended, such as " :
-// reboot issued".
-func trimSlurmReasonSuffix(reason string) string {
-	reason, _, _ = strings.Cut(reason, " : ")
-	return reason
-}
-
-// A reason with any additional words was set by an administrator.
-var (
-	sessionDrainPattern  = regexp.MustCompile(`^` + reasonDrain + `[0-9a-fA-F-]{36}$`)
-	failureReasonPattern = regexp.MustCompile(`^(` + reasonFailed + `|` + reasonLate + `)[\w.-]+$`)
-)
-
-// isFailedUpgradeReason reports whether a reason says that an upgrade of the node has failed.
-func isFailedUpgradeReason(reason string) bool {
-	return failureReasonPattern.MatchString(trimSlurmReasonSuffix(reason))
+// wakeOnce turns on a node that the workload manager has put to sleep during the upgrade.
+func (n *nodeRun) wakeOnce(ctx context.Context, state Node) error {
+	if n.wasWoken || !state.Idle { // the node is not off yet
+		return nil
+	}
+	err := n.batcher.batchUpdate(ctx, "wake", n.name, func(nodes []string) error { return n.WLM.Wake(ctx, nodes) })
+	n.wasWoken = err == nil
+	return err
 }
 
 // setGroupMembership adds the node to a group, or removes it. An empty label is ignored.

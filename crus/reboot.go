@@ -13,10 +13,10 @@ const (
 )
 
 // raceWarning reports a race that no check can prevent: see docs/slurm.md.
-const raceWarning = "somebody resumed the node during its reboot, so a job may have been killed"
+const raceWarning = "the node was in service during its reboot, so a job may have been killed"
 
 func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
-	id := loadStepResult[bootRequest](ctx, stepDrain).ID
+	id := loadStepResult[turn](ctx, stepDrain).Request
 	return queryNodeInBatch(ctx, n.batcher, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
 		return n.Boot.Status(ctx, id, nodes)
 	})
@@ -24,8 +24,8 @@ func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
 
 // hasRebooted reports whether the node has started since its turn came.
 func hasRebooted(ctx context.Context, state Node) bool {
-	return state.Booted.After(loadStepResult[bootRequest](ctx, stepDrain).LastBoot.Add(bootTimeJitter)) &&
-		state.Booted.After(lifecycle.LastRecord(ctx, stepDrain).Time.Add(-maxClockSkew))
+	t := loadStepResult[turn](ctx, stepDrain)
+	return state.Booted.After(t.LastBoot.Add(bootTimeJitter)) && state.Booted.After(t.Time.Add(-maxClockSkew))
 }
 
 func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
@@ -74,7 +74,7 @@ func (n *nodeRun) requestRebootIfIdle(
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return "", permanentError{err}
 	}
-	id := loadStepResult[bootRequest](ctx, stepDrain).ID
+	id := loadStepResult[turn](ctx, stepDrain).Request
 	return "", permanentIfRefused(n.batcher.batchUpdate(ctx, "start "+id, n.name, func(nodes []string) error {
 		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, nodes)
 	}))
@@ -85,10 +85,10 @@ func (n *nodeRun) requestRebootIfIdle(
 func (n *nodeRun) awaitBoot(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
 	var doneFrom time.Duration
-	err := n.pollUntil(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
+	return n.pollUntil(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
 		state, unread := n.readWLMState(ctx)
 		if unread == nil { // also while the boot service is silent
-			if err := n.redrainIfResumed(ctx, state); err != nil {
+			if err := n.keepDrainedAndAwake(ctx, state); err != nil {
 				return "", err
 			}
 		}
@@ -115,7 +115,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			return "", permanentErrorf(lifecycle.Precondition,
 				"registered with less hardware than is configured: %s", state.State)
 		case hasRebooted(ctx, state) && state.Responding:
-			lifecycle.SetStepMessage(ctx, "booted at "+state.Booted.Format(time.RFC3339))
+			n.recordBoot(ctx, state)
 			return "", nil
 		case waited-doneFrom >= n.ReadyTimeout:
 			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s",
@@ -123,68 +123,64 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 		}
 		return "not registered after a new boot yet", nil
 	})
-	if n.wasResumed {
-		lifecycle.SetStepMessage(ctx, "booted, but "+raceWarning)
-	}
-	return err
 }
 
-// redrainIfResumed drains a node again that has lost its drain, and abandons the reboot if a job
-// has started.
-func (n *nodeRun) redrainIfResumed(ctx context.Context, state Node) error {
+func (n *nodeRun) recordBoot(ctx context.Context, state Node) {
+	boot := provenBoot{Booted: state.Booted, WasInService: n.wasInService}
+	if n.hasLostReason(ctx, state) {
+		boot.DroppedReason = n.reasonOfDrain(ctx, state)
+	}
+	saveStepResult(ctx, boot)
+	n.firstBoot.CompareAndSwap(0, int64(time.Since(loadStepResult[turn](ctx, stepDrain).Time)))
+}
+
+// keepDrainedAndAwake undoes what others do to a booting node, and abandons the reboot if a job has
+// started.
+func (n *nodeRun) keepDrainedAndAwake(ctx context.Context, state Node) error {
 	var err error
 	if !state.Drained {
-		if !n.wasResumed {
-			lifecycle.NotifyWaiting(ctx, "the boot", raceWarning)
-		}
-		n.wasResumed, n.drainedSince = true, time.Time{}
-		err = n.drainInWLM(ctx, n.drainReason(ctx))
+		err = n.drainAgain(ctx, state)
 	}
 	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
 		return jobStartedError()
 	}
+	// A node that was asleep stays so for the workload manager until it registers.
+	isPutToSleep := state.Asleep && (!loadStepResult[turn](ctx, stepDrain).WasAsleep || hasRebooted(ctx, state))
+	if err == nil && isPutToSleep {
+		err = n.wakeOnce(ctx, state)
+	}
 	return err
+}
+
+// drainAgain drains a booting node that has lost its drain. A node that is down was not resumed:
+// Slurm 22.05 removes the drain itself at ResumeTimeout (check_reboot_nodes in node_mgr.c).
+func (n *nodeRun) drainAgain(ctx context.Context, state Node) error {
+	n.drainedSince = time.Time{}
+	if state.Down {
+		return n.drainInWLM(ctx, n.reasonOfDrain(ctx, state))
+	}
+	if !n.wasInService {
+		lifecycle.NotifyWaiting(ctx, "the boot", raceWarning)
+	}
+	n.wasInService = true
+	return n.drainInWLM(ctx, n.reasonToKeep(ctx))
 }
 
 func jobStartedError() error {
 	return permanentErrorf(lifecycle.Conflict, "the reboot is given up, because a job has begun: %s", raceWarning)
 }
 
-// verifyImageAndHealth runs the site's checks while the node is still drained.
-func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
-	n.scheduler.setNodePhase(n.name, booting)
-	if n.Image == nil && n.Health == nil {
-		return nil
-	}
-	return lifecycle.Wait(ctx, "the checks", n.PollInterval, n.ReadyTimeout,
-		func(ctx context.Context) (bool, string, error) {
-			if n.Image != nil {
-				image, err := n.Image(ctx, n.name)
-				if err != nil {
-					return false, "", lifecycle.KindOf(err).Errorf("the running image is unknown: %w", err)
-				}
-				if image != n.UpgradeTemplateID {
-					return false, "", lifecycle.Precondition.Errorf("runs the image %.80q, not %q", image,
-						n.UpgradeTemplateID)
-				}
-			}
-			if n.Health != nil {
-				if err := n.Health(ctx, n.name); err != nil {
-					return false, "", lifecycle.KindOf(err).Errorf("the health check failed: %w", err)
-				}
-			}
-			return true, "", nil
-		})
-}
-
-// withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of SettleTime.
-// BOS still sets up a deleted session that it had read before.
+// withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of SettleTime,
+// if the boot service has a queue. BOS still sets up a deleted session that it had read before.
 const withdrawalSettles = 15
 
 // cancelReboot cancels the reboot, and reports whether the node may have been touched.
 func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) {
-	id := loadStepResult[bootRequest](ctx, stepDrain).ID
-	settle := withdrawalSettles * n.SettleTime
+	id := loadStepResult[turn](ctx, stepDrain).Request
+	var settle time.Duration
+	if n.Boot.Traits().Queues {
+		settle = withdrawalSettles * n.SettleTime
+	}
 	err = n.reconcileUntilStable(ctx, "the reboot to be withdrawn", settle, func(ctx context.Context) (string, error) {
 		err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
 			return n.Boot.Cancel(ctx, id, nodes)

@@ -1,8 +1,10 @@
 package crus
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -34,42 +36,60 @@ func (n *nodeRun) reconcileUntilStable(
 // resumeUnlessPreviouslyOut returns an upgraded node to its earlier state, and confirms that.
 func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
-	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
-	hadFailed := earlier.IsOut && isFailedUpgradeReason(earlier.Reason) // this upgrade is the repair
-	staysOut := earlier.IsOut && !hadFailed
+	recorded := n.recordedReason(ctx)
+	hadFailed := isFailureMark(recorded) // this upgrade is the repair
+	staysOut := recorded != "" && !hadFailed
 	return n.reconcileUntilStable(ctx, "the node to take jobs", n.SettleTime,
 		func(ctx context.Context) (string, error) {
 			state, err := n.readWLMState(ctx)
-			switch {
-			case err != nil:
+			if err != nil {
 				return "", err
-			case n.hasOurDrain(state), hadFailed && state.Drained && isFailedUpgradeReason(state.Reason):
-				status, err := n.readBootStatus(ctx) // the boot may have been proven days ago, before a crash
-				if err != nil {
-					return "", err
-				}
-				if status.State != BootDone {
-					return "", permanentErrorf(lifecycle.Conflict, "the boot service no longer confirms the boot: %s",
-						status.Message)
-				}
-				return "resuming", n.resumeInWLM(ctx)
+			}
+			reason := n.reasonOfDrain(ctx, state)
+			isRepaired := hadFailed && state.Drained && isFailureMark(reason)
+			isAsleepInService := state.Asleep && !state.Drained && !state.Down
+			switch {
+			case n.hasOurDrain(ctx, state), isRepaired:
+				return "resuming", n.resumeIfBootIsConfirmed(ctx)
 			case !state.Drained && staysOut:
-				return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
-			case state.AcceptsJobs():
+				return "draining as before", n.drainInWLM(ctx, recorded)
+			case state.AcceptsJobs(), isAsleepInService:
+				saveStepResult(ctx, finalState{})
 				return "", nil
 			case !state.Drained || state.Booted.IsZero():
 				return state.State, nil
-			case !staysOut && state.Reason != earlier.Reason && !state.ReasonTime.Before(state.Booted):
-				return "", permanentErrorf(lifecycle.Precondition, "drained after the boot: %s", state.Reason)
+			case !staysOut && reason != recorded && !state.ReasonTime.Before(state.Booted):
+				return "", permanentErrorf(lifecycle.Precondition, "drained after the boot: %s", reason)
+			case n.hasLostReason(ctx, state):
+				return "restoring the reason", n.drainInWLM(ctx, reason)
 			}
-			lifecycle.SetStepMessage(ctx, "stays out of service: "+state.Reason)
+			saveStepResult(ctx, finalState{Reason: reason})
 			return "", nil
 		})
+}
+
+// resumeIfBootIsConfirmed asks the boot service first, because the boot may have been proven days
+// ago, before a crash.
+func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
+	status, err := n.readBootStatus(ctx)
+	if err != nil {
+		return err
+	}
+	if status.State != BootDone {
+		return permanentErrorf(lifecycle.Conflict, "the boot service no longer confirms the boot: %s", status.Message)
+	}
+	return n.resumeInWLM(ctx)
 }
 
 // restoreStateAndGroups ends the run after any outcome. A node that was not touched returns to its
 // earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
+	if left, ok := n.left[n.name]; ok {
+		return n.addToFailedGroupIfDead(ctx, left)
+	}
+	if left := loadStepResult[turn](ctx, stepDrain).Left; left != nil {
+		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupIfDead(ctx, *left))
+	}
 	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
 	isTouched, cause := false, firstFailureKind(ctx)
@@ -80,7 +100,7 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 		isTouched, err = n.cancelReboot(ctx)
 	}
 	if !isUpgraded {
-		err = errors.Join(err, n.restoreOrMarkFailed(ctx, isTouched, cause))
+		err = errors.Join(err, n.restoreOrMarkFailed(ctx, isTouched))
 	}
 	if isRequested { // first, because the two groups may exclude each other
 		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, false))
@@ -89,6 +109,15 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 		err = errors.Join(err, n.setGroupMembership(ctx, n.FailedLabel, !isUpgraded))
 	}
 	return err
+}
+
+// addToFailedGroupIfDead tells clients of the CRUS API of a dead node: they take each node outside
+// the failed group for upgraded.
+func (n *nodeRun) addToFailedGroupIfDead(ctx context.Context, left Exception) error {
+	if left.Condition != Dead {
+		return nil
+	}
+	return n.setGroupMembership(ctx, n.FailedLabel, true)
 }
 
 // firstFailureKind returns the kind of the step that failed. Without one, the run was canceled.
@@ -101,38 +130,61 @@ func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	return lifecycle.Canceled
 }
 
-// restoreOrMarkFailed sets the final state of a node that is not upgraded. Drains by other users
-// are kept.
-func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
-	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
-	first := loadStepResult[previousState](ctx, stepRecord)
+// failureMark returns the reason for a node whose upgrade has failed. Only the checks are quoted:
+// the output of a boot command may have secrets.
+func (n *nodeRun) failureMark(ctx context.Context) string {
 	mark := reasonFailed + n.ID
-	if cause == lifecycle.Timeout {
+	if firstFailureKind(ctx) == lifecycle.Timeout {
 		mark = reasonLate + n.ID
 	}
+	if verify := lifecycle.LastRecord(ctx, stepVerify); verify.Outcome == lifecycle.OutcomeFailed {
+		mark += formatCheckForReason(verify.Message)
+	}
+	return mark
+}
+
+// restoreOrMarkFailed sets the final state of a node that is not upgraded. Drains by other users
+// are kept.
+func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error {
+	earlier := loadStepResult[turn](ctx, stepDrain).Reason
+	first := loadStepResult[firstState](ctx, stepRecord)
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
+	mark, isMarked := n.failureMark(ctx), false
 	return n.reconcileUntilStable(ctx, "the node's final state", n.SettleTime,
 		func(ctx context.Context) (string, error) {
 			state, err := n.readWLMState(ctx)
-			// Somebody may have deleted the boot service's records.
-			isTouched = isTouched || isRequested && hasRebooted(ctx, state)
-			switch {
-			case err != nil:
+			if err != nil {
 				return "", err
-			case earlier.IsOut && !state.Drained && !state.Down:
-				return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
-			case isTouched && (n.hasOurDrain(state) || !state.Drained):
-				return "marking as failed", n.batcher.batchUpdate(ctx, "fail "+mark, n.name,
-					func(nodes []string) error {
-						return n.WLM.Fail(ctx, nodes, mark)
-					})
-			case n.hasOurDrain(state):
+			}
+			// Somebody may have deleted the boot service's records.
+			isTouched = isTouched || (isRequested && hasRebooted(ctx, state))
+			reason := n.reasonOfDrain(ctx, state)
+			hasOldMark := isFailureMark(reason) && !isMarked
+			hasAddedDrain := first.IsOnlyDown && state.Down && state.Drained && reason == first.Reason
+			switch {
+			case earlier != "" && !state.Drained && !state.Down:
+				return "draining as before", n.drainInWLM(ctx, earlier)
+			case isTouched && (n.hasOurDrain(ctx, state) || !state.Drained || hasOldMark):
+				err := n.batcher.batchUpdate(ctx, "fail "+mark, n.name, func(nodes []string) error {
+					return n.WLM.Fail(ctx, nodes, mark)
+				})
+				isMarked = err == nil
+				return "marking as failed", err
+			case n.hasOurDrain(ctx, state):
 				return "resuming", n.resumeInWLM(ctx)
-			case !isTouched && first.IsOnlyDown && state.Down && state.Drained && state.Reason == first.Reason:
+			case !isTouched && hasAddedDrain:
 				return "removing the drain", n.batcher.batchUpdate(ctx, "undrain", n.name, func(nodes []string) error {
 					return n.WLM.Undrain(ctx, nodes)
 				})
+			case isTouched && n.hasLostReason(ctx, state):
+				return "restoring the reason", n.drainInWLM(ctx, reason)
 			}
+			final := finalState{WentDown: isTouched && (hasRebooted(ctx, state) || !state.Responding)}
+			if state.isOut() {
+				final.Reason = cmp.Or(state.GivenReason(), state.Reason, state.State)
+			}
+			final.Reason, _, _ = strings.Cut(final.Reason, checkPrefix) // the run's error has that text
+			saveStepResult(ctx, final)
 			return "", nil
 		})
 }

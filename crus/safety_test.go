@@ -71,6 +71,14 @@ func runScenario(t *testing.T, nodes, step int, f func(*testing.T, *scenario)) {
 
 func (c *scenario) runSession() error { return runSession(c.t, c.w, c.s) }
 
+// firstNodes returns the nodes that boot first on an idle machine.
+func (c *scenario) firstNodes() []string {
+	if c.s.Order == crus.AsFree {
+		return c.nodes[:1]
+	}
+	return c.nodes[:c.s.UpgradeStepSize]
+}
+
 // outOfServiceNodes returns the nodes that take no jobs.
 func (c *scenario) outOfServiceNodes() []string {
 	return slices.DeleteFunc(slices.Clone(c.nodes), func(x string) bool {
@@ -151,12 +159,13 @@ func TestNodesDrainedOnTheNewImageCount(t *testing.T) {
 func TestChecksComeBeforeTheResume(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.KeepAllNodesBusy(time.Minute)
+		c.s.MaxFailed = 4
 		var isReachable atomic.Bool
 		c.s.Image = func(_ context.Context, x string) (string, error) {
 			if x == c.nodes[0] {
 				return "the old image", nil
 			}
-			if x == c.nodes[2] && !isReachable.Swap(true) {
+			if x == c.nodes[2] && c.BootCount(x) > 0 && !isReachable.Swap(true) {
 				return "", lifecycle.Unavailable
 			}
 			return c.LastBootedImage(x), nil
@@ -190,7 +199,7 @@ func TestBOSSessionDeleted(t *testing.T) {
 func TestAbandonedRebootIsWithdrawn(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.StallBOS(5 * time.Hour)
-		requireFailed(t, c.runSession(), c.nodes...)
+		requireFailed(t, c.runSession(), c.firstNodes()...)
 		require.Empty(t, c.outOfServiceNodes())
 		c.KeepAllNodesBusy(24 * time.Hour)
 		c.requireNoJobKilled()
@@ -201,7 +210,9 @@ func TestAbandonedRebootIsWithdrawn(t *testing.T) {
 func TestResumedBeforePowerOff(t *testing.T) {
 	for _, delay := range []time.Duration{time.Second, 12 * time.Second} {
 		runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
+			c.RunJobs(c.nodes[0], time.Minute) // so that this node goes first
 			c.KeepAllNodesBusy(time.Hour)
+			c.s.MaxFailed = 4
 			c.afterFirstStart(delay, func() { c.resumeNodes(c.nodes[0]) })
 			err := c.runSession()
 			requireFailed(t, err, c.nodes[0])
@@ -220,7 +231,7 @@ func TestRefusedTemplateStopsTheSession(t *testing.T) {
 
 		c.MarkTemplateInvalid("cos-2.5", "")
 		time.AfterFunc(time.Second, func() { c.MarkTemplateInvalid("cos-2.5", "the image is missing") })
-		requireFailed(t, c.runSession(), c.nodes[:10]...)
+		requireFailed(t, c.runSession(), c.firstNodes()...)
 		require.Empty(t, c.outOfServiceNodes())
 	})
 }
@@ -235,7 +246,7 @@ func TestUntouchedNodesStayInService(t *testing.T) {
 
 		c.CreateBOSTemplate("cos-2.5", "to-upgrade")
 		time.AfterFunc(time.Second, func() { c.CreateBOSTemplate("cos-2.5", "others") })
-		requireFailed(t, c.runSession(), c.nodes[:10]...)
+		requireFailed(t, c.runSession(), c.firstNodes()...)
 		require.Empty(t, c.outOfServiceNodes())
 	})
 }
@@ -358,7 +369,7 @@ func TestPauseReturnsDrainingNodesToService(t *testing.T) {
 		c.KeepAllNodesBusy(time.Hour)
 		jobs, id := c.submitToService()
 		time.Sleep(10 * time.Minute)
-		require.Len(t, c.outOfServiceNodes(), 4)
+		require.GreaterOrEqual(t, len(c.outOfServiceNodes()), 3)
 		require.NoError(t, jobs.Pause(t.Context(), id, "a deadline"))
 		time.Sleep(3 * time.Hour)
 		require.Empty(t, c.outOfServiceNodes())

@@ -14,35 +14,70 @@ import (
 type phase int
 
 const (
-	inactive phase = iota // not started, or ended
-	starting              // started, and not known to run jobs
-	draining              // waits for its jobs
-	drained               // waits for its turn to boot
-	booting               // from its turn until the rollout has its result
+	inactive   phase = iota // not started, or ended
+	unreported              // started, but its run has not told this process of its phase yet
+	returned                // in service again, because it could not boot soon
+	draining                // waits for its jobs
+	emptying                // has no job, and waits for its drain to settle
+	drained                 // waits for its turn to boot
+	booting                 // from its turn until the rollout has its result
 	phaseCount
 )
+
+const (
+	// maxCandidates is the number of nodes that drain until one node has proven the upgrade.
+	maxCandidates = 3
+	// drainPace is the time in which as many busy nodes are drained as may be empty. Boots take
+	// minutes, so draining faster would only make nodes wait.
+	drainPace = 30 * time.Minute
+)
+
+// maxEmpty is the number of nodes without a job that the order AsFree keeps drained: those that
+// boot, and as many that boot next.
+func (s Spec) maxEmpty() int { return 2 * s.UpgradeStepSize }
+
+// candidates returns maxCandidates, within the limits of the spec.
+func (s Spec) candidates() int {
+	return min(maxCandidates, s.maxEmpty(), cmp.Or(s.MaxDraining, maxCandidates))
+}
+
+// peaks returns the most of so many nodes that the session keeps from starting jobs, and the most
+// of those that are empty.
+func (s Spec) peaks(nodes int) (unavailable, empty int) {
+	if s.Order != AsFree {
+		unavailable = min(nodes, s.UpgradeStepSize)
+		return unavailable, unavailable
+	}
+	beforeProof := min(nodes, s.candidates()+1) // an idle node may overtake the candidates
+	afterProof := min(nodes-1, s.UpgradeStepSize+cmp.Or(s.MaxDraining, nodes))
+	unavailable = max(beforeProof, afterProof)
+	return unavailable, min(unavailable, s.maxEmpty())
+}
 
 // scheduler decides which nodes are drained and which boot. Its state is not durable: after a
 // restart, each run reports its phase again before the drain of any node has settled.
 type scheduler struct {
 	Session
-	nodes []string
 	index map[string]int
+	left  int // the first hosts are left alone, and need no admission
 
-	isBusy []bool // by node, as of readAt; only admitNodes uses these two
+	states []Node // by node, as of readAt; only admitNodes uses these two
 	readAt time.Time
 
 	mu       sync.Mutex
-	phase    []phase // by node
+	phase    []phase     // by node
+	since    []time.Time // by node: the start of its phase
 	count    [phaseCount]int
+	isProven bool // a node has been upgraded
 	isPaused bool
 	stopErr  error // why no further node may boot
 }
 
-func newScheduler(s Session, nodes []string) *scheduler {
+func newScheduler(s Session, selection Selection) *scheduler {
+	nodes := selection.Hosts()
 	sc := &scheduler{
-		Session: s, nodes: nodes, index: make(map[string]int, len(nodes)),
-		isBusy: make([]bool, len(nodes)), phase: make([]phase, len(nodes)),
+		Session: s, index: make(map[string]int, len(nodes)), left: len(nodes) - len(selection.Nodes),
+		states: make([]Node, len(nodes)), phase: make([]phase, len(nodes)), since: make([]time.Time, len(nodes)),
 	}
 	for i, name := range nodes {
 		sc.index[name] = i
@@ -53,49 +88,133 @@ func newScheduler(s Session, nodes []string) *scheduler {
 // admitNodes is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the
 // nodes.
 func (sc *scheduler) admitNodes(ctx context.Context, s *rollout.State) {
-	if isWaiting := sc.syncWithRollout(s); !isWaiting || sc.Order != AsFree {
+	waiting := sc.syncWithRollout(s)
+	if len(waiting) == 0 || sc.Order != AsFree {
 		return
 	}
-	sc.refreshBusyNodes(ctx, s)
+	sc.refreshStates(ctx, s, waiting)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	toBoot := sc.UpgradeStepSize - sc.count[starting] - sc.count[drained] - sc.count[booting]
-	toDrain := cmp.Or(sc.MaxDraining, len(sc.nodes)) - sc.count[draining]
-	for i := range s.Hosts {
-		h := &s.Hosts[i]
-		if h.Outcome != "" || !h.Started.IsZero() || h.Held != "" {
-			continue
-		}
-		capacity, next := &toBoot, starting
-		if sc.isBusy[i] {
-			capacity, next = &toDrain, draining
-		}
-		if h.Deferred = *capacity <= 0; !h.Deferred {
-			*capacity--
-			sc.setPhaseLocked(i, next)
+	for _, i := range waiting {
+		s.Hosts[i].Deferred = true
+	}
+	if !sc.isInWindow() {
+		return
+	}
+	var idle, busy []int
+	for _, i := range sc.selectNextLocked(s, waiting) {
+		if sc.states[i].Busy {
+			busy = append(busy, i)
+		} else {
+			idle = append(idle, i)
 		}
 	}
+	admit := func(nodes []int, room int, to phase) {
+		for _, i := range nodes[:max(0, min(room, len(nodes)))] {
+			s.Hosts[i].Deferred = false
+			sc.setPhaseLocked(i, to)
+		}
+	}
+	admit(idle, sc.maxBootingLocked()-sc.countEmptyLocked()-sc.count[unreported], emptying)
+	admit(busy, sc.roomToDrainLocked(), draining)
+}
+
+// selectNextLocked returns the waiting nodes that may be admitted. A node that takes no jobs is
+// likely to fail, and would then halt the session for the healthy nodes. So such nodes wait until
+// all others boot.
+func (sc *scheduler) selectNextLocked(s *rollout.State, waiting []int) []int {
+	var sound, untried []int
+	for _, i := range waiting {
+		if sc.states[i].isDoubtful() {
+			continue
+		}
+		sound = append(sound, i)
+		if s.Hosts[i].Attempts == 0 {
+			untried = append(untried, i)
+		}
+	}
+	if !sc.isProven && len(untried) > 0 { // the node that has failed the proof may be at fault itself
+		return untried
+	}
+	if len(sound) > 0 {
+		return sound
+	}
+	for i, p := range sc.phase {
+		isBeforeBoot := p != inactive && p != returned && p != booting
+		if isBeforeBoot && !sc.states[i].isDoubtful() {
+			return nil
+		}
+	}
+	return waiting
+}
+
+// isInWindow reports whether nodes may be drained now. The rollout checks that only for the nodes
+// that it starts, and not for those that were returned to service.
+func (sc *scheduler) isInWindow() bool {
+	oneHost := rollout.State{Hosts: make([]rollout.HostState, 1)}
+	return len(rollout.Decide(rollout.Policy{Windows: sc.Windows}, oneHost, time.Now()).Start) > 0
+}
+
+func (sc *scheduler) maxBootingLocked() int {
+	if sc.Order == AsFree && !sc.isProven {
+		return 1
+	}
+	return sc.UpgradeStepSize
+}
+
+func (sc *scheduler) countEmptyLocked() int {
+	return sc.count[emptying] + sc.count[drained] + sc.count[booting]
+}
+
+// roomToDrainLocked returns how many further busy nodes may be drained.
+func (sc *scheduler) roomToDrainLocked() int {
+	mayBeDraining := sc.count[draining] + sc.count[unreported]
+	switch {
+	case !sc.isProven && sc.countEmptyLocked() > 0:
+		return 0
+	case !sc.isProven:
+		return sc.candidates() - mayBeDraining
+	case sc.MaxDraining > 0:
+		waitingToBoot := max(0, sc.countEmptyLocked()-sc.UpgradeStepSize)
+		return sc.MaxDraining - mayBeDraining - waitingToBoot
+	}
+	room := sc.maxEmpty() - sc.countEmptyLocked() - sc.count[unreported]
+	now := time.Now()
+	for i, p := range sc.phase {
+		if p == draining && now.Sub(sc.since[i]) < drainPace {
+			room--
+		}
+	}
+	return room
 }
 
 // syncWithRollout frees the slots of nodes that have ended, and counts their failures at the same
 // moment, so that no node boots in place of the one that exhausts the failure budget. The result
-// reports whether nodes wait to be started.
-func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
+// has the nodes that wait for their admission, beginning with those that were returned to service.
+func (sc *scheduler) syncWithRollout(s *rollout.State) (waiting []int) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	failed := 0
-	for i := range s.Hosts {
+	var notStarted []int
+	for i := sc.left; i < len(s.Hosts); i++ {
 		switch h := &s.Hosts[i]; {
-		case h.Outcome == lifecycle.OutcomeFailed:
-			failed++
+		case h.Outcome != "":
 			sc.setPhaseLocked(i, inactive)
-		case h.Outcome != "" || h.Started.IsZero():
-			isWaiting = isWaiting || h.Outcome == ""
+			if h.Outcome == lifecycle.OutcomeFailed {
+				failed++
+			}
+		case h.Started.IsZero():
 			sc.setPhaseLocked(i, inactive)
+			if h.Held == "" {
+				notStarted = append(notStarted, i)
+			}
 		case sc.phase[i] == inactive:
-			sc.setPhaseLocked(i, starting)
+			sc.setPhaseLocked(i, unreported)
+		case sc.phase[i] == returned:
+			waiting = append(waiting, i)
 		}
 	}
+	sc.isProven = hasProof(s)
 	sc.isPaused = s.Paused != ""
 	switch {
 	case s.Canceled != "":
@@ -103,34 +222,38 @@ func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
 	case s.Halted != "" || failed >= sc.maxFailed():
 		sc.stopErr = lifecycle.Canceled.Errorf("not rebooted: the session has halted")
 	}
-	return isWaiting && !sc.isPaused && sc.stopErr == nil
+	if sc.isPaused || sc.stopErr != nil {
+		notStarted, waiting = nil, nil
+	}
+	return append(waiting, notStarted...)
 }
 
-// refreshBusyNodes checks, once per polling interval, which of the waiting nodes run jobs. During
-// an outage the last answer stays in use: the runs of the nodes wait for the outage to end, and
-// report it.
-func (sc *scheduler) refreshBusyNodes(ctx context.Context, s *rollout.State) {
-	if time.Since(sc.readAt) < sc.PollInterval {
+// refreshStates reads the states of the waiting nodes, once per polling interval. During an outage
+// the last answer stays in use: the runs of the nodes wait for the outage to end, and report it.
+func (sc *scheduler) refreshStates(ctx context.Context, s *rollout.State, waiting []int) {
+	if time.Since(sc.readAt) < cmp.Or(sc.PollInterval, rollout.DefaultPollInterval) {
 		return
 	}
-	var waiting []string
-	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.Outcome == "" && h.Started.IsZero() {
-			waiting = append(waiting, h.Host)
-		}
+	names := make([]string, len(waiting))
+	for k, i := range waiting {
+		names[k] = s.Hosts[i].Host
 	}
-	states, _ := sc.WLM.NodeStates(ctx, waiting)
+	states, _ := sc.WLM.NodeStates(ctx, names)
 	for _, n := range states {
-		sc.isBusy[sc.index[n.Name]] = n.Busy
+		sc.states[sc.index[n.Name]] = n
 	}
 	sc.readAt = time.Now()
 }
 
 // setPhaseLocked sets the phase of node i. The caller holds sc.mu.
 func (sc *scheduler) setPhaseLocked(i int, to phase) {
+	if sc.phase[i] == to {
+		return
+	}
 	sc.count[sc.phase[i]]--
 	sc.count[to]++
 	sc.phase[i] = to
+	sc.since[i] = time.Now()
 }
 
 func (sc *scheduler) setNodePhase(node string, p phase) {
@@ -139,13 +262,48 @@ func (sc *scheduler) setNodePhase(node string, p phase) {
 	sc.setPhaseLocked(sc.index[node], p)
 }
 
-// drainPollInterval is the polling interval of the nodes that wait for their jobs or their turn. It
-// grows to 6 times PollInterval with their number, because each poll of each node reads the
-// journal.
-func (sc *scheduler) drainPollInterval() time.Duration {
+// pauseNode notes that a node is in service for a pause. In the order AsFree, the node needs a new
+// admission afterwards.
+func (sc *scheduler) pauseNode(node string) {
+	if sc.Order == AsFree {
+		sc.setNodePhase(node, returned)
+	} else {
+		sc.setNodePhase(node, draining)
+	}
+}
+
+// mayKeepDrained takes the state of a node that waits for its turn, and reports whether the node
+// may be drained. If not, the node must serve until it is admitted again.
+func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	return sc.PollInterval * time.Duration(min(6, 1+(sc.count[draining]+sc.count[drained])/1000))
+	i := sc.index[state.Name]
+	wasAdmitted := sc.phase[i] != inactive && sc.phase[i] != unreported
+	wasEmpty := sc.phase[i] == emptying || sc.phase[i] == drained
+	isTooMany := state.Idle && !wasEmpty && sc.countEmptyLocked() >= sc.maxEmpty()
+	next := draining
+	switch {
+	case sc.phase[i] == returned:
+		next = returned
+	case sc.Order == AsFree && !hasOurDrain && !wasAdmitted: // another process had begun the node
+		next = returned
+	case sc.Order == AsFree && isTooMany:
+		next = returned
+	case state.Idle && wasEmpty:
+		next = sc.phase[i]
+	case state.Idle:
+		next = emptying
+	}
+	sc.setPhaseLocked(i, next)
+	return next != returned
+}
+
+// drainPollFactor slows the polling of the nodes that wait for their jobs or their turn. It grows
+// to 6 with their number, because each poll of each node reads the journal.
+func (sc *scheduler) drainPollFactor() time.Duration {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	return time.Duration(min(6, 1+(sc.count[returned]+sc.count[draining]+sc.count[drained])/1000))
 }
 
 // pauseAndStopState returns whether the session is paused, and the reason why it is stopping, if
@@ -165,7 +323,9 @@ func (sc *scheduler) tryAcquireBootSlot(node string) (waitsFor string) {
 		return "the session boots no further node"
 	case sc.count[booting] >= sc.UpgradeStepSize:
 		return "idle; the limit of booting nodes is reached"
-	case sc.Order != AsFree && sc.count[starting]+sc.count[draining] > 0:
+	case sc.count[booting] >= sc.maxBootingLocked():
+		return "idle; the first node has not come back yet"
+	case sc.Order != AsFree && sc.count[unreported]+sc.count[emptying]+sc.count[draining] > 0:
 		return "idle; other nodes of the step are not"
 	}
 	sc.setPhaseLocked(sc.index[node], booting)

@@ -5,10 +5,9 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -24,7 +23,14 @@ const (
 	DefaultDrainTimeout = 7 * 24 * time.Hour
 	DefaultBootTimeout  = 2 * time.Hour
 	DefaultReadyTimeout = 30 * time.Minute
+	DefaultHealthGrace  = 5 * time.Minute
 	DefaultSettle       = 7 * time.Second // slurmctld saves its state within 5 seconds
+)
+
+// The default polling interval follows the time of a boot.
+const (
+	pollsPerBoot    = 30
+	minPollInterval = 2 * time.Second
 )
 
 // Session is a rolling upgrade: a [Spec], and the transports.
@@ -37,12 +43,16 @@ type Session struct {
 	Boot   Boot
 	WLM    WLM
 
-	// Image returns the name of the image that a node runs. After the boot, any name other than
-	// UpgradeTemplateID fails the node. Default: the result of Boot is trusted.
+	// Image returns the name of the image that a node runs. A node that runs UpgradeTemplateID when
+	// it is selected is left alone: see Spec.RebootCurrent. After the boot, any other name fails
+	// the node. Default: all nodes are rebooted, and the result of Boot is trusted.
 	Image func(ctx context.Context, node string) (string, error)
-	// Health checks a node after its boot, while the node is still drained. An error fails the
-	// node; Unavailable and Timeout are retried for ReadyTimeout, as for Image. Default: no check.
+	// Health checks a node after its boot, while the node is still drained. The text of its last
+	// error goes into the node's reason, which all users of Slurm can read. Default: no check.
 	Health func(ctx context.Context, node string) error
+	// HealthGrace is how long errors of Image and Health are retried before they fail the node.
+	// Unavailable and Timeout are retried for ReadyTimeout longer. Default: 5 min.
+	HealthGrace time.Duration
 
 	// Windows and NotBefore say when nodes may be drained. Default: at any time.
 	Windows   []rollout.Window
@@ -52,8 +62,9 @@ type Session struct {
 	BootTimeout  time.Duration // for the boot service to finish a node. Default: 2 h
 	ReadyTimeout time.Duration // from then until the node has registered with the workload manager. Default: 30 min
 	// how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
-	SettleTime   time.Duration
-	PollInterval time.Duration // polling interval. Default: [rollout.DefaultPollInterval]
+	SettleTime time.Duration
+	// polling interval. Default: 10 s; after the first boot 1/30 of its time, from 2 to 10 s
+	PollInterval time.Duration
 }
 
 // NodesError lists the nodes that failed, in the error of [Run].
@@ -79,7 +90,10 @@ func (e *NodesError) Unwrap() error { return e.Err }
 // Run upgrades the nodes of a session, and returns when the session has ended. Without a journal
 // the session cannot be resumed. The error is nil only if no node failed; else it has a
 // [NodesError]. A wrong Spec is [lifecycle.Invalid] with [FieldErrors]. Other errors are those of
-// [job.Service.Run].
+// [Check] and [job.Service.Run].
+//
+// A node that is left alone is no error, even if it is dead. [Preview] lists such nodes beforehand,
+// and observers get a result with [lifecycle.OutcomeSkipped] for each.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	const op = "crus.Run"
 	var config lifecycle.Config // without the defaults, so that Journal can be nil
@@ -100,41 +114,35 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	return lifecycle.WrapOp(cmp.Or(err, unread, status.Err()), op)
 }
 
-// resolvedNodes is stored in the journal beside the Spec.
-type resolvedNodes struct {
-	Nodes []string `json:"nodes"`
-}
-
 // Kind returns the kind of job whose specs are [Spec], with the transports and times of template.
 // The hosts of such a job are its nodes. A job claims its nodes and its groups.
 //
 // A job is refused as [lifecycle.Invalid] with [FieldErrors] unless the groups exist, the starting
 // group has nodes, the other two are empty, the workload manager knows all nodes, and the template
-// can boot them.
+// can boot them. [Check] must pass too.
 func Kind(template Session) job.Kind {
-	return job.Define(job.Definition[Spec, resolvedNodes]{
+	return job.Define(job.Definition[Spec, Selection]{
 		NewID: job.NewUUID,
-		Resolve: func(ctx context.Context, spec *Spec) (resolvedNodes, error) {
+		Resolve: func(ctx context.Context, spec *Spec) (Selection, error) {
 			s := template
 			s.Spec = *spec
-			nodes, err := s.validateAndResolveNodes(ctx)
-			return resolvedNodes{nodes}, err
+			return s.resolve(ctx)
 		},
-		Rollout: func(id string, spec Spec, f resolvedNodes) (*rollout.Rollout, error) {
+		Rollout: func(id string, spec Spec, selection Selection) (*rollout.Rollout, error) {
 			s := template
 			s.ID, s.Spec = id, spec
 			if name := s.missingTransportName(); name != "" {
 				return nil, lifecycle.NotFound.Errorf("this program has no %s for compute nodes", name)
 			}
-			return s.buildRollout(f.Nodes), nil
+			return s.buildRollout(selection), nil
 		},
-		Claims: func(spec Spec, f resolvedNodes) (claims []string) {
+		Claims: func(spec Spec, selection Selection) (claims []string) {
 			for _, l := range spec.groupLabels() {
 				if l.label != "" {
 					claims = append(claims, "the group "+l.label)
 				}
 			}
-			return append(claims, f.Nodes...)
+			return append(claims, selection.Hosts()...)
 		},
 	})
 }
@@ -151,110 +159,61 @@ func (s Session) missingTransportName() string {
 	return ""
 }
 
-// validateAndResolveNodes checks the session against the site, and returns its nodes.
-func (s Session) validateAndResolveNodes(ctx context.Context) ([]string, error) {
-	wrong := FieldErrors{}
-	if s.validateFields(wrong); s.Image != nil && s.UpgradeTemplateID == "" {
-		wrong.addProblem("upgrade_template_id", "want the name of the image that the nodes must run")
-	}
-	if len(wrong) > 0 {
-		return nil, wrong.errOrNil()
-	}
-	if name := s.missingTransportName(); name != "" {
-		return nil, lifecycle.Invalid.Errorf("the session has no %s: set it", name)
-	}
-	field, nodes, err := s.selectNodes(ctx, wrong)
-	if err != nil {
-		return nil, err
-	}
-	states, err := s.WLM.NodeStates(ctx, nodes)
-	if err != nil {
-		return nil, err
-	}
-	var unknown []string
-	for _, n := range states {
-		if n.State == "" {
-			unknown = append(unknown, n.Name)
-		}
-	}
-	if len(unknown) > 0 {
-		wrong.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out",
-			abbreviateList(unknown)))
-	}
-	switch err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
-	case "":
-	case lifecycle.NotFound:
-		wrong.addProblem("upgrade_template_id",
-			fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
-	case lifecycle.Invalid:
-		wrong.addProblem("upgrade_template_id", err.Error())
-	default:
-		return nil, err
-	}
-	return nodes, wrong.errOrNil()
-}
-
-// selectNodes returns the nodes of the Spec, and the field that selects them.
-func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field string, nodes []string, err error) {
-	switch {
-	case s.Nodes != "":
-		if nodes, err = lifecycle.ExpandHosts(s.Nodes); err != nil {
-			wrong.addProblem("nodes", err.Error())
-		}
-		return "nodes", nodes, nil
-	case s.Partition != "":
-		if nodes, err = s.WLM.PartitionNodes(ctx, s.Partition); errors.Is(err, lifecycle.NotFound) {
-			wrong.addProblem("partition", err.Error())
-			err = nil
-		}
-		return "partition", nodes, err
-	}
-	for _, g := range s.groupLabels() {
-		members, err := s.Groups.Members(ctx, g.label)
-		isStarting := g.label == s.StartingLabel
-		switch {
-		case errors.Is(err, lifecycle.NotFound):
-			wrong.addProblem(g.field, fmt.Sprintf("there is no group %s: create it", g.label))
-		case err != nil:
-			return "", nil, err
-		case isStarting && len(members) == 0:
-			wrong.addProblem(g.field, fmt.Sprintf("the group %s has no nodes: add those to upgrade", g.label))
-		case !isStarting && len(members) > 0:
-			wrong.addProblem(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
-		case isStarting:
-			nodes = members
-		}
-	}
-	return "starting_label", nodes, nil
-}
-
 // sessionDriver has the state that the runs of a session's nodes share in one process.
 type sessionDriver struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
-	requestID string // for Boot; new in each driver, so that a retried node gets a new reboot
+	left      map[string]Exception // the nodes that the selection leaves alone
+	requestID string               // for Boot; new in each driver, so that a retried node gets a new reboot
+	firstBoot atomic.Int64         // duration of the first boot that this driver has seen
 }
 
-func (s Session) buildRollout(nodes []string) *rollout.Rollout {
+// pollInterval returns Session.PollInterval, or its default. A node loses about one interval: half
+// when its jobs end, and half when it has booted.
+func (d *sessionDriver) pollInterval() time.Duration {
+	boot := time.Duration(d.firstBoot.Load())
+	if d.PollInterval > 0 || boot == 0 {
+		return cmp.Or(d.PollInterval, rollout.DefaultPollInterval)
+	}
+	return min(max(minPollInterval, (boot/pollsPerBoot).Truncate(time.Second)), rollout.DefaultPollInterval)
+}
+
+// linger returns how long a call of a service waits for other nodes to join.
+func (d *sessionDriver) linger() time.Duration { return min(d.pollInterval()/10, maxLinger) }
+
+func (s Session) newDriver(selection Selection) *sessionDriver {
 	s.DrainTimeout = cmp.Or(s.DrainTimeout, DefaultDrainTimeout)
 	s.BootTimeout = cmp.Or(s.BootTimeout, DefaultBootTimeout)
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, DefaultReadyTimeout)
+	s.HealthGrace = cmp.Or(s.HealthGrace, DefaultHealthGrace)
 	s.SettleTime = cmp.Or(s.SettleTime, DefaultSettle)
-	s.PollInterval = cmp.Or(s.PollInterval, rollout.DefaultPollInterval)
 	d := &sessionDriver{
-		Session: s, scheduler: newScheduler(s, nodes), batcher: newBatcher(min(s.PollInterval/10, maxLinger)),
+		Session: s, scheduler: newScheduler(s, selection), left: map[string]Exception{},
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
 	}
+	d.batcher = newBatcher(d.linger)
+	for _, e := range selection.Exceptions {
+		if e.IsLeft {
+			d.left[e.Node] = e
+		}
+	}
+	return d
+}
+
+func (s Session) buildRollout(selection Selection) *rollout.Rollout {
+	d := s.newDriver(selection)
 	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows, NotBefore: s.NotBefore}
 	policy.Budget.Total.Count = s.maxFailed() - 1
+	policy.Canary = len(d.left) // a wave of their own, so that these nodes take no place in a step
 	if s.Order == AsFree {
-		policy.MaxConcurrent += cmp.Or(s.MaxDraining, len(nodes))
+		policy.MaxConcurrent += len(selection.Nodes) // the scheduler has the limits
 	} else {
 		policy.Waves.First.Count = s.UpgradeStepSize
 	}
 	return &rollout.Rollout{
-		Hosts: slices.Clone(nodes), Policy: policy, PollInterval: s.PollInterval, Admit: d.scheduler.admitNodes,
+		Hosts: selection.Hosts(), Policy: policy, PollInterval: s.PollInterval,
+		Admit: d.scheduler.admitNodes, Conclude: s.concludeNode,
 		Plan: func(_ context.Context, name string) (*lifecycle.Plan, error) { return d.buildNodePlan(name), nil },
 		Planner: func(_ context.Context, kind string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 			var name string

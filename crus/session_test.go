@@ -207,7 +207,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
 		) {
 			c.Drain(nodes[3], "DIMM 4 is being replaced")
-			c.PowerOff(nodes[4])
+			c.SetDownInSlurm(nodes[4], "ticket 4711")
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			state, reason := c.SlurmState(nodes[3])
 			require.Contains(t, state, "+DRAIN")
@@ -504,9 +504,9 @@ func TestParseSpec(t *testing.T) {
 		UpgradeStepSize: 30, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm",
 	}, s)
 	s, err = crus.ParseSpec([]byte(
-		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,`, 1)))
+		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,"reboot_current":true,`, 1)))
 	require.NoError(t, err)
-	require.Equal(t, []any{crus.AsFree, 90, 5}, []any{s.Order, s.MaxDraining, s.MaxFailed})
+	require.Equal(t, []any{crus.AsFree, 90, 5, true}, []any{s.Order, s.MaxDraining, s.MaxFailed, s.RebootCurrent})
 	for _, tt := range []struct{ from, to, field string }{
 		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"},
 		{`30`, `1.5`, "upgrade_step_size"},
@@ -675,7 +675,11 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			w, c := newTestCluster(t, 4)
+			w, c := newTestCluster(t, 6)
+			dead, asleep := c.Nodes()[4], c.Nodes()[5]
+			c.PowerOff(dead)
+			c.Suspend(asleep)
+			time.Sleep(time.Hour)
 			c.KeepAllNodesBusy(3 * time.Minute)
 			drained := c.Nodes()[0]
 			c.Drain(drained, "ticket 4711")
@@ -711,10 +715,11 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			require.NoError(t, err)
 			require.Equal(t, crus.Ready, got.State, "killed at %d: %q", kill, got.Messages)
 			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1], "killed at %d", kill)
-			require.Equal(t, []string{bad}, c.GroupMembers("failed"), "killed at %d", kill)
+			require.Equal(t, []string{bad, dead}, c.GroupMembers("failed"), "killed at %d", kill)
 			require.Empty(t, c.GroupMembers("upgrading"))
 			require.Empty(t, c.KilledJobs())
-			for _, x := range c.Nodes() {
+			require.Zero(t, c.BootCount(dead), "killed at %d", kill)
+			for _, x := range slices.DeleteFunc(c.Nodes(), func(x string) bool { return x == dead }) {
 				require.Equal(t, 1, c.BootCount(x), "killed at %d", kill)
 				state, reason := c.SlurmState(x)
 				require.Equal(t, x == bad || x == drained, strings.Contains(state, "+"),

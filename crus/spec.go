@@ -27,10 +27,15 @@ type Spec struct {
 	Partition string `json:"partition,omitempty"` // a partition of the workload manager
 	Order     Order  `json:"order,omitempty"`     // Default: InSteps
 	// MaxDraining limits the drained nodes that wait for their jobs in the order AsFree. Default:
-	// all.
+	// no limit, but nodes are drained only as fast as they could boot.
 	MaxDraining int `json:"max_draining,omitempty"`
 	// MaxFailed is the number of failed nodes at which the session halts. Default: UpgradeStepSize.
+	// By default, the order AsFree also halts if the first node cannot be rebooted, or the first
+	// two fail.
 	MaxFailed int `json:"max_failed,omitempty"`
+	// RebootCurrent also reboots the nodes that run the image already. A Spec with only the six
+	// fields of the CRUS API always does, because a template can change under its name.
+	RebootCurrent bool `json:"reboot_current,omitempty"`
 }
 
 // Order is the order in which a session takes its nodes.
@@ -41,8 +46,10 @@ const (
 	// InSteps drains UpgradeStepSize nodes, reboots them together when all are idle, and then
 	// begins the next step. One long job keeps the other nodes of its step idle.
 	InSteps Order = "steps"
-	// AsFree drains the nodes that run jobs, and reboots each when its jobs have ended. Idle nodes
-	// stay in service until they can boot.
+	// AsFree first upgrades one node, for which at most three busy nodes drain. Then it drains the
+	// nodes that run jobs, and reboots each when its jobs have ended. Idle nodes stay in service
+	// until they can boot. If twice UpgradeStepSize nodes are drained and empty, a further node
+	// whose jobs end returns to service until there is room.
 	AsFree Order = "as-free"
 )
 
@@ -50,6 +57,9 @@ const (
 func (Spec) JobKind() string { return JobKind }
 
 func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
+
+// isOriginalRequest reports whether the spec has only the six fields of the CRUS API.
+func (s Spec) isOriginalRequest() bool { return s.usesGroups() && s.Order == "" && s.MaxFailed == 0 }
 
 // FieldErrors lists the problems of a [Spec] by the JSON names of its fields. It is returned inside
 // a [lifecycle.Invalid] error.
@@ -91,7 +101,7 @@ func ParseSpec(text []byte) (Spec, error) {
 		"upgrade_template_id": &s.UpgradeTemplateID, "upgrading_label": &s.UpgradingLabel,
 		"workload_manager_type": &s.WorkloadManagerType,
 		"nodes":                 &s.Nodes, "partition": &s.Partition, "order": &s.Order,
-		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed,
+		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed, "reboot_current": &s.RebootCurrent,
 	} {
 		value, ok := fields[name]
 		delete(fields, name)

@@ -2,6 +2,7 @@ package crus
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -35,14 +36,22 @@ type Status struct {
 }
 
 // Summarize returns a session in the form of the CRUS API, from the result of
-// [job.Service.Describe]. The messages name the nodes that failed; in the order [InSteps] they have
-// the words of the original CRUS. A job of another kind has an empty Spec.
+// [job.Service.Describe]. The messages name the nodes that failed, are left alone, or stay out of
+// service. In the order [InSteps], the other messages have the words of the original CRUS. A job of
+// another kind has an empty Spec.
 func Summarize(j job.Status) Status {
 	spec, _ := job.SpecOf[Spec](j)
 	s := Status{
 		APIVersion: APIVersion, Kind: APIKind, Spec: spec, UpgradeID: j.ID, State: Created, Messages: []string{},
 	}
-	steps := slices.Collect(slices.Chunk(j.Hosts, max(1, spec.UpgradeStepSize)))
+	var selection Selection
+	_ = json.Unmarshal(j.Facts, &selection) // a job of another kind has none
+	left := len(selection.Hosts()) - len(selection.Nodes)
+	upgraded := j.Hosts[min(left, len(j.Hosts)):]
+	steps := slices.Collect(slices.Chunk(upgraded, max(1, spec.UpgradeStepSize)))
+	for _, warning := range selection.Warnings {
+		s.addMessage("Warning: %s", warning)
+	}
 	if slices.ContainsFunc(j.Hosts, hasHostStarted) {
 		s.State = Updating
 		if spec.Order == AsFree {
@@ -53,6 +62,7 @@ func Summarize(j job.Status) Status {
 			}
 		}
 	}
+	s.addExceptionMessages(j.Hosts, selection)
 	if j.Canceled != "" {
 		s.State = Deleting
 	}
@@ -76,6 +86,23 @@ func Summarize(j job.Status) Status {
 
 func (s *Status) addMessage(format string, args ...any) {
 	s.Messages = append(s.Messages, fmt.Sprintf(format, args...))
+}
+
+// addExceptionMessages tells what is planned for unusual nodes, and then what became of them.
+func (s *Status) addExceptionMessages(nodes []job.HostStatus, selection Selection) {
+	planned := map[string]string{}
+	for _, e := range selection.Exceptions {
+		planned[e.Node] = e.String()
+	}
+	for _, h := range nodes {
+		note := planned[h.Name]
+		if isHostDone(h) || h.State == job.HostSkipped {
+			note = h.Message
+		}
+		if note != "" && !hasHostFailed(h) {
+			s.addMessage("Node %s - %s", h.Name, note)
+		}
+	}
 }
 
 func (s *Status) addNodeSummaryMessages(nodes []job.HostStatus) {
@@ -116,10 +143,13 @@ func isHostRunning(h job.HostStatus) bool  { return h.State == job.HostRunning }
 func isHostDone(h job.HostStatus) bool     { return h.State == job.HostDone }
 func hasHostFailed(h job.HostStatus) bool  { return h.State.IsFailure() && h.State != job.HostCanceled }
 
-func hasBegunReboot(h job.HostStatus) bool {
-	return slices.ContainsFunc(h.Steps, func(s lifecycle.StepStatus) bool {
-		return s.ID == stepReboot && (s.Begun || s.Outcome != "")
-	})
+func hasBegunReboot(h job.HostStatus) bool { return slices.ContainsFunc(h.Steps, isBegunReboot) }
+
+// isBegunReboot reports whether the step may have requested a reboot. The steps of a node that is
+// left alone have the outcome "found".
+func isBegunReboot(s lifecycle.StepStatus) bool {
+	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeFound
+	return s.ID == stepReboot && (s.Begun || hasRun)
 }
 
 func filterHosts(nodes []job.HostStatus, keep func(job.HostStatus) bool) []job.HostStatus {

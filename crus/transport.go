@@ -33,6 +33,20 @@ type Boot interface {
 	// the request that were not touched yet may return to [BootNone]. Canceling an unknown or
 	// finished request is not an error.
 	Cancel(ctx context.Context, id string, nodes []string) error
+	// Traits describes the service, without I/O.
+	Traits() BootTraits
+}
+
+// BootTraits describes a [Boot], and is a plain value.
+type BootTraits struct {
+	// PowersOn means that the service can boot a node that is off. Otherwise, sleeping nodes are
+	// left alone.
+	PowersOn bool
+	// Queues means that the service may still begin a request shortly after Cancel. A failed node
+	// is then watched for 15 times Session.SettleTime.
+	Queues bool
+	// UsesWLM means that the workload manager reboots the nodes, so [Check] examines its settings.
+	UsesWLM bool
 }
 
 // BootState is the progress of a node's reboot.
@@ -70,6 +84,18 @@ type WLM interface {
 	Undrain(ctx context.Context, nodes []string) error
 	// Fail drains nodes that need an administrator's attention.
 	Fail(ctx context.Context, nodes []string, reason string) error
+	// Wake turns on nodes that are off to save power, and keeps their drains.
+	Wake(ctx context.Context, nodes []string) error
+	// Settings returns the settings on which an upgrade depends, and changes nothing.
+	Settings(ctx context.Context) (WLMSettings, error)
+}
+
+// WLMSettings are the settings of a workload manager, a plain value.
+type WLMSettings struct {
+	MayChangeNodes     bool          // the caller may drain and resume nodes
+	CanReboot          bool          // Slurm has a RebootProgram
+	RebootTimeout      time.Duration // Slurm's ResumeTimeout; 0 means no limit
+	ResumesBootedNodes bool          // Slurm's ReturnToService is 2
 }
 
 // Node is a node as the workload manager sees it, a plain value. A node can be neither Idle nor
@@ -79,12 +105,13 @@ type Node struct {
 	State string // in the workload manager's words; empty for an unknown node
 
 	Busy       bool // a job is on the node: running, suspended or in its epilog
-	Idle       bool // no job is on the node, and the workload manager is not about to reboot it
+	Idle       bool // no job is on the node, and the workload manager is not about to reboot it or turn it off
 	Responding bool // the node has registered, and answers
 	Down       bool // the node gets no jobs until it is resumed, even if it answers
 	Invalid    bool // the node has registered with less hardware than is configured
 	Rebooting  bool // the workload manager has a reboot of its own pending or under way
 	PoweringUp bool // the node is started for a job, which a drain would requeue
+	Asleep     bool // the workload manager turns the node off to save power, or has done so
 
 	Drained    bool      // the node gets no new jobs
 	Reason     string    // why the node is drained or down
@@ -92,11 +119,20 @@ type Node struct {
 	Booted     time.Time // when its operating system started, to within 2 seconds; zero if unknown
 }
 
-// IsDrainedBySession reports whether an upgrade session, rather than a person, has drained the
-// node.
-func (n Node) IsDrainedBySession() bool {
-	return n.Drained && sessionDrainPattern.MatchString(trimSlurmReasonSuffix(n.Reason))
-}
-
 // AcceptsJobs reports whether the workload manager would start a job on the node.
 func (n Node) AcceptsJobs() bool { return n.Responding && !n.Down && !n.Invalid && !n.Drained }
+
+// isOut reports whether the node is out of service until somebody resumes it. The drain of a
+// pending "scontrol reboot ASAP" ends by itself.
+func (n Node) isOut() bool { return (n.Drained || n.Down) && !n.Rebooting }
+
+// isSilent reports whether the node gives no answer, and nothing explains that.
+func (n Node) isSilent() bool {
+	return !n.Responding && !n.Busy && !n.Asleep && !n.Rebooting && !n.hasFailureMark()
+}
+
+// isDoubtful reports whether the node may be broken already. A node that was not read is not.
+func (n Node) isDoubtful() bool {
+	isOutForOthers := n.isOut() && !n.IsDrainedBySession()
+	return n.State != "" && (isOutForOthers || n.Invalid || n.isSilent())
+}

@@ -55,9 +55,9 @@ func (c *Cluster) Slurm() crus.WLM { return c.compute.Slurm() }
 // changes one node at a time, so an error may leave some of several nodes changed.
 func (c *Cluster) Groups() crus.Groups { return c.compute.Groups() }
 
-// Scontrol simulates the command scontrol, version 22.05: `--version`, `-a -o show node [LIST]` and
-// `update NodeName=LIST State=… Reason=…`, where LIST has names separated by commas. SSH servers
-// use Scontrol.
+// Scontrol simulates the command scontrol, version 22.05: `--version`, `show config`,
+// `-a -o show node [LIST]` and `update NodeName=LIST State=… Reason=…`, where LIST has names
+// separated by commas. SSH servers use Scontrol.
 func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -82,6 +82,9 @@ func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out
 	return err
 }
 
+// Traits implements [crus.Boot].
+func (*Client) Traits() crus.BootTraits { return crus.BootTraits{PowersOn: true, Queues: true} }
+
 // CheckCanBoot implements [crus.Boot].
 func (c *Client) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
 	return lifecycle.WrapOp(c.checkTemplateCoversNodes(ctx, template, xnames), "bos.Check")

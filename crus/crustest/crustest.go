@@ -102,6 +102,11 @@ func WLM(tb TB, w crus.WLM, s Site) {
 	a, b := s.Nodes[0], s.Nodes[1]
 	both, turned := []string{a, b}, []string{b, a}
 	soon("at first", both, free)
+	settings, err := w.Settings(ctx)
+	requireNoError(tb, "settings", err)
+	if !settings.MayChangeNodes {
+		tb.Fatalf("settings: want a user who may change nodes, got %+v", settings)
+	}
 	requireNoError(tb, "drain", w.Drain(ctx, both, "crustest one"))
 	soon("drain", turned, func(n crus.Node) bool {
 		return n.Responding && n.Idle && n.Drained && n.Reason == "crustest one" && n.ReasonTime.After(n.Booted)

@@ -26,6 +26,9 @@ type Config struct {
 	// boot, but must not defer the reboot: nothing can withdraw it. It must keep the reason of the
 	// node's drain. See [Shell].
 	Command func(ctx context.Context, node, image string) error
+	// CommandUsesWLM says that Command runs "scontrol reboot". A session then checks beforehand
+	// that Slurm is configured for it.
+	CommandUsesWLM bool
 
 	// Power turns nodes off and on, with a network boot if their BMCs have a boot override. Power
 	// needs BMC and WLM.
@@ -64,6 +67,11 @@ func New(cfg Config) *Client {
 		cfg.Journal = journal.NewMemory()
 	}
 	return &Client{cfg: cfg, slots: make(chan struct{}, maxCalls)}
+}
+
+// Traits implements [crus.Boot]. A Command alone is assumed to need a running node.
+func (c *Client) Traits() crus.BootTraits {
+	return crus.BootTraits{PowersOn: c.cfg.Power != nil, UsesWLM: c.cfg.CommandUsesWLM}
 }
 
 // CheckCanBoot implements [crus.Boot]. Without BSS, any template is accepted.

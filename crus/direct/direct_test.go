@@ -259,6 +259,16 @@ func TestShell(t *testing.T) {
 		"sshd starts after slurmd")
 }
 
+// NHC, the checker of docs/slurm.md, says on standard output what is wrong.
+func TestFailedHealthCheckSaysWhy(t *testing.T) {
+	check := direct.Shell{Runner: slurm.Local{}}.HealthCheckFunc(
+		`seq 10000; echo "/scratch is not mounted"; echo "nhc has failed" >&2; exit 1`)
+	err := check(t.Context(), "cn1")
+	require.ErrorContains(t, err, "/scratch is not mounted")
+	require.ErrorContains(t, err, "nhc has failed")
+	require.Less(t, len(err.Error()), 2000)
+}
+
 // "scontrol reboot reason=…" replaces the reason of every node before its boot.
 func TestReplacedReasonDoesNotDrainTheWholeMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

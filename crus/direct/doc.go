@@ -4,7 +4,9 @@
 // power).
 //
 //	shell := direct.Shell{Runner: slurm.Local{}}
-//	boot := direct.New(direct.Config{Command: shell.Command(`scontrol reboot "$NODE"`), Journal: journal})
+//	boot := direct.New(direct.Config{
+//		Command: shell.RebootFunc(`scontrol reboot "$NODE"`), CommandUsesWLM: true, WLM: slurm.New(…), Journal: journal,
+//	})
 //
 //	boot := direct.New(direct.Config{
 //		BSS: bss.New(…), Power: redfish.New(…), BMC: addressOf, WLM: slurm.New(…), Journal: journal,

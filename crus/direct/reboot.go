@@ -115,7 +115,7 @@ func (c *Client) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 		return err
 	}
 	after, _ := c.cfg.WLM.NodeStates(ctx, []string{a.Node}) // an outage is no fault of the node
-	if len(after) == 1 && after[0].Drained && !after[0].IsDrainedBySession() {
+	if len(after) == 1 && after[0].Drained && after[0].GivenReason() != "" && !after[0].IsDrainedBySession() {
 		return lifecycle.Precondition.Errorf("the reason of the drain became %q while the command ran: "+
 			"the command must set no reason; resume the node by hand", after[0].Reason)
 	}

@@ -12,7 +12,7 @@ import (
 // Shell turns a site's shell scripts into the functions of [Config] and of crus.Session. The
 // scripts run on one machine, such as the head node, and find the node's name in $NODE. A script
 // fails with an exit status other than 0, and should say why on standard error. For Image and
-// Health, the status 255 of ssh is Unavailable, which a session retries.
+// Health, the error also has the end of standard output, and the status 255 of ssh is Unavailable.
 type Shell struct {
 	Runner lifecycle.Runner
 	Host   lifecycle.Node // where Runner runs the scripts
@@ -48,10 +48,28 @@ const sshFailed = 255
 // runCheckScript runs a script that may be repeated: a node can register before its sshd listens.
 func (s Shell) runCheckScript(ctx context.Context, name, script, node string) (string, error) {
 	out, err := s.runScript(ctx, name, script, node, "")
-	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == sshFailed {
-		err = lifecycle.Unavailable.Errorf("%w", exit)
+	exit, ok := errors.AsType[*lifecycle.ExitError](err)
+	if !ok {
+		return out, err
 	}
-	return out, err
+	said := *exit
+	said.Stderr = lastBytes(strings.TrimSpace(out + "\n" + exit.Stderr)) // NHC writes to standard output
+	if exit.Status == sshFailed {
+		return out, lifecycle.Unavailable.Errorf("%w", &said)
+	}
+	return out, lifecycle.Precondition.Errorf("%w", &said)
+}
+
+// maxCheckOutput limits the output of a check in an error, in bytes.
+const maxCheckOutput = 1000
+
+// lastBytes returns the end of a check's output, on one line.
+func lastBytes(text string) string {
+	text = strings.Join(strings.Fields(text), " ")
+	if len(text) <= maxCheckOutput {
+		return text
+	}
+	return "..." + strings.ToValidUTF8(text[len(text)-maxCheckOutput:], "")
 }
 
 func (s Shell) runScript(ctx context.Context, name, script, node, image string) (string, error) {

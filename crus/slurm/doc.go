@@ -5,7 +5,7 @@
 //	wlm := slurm.New(slurm.Config{Runner: site.Exec, Node: uan, Names: groups}) // scontrol on the node uan
 //
 // Versions before 22.05 are refused; newer options are not used. The user who runs scontrol and
-// squeue must be Slurm's administrator or operator.
+// squeue must be Slurm's administrator.
 //
 // # How it reads nodes
 //
@@ -16,5 +16,5 @@
 // A node with a suspended job has the state IDLE, so the client asks squeue about every idle node.
 //
 // After a slurmctld was killed, a job that ended meanwhile can stay "running", and an upgrade waits
-// for it. `scontrol reconfigure` ends such jobs.
+// for it. `scontrol reconfigure` ends such jobs in Slurm 22.05, but not in 26.05.
 package slurm

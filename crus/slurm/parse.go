@@ -45,7 +45,9 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	n.Invalid = has("INVALID_REG")
 	n.PoweringUp = n.Busy && has("POWERED_DOWN", "POWERING_UP")
 	n.Rebooting = has("REBOOT_ISSUED") || has("REBOOT_REQUESTED") && !n.Down
-	n.Idle = has("IDLE", "DOWN") && !n.Busy && !n.Rebooting
+	isTurningOff := has("POWER_DOWN", "POWERING_DOWN")
+	n.Asleep = !n.Busy && (isTurningOff || has("POWERED_DOWN"))
+	n.Idle = has("IDLE", "DOWN") && !n.Busy && !n.Rebooting && !isTurningOff
 	n.Responding = !has("UNKNOWN", "FUTURE", "NOT_RESPONDING", "REBOOT_ISSUED", "POWERED_DOWN", "POWERING_DOWN",
 		"POWERING_UP")
 	return name, n, true

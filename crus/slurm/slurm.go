@@ -254,6 +254,11 @@ func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error
 	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail")
 }
 
+// Wake implements [crus.WLM].
+func (c *Client) Wake(ctx context.Context, xnames []string) error {
+	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=POWER_UP"), "slurm.Wake")
+}
+
 // Resume implements [crus.WLM].
 func (c *Client) Resume(ctx context.Context, xnames []string) error {
 	err := c.scontrolUpdateNodes(ctx, xnames, "State=RESUME")

@@ -20,6 +20,7 @@ import (
 type cannedRunner struct {
 	out, err      string
 	version, jobs string // of scontrol --version, and of squeue
+	config        string // of scontrol show config
 	asked         [][]string
 }
 
@@ -27,6 +28,9 @@ func (s *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Co
 	switch {
 	case cmd.Args[0] == "--version":
 		_, _ = io.WriteString(cmd.Stdout, cmp.Or(s.version, "slurm-wlm 22.05.8"))
+		return lifecycle.Result{}, nil
+	case cmd.Args[0] == "show":
+		_, _ = io.WriteString(cmd.Stdout, s.config)
 		return lifecycle.Result{}, nil
 	case cmd.Name == slurm.Jobs:
 		_, _ = io.WriteString(cmd.Stdout, s.jobs)
@@ -79,6 +83,9 @@ func TestNodes(t *testing.T) {
 			"NodeName=n1 State=ALLOCATED+POWERING_UP",
 			crus.Node{State: "ALLOCATED+POWERING_UP", Busy: true, PoweringUp: true},
 		},
+		{"NodeName=n1 State=IDLE+POWERED_DOWN", crus.Node{State: "IDLE+POWERED_DOWN", Idle: true, Asleep: true}},
+		{"NodeName=n1 State=IDLE+POWERING_DOWN", crus.Node{State: "IDLE+POWERING_DOWN", Asleep: true}},
+		{"NodeName=n1 State=MIXED+POWER_DOWN", crus.Node{State: "MIXED+POWER_DOWN", Busy: true, Responding: true}},
 		{head + "State=UNKNOWN BootTime=None", crus.Node{State: "UNKNOWN"}},
 	} {
 		tt.want.Name = "n1"
@@ -95,6 +102,26 @@ func TestIdleNodeWithAJob(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, nodes[0].Busy && !nodes[0].Idle, "%+v", nodes[0])
 	require.True(t, nodes[1].Idle)
+}
+
+func TestSettings(t *testing.T) {
+	const defaults = "RebootProgram           = (null)\nResumeTimeout           = 60 sec\nReturnToService         = 0\n"
+	const changed = "RebootProgram = /sbin/reboot\nResumeTimeout = INFINITE\nReturnToService = 2\n"
+	for _, tt := range []struct {
+		config, probe string
+		want          crus.WLMSettings
+		wantKind      lifecycle.Kind
+	}{
+		{defaults, "Invalid node name specified", crus.WLMSettings{MayChangeNodes: true, RebootTimeout: time.Minute}, ""},
+		{changed, "Invalid user id", crus.WLMSettings{CanReboot: true, ResumesBootedNodes: true}, ""},
+		{defaults, "something else", crus.WLMSettings{RebootTimeout: time.Minute}, lifecycle.Internal},
+		{"", "Invalid node name specified", crus.WLMSettings{}, lifecycle.Internal},
+	} {
+		runner := &cannedRunner{config: tt.config, err: tt.probe}
+		got, err := slurm.New(slurm.Config{Runner: runner}).Settings(t.Context())
+		require.Equal(t, tt.wantKind, lifecycle.KindOf(err), tt.probe)
+		require.Equal(t, tt.want, got, tt.probe)
+	}
 }
 
 func TestOldVersionsAreRefusedByName(t *testing.T) {

@@ -5,11 +5,16 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // crusCmd has the flags of the original CRUS's command line, and those of sites without HSM.
@@ -23,9 +28,11 @@ type crusCmd struct {
 
 	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"Image, or BOS template, to boot."`
 	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Nodes that boot at a time."`
-	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for their jobs at a time. Default: all."`
-	MaxFailed   int    `placeholder:"N" help:"Halt when so many nodes have failed. Default: --max-booting."`
+	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for jobs at a time. Default: grows with time."`
+	MaxFailed   int    `placeholder:"N" help:"Halt at so many failed nodes. Default: --max-booting; at first 2."`
 	Order       string `enum:"as-free,steps" default:"as-free" help:"Boot each node when it is free, or in steps."`
+
+	RebootCurrent bool `help:"Also reboot the nodes that run the image already."`
 	jobFlags
 }
 
@@ -47,29 +54,53 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		StartingLabel: c.StartingLabel, UpgradingLabel: c.UpgradingLabel, FailedLabel: c.FailedLabel,
 		UpgradeTemplateID: c.Image, UpgradeStepSize: c.MaxBooting, WorkloadManagerType: "slurm",
 		Order: crus.Order(c.Order), MaxDraining: c.MaxDraining, MaxFailed: c.MaxFailed,
+		RebootCurrent: c.RebootCurrent,
 	}
-	selectNodes := func() ([]string, error) {
-		preview, err := s.Jobs().Preview(ctx, spec)
-		if err != nil {
-			return nil, err
-		}
-		return preview.Hosts, nil
-	}
+	session := s.Compute
+	session.Spec = spec
 	err := a.confirmSubmitAndRun(ctx, c.jobFlags, spec, func() (jobReview, error) {
-		nodes, err := selectNodes()
-		recheck := func() error {
-			now, err := selectNodes()
-			if err == nil && !sameNames(now, nodes) {
-				return lifecycle.Conflict.Errorf("the selected nodes have changed since they were shown")
-			}
-			return err
-		}
-		describe := func(w io.Writer) { c.printUpgradePreview(w, nodes) }
+		selection, err := crus.Preview(ctx, session)
 		return jobReview{
-			spec: spec, hosts: nodes, describe: describe, recheck: recheck, maxConcurrent: c.MaxBooting,
+			spec: spec, hosts: selection.Hosts(), forecast: selection,
+			describe: func(w io.Writer) { c.printUpgradePreview(w, selection) },
+			recheck:  func() error { return checkSameSelection(ctx, session, selection) },
+			schedule: func(each time.Duration) (rollout.Schedule, error) { return c.scheduleBoots(selection, each) },
 		}, err
 	})
 	return renameFieldErrorsToFlags(err)
+}
+
+// checkSameSelection refuses a session whose nodes are not those that were shown.
+func checkSameSelection(ctx context.Context, s crus.Session, shown crus.Selection) error {
+	s.RebootCurrent = true // asks no node for its image
+	now, err := crus.Preview(ctx, s)
+	if err == nil && !sameNames(now.Hosts(), shown.Hosts()) {
+		return lifecycle.Conflict.Errorf("the selected nodes have changed since they were shown")
+	}
+	return err
+}
+
+// scheduleBoots returns the schedule of a machine without jobs. Its peak is that of a busy machine.
+func (c *crusCmd) scheduleBoots(selection crus.Selection, each time.Duration) (rollout.Schedule, error) {
+	if len(selection.Nodes) == 0 {
+		return rollout.Schedule{}, nil
+	}
+	boots := rollout.Rollout{Hosts: selection.Nodes, Policy: rollout.Policy{MaxConcurrent: c.MaxBooting}}
+	if crus.Order(c.Order) == crus.AsFree {
+		boots.Policy.Canary = 1
+	}
+	schedule, err := boots.Preview(func(string) time.Duration { return each }, time.Now().UTC())
+	schedule.Peak.Hosts = selection.Nodes[len(selection.Nodes)-selection.MaxUnavailable:]
+	return schedule, err
+}
+
+// checkSlurm is the doctor's check of the user's rights and of slurm.conf.
+func checkSlurm(ctx context.Context, s *site.Site) error {
+	warnings, err := crus.Check(ctx, s.Compute)
+	if len(warnings) > 0 {
+		return doctorWarning(strings.Join(warnings, "; "))
+	}
+	return err
 }
 
 // renameFieldErrorsToFlags replaces the JSON names in an error about a spec with the names of the
@@ -87,18 +118,53 @@ func renameFieldErrorsToFlags(err error) error {
 	return lifecycle.Invalid.Errorf("%w", flags)
 }
 
-func (c *crusCmd) printUpgradePreview(w io.Writer, nodes []string) {
-	printSanitizedLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
-		len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, joinFirstNames(nodes))
+func (c *crusCmd) printUpgradePreview(w io.Writer, selection crus.Selection) {
+	nodes := selection.Nodes
+	if len(nodes) == 0 {
+		printSanitizedLine(w, "No node is rebooted.")
+	} else {
+		printSanitizedLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
+			len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, joinFirstNames(nodes))
+		c.printOrderAndLimits(w, selection)
+	}
+	printExceptions(w, selection.Exceptions)
+	for _, warning := range selection.Warnings {
+		printSanitizedLine(w, "WARNING: %s", warning)
+	}
+}
+
+func (c *crusCmd) printOrderAndLimits(w io.Writer, selection crus.Selection) {
+	halts := strconv.Itoa(cmp.Or(c.MaxFailed, c.MaxBooting))
 	if crus.Order(c.Order) == crus.AsFree {
-		printSanitizedLine(w,
-			"Up to %d nodes with jobs are drained at once. Each is rebooted when its jobs have ended.",
-			cmp.Or(c.MaxDraining, len(nodes)))
+		printSanitizedLine(w, "One node goes first. When it is back, each node is rebooted once its jobs have ended.")
+		if c.MaxFailed == 0 {
+			halts += ", or 2 until one is back"
+		}
 	} else {
 		printSanitizedLine(w, "Each step is drained, and rebooted when all its jobs have ended.")
 	}
-	printSanitizedLine(w, "Failed nodes at which the upgrade halts: %d", cmp.Or(c.MaxFailed, c.MaxBooting))
+	printSanitizedLine(w, "Up to %d nodes take no new jobs at a time; up to %d of them are kept empty.",
+		selection.MaxUnavailable, selection.MaxEmpty)
+	printSanitizedLine(w, "Failed nodes at which the upgrade halts: %s", halts)
 	if c.DryRun {
 		printSanitizedLine(w, "The schedule leaves out the time that nodes are drained and wait for their jobs.")
+	}
+}
+
+// printExceptions prints each group of unusual nodes, and the reason of each node that has one.
+func printExceptions(w io.Writer, exceptions []crus.Exception) {
+	groups := map[string][]crus.Exception{}
+	for _, e := range exceptions {
+		groups[e.Summary()] = append(groups[e.Summary()], e)
+	}
+	for _, summary := range slices.Sorted(maps.Keys(groups)) {
+		var names []string
+		for _, e := range groups[summary] {
+			names = append(names, e.Node)
+		}
+		printSanitizedLine(w, "%d of the nodes: %s: %s", len(names), summary, joinFirstNames(names))
+		for _, e := range groups[summary] {
+			printFieldIfSet(w, "  "+e.Node, e.Detail)
+		}
 	}
 }

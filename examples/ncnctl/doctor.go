@@ -36,6 +36,11 @@ const gatePrerequisites = "prerequisites"
 // errAbsent is the answer of a check of an optional service that the site does not have.
 var errAbsent = errors.New("absent")
 
+// doctorWarning is the answer of a check that passes, but has found something to improve.
+type doctorWarning string
+
+func (w doctorWarning) Error() string { return string(w) }
+
 type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
 	Write   bool `help:"Also write, read and delete a small object in the backup store."`
@@ -55,7 +60,7 @@ type doctorCheck struct {
 	What  string `json:"what"`
 	Node  string `json:"node,omitempty"`
 	Field string `json:"field,omitempty"` // of the site file, where a failure is corrected
-	Found string `json:"found"`           // good, down, absent, or the kind of the error; of a gate: yes, no or unknown
+	Found string `json:"found"`           // good, down, absent, warning, or an error's kind; of a gate: yes, no or unknown
 	Why   string `json:"why,omitempty"`
 	run   func(context.Context) error
 }
@@ -99,7 +104,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	rows := [][]string{{"WHAT", "NODE", "FOUND", "SITE FILE", "WHY"}}
 	for _, c := range checks {
 		field := ""
-		if !slices.Contains([]string{"good", "down", "absent"}, c.Found) {
+		if !slices.Contains([]string{"good", "down", "absent", "warning"}, c.Found) {
 			field, failures = c.Field, failures+1
 		}
 		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
@@ -204,6 +209,8 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 			err := checks[i].run(ctx)
 			if checks[i].Found = verdict(lifecycle.KindOf(err)); errors.Is(err, errAbsent) {
 				checks[i].Found = "absent"
+			} else if w, ok := errors.AsType[doctorWarning](err); ok {
+				checks[i].Found, checks[i].Why = "warning", string(w)
 			} else if err != nil {
 				checks[i].Why = formatCause(err, checks[i].Node)
 			}
@@ -237,9 +244,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(s.File.HasKubernetes(), "kubernetes", "kubeconfig", func(ctx context.Context) error {
 		return discardValue(n.Kube.Nodes(ctx))
 	})
-	add(s.Compute.WLM != nil && s.File.Gateway == "", "slurm", "slurm", func(ctx context.Context) error {
-		return discardValue(s.Compute.WLM.NodeStates(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
-	})
+	add(s.Compute.WLM != nil, "slurm", "slurm, compute", func(ctx context.Context) error { return checkSlurm(ctx, s) })
 	add(n.Etcd != nil, "etcd", "etcd, secrets", func(ctx context.Context) error {
 		return discardValue(n.Etcd.Members(ctx))
 	})

@@ -17,8 +17,11 @@ import (
 func (a *app) runAndPrintDryRun(
 	ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration,
 ) error {
-	p.Policy.MaxConcurrent = cmp.Or(r.maxConcurrent, p.Policy.MaxConcurrent)
-	schedule, err := previewRolloutSchedule(ctx, p, each)
+	makeSchedule := r.schedule
+	if makeSchedule == nil {
+		makeSchedule = func(each time.Duration) (rollout.Schedule, error) { return previewRolloutSchedule(ctx, p, each) }
+	}
+	schedule, err := makeSchedule(each)
 	if err != nil {
 		return err
 	}
@@ -29,7 +32,7 @@ func (a *app) runAndPrintDryRun(
 	data := map[string]any{"cluster": a.site.File.Cluster, "forecast": r.forecast, "schedule": schedule, "job": status}
 	err = a.printInOutputFormat(data, func() {
 		a.printJobPreview(a.stdout, p, r)
-		if len(p.Hosts) > 1 || len(schedule.NotStarted) > 0 {
+		if len(schedule.Hosts) > 1 || len(schedule.NotStarted) > 0 {
 			a.printSchedule(schedule)
 		}
 		a.printDryRunVerdicts(status)

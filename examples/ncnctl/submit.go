@@ -30,9 +30,9 @@ type jobReview struct {
 	refusal  error           // why a host would be refused now
 	recheck  func() error    // optional: called between the confirmation and the submission
 
-	// maxConcurrent is the number of hosts at a time, if the job's policy does not tell it.
+	// schedule returns the schedule for a time per host, if the job's policy does not tell it.
 	// describe then prints the order and the limits.
-	maxConcurrent int
+	schedule func(each time.Duration) (rollout.Schedule, error)
 }
 
 // confirmSubmitAndRun is the way of every request: preview, confirm, submit, run. inspect is called
@@ -83,7 +83,7 @@ func (a *app) confirmSubmitAndRun(
 
 func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview) {
 	printFieldIfSet(w, "Cluster", a.site.File.Cluster)
-	if r.describe(w); r.maxConcurrent > 0 {
+	if r.describe(w); r.schedule != nil {
 		return
 	}
 	if len(preview.Hosts) > 1 {

@@ -2,6 +2,8 @@ package site
 
 import (
 	"context"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -30,6 +32,7 @@ type Compute struct {
 	DrainTimeout Duration `json:"drainTimeout,omitzero"`
 	BootTimeout  Duration `json:"bootTimeout,omitzero"`
 	ReadyTimeout Duration `json:"readyTimeout,omitzero"`
+	HealthGrace  Duration `json:"healthGrace,omitzero"`
 	Settle       Duration `json:"settle,omitzero"`
 }
 
@@ -55,7 +58,11 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	if c.Power && !f.hasBMCs() {
 		wrong.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
 	}
-	if min(c.DrainTimeout.Duration, c.BootTimeout.Duration, c.ReadyTimeout.Duration, c.Settle.Duration) < 0 {
+	if c.HealthGrace.Duration != 0 && c.Image+c.Health == "" {
+		wrong.add("compute.healthGrace needs a check: set compute.health")
+	}
+	times := []Duration{c.DrainTimeout, c.BootTimeout, c.ReadyTimeout, c.HealthGrace, c.Settle}
+	if slices.ContainsFunc(times, func(d Duration) bool { return d.Duration < 0 }) {
 		wrong.add("compute has a negative time: want one such as 30m")
 	}
 }
@@ -74,7 +81,7 @@ func (s *Site) configureComputeUpgrades() {
 	s.Compute = crus.Session{
 		PollInterval: f.Poll.Duration, SettleTime: c.Settle.Duration,
 		DrainTimeout: c.DrainTimeout.Duration, BootTimeout: c.BootTimeout.Duration,
-		ReadyTimeout: c.ReadyTimeout.Duration,
+		ReadyTimeout: c.ReadyTimeout.Duration, HealthGrace: c.HealthGrace.Duration,
 	}
 	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}
 	if f.Gateway != "" {
@@ -97,11 +104,15 @@ func (s *Site) configureComputeUpgrades() {
 	}
 }
 
+// scontrolReboot finds that command in a script, outside comments.
+var scontrolReboot = regexp.MustCompile(`(?m)^[^#\n]*\bscontrol[ \t]+(-\S+[ \t]+)*reboot`)
+
 func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 	c := s.File.Compute
 	cfg := direct.Config{WLM: s.Compute.WLM, Journal: s.Journal, Images: c.Images, BMC: s.File.findBMC}
 	if c.Reboot != "" {
 		cfg.Command = shell.RebootFunc(c.Reboot)
+		cfg.CommandUsesWLM = scontrolReboot.MatchString(c.Reboot)
 	}
 	if c.Power {
 		cfg.Power = s.NCN.Power

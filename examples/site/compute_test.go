@@ -56,3 +56,14 @@ func TestImageThatNothingSelectsOrChecksIsRefused(t *testing.T) {
 		require.NoError(t, s.Compute.Boot.CheckCanBoot(t.Context(), "", []string{"cn1"}), "a plain reboot")
 	}
 }
+
+func TestScontrolRebootIsFoundInTheScript(t *testing.T) {
+	for script, want := range map[string]bool{
+		`scontrol reboot $NODE`: true, `wwctl node set $NODE\nsudo /usr/bin/scontrol -Q reboot $NODE`: true,
+		`ssh $NODE reboot`: false, `pm -c $NODE # not scontrol reboot`: false,
+	} {
+		s, err := loadCompute(t, `compute: {reboot: "`+script+`"}`)
+		require.NoError(t, err)
+		require.Equal(t, want, s.Compute.Boot.Traits().UsesWLM, script)
+	}
+}

@@ -172,7 +172,7 @@ func (n *computeNode) rebootByBOS(b *bosSession) {
 		if n.bos.Session != b.Name || !n.bos.Enabled {
 			return
 		}
-		boots := n.boots
+		life := n.life
 		tell("powering_on", "power_on_called")
 		if n.fault == NeverBoots {
 			n.c.env.ScheduleAfter(n.c.env.ScaleByPace(bosRetryLimit), ours(func() {
@@ -184,7 +184,7 @@ func (n *computeNode) rebootByBOS(b *bosSession) {
 		n.c.env.ScheduleAfter(cfg.POST, func() {
 			kernel := n.c.env.EventTime()
 			n.c.env.ScheduleAfter(n.bootTime, func() {
-				if n.boots != boots {
+				if n.life != life {
 					return
 				}
 				n.image = b.Template
@@ -259,6 +259,9 @@ func (st Store) DisableBootComponent(ctx context.Context, xname, why string) err
 func (c *Cluster) BOS() crus.Boot { return bosClient{c} }
 
 type bosClient struct{ c *Cluster }
+
+// Traits implements [crus.Boot].
+func (bosClient) Traits() crus.BootTraits { return crus.BootTraits{PowersOn: true, Queues: true} }
 
 // CheckCanBoot implements [crus.Boot].
 func (f bosClient) CheckCanBoot(ctx context.Context, template string, xnames []string) error {

@@ -71,6 +71,7 @@ type Cluster struct {
 	unavailable    int           // nodes that are out of service for an upgrade
 	maxUnavailable int           // maximum of unavailable
 	slurmDownUntil time.Time     // slurmctld does not answer until this time
+	slurmConfig    SlurmConfig
 }
 
 // computeNode is a diskless node.
@@ -78,9 +79,10 @@ type computeNode struct {
 	c     *Cluster
 	xname string
 	nid   int
-	name  string // in Slurm
-	up    bool   // slurmd runs
-	boots int
+	name  string    // in Slurm
+	up    bool      // slurmd runs
+	boots int       // completed boots
+	life  int       // changes whenever the node goes off or comes up, which ends the timers of its boot
 	since time.Time // start of the running system
 	image string    // template of the last boot
 	fault string    // fault of the next boots
@@ -137,8 +139,12 @@ func (n *computeNode) shutDownAndKillJob() {
 		n.c.env.AddViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
 		n.slurm.job = ""
 	}
+	n.turnOff()
+}
+
+func (n *computeNode) turnOff() {
 	n.up = false
-	n.boots++
+	n.life++
 	n.scheduleNotResponding()
 }
 
@@ -146,8 +152,9 @@ func (n *computeNode) shutDownAndKillJob() {
 func (n *computeNode) finishBoot(since time.Time) {
 	n.up, n.since = true, since.Truncate(time.Second)
 	n.boots++
+	n.life++
 	if n.fault != NeverRegisters {
-		n.registerAsDownAfterBoot()
+		n.registerAfterBoot()
 	}
 }
 
@@ -189,7 +196,7 @@ func (w *Admin) LastBootedImage(xname string) (image string) {
 
 // BootCount returns how many times the node was booted.
 func (w *Admin) BootCount(xname string) (boots int) {
-	w.withNode(xname, func(n *computeNode) { boots = n.boots / 2 })
+	w.withNode(xname, func(n *computeNode) { boots = n.boots })
 	return boots
 }
 
@@ -208,9 +215,9 @@ func (w *Admin) SetBootTime(xname string, d time.Duration) {
 // DisableInHSM marks the node as disabled in HSM, so that BOS leaves it out.
 func (w *Admin) DisableInHSM(xname string) { w.SetBootFault(xname, disabledInHSM) }
 
-// PowerOff turns a node off, also during a job.
+// PowerOff turns a node off, also during a job. Slurm shows the job until it sets the node down.
 func (w *Admin) PowerOff(xname string) {
-	w.withNode(xname, func(n *computeNode) { n.slurm.job = ""; n.shutDownAndKillJob() })
+	w.withNode(xname, func(n *computeNode) { n.turnOff() })
 }
 
 // CreateGroup creates a group in HSM, or replaces its members.

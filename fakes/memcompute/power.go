@@ -70,19 +70,19 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 // powerOn starts a network boot.
 func (n *computeNode) powerOn() {
 	n.booting = true
-	boots := n.boots
+	life := n.life
 	if n.fault == NeverBoots {
 		return
 	}
 	n.c.env.ScheduleAfter(n.c.cfg.POST, func() {
-		if n.boots != boots || !n.booting {
+		if n.life != life || !n.booting {
 			return
 		}
 		n.c.cfg.BSS.RecordFetch(n.xname, "bootscript")
 		entry, _ := n.c.cfg.BSS.BootData(n.xname)
 		kernel := n.c.env.EventTime()
 		n.c.env.ScheduleAfter(n.bootTime, func() {
-			if n.boots != boots || !n.booting {
+			if n.life != life || !n.booting {
 				return
 			}
 			n.booting, n.image = false, entry.Kernel

@@ -23,6 +23,8 @@ type slurmNode struct {
 	drained       string          // "DRAIN" or "FAIL"
 	reason        string          // with its author and time
 	booted        time.Time       // BootTime
+	power         string          // "POWERED_DOWN" or "POWERING_UP"
+	rebootIssued  bool            // REBOOT_ISSUED
 	pings         int
 
 	changed       time.Time // last change of drained and reason
@@ -43,6 +45,12 @@ func (s *slurmNode) formatState() string {
 	if s.drained != "" {
 		state += "+" + s.drained
 	}
+	if s.power != "" {
+		state += "+" + s.power
+	}
+	if s.rebootIssued {
+		state += "+REBOOT_ISSUED"
+	}
 	if s.notResponding {
 		state += "+NOT_RESPONDING"
 	}
@@ -51,10 +59,10 @@ func (s *slurmNode) formatState() string {
 
 // scheduleNotResponding schedules slurmctld's reaction to a node that stops responding.
 func (n *computeNode) scheduleNotResponding() {
-	boots, pings := n.boots, n.slurm.pings
+	life, pings := n.life, n.slurm.pings
 	gone := func(f func()) func() {
 		return func() {
-			if n.boots == boots && n.slurm.pings == pings {
+			if n.life == life && n.slurm.pings == pings && n.slurm.power == "" {
 				f()
 			}
 		}
@@ -62,6 +70,7 @@ func (n *computeNode) scheduleNotResponding() {
 	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmNoResponseDelay), gone(func() { n.slurm.notResponding = true }))
 	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmTimeout), gone(func() {
 		n.slurm.notResponding, n.slurm.down = true, true
+		n.slurm.job = "" // set_node_down_ptr in src/slurmctld/node_mgr.c
 		if n.slurm.reason == "" {
 			n.slurm.reason = n.c.reasonWithUserAndTime("Not responding")
 		}
@@ -78,13 +87,24 @@ func (n *computeNode) registerWithSlurm() {
 	n.startNextJob()
 }
 
-// registerAsDownAfterBoot sets the node down, as slurmctld does with its default ReturnToService=0
-// (validate_node_specs in src/slurmctld/node_mgr.c).
-func (n *computeNode) registerAsDownAfterBoot() {
+// registerAfterBoot sets the node down unless Slurm has booted it, as slurmctld does with its
+// default ReturnToService=0. A node that was asleep loses its reason (validate_node_specs in
+// src/slurmctld/node_mgr.c).
+func (n *computeNode) registerAfterBoot() {
 	s := &n.slurm
-	if s.down = true; s.reason == "" || strings.HasPrefix(s.reason, "Not responding") {
-		s.reason = n.c.reasonWithUserAndTime("Node unexpectedly rebooted")
+	if s.power == poweredDown {
+		n.setDrainState(s.drained, "")
 	}
+	switch {
+	case s.rebootIssued:
+		s.down = false
+	case s.power == poweringUp:
+	case s.reason == "" || strings.HasPrefix(s.reason, "Not responding"):
+		s.down, s.reason = true, n.c.reasonWithUserAndTime("Node unexpectedly rebooted")
+	default:
+		s.down = true
+	}
+	s.power, s.rebootIssued = "", false
 	n.registerWithSlurm()
 }
 
@@ -102,7 +122,7 @@ func (n *computeNode) startNextJob() {
 	}
 	s.job = job
 	n.c.env.ScheduleAfter(length, func() {
-		if s.job == job {
+		if s.job == job && n.up {
 			s.job = ""
 			n.startNextJob()
 		}
@@ -143,11 +163,15 @@ func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 		}
 		if state == "DOWN" {
 			s.down, s.reason = true, n.c.reasonWithUserAndTime(reason)
+			s.job = ""
 			return ""
 		}
 		if s.drained != state || strings.Split(s.reason, " [")[0] != reason { // an unchanged reason keeps its time
 			n.setDrainState(state, n.c.reasonWithUserAndTime(reason))
 		}
+		return ""
+	case "POWER_UP":
+		n.powerUpBySlurm()
 		return ""
 	case "UNDRAIN": // update_node in src/slurmctld/node_mgr.c
 		switch {
@@ -165,6 +189,7 @@ func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 		}
 		n.setDrainState("", "")
 		s.down, s.notResponding, s.booted = false, true, time.Time{}
+		s.rebootIssued = false
 		s.pings++
 		if !n.up {
 			n.scheduleNotResponding()
@@ -221,7 +246,9 @@ func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status i
 	if len(args) > 0 && args[0] == "-a" { // no partition is hidden
 		args = args[1:]
 	}
-	show := (len(args) == 3 || len(args) == 4) && slices.Equal(args[:3], []string{"-o", "show", "node"})
+	isConfig := slices.Equal(args, []string{"show", "config"})
+	isNodes := (len(args) == 3 || len(args) == 4) && slices.Equal(args[:3], []string{"-o", "show", "node"})
+	show := isConfig || isNodes
 	update := len(args) >= 3 && args[0] == "update" && strings.HasPrefix(args[1], "NodeName=")
 	switch {
 	case !show && !update:
@@ -233,6 +260,12 @@ func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status i
 	case c.env.Now().Before(c.slurmDownUntil):
 		fmt.Fprintln(stderr, "slurm_update error: Unable to contact slurm controller (connect failure)")
 		return 1
+	case update && c.slurmConfig.IsUnprivileged:
+		fmt.Fprintln(stderr, deniedText)
+		return 1
+	case isConfig:
+		c.printSlurmConfig(stdout)
+		return 0
 	case show && len(args) == 3:
 		for _, n := range c.nodes {
 			fmt.Fprintln(stdout, n.formatScontrolLine())
@@ -304,6 +337,9 @@ func (f slurmClient) forEachNode(
 			return lifecycle.OpErrorf(lifecycle.Unavailable, "fakes.Slurm",
 				"Unable to contact slurm controller (connect failure)")
 		}
+		if call.Writes && f.c.slurmConfig.IsUnprivileged {
+			return deniedError()
+		}
 		var err error
 		for _, x := range xnames {
 			n := f.c.byID[x]
@@ -340,8 +376,13 @@ func (f slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.No
 		s := &n.slurm
 		node := crus.Node{Name: n.xname}
 		if n.name != "" {
-			node = crus.Node{Name: n.xname, State: s.formatState(), Busy: s.job != "", Idle: s.job == "" && !s.unknown,
-				Responding: !s.unknown && !s.notResponding, Down: s.down, Drained: s.drained != "", Booted: s.booted}
+			node = crus.Node{
+				Name: n.xname, State: s.formatState(), Busy: s.job != "",
+				Idle:       s.job == "" && !s.unknown && !s.rebootIssued,
+				Responding: !s.unknown && !s.notResponding && !s.rebootIssued && s.power == "",
+				Down:       s.down, Drained: s.drained != "", Booted: s.booted,
+				Rebooting: s.rebootIssued, Asleep: s.power == poweredDown,
+			}
 		}
 		if reason, stamp, ok := strings.Cut(s.reason, " [root@"); ok {
 			node.Reason = reason

@@ -103,7 +103,7 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/services":         {"", "kube", "internal/guard", "internal/jobscope"},
 		"ncn/sshrun":           {"", "internal/shell"},
 		"ncn/csm":              {"", "power", "bss", "ncn", "ncn/services", "internal/httpx", "internal/cache"},
-		"crus":                 {"", "job", "job/rollout"},
+		"crus":                 {"", "job", "job/rollout", "internal/guard"},
 		"crus/crustest":        {"", "crus", "internal/conformance"},
 		"crus/slurm":           {"", "crus"},
 		"crus/bos":             {"", "crus", "internal/httpx"},

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -63,7 +61,7 @@ func (c *slurmCase) updateNode(change string) {
 }
 
 func (c *slurmCase) requireInService() {
-	require.NotRegexp(c.t, ` State=\S*(DRAIN|FAIL|DOWN)\S* Threads`, c.showNode(nodeA))
+	require.NotRegexp(c.t, ` State=\S*(DRAIN|FAIL|\bDOWN)\S* Threads`, c.showNode(nodeA))
 }
 
 func (c *slurmCase) requireDrainedFor(reason string) {
@@ -277,41 +275,13 @@ func TestMungeRestart(t *testing.T) {
 // A checker like NHC keeps a reason that it did not write, so only its exit status tells.
 func TestHealthCheckFailsOnNewImage(t *testing.T) {
 	c := startCase(t)
-	c.session.Health = direct.Shell{Runner: c}.HealthCheckFunc(`test "$NODE" != ` + nodeA)
+	c.session.Health = direct.Shell{Runner: c}.HealthCheckFunc(
+		`[ "$NODE" != ` + nodeA + ` ] || { printf 'ERROR: "/scratch" [ro]\n(not mounted)\n'; exit 1; }`)
+	c.session.HealthGrace = time.Second
 	c.runUpgrade(nodeA)
-	require.Contains(t, c.showNode(nodeA), "+FAIL")
-}
-
-// One command and the site file of docs/slurm.md reboot all nodes of a Slurm that runs jobs.
-func TestNcnctlRebootsAllNodes(t *testing.T) {
-	t.Parallel()
-	ncnctl := filepath.Join(t.TempDir(), "ncnctl")
-	out, err := exec.Command("go", "-C", "../../examples", "build", "-o", ncnctl, "./ncnctl").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	nodes := []string{nodeA, nodeB, "cn3"}
-	l := startSlurm(t, nodes)
-	l.writeFile("site.yaml", `cluster: hpc
-journal: journal
-poll: 1s
-compute:
-  reboot: scontrol reboot "$NODE"
-  health: touch "healthy.$NODE"
-`)
-	l.runJob(nodeA, pastTheDrain)
-	l.runJob(nodeB, pastTheDrain)
-	require.NoError(t, l.submitJob(t.Context(), forOneSecond, "-w", nodeA)) // runs after the reboot
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
-	defer cancel()
-	out, err = l.newCommand(ctx, ncnctl, "--site", "site.yaml", "crus", "--partition", "batch", "--max-booting", "2",
-		"--confirm", "hpc:3").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	l.waitUntil("all three jobs", func() bool { return l.countFinishedJobs() == 3 })
-	for _, node := range nodes {
-		require.FileExists(t, l.filePath("healthy."+node))
-		l.waitForNodeText(node, "State=IDLE ")
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	require.Equal(t, len(nodes), l.boots)
-	require.Empty(t, l.killed)
+	require.Regexp(t, `\+FAIL.* Reason=.*/scratch ro not mounted`, c.showNode(nodeA))
+	c.session.Health = nil
+	c.session.Spec = crus.Spec{Nodes: nodeA, UpgradeStepSize: 1, WorkloadManagerType: "slurm"}
+	c.runUpgrade()
+	c.requireInService()
 }

@@ -46,7 +46,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	wlm := slurm.New(slurm.Config{Runner: l, Names: groups})
 	crustest.WLM(t, wlm, crustest.Site{Nodes: xnames, PollInterval: 100 * time.Millisecond, Timeout: patience})
 
-	ctx, stop := context.WithTimeout(t.Context(), 12*time.Minute) // the withdrawal alone is watched for 105 s
+	ctx, stop := context.WithTimeout(t.Context(), 12*time.Minute)
 	defer stop()
 	submitting, stopJobs := context.WithCancel(ctx)
 	var load sync.WaitGroup

@@ -10,12 +10,13 @@ journal: journal
 
 # The scripts run where scontrol runs, with the node's name in $NODE and --image in $IMAGE.
 compute:
-  # slurm.conf needs a RebootProgram. Give no reason, and neither ASAP nor nextstate.
+  # slurm.conf needs a RebootProgram and a long ResumeTimeout. Give no reason, ASAP or nextstate.
   reboot: scontrol reboot "$NODE"
   # Prints the name of the running image.
   #image: ssh -n "$NODE" cat /etc/image-name
   # A node takes jobs again only when this script passes.
   #health: ssh -n "$NODE" nhc
+  #healthGrace: 5m
   #drainTimeout: 168h
   #readyTimeout: 30m
 

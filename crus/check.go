@@ -1,0 +1,51 @@
+package crus
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// shortestBoot is the least time in which a server is assumed to reboot.
+const shortestBoot = 5 * time.Minute
+
+// Check asks the workload manager whether the transports of s can upgrade nodes, and changes
+// nothing. The Spec is ignored. Check returns [lifecycle.Precondition] for a user who may not
+// change nodes, and for a setting with which a reboot would fail or be unsafe. Each new session is
+// checked in the same way.
+func Check(ctx context.Context, s Session) (warnings []string, err error) {
+	const op = "crus.Check"
+	if s.WLM == nil || s.Boot == nil {
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the session has no %s: set it", s.missingTransportName())
+	}
+	warnings, err = s.checkWLM(ctx)
+	return warnings, lifecycle.WrapOp(err, op)
+}
+
+func (s Session) checkWLM(ctx context.Context) (warnings []string, err error) {
+	settings, err := s.WLM.Settings(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case !settings.MayChangeNodes:
+		return nil, lifecycle.Precondition.Errorf(
+			"the user who runs scontrol may not change nodes: use root, SlurmUser, or AdminLevel=Administrator")
+	case !s.Boot.Traits().UsesWLM:
+		return nil, nil
+	case !settings.CanReboot:
+		return nil, lifecycle.Precondition.Errorf(
+			"slurm.conf has no RebootProgram, which scontrol reboot needs: set one",
+		)
+	case settings.RebootTimeout == 0 || settings.RebootTimeout >= shortestBoot:
+		return nil, nil
+	}
+	problem := fmt.Sprintf("ResumeTimeout in slurm.conf is only %.0f s", settings.RebootTimeout.Seconds())
+	advice := fmt.Sprintf("raise it above the time of a boot, and to at least %.0f", shortestBoot.Seconds())
+	if settings.ResumesBootedNodes { // Slurm 22.05 removes the drain at the timeout
+		return nil, lifecycle.Precondition.Errorf(
+			"%s, so with ReturnToService=2 a slower node could take jobs before its checks: %s", problem, advice)
+	}
+	return []string{problem + ", so Slurm sets a slower node down until the upgrade resumes it: " + advice}, nil
+}

@@ -1,0 +1,64 @@
+package crus
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// concludeNode is [rollout.Rollout.Conclude]: it reads a node's result from the records of its run.
+func (s Session) concludeNode(all *rollout.State, run lifecycle.Status) rollout.Conclusion {
+	if left := stepResultOf[turn](run, stepDrain).Left; left != nil {
+		return rollout.Conclusion{Skipped: true, Note: left.String()}
+	}
+	var notes []string
+	if stepResultOf[provenBoot](run, stepBoot).WasInService {
+		notes = append(notes, raceWarning)
+	}
+	for _, step := range []string{stepResume, stepCleanUp} {
+		if reason := stepResultOf[finalState](run, step).Reason; reason != "" {
+			notes = append(notes, "stays out of service: "+reason)
+		}
+	}
+	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: s.haltReason(all, run)}
+}
+
+// haltReason returns why a session gives up its proof after this run, or "". A node that went down
+// and failed may be broken itself, so a second node is tried.
+func (s Session) haltReason(all *rollout.State, run lifecycle.Status) string {
+	hasFailedBoot := run.State != lifecycle.StateDone && slices.ContainsFunc(run.Steps, isBegunReboot)
+	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasProof(all) {
+		return ""
+	}
+	isFailed := func(h rollout.HostState) bool { return h.Outcome == lifecycle.OutcomeFailed }
+	switch {
+	case !stepResultOf[finalState](run, stepCleanUp).WentDown:
+		return "the first node, " + run.Target + ", could not be rebooted"
+	case slices.ContainsFunc(all.Hosts, isFailed):
+		return "the first two nodes have failed, and none has come back"
+	}
+	return ""
+}
+
+// hasProof reports whether a node has been upgraded.
+func hasProof(s *rollout.State) bool {
+	for i := range s.Hosts {
+		if s.Hosts[i].Outcome == lifecycle.OutcomeDone {
+			return true
+		}
+	}
+	return false
+}
+
+// stepResultOf is [loadStepResult] for a run that has ended.
+func stepResultOf[T any](run lifecycle.Status, step string) (v T) {
+	for _, s := range run.Steps {
+		if s.ID == step && s.Outcome == lifecycle.OutcomeDone {
+			_ = json.Unmarshal([]byte(s.Message), &v)
+		}
+	}
+	return v
+}

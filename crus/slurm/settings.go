@@ -1,0 +1,61 @@
+package slurm
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+)
+
+// probeNode is the name of a node that does not exist.
+const probeNode = "lifecycle-permission-probe"
+
+// Settings implements [crus.WLM]. To learn the user's rights, Settings asks Slurm to change a node
+// that does not exist: slurmctld checks the user first, and logs the attempt.
+func (c *Client) Settings(ctx context.Context) (crus.WLMSettings, error) {
+	settings, err := c.readSettings(ctx)
+	return settings, lifecycle.WrapOp(err, "slurm.Settings")
+}
+
+func (c *Client) readSettings(ctx context.Context) (s crus.WLMSettings, err error) {
+	if err := c.checkMinSlurmVersion(ctx); err != nil {
+		return s, err
+	}
+	out, err := c.runScontrolOrSqueue(ctx, Show, "show", "config")
+	if err != nil {
+		return s, err
+	}
+	if s, err = parseConfig(out); err != nil {
+		return s, err
+	}
+	_, err = c.runScontrolOrSqueue(ctx, Show, "update", "NodeName="+probeNode, "State=UNDRAIN")
+	isScontrolsAnswer := errors.As(err, new(*lifecycle.ExitError))
+	switch kind := lifecycle.KindOf(err); {
+	case isScontrolsAnswer && kind == lifecycle.Denied:
+		return s, nil
+	case isScontrolsAnswer && kind == lifecycle.NotFound, err == nil:
+		s.MayChangeNodes = true
+		return s, nil
+	}
+	return s, err
+}
+
+// parseConfig parses the lines "KEY = VALUE" of `scontrol show config`.
+func parseConfig(text string) (s crus.WLMSettings, err error) {
+	config := map[string]string{}
+	for line := range strings.Lines(text) {
+		key, value, _ := strings.Cut(line, "=")
+		config[strings.TrimSpace(key)] = strings.TrimSpace(value)
+	}
+	s.CanReboot = config["RebootProgram"] != "" && config["RebootProgram"] != "(null)"
+	s.ResumesBootedNodes = config["ReturnToService"] == "2"
+	if timeout := config["ResumeTimeout"]; timeout != "INFINITE" {
+		if s.RebootTimeout, err = time.ParseDuration(strings.TrimSuffix(timeout, " sec") + "s"); err != nil {
+			return s, lifecycle.Internal.Errorf("scontrol show config has the ResumeTimeout %q", timeout)
+		}
+	}
+	return s, nil
+}

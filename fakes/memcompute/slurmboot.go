@@ -1,0 +1,152 @@
+package memcompute
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+)
+
+// SlurmConfig has settings of Slurm. The zero SlurmConfig has Slurm's defaults, and a user who is
+// its administrator.
+type SlurmConfig struct {
+	HasRebootProgram bool
+	ResumeTimeout    time.Duration // default: 60 s
+	IsUnprivileged   bool          // the user of scontrol may not change nodes
+}
+
+func (c SlurmConfig) resumeTimeout() time.Duration { return cmp.Or(c.ResumeTimeout, time.Minute) }
+
+// ConfigureSlurm replaces the settings of Slurm.
+func (w *Admin) ConfigureSlurm(cfg SlurmConfig) {
+	w.withLockedCluster(func(all *Cluster) { all.slurmConfig = cfg })
+}
+
+// printSlurmConfig prints the lines of `scontrol show config` that the fake has settings for.
+func (c *Cluster) printSlurmConfig(stdout io.Writer) {
+	program := "(null)"
+	if c.slurmConfig.HasRebootProgram {
+		program = "/sbin/reboot"
+	}
+	fmt.Fprintf(stdout, "RebootProgram           = %s\n", program)
+	fmt.Fprintf(stdout, "ResumeTimeout           = %.0f sec\n", c.slurmConfig.resumeTimeout().Seconds())
+	fmt.Fprintln(stdout, "ReturnToService         = 0")
+}
+
+// Settings implements [crus.WLM].
+func (f slurmClient) Settings(ctx context.Context) (s crus.WLMSettings, err error) {
+	err = f.forEachNode(ctx, OpSlurmRead, nil, nil)
+	f.c.Admin().withLockedCluster(func(all *Cluster) {
+		cfg := all.slurmConfig
+		s = crus.WLMSettings{
+			MayChangeNodes: !cfg.IsUnprivileged, CanReboot: cfg.HasRebootProgram, RebootTimeout: cfg.resumeTimeout(),
+		}
+	})
+	return s, err
+}
+
+// Wake implements [crus.WLM].
+func (f slurmClient) Wake(ctx context.Context, xnames []string) error {
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+		return n.applyScontrolUpdate("POWER_UP", "")
+	})
+}
+
+// Suspend turns a node off as Slurm's power saving does after SuspendTime, also if the node is
+// drained, or is being booted by others. Like Slurm, Suspend passes over a node that has a job, or
+// that Slurm is booting (_do_power_work in src/slurmctld/power_save.c). No job wakes the node.
+func (w *Admin) Suspend(xname string) {
+	w.withNode(xname, func(n *computeNode) {
+		s := &n.slurm
+		if s.job != "" || s.power != "" || s.rebootIssued {
+			return
+		}
+		n.booting = false
+		n.shutDownAndKillJob()
+		s.power, s.notResponding = poweredDown, false
+		s.pings++ // slurmctld does not ping the node
+	})
+}
+
+// The flags of Slurm's power saving.
+const (
+	poweredDown = "POWERED_DOWN"
+	poweringUp  = "POWERING_UP"
+)
+
+// powerUpBySlurm runs the ResumeProgram. Slurm drops the reason at once, and the drain at
+// ResumeTimeout (_do_power_work in src/slurmctld/power_save.c).
+func (n *computeNode) powerUpBySlurm() {
+	s := &n.slurm
+	if s.power != poweredDown {
+		return
+	}
+	s.power, s.notResponding = poweringUp, true
+	n.setDrainState(s.drained, "")
+	if !n.booting {
+		n.powerOn()
+	}
+	life := n.life
+	n.c.env.ScheduleAfter(n.c.slurmConfig.resumeTimeout(), func() {
+		if n.life == life && s.power == poweringUp {
+			s.power, s.down = poweredDown, true
+			n.setDrainState(strings.TrimPrefix(s.drained, "DRAIN"), n.c.reasonWithUserAndTime("ResumeTimeout reached"))
+		}
+	})
+}
+
+// ScontrolReboot simulates `scontrol reboot NODE` for an idle node, and has the type of
+// direct.Config.Command. The image is ignored. Without a RebootProgram the command fails. Slurm
+// passes over a sleeping node without an error (_slurm_rpc_reboot_nodes in
+// src/slurmctld/proc_req.c), and removes the drain of a node that is not back at ResumeTimeout
+// (check_reboot_nodes in node_mgr.c).
+func (w *Admin) ScontrolReboot(ctx context.Context, xname, _ string) error {
+	return slurmClient{w.c}.forEachNode(ctx, OpSlurmUpdate, []string{xname}, func(n *computeNode) string {
+		s := &n.slurm
+		switch {
+		case !n.c.slurmConfig.HasRebootProgram:
+			return "scontrol: error: RebootProgram isn't defined"
+		case s.job != "":
+			return "the fake scontrol reboots only idle nodes"
+		case s.power != "" || s.rebootIssued:
+			return ""
+		}
+		s.down, s.rebootIssued = true, true
+		n.appendRebootNote("reboot issued")
+		if n.up && n.fault != IgnoresReboot {
+			n.shutDownAndKillJob()
+			n.powerOn()
+		}
+		life := n.life
+		n.c.env.ScheduleAfter(n.c.slurmConfig.resumeTimeout(), func() {
+			if n.life == life && s.rebootIssued {
+				s.rebootIssued = false
+				n.appendRebootNote("reboot timed out")
+				n.setDrainState(strings.TrimPrefix(s.drained, "DRAIN"), s.reason)
+			}
+		})
+		return ""
+	})
+}
+
+// appendRebootNote adds a note to the reason, or replaces a reason that has the note already
+// (set_node_reboot_reason in src/slurmctld/node_mgr.c).
+func (n *computeNode) appendRebootNote(note string) {
+	if reason, _, _ := strings.Cut(n.slurm.reason, " [root@"); reason != "" && !strings.Contains(reason, note) {
+		note = reason + " : " + note
+	}
+	n.setDrainState(n.slurm.drained, n.c.reasonWithUserAndTime(note))
+}
+
+// deniedText is scontrol's answer to a change by an ordinary user, for any node
+// (_slurm_rpc_update_node in src/slurmctld/proc_req.c).
+const deniedText = "slurm_update error: Invalid user id"
+
+func deniedError() error {
+	return lifecycle.OpErrorf(lifecycle.Denied, "fakes.Slurm", "%s", deniedText)
+}
