@@ -59,7 +59,7 @@ seeds:
 mutants:
 	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/mutant/overlay.sh "$$dir") && \
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
-		./internal/mutant ./journal ./job/rollout ./maintenance ./fakes/sim
+		./internal/mutant ./journal ./job/rollout ./fakes/sim
 
 ## schedules: the first SEEDS seeds of the simulator: single nodes, fleets, upgrades, and sequences of recoveries
 SEEDS ?= 1000

@@ -15,8 +15,7 @@
 //		Journal:   journal.NewDir("/var/lib/lifecycle/journal"),
 //	}
 //	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)
-//	// After a crash at any point, continue the run. No destructive step is repeated.
-//	err = site.Resume(ctx, run)
+//	// After a crash at any point, the same call continues the job. No destructive step is repeated.
 //
 // # Terms
 //
@@ -50,13 +49,13 @@
 //	crus/       rolling upgrade of compute nodes, which a workload manager drains
 //	    slurm/ bos/ hsm/   Slurm; boots through BOS; groups of HSM
 //	    direct/            boots through BMCs, for sites without BOS
-//	ncn/        operations on management nodes (wipe, reboot, rebuild): as calls, plans and jobs
+//	ncn/        operations on management nodes (wipe, reboot, rebuild): one procedure, with a site's actions and checks
 //	    services/   checks of the cluster's services around the rebuild of a worker
 //	    internal/   the gates, and the steps by subject: disk, boot, ceph, controlplane, files, …
 //	    sshrun/     runs commands on nodes
 //	    csm/        the site's HTTP services: SLS inventory, CFS, CPS, goss, HSM locks, tokens; credentials in a file, in SCSD,
 //	                in Vault
-//	maintenance/ maintenance sessions, a kind of job: workflows, action plug-ins
+//	maintenance/ maintenance sessions, in Fenix's words, translated to an ncn.Spec; downloads
 //	bootsrv/    http.Handler for nodes that boot: kickstart, ZTP, Ignition, installers, client packages
 //	    ignconf/ rpmtar/        Ignition and Butane checked and translated; rpm packages as tar
 //	    gitsource/ s3content/   configs from git; files from an S3 bucket

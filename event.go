@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -9,44 +10,65 @@ import (
 // EventType is the kind of an event.
 type EventType string
 
-// The event types.
+// The event types. A job's events enclose those of its hosts, and a host's events those of its run.
 const (
-	EventPlan   EventType = "plan"   // the run is about to begin, or to be resumed
-	EventStep   EventType = "step"   // a step begins
-	EventWait   EventType = "wait"   // a step is waiting; Detail has the awaited condition and the reason
-	EventResult EventType = "result" // a step ended
-	EventEnd    EventType = "end"    // the run ended, or stopped and can be resumed
+	EventJob     EventType = "job"      // this process begins to drive a job
+	EventHost    EventType = "host"     // the job starts a host, and plans it
+	EventPlan    EventType = "plan"     // a run is about to begin, or to be resumed
+	EventStep    EventType = "step"     // a step begins
+	EventWait    EventType = "wait"     // a step, a host or the job is waiting; Detail says for what, and why
+	EventResult  EventType = "result"   // a step ended
+	EventEnd     EventType = "end"      // the run ended, or stopped and can be resumed
+	EventHostEnd EventType = "host-end" // a host ended; a host that was refused or skipped has no run
+	EventJobEnd  EventType = "job-end"  // the job ended, or stopped and can be continued
 )
 
-// Event reports the progress of a run. Events are not stored; the journal is the durable record.
+// Event reports the progress of a job or a run. Events are not stored; the journal is the durable
+// record. Fields that do not apply to the Type are zero.
 type Event struct {
-	Time    time.Time `json:"time"`
-	Type    EventType `json:"type"`
-	Run     string    `json:"run"`
-	Target  string    `json:"target"`
-	Step    string    `json:"step,omitempty"`
-	Summary string    `json:"summary,omitempty"`
-	Index   int       `json:"index,omitempty"` // position of the step, from 1; Finally steps follow the others
-	Total   int       `json:"total,omitempty"` // number of steps, including Finally steps
-	Outcome Outcome   `json:"outcome,omitempty"`
-	State   State     `json:"state,omitempty"`
-	Detail  string    `json:"detail,omitempty"` // the reason for a wait, an error text, or the step's message
+	Time      time.Time `json:"time"`
+	Type      EventType `json:"type"`
+	Job       string    `json:"job,omitempty"`       // ID of the job
+	Operation string    `json:"operation,omitempty"` // of the job, such as "reboot"
+	Run       string    `json:"run,omitempty"`       // ID of the host's run
+	Node      string    `json:"node,omitempty"`      // the host, or the target of the run
+	Step      string    `json:"step,omitempty"`
+	Summary   string    `json:"summary,omitempty"`
+	// Index is the position of the step among the Total steps of its run, from 1; Finally steps
+	// follow the others. In the events of a job and of its hosts, both fields count hosts.
+	Index   int     `json:"index,omitempty"`
+	Total   int     `json:"total,omitempty"`
+	Outcome Outcome `json:"outcome,omitempty"` // of a step or a host
+	State   State   `json:"state,omitempty"`   // of a run, a job, or a host that has failed
+	// Duration is the time of the step, run, host or job that has ended. For a host it counts from
+	// the start of the attempt, and otherwise from when this process began to work on it.
+	Duration  time.Duration `json:"duration,omitempty"`
+	ErrorKind Kind          `json:"errorKind,omitempty"` // set if the step, run, host or job did not succeed
+	Detail    string        `json:"detail,omitempty"`    // the reason for a wait, an error text, or the step's message
 }
 
 // String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of
 // ncn-w001".
 func (e Event) String() string {
-	texts := []string{e.Target}
+	texts := []string{cmp.Or(e.Node, "job "+e.Job)}
 	if e.Step != "" {
 		texts[0] += fmt.Sprintf(" %d/%d %s", e.Index, e.Total, e.Step)
 	}
 	switch e.Type {
+	case EventJob:
+		texts = append(texts, e.Operation+" begins")
+	case EventHost:
+		texts = append(texts, fmt.Sprintf("host %d of %d begins", e.Index, e.Total))
 	case EventPlan:
 		texts = append(texts, "run "+e.Run+" begins")
 	case EventWait:
 		texts = append(texts, "waits")
 	case EventEnd:
 		texts = append(texts, "run "+e.Run+" ended", string(e.State))
+	case EventHostEnd:
+		texts = append(texts, fmt.Sprintf("host %d of %d ended", e.Index, e.Total))
+	case EventJobEnd:
+		texts = append(texts, e.Operation+" ended", string(e.State))
 	}
 	for _, text := range []string{e.Summary, string(e.Outcome), e.Detail} {
 		if text != "" {
@@ -56,5 +78,5 @@ func (e Event) String() string {
 	return strings.Join(texts, ": ")
 }
 
-// Observer receives events, one at a time per run, and must not block for long.
+// Observer receives events, one at a time per job, and must not block for long.
 type Observer func(Event)

@@ -50,8 +50,8 @@ func CheckLease(ctx context.Context) error {
 // hours before its effect, for example for batch jobs to end, calls SafePoint periodically and
 // returns its error.
 //
-// A Finally step sees only cancellations that were requested after the run began to end. Outside a
-// run, SafePoint returns nil.
+// A Finally step does not see the cancellation that has ended the run, but only further ones.
+// Outside a run, SafePoint returns nil.
 func SafePoint(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
@@ -72,6 +72,13 @@ func LastRecord(ctx context.Context, step string) Record {
 		return Record{}
 	}
 	return d.results[step]
+}
+
+// StepBegan reports whether the current run has ever recorded the intent of a step, so that the
+// step may have changed the target. A step whose precondition failed has not begun.
+func StepBegan(ctx context.Context, step string) bool {
+	d, ok := ctx.Value(driverKey{}).(*driver)
+	return ok && d.begun[step]
 }
 
 // NotifyWaiting tells the run's observers which condition a step is waiting for, and why the

@@ -119,7 +119,7 @@ type Record struct {
 	State   State  `json:"state,omitempty"`
 	Kind    Kind   `json:"kind,omitempty"`    // the kind of the error, if any
 	Message string `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
-	// in retry records: the number of earlier requests, which are ignored
+	// in retry and ending records: the number of earlier requests, which are ignored
 	OldRequests int `json:"oldRequests,omitempty"`
 	// in a rollout's intents: the last Rev of the host's run so far
 	HostRev int64 `json:"hostRev,omitempty"`

@@ -44,9 +44,12 @@ type Step struct {
 	// Timeout limits Done, Precondition and Do together. The check after a failed Do gets the same
 	// time again. Default: [DefaultStepTimeout].
 	Timeout time.Duration
-	// Temporary marks an effect that a Finally step undoes, such as a drain. [Retry] repeats such a
-	// step, unless all other steps are done.
+	// Temporary marks an effect that a Finally step undoes, such as a drain. A run that is
+	// continued after a failure repeats such a step, unless all other steps are done.
 	Temporary bool
+	// Guards is the ID of a later step that relies on this Read step. If the run is interrupted
+	// between the two steps, the resumed run repeats this step right before the guarded one.
+	Guards string
 	// Commits marks the point of no return, such as a reboot. Once this step has begun, requests to
 	// cancel are ignored. The run can still be stopped, and its steps can fail.
 	Commits bool
@@ -87,23 +90,6 @@ type Plan struct {
 // Planner restores a plan from the kind, arguments and facts in the journal. A Planner must do no
 // I/O; only the steps do.
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
-
-// InsertAfter inserts steps after the step with the given ID. An unknown ID is [NotFound].
-func (p *Plan) InsertAfter(id string, steps ...Step) error { return p.insertSteps(id, 1, steps) }
-
-// InsertBefore inserts steps before the step with the given ID. An unknown ID is [NotFound].
-func (p *Plan) InsertBefore(id string, steps ...Step) error { return p.insertSteps(id, 0, steps) }
-
-func (p *Plan) insertSteps(id string, offset int, steps []Step) error {
-	for i, s := range p.Steps {
-		if s.ID == id {
-			at := i + offset
-			p.Steps = append(p.Steps[:at:at], append(steps, p.Steps[at:]...)...)
-			return nil
-		}
-	}
-	return Errorf(NotFound, "lifecycle.Plan", p.Target, "the plan %s has no step %q", p.Kind, id)
-}
 
 var runIDPattern = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)
 

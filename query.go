@@ -13,8 +13,8 @@ const JobKindPrefix = "job/"
 func IsJob(kind string) bool { return strings.HasPrefix(kind, JobKindPrefix) }
 
 // JobOfRun returns the ID of the job to which a run on target would belong. A job's first run on a
-// host has the ID JOB-HOST, and later ones JOB-HOST_2 and so on. A single run may have such an ID
-// too.
+// host has the ID JOB-HOST, and later ones JOB-HOST_2 and so on. A run outside a job may have such
+// an ID too.
 func JobOfRun(run, target string) (job string, ok bool) {
 	if job, ok := strings.CutSuffix(run, "-"+target); ok {
 		return job, true

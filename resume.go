@@ -137,6 +137,7 @@ func (d *driver) replayRecords(records []Record) {
 		switch r.Type {
 		case RecordIntent:
 			d.intents[r.Step] = true
+			d.begun[r.Step] = true
 			d.changed = true
 			delete(d.results, r.Step)
 		case RecordResult:
@@ -144,6 +145,7 @@ func (d *driver) replayRecords(records []Record) {
 				delete(d.intents, r.Step)
 			}
 			d.results[r.Step] = r
+			d.inherited[r.Step] = true
 		case RecordRetry:
 			maps.DeleteFunc(d.results, func(_ string, r Record) bool { return r.Outcome == OutcomeFailed })
 			for _, s := range d.plan.Finally {
@@ -153,6 +155,7 @@ func (d *driver) replayRecords(records []Record) {
 			d.endingCause, d.oldRequests = nil, r.OldRequests
 		case RecordEnding:
 			d.endingCause = &Error{Kind: r.Kind, Err: errors.New(r.Message)}
+			d.oldRequests = r.OldRequests
 		}
 	}
 }

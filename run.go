@@ -121,10 +121,13 @@ type driver struct {
 	lease              Lease
 	results            map[string]Record // by step: the last result
 	intents            map[string]bool   // by step: an intent without a result
+	begun              map[string]bool   // by step: any intent
+	inherited          map[string]bool   // by step: the result is from an earlier driver
 	resumed            bool              // an earlier driver began the run
 	changed            bool              // the target was changed, or may have been
 	endingCause        error             // after a resume: why the run was ending early
 	oldRequests        int               // number of requests before the last retry, or before the Finally steps
+	stepStart          time.Time         // of the current step
 	currentStep        int               // position of the current step, from 1
 	journalUnreachable atomic.Bool       // CheckLease failed during this step, because the journal did not answer
 	stepMessage        atomic.Value      // the last text from SetStepMessage
@@ -133,7 +136,7 @@ type driver struct {
 func newDriver(c Config, p *Plan) *driver {
 	return &driver{
 		Config: c, observers: guard.NewObservers[Event](c.Observers), plan: p, results: map[string]Record{},
-		intents: map[string]bool{},
+		intents: map[string]bool{}, begun: map[string]bool{}, inherited: map[string]bool{},
 	}
 }
 
@@ -144,6 +147,7 @@ func (s stopError) Unwrap() error { return s.error }
 
 // drivePlan executes the remaining steps, and releases the target.
 func (d *driver) drivePlan(ctx context.Context, op string) error {
+	start := d.Now()
 	d.emitEvent(Event{Type: EventPlan, Summary: d.plan.Kind})
 	cause := d.runSteps(ctx)
 	state, err := StateOpen, cause
@@ -154,7 +158,7 @@ func (d *driver) drivePlan(ctx context.Context, op string) error {
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
 	}
-	end := Event{Type: EventEnd, State: state}
+	end := Event{Type: EventEnd, State: state, Duration: d.Now().Sub(start), ErrorKind: KindOf(err)}
 	if err != nil {
 		end.Detail = err.Error()
 	}
@@ -188,10 +192,33 @@ func (d *driver) runSteps(ctx context.Context) error {
 			}
 			return err
 		}
+		if err := d.repeatInheritedGuards(ctx, i); err != nil {
+			return err
+		}
 		if err := d.runStep(ctx, s); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// repeatInheritedGuards repeats the steps that guard the step at index, if an earlier driver ran
+// them: their results may be days old.
+func (d *driver) repeatInheritedGuards(ctx context.Context, index int) error {
+	guarded := d.plan.Steps[index].ID
+	if d.intents[guarded] {
+		return nil
+	}
+	for i, s := range d.plan.Steps[:index] {
+		if s.Guards != guarded || !d.inherited[s.ID] {
+			continue
+		}
+		d.currentStep = i + 1
+		if err := d.runStep(ctx, s); err != nil {
+			return err
+		}
+	}
+	d.currentStep = index + 1
 	return nil
 }
 
@@ -229,6 +256,7 @@ func (d *driver) hasBegunCommitStep(s Step) bool {
 
 // runStep executes one step and records its result.
 func (d *driver) runStep(ctx context.Context, s Step) error {
+	d.stepStart = d.Now()
 	d.emitEvent(Event{Type: EventStep, Step: s.ID, Summary: s.Summary})
 	d.journalUnreachable.Store(false)
 	d.stepMessage.Store("")
@@ -268,7 +296,11 @@ func (d *driver) recordResult(ctx context.Context, s Step, rec Record) error {
 	}
 	d.results[s.ID] = rec
 	delete(d.intents, s.ID)
-	d.emitEvent(Event{Type: EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message})
+	delete(d.inherited, s.ID)
+	d.emitEvent(Event{
+		Type: EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
+		Duration: d.Now().Sub(d.stepStart), ErrorKind: rec.Kind,
+	})
 	return nil
 }
 
@@ -279,6 +311,7 @@ const maxEffectChecks = 10
 // recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is
 // canceled. The target may have completed the change by itself.
 func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause error) error {
+	d.stepStart = d.Now()
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
 	looked, done := OpErrorf(Unknown, "lifecycle.Step",
@@ -370,6 +403,7 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 			return "", stopError{err}
 		}
 		d.intents[s.ID] = true
+		d.begun[s.ID] = true
 		d.changed = true
 	}
 	if err := s.Do(ctx); err != nil {
@@ -452,13 +486,6 @@ func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (State
 		return StateOpen, chainErrors(all, err)
 	}
 	if d.changed {
-		if cause != nil && len(d.plan.Finally) > 0 { // only a further request ends the waits of Finally steps
-			asked, err := Signals(ctx, d.Journal, d.plan.ID)
-			if err != nil {
-				return StateOpen, chainErrors(all, err)
-			}
-			d.oldRequests = len(asked)
-		}
 		for i, s := range d.plan.Finally {
 			d.currentStep = len(d.plan.Steps) + i + 1
 			if r, ok := d.results[s.ID]; ok && r.Outcome != OutcomeFailed {
@@ -491,7 +518,17 @@ func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}
-	return d.appendRecord(ctx, Record{Type: RecordEnding, Kind: KindOf(cause), Message: cause.Error()})
+	asked, err := Signals(ctx, d.Journal, d.plan.ID)
+	if err != nil {
+		return err
+	}
+	// Only a further cancellation ends the waits of Finally steps.
+	d.oldRequests = min(d.oldRequests, len(asked))
+	isCancel := func(r Request) bool { return r.Action == ActionCancel }
+	d.oldRequests += slices.IndexFunc(asked[d.oldRequests:], isCancel) + 1
+	return d.appendRecord(ctx, Record{
+		Type: RecordEnding, Kind: KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
+	})
 }
 
 func (d *driver) finalState(cause error) State {
@@ -552,7 +589,7 @@ func (d *driver) checkLease(ctx context.Context) error {
 
 func (d *driver) emitEvent(e Event) {
 	e.Time = d.Now()
-	e.Run, e.Target = d.plan.ID, d.plan.Target
+	e.Run, e.Node = d.plan.ID, d.plan.Target
 	e.Total = len(d.plan.Steps) + len(d.plan.Finally)
 	if e.Step != "" {
 		e.Index = d.currentStep
@@ -575,6 +612,9 @@ func (p *Plan) validate(op string) error {
 		switch {
 		case s.ID == "" || seen[s.ID]:
 			return Errorf(Invalid, op, p.Target, "the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID)
+		case s.Guards != "" && (s.Effect != Read || s.Guards == s.ID || seen[s.Guards] || !p.hasStep(s.Guards)):
+			return Errorf(Invalid, op, p.Target, "step %s guards %q: only a read step can guard, and only a later step",
+				s.ID, s.Guards)
 		case s.Do == nil:
 			return Errorf(Invalid, op, p.Target, "step %s has no Do: set it", s.ID)
 		case s.Effect != Read && s.Effect != Idempotent && s.Effect != OneShot:
@@ -584,6 +624,10 @@ func (p *Plan) validate(op string) error {
 		seen[s.ID] = true
 	}
 	return nil
+}
+
+func (p *Plan) hasStep(id string) bool {
+	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == id })
 }
 
 func (p *Plan) toRecord() *PlanRecord {

@@ -519,19 +519,6 @@ func TestCheckLease(t *testing.T) {
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
 }
 
-func TestPlanInsert(t *testing.T) {
-	s := newScriptedPlan()
-	p := s.newPlan()
-	require.NoError(t, p.InsertAfter("b", s.newStep("x", lifecycle.Read)))
-	require.NoError(t, p.InsertBefore("a", s.newStep("y", lifecycle.Read)))
-	require.ErrorIs(t, p.InsertAfter("nope", s.newStep("w", lifecycle.Read)), lifecycle.NotFound)
-	var ids []string
-	for _, step := range p.Steps {
-		ids = append(ids, step.ID)
-	}
-	require.Equal(t, []string{"y", "a", "b", "x", "c"}, ids)
-}
-
 // Once a run has changed its target, a check that gets no answer is retried. Before the first
 // change, the run ends at once.
 func TestChecksAreRetriedAfterAChange(t *testing.T) {
@@ -569,20 +556,25 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 
 func TestEventString(t *testing.T) {
 	for want, e := range map[string]lifecycle.Event{
+		"job j: reboot begins":   {Type: lifecycle.EventJob, Job: "j", Operation: "reboot"},
+		"n1: host 1 of 2 begins": {Type: lifecycle.EventHost, Job: "j", Node: "n1", Index: 1, Total: 2},
+		"job j: reboot ended: done": {
+			Type: lifecycle.EventJobEnd, Job: "j", Operation: "reboot", State: lifecycle.StateDone,
+		},
 		"n1: run r1 begins: ncn.reboot": {
-			Type: lifecycle.EventPlan, Run: "r1", Target: "n1", Summary: "ncn.reboot",
+			Type: lifecycle.EventPlan, Run: "r1", Node: "n1", Summary: "ncn.reboot",
 		},
 		"n1 2/9 drain: evict its pods": {
-			Type: lifecycle.EventStep, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
+			Type: lifecycle.EventStep, Node: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
 		},
 		"n1 2/9 drain: waits: 3 pods are left": {
-			Type: lifecycle.EventWait, Target: "n1", Step: "drain", Index: 2, Total: 9, Detail: "3 pods are left",
+			Type: lifecycle.EventWait, Node: "n1", Step: "drain", Index: 2, Total: 9, Detail: "3 pods are left",
 		},
 		"n1: run r1 ended: failed: no DHCP": {
-			Type: lifecycle.EventEnd, Run: "r1", Target: "n1", State: lifecycle.StateFailed, Detail: "no DHCP",
+			Type: lifecycle.EventEnd, Run: "r1", Node: "n1", State: lifecycle.StateFailed, Detail: "no DHCP",
 		},
 		"n1 2/9 drain: evict its pods: done": {
-			Type: lifecycle.EventResult, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
+			Type: lifecycle.EventResult, Node: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
 			Outcome: lifecycle.OutcomeDone,
 		},
 	} {

@@ -31,7 +31,8 @@ func Wait(
 		case err == nil && ok:
 			return nil
 		}
-		if why != "" && why != last {
+		isCutShort := ctx.Err() != nil && last != "" // why then describes the deadline, not the blocker
+		if why != "" && why != last && !isCutShort {
 			last = why
 			NotifyWaiting(ctx, what, why)
 		}

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -144,7 +145,17 @@ func Kind(template Session) job.Kind {
 			}
 			return append(claims, selection.Hosts()...)
 		},
+		Advise: adviseCancel,
 	})
+}
+
+// adviseCancel offers the way out of a session that has drained nodes.
+func adviseCancel(_ context.Context, s job.Status, _ Spec, _ Selection) []job.Advice {
+	isRunning := func(h job.HostStatus) bool { return h.State == job.HostRunning }
+	if s.State != lifecycle.StateOpen || !slices.ContainsFunc(s.Hosts, isRunning) {
+		return s.Advice
+	}
+	return append(s.Advice, job.Advice{Remedy: job.RemedyCancel, Reason: "or return drained nodes to service"})
 }
 
 func (s Session) missingTransportName() string {

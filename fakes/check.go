@@ -63,6 +63,8 @@ func (c *Cluster) Check() []Violation {
 	}
 	for _, r := range runs {
 		c.checkRunJournalInvariants(r)
+		c.checkNothingDroppedWhenDone(r)
+		c.checkNewNodeWasCordoned(r)
 		if !rebuilt[r.Target] {
 			c.checkAdminCordonKept(r.Status)
 		}
@@ -72,8 +74,8 @@ func (c *Cluster) Check() []Violation {
 
 // SetStoresForChecks sets the journal and the backup store that the checks read. Call
 // SetStoresForChecks if other processes change the cluster over the network, because these do not
-// use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10 and
-// I14 are not checked for them. Wipes are identified by their tokens.
+// use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10,
+// I14 and I20 are not checked for them. Wipes are identified by their tokens.
 func (c *Cluster) SetStoresForChecks(journal lifecycle.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

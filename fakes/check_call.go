@@ -19,7 +19,7 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}
-	isSitesOwn := strings.HasPrefix(call.Name, "site.") && call.By.Run != "" && call.By.Target != call.Host
+	isSitesOwn := strings.HasPrefix(call.Name, "action.") && call.By.Run != "" && call.By.Target != call.Host
 	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "ncn.docs" && call.By.Step == "first-master" {
 		m = nil // these commands do not run on the run's node either
 	}
@@ -40,6 +40,7 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	if call.By.Run == "" {
 		return
 	}
+	c.noteWriteOfRun(call)
 	if _, seen := c.generationAtStart[call.By.Run]; m != nil && !seen {
 		c.generationAtStart[call.By.Run] = m.generation
 	}

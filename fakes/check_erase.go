@@ -70,6 +70,8 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	c.checkMasterMayStop(m, "is erased")
 	c.checkNoEvictablePods(m, p.by.Run, "is erased")
 	c.checkCanBootAgain(m, plan)
+	c.checkNothingDroppedBeforeErasing(m, p.by.Run)
+	c.noteChangeOfNode(p.by)
 	c.checkDisksAndBackupBeforeWipe(m, p, plan, victims, facts.Backup)
 }
 

@@ -12,6 +12,7 @@ import (
 // run.
 func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	c.checkUpBeforeUncordon(old.Name, run)
+	c.checkProvenBeforeUncordon(old.Name, run, kube.CordonedBy(old))
 	asked := kube.CordonedOutsideRun(old) && c.kindOfRun(run) == "ncn.uncordon"
 	if owner := kube.CordonedBy(old); owner != run && !c.hasRunEnded(owner) && !asked {
 		c.addViolation("I8", "the run %s uncordons %s, which it did not cordon", run, old.Name)

@@ -100,9 +100,11 @@ type Cluster struct {
 	runCache          map[string]runRecords // of the journal, by run
 	confined          bool                  // only the nodes in confinedTo may be changed
 	confinedTo        []string
-	generationAtStart map[string]int // run -> generation of its node when it first changed something
-	eraseCounts       map[string]int // run and boot -> how many wipes began to erase
-	activeWipe        *wipeProcess   // the process that is erasing right now
+	generationAtStart map[string]int         // run -> generation of its node when it first changed something
+	eraseCounts       map[string]int         // run and boot -> how many wipes began to erase
+	activity          map[string]runActivity // by run
+	checkedWhenDone   map[string]bool        // by run
+	activeWipe        *wipeProcess           // the process that is erasing right now
 }
 
 // New returns a healthy cluster. All nodes are up with the first image of the release, and disarmed
@@ -147,6 +149,8 @@ func New(layout Layout) *Cluster {
 
 		commands:          map[string]CommandFunc{},
 		generationAtStart: map[string]int{},
+		activity:          map[string]runActivity{},
+		checkedWhenDone:   map[string]bool{},
 		eraseCounts:       map[string]int{},
 		runCache:          map[string]runRecords{},
 	}
@@ -314,7 +318,7 @@ func (c *Cluster) Site() *ncn.Site {
 		CFS:       c.CFS(),
 		IMS:       c,
 		CPS:       c.CPS(),
-		Checks:    c.Goss(),
+		Goss:      c.Goss(),
 		Backups:   c.Backups(),
 		Journal:   c.Journal(),
 		Actor:     "test",

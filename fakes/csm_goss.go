@@ -129,11 +129,11 @@ func (c *Cluster) RequireSwitchPassword(password lifecycle.Secret) {
 //
 // All tests pass at once, except those of [Cluster.FailGossTest]. The servers answer after the end
 // of the node's cloud-init. They do not serve the upgrade suites.
-func (c *Cluster) Goss() ncn.Checks { return gossClient{c} }
+func (c *Cluster) Goss() ncn.Goss { return gossClient{c} }
 
 type gossClient struct{ c *Cluster }
 
-// Check implements [ncn.Checks].
+// Check implements [ncn.Goss].
 func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
 	text, _, err := f.c.GossServerResponse(ctx, node.Name, suite)
 	if err != nil {

@@ -59,6 +59,11 @@
 //     down is still down.
 //   - I18, newest files: the newest files of a reachable node are on the node or in a backup, even
 //     if the journal is lost. The recovery model of package sim checks this one.
+//   - I19, nothing is dropped: no node is erased, and no run or job is done, without an action or a
+//     check that the job has recorded for that place. A waiver and "not needed" count as done.
+//   - I20, proven before it serves: after a run has erased, restarted or powered a node, or has
+//     begun an action on it, no run uncordons the node until each action has succeeded, and each
+//     check for the return has passed since. A rebuild cordons the Node of the new installation.
 //
 // [Machine.ConnectHardware] replaces a simulated machine by a virtual machine, or by a node of a
 // hardware lab.

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
@@ -24,11 +23,7 @@ func ExampleNewCluster() {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 			w.LoseReply(fakes.PowerSet.On("ncn-w002"))
-			plan, err := w.Site().Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(w.Journal())); err != nil {
+			if err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w002"), ncn.Worker); err != nil {
 				t.Fatal(err)
 			}
 		})

@@ -22,8 +22,9 @@ func (c *Cluster) Exec() lifecycle.Runner { return commandRunner{c} }
 // CommandFunc implements a test's own command on a machine. A CommandFunc is called without a lock.
 type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error
 
-// HandleCommand sets the function for commands of that name. The scripts of a maintenance.Command
-// are named "maintenance.PLUGIN" and "maintenance.PLUGIN.check".
+// HandleCommand sets the function for commands of that name. The commands of an ncn.Script are
+// named "action.NAME" and "action.NAME.check", and the script of an ncn.Check "check.NAME". Their
+// first argument is the name of the run's node.
 //
 // HandleCommand cannot replace a script that the cluster simulates itself, such as "ncn.inspect":
 // f is then never called. To make such a script fail, use [Cluster.Fail] with Exec.Command(name),
@@ -198,8 +199,8 @@ func (c *Cluster) simulateScript(
 		if status := c.compute.RunScontrol(cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
-	case "maintenance-status":
-		m.printPluginStatus(cmd.Args[0], cmd.Args[1], stdout)
+	case "action-status":
+		m.printActionStatus(cmd.Args[0], cmd.Args[1], stdout)
 	case pullImageCommand:
 		return m.crictlPull(cmd.Args, stdout, stderr)
 	default:
@@ -210,8 +211,8 @@ func (c *Cluster) simulateScript(
 			return &exitError{127}
 		}
 		defer m.recordRestartCommand(*call) // the command may take long
-		if strings.HasPrefix(cmd.Name, "maintenance.") && cmd.Stdin != nil {
-			return m.runPluginScript(f, cmd.Args, stdin)
+		if strings.HasPrefix(cmd.Name, "action.") && cmd.Stdin != nil {
+			return m.runActionScript(f, cmd.Args, stdin)
 		}
 		c.mu.Unlock()
 		defer c.mu.Lock()

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// claimSet is the part of a job or a single run that the admission rule checks.
+// claimSet is the part of a job that the admission rule checks.
 type claimSet struct {
 	id     string
 	claims []string
@@ -29,7 +29,7 @@ func claimsOfNewJob(r *rollout.Rollout) claimSet {
 	}
 	d := claimSet{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
 	if !r.Job.IgnoresOpenRuns {
-		d.hosts = r.Hosts
+		d.hosts = withoutJobPhases(r.Hosts)
 	}
 	return d
 }
@@ -47,8 +47,13 @@ func remainingClaims(s rollout.Status) claimSet {
 			d.hosts = append(d.hosts, h.Host)
 		}
 	}
+	d.hosts = withoutJobPhases(d.hosts)
 	d.claims = slices.DeleteFunc(slices.Clone(s.Job.Claims), func(name string) bool { return released[name] })
 	return d
+}
+
+func withoutJobPhases(hosts []string) []string {
+	return slices.DeleteFunc(slices.Clone(hosts), rollout.IsJobPhase)
 }
 
 // openWork is the open jobs and runs of a journal at one moment.

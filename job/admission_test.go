@@ -120,32 +120,20 @@ func TestConcurrentRequestsAdmitOneJob(t *testing.T) {
 	})
 }
 
-func TestSingleRunsAndJobsExcludeEachOther(t *testing.T) {
-	t.Run("job first", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			s := newTestSite()
-			id := s.startClient(t).mustSubmit(t, newFlashSpec("w1"))
-			err := job.RunPlan(t.Context(), s.newPlan("w1"), lifecycle.WithJournal(s.store))
-			requireLockedBy(t, id, err)
-			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-			require.Empty(t, s.flashed)
-		})
-	})
-	t.Run("run begins while the job is admitted", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			s := newTestSite()
-			ran := make(chan error, 1)
-			j := &hookedJournal{Journal: s.store.Controller("slow"), afterFind: func() {
-				go func() { ran <- job.RunPlan(t.Context(), s.newPlan("w1"), lifecycle.WithJournal(s.store)) }()
-				time.Sleep(time.Minute)
-			}}
-			id, err := job.New(j, s.jobKind()).Submit(t.Context(), newFlashSpec("w1"))
-			require.NoError(t, err)
-			require.ErrorContains(t, s.startServer(t).waitForJob(t, id).Err(), "single-run")
-			require.NoError(t, <-ran)
-			time.Sleep(time.Hour)
-			s.requireFlashedOnce(t, 1)
-		})
+func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestSite()
+		ran := make(chan error, 1)
+		j := &hookedJournal{Journal: s.store.Controller("slow"), afterFind: func() {
+			go func() { ran <- lifecycle.Run(t.Context(), s.newPlan("w1"), lifecycle.WithJournal(s.store)) }()
+			time.Sleep(time.Minute)
+		}}
+		id, err := job.New(j, s.jobKind()).Submit(t.Context(), newFlashSpec("w1"))
+		require.NoError(t, err)
+		require.ErrorContains(t, s.startServer(t).waitForJob(t, id).Err(), "single-run")
+		require.NoError(t, <-ran)
+		time.Sleep(time.Hour)
+		s.requireFlashedOnce(t, 1)
 	})
 }
 
@@ -159,7 +147,6 @@ func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 		require.NoError(t, p.Hold(ctx, held, "w2", "DIMM"))
 
 		rival := p.mustSubmit(t, newFlashSpec("w1", "w2"))
-		requireLockedBy(t, rival, p.Retry(ctx, failed))
 		requireLockedBy(t, rival, p.Continue(ctx, failed))
 		requireLockedBy(t, rival, p.Update(ctx, failed, newFlashSpec("w1", "w9")))
 		requireLockedBy(t, rival, p.Unhold(ctx, held, "w2"))

@@ -57,21 +57,6 @@ func TestDriverLeavesAHostThatAControlHasJustFreed(t *testing.T) {
 	}
 }
 
-func TestResumedSingleRunIsAdmittedAgain(t *testing.T) {
-	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
-		interrupted, cancel := context.WithCancel(ctx)
-		defer cancel()
-		err := job.RunPlan(interrupted, s.newPlan("a"), lifecycle.WithJournal(s.store),
-			lifecycle.WithObserver(func(lifecycle.Event) { cancel() }))
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
-		id := p.mustSubmit(t, flashSpec{Hosts: []string{"a"}, Start: time.Now().Add(time.Minute)}, job.WithID("job"))
-		time.Sleep(time.Hour)
-		requireLockedBy(t, id, p.Drive(ctx, "single-run"))
-		require.NoError(t, p.Drive(ctx, id))
-		require.Equal(t, []string{"job-a"}, s.flashedRuns())
-	})
-}
-
 func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		id := p.mustSubmit(t, newFlashSpec("a"))
@@ -79,7 +64,7 @@ func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
 		single := make(chan error, 1)
 		j := &hookedJournal{Journal: s.store}
 		j.afterFind = func() {
-			go func() { single <- job.RunPlan(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
+			go func() { single <- lifecycle.Run(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
 			time.Sleep(time.Second)
 		}
 		require.NoError(t, job.New(j, s.jobKind()).Unhold(ctx, id, "a"))
@@ -118,12 +103,12 @@ func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
 		j := &faultyJournal{Journal: s.store}
 		j.before = func(r lifecycle.Record) {
 			if r.Type == lifecycle.RecordRetry {
-				go func() { _ = job.RunPlan(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
+				go func() { _ = lifecycle.Run(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
 				time.Sleep(time.Second)
 			}
 		}
 		j.after = func(lifecycle.Record) { hangUp() }
-		require.NoError(t, job.New(j, s.jobKind()).Retry(request, id))
+		require.NoError(t, job.New(j, s.jobKind()).Continue(request, id))
 		s.startServer(t)
 		time.Sleep(time.Hour)
 		require.Len(t, s.flashedRuns(), 1)
@@ -218,7 +203,7 @@ func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
 		require.NoError(t, p.Run(ctx, newFlashSpec("b"), job.WithID("new")))
 		_, err := lifecycle.Prune(ctx, s.store, cut)
 		require.NoError(t, err)
-		require.NoError(t, p.Retry(ctx, "old"))
+		require.NoError(t, p.Continue(ctx, "old"))
 		require.ErrorIs(t, p.Drive(ctx, "old"), lifecycle.Precondition, "a later job has changed b")
 	})
 }
@@ -273,7 +258,7 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 			require.Error(t, jobs.Run(ctx, newFlashSpec("a", "b"), job.WithID(id)))
 			check()
 			s.repairHosts()
-			require.NoError(t, jobs.Retry(ctx, id))
+			require.NoError(t, jobs.Continue(ctx, id))
 			check()
 			short, cancel := context.WithTimeout(ctx, time.Minute)
 			require.Error(t, jobs.Drive(short, id))

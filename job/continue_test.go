@@ -4,7 +4,6 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -89,19 +88,5 @@ func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
 		h := status.Hosts[0]
 		require.Equal(t, []string{"running", "boot", "boot: no DHCP"},
 			[]string{string(h.State), h.FailedStep, h.Message})
-	})
-}
-
-func TestServeEndsCanceledSingleRuns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newTestSite()
-		ctx, die := context.WithTimeout(t.Context(), time.Minute)
-		defer die()
-		require.Equal(t, lifecycle.StateOpen,
-			lifecycle.StateOf(job.RunPlan(ctx, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
-		p := s.startServer(t)
-		time.Sleep(time.Hour)
-		require.NoError(t, p.Cancel(t.Context(), "single-run", "a mistake"), "the server has left the run alone")
-		require.Equal(t, lifecycle.StateCanceled, p.waitForJob(t, "single-run").State)
 	})
 }

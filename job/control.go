@@ -18,18 +18,27 @@ func (s *Service) newRolloutControl(id string) rollout.Control {
 	return rollout.Control{Rollout: id, Journal: s.journal, Actor: c.Actor, Now: c.Now}
 }
 
-// Pause keeps a job from starting further hosts, until [Service.Resume]. Running hosts continue.
+// Pause keeps a job from starting further hosts, until [Service.Unpause] or [Service.Continue].
+// Running hosts continue.
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Pause(ctx context.Context, id, reason string) error {
 	return lifecycle.WrapOp(s.newRolloutControl(id).Pause(ctx, reason), "job.Pause")
 }
 
-// Resume ends a pause.
+// Stop is [Service.Pause], and also stops the running hosts at their next safe point, wherever the
+// job runs. Their runs stay open, so a node may stay cordoned, off or armed. No process drives the
+// job until the pause ends, or the job is canceled. Errors are those of Pause.
+func (s *Service) Stop(ctx context.Context, id, reason string) error {
+	return lifecycle.WrapOp(s.newRolloutControl(id).Stop(ctx, reason), "job.Stop")
+}
+
+// Unpause ends a pause, and keeps held hosts held.
 //
 // Errors: Precondition (the job has ended), NotFound.
-func (s *Service) Resume(ctx context.Context, id string) error {
-	return lifecycle.WrapOp(s.newRolloutControl(id).Resume(ctx, "resumed"), "job.Resume")
+func (s *Service) Unpause(ctx context.Context, id string) error {
+	defer s.wakeServeLoop()
+	return lifecycle.WrapOp(s.newRolloutControl(id).Resume(ctx, "resumed"), "job.Unpause")
 }
 
 // Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may
@@ -69,7 +78,8 @@ func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...s
 
 // Skip removes a host from a job's work. The host must be waiting, be held, or have failed. A
 // failed host stays as its run left it. If the job has ended, call [Service.Continue] for the
-// remaining hosts.
+// remaining hosts. A job that has left a skipped host out of service may still end failed: see
+// [rollout.Rollout.CheckLeftBehind].
 //
 // Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is
 // empty), NotFound.
@@ -77,29 +87,13 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return lifecycle.WrapOp(s.newRolloutControl(id).Skip(ctx, host, reason), "job.Skip")
 }
 
-// Cancel ends a job or a single run. No further host starts. Running hosts stop at their next safe
-// point, and their Finally steps run. If no process drives the job, the job ends at the next
-// [Service.Drive] or [Service.Serve].
+// Cancel ends a job. No further host starts. Running hosts stop at their next safe point, and their
+// Finally steps run. A second Cancel ends the waits of those steps. If no process drives the job,
+// the job ends at the next [Service.Drive] or [Service.Serve].
 //
-// Errors: Precondition (the job has ended), Invalid (the reason for a job is empty), NotFound.
+// Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
-	return lifecycle.WrapOp(s.cancelJob(ctx, id, reason), "job.Cancel")
-}
-
-func (s *Service) cancelJob(ctx context.Context, id, reason string) error {
-	status, err := s.getStatus(ctx, id)
-	switch {
-	case err != nil:
-		return err
-	case !status.isSingleRun:
-		return s.newRolloutControl(id).Cancel(ctx, reason)
-	case status.State != lifecycle.StateOpen:
-		return lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State)
-	}
-	c := s.runConfig()
-	return s.journal.Signal(ctx, id, lifecycle.Request{
-		Action: lifecycle.ActionCancel, Actor: c.Actor, Reason: reason, Time: c.Now().UTC(),
-	})
+	return lifecycle.WrapOp(s.newRolloutControl(id).Cancel(ctx, reason), "job.Cancel")
 }
 
 // Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
@@ -120,23 +114,20 @@ func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
 	return err
 }
 
-// Retry reopens a job that failed or was canceled. Failed hosts start again, and the remaining
-// hosts follow. The kind decides whether a failed host gets a new plan, or continues at the step
-// that failed: see [rollout.Rollout.Replan].
-//
-// Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
-func (s *Service) Retry(ctx context.Context, id string) error {
-	return lifecycle.WrapOp(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
-		if old.State == lifecycle.StateOpen || old.State == lifecycle.StateDone {
-			return nil, lifecycle.Precondition.Errorf("job %s is %s, so there is nothing to retry", id, old.State)
+// reopenUnchanged reopens a job that failed or was canceled, unless this program could not run it.
+func (s *Service) reopenUnchanged(ctx context.Context, id string) error {
+	return s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+		if old.State == lifecycle.StateDone {
+			return nil, lifecycle.Precondition.Errorf("job %s is done, so there is nothing to continue", id)
 		}
-		return nil, nil
-	}), "job.Retry")
+		_, err := s.restoreRunnableRollout(old)
+		return nil, err
+	})
 }
 
-// Update replaces the spec of a job that failed or was canceled, and then acts like
-// [Service.Retry]. The new spec must have the same kind, and must keep the hosts that have begun;
-// see also [Definition].CheckUpdate.
+// Update replaces the spec of a job that failed or was canceled, and reopens the job as
+// [Service.Continue] does. The new spec must have the same kind, and must keep the hosts that have
+// begun; see also [Definition].CheckUpdate.
 //
 // Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
 // that has begun is missing), NotFound, and those of [Service.Submit].
@@ -152,6 +143,9 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 			return nil, lifecycle.Conflict.Errorf("job %s has not ended; wait for its end, or cancel it", id)
 		case old.State == lifecycle.StateDone:
 			return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
+		}
+		if _, err := s.restoreRunnableRollout(old); err != nil { // the new spec would lose what is missing
+			return nil, err
 		}
 		r, err := s.buildRolloutForRequest(ctx, req)
 		if err != nil {
@@ -185,11 +179,16 @@ func (s *Service) reopenJob(
 	}, s.runOptions()...)
 }
 
-// Continue unblocks a job: Continue retries a job that has ended, ends a pause, and releases held
-// hosts. An open job that is not blocked stays unchanged. Call [Service.Drive] afterwards, or leave
-// the job to [Service.Serve].
+// Continue lets a job of any kind go on, after a crash, a pause, a failure or a cancellation.
+// Continue reopens a job that has ended, ends a pause, and releases held hosts. An open job that is
+// not blocked stays unchanged. Call [Service.Drive] afterwards, or leave the job to
+// [Service.Serve].
 //
-// Errors: Precondition (the job is done; a single run has ended), Conflict, NotFound.
+// Failed hosts start again, and the remaining hosts follow. The kind decides whether a failed host
+// gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
+//
+// Errors: Precondition (the job is done), Conflict (see Admission), NotFound (the job; the job has
+// ended, and this program lacks its kind, or something that the job needs).
 func (s *Service) Continue(ctx context.Context, id string) error {
 	return lifecycle.WrapOp(s.unblockJob(ctx, id), "job.Continue")
 }
@@ -199,9 +198,6 @@ func (s *Service) unblockJob(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if status.isSingleRun && status.State != lifecycle.StateOpen {
-		return lifecycle.Precondition.Errorf("run %s has ended %s; request the operation again", id, status.State)
-	}
 	var held []string
 	for _, h := range status.Hosts {
 		if h.State == HostHeld {
@@ -210,7 +206,7 @@ func (s *Service) unblockJob(ctx context.Context, id string) error {
 	}
 	err = s.checkHostsUnclaimed(ctx, id, held...) // before anything is written
 	if err == nil && status.State != lifecycle.StateOpen {
-		err = s.Retry(ctx, id)
+		err = s.reopenUnchanged(ctx, id)
 	}
 	for _, host := range held {
 		if err == nil {
@@ -218,10 +214,7 @@ func (s *Service) unblockJob(ctx context.Context, id string) error {
 		}
 	}
 	if err == nil && status.Paused != "" {
-		err = s.Resume(ctx, id)
+		err = s.Unpause(ctx, id)
 	}
 	return err
 }
-
-// isNotJobError reports whether rollout.Load failed because the run is not a job.
-func isNotJobError(err error) bool { return errors.Is(err, lifecycle.Invalid) }

@@ -25,8 +25,7 @@
 //     scheduled job halts.
 //   - A read-only job claims nothing, and is always admitted.
 //
-// These rules apply to [Service.Submit], to controls that claim hosts again, and to single runs
-// ([RunPlan]), across all processes that share the journal. The driver checks the rules once more
-// right before the first change, when its own record is durable. So two competing jobs never both
-// proceed.
+// These rules apply to [Service.Submit] and to controls that claim hosts again, across all
+// processes that share the journal. The driver checks the rules once more right before the first
+// change, when its own record is durable. So two competing jobs never both proceed.
 package job

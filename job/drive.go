@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -9,22 +10,21 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// Drive runs a job or a single run in this process until it has ended. Drive returns nil for a job
-// that is done, and otherwise an error with a [lifecycle.StateError], as [rollout.Rollout.Run]
+// Drive runs a job in this process until it has ended. Drive returns nil for a job that is
+// done, and otherwise an error with a [lifecycle.StateError], as [rollout.Rollout.Run]
 // does. For a job that has already ended, Drive returns the recorded result. A job whose remaining
-// hosts need another process stays open: see [Status.NeedsHandover].
+// hosts need another process stays open: see [Status.NeedsHandover]. So does a job after
+// [Service.Stop].
 //
 // Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
-// (the job, or its kind).
+// (the job, its kind, or something that the job needs: see [Definition].CheckDriver).
 func (s *Service) Drive(ctx context.Context, id string) error {
-	return lifecycle.WrapOp(s.driveJobOrRun(ctx, id), "job.Drive")
+	return lifecycle.WrapOp(s.driveJobByID(ctx, id), "job.Drive")
 }
 
-func (s *Service) driveJobOrRun(ctx context.Context, id string) error {
+func (s *Service) driveJobByID(ctx context.Context, id string) error {
 	j, err := rollout.Load(ctx, s.journal, id)
 	switch {
-	case isNotJobError(err):
-		err = s.driveSingleRun(ctx, id)
 	case err != nil:
 		return err
 	case j.State == lifecycle.StateOpen:
@@ -49,32 +49,19 @@ func endedJobError(s Status) error {
 	return &lifecycle.Error{Kind: lifecycle.KindOf(s.Err()), Err: cause}
 }
 
-func (s *Service) driveSingleRun(ctx context.Context, id string) error {
-	run, err := lifecycle.StatusOf(ctx, s.journal, id)
-	if err != nil {
-		return err
-	}
-	if parent, ok := lifecycle.JobOfRun(id, run.Target); ok && s.jobExists(ctx, parent) {
-		return lifecycle.Invalid.Errorf("run %s belongs to job %s; continue that job", id, parent)
-	}
-	name, _, _ := strings.Cut(run.Kind, ".")
-	kind, err := s.findKind(name)
-	if err != nil || kind.planner == nil {
-		return lifecycle.NotFound.Errorf("this program has no steps for a %s run; use the program that began it",
-			run.Kind)
-	}
-	return ResumePlan(ctx, id, kind.planner, s.runOptions()...)
-}
-
 func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
-	r, err := s.restoreRollout(j)
+	r, err := s.restoreRunnableRollout(j)
 	if err != nil && j.Hosts.Canceled != "" {
-		r, err = s.newCancelOnlyRollout(ctx, j, err)
+		r, err = s.restoreRollout(j)
+		if err != nil {
+			r, err = s.newCancelOnlyRollout(ctx, j, err)
+		}
 	}
 	if err != nil {
 		return err
 	}
-	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil { // else a server would write a record at each poll
+	// Without these checks, a server would write a record at each poll.
+	if err := cmp.Or(j.Hosts.CheckNotStopped(), r.CheckHandover(j, s.runConfig().Now())); err != nil {
 		return lifecycle.KindOf(err).Errorf("%w",
 			&lifecycle.StateError{Run: j.Run, State: lifecycle.StateOpen, Err: err})
 	}
@@ -91,7 +78,7 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(now))
 	}
 	opts := s.runOptions()
-	if s.runConfig().Actor == "" { // a server acts on behalf of the submitter
+	if lifecycle.NewConfig(s.options...).Actor == "" { // a server acts on behalf of the submitter
 		opts = append(opts, lifecycle.WithActor(j.Actor), lifecycle.WithRequestID(j.Request))
 	}
 	return r.Run(ctx, opts...)
@@ -100,6 +87,18 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 // restoreRollout makes the rollout of a recorded job.
 func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
+	if err != nil {
+		return nil, err
+	}
+	return kind.build(j.Run, j.Job)
+}
+
+// restoreRunnableRollout is restoreRollout for a job that this program has all parts of.
+func (s *Service) restoreRunnableRollout(j rollout.Status) (*rollout.Rollout, error) {
+	kind, err := s.findKind(j.Job.Kind)
+	if err == nil {
+		err = kind.checkDriver(j.Job)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -129,5 +128,5 @@ func (s *Service) newCancelOnlyRollout(ctx context.Context, j rollout.Status, ca
 			j.Job.Kind, cause)
 	}
 	refuse := func(context.Context, string) (*lifecycle.Plan, error) { return nil, cause }
-	return &rollout.Rollout{ID: j.Run, Plan: refuse, PollInterval: s.PollInterval}, nil
+	return &rollout.Rollout{ID: j.Run, Job: j.Job, Plan: refuse, PollInterval: s.PollInterval}, nil
 }

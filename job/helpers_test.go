@@ -98,7 +98,7 @@ func (s *testSite) jobKind() job.Kind { return job.Define(s.jobDefinition()) }
 
 func (s *testSite) jobDefinition() job.Definition[flashSpec, struct{}] {
 	return job.Definition[flashSpec, struct{}]{
-		Planner: s.restorePlan, CheckUpdate: func(job.Status, flashSpec) error { return nil },
+		CheckUpdate: func(job.Status, flashSpec) error { return nil },
 		Claims: func(spec flashSpec, _ struct{}) []string {
 			if spec.NoClaims {
 				return nil

@@ -43,9 +43,20 @@ type Definition[S Spec, F any] struct {
 	CleanUp func(context.Context, *Service) error
 	// NewID returns the ID of a new job. Default: the time and a random part.
 	NewID func() string
-	// Planner lets the service continue and cancel single runs whose kind begins with the name of
-	// this kind and a dot, such as "ncn.rebuild". Optional.
-	Planner lifecycle.Planner
+	// Operation names the work of a spec in its [Status] and events, such as "reboot". Default: the
+	// name of the kind.
+	Operation func(spec S) string
+	// CheckDriver returns a [lifecycle.NotFound] error that names what this program lacks to run
+	// the job, and does no I/O. The service then neither drives nor reopens the job, but still ends
+	// it after [Service.Cancel]. Optional.
+	CheckDriver func(spec S, facts F) error
+	// Advise returns the [Status].Advice of [Service.Describe]: that of s, which the service gives
+	// for every kind, and the kind's own. Advise may ask a few hosts, within a minute, and must
+	// change nothing. Programs poll Describe while a job is open. Optional.
+	Advise func(ctx context.Context, s Status, spec S, facts F) []Advice
+	// Options returns the observer and the default actor for all jobs of the service, also for
+	// those of other kinds. If several kinds have Options, the first wins. Optional.
+	Options func() []lifecycle.Option
 	// Journal is the journal that the kind's plans read. A service with another journal refuses to
 	// submit and to drive the kind's jobs, as [lifecycle.Invalid]. Optional.
 	Journal lifecycle.Journal
@@ -63,7 +74,9 @@ type Kind struct {
 	checkUpdate func(old Status, spec json.RawMessage) error
 	cleanUp     func(context.Context, *Service) error
 	newID       func() string
-	planner     lifecycle.Planner
+	checkDriver func(j rollout.Job) error
+	advise      func(ctx context.Context, s Status) []Advice
+	options     func() []lifecycle.Option
 	journal     lifecycle.Journal
 }
 
@@ -71,7 +84,7 @@ type Kind struct {
 // error.
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
-	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, planner: d.Planner, journal: d.Journal}
+	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, options: d.Options, journal: d.Journal}
 	k.resolve = func(ctx context.Context, spec json.RawMessage) (j rollout.Job, err error) {
 		err = guard.Call("Resolve", func() error {
 			j, err = d.resolveSpec(ctx, spec)
@@ -85,6 +98,23 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 			return err
 		})
 		return r, err
+	}
+	k.checkDriver = func(j rollout.Job) error {
+		spec, facts, err := decodeJob[S, F](j)
+		if err != nil || d.CheckDriver == nil {
+			return err
+		}
+		return guard.Call("CheckDriver", func() error { return d.CheckDriver(spec, facts) })
+	}
+	k.advise = func(ctx context.Context, s Status) []Advice {
+		spec, facts, err := decodeJob[S, F](s.recordedJob())
+		if err == nil && d.Advise != nil {
+			_ = guard.Call("Advise", func() error { // after a panic, the service's advice remains
+				s.Advice = d.Advise(ctx, s, spec, facts)
+				return nil
+			})
+		}
+		return s.Advice
 	}
 	k.checkUpdate = func(old Status, text json.RawMessage) error {
 		spec, err := decodeStrictJSON[S](text)
@@ -112,6 +142,9 @@ func (d Definition[S, F]) resolveSpec(ctx context.Context, text json.RawMessage)
 		}
 	}
 	j.Kind = spec.JobKind()
+	if d.Operation != nil {
+		j.Operation = d.Operation(spec)
+	}
 	if j.Args, err = encodeJSON(spec); err != nil {
 		return j, err
 	}
@@ -123,11 +156,7 @@ func (d Definition[S, F]) buildRollout(id string, j rollout.Job) (*rollout.Rollo
 	if d.Rollout == nil {
 		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
 	}
-	spec, err := decodeStrictJSON[S](j.Args)
-	if err != nil {
-		return nil, err
-	}
-	facts, err := decodeStrictJSON[F](j.Facts)
+	spec, facts, err := decodeJob[S, F](j)
 	if err != nil {
 		return nil, err
 	}
@@ -142,15 +171,21 @@ func (d Definition[S, F]) buildRollout(id string, j rollout.Job) (*rollout.Rollo
 	case d.Claims != nil:
 		j.Claims = d.Claims(spec, facts)
 	default:
-		j.Claims = r.Hosts
+		j.Claims = withoutJobPhases(r.Hosts)
 	}
 	j.IgnoresOpenRuns = d.IgnoresOpenRuns != nil && d.IgnoresOpenRuns(spec)
 	r.ID, r.Job = id, j
 	return r, nil
 }
 
-// SpecOf returns the spec of a job. A job of another kind, and a single run, are
-// [lifecycle.NotFound].
+func decodeJob[S Spec, F any](j rollout.Job) (spec S, facts F, err error) {
+	if spec, err = decodeStrictJSON[S](j.Args); err == nil {
+		facts, err = decodeStrictJSON[F](j.Facts)
+	}
+	return spec, facts, err
+}
+
+// SpecOf returns the spec of a job. A job of another kind is [lifecycle.NotFound].
 func SpecOf[S Spec](s Status) (S, error) {
 	var zero S
 	if s.Kind != zero.JobKind() || s.Spec == nil {

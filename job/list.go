@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// Filter selects jobs for [Service.List]. The zero Filter selects all jobs. With Host or Open,
-// single runs are selected too.
+// Filter selects jobs for [Service.List]. The zero Filter selects all jobs.
 type Filter struct {
 	Kind   string            // the name of a [Kind]
 	Host   string            // open jobs with this host, and ended jobs that had a run on it
@@ -25,7 +23,7 @@ func (f Filter) matchesJob(s Status) bool {
 			return false
 		}
 	}
-	return (f.Kind == "" || s.Kind == f.Kind || s.isSingleRun && strings.HasPrefix(s.Kind, f.Kind+".")) &&
+	return (f.Kind == "" || s.Kind == f.Kind) &&
 		(!f.Open || s.State == lifecycle.StateOpen) &&
 		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
 }
@@ -125,8 +123,8 @@ func (s *Service) jobExists(ctx context.Context, id string) bool {
 	return err == nil && lifecycle.IsJob(run.Kind)
 }
 
-// Locate resolves a name that a user typed to a job. The name is the ID of a job or a single run,
-// the ID of one host's run, or a host name. For a host, Locate prefers the job that is running on
+// Locate resolves a name that a user typed to a job. The name is the ID of a job, the ID of
+// one host's run, or a host name. For a host, Locate prefers the job that is running on
 // it, then an open job that includes it, then the last job that ran on it. The host result is empty
 // if name is the ID of a job. An unknown name is [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
@@ -135,18 +133,17 @@ func (s *Service) Locate(ctx context.Context, name string) (id, host string, err
 }
 
 func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host string, err error) {
-	status, err := s.getStatus(ctx, name)
+	_, err = s.getStatus(ctx, name)
 	switch {
-	case err == nil && status.isSingleRun:
-		host = status.Hosts[0].Name
-		if parent, ok := lifecycle.JobOfRun(name, host); ok && s.jobExists(ctx, parent) {
-			return parent, host, nil
-		}
-		return name, host, nil
 	case err == nil:
 		return name, "", nil
 	case !errors.Is(err, lifecycle.NotFound) || lifecycle.CheckRunID(name) != nil:
 		return "", "", err
+	}
+	if run, err := lifecycle.StatusOf(ctx, s.journal, name); err == nil {
+		if parent, ok := lifecycle.JobOfRun(name, run.Target); ok && s.jobExists(ctx, parent) {
+			return parent, run.Target, nil
+		}
 	}
 	jobs, err := s.List(ctx, Filter{Host: name, Open: true})
 	if len(jobs) == 0 && jobs != nil {

@@ -3,7 +3,6 @@ package job
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,8 +13,7 @@ import (
 // Serve drives every open job that has no other driver. Serve returns nil when ctx ends or the
 // channel of [lifecycle.WithStop] is closed. A job that this process submits starts at once, and
 // other jobs start within PollInterval. Several processes can serve one journal: when one dies,
-// another takes over its jobs. Serve also ends single runs that were canceled, and ignores other
-// single runs.
+// another takes over its jobs.
 //
 // A job that cannot be driven is reported to the observers, and the other jobs continue. Serve
 // returns an error only if the journal fails permanently while no job is running.
@@ -65,7 +63,7 @@ type jobServer struct {
 }
 
 func (s *jobServer) startOpenJobs(ctx context.Context) error {
-	heads, err := s.findJobsToDrive(ctx)
+	heads, err := s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -89,40 +87,8 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 	return nil
 }
 
-// findJobsToDrive returns the open jobs, and the open single runs that were canceled.
-func (s *jobServer) findJobsToDrive(ctx context.Context) ([]lifecycle.RunSummary, error) {
-	if !slices.ContainsFunc(s.kinds, func(k Kind) bool { return k.planner != nil }) { // no single run can be ended here
-		return s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
-	}
-	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
-	isJob := map[string]bool{}
-	for _, h := range heads {
-		isJob[h.Run] = lifecycle.Query{Kind: lifecycle.JobKindPrefix}.Matches(h)
-	}
-	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool {
-		parent, _ := lifecycle.JobOfRun(h.Run, h.Target)
-		return !isJob[h.Run] && (isJob[parent] || !s.hasCancelRequest(ctx, h.Run))
-	}), err
-}
-
-// hasCancelRequest reports whether a run was asked to cancel since its last retry. After an error
-// of the journal, the next poll asks again.
-func (s *jobServer) hasCancelRequest(ctx context.Context, run string) bool {
-	requests, _ := s.journal.Signals(ctx, run)
-	if len(requests) == 0 {
-		return false
-	}
-	records, err := s.journal.Records(ctx, run)
-	old := 0
-	for _, r := range records {
-		old = max(old, r.OldRequests)
-	}
-	isCancel := func(r lifecycle.Request) bool { return r.Action == lifecycle.ActionCancel }
-	return err == nil && slices.ContainsFunc(requests[min(old, len(requests)):], isCancel)
-}
-
 func (s *jobServer) driveJobAndReportError(ctx context.Context, id string) {
-	err := s.driveJobOrRun(ctx, id)
+	err := s.driveJobByID(ctx, id)
 	if ctx.Err() == nil && !isDrivenElsewhere(err, id) {
 		if lifecycle.StateOf(err) != "" { // the job's own events have reported its end
 			err = nil
@@ -149,7 +115,7 @@ func (s *jobServer) reportError(id string, err error) {
 			what = "the journal failed: "
 		}
 		s.observers.Notify(lifecycle.Event{
-			Time: s.runConfig().Now(), Type: lifecycle.EventWait, Run: id,
+			Time: s.runConfig().Now(), Type: lifecycle.EventWait, Job: id,
 			Detail: what + err.Error(),
 		})
 	}

@@ -49,8 +49,8 @@ func New(j lifecycle.Journal, kinds ...Kind) *Service {
 }
 
 // With returns a copy of the service that applies additional options to its records and runs, such
-// as [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop].
-// [lifecycle.WithJournal] is ignored.
+// as [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop]. The observer
+// of a kind (see [Definition].Options) gets the events too. [lifecycle.WithJournal] is ignored.
 func (s *Service) With(opts ...lifecycle.Option) *Service {
 	with := *s
 	with.options = slices.Concat(s.options, opts)
@@ -58,7 +58,11 @@ func (s *Service) With(opts ...lifecycle.Option) *Service {
 }
 
 func (s *Service) runOptions() []lifecycle.Option {
-	return append(slices.Clip(s.options), lifecycle.WithJournal(s.journal))
+	var ofKind []lifecycle.Option
+	if i := slices.IndexFunc(s.kinds, func(k Kind) bool { return k.options != nil }); i >= 0 {
+		ofKind = s.kinds[i].options()
+	}
+	return append(slices.Concat(ofKind, s.options), lifecycle.WithJournal(s.journal))
 }
 
 func (s *Service) runConfig() lifecycle.Config { return lifecycle.NewConfig(s.runOptions()...) }

@@ -20,7 +20,7 @@ func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 		s, ctx := newTestSite("w2"), t.Context()
 		p := s.startServer(t)
 		id := p.mustSubmit(t, newFlashSpec("w1", "w2", "w3"), job.WithLabels(map[string]string{"by": "me"}))
-		require.ErrorIs(t, p.Retry(ctx, id), lifecycle.Precondition, "it has not ended")
+		require.NoError(t, p.Continue(ctx, id), "an open job stays unchanged")
 
 		failed := p.waitForJob(t, id)
 		require.Equal(t, lifecycle.StateFailed, failed.State)
@@ -33,11 +33,11 @@ func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 		require.Equal(t, "check DHCP", described.Hosts[1].Steps[1].Help)
 
 		s.repairHosts()
-		require.NoError(t, p.Retry(ctx, id))
+		require.NoError(t, p.Continue(ctx, id))
 		done := p.waitForJob(t, id)
 		require.NoError(t, done.Err())
 		require.Equal(t, []int{1, 2, 1}, []int{done.Hosts[0].Attempts, done.Hosts[1].Attempts, done.Hosts[2].Attempts})
-		require.ErrorIs(t, p.Retry(ctx, id), lifecycle.Precondition, "nothing is left")
+		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Precondition, "nothing is left")
 		s.requireFlashedOnce(t, 3)
 
 		again, err := p.Resubmit(ctx, id)
@@ -49,7 +49,7 @@ func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 		time.Sleep(time.Hour)
 		_, err = p.Get(ctx, again)
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		require.ErrorIs(t, p.Retry(ctx, again), lifecycle.NotFound)
+		require.ErrorIs(t, p.Continue(ctx, again), lifecycle.NotFound)
 		all, err := p.List(ctx, job.Filter{})
 		require.NoError(t, err)
 		require.Len(t, all, 1)
@@ -263,7 +263,7 @@ func TestJobsKilledAnywhere(t *testing.T) {
 			})
 			require.Equal(t, lifecycle.StateFailed, viewer.waitForJob(t, id).State)
 			s.repairHosts()
-			ask(1, func(p testProcess) error { return p.Retry(ctx, id) })
+			ask(1, func(p testProcess) error { return p.Continue(ctx, id) })
 			require.NoError(t, viewer.waitForJob(t, id).Err(), "killed at %d, before: %v", kill, before)
 			again := ask(2, func(p testProcess) error { _, err := p.Resubmit(ctx, id); return err })
 			require.Equal(t, lifecycle.StateDone, viewer.waitForJob(t, again).State)
@@ -284,7 +284,7 @@ func TestSkipAfterRetry(t *testing.T) {
 		p, ctx := newTestSite("w1").startClient(t), t.Context()
 		id := p.mustSubmit(t, newFlashSpec("w1"))
 		require.Error(t, p.Drive(ctx, id))
-		require.NoError(t, p.Retry(ctx, id))
+		require.NoError(t, p.Continue(ctx, id))
 		require.NoError(t, p.Skip(ctx, id, "w1", "it is broken"))
 		require.NoError(t, p.Drive(ctx, id))
 		require.Equal(t, []job.HostState{job.HostSkipped}, hostStates(p.waitForJob(t, id)))
@@ -300,7 +300,7 @@ func TestRetryAfterHostWasRetriedAlone(t *testing.T) {
 		run := p.waitForJob(t, id).Hosts[0].Run
 		require.ErrorContains(t, lifecycle.Retry(ctx, run, s.restorePlan, lifecycle.WithJournal(s.store)), "no DHCP")
 		s.repairHosts()
-		require.NoError(t, p.Retry(ctx, id))
+		require.NoError(t, p.Continue(ctx, id))
 		require.Equal(t, lifecycle.StateDone, p.waitForJob(t, id).State)
 	})
 }
@@ -321,7 +321,7 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, p.Retry(ctx, id))
+		require.NoError(t, p.Continue(ctx, id))
 		time.Sleep(time.Hour)
 		s.store.OnAppend(nil)
 		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(s.startServer(t).waitForJob(t, id)))
@@ -416,7 +416,7 @@ func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 		s.repairHosts()
 		out = []lifecycle.Outage{{Host: "a", By: rollout.RunID(id, "a"), Reason: "cordoned"}}
 		began := time.Now()
-		require.NoError(t, p.Retry(t.Context(), id))
+		require.NoError(t, p.Continue(t.Context(), id))
 		require.NoError(t, p.Drive(t.Context(), id))
 		require.Less(t, time.Since(began), time.Hour)
 	})
@@ -431,7 +431,7 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 		p := s.startServer(t)
 		p.waitForJob(t, id)
 		j := &hookedJournal{
-			Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Retry(ctx, id)) },
+			Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Continue(ctx, id)) },
 		}
 		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
 		time.Sleep(24 * time.Hour)
@@ -451,28 +451,6 @@ func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
 		require.Contains(t, status.WaitReason, "cannot determine")
 		require.Less(t, time.Since(began), 10*time.Second)
 	})
-}
-
-func TestSingleRunIsShownContinuedAndCanceled(t *testing.T) {
-	for _, want := range []job.HostState{job.HostDone, job.HostCanceled} {
-		synctest.Test(t, func(t *testing.T) {
-			s, ctx := newTestSite(), t.Context()
-			interrupted, cancel := context.WithTimeout(ctx, time.Minute)
-			defer cancel()
-			require.Equal(t, lifecycle.StateOpen,
-				lifecycle.StateOf(job.RunPlan(interrupted, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
-			p := s.startClient(t)
-			id, host, err := p.Locate(ctx, "w1")
-			require.NoError(t, err)
-			require.Equal(t, []string{"single-run", "w1"}, []string{id, host})
-			if want == job.HostCanceled {
-				require.NoError(t, p.Cancel(ctx, id, "not now"))
-			}
-			require.NoError(t, p.Continue(ctx, id))
-			require.EqualValues(t, want, lifecycle.StateOf(p.Drive(ctx, id)))
-			require.Equal(t, []job.HostState{want}, hostStates(p.waitForJob(t, id)))
-		})
-	}
 }
 
 func TestListAndLocate(t *testing.T) {

@@ -13,22 +13,23 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// Status is the state of a job of any kind. A single run is shown as a job with one host, the kind
-// of its plan, and no Spec.
+// Status is the state of a job of any kind.
 type Status struct {
-	ID      string            `json:"id,omitempty"` // empty in a dry run
-	Kind    string            `json:"kind"`
-	Spec    json.RawMessage   `json:"spec,omitempty"` // see [SpecOf]
-	Facts   json.RawMessage   `json:"-"`              // see [Definition]
-	Labels  map[string]string `json:"labels,omitempty"`
-	State   lifecycle.State   `json:"state"`
-	Message string            `json:"message,omitempty"` // why the job ended
-	Actor   string            `json:"actor,omitempty"`   // the user or program that submitted the job
-	Began   time.Time         `json:"began,omitzero"`
-	Updated time.Time         `json:"last,omitzero"` // time of the last record
-	Policy  rollout.Policy    `json:"policy,omitzero"`
+	ID        string            `json:"id,omitempty"` // empty in a dry run
+	Kind      string            `json:"kind"`
+	Operation string            `json:"operation"`      // such as "reboot"; see [Definition].Operation
+	Spec      json.RawMessage   `json:"spec,omitempty"` // see [SpecOf]
+	Facts     json.RawMessage   `json:"-"`              // see [Definition]
+	Labels    map[string]string `json:"labels,omitempty"`
+	State     lifecycle.State   `json:"state"`
+	Message   string            `json:"message,omitempty"` // why the job ended
+	Actor     string            `json:"actor,omitempty"`   // the user or program that submitted the job
+	Began     time.Time         `json:"began,omitzero"`
+	Updated   time.Time         `json:"last,omitzero"` // time of the last record
+	Policy    rollout.Policy    `json:"policy,omitzero"`
 
 	Paused   string `json:"paused,omitempty"`   // who paused the job, and why
+	Stopped  bool   `json:"stopped,omitempty"`  // the pause also stops running hosts
 	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
 	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
 
@@ -41,10 +42,11 @@ type Status struct {
 	// must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [Service.Describe]
 	// sets the field.
 	NeedsHandover bool `json:"needsHandover,omitempty"`
+	// Advice lists what a person can do about the job, the most urgent first. Only
+	// [Service.Describe] and [Service.Overview] set the field.
+	Advice []Advice `json:"advice,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start
-
-	isSingleRun bool
 }
 
 // HostStatus is the state of a job on one host.
@@ -125,6 +127,7 @@ func (s Status) Err() error {
 
 func statusFromRollout(j rollout.Status) Status {
 	s := Status{
+		Operation: cmp.Or(j.Job.Operation, j.Job.Kind), Stopped: j.Hosts.Stopped,
 		ID: j.Run, Kind: j.Job.Kind, Spec: j.Job.Args, Facts: j.Job.Facts, Labels: j.Job.Labels,
 		State: j.State, Message: j.Message, Actor: j.Actor, Began: j.Began, Updated: j.Updated, Policy: j.Policy,
 		Paused: j.Hosts.Paused, Canceled: j.Hosts.Canceled, Halted: j.Hosts.Halted,
@@ -153,7 +156,7 @@ func hostStateOf(h rollout.HostState) HostState {
 	return HostWaiting
 }
 
-// Get returns the state of a job or a single run, without the steps of its hosts. An unknown ID,
+// Get returns the state of a job, without the steps of its hosts. An unknown ID,
 // and a deleted job that has ended, are [lifecycle.NotFound].
 func (s *Service) Get(ctx context.Context, id string) (Status, error) {
 	status, err := s.getStatus(ctx, id)
@@ -165,33 +168,16 @@ func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 		return Status{}, lifecycle.NotFound.Errorf("there is no job %.80q", id)
 	}
 	j, err := rollout.Load(ctx, s.journal, id)
-	if isNotJobError(err) {
-		return s.getSingleRunStatus(ctx, id)
+	if errors.Is(err, lifecycle.Invalid) {
+		return Status{}, lifecycle.NotFound.Errorf("%s is a run, and not a job", id)
 	}
 	return statusFromRollout(j), err
 }
 
-func (s *Service) getSingleRunStatus(ctx context.Context, id string) (Status, error) {
-	records, err := s.journal.Records(ctx, id)
-	if err != nil {
-		return Status{}, err
-	}
-	run := lifecycle.Summarize(records)
-	host := HostStatus{Name: run.Target, Run: id, State: HostRunning, Attempts: 1, Started: run.Began}
-	if run.State != lifecycle.StateOpen {
-		host.State, host.ErrorKind, host.Message, host.Ended = HostState(run.State), records[len(records)-1].Kind,
-			run.Message, run.Updated
-	}
-	return Status{
-		ID: id, Kind: run.Kind, State: run.State, Message: run.Message, Actor: run.Actor, Began: run.Began,
-		Updated: run.Updated,
-		Hosts:   []HostStatus{host}, isSingleRun: true,
-	}, nil
-}
-
-// Describe is [Service.Get] plus the steps of each host, Driver and WaitReason. Describe reads one
-// run for each started host, and spends at most 5 seconds asking the cluster which hosts are out of
-// service.
+// Describe is [Service.Get] plus the steps of each host, Driver, WaitReason and Advice. Describe
+// reads one run for each started host. For an open job, Describe spends at most 5 seconds asking
+// the cluster which hosts are out of service. The kind's advice may take a minute: see
+// [Definition].Advise.
 func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
 	status, err := s.describeJob(ctx, id)
 	return status, lifecycle.WrapOp(err, "job.Describe")
@@ -215,14 +201,23 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
 		}
 	}
-	return s.addDriverAndWaitReason(ctx, status)
+	status, err = s.addDriverAndWaitReason(ctx, status)
+	if err == nil {
+		status.Advice = s.adviseFully(ctx, status)
+	}
+	return status, err
 }
 
 // Overview is [Service.Describe] without the steps of the hosts, so it reads no host's run.
+// Overview is meant for polling: its advice asks no host, and has [RemedyContinue] for an open job
+// only during a pause.
 func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
 	status, err := s.getStatus(ctx, id)
 	if err == nil {
 		status, err = s.addDriverAndWaitReason(ctx, status)
+	}
+	if err == nil {
+		status.Advice = s.adviseBriefly(status)
 	}
 	return status, lifecycle.WrapOp(err, "job.Overview")
 }
@@ -236,7 +231,7 @@ func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (St
 	if i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return h.Run == id }); i >= 0 {
 		status.Driver = heads[i].Owner
 	}
-	if err == nil && !status.isSingleRun {
+	if err == nil {
 		err = s.fillWaitReasonAndHandover(ctx, &status)
 	}
 	return status, err
@@ -264,7 +259,7 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 		return nil
 	}
 	var reasons []string
-	r, err := s.restoreRollout(j)
+	r, err := s.restoreRunnableRollout(j)
 	if err != nil {
 		r, reasons = &rollout.Rollout{ID: j.Run}, []string{"only another program can drive the job: " + err.Error()}
 	}

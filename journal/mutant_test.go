@@ -95,8 +95,9 @@ func TestMutantFsyncSkipped(t *testing.T) {
 				}
 				return nil
 			})
-			p, err := w.Site().Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
+			plans, err := w.Site().Plan(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
 			require.NoError(t, err)
+			p := plans[0]
 			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(j)))
 			j.Die()
 			disk.simulatePowerFailure(t, dir)

@@ -68,6 +68,24 @@ func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...O
 	return lifecycle.Wrap(err, op, m.Node)
 }
 
+// RestoreNode restores what [AwaitAndRestoreNode] can restore now, and does not wait.
+//
+// Errors: NotFound (the node has not registered again), and those of the API.
+func RestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
+	const op = "kube.RestoreNode"
+	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
+		return err
+	}
+	_, why, err := findRejoinedNode(ctx, api, m)
+	if err == nil && why != "" {
+		err = lifecycle.NotFound.Errorf("%s", why)
+	}
+	if err == nil {
+		_, err = restoreNodeMetadata(ctx, api, m, newOptions(ctx, opts, defaultTimeout))
+	}
+	return lifecycle.Wrap(err, op, m.Node)
+}
+
 // restoreNodeMetadata patches the new Node. It retries for at most callTimeout, so that the caller
 // can report the problem.
 func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o options) (Node, error) {

@@ -98,6 +98,29 @@ func TestRemoveAndRejoin(t *testing.T) {
 	})
 }
 
+func TestRestoreNodeDoesNotWait(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
+		c, ctx, began := newAPIWithLabeledNode(), t.Context(), time.Now()
+		c.nodes[here].Unschedulable = true // an administrator's
+		m, err := kube.SnapshotNode(ctx, c, here)
+		require.NoError(t, err)
+		require.ErrorIs(t, kube.RestoreNode(ctx, c, kube.NodeSnapshot{}), lifecycle.Invalid)
+		require.ErrorIs(t, kube.RestoreNode(ctx, c, m), lifecycle.NotFound, "the old Node is still there")
+		require.NoError(t, kube.RemoveNode(ctx, c, m))
+		require.ErrorIs(t, kube.RestoreNode(ctx, c, m), lifecycle.NotFound)
+		require.Zero(t, c.countCalls("patch"))
+
+		registerNode(c, "False")
+		require.NoError(t, kube.RestoreNode(ctx, c, m))
+		n := c.getNode(here)
+		require.Equal(t, "true", n.Labels["iuf"])
+		require.Len(t, n.Taints, 3)
+		require.True(t, n.Unschedulable)
+		require.NotContains(t, n.Annotations, "owner", "annotations need a ready node")
+		require.Zero(t, time.Since(began))
+	})
+}
+
 func TestHasRejoined(t *testing.T) {
 	c := newAPIWithLabeledNode()
 	m, err := kube.SnapshotNode(t.Context(), c, here)

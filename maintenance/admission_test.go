@@ -18,8 +18,7 @@ import (
 )
 
 func newJobs(site *ncn.Site) *job.Service {
-	rebuild := maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker})
-	config := maintenance.Config{Site: site, Plugins: map[string]maintenance.Plugin{"rebuild": rebuild}}
+	config := maintenance.Config{Site: site, Workflows: rebootAndRebuildWorkflows()}
 	return job.New(site.Journal, ncn.Kind(site), maintenance.Kind(config))
 }
 
@@ -35,8 +34,7 @@ func TestOneAdmissionRule(t *testing.T) {
 		},
 		"session": maintenance.Session{
 			Hosts: hosts, State: maintenance.StateWaiting, StartAt: maintenance.Time{Time: time.Unix(1, 0)},
-			Workflow: "default",
-			Actions:  []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}},
+			Workflow: "rebuild",
 		},
 	}
 	for first := range specs {
@@ -54,7 +52,12 @@ func TestOneAdmissionRule(t *testing.T) {
 							require.ErrorIs(t, err, lifecycle.Conflict, second)
 						}
 					}
-					require.ErrorIs(t, ncn.Rebuild(ctx, s.Site().Host(hosts[0]), ncn.Worker), lifecycle.Conflict)
+					err = ncn.Rebuild(ctx, s.Site().Host(hosts[0]), ncn.Worker)
+					if first == "job" { // the verb has an equal spec
+						require.NoError(t, err)
+					} else {
+						require.ErrorIs(t, err, lifecycle.Conflict)
+					}
 					require.NoError(t, newJobs(s.Site()).Drive(ctx, id))
 					require.Equal(t, 2, s.Machine(hosts[0]).Generation())
 				})
@@ -89,7 +92,8 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 
 		require.Equal(t, lifecycle.StateOpen, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"))
 		require.NoError(t, jobs.Cancel(ctx, "waits", "rebuild it"))
-		require.Equal(t, lifecycle.StateDone, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"))
+		require.Equal(t, lifecycle.StateFailed, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"), "half built")
+		require.True(t, s.Machine(hosts[0]).IsUp())
 		require.True(t, isCordoned())
 		require.Equal(t, lifecycle.StateDone, run(rebuild, "second"))
 		require.False(t, isCordoned())
@@ -108,5 +112,14 @@ func TestSessionThatCannotRunIsRefused(t *testing.T) {
 		session.Workflow, session.Hosts, session.Actions = "own", []string{"ncn-w001", "ncn-m002"}, nil
 		_, err := jobs.Submit(t.Context(), session)
 		require.ErrorIs(t, err, lifecycle.Invalid, workflow.Op)
+	}
+}
+
+func TestSessionWithAMalformedPluginIsRefused(t *testing.T) {
+	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+	for _, work := range []ncn.Work{ncn.Script{}, ncn.Func(nil)} {
+		site := siteWithPlugins(w, newPlugin("flash", ncn.Drained, work))
+		_, err := newJobs(site).Preview(t.Context(), newSession("default", site.Actions, "ncn-w001"))
+		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
 }

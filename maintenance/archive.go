@@ -15,6 +15,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // programsDir is the subdirectory of a session's downloads that holds its unpacked plug-ins.
@@ -35,19 +36,28 @@ func (d download) isPinnedArchive() bool {
 	return d.sha256 != "" && (strings.HasSuffix(d.name, ".tar.gz") || strings.HasSuffix(d.name, ".tgz"))
 }
 
-// findPlugin returns a configured plug-in or, failing that, one from the session's archives.
-func (t sessionRun) findPlugin(name string) (Plugin, bool) {
-	p, known := t.Plugins[name]
-	if !known && t.allowsArchivePlugin(t.Session, name) {
-		return Program(filepath.Join(t.sessionDir(t.ID), programsDir, name)), true
+// nameInArchive returns the name of the action for a plug-in from an archive, which a session may
+// use with several types.
+func (a Action) nameInArchive() string { return a.Plugin + "." + a.Type }
+
+// archiveActions returns the actions for the plug-ins that the session's archives supply.
+func (t sessionRun) archiveActions() (actions []ncn.Action) {
+	for _, a := range t.Session.Actions {
+		if _, known := t.findAction(a.Plugin); known || !t.allowsArchivePlugin(t.Session, a.Plugin) {
+			continue
+		}
+		actions = append(actions, ncn.Action{
+			Name: a.nameInArchive(), Phase: phaseOfType(a.Type), Applies: ncn.OnRequest,
+			Do: program{command: []string{filepath.Join(t.sessionDir(t.ID), programsDir, a.Plugin)}, plugin: a.Plugin},
+		})
 	}
-	return p, known
+	return actions
 }
 
 // unpackPlugins extracts the programs that the session's actions need from its archives.
 func (t sessionRun) unpackPlugins() error {
 	for _, a := range t.Session.Actions {
-		if _, known := t.Plugins[a.Plugin]; known {
+		if _, known := t.findAction(a.Plugin); known {
 			continue
 		}
 		if err := t.extractPluginFromArchives(a.Plugin); err != nil {

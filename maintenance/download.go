@@ -21,6 +21,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // Source fetches the content of a URL. bootsrv.URLSource implements Source for a list of allowed
@@ -98,18 +100,23 @@ func (c Config) sessionDir(session string) string {
 	return filepath.Join(c.DownloadDir, sessionDirPrefix+session)
 }
 
-const downloadStepID = "download"
+const downloadActionName = "session-download"
 
-func (t sessionRun) downloadStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: downloadStepID, Effect: lifecycle.Idempotent, Timeout: downloadTimeout,
-		Summary: "fetch what the session downloads",
+// downloadAction fetches the downloads before all other actions, and records their checksums as the
+// message of its step.
+func (t sessionRun) downloadAction() ncn.Action {
+	fetch := lifecycle.Step{
+		Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch what the session downloads",
 		Do: func(ctx context.Context) error {
 			sums, err := t.fetchAllDownloads(ctx, func(d download) (string, error) { return d.sha256, nil })
 			lifecycle.SetStepMessage(ctx, sums)
 			t.local.isComplete = err == nil // no other step of the session runs yet
 			return err
 		},
+	}
+	return ncn.Action{
+		Name: downloadActionName, Phase: ncn.BeforeJob, Applies: ncn.Always,
+		Do: ncn.Steps(func(ncn.Task) []lifecycle.Step { return []lifecycle.Step{fetch} }),
 	}
 }
 
@@ -203,20 +210,34 @@ func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	return err
 }
 
-// readRecordedChecksums returns the sums that the session's last download step has recorded.
+// readRecordedChecksums returns the sums that the session's download step has recorded.
 func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error) {
 	if t.Site.Journal == nil {
 		return nil, nil
 	}
-	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.prePostPseudoHost(ActionPre), Limit: 1})
-	if err != nil || len(heads) == 0 {
+	session, err := rollout.Load(ctx, t.Site.Journal, t.ID)
+	if errors.Is(err, lifecycle.NotFound) { // a dry run
+		return nil, nil
+	}
+	if err != nil {
 		return nil, err
 	}
-	run, err := lifecycle.StatusOf(ctx, t.Site.Journal, heads[0].Run)
-	if i := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == downloadStepID }); i >= 0 {
-		return strings.Fields(run.Steps[i].Message), nil
+	first := session.Hosts.Hosts[0]
+	for _, id := range append(slices.Clone(first.EarlierRuns), first.Run) {
+		if id == "" {
+			continue
+		}
+		run, err := lifecycle.StatusOf(ctx, t.Site.Journal, id)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return nil, err
+		}
+		for _, s := range run.Steps {
+			if s.ID == "action-"+downloadActionName && s.Outcome == lifecycle.OutcomeDone {
+				return strings.Fields(s.Message), nil
+			}
+		}
 	}
-	return nil, err
+	return nil, nil
 }
 
 // fetchDownload atomically writes a file into the session's directory, and returns its SHA-256.

@@ -5,29 +5,23 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A plug-in of one's own: its step runs on each host while the host is out of service.
+// A plug-in of one's own: its function runs on each host while the host is out of service.
 func ExampleKind() {
-	license := maintenance.Plugin{Steps: func(t maintenance.Task) ([]lifecycle.Step, error) {
-		return []lifecycle.Step{{
-			ID: t.Action.Plugin, Summary: "renew the license", Effect: lifecycle.Idempotent,
-			Do: func(context.Context) error {
-				fmt.Println("license", t.Action.Metadata["edition"], "for", t.Host.Name)
-				return nil
-			},
-		}}, nil
-	}}
+	renew := func(_ context.Context, t ncn.Task) error {
+		fmt.Println("license", t.Params["edition"], "for", t.Node.Name)
+		return nil
+	}
 
 	site := fakes.New(fakes.Layout{Workers: 2, Pace: 1000}).Site()
 	site.SettleTime, site.PollInterval = time.Millisecond, 10*time.Millisecond
-	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{
-		Site: site, Plugins: map[string]maintenance.Plugin{"license": license},
-	}))
+	site.Actions = []ncn.Action{{Name: "license", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: ncn.Func(renew)}}
+	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site}))
 	err := jobs.Run(context.Background(), maintenance.Session{
 		Hosts: []string{"ncn-w001", "ncn-w002"}, State: "MAINTENANCE", StartAt: maintenance.Time{Time: time.Now()},
 		Workflow: "default",

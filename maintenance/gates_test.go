@@ -12,24 +12,29 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// runSession runs a session of width 1 with all the plug-ins, and returns the largest number of
-// machines that were down at once, during the session or right after it.
-func runSession(
-	t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[string]maintenance.Plugin, hosts ...string,
-) (mostDown int, err error) {
-	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}))
+// newSession returns a session that is due, and names the plug-ins for each host.
+func newSession(workflow string, plugins []ncn.Action, hosts ...string) maintenance.Session {
 	m := maintenance.Session{
-		Hosts: hosts, State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()},
+		Hosts: hosts, State: "MAINTENANCE", Workflow: workflow, StartAt: maintenance.Time{Time: time.Unix(1, 0)},
 	}
-	for name := range plugins {
-		m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.ActionHost})
+	for _, p := range plugins {
+		m.Actions = append(m.Actions, maintenance.Action{Plugin: p.Name, Type: maintenance.ActionHost})
 	}
+	return m
+}
+
+// runSession runs a session of width 1 with all actions of the site, and returns the largest number
+// of machines that were down at once, during the session or right after it.
+func runSession(
+	t *testing.T, w *fakes.Cluster, site *ncn.Site, workflow string, hosts ...string,
+) (mostDown int, err error) {
+	jobs := newJobs(site)
+	m := newSession(workflow, site.Actions, hosts...)
 	done := make(chan error, 1)
 	go func() { err := jobs.Run(t.Context(), m); time.Sleep(time.Minute); done <- err }()
 	for {
@@ -42,13 +47,16 @@ func runSession(
 	}
 }
 
-func pluginFromFunc(do func(ctx context.Context, host string) error) maintenance.Plugin {
-	return maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
-		return []lifecycle.Step{{
-			ID: task.Action.Plugin, Effect: lifecycle.Idempotent,
-			Do: func(ctx context.Context) error { return do(ctx, task.Host.Name) },
-		}}, nil
-	}}
+func pluginFromFunc(name string, do func(ctx context.Context, host string) error) ncn.Action {
+	return newPlugin(name, ncn.Drained, ncn.Func(func(ctx context.Context, t ncn.Task) error {
+		return do(ctx, t.Node.Name)
+	}))
+}
+
+func siteWithPlugins(w *fakes.Cluster, plugins ...ncn.Action) *ncn.Site {
+	site := w.Site()
+	site.Actions = plugins
+	return site
 }
 
 func onNineNodes(t *testing.T, test func(*testing.T, *fakes.Cluster)) {
@@ -59,11 +67,10 @@ func onNineNodes(t *testing.T, test func(*testing.T, *fakes.Cluster)) {
 
 func TestSessionWaitsForAHostThatItsPluginRestarted(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		cycle := pluginFromFunc(func(ctx context.Context, host string) error {
+		cycle := pluginFromFunc("firmware", func(ctx context.Context, host string) error {
 			return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(host).BMC()})
 		})
-		down, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": cycle}, "ncn-w001",
-			"ncn-w002", "ncn-w003")
+		down, err := runSession(t, w, siteWithPlugins(w, cycle), "default", "ncn-w001", "ncn-w002", "ncn-w003")
 		require.NoError(t, err)
 		require.Equal(t, 1, down)
 	})
@@ -73,17 +80,18 @@ func TestSessionWaitsForAHostThatItsPluginRestarted(t *testing.T) {
 func TestSessionWaitsForAHostThatItsPluginRestarts(t *testing.T) {
 	for _, hosts := range [][]string{{"ncn-w001", "ncn-w002"}, {"ncn-m002", "ncn-m003"}} {
 		onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-			plugins, boots := map[string]maintenance.Plugin{}, map[string]bool{}
+			site, boots := w.Site(), map[string]bool{}
 			for _, name := range []string{"bios", "firmware"} {
-				plugins[name] = maintenance.Command("flash && systemctl reboot", "")
-				w.HandleCommand("maintenance."+name,
+				script := ncn.Script{Run: "flash && systemctl reboot"}
+				site.Actions = append(site.Actions, newPlugin(name, ncn.Drained, script))
+				w.HandleCommand("action."+name,
 					func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
 						boots[m.BootID()] = true
 						m.Reboot()
 						return nil
 					})
 			}
-			down, err := runSession(t, w, w.Site(), plugins, hosts...)
+			down, err := runSession(t, w, site, "default", hosts...)
 			require.NoError(t, err)
 			require.Equal(t, 1, down)
 			require.Len(t, boots, 4)
@@ -93,8 +101,7 @@ func TestSessionWaitsForAHostThatItsPluginRestarts(t *testing.T) {
 
 func TestSessionRebootsAllMasters(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		plugins := map[string]maintenance.Plugin{"reboot": maintenance.Operation(ncn.Spec{Op: ncn.OpReboot})}
-		down, err := runSession(t, w, w.Site(), plugins, "ncn-m002", "ncn-m003", "ncn-m001")
+		down, err := runSession(t, w, w.Site(), "reboot", "ncn-m002", "ncn-m003", "ncn-m001")
 		require.NoError(t, err)
 		require.Equal(t, 1, down)
 	})
@@ -103,8 +110,11 @@ func TestSessionRebootsAllMasters(t *testing.T) {
 func TestSessionOnAControlPlaneWithoutBSS(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		site := &ncn.Site{Inventory: w, Exec: w.Exec(), Kube: w.Kube(), Etcd: w.Etcd(), Journal: w.Journal()}
-		restart := pluginFromFunc(func(_ context.Context, host string) error { w.Machine(host).Reboot(); return nil })
-		down, err := runSession(t, w, site, map[string]maintenance.Plugin{"firmware": restart}, "ncn-m002", "ncn-m001")
+		site.Actions = []ncn.Action{pluginFromFunc("firmware", func(_ context.Context, host string) error {
+			w.Machine(host).Reboot()
+			return nil
+		})}
+		down, err := runSession(t, w, site, "default", "ncn-m002", "ncn-m001")
 		require.NoError(t, err)
 		require.Equal(t, 1, down)
 	})
@@ -113,25 +123,13 @@ func TestSessionOnAControlPlaneWithoutBSS(t *testing.T) {
 func TestSessionChecksGateBeforeEachAction(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		ran := false
-		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{
-			"first": pluginFromFunc(func(context.Context, string) error {
-				return power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-m003").BMC()})
-			}),
-			"second": pluginFromFunc(func(context.Context, string) error { ran = true; return nil }),
-		}, "ncn-m002")
+		first := pluginFromFunc("first", func(context.Context, string) error {
+			return power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-m003").BMC()})
+		})
+		second := pluginFromFunc("second", func(context.Context, string) error { ran = true; return nil })
+		_, err := runSession(t, w, siteWithPlugins(w, first, second), "default", "ncn-m002")
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.False(t, ran)
-	})
-}
-
-func TestSessionWithRebootAndRebuildIsRefusedOrDone(t *testing.T) {
-	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		down, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{
-			"reboot":  maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
-			"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
-		}, "ncn-w001")
-		require.ErrorIs(t, err, lifecycle.Invalid)
-		require.Zero(t, down)
 	})
 }
 
@@ -139,17 +137,15 @@ func TestSessionWithRebootAndRebuildIsRefusedOrDone(t *testing.T) {
 func TestSessionRefusesOperationsWithoutGates(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		for _, op := range ncn.Ops() {
-			m, spec := s.newSessionService(canceledContext(), s.Journal()), ncn.Spec{Op: op, Role: ncn.Worker}
-			m.Workflows, m.Plugins["op"] = map[string]ncn.Spec{"op": spec}, maintenance.Operation(spec)
-			for _, change := range []string{`{"workflow": "op"}`, `{"actions": [{"plugin": "op", "type": "host"}]}`} {
-				session := mustParseSession(t, twoHosts)
-				require.NoError(t, session.Merge([]byte(change)))
-				if _, err := m.jobs().Preview(ctx, session); op == ncn.OpMaintain || op == ncn.OpReboot ||
-					op == ncn.OpRebuild {
-					require.NoError(t, err, op)
-				} else {
-					require.ErrorIs(t, err, lifecycle.Invalid, op)
-				}
+			m := s.newSessionService(canceledContext(), s.Journal())
+			m.Workflows = map[string]ncn.Spec{"op": {Op: op, Role: ncn.Worker}}
+			session := mustParseSession(t, twoHosts)
+			session.Workflow = "op"
+			_, err := m.jobs().Preview(ctx, session)
+			if op == ncn.OpMaintain || op == ncn.OpReboot || op == ncn.OpRebuild {
+				require.NoError(t, err, op)
+			} else {
+				require.ErrorIs(t, err, lifecycle.Invalid, op)
 			}
 		}
 	})
@@ -166,17 +162,29 @@ func TestSessionOfWidthTwoOnMasters(t *testing.T) {
 // The gates look their own steps up by ID, also steps that a worker's run does not have.
 func TestPluginNamesDoNotSteerTheGates(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		nothing := pluginFromFunc(func(context.Context, string) error { return nil })
-		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"lock": nothing, "patch": nothing},
-			"ncn-w001")
+		nothing := func(context.Context, string) error { return nil }
+		site := siteWithPlugins(w, pluginFromFunc("lock", nothing), pluginFromFunc("patch", nothing))
+		_, err := runSession(t, w, site, "default", "ncn-w001")
 		require.NoError(t, err)
+	})
+}
+
+func TestFailedMaintenanceScriptKeepsTheCordon(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		w.HandleCommand("action.firmware", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+			return &lifecycle.ExitError{Status: 1}
+		})
+		site := siteWithPlugins(w, newPlugin("firmware", ncn.Drained, ncn.Script{Run: "flash"}))
+		_, err := runSession(t, w, site, "default", "ncn-w002")
+		require.ErrorIs(t, err, lifecycle.Internal)
+		newTestCluster(w).assertCordoned(t, "ncn-w002")
 	})
 }
 
 func TestHostStaysCordonedAfterAnUnknownOutcome(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		lost := pluginFromFunc(func(context.Context, string) error { return lifecycle.Unknown })
-		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": lost}, "ncn-w001")
+		lost := pluginFromFunc("firmware", func(context.Context, string) error { return lifecycle.Unknown })
+		_, err := runSession(t, w, siteWithPlugins(w, lost), "default", "ncn-w001")
 		require.Error(t, err)
 		n, _ := w.Kubernetes().Node("ncn-w001")
 		require.True(t, n.Unschedulable)

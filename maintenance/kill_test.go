@@ -14,7 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/maintenance"
 )
 
 // A session fails, is continued, and its process dies before or after any of its durable writes:
@@ -66,8 +65,7 @@ func TestKilledAnywhere(t *testing.T) {
 				require.Fail(t, "it did not happen")
 			}
 			session := mustParseSession(t, twoHosts)
-			session.Actions = append(session.Actions,
-				maintenance.Action{Plugin: "reboot", Type: maintenance.ActionHost})
+			session.Workflow = "reboot"
 			var all []job.Status
 			ask(func(m *sessionService) error { _, err := m.jobs().Submit(ctx, session); return err }, func() bool {
 				var err error
@@ -75,9 +73,9 @@ func TestKilledAnywhere(t *testing.T) {
 				return err == nil && len(all) == 1
 			})
 			require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, viewer, all[0].ID))
-			s.assertNoHostCordoned(t)
+			s.assertCordoned(t, "ncn-w001")
 			did := s.clearFailures()
-			ask(func(m *sessionService) error { return m.jobs().Retry(ctx, all[0].ID) }, func() bool {
+			ask(func(m *sessionService) error { return m.jobs().Continue(ctx, all[0].ID) }, func() bool {
 				state, err := viewer.sessionState(ctx, all[0].ID)
 				return err == nil && state != "MAINTENANCE_FAILED"
 			})

@@ -1,27 +1,26 @@
 package maintenance
 
 import (
+	"cmp"
 	"context"
-	"reflect"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Config configures the plug-ins, workflows and downloads that sessions can use. Site is required.
+// Config configures the workflows and downloads that sessions can use. Site is required. The
+// plug-ins that a session can name are the Actions of the site.
 type Config struct {
 	Site *ncn.Site
-	// Plugins are the actions that a session can name.
-	Plugins map[string]Plugin
 	// Workflows are the workflows that a session can name besides "default", which is
-	// [ncn.OpMaintain]. Each is a spec without hosts, whose Op is maintain, reboot or rebuild. A
-	// host's actions run after the drain, and before the reboot or the wipe.
+	// [ncn.OpMaintain]. Each is a spec without hosts and policy, whose Op is maintain, reboot or
+	// rebuild.
 	Workflows map[string]ncn.Spec
 	// MaxConcurrent is the number of hosts that are maintained at once. Hosts that others took out
-	// of service count too. A session with several masters always takes one host at a time.
-	// Default: 1.
+	// of service count too. A session with a master always takes one host at a time. Default: 1.
 	MaxConcurrent int
 	// Source fetches each session's downloads into a subdirectory of DownloadDir. The subdirectory
 	// is removed after the session is deleted or pruned. A process that takes over a session
@@ -29,10 +28,10 @@ type Config struct {
 	// downloads are refused.
 	Source      Source
 	DownloadDir string
-	// ArchivePlugins lets a session supply plug-ins that are not in Plugins. Such a plug-in is an
+	// ArchivePlugins lets a session supply plug-ins that the site lacks. Such a plug-in is an
 	// executable file of that name in a download that ends in .tar.gz and is pinned by its SHA-256.
-	// Everyone who may create sessions can then run programs on the controller, as [Program] does.
-	// Default: false.
+	// With the type host, it runs in the phase [ncn.Drained]. Everyone who may create sessions can
+	// then run programs on the controller, as [Program] does. Default: false.
 	ArchivePlugins bool
 }
 
@@ -40,7 +39,8 @@ const defaultWorkflow = "default"
 
 // sessionFacts are read when a session is submitted.
 type sessionFacts struct {
-	Masters int `json:"masters,omitempty"` // number of masters among the hosts
+	Spec  ncn.Spec     `json:"spec"` // the translation
+	Facts ncn.JobFacts `json:"facts"`
 }
 
 // Kind returns the kind of job whose spec is a [Session]. The IDs of its jobs are UUIDs.
@@ -49,18 +49,43 @@ type sessionFacts struct {
 // Once a host or an action has begun, [job.Service.Update] can change the hosts and the metadata,
 // but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
 //
-// When a failed session is continued, each host resumes at the step that failed. Only a host whose
-// rebuild has failed gets a new plan. An action that has succeeded on a host is never repeated.
+// A session runs, and is continued, exactly as its [ncn.Spec]: see [ncn.Kind].
 func Kind(c Config) job.Kind {
-	var journal lifecycle.Journal
-	if c.Site != nil {
-		journal = c.Site.Journal
-	}
+	nodes := ncn.Definition(c.Site)
 	return job.Define(job.Definition[Session, sessionFacts]{
-		Resolve: c.resolveSession, Rollout: c.buildRollout, CheckUpdate: checkSessionUpdateAllowed,
-		CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
-		Journal: journal,
+		Resolve: c.resolveSession,
+		Rollout: func(id string, m Session, f sessionFacts) (*rollout.Rollout, error) {
+			return ncn.Definition(c.siteForSession(id, m)).Rollout(id, f.Spec, f.Facts)
+		},
+		CheckDriver: func(m Session, f sessionFacts) error {
+			if c.Site == nil {
+				return errNoSite()
+			}
+			return ncn.Definition(c.siteForSession("", m)).CheckDriver(f.Spec, f.Facts)
+		},
+		Advise:      c.advise,
+		CheckUpdate: checkSessionUpdateAllowed, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
+		Journal: nodes.Journal, Options: nodes.Options,
 	})
+}
+
+// advise omits the new jobs that would run a plug-in without the session's metadata and downloads.
+func (c Config) advise(ctx context.Context, s job.Status, m Session, f sessionFacts) []job.Advice {
+	if c.Site == nil {
+		return s.Advice
+	}
+	all := ncn.Definition(c.siteForSession(s.ID, m)).Advise(ctx, s, f.Spec, f.Facts)
+	if len(m.Metadata)+len(m.Download) == 0 {
+		return all
+	}
+	return slices.DeleteFunc(all, func(a job.Advice) bool {
+		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
+		return err == nil && spec.Op.UsesField("actions")
+	})
+}
+
+func errNoSite() error {
+	return lifecycle.Invalid.Errorf("maintenance.Config has no Site with an Inventory; set it")
 }
 
 // JobKind returns "maintenance".
@@ -98,49 +123,47 @@ const (
 
 // StateOf returns the Fenix state of a session's job.
 func StateOf(s job.Status) string {
-	hasBegun := func(kind string) bool {
-		return slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.Group == kind && h.Attempts > 0 })
+	var hasBegunHost, hasBegunPost bool
+	for _, h := range s.Hosts {
+		hasBegunHost = hasBegunHost || h.Attempts > 0 && !rollout.IsJobPhase(h.Name)
+		hasBegunPost = hasBegunPost || h.Attempts > 0 && h.Name == rollout.AfterJob
 	}
 	switch {
 	case s.State == lifecycle.StateDone:
 		return StateDone
 	case s.State != lifecycle.StateOpen:
 		return StateFailed
-	case hasBegun(ActionPost):
+	case hasBegunPost:
 		return StateComplete
-	case hasBegun(ActionHost):
+	case hasBegunHost:
 		return StateStarted
 	}
 	return StateWaiting
 }
 
-// resolveSession validates a session, and replaces its hosts by their names in the inventory.
+// resolveSession validates a session, replaces its hosts by their names in the inventory, and
+// translates it.
 func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts, err error) {
 	if c.Site == nil || c.Site.Inventory == nil {
-		return f, lifecycle.Invalid.Errorf("maintenance.Config has no Site with an Inventory; set it")
+		return f, errNoSite()
 	}
-	if err := c.checkSession(*m); err != nil {
+	if err := cmp.Or(c.Site.CheckActionsAndChecks(), c.checkSession(*m)); err != nil {
 		return f, err
 	}
 	nodes, err := c.resolveNodesOrAllWorkers(ctx, m.Hosts)
 	if err != nil {
 		return f, err
 	}
-	spec, _ := c.hostOperationForSession(*m)
 	m.Hosts = nil
+	role := c.Workflows[m.Workflow].Role
 	for _, n := range nodes {
-		if spec.Role != "" && spec.Role != ncn.AnyRole && spec.Role != ncn.Role(n.Role) {
-			return f, lifecycle.Invalid.Errorf("%s is a %s, and the session's %s is for the role %s", n.Name, n.Role,
-				spec.Op, spec.Role)
+		if role != "" && role != ncn.AnyRole && role != ncn.Role(n.Role) {
+			return f, lifecycle.Invalid.Errorf("%s is a %s, and the workflow %s is for the role %s; leave the host out",
+				n.Name, n.Role, m.Workflow, role)
 		}
-		if m.Hosts = append(m.Hosts, n.Name); n.Role == lifecycle.Master {
-			f.Masters++
-		}
+		m.Hosts = append(m.Hosts, n.Name)
 	}
-	if !reflect.ValueOf(spec.Policy).IsZero() {
-		return f, lifecycle.Invalid.Errorf("the session's %s has a policy; leave it out, and set MaxConcurrent",
-			spec.Op)
-	}
-	spec.Hosts = m.Hosts
-	return f, spec.Check()
+	f.Spec = c.toSpec(*m, nodes)
+	f.Facts, err = ncn.Definition(c.siteForSession("", *m)).Resolve(ctx, &f.Spec)
+	return f, err
 }

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -28,77 +27,47 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// runPluginSteps runs the steps of a plug-in, as a session does.
-func runPluginSteps(
-	t *testing.T, p maintenance.Plugin, host ncn.Host, metadata map[string]any,
-) (lifecycle.Status, error) {
+// planFromWork returns a plan with the step of a plug-in on ncn-w001.
+func planFromWork(work ncn.Work, params map[string]any) *lifecycle.Plan {
+	steps, _ := work.Steps(ncn.Task{
+		Job: "s1", Name: "firmware", Phase: ncn.Drained, Node: lifecycle.Node{Name: "ncn-w001"}, Params: params,
+	}, nil)
+	steps[0].ID = "firmware"
+	return &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: steps}
+}
+
+// runPluginSteps runs the step of a plug-in, as a session does.
+func runPluginSteps(t *testing.T, work ncn.Work, params map[string]any) (lifecycle.Status, error) {
 	t.Helper()
-	steps, err := p.Steps(maintenance.Task{
-		Session: "s1", Host: host, Action: maintenance.Action{Plugin: "firmware", Type: "host", Metadata: metadata},
-	})
-	if err != nil {
-		return lifecycle.Status{}, err
-	}
 	j := journal.NewMemory()
-	err = lifecycle.Run(t.Context(), &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: steps},
-		lifecycle.WithJournal(j))
+	err := lifecycle.Run(t.Context(), planFromWork(work, params), lifecycle.WithJournal(j))
 	status, lost := lifecycle.StatusOf(t.Context(), j, "r1")
 	require.NoError(t, lost)
 	return status, err
-}
-
-// A command gets its metadata line by line, and is not run where its check finds the effect.
-func TestCommand(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		var runs []string
-		w.HandleCommand("maintenance.firmware",
-			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-				runs = append(runs, args...)
-				return nil
-			})
-		w.HandleCommand("maintenance.firmware.check",
-			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-				if slices.Equal(runs, args) {
-					return nil
-				}
-				return &lifecycle.ExitError{Status: 1}
-			})
-		p := maintenance.Command("install", "look")
-		for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
-			status, err := runPluginSteps(t, p, w.Site().Host("ncn-w001"),
-				map[string]any{"version": "1.2 $(reboot)", "slots": []int{1, 2}})
-			require.NoError(t, err)
-			require.Equal(t, want, status.Steps[0].Outcome)
-			require.Equal(t, []string{"slots=[1,2]", "version=1.2 $(reboot)"}, runs)
-		}
-		_, err := runPluginSteps(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1\n2"})
-		require.ErrorIs(t, err, lifecycle.Invalid)
-	})
 }
 
 // A plug-in gets numbers as the session has them: the version 1.10 is not 1.1.
 func TestNumbersInMetadata(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		var got []string
-		s.HandleCommand("maintenance.os_upgrade",
+		s.HandleCommand("action.install",
 			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
 				got = args
 				return nil
 			})
 		m := s.newSessionService(ctx, s.Journal())
-		m.Plugins["os_upgrade"] = maintenance.Command("install", "")
+		m.Site.Actions = []ncn.Action{newPlugin("install", ncn.Drained, ncn.Script{Run: "install"})}
 		session := mustParseSession(t, twoHosts)
 		require.NoError(t,
 			session.Merge(
 				[]byte(
-					`{"actions": [{"plugin": "os_upgrade", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}]}`,
+					`{"actions": [{"plugin": "install", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}]}`,
 				),
 			))
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
-		require.Equal(t, []string{"version=1.10", "volume=9007199254740993"}, got)
+		require.Equal(t, []string{"ncn-w001", "version=1.10", "volume=9007199254740993"}, got)
 	})
 }
 
@@ -109,28 +78,35 @@ func TestProgram(t *testing.T) {
 	}
 	folder := t.TempDir()
 	p := maintenance.Program("testdata/firmware.py", folder)
-	host := fakes.New(fakes.Layout{Workers: 1}).Site().Host("ncn-w001")
 	for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
-		status, err := runPluginSteps(t, p, host, map[string]any{"version": "1.2"})
+		status, err := runPluginSteps(t, p, map[string]any{"version": "1.2"})
 		require.NoError(t, err)
 		require.Equal(t, want, status.Steps[0].Outcome)
 	}
 	installed, err := os.ReadFile(filepath.Join(folder, "ncn-w001"))
 	require.NoError(t, err)
 	require.Equal(t, "1.2", string(installed))
-	_, err = runPluginSteps(t, p, host, map[string]any{"version": "broken"})
+	_, err = runPluginSteps(t, p, map[string]any{"version": "broken"})
 	require.ErrorContains(t, err, "the BMC refuses this firmware")
-	_, err = runPluginSteps(t, maintenance.Program("testdata/missing"), host, nil)
+	_, err = runPluginSteps(t, maintenance.Program("testdata/missing"), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
+}
+
+func TestProgramThatIsDoneLeavesItsHostInService(t *testing.T) {
+	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		done := newPlugin("flash", ncn.Drained, maintenance.Program("/bin/sh", "-c", `echo '{"done": true}'`))
+		site := siteWithPlugins(s.Cluster, done)
+		require.NoError(t, newJobs(site).Run(ctx, newSession("default", site.Actions, "ncn-w001")))
+		require.Empty(t, s.Calls())
+	})
 }
 
 // A program ends with the process that runs it, and so do the program's children: the next process
 // may run the program again.
 func TestProgramOfAKilledProcess(t *testing.T) {
 	const variable = "LIFECYCLE_TEST_PROGRAM"
-	host := fakes.New(fakes.Layout{Workers: 1}).Site().Host("ncn-w001")
 	if file := os.Getenv(variable); file != "" {
-		_, err := runPluginSteps(t, maintenance.Program(file), host, nil)
+		_, err := runPluginSteps(t, maintenance.Program(file), nil)
 		require.NoError(t, err)
 		return
 	}
@@ -291,7 +267,7 @@ func TestProgramThatIsBusy(t *testing.T) {
 		_, err = io.WriteString(f, "#!/bin/sh\necho '{\"done\": true}'\n")
 		require.NoError(t, err)
 		time.AfterFunc(time.Second, func() { _ = f.Close() })
-		_, err = runPluginSteps(t, maintenance.Program(file), ncn.Host{}, nil)
+		_, err = runPluginSteps(t, maintenance.Program(file), nil)
 		require.NoError(t, err)
 	})
 }

@@ -3,37 +3,30 @@ package maintenance_test
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		var ran []string
-		note := func(name string, err *error) maintenance.Plugin {
-			return pluginFromFunc(func(context.Context, string) error { ran = append(ran, name); return *err })
+		note := func(name string, phase ncn.Phase, err *error) ncn.Action {
+			return newPlugin(name, phase, ncn.Func(func(context.Context, ncn.Task) error {
+				ran = append(ran, name)
+				return *err
+			}))
 		}
 		var never error
 		broken := lifecycle.Precondition.Errorf("broken")
-		plugins := map[string]maintenance.Plugin{
-			"firmware": note("firmware", &never), "tune": note("tune", &broken),
-			"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
-		}
-		m := maintenance.Session{
-			Hosts: []string{"ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
-			StartAt: maintenance.Time{Time: time.Now()},
-		}
-		for name := range plugins {
-			m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.ActionHost})
-		}
-		jobs := job.New(w.Journal(), maintenance.Kind(maintenance.Config{Site: w.Site(), Plugins: plugins}))
+		site := w.Site()
+		site.Actions = []ncn.Action{note("firmware", ncn.Drained, &never), note("tune", ncn.Booted, &broken)}
+		m := newSession("rebuild", site.Actions, "ncn-w001")
+		jobs := newJobs(site)
 		again := func() error {
 			require.NoError(t, jobs.Continue(t.Context(), "s"))
 			return jobs.Drive(t.Context(), "s")
@@ -54,13 +47,47 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 	})
 }
 
+// A rebuild fails once, and is continued. Whether a spec or a session has requested it, the job
+// ends done, and the node is installed once.
+func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
+	const host = "ncn-w001"
+	for _, failsAt := range []string{"power-on", "restore", "validate"} {
+		for kind, request := range map[string]job.Spec{
+			"spec":    ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{host}},
+			"session": newSession("rebuild", nil, host),
+		} {
+			t.Run(failsAt+"/"+kind, func(t *testing.T) {
+				onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+					jobs := newJobs(w.Site())
+					w.OnCall(func(c fakes.Call) error {
+						if c.By.Step == failsAt {
+							return lifecycle.Denied.Errorf("refused")
+						}
+						return nil
+					}, nil)
+					require.Error(t, jobs.Run(t.Context(), request, job.WithID("j")))
+					w.OnCall(nil, nil)
+
+					require.NoError(t, jobs.Continue(t.Context(), "j"))
+					require.NoError(t, jobs.Drive(t.Context(), "j"))
+					require.Equal(t, 2, w.Machine(host).Generation())
+					newTestCluster(w).assertNoHostCordoned(t)
+				})
+			})
+		}
+	}
+}
+
 func TestSessionLeavesTheLocalNodeToAnotherDriver(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.LocalNode = "ncn-w001"
 		var done []string
-		note := pluginFromFunc(func(_ context.Context, host string) error { done = append(done, host); return nil })
-		_, err := runSession(t, w, site, map[string]maintenance.Plugin{"note": note}, "ncn-w001", "ncn-w002")
+		site.Actions = []ncn.Action{pluginFromFunc("note", func(_ context.Context, host string) error {
+			done = append(done, host)
+			return nil
+		})}
+		_, err := runSession(t, w, site, "default", "ncn-w001", "ncn-w002")
 		require.ErrorAs(t, err, new(*ncn.SelfTargetError))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.Equal(t, []string{"ncn-w002"}, done)

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
 	"net/url"
 	"reflect"
 	"slices"
@@ -35,17 +34,17 @@ type Session struct {
 
 // Action runs one plug-in.
 type Action struct {
-	// a name in [Config.Plugins], or of a program in an archive: see [Config.ArchivePlugins]
+	// the name of an [ncn.Action] of the site, or of a program: see [Config.ArchivePlugins]
 	Plugin   string         `json:"plugin"`
-	Type     string         `json:"type"` // [ActionPre], [ActionHost] or [ActionPost]
+	Type     string         `json:"type"` // must fit the action's phase
 	Metadata map[string]any `json:"metadata,omitempty"`
 }
 
 // The types of actions.
 const (
-	ActionPre  = "pre"  // once, before the first host
-	ActionHost = "host" // on every host
-	ActionPost = "post" // once, after the last host
+	ActionPre  = "pre"  // once, before the first host: the phase [ncn.BeforeJob]
+	ActionHost = "host" // on every host, in the action's own phase
+	ActionPost = "post" // once, after the last host: the phase [ncn.AfterJob]
 )
 
 // Time is a time in the API's format: "2018-02-28 06:06:03", which is UTC, or RFC 3339.
@@ -160,55 +159,46 @@ func (c Config) checkSession(m Session) error {
 		return invalid("there is no workflow %.40q: want %q", m.Workflow, defaultWorkflow)
 	}
 	for i, a := range m.Actions {
-		p, known := c.Plugins[a.Plugin]
+		action, known := c.findAction(a.Plugin)
 		same := func(b Action) bool { return b.Plugin == a.Plugin && b.Type == a.Type }
 		switch {
 		case !known && !c.allowsArchivePlugin(m, a.Plugin):
-			names := strings.Join(slices.Sorted(maps.Keys(c.Plugins)), ", ")
-			return invalid("there is no plug-in %.40q; known plug-ins: %s", a.Plugin, cmp.Or(names, "none"))
+			return invalid("there is no plug-in %.40q; known plug-ins: %s", a.Plugin, c.listPlugins())
 		case a.Type != ActionPre && a.Type != ActionHost && a.Type != ActionPost:
 			return invalid("the action %s has the type %.40q: want pre, host or post", a.Plugin, a.Type)
-		case a.Type != ActionHost && p.onHost:
-			return invalid("the plug-in %s acts on a host: its type must be host, not %s", a.Plugin, a.Type)
+		case known && a.Type != typeOfPhase(action.Phase):
+			return invalid("the plug-in %s runs in the phase %s: its type must be %s, not %s", a.Plugin, action.Phase,
+				typeOfPhase(action.Phase), a.Type)
 		case slices.ContainsFunc(m.Actions[:i], same):
 			return invalid("the plug-in %s is named twice for the type %s: name it once", a.Plugin, a.Type)
 		}
 	}
-	return cmp.Or(c.checkSingleHostOperation(m), c.validateDownloadURLs(m.Download))
+	return cmp.Or(c.checkWorkflow(m.Workflow), c.validateDownloadURLs(m.Download))
 }
 
-// checkSingleHostOperation requires that one operation takes each host out of service, and returns
-// it. All actions run inside that operation, between its gates.
-func (c Config) checkSingleHostOperation(m Session) error {
-	spec, plugin := c.hostOperationForSession(m)
-	if !slices.Contains([]ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild}, spec.Op) {
-		return lifecycle.Invalid.Errorf("%s has the operation %q; a session needs maintain, reboot or rebuild",
-			cmp.Or(plugin, m.Workflow), spec.Op)
+func (c Config) listPlugins() string {
+	var names []string
+	for _, a := range c.Site.Actions {
+		names = append(names, a.Name)
 	}
-	if workflow, ok := c.Workflows[m.Workflow]; ok && plugin != "" && workflow.Op != ncn.OpMaintain {
-		return lifecycle.Invalid.Errorf("both the workflow %s and the plug-in %s restart the host; name one",
-			m.Workflow, plugin)
-	}
-	for _, a := range m.Actions {
-		if c.Plugins[a.Plugin].operation != nil && a.Plugin != plugin {
-			return lifecycle.Invalid.Errorf("both the plug-ins %s and %s restart the host; name one", plugin, a.Plugin)
-		}
+	slices.Sort(names)
+	return cmp.Or(strings.Join(names, ", "), "none")
+}
+
+// checkWorkflow requires that the workflow takes each host out of service, and returns it.
+func (c Config) checkWorkflow(name string) error {
+	spec, isRegistered := c.Workflows[name]
+	switch {
+	case !isRegistered:
+		return nil
+	case !slices.Contains([]ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild}, spec.Op):
+		return lifecycle.Invalid.Errorf("the workflow %s has the operation %q; use maintain, reboot or rebuild",
+			name, spec.Op)
+	case len(spec.Hosts) > 0 || !reflect.ValueOf(spec.Policy).IsZero():
+		return lifecycle.Invalid.Errorf("the workflow %s has hosts or a policy; leave them out, and set MaxConcurrent",
+			name)
 	}
 	return nil
-}
-
-// hostOperationForSession returns the operation on which the run of each host is built, and the
-// plug-in that names it, or "" for the workflow's.
-func (c Config) hostOperationForSession(m Session) (spec ncn.Spec, plugin string) {
-	for _, a := range m.actionsOfType(ActionHost) {
-		if op := c.Plugins[a.Plugin].operation; op != nil {
-			return *op, a.Plugin
-		}
-	}
-	if workflow, ok := c.Workflows[m.Workflow]; ok {
-		return workflow, ""
-	}
-	return ncn.Spec{Op: ncn.OpMaintain}, ""
 }
 
 // resolveNodesOrAllWorkers returns the named nodes, or all workers for an empty list.

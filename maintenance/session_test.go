@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -73,11 +74,11 @@ func (s *testCluster) clearFailures() []string {
 
 // recordingPlugin is a plug-in that must not be run twice on a host, nor on a host that is in
 // service.
-func (s *testCluster) recordingPlugin() maintenance.Plugin {
-	return maintenance.Plugin{Steps: func(t maintenance.Task) ([]lifecycle.Step, error) {
-		name := strings.TrimSpace(t.Action.Plugin + " " + t.Host.Name)
+func (s *testCluster) recordingPlugin(plugin string, phase ncn.Phase) ncn.Action {
+	return newPlugin(plugin, phase, ncn.Steps(func(t ncn.Task) []lifecycle.Step {
+		name := strings.TrimSpace(t.Name + " " + t.Host.Name)
 		return []lifecycle.Step{{
-			ID: t.Action.Plugin, Effect: lifecycle.OneShot,
+			Effect: lifecycle.OneShot,
 			Done: func(context.Context) (bool, error) {
 				s.mu.Lock()
 				defer s.mu.Unlock()
@@ -86,7 +87,7 @@ func (s *testCluster) recordingPlugin() maintenance.Plugin {
 			Do: func(ctx context.Context) error {
 				if t.Host.Name != "" {
 					n, err := s.Kube().Node(ctx, t.Host.Name)
-					if e, _ := lifecycle.ExecutionFrom(ctx); err != nil || kube.CordonedBy(n) != e.Run {
+					if err != nil || !strings.HasPrefix(kube.CordonedBy(n), t.Job) {
 						return lifecycle.Errorf(lifecycle.Internal, "note", t.Host.Name,
 							"the host is in service: %v", err)
 					}
@@ -99,8 +100,16 @@ func (s *testCluster) recordingPlugin() maintenance.Plugin {
 				s.did = append(s.did, name)
 				return nil
 			},
-		}}, nil
-	}}
+		}}
+	}))
+}
+
+func newPlugin(name string, phase ncn.Phase, work ncn.Work) ncn.Action {
+	return ncn.Action{Name: name, Phase: phase, Applies: ncn.OnRequest, Do: work}
+}
+
+func rebootAndRebuildWorkflows() map[string]ncn.Spec {
+	return map[string]ncn.Spec{"reboot": {Op: ncn.OpReboot}, "rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
 }
 
 // fqdnInventory is an inventory that knows the nodes by their names in a domain, too.
@@ -122,12 +131,12 @@ func (s *testCluster) newSessionService(
 ) *sessionService {
 	site := s.Site()
 	site.Journal, site.Inventory = j, fqdnInventory{site.Inventory}
-	m := &sessionService{Config: maintenance.Config{Site: site, Plugins: map[string]maintenance.Plugin{
-		"prepare": s.recordingPlugin(), "esw_upgrade": s.recordingPlugin(), "os_upgrade": s.recordingPlugin(),
-		"finalize": s.recordingPlugin(), "update_fw": s.recordingPlugin(),
-		"reboot":  maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
-		"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
-	}}}
+	site.Actions = []ncn.Action{
+		s.recordingPlugin("prepare", ncn.BeforeJob), s.recordingPlugin("os_upgrade", ncn.Drained),
+		s.recordingPlugin("esw_upgrade", ncn.Drained), s.recordingPlugin("update_fw", ncn.Booted),
+		s.recordingPlugin("finalize", ncn.AfterJob),
+	}
+	m := &sessionService{Config: maintenance.Config{Site: site, Workflows: rebootAndRebuildWorkflows()}}
 	m.jobs = sync.OnceValue(func() *job.Service {
 		jobs := job.New(j, maintenance.Kind(m.Config)).With(opts...)
 		go func() { _ = jobs.Serve(ctx) }()
@@ -169,14 +178,19 @@ func waitForSession(t *testing.T, m *sessionService, id string) string {
 	return maintenance.StateOf(status)
 }
 
-// assertNoHostCordoned fails when a host is cordoned.
-func (s *testCluster) assertNoHostCordoned(t *testing.T) {
+// assertCordoned fails unless exactly these hosts are cordoned.
+func (s *testCluster) assertCordoned(t *testing.T, hosts ...string) {
 	t.Helper()
 	nodes, err := s.Kube().Nodes(t.Context())
 	require.NoError(t, err)
 	for _, n := range nodes {
-		require.False(t, n.Unschedulable, n.Name)
+		require.Equal(t, slices.Contains(hosts, n.Name), n.Unschedulable, n.Name)
 	}
+}
+
+func (s *testCluster) assertNoHostCordoned(t *testing.T) {
+	t.Helper()
+	s.assertCordoned(t)
 }
 
 func runInSynctest(t *testing.T, layout fakes.Layout, f func(ctx context.Context, t *testing.T, s *testCluster)) {
@@ -208,10 +222,10 @@ func TestDocumentedSession(t *testing.T) {
 		state, err := m.sessionState(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE", state)
-		require.ErrorIs(t, m.jobs().Retry(ctx, id), lifecycle.Precondition, "it runs")
+		require.NoError(t, m.jobs().Continue(ctx, id), "an open job stays unchanged")
 
 		require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, m, id))
-		s.assertNoHostCordoned(t)
+		s.assertCordoned(t, "overcloud-novacompute-2")
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
 		require.Contains(t, d.Message, "no power")
@@ -225,7 +239,7 @@ func TestDocumentedSession(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "https://my.sw.upgrades.com/ESW1.tar.gz", string(fetched))
 
-		require.NoError(t, m.jobs().Retry(ctx, id))
+		require.NoError(t, m.jobs().Continue(ctx, id))
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 		s.assertNoHostCordoned(t)
 		require.Equal(t, []string{
@@ -248,13 +262,14 @@ func TestDocumentedSession(t *testing.T) {
 const twoHosts = `{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-02-28 06:06:03", "workflow": "default", "metadata": {},
 	"actions": [{"plugin": "prepare", "type": "pre"}, {"plugin": "os_upgrade", "type": "host"}, {"plugin": "finalize", "type": "post"}]}`
 
-// A session waits for its time, and can be deleted in the middle: no host stays cordoned.
+// A session waits for its time, and can be deleted in the middle. Only the changed host stays
+// cordoned.
 func TestDeleteWhileItRuns(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
 		session := mustParseSession(t, twoHosts)
 		session.StartAt.Time = time.Now().Add(time.Hour)
-		session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.ActionHost})
+		session.Workflow = "reboot"
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		time.Sleep(time.Hour - time.Minute)
@@ -276,7 +291,7 @@ func TestDeleteWhileItRuns(t *testing.T) {
 		_, err = m.sessionState(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001"}, s.clearFailures())
-		s.assertNoHostCordoned(t)
+		s.assertCordoned(t, "ncn-w001")
 	})
 }
 
@@ -397,15 +412,16 @@ func TestOwnCordonIsNoReasonToWait(t *testing.T) {
 	})
 }
 
-// Reboots and rebuilds are part of the host's run, whichever plug-ins stand before and after them.
+// Reboots and rebuilds are part of the host's run, between the plug-ins of their phases.
 func TestRebootAndRebuildArePartOfHostRun(t *testing.T) {
 	for verb, generation := range map[string]int{"reboot": 1, "rebuild": 2} {
 		t.Run(verb, func(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				m := s.newSessionService(ctx, s.Journal())
 				session := mustParseSession(t, twoHosts)
+				session.Workflow = verb
 				session.Actions = []maintenance.Action{
-					{Plugin: verb, Type: maintenance.ActionHost}, {Plugin: "esw_upgrade", Type: maintenance.ActionHost},
+					{Plugin: "esw_upgrade", Type: maintenance.ActionHost},
 					{Plugin: "update_fw", Type: maintenance.ActionHost},
 				}
 				boot := s.Machine("ncn-w002").BootID()
@@ -446,7 +462,8 @@ func TestUpdate(t *testing.T) {
 		s.clearFailures()
 		require.NoError(t, put(`{"hosts": ["ncn-w003", "ncn-w002"]}`))
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
-		require.Equal(t, []string{"os_upgrade ncn-w003", "os_upgrade ncn-w002", "finalize"}, s.clearFailures())
+		require.Equal(t, []string{"os_upgrade ncn-w002", "os_upgrade ncn-w003", "finalize"}, s.clearFailures(),
+			"the cordoned host goes first")
 	})
 }
 
@@ -457,10 +474,11 @@ func TestUpdateWithAHostOfAnotherSession(t *testing.T) {
 		m := s.newSessionService(ctx, s.Journal())
 		session := mustParseSession(t, twoHosts)
 		session.Hosts = []string{"ncn-w001", "ncn-w002"}
-		s.broken["os_upgrade ncn-w001"] = true
+		s.broken["prepare"] = true
 		first, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, m, first))
+		session.Actions = nil
 		for _, host := range []string{"ncn-w002", "ncn-w003"} {
 			session.Hosts = []string{host}
 			other, err := m.jobs().Submit(ctx, session)
@@ -469,12 +487,12 @@ func TestUpdateWithAHostOfAnotherSession(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Conflict)
 			require.ErrorContains(t, err, other)
 			if host == "ncn-w002" {
-				require.ErrorIs(t, m.jobs().Retry(ctx, first), lifecycle.Conflict)
+				require.ErrorIs(t, m.jobs().Continue(ctx, first), lifecycle.Conflict)
 			}
 			require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, other))
 		}
 		s.clearFailures()
-		require.NoError(t, m.jobs().Retry(ctx, first))
+		require.NoError(t, m.jobs().Continue(ctx, first))
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, first))
 	})
 }
@@ -485,17 +503,17 @@ func TestRefusals(t *testing.T) {
 		m := s.newSessionService(ctx, s.Journal())
 		for change, want := range map[string]string{
 			`{"hosts": null}`: "hosts is missing",
-			`{"hosts": ["ncn-w001", "ncn-w001.opnfvlf.org"]}`:    "the same host",
-			`{"hosts": ["ncn-s001"]}`:                            "cannot be drained",
-			`{"hosts": ["../w001"]}`:                             "not the name of a host",
-			`{"hosts": ["ncn-w001.example.org"]}`:                "ncn-w001.example.org", // a host of another site
-			`{"state": "SCALE_IN"}`:                              "want MAINTENANCE",
-			`{"maintenance_at": "soon"}`:                         "invalid time",
-			`{"workflow": "vnf"}`:                                "no workflow",
-			`{"action": []}`:                                     "no field",
-			`{"actions": [{"plugin": "x"}]}`:                     "no plug-in",
-			`{"actions": [{"plugin": "prepare"}]}`:               "want pre, host or post",
-			`{"actions": [{"plugin": "reboot", "type": "pre"}]}`: "must be host",
+			`{"hosts": ["ncn-w001", "ncn-w001.opnfvlf.org"]}`:        "the same host",
+			`{"hosts": ["ncn-s001"]}`:                                "cannot be drained",
+			`{"hosts": ["../w001"]}`:                                 "not the name of a host",
+			`{"hosts": ["ncn-w001.example.org"]}`:                    "ncn-w001.example.org", // a host of another site
+			`{"state": "SCALE_IN"}`:                                  "want MAINTENANCE",
+			`{"maintenance_at": "soon"}`:                             "invalid time",
+			`{"workflow": "vnf"}`:                                    "no workflow",
+			`{"action": []}`:                                         "no field",
+			`{"actions": [{"plugin": "x"}]}`:                         "no plug-in",
+			`{"actions": [{"plugin": "prepare"}]}`:                   "want pre, host or post",
+			`{"actions": [{"plugin": "os_upgrade", "type": "pre"}]}`: "must be host",
 			`{"actions": [{"plugin": "prepare", "type": "pre"}, {"plugin": "prepare", "type": "pre"}]}`: "named twice",
 			`{"download": ["https://example.org/a"]}`:                                                   "does not support downloads",
 			`[]`:                               "not a JSON object",
@@ -525,9 +543,10 @@ func FuzzMerge(f *testing.F) {
 	f.Add([]byte(twoHosts))
 	f.Add([]byte(`{"maintenance_at": "9999-12-31T23:59:59-12:00", "metadata": {"a": [null]}}`))
 	c := fakes.New(fakes.Layout{Workers: 2})
+	site := c.Site()
+	site.Actions = []ncn.Action{newTestCluster(c).recordingPlugin("prepare", ncn.BeforeJob)}
 	jobs := job.New(c.Journal(), maintenance.Kind(maintenance.Config{
-		Site: c.Site(), Source: echoSource{}, DownloadDir: f.TempDir(),
-		Plugins: map[string]maintenance.Plugin{"prepare": {}},
+		Site: site, Source: echoSource{}, DownloadDir: f.TempDir(),
 	}))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := mustParseSession(t, twoHosts)
@@ -546,33 +565,34 @@ func FuzzMerge(f *testing.F) {
 	})
 }
 
-// A process that lacks a session's plug-in, workflow or source leaves the session to one that has
-// them.
+// A process that lacks a session's plug-in or source leaves the session to one that has them.
 func TestSessionOfAnotherProgram(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		owner := s.newSessionService(ctx, s.Journal())
-		owner.Workflows = map[string]ncn.Spec{"gentle": {Op: ncn.OpMaintain}}
 		owner.Source, owner.DownloadDir = echoSource{}, t.TempDir()
-		for name, change := range map[string]func(*maintenance.Session){
-			"plug-in": func(m *maintenance.Session) {
-				m.Actions = []maintenance.Action{{Plugin: "os_upgrade", Type: maintenance.ActionHost}}
-			},
-			"workflow": func(m *maintenance.Session) { m.Workflow = "gentle" },
-			"downloads": func(m *maintenance.Session) {
-				m.Download = []string{"https://my.sw.upgrades.com/SW1.tar.gz"}
-			},
+		for missing, change := range map[string]string{
+			"os_upgrade": `{"actions": [{"plugin": "os_upgrade", "type": "host"}]}`,
+			"download":   `{"actions": [], "download": ["https://my.sw.upgrades.com/SW1.tar.gz"]}`,
 		} {
-			session := mustParseSession(
-				t,
-				`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-02-28 06:06:03", "workflow": "default", "actions": []}`,
-			)
-			change(&session)
-			id, err := owner.jobs().Submit(ctx, session)
+			session := mustParseSession(t, twoHosts)
+			require.NoError(t, session.Merge([]byte(change)))
+			id, err := job.New(s.Journal(), maintenance.Kind(owner.Config)).Submit(ctx, session)
 			require.NoError(t, err)
-			err = job.New(s.Journal(), maintenance.Kind(maintenance.Config{Site: owner.Site})).Drive(ctx, id)
-			require.ErrorIs(t, err, lifecycle.NotFound, name)
-			require.ErrorContains(t, err, name)
-			require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, owner, id))
+			err = job.New(s.Journal(), maintenance.Kind(maintenance.Config{Site: s.Site()})).Drive(ctx, id)
+			require.ErrorIs(t, err, lifecycle.NotFound, missing)
+			require.ErrorContains(t, err, missing)
+			require.NoError(t, job.New(s.Journal(), maintenance.Kind(owner.Config)).Drive(ctx, id))
 		}
+	})
+}
+
+// The job records the translation of its workflow.
+func TestDriverNeedsNoWorkflow(t *testing.T) {
+	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		boot := s.Machine("ncn-w001").BootID()
+		id, err := newJobs(s.Site()).Submit(ctx, newSession("reboot", nil, "ncn-w001"))
+		require.NoError(t, err)
+		require.NoError(t, job.New(s.Journal(), maintenance.Kind(maintenance.Config{Site: s.Site()})).Drive(ctx, id))
+		require.NotEqual(t, boot, s.Machine("ncn-w001").BootID())
 	})
 }

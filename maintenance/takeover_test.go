@@ -3,14 +3,12 @@ package maintenance_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -36,18 +34,14 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				var read []string
-				flash := maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
-					return []lifecycle.Step{{ID: "flash", Effect: lifecycle.Idempotent,
-						Do: func(context.Context) error {
-							content, err := os.ReadFile(filepath.Join(task.DownloadDir, "firmware"))
-							read = append(read, string(content))
-							return err
-						}}}, nil
-				}}
+				flash := newPlugin("flash", ncn.Drained, ncn.Func(func(_ context.Context, task ncn.Task) error {
+					content, err := os.ReadFile(filepath.Join(task.Dir, "firmware"))
+					read = append(read, string(content))
+					return err
+				}))
 				newController := func(content string) *job.Service {
 					return job.New(s.Journal(), maintenance.Kind(maintenance.Config{
-						Site: s.Site(), Plugins: map[string]maintenance.Plugin{"flash": flash},
-						Source: fixedSource(content), DownloadDir: t.TempDir(),
+						Site: siteWithPlugins(s.Cluster, flash), Source: fixedSource(content), DownloadDir: t.TempDir(),
 					}))
 				}
 				session := mustParseSession(t, twoHosts)
@@ -75,56 +69,6 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 	}
 }
 
-// runnerFunc lets a test act around the commands of a controller.
-type runnerFunc func(context.Context, lifecycle.Node, lifecycle.Command) (lifecycle.Result, error)
-
-func (f runnerFunc) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	return f(ctx, node, cmd)
-}
-
-// A controller is paused before or after any read of the host, and wakes up when another one has
-// ended the run.
-func TestPausedControllerRunsNoScript(t *testing.T) {
-	const pauses = 4 // around the two reads before the script
-	for pause := range pauses {
-		for action, wantRuns := range map[string]int{"continue": 1, lifecycle.ActionCancel: 0} {
-			t.Run(fmt.Sprint(action, " in pause ", pause), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					w, runs := fakes.NewCluster(t, fakes.Layout{Workers: 1}), 0
-					w.HandleCommand("maintenance.firmware",
-						func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-							runs++
-							return nil
-						})
-					site, first := w.Site(), w.Journal().Controller("first")
-					plan, planner := planFromPlugin(t, maintenance.Command("flash", ""),
-						maintenance.Task{Host: site.Host("ncn-w001")})
-					nodes, passed := site.Exec, 0
-					pass := func() {
-						if passed++; passed != pause+1 {
-							return
-						}
-						first.ExpireLeases()
-						require.NoError(t, w.Journal().Signal(t.Context(), plan.ID, lifecycle.Request{Action: action}))
-						err := lifecycle.Resume(t.Context(), plan.ID, planner, lifecycle.WithJournal(w.Journal()))
-						require.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(err))
-						require.Equal(t, wantRuns, runs, "by the successor")
-					}
-					site.Exec = runnerFunc(
-						func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-							pass()
-							defer pass()
-							return nodes.Run(ctx, n, c)
-						})
-					err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(first))
-					require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
-					require.Equal(t, wantRuns, runs)
-				})
-			})
-		}
-	}
-}
-
 // cutOffJournal cannot confirm a lease once it is cut off.
 type cutOffJournal struct {
 	lifecycle.Journal
@@ -145,9 +89,9 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 			t.Parallel()
 			alive := filepath.Join(t.TempDir(), "alive")
 			require.NoError(t, syscall.Mkfifo(alive, 0o600))
-			plan, _ := planFromPlugin(t, maintenance.Program("/bin/sh", "-c", `
+			plan := planFromWork(maintenance.Program("/bin/sh", "-c", `
 				case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
-				sleep 300 >"$0"`, alive), maintenance.Task{Host: ncn.Host{Name: "ncn-w001"}})
+				sleep 300 >"$0"`, alive), nil)
 			controller := journal.NewMemory().Controller("first")
 			j, ended := &cutOffJournal{Journal: controller}, make(chan error, 1)
 			go func() { ended <- lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(j)) }()

@@ -51,11 +51,11 @@ func TestPlanHasTheInventorysName(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		site := siteWithAliases(w)
 		var hooked string
-		p, err := site.Host("ncn-w001-nmn").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
-			ncn.Before("drain", func(host string) []lifecycle.Step {
-				hooked = host
-				return nil
-			}))
+		site.Actions = []ncn.Action{alwaysAction("note", ncn.Drained, ncn.Steps(func(task ncn.Task) []lifecycle.Step {
+			hooked = task.Host.Name
+			return []lifecycle.Step{{Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}}
+		}))}
+		p, err := site.Host("ncn-w001-nmn").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.Equal(t, "ncn-w001", p.Target)
 		require.Equal(t, "ncn-w001", hooked)

@@ -3,6 +3,7 @@ package ncn
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -38,15 +39,31 @@ func (p *planner) checkCFSConfigurationExists(ctx context.Context) error {
 	return err
 }
 
-// setCFSConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml. A node that already
-// runs its new system will not boot again, so CFS configures it immediately.
-func (p *planner) setCFSConfigurationStep() lifecycle.Step {
+// withConfigurationNeeds adds what a spec with a configuration needs to a procedure.
+func (p *planner) withConfigurationNeeds(proc procedure) procedure {
+	if p.spec.Configuration == "" {
+		return proc
+	}
+	proc.needs = append(proc.needs, viaCFS)
+	proc.reads = append(proc.reads, p.checkCFSConfigurationExists)
+	if !slices.Contains(proc.optional, viaCFS) {
+		proc.optional = append(proc.optional, viaCFS)
+	}
+	return proc
+}
+
+// cfsConfigurationSteps follows docs-csm, set-bss-images-cfs-config.yaml. A node that already runs
+// its new system will not boot again, so CFS configures it immediately.
+func (p *planner) cfsConfigurationSteps() []lifecycle.Step {
+	if p.spec.Configuration == "" {
+		return nil
+	}
 	node, name := p.facts.Node, p.spec.Configuration
 	atOnce, when := p.facts.Finishes || p.facts.UpToDate, " after its boot"
 	if atOnce {
 		when = ""
 	}
-	return lifecycle.Step{
+	return []lifecycle.Step{{
 		ID: "desired-configuration", Effect: lifecycle.Idempotent,
 		Summary: "configure " + node.Name + " in CFS with " + name + when,
 		Help:    "Check the node with cray cfs components describe.",
@@ -60,5 +77,5 @@ func (p *planner) setCFSConfigurationStep() lifecycle.Step {
 			}
 			return p.site.CFS.SetDesired(ctx, node.XName, name, atOnce)
 		},
-	}
+	}}
 }

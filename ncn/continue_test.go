@@ -127,8 +127,12 @@ func TestFailedHostIsSkipped(t *testing.T) {
 		jobs := runFailingJob(t, w, spec, "ncn-w001", "power-off")
 		require.NoError(t, jobs.Skip(t.Context(), "job", "ncn-w001", "its BMC is broken"))
 		require.Equal(t, job.HostSkipped, hostStates(t, jobs, "job")["ncn-w001"])
-		continueJob(t, jobs)
+		require.NoError(t, jobs.Continue(t.Context(), "job"))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(jobs.Drive(t.Context(), "job")), "a node is erased")
 		require.Equal(t, []int{1, 2}, listGenerations(w, spec.Hosts...))
+
+		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker))
+		continueJob(t, jobs)
 	})
 }
 

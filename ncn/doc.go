@@ -16,35 +16,62 @@
 //	err = ncn.Validate(ctx, site.Host("ncn-w001"))
 //	err = ncn.PostUpgrade(ctx, site.Host("ncn-m001"))  // once, when all nodes run the new image
 //
-// [Rebuild] does all of these except the last. A verb is short for a [Spec] of one node. A Spec is
-// data, and can be planned, or run on many nodes as a job:
+// [Rebuild] does all of these except the last. A verb is short for the job of a [Spec] of one node.
+// A Spec is data, and can be planned, or run on many nodes:
 //
 //	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
 //	plans, err := site.Plan(ctx, spec)                           // the steps; nothing is changed
 //	forecast, err := site.Preflight(ctx, spec)                   // disks, images, refusals; nothing is changed
 //	err = job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)   // under spec.Policy; outlives this program
 //
-// [Site.Resume] continues an interrupted verb, and [Site.NodeStates] tells what failed runs have
-// left undone.
+// The [lifecycle.StateError] of a verb has the state of the node's run, and the ID of the job.
+// [job.Service.Continue] goes on after a crash or a failure. After a crash, so does the same call.
+// [Site.NodeStates] tells what failed runs have left undone.
 //
 // A storage node needs only [SetBootParameters], [Wipe], [Reboot], [Restore], [PostRebuild] and
 // [Validate], in this order.
 //
 // [Upgrade] rebuilds all nodes of a cluster with new images, in the order that their roles require.
 //
-// [Before] and [After] insert the caller's own steps, and [Site.BeforeNode] its commands.
 // [CheckPrerequisites] tells what a CSM site lacks, [Waive] lets a run pass a health check, and
 // [Site.Timeouts] limits the waits.
 //
-// [Scripts] returns all programs that run on nodes. They are constant, and read their arguments
-// from standard input.
+// [Scripts] returns all programs that run on nodes, except those of actions and checks. The
+// programs are constant, and read their arguments from standard input.
+//
+// # The procedure
+//
+// Every outage follows one procedure. A site adds an [Action] to a [Phase] (*), and a [Check]
+// before a [Moment] (?):
+//
+//   - BeforeJob
+//     plan        read the facts; ask the actions whether they are needed; may go down; can return
+//     ? Outage
+//   - BeforeOutage
+//     take out    cordon, evict, wait until the cluster can spare the node
+//   - Drained
+//     save        back up                                           rebuild only
+//     stop        erase, in a rebuild; shut down
+//   - Off
+//     start       boot or install; verify the host key; disarm
+//     restore     rejoin; labels; files                             rebuild only
+//   - Booted
+//     prove       the node is back, and passes its tests
+//     ? Return
+//     return      uncordon
+//     settle      ? NextNode
+//   - AfterJob
+//
+// [Maintain] leaves out stop and start. The other verbs run one part: see [Op.Phases] and
+// [Op.Moments]. A run that ends before "return" uncordons its node only if the run has made the
+// cordon, has only evicted pods since, and has seen no check fail. docs/actions.md is the guide.
 //
 // # Where the steps are
 //
 // worker.go, master.go and storage.go list the steps of each role, top to bottom, and restart.go
-// those of reboots. The steps themselves are in the packages beneath internal: disk, boot, ceph,
-// controlplane, kubenode, files, goss, docs and gate. extend.go adds the steps that depend on the
-// site, with those of package platform.
+// those of reboots. outage.go has the parts that they share. The steps themselves are in the
+// packages beneath internal: disk, boot, ceph, controlplane, kubenode, files, goss, docs, platform,
+// script and gate.
 //
 // # Gates
 //
@@ -52,9 +79,7 @@
 // effect, unless [Force] is given. At a site with BSS, a verb that erases or restarts a node asks
 // [CanReturn] too. Planning refuses for blockers that need a person. The run waits for the others:
 // for another worker, Ceph's health, disruption budgets, and volumes. [Rebuild], [Reboot],
-// [Maintain] and the post-rebuild verbs wait for [IsBack], and leave a node cordoned that is not
-// back. A later run of the verb undoes that cordon, and so does [Uncordon], unless the node is
-// wiped.
+// [Maintain] and the post-rebuild verbs wait for [IsBack].
 //
 // A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it
 // ends, also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with
@@ -69,9 +94,9 @@
 // A rebuild drains the worker once another worker can take its pods. If a pod must not be evicted,
 // the plan is refused. If a disruption budget blocks a pod, the drain waits, and names the pod. The
 // Node object is removed while the node is off, and its labels, annotations and taints are restored
-// when the node has registered again. Only the run's own cordon is undone. A node that was erased
-// and has not got its files back when its run ends stays cordoned, so that it gets no new pods. If
-// it cannot be cordoned because it is not registered, the run needs a person.
+// when the node has registered again. The new Node has no cordon, so the run looks for it at each
+// poll, and cordons it. If the run ends while the node is not registered, the run needs a person. A
+// person's cordon is never undone.
 //
 // # Masters
 //

@@ -43,7 +43,7 @@ func predictDrain(ctx context.Context, h Host, o options) (*kube.Prediction, err
 		return nil, err
 	}
 	o.spec.Op = OpDrain
-	p := newPlanner(h.site, o.spec, hooks{})
+	p := newPlanner(h.site, o.spec)
 	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package ncn_test
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"sync"
@@ -196,7 +195,7 @@ func TestDrainRefused(t *testing.T) {
 				require.ErrorContains(t, err, tt.says)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.Empty(t, w.Calls())
-				runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
+				runs, err := w.Journal().Find(t.Context(), lifecycle.Query{Target: tt.host})
 				require.NoError(t, err)
 				require.Empty(t, runs)
 			})
@@ -254,7 +253,7 @@ func TestCordonOfAnOpenRunStays(t *testing.T) {
 		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), "ncn-w001", kube.WithOwner("r-7")))
 		err := ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, "r-7 cordoned the node, and may not have ended: resume or cancel that run")
+		require.ErrorContains(t, err, "r-7 cordoned the node, and may not have ended: continue or cancel its job")
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 	})
 }
@@ -369,15 +368,12 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 // A pod that runs on the node between its drain and its wipe is named: a person may be debugging.
 func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		debugged := ncn.After("drain", func(string) []lifecycle.Step {
-			return []lifecycle.Step{{ID: "debug", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
+		host := w.Site().Host("ncn-w001").WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventResult && e.Step == "drain" {
 				k.AddPod(kube.Pod{Meta: kube.Meta{Name: "node-debugger"}, Node: "ncn-w001", ToleratesCordon: true})
-				return nil
-			}}}
+			}
 		})
-		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, debugged)
-		require.NoError(t, err)
-		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+		err := ncn.Rebuild(t.Context(), host, ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "default/node-debugger")
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -62,6 +63,7 @@ func ExampleRebuild() {
 	// key-pods
 	// validate
 	// wait-healthy
+	// uncordon
 	// finish
 	// error: <nil>
 	// installations: 2
@@ -152,20 +154,38 @@ func ExamplePostRebuild() {
 	// docs-csm-1.5.12-1.noarch true
 }
 
-// A step of the caller's own becomes part of the plan. Give the same option to Resume.
-func ExampleBefore() {
-	ctx := context.Background()
-	w := newFastCluster(fakes.Layout{Workers: 1})
-	drainJobs := ncn.Before("drain", func(host string) []lifecycle.Step {
-		return []lifecycle.Step{{
-			ID: "drain-jobs", Summary: "let the jobs on " + host + " end", Effect: lifecycle.Idempotent,
-			Do: func(context.Context) error { fmt.Println("no jobs on", host); return nil },
-		}}
-	})
-	fmt.Println(ncn.Rebuild(ctx, withShortWaits(w.Site()).Host("ncn-w001"), ncn.Worker, drainJobs))
+// An action becomes part of every operation that has its phase.
+func ExampleAction() {
+	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 1}).Site())
+	site.Actions = []ncn.Action{{
+		Name: "end-jobs", Phase: ncn.BeforeOutage, Applies: ncn.Always,
+		Do: ncn.Func(func(_ context.Context, t ncn.Task) error {
+			fmt.Println("no jobs on", t.Node.Name)
+			return nil
+		}),
+	}}
+	fmt.Println(ncn.Rebuild(context.Background(), site.Host("ncn-w001"), ncn.Worker))
 	// Output:
 	// no jobs on ncn-w001
 	// <nil>
+}
+
+// A node that fails a check stays cordoned, and the error names the blocker.
+func ExampleCheck() {
+	ctx := context.Background()
+	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 1}).Site())
+	errMemory := errors.New("3 memory errors")
+	site.Checks = []ncn.Check{{
+		Name: "memory", Timeout: 10 * time.Millisecond,
+		Run: func(context.Context, ncn.Task) error { return errMemory },
+	}}
+	err := ncn.Reboot(ctx, site.Host("ncn-w001"))
+	fmt.Println(lifecycle.StateOf(err), strings.Contains(err.Error(), errMemory.Error()))
+	node, _ := site.Kube.Node(ctx, "ncn-w001")
+	fmt.Println("cordoned:", node.Unschedulable)
+	// Output:
+	// failed true
+	// cordoned: true
 }
 
 // newFastCluster returns a cluster whose machines boot at once. Tests should use testing/synctest

@@ -41,7 +41,9 @@ type Facts struct {
 
 	// the node in Kubernetes; zero if it is not there
 	Kube          kube.NodeSnapshot `json:"kube,omitzero"`
-	CordonedByRun string            `json:"leftBy,omitempty"` // the ended run that left the node cordoned
+	CordonedByRun string            `json:"leftBy,omitempty"`  // the ended run that left the node cordoned
+	LeftOut       bool              `json:"leftOut,omitempty"` // the node has a cordon of a run, which is neither taken over nor a drain
+	NewNode       bool              `json:"newNode,omitempty"` // the Node was registered again, and lacks its labels
 	// optional transports of the site that the plan uses
 	OptionalTransports []string             `json:"optional,omitempty"`
 	Images             []string             `json:"images,omitempty"`     // images that the other workers must have
@@ -50,14 +52,16 @@ type Facts struct {
 	Etcd *Member `json:"etcd,omitempty"` // the etcd member of a master
 	OSDs *OSDs   `json:"osds,omitempty"` // the OSDs that the plan destroys
 
-	Commands CommandNames `json:"commands,omitzero"` // the site's commands in the plan
-	Platform Features     `json:"platform,omitzero"`
+	ownFacts
+
+	Platform Features `json:"platform,omitzero"`
 
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
 	InUpgrade   bool   `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
 	ReplacesRun string `json:"follows,omitempty"`   // the failed run of the same job that this plan replaces
 	UpToDate    bool   `json:"upToDate,omitempty"`  // the job's work is done on the node, so the plan only verifies it
+	Idle        bool   `json:"idle,omitempty"`      // a maintenance has nothing to do on the node
 	HeldBy      string `json:"heldBy,omitempty"`    // for a disarm: the interrupted run that holds the node's lock
 
 	LastFetch int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
@@ -112,10 +116,11 @@ type recoveryState struct {
 
 // restartState selects the procedure of a reboot or a power operation.
 type restartState struct {
-	Off   bool `json:"off,omitempty"`
-	Armed bool `json:"armed,omitempty"`
-	NoBMC bool `json:"noBMC,omitempty"` // the node restarts by a command
-	NoBSS bool `json:"noBSS,omitempty"` // the node boots by its own boot order
+	Off    bool `json:"off,omitempty"`
+	Armed  bool `json:"armed,omitempty"`
+	NoBMC  bool `json:"noBMC,omitempty"`  // the node restarts by a command
+	NoBSS  bool `json:"noBSS,omitempty"`  // the node boots by its own boot order
+	Silent bool `json:"silent,omitempty"` // the node did not answer
 
 	// AwaitsInstall means that the boot installs a wiped storage node, which is never armed.
 	AwaitsInstall bool `json:"awaitsInstall,omitempty"`
@@ -127,6 +132,9 @@ type restartState struct {
 }
 
 func (r restartState) isInService() bool { return !r.Off && !r.Wiped && !r.Armed }
+
+// isBroken reports whether the node did not answer at planning, or is half built.
+func (f Facts) isBroken() bool { return f.Silent || f.Unreachable || f.HalfBuilt || f.Wiped }
 
 // disksErasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
 func (f Facts) disksErasedAtBoot() []Disk {

@@ -3,20 +3,18 @@ package ncn
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
-	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
-// other nodes of its role, etcd and Ceph must be able to spare the node, and a drain must be able
-// to evict its pods. Option: [WithDrain].
+// other nodes of its role, etcd and Ceph must be able to spare the node, a drain must be able to
+// evict its pods, and the site's checks before the [Outage] of a maintenance must pass. Option:
+// [WithDrain].
 //
 // Errors: Precondition (names the blocker), Invalid, NotFound, Unavailable.
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
@@ -27,6 +25,9 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 	}
 	if err == nil {
 		err = gates.CheckEvictable(ctx, node)
+	}
+	if err == nil {
+		err = h.site.askChecksOfMaintenance(ctx, Outage, node)
 	}
 	return lifecycle.Wrap(err, "ncn.MayGoDown", h.Name)
 }
@@ -58,7 +59,7 @@ func canReturn(ctx context.Context, h Host, o options) error {
 		return err
 	}
 	o.spec.Op = OpRebuild
-	p := newPlanner(h.site, o.spec, hooks{})
+	p := newPlanner(h.site, o.spec)
 	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return err
 	}
@@ -71,7 +72,8 @@ func canReturn(ctx context.Context, h Host, o options) error {
 }
 
 // IsBack returns nil if the node works now: the machine answers, Kubernetes has it ready on this
-// boot, etcd or Ceph is healthy with it, and [Site.HealthCommand] passes. A cordon is ignored.
+// boot, etcd or Ceph is healthy with it, and the site's checks before the [Return] from a
+// maintenance pass. A cordon is ignored.
 //
 // Errors: Precondition (names the condition that does not hold), Invalid, NotFound, Unavailable.
 func IsBack(ctx context.Context, h Host) error {
@@ -79,7 +81,18 @@ func IsBack(ctx context.Context, h Host) error {
 	if err == nil {
 		err = gates.IsBack(ctx, node)
 	}
+	if err == nil {
+		err = h.site.askChecksOfMaintenance(ctx, Return, node)
+	}
 	return lifecycle.Wrap(err, "ncn.IsBack", h.Name)
+}
+
+func (s *Site) askChecksOfMaintenance(ctx context.Context, moment Moment, node lifecycle.Node) error {
+	own, err := s.selectForSpec(Spec{Op: OpMaintain}, []lifecycle.Role{node.Role})
+	if err != nil {
+		return err
+	}
+	return s.askChecksOnce(ctx, own.Checks, moment, node, Task{Op: OpMaintain})
 }
 
 // WaitUntilUp waits until the node answers, is not shutting down, and has stayed on one boot for 6
@@ -146,18 +159,6 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
 				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
 			}, err
-		}
-	}
-	if s.HealthCommand != "" && !s.isWaived(waiveHealthCommand) {
-		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
-			out, err := machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
-				return s.Exec.Run(ctx, node,
-					lifecycle.Command{Name: "site.health", Script: s.HealthCommand, ReadOnly: true})
-			})
-			if err != nil && len(out.Stdout) > 0 {
-				return fmt.Errorf("%s: %w", printable.SanitizeLine(string(out.Stdout), 500), err)
-			}
-			return err
 		}
 	}
 	return g

@@ -118,19 +118,19 @@ func TestGateRefusesAWorkerThatRunsEtcd(t *testing.T) {
 // A command that hangs, on the node or on another one, forbids no reboot.
 func TestProbesHaveADeadline(t *testing.T) {
 	for name, hangs := range map[string]func(node, command string, call int) bool{
-		"health at planning": func(_, command string, call int) bool { return command == "site.health" && call == 1 },
-		"health afterwards":  func(_, command string, call int) bool { return command == "site.health" && call == 2 },
+		"health at planning": func(_, command string, call int) bool { return command == "check.health" && call == 1 },
+		"health afterwards":  func(_, command string, call int) bool { return command == "check.health" && call == 2 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 				calls := map[string]int{}
-				s.HealthCommand = "nvidia-smi"
+				s.Checks = []ncn.Check{{Name: "health", Script: "nvidia-smi"}}
 				s.Exec = execFunc(
 					func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 						if calls[c.Name]++; hangs(n.Name, c.Name, calls[c.Name]) {
 							<-ctx.Done()
 						}
-						if c.Name == "site.health" {
+						if c.Name == "check.health" {
 							return lifecycle.Result{}, ctx.Err()
 						}
 						return w.Exec().Run(ctx, n, c)
@@ -170,12 +170,12 @@ func TestHardPowerOffRechecksGate(t *testing.T) {
 func TestUncordonChecksIsBack(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
-		s.HealthCommand = "nvidia-smi"
-		w.HandleCommand("site.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+		s.Checks = []ncn.Check{{Name: "health", Script: "nvidia-smi"}}
+		w.HandleCommand("check.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
 			return errors.New("a GPU is missing")
 		})
-		require.ErrorIs(t, ncn.Uncordon(t.Context(), s.Host(node)), lifecycle.Precondition)
-		s.HealthCommand = ""
+		require.ErrorIs(t, ncn.Uncordon(t.Context(), s.Host(node)), lifecycle.Timeout)
+		s.Checks = nil
 		require.NoError(t, ncn.PowerOff(t.Context(), s.Host(node)))
 		require.ErrorIs(t, ncn.Uncordon(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.True(t, isCordoned(w, node))
@@ -248,14 +248,13 @@ func TestRebootOutlivesOneLostReadOfBSS(t *testing.T) {
 
 func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		lost := lifecycle.Step{
-			ID: "flash", Effect: lifecycle.OneShot, Do: func(context.Context) error { return lifecycle.Unknown },
-		}
-		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain,
-			ncn.After("safe-to-stop", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
-		require.NoError(t, err)
-		plan.Finally = nil // as a maintenance session keeps the cordon
-		require.Equal(t, lifecycle.StateUnknown, lifecycle.StateOf(s.Run(t.Context(), plan)))
+		lost := lifecycle.Step{Effect: lifecycle.OneShot, Do: func(context.Context) error { return lifecycle.Unknown }}
+		s.Actions = []ncn.Action{{
+			Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest,
+			Do: ncn.Steps(func(ncn.Task) []lifecycle.Step { return []lifecycle.Step{lost} }),
+		}}
+		err := ncn.Maintain(t.Context(), s.Host(node), ncn.WithAction("flash", nil))
+		require.Equal(t, lifecycle.StateUnknown, lifecycle.StateOf(err))
 		boot := w.Machine(node).BootID()
 		require.Error(t, runRebootJob(t.Context(), s, 1, node))
 		require.Equal(t, boot, w.Machine(node).BootID())
@@ -319,6 +318,4 @@ func TestOptionsWithoutAUseAreRefusedBeforeAnyChange(t *testing.T) {
 		_, err := newJobService(w.Site()).Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid, "%+v", spec)
 	}
-	err := ncn.Upgrade(t.Context(), w.Site(), workers, ncn.RunWith(lifecycle.WithJournal(w.Journal())))
-	require.ErrorIs(t, err, lifecycle.Invalid)
 }

@@ -46,13 +46,14 @@ func armByHand(t *testing.T, w *fakes.Cluster, node string) {
 // stopVerbAfter returns a run that is open after the step.
 func stopVerbAfter(t *testing.T, step string, verb verb, h ncn.Host, opts ...ncn.Option) (run string) {
 	t.Helper()
-	stop := make(chan struct{})
-	err := verb(t.Context(), h,
-		append(opts, ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
-			if run = e.Run; e.Type == lifecycle.EventResult && e.Step == step {
-				close(stop)
-			}
-		})))...)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	err := verb(ctx, h.WithObserver(func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventResult && e.Step == step {
+			run = e.Run
+			stop()
+		}
+	}), opts...)
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	return run
 }
@@ -301,9 +302,9 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 	} {
 		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			fault := errors.New("a GPU is missing")
-			s.HealthCommand = "nvidia-smi"
+			s.Checks = []ncn.Check{{Name: "health", Script: "nvidia-smi"}}
 			require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Invalid, "not installed")
-			w.HandleCommand("site.health",
+			w.HandleCommand("check.health",
 				func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return fault })
 			require.ErrorIs(t, verb(t.Context(), s.Host(node), roleByName(node)), lifecycle.Timeout)
 			require.True(t, isCordoned(w, node))
@@ -348,7 +349,7 @@ func TestPowerOffChecksGate(t *testing.T) {
 
 func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		s.HealthCommand = "false"
+		s.Checks = []ncn.Check{{Name: "health", Script: "false"}}
 		_, err := cancelVerbAfter(t, w, "restore", ncn.OpRebuild, s.Host(node), ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		require.True(t, isCordoned(w, node))

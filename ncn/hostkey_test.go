@@ -96,7 +96,7 @@ func (s *hostKeyFixture) hostKeyFingerprint() string {
 }
 
 func (s *hostKeyFixture) lastRun() string {
-	runs, err := s.Journal().Find(s.t.Context(), lifecycle.Query{})
+	runs, err := s.Journal().Find(s.t.Context(), lifecycle.Query{Target: s.host.Name})
 	require.NoError(s.t, err)
 	return runs[0].Run
 }

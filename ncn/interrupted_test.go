@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -147,7 +148,7 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 		var run *lifecycle.StateError
 		require.ErrorAs(t, ncn.Reboot(t.Context(), h), &run)
 		w.OnCall(nil, nil)
-		require.ErrorContains(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()),
+		require.ErrorContains(t, lifecycle.Retry(t.Context(), rollout.RunID(run.Run, h.Name), ncn.Planner(w.Site()),
 			lifecycle.WithJournal(w.Journal())), "booted its old system")
 		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()), "booted its old system")
 	})
@@ -243,7 +244,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			require.Error(t, err)
 			require.NoError(t, ncn.Restore(t.Context(), h))
 			turnOff(t, w, h.Name)
-			require.NoError(t, ncn.Reboot(t.Context(), h))
+			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Timeout, "Ceph does not run on it yet")
 		},
 	} {
 		runOnStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {

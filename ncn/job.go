@@ -3,10 +3,12 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"regexp"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
@@ -16,9 +18,11 @@ import (
 //	jobs := job.New(site.Journal, ncn.Kind(site))
 //	err := jobs.Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts})
 //
-// The service must have the site's journal. Observers and the actor are those of
-// [job.Service.With]. The options [Before], [After] and [WithReport] apply to every job; other
-// options refuse each job.
+// The service must have the site's journal, and gets the site's Observer and Actor.
+//
+// A job records the names of its actions and checks. A program whose site lacks one of them neither
+// drives nor reopens the job (NotFound), but can pause and cancel it. A driver also runs the
+// actions and checks for nodes that always apply at its own site.
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
 // validates. Only one master or storage node can be out of service, so these nodes run one at a
@@ -26,61 +30,86 @@ import (
 //
 // When a job is continued, a node that failed or was canceled gets a new plan and a new run. If the
 // node was rebuilt or rebooted meanwhile, runs the right image and has no [Problem], that plan only
-// validates the node. A job that would take down the node of this program does all other nodes, and
-// stays open for a program on another node: see [Site.CheckNotLocal].
+// runs the remaining actions, proves the node, and returns it. A job that has left a skipped or
+// failed node out of service ends failed, whatever its failure budget. A job that would take down
+// the node of this program does all other nodes, and stays open for a program on another node: see
+// [Site.CheckNotLocal].
 //
 // A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of
 // [Site.UnavailableNodesFor] as unavailable, and waits for a node that somebody else has cordoned.
 // A job of one node without a policy does not, and so behaves like the verb. After each wave of a
 // job that takes nodes down and returns them, the finished nodes must pass [IsBack].
-func Kind(site *Site, opts ...Option) job.Kind { return newJobKind(site, newOptions(opts)) }
+func Kind(site *Site) job.Kind { return job.Define(Definition(site)) }
 
-func newJobKind(site *Site, o options) job.Kind {
-	o.hooks.shared = true
-	var journal lifecycle.Journal
-	if site.requireTransports(viaJournal) == nil {
-		journal = site.Journal
-	}
-	return job.Define(job.Definition[Spec, jobFacts]{
-		Resolve: func(ctx context.Context, spec *Spec) (jobFacts, error) {
-			if err := o.rejectAllButHooks(); err != nil {
-				return jobFacts{}, wrapRefusal(err, "ncn.Kind", "")
-			}
-			b, err := resolveBatch(ctx, site, *spec, o.hooks)
-			if err == nil && b.checksHealthBetweenWaves() {
-				err = site.requireTransports(viaJournal)
-			}
-			if err == nil && spec.Op == OpDisarm {
-				err = site.checkNoActiveRun(ctx, b.spec.Hosts)
+// Definition returns the parts of [Kind], for a kind whose specs are translated to a [Spec], as
+// those of package maintenance are.
+func Definition(site *Site) job.Definition[Spec, JobFacts] { return newDefinition(site, nil) }
+
+func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobFacts] {
+	d := job.Definition[Spec, JobFacts]{
+		Resolve: func(ctx context.Context, spec *Spec) (JobFacts, error) {
+			b, err := resolveJob(ctx, site, *spec)
+			if err != nil {
+				return JobFacts{}, wrapRefusal(err, "ncn.Kind", "")
 			}
 			*spec = b.spec
-			return jobFacts{b.members}, wrapRefusal(err, "ncn.Kind", "")
+			return JobFacts{b.members, b.selection}, nil
 		},
-		Rollout: func(id string, spec Spec, facts jobFacts) (*rollout.Rollout, error) {
-			if err := cmp.Or(site.requireTransports(viaInventory), o.rejectAllButHooks()); err != nil {
+		Rollout: func(id string, spec Spec, facts JobFacts) (*rollout.Rollout, error) {
+			if err := site.requireTransports(viaInventory); err != nil {
 				return nil, err
 			}
 			return batch{
-				site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id, inJob: true,
+				site: site, spec: spec, members: facts.Members, selection: facts.selection, report: report, job: id,
+				inJob: true,
 			}.newRollout(), nil
 		},
-		Claims: func(spec Spec, facts jobFacts) []string {
+		Claims: func(spec Spec, facts JobFacts) []string {
 			if spec.Op.isDisarmOrUncordon() {
 				return nil
 			}
-			return hostsOf(facts.Members)
+			return slices.DeleteFunc(hostsOf(facts.Members), rollout.IsJobPhase)
 		},
-		Planner: site.newResumePlanner(o), Journal: journal,
+		Operation:       func(spec Spec) string { return string(spec.Op) },
 		IgnoresOpenRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
-	})
+	}
+	if site == nil {
+		return d
+	}
+	d.CheckDriver = func(spec Spec, facts JobFacts) error { return site.checkHasAll(facts.selection, spec.Waive) }
+	d.Advise = func(ctx context.Context, s job.Status, spec Spec, facts JobFacts) []job.Advice {
+		return batch{site: site, spec: spec, members: facts.Members, selection: facts.selection}.advise(ctx, s)
+	}
+	d.Options = func() []lifecycle.Option {
+		return []lifecycle.Option{lifecycle.WithObserver(site.Observer), lifecycle.WithActor(site.Actor)}
+	}
+	d.NewID = site.newRunID
+	if !isNil(site.Journal) {
+		d.Journal = site.Journal
+	}
+	return d
 }
 
-// jobFacts are read when a job is submitted. The journal keeps them as JSON.
-type jobFacts struct {
+// resolveJob is resolveBatch for a spec that is submitted.
+func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
+	b, err := resolveBatch(ctx, site, spec)
+	if err == nil && (b.checksHealthBetweenWaves() || len(b.selection.Actions)+len(b.selection.Checks) > 0) {
+		err = site.requireTransports(viaJournal) // later plans read the job's runs
+	}
+	if err == nil && spec.Op == OpDisarm {
+		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
+	}
+	return b, err
+}
+
+// JobFacts are read when a job is submitted. The journal keeps them as JSON. Their content is not
+// part of the API.
+type JobFacts struct {
 	Members []batchMember `json:"members"`
+	selection
 }
 
-// batchMember is one host of a job: a node, or a post-upgrade.
+// batchMember is one host of a job: a node, a post-upgrade, or a phase of the job.
 type batchMember struct {
 	Host  string         `json:"host"`
 	Role  lifecycle.Role `json:"role"`
@@ -99,20 +128,51 @@ func hostsOf(members []batchMember) []string {
 
 // batch is a spec whose hosts were resolved in the inventory.
 type batch struct {
-	site    *Site
-	spec    Spec          // with the inventory's names
-	members []batchMember // in the order of their runs
-	hooks   hooks
-	job     string // ID; empty outside a job
-	inJob   bool   // the plans are for a job, which may not exist yet
+	site      *Site
+	spec      Spec          // with the inventory's names
+	members   []batchMember // in the order of their runs
+	selection selection
+	report    []func(*Report)
+	job       string // ID; empty outside a job
+	inJob     bool   // the plans are for a job, which may not exist yet
 }
 
 // resolveBatch looks up the hosts of a spec, and refuses a spec that could never run.
-func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error) {
+func resolveBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	h.shared = h.shared || spec.Op == OpUpgrade
-	if err := cmp.Or(spec.Check(), h.checkApplicableToOp(spec.Op)); err != nil {
+	b, err := resolveNodes(ctx, site, spec)
+	if err != nil {
+		return b, err
+	}
+	var roles []lifecycle.Role
+	for _, m := range b.nodes() {
+		roles = append(roles, m.Role)
+	}
+	if spec.Force == "" {
+		if b.selection, err = site.selectForSpec(spec, roles); err != nil {
+			return b, err
+		}
+	}
+	if b.selection.hasPhase(BeforeJob) {
+		b.members = slices.Insert(b.members, 0, batchMember{Host: rollout.BeforeJob})
+	}
+	if b.selection.hasPhase(AfterJob) {
+		b.members = append(b.members, batchMember{Host: rollout.AfterJob})
+	}
+	return b, b.checkWaivedNames(ctx)
+}
+
+// nodes returns the members that are nodes.
+func (b batch) nodes() []batchMember {
+	return slices.DeleteFunc(slices.Clone(b.members), func(m batchMember) bool { return !m.isNode() })
+}
+
+func (m batchMember) isNode() bool { return m.Role != "" && !m.Post }
+
+// resolveNodes returns the batch of the spec's nodes and post-upgrades, in their order.
+func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
+	if err := spec.Check(); err != nil {
 		return batch{}, err
 	}
 	nodes, err := site.findNodes(ctx, spec.Hosts)
@@ -122,16 +182,18 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, e
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
 		return batch{}, err
 	}
-	if err := cmp.Or(checkDrainPolicyApplies(spec, nodes),
-		site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...)); err != nil {
+	if err := site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...); err != nil {
 		return batch{}, err
 	}
-	b := batch{site: site, spec: spec, hooks: h}
+	b := batch{site: site, spec: spec}
 	for _, node := range nodes {
 		if err := b.checkNodeFitsJob(node, nodes[0]); err != nil {
 			return batch{}, lifecycle.WrapHost(err, node.Name)
 		}
 		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
+	}
+	if err := checkDrainPolicyApplies(spec, nodes); err != nil {
+		return batch{}, err
 	}
 	if spec.Op == OpUpgrade {
 		b.members, err = orderUpgradeHosts(ctx, site, spec, nodes)
@@ -182,6 +244,8 @@ func (b batch) checkNodeFitsJob(node, first lifecycle.Node) error {
 		return err
 	}
 	switch {
+	case rollout.IsJobPhase(node.Name):
+		return lifecycle.Invalid.Errorf("the name is reserved; rename the node")
 	case op == OpUpgrade:
 	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" &&
 		node.Role != lifecycle.Worker:
@@ -202,37 +266,56 @@ var cabinetPattern = regexp.MustCompile(`^x\d+`)
 // cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
-// planMember builds the plan of one member. It returns the facts that it has read, even after a
-// refusal. earlier lists the job's failed runs on the member.
-func (b batch) planMember(ctx context.Context, m batchMember, earlier ...string) (*lifecycle.Plan, Facts, error) {
-	id := b.site.newRunID
-	if b.job != "" {
-		id = func() string { return rollout.RunID(b.job, m.Host, earlier...) }
+func (b batch) newPlanner(earlier history) *planner {
+	p := newPlanner(b.site, b.spec)
+	p.selection, p.earlier, p.report = b.selection, earlier, b.report
+	p.facts.Job = b.job
+	p.reader.inJob = b.inJob
+	return p
+}
+
+// planMember builds the plan of one member. The planner has the facts that were read, even after a
+// refusal. earlierRuns lists the job's failed runs on the member.
+func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []string) (*lifecycle.Plan, *planner, error) {
+	id := rollout.RunID(b.job, m.Host, earlierRuns...)
+	if b.job == "" {
+		id = b.site.newRunID()
 	}
-	if m.Post {
-		p, err := b.planPostUpgrade(ctx, m, id())
-		return p, Facts{}, err
-	}
-	planner := newPlanner(b.site, b.spec, b.hooks)
-	planner.reader.inJob = b.inJob
-	if len(earlier) > 0 {
-		planner.facts.ReplacesRun = earlier[len(earlier)-1]
-	}
-	isUpToDate, err := b.isNodeWorkDone(ctx, m.Host, earlier)
+	earlier, err := b.site.loadRuns(ctx, earlierRuns...)
+	p := b.newPlanner(earlier)
 	if err != nil {
-		return nil, Facts{}, err
+		return nil, p, err
 	}
-	if planner.facts.UpToDate = isUpToDate; isUpToDate {
-		planner.spec.ExpectedDisks = nil
+	var plan *lifecycle.Plan
+	switch {
+	case m.Post:
+		plan, err = b.planPostUpgrade(ctx, m, id)
+	case !m.isNode():
+		plan, err = b.planJobPhase(ctx, Phase(m.Host), id, earlier)
+	default:
+		if len(earlierRuns) > 0 {
+			p.facts.ReplacesRun = earlierRuns[len(earlierRuns)-1]
+		}
+		plan, err = b.planNode(ctx, p, m, id)
 	}
-	p, err := planner.buildPlan(ctx, m.Host, id())
+	return plan, p, err
+}
+
+func (b batch) planNode(ctx context.Context, p *planner, m batchMember, id string) (_ *lifecycle.Plan, err error) {
+	if p.facts.UpToDate, err = b.isNodeWorkDone(ctx, m.Host, p.earlier); err != nil {
+		return nil, err
+	}
+	if p.facts.UpToDate {
+		p.spec.ExpectedDisks = nil
+	}
+	plan, err := p.buildPlan(ctx, m.Host, id)
 	if err == nil {
-		err = b.checkLaterRolesPrerequisites(ctx, m, planner.facts)
+		err = b.checkLaterRolesPrerequisites(ctx, m, p.facts)
 	}
 	if err != nil {
-		return nil, planner.facts, err
+		return nil, err
 	}
-	return p, planner.facts, nil
+	return plan, nil
 }
 
 func (b batch) newRollout() *rollout.Rollout {
@@ -244,21 +327,26 @@ func (b batch) newRollout() *rollout.Rollout {
 		}
 	}
 	plan := func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
-		p, _, err := b.planMember(ctx, byHost[host], earlier...)
+		p, _, err := b.planMember(ctx, byHost[host], earlier)
 		return p, wrapRefusal(err, "ncn.Plan", host)
 	}
 	r := &rollout.Rollout{
 		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, PollInterval: b.site.PollInterval,
 		Group:  func(host string) string { return byHost[host].Group },
 		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
-		Replan: plan, Planner: b.site.newResumePlanner(options{hooks: b.hooks}), Required: posts,
-		CheckDriver: b.checkNotLocal,
+		Replan: plan, Planner: b.restorePlan, Required: posts,
+		CheckDriver: b.checkNotLocal, IsFatal: hasFailedToSettle,
+	}
+	if op.takesOutAndReturnsNode() {
+		r.CheckLeftBehind = func(ctx context.Context, host string, runs []string) error {
+			return b.checkInService(ctx, byHost[host], runs)
+		}
 	}
 	if op == OpUpgrade {
 		r.Policy = policyWithUpgradeOrder(r.Policy)
 	}
 	// Other operations expect their nodes to be cordoned or off, and would wait for them forever.
-	if (op.takesOutAndReturnsNode() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
+	if (op.takesOutAndReturnsNode() || op == OpDrain) && (len(b.spec.Hosts) > 1 || b.spec.hasPolicy()) {
 		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
 			return b.site.UnavailableNodesFor(ctx, op)
 		}
@@ -267,6 +355,56 @@ func (b batch) newRollout() *rollout.Rollout {
 		r.Health = b.newWaveHealthCheck(byHost)
 	}
 	return r
+}
+
+// checkInService returns an error if a node that the job has not finished is out of service or half
+// built. The node is asked, because a person may have repaired it. A node that the job has only
+// refused is not the job's concern.
+func (b batch) checkInService(ctx context.Context, m batchMember, runIDs []string) error {
+	if !m.isNode() {
+		return nil
+	}
+	runs, err := b.site.loadRuns(ctx, runIDs...)
+	if err != nil {
+		return err
+	}
+	hasActed := func(run pastRun) bool { return run.State != lifecycle.StateRefused }
+	if !isNil(b.site.Journal) && !slices.ContainsFunc(runs, hasActed) {
+		return nil
+	}
+	states, err := b.site.NodeStates(ctx, m.Host)
+	if err != nil {
+		return err
+	}
+	if problems := states[0].Problems; len(problems) > 0 {
+		return lifecycle.Precondition.Errorf("%s; repair it, then continue the job", problems[0].Description)
+	}
+	if err := b.checkIsBack(ctx, m.Host); err != nil {
+		return fmt.Errorf("it is not in service (%s); repair it, then continue the job", lifecycle.CauseText(err))
+	}
+	return nil
+}
+
+// checkIsBack is [IsBack] with the job's checks and waivers.
+func (b batch) checkIsBack(ctx context.Context, host string) error {
+	site := b.site.withWaivers(&b.spec.Waive)
+	gates, node, err := site.Host(host).resolveGatesAndNode(ctx, nil)
+	if err == nil {
+		err = gates.IsBack(ctx, node)
+	}
+	if err == nil {
+		err = site.askChecksOnce(ctx, b.selection.Checks, Return, node, Task{Job: b.job, Op: b.spec.Op})
+	}
+	return lifecycle.WrapHost(err, host)
+}
+
+// isCanceled reports whether Site.Journal has a request to cancel the job.
+func (b batch) isCanceled(ctx context.Context) bool {
+	if isNil(b.site.Journal) {
+		return false
+	}
+	status, err := rollout.Load(ctx, b.site.Journal, b.job)
+	return err == nil && status.Hosts.Canceled != ""
 }
 
 func (b batch) checksHealthBetweenWaves() bool {
@@ -283,9 +421,10 @@ func (b batch) newWaveHealthCheck(byHost map[string]batchMember) func(context.Co
 		if err != nil {
 			return err
 		}
-		done = slices.DeleteFunc(done, func(host string) bool { return passed[host] || byHost[host].Post })
-		site := b.site.withWaivers(&b.spec.Waive)
-		errs := mapParallel(done, func(host string) error { return IsBack(ctx, site.Host(host)) })
+		done = slices.DeleteFunc(done, func(host string) bool { return passed[host] || !byHost[host].isNode() })
+		errs := mapParallel(done, func(host string) error {
+			return guard.Call("a check", func() error { return b.checkIsBack(ctx, host) })
+		})
 		if err := cmp.Or(errs...); err != nil {
 			return err
 		}

@@ -22,8 +22,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func newJobService(site *ncn.Site, opts ...ncn.Option) *job.Service {
-	return job.New(site.Journal, ncn.Kind(site, opts...))
+func newJobService(site *ncn.Site) *job.Service {
+	return job.New(site.Journal, ncn.Kind(site))
 }
 
 // A job is driven by a process that did not create it, with the spec that it was created with.
@@ -107,11 +107,8 @@ func TestJobRefused(t *testing.T) {
 			newJobService(noBSS), ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker}, lifecycle.Invalid,
 		},
 		"upgrade without BSS": {newJobService(noBSS), upgradeSpec(worker...), lifecycle.Invalid},
-		"image for the kind": {
-			newJobService(w.Site(), newImages[0]), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid,
-		},
-		"unknown step": {
-			newJobService(w.Site(), ncn.Before("drian", nil)), ncn.Spec{Op: ncn.OpReboot, Hosts: worker},
+		"unknown action": {
+			nil, ncn.Spec{Op: ncn.OpReboot, Hosts: worker, Actions: []ncn.Use{{Name: "drian"}}},
 			lifecycle.Invalid,
 		},
 	} {
@@ -149,26 +146,26 @@ func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
 func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site := w.Site()
-		site.HealthCommand = "nvidia-smi"
+		site.Checks = []ncn.Check{{Name: "health", Script: "nvidia-smi"}}
 		var isBroken atomic.Bool
-		w.HandleCommand("site.health", func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
+		w.HandleCommand("check.health", func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
 			if isBroken.Load() && m.Name() == "ncn-w001" {
 				return errors.New("a GPU is missing")
 			}
 			return nil
 		})
 		jobs := newJobService(site).With(lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventEnd && e.Target == "ncn-w001" {
+			if e.Type == lifecycle.EventEnd && e.Node == "ncn-w001" {
 				isBroken.Store(true)
 			}
 		}))
 		boot := w.Machine("ncn-w002").BootID()
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{Canary: 1}}
-		require.ErrorContains(t, jobs.Run(t.Context(), spec, job.WithID("waves")), "health command")
+		require.ErrorContains(t, jobs.Run(t.Context(), spec, job.WithID("waves")), "a GPU is missing")
 		require.Equal(t, boot, w.Machine("ncn-w002").BootID())
 
 		isBroken.Store(false)
-		require.NoError(t, jobs.Retry(t.Context(), "waves"))
+		require.NoError(t, jobs.Continue(t.Context(), "waves"))
 		require.NoError(t, jobs.Drive(t.Context(), "waves"))
 		require.NotEqual(t, boot, w.Machine("ncn-w002").BootID())
 	})

@@ -66,15 +66,15 @@ func (k *crashInjector) installHooks(w *fakes.Cluster) {
 	})
 }
 
-// rebuildKilledAt kills a rebuild at the given point, resumes it, and returns the injector and the
-// final state.
+// rebuildKilledAt kills the job of a rebuild at the given point, resumes it, and returns the
+// injector and the final state.
 func rebuildKilledAt(
 	t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option,
 ) (k *crashInjector, end string, breaches []fakes.Violation) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(layout)
 		site := w.Site()
-		site.NewID = func() string { return "run-1" }
+		site.NewID = func() string { return "job-1" }
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		first := w.Journal().Controller("first")
@@ -84,11 +84,10 @@ func rebuildKilledAt(
 			path = "ncn-images/ceph"
 		}
 		opts = append(opts, role, ncn.Image(path, "0.1.110"), ncn.DocsPackage(writeDocsPackage(t)))
-		p, err := site.Host(host).Plan(ctx, ncn.OpRebuild, opts...)
-		require.NoError(t, err)
 
 		k.installHooks(w)
-		err = lifecycle.Run(ctx, p, lifecycle.WithJournal(first))
+		site.Journal = first
+		err := ncn.Rebuild(ctx, site.Host(host), opts...)
 		w.OnCall(nil, nil)
 		w.Journal().OnAppend(nil)
 		if k.dead {
@@ -97,19 +96,12 @@ func rebuildKilledAt(
 			require.NoError(t, err)
 		}
 
-		second := lifecycle.WithJournal(w.Journal().Controller("second"))
-		switch err := lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), second); {
-		case errors.Is(err, lifecycle.NotFound): // killed before the plan was durable: nothing has happened
-			p, err := site.Host(host).Plan(t.Context(), ncn.OpRebuild, opts...)
-			require.NoError(t, err)
-			require.NoError(t, lifecycle.Run(t.Context(), p, second))
-		case errors.Is(err, lifecycle.Precondition):
-			status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
-			require.NoError(t, err)
-			require.Equal(t, lifecycle.StateDone, status.State, "killed %s", k.where)
-		default:
-			require.NoError(t, err, "killed %s", k.where)
+		site.Journal = w.Journal().Controller("second")
+		err = newJobService(site).Drive(t.Context(), "job-1")
+		if errors.Is(err, lifecycle.NotFound) { // killed before the job was durable: nothing has happened
+			err = ncn.Rebuild(t.Context(), site.Host(host), opts...)
 		}
+		require.NoError(t, err, "killed %s", k.where)
 		end, breaches = w.DescribeNodeState(host), w.Check()
 		if role == ncn.Master {
 			requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")

@@ -96,9 +96,9 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 				kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",
 				"kind": "postgresql", "metadata": {"namespace": "services", "name": "lost"}, "spec": {"numberOfInstances": 3}}`)}))
 		}},
-		"health-command": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, s *ncn.Site) {
-			s.HealthCommand = "false"
-			w.HandleCommand("site.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+		"health": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, s *ncn.Site) {
+			s.Checks = []ncn.Check{{Name: "health", Script: "false"}}
+			w.HandleCommand("check.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
 				return errors.New("unhealthy")
 			})
 		}},
@@ -186,22 +186,25 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 func TestSiteCommandsSurroundTheOutage(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		var seen []string
-		w.HandleCommand("site.note", func(on *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-			seen = append(seen, fmt.Sprint(on.Name(), " ", args[0], " ", w.Machine(args[0]).Generation()))
-			return nil
-		})
-		s.BeforeNode = []ncn.NodeCommand{{Name: "note", Script: "true"}}
-		s.AfterNode = []ncn.NodeCommand{
-			{Name: "note", Script: "true", On: "ncn-m001", Roles: []lifecycle.Role{lifecycle.Worker}},
+		for _, name := range []string{"action.first", "action.last"} {
+			w.HandleCommand(name, func(on *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+				seen = append(seen, fmt.Sprint(on.Name(), " ", args[0], " ", w.Machine(args[0]).Generation()))
+				return nil
+			})
 		}
+		s.Actions = []ncn.Action{
+			alwaysAction("first", ncn.BeforeOutage, ncn.Script{Run: "true"}),
+			alwaysAction("last", ncn.Booted, ncn.Script{Run: "true", On: "ncn-m001"}),
+		}
+		s.Actions[1].Roles = []lifecycle.Role{lifecycle.Worker}
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker))
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-s002")))
 		require.Equal(t, []string{"ncn-w002 ncn-w002 1", "ncn-m001 ncn-w002 2", "ncn-s002 ncn-s002 1"}, seen)
 
 		boot := w.Machine("ncn-w001").BootID()
-		s.BeforeNode[0].Name = "not-installed"
+		s.Actions[0].Name = "not-installed"
 		require.ErrorAs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), new(*lifecycle.ExitError))
-		s.BeforeNode[0].On = "ncn-m009"
+		s.Actions[0].Do = ncn.Script{Run: "true", On: "ncn-m009"}
 		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host("ncn-w001"))))
 		require.Equal(t, boot, w.Machine("ncn-w001").BootID())
 	})

@@ -54,8 +54,9 @@ type jumpRunner interface {
 
 // checkNotJumpHost refuses to erase a jump host, because no node could be reached afterwards. Boot
 // IDs are compared, because a jump host has another name and address on the site's network.
-func checkNotJumpHost(ctx context.Context, exec lifecycle.Runner, bootID string) error {
-	runner, jumps := exec.(jumpRunner)
+func (r *factReader) checkNotJumpHost(ctx context.Context) error {
+	bootID := r.facts.Boot
+	runner, jumps := r.site.Exec.(jumpRunner)
 	if jumps && bootID != "" && slices.Contains(runner.JumpHostBootIDs(ctx), bootID) {
 		return lifecycle.Precondition.Errorf("the node is the SSH jump host, so its rebuild could not be finished; " +
 			"use another jump host")

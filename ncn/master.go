@@ -21,8 +21,8 @@ func (p *planner) masterProcedure() procedure {
 	case OpRebuild:
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
-			optional: []string{viaChecks},
-			reads:    r.factReadsForRebuild(r.readKubeNode, r.skipIfAlreadyInstalled(r.readEtcdMember)),
+			optional: []string{viaCFS, viaGoss},
+			reads:    p.factReadsForRebuild(r.readKubeNode, r.skipIfAlreadyInstalled(r.readEtcdMember)),
 			runbook: selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild,
 				masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
 		}
@@ -46,18 +46,21 @@ func (p *planner) masterProcedure() procedure {
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
-			reads:   r.factReadsForWipe(r.readKubeNode, r.readEtcdMember),
+			reads:   p.factReadsForWipe(r.readKubeNode, r.readEtcdMember),
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
-			needs:   []string{viaExec, viaKube},
-			reads:   []step.Check{r.readKubeStateToRestore},
-			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostRebuildKube),
+			needs:    []string{viaExec, viaKube},
+			optional: []string{viaGoss},
+			reads:    []step.Check{r.readKubeStateToRestore},
+			runbook:  lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostRebuildKube),
 		}
 	case OpPostUpgrade:
 		return procedure{
-			needs: []string{viaExec}, runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostUpgrade),
+			needs:   []string{viaExec},
+			reads:   []step.Check{p.detectCilium},
+			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostUpgrade),
 		}
 	}
 	return procedure{}
@@ -94,7 +97,7 @@ func (p *planner) newMasterRunbooks() masterRunbooks {
 	}
 }
 
-func (m masterRunbooks) planRebuild() (r runbook) {
+func (m masterRunbooks) planRebuild(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	isErasable := step.ChainChecks(m.first.CheckNotFirstMaster, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
 		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
@@ -114,15 +117,15 @@ func (m masterRunbooks) planRebuild() (r runbook) {
 	r.addSteps(outage.AcquireRoleLockStep())
 	r.addSteps(m.first.PromoteOtherMasterStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	n.prepareOutage(r)
 
 	// Take the node out, and erase it.
-	r.addSteps(n.drain.CordonAndEvictStep(n.returnGate.CanReinstall))
-	r.addSteps(outage.WaitMayGoDownStep())
-	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayLeave))
+	n.takeOut(r, n.returnGate.CanReinstall)
+	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayLeave))
 	r.addSteps(m.etcd.LeaveStep(mayLeave))
-	r.addSteps(n.disks.WipeStep(mayErase))
+	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
 
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
@@ -130,18 +133,18 @@ func (m masterRunbooks) planRebuild() (r runbook) {
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
 	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
+	n.phaseOff(r)
 	r.addSteps(m.etcd.JoinStep())
 	r.addSteps(n.restart.PowerOnForNetbootStep(mayBoot))
 	r.addSteps(n.restart.WaitBootScriptFetchStep())
 	r.addSteps(n.restart.WaitForBootSteps()...)
-	m.addReturnToServiceSteps(&r)
-	m.addCleanupSteps(&r)
-	return r
+	m.restoreAndReturn(r)
+	m.addCleanupSteps(r)
 }
 
 // planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm,
 // Add_Remove_Replace_NCNs).
-func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
+func (m masterRunbooks) planRebuildUnreachable(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun,
 		m.first.CheckNotFirstMaster, n.checkSaved)
@@ -153,14 +156,15 @@ func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	r.addSteps(outage.AcquireRoleLockStep())
 	r.addSteps(m.first.PromoteOtherMasterStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
-	r.addSteps(n.drain.CordonAndEvictStep(n.returnGate.CanReinstall))
-	r.addSteps(outage.WaitMayGoDownStep())
-	r.addSteps(n.backupBeforeErasing)
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	n.prepareOutage(r)
+	n.takeOut(r, n.returnGate.CanReinstall)
+	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
 		outage.RecheckMayGoDown))
 	r.addSteps(m.etcd.LeaveStep(step.ChainChecks(mayErase, n.bmc.CheckOff)))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
+	n.phaseOff(r)
 
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
@@ -168,71 +172,70 @@ func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	r.addSteps(n.armWhileOffStep(mayErase))
 	r.addSteps(m.etcd.JoinStep())
 	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.params.CheckDiskWipeArmed)))
+	r.deferDryRunChecks()
 	r.addSteps(n.restart.WaitBootScriptFetchStep())
 	r.addSteps(n.restart.WaitForBootSteps()...)
-	m.addReturnToServiceSteps(&r)
-	m.addCleanupSteps(&r)
-	return r
+	m.restoreAndReturn(r)
+	m.addCleanupSteps(r)
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
-func (m masterRunbooks) planFinishRebuild() (r runbook) {
-	r.addSteps(m.node.machine.VerifyIdentityStep())
-	m.addReturnToServiceSteps(&r)
-	r.addSteps(m.node.kube.UndoLeftoverCordonStep())
-	return r
+func (m masterRunbooks) planFinishRebuild(r *runbook) {
+	m.node.beginFinishing(r)
+	m.restoreAndReturn(r)
 }
 
-func (m masterRunbooks) addReturnToServiceSteps(r *runbook) {
+func (m masterRunbooks) restoreAndReturn(r *runbook) {
 	n := m.node
 	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
 	r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
 	r.addSteps(n.files.RestoreSteps()...)
 	r.addSteps(controlplane.RestartAPIServerIfNeededStep(n.machine))
-	r.addSteps(n.kube.RejoinAndRestoreLabelsStep())
+	r.addSteps(n.rejoin)
 	r.addSteps(controlplane.AddIstioTokenAudienceStep(n.machine))
-	r.addSteps(n.docs.InstallPackageSteps()...)
-	n.addGossTestStep(r)
-	r.addSteps(n.outage.WaitBackInServiceStep())
-	r.addSteps(n.files.MarkRebuildCompleteStep())
+	n.waitConfigured(r)
+	n.installDocs(r)
+	n.phaseBooted(r)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
 func (m masterRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	r.addFinally(n.params.DisarmDiskWipeStep("final-disarm"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
-	r.addFinally(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
+	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	r.addFinally(m.etcd.RejoinUnlessErasedStep(outage.Cluster, n.disks.MayHaveErased))
 	r.addFinally(outage.ReleaseRoleLockStep())
 }
 
-func (m masterRunbooks) planPreRebuild() (r runbook) {
+func (m masterRunbooks) planPreRebuild(r *runbook) {
 	lock, promote := m.node.outage.AcquireRoleLockStep(), m.first.PromoteOtherMasterStep()
 	lock.Done = promote.Done // without a promotion, no lock is needed
 	r.addSteps(lock)
 	r.addSteps(promote)
+	r.phase(BeforeOutage, nil, nil)
 	r.addFinally(m.node.outage.ReleaseRoleLockStep())
-	return r
 }
 
-func (m masterRunbooks) planPrepareEtcd() (r runbook) {
+func (m masterRunbooks) planPrepareEtcd(r *runbook) {
 	n := m.node
 	r.addPlanningChecks(n.outage.PrecheckCapacity)
 
 	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(n.outage.WaitCanSpareStep())
+	r.checkBefore(Outage)
 	r.addSteps(n.outage.AcquireRoleLockStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addSteps(m.etcd.LeaveStep(step.ChainChecks(n.outage.CanSpare, n.machine.CheckSameBoot)))
+	r.addGuardedStep(m.etcd.LeaveStep(step.ChainChecks(n.outage.CanSpare, n.machine.CheckSameBoot)))
 	r.addSteps(m.etcd.StopStep())
 	r.addSteps(m.etcd.JoinStep())
 
 	r.addFinally(n.outage.ReleaseRoleLockStep())
-	return r
 }
 
-func (m masterRunbooks) planWipe() (r runbook) {
+func (m masterRunbooks) planWipe(r *runbook) {
 	n := m.node
 	// the node stays armed, and anyone may boot it
 	isPrepared := step.ChainChecks(m.etcd.CheckMemberRemoved, m.first.CheckNotFirstMaster)
@@ -242,42 +245,45 @@ func (m masterRunbooks) planWipe() (r runbook) {
 	r.addPlanningChecks(isPrepared, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
-	r.addSteps(n.outage.WaitMayGoDownStep())
-	r.addSteps(n.outage.AcquireRoleLockStep())
-	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", mayErase))
-	r.addSteps(n.disks.WipeStep(mayErase))
+	n.prepareOutage(r)
+	n.waitUntilSpared(r, n.outage)
+	r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", mayErase))
+	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
 	r.addSteps(n.params.ArmDiskWipeStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	r.addFinally(n.outage.ReleaseRoleLockStep())
-	return r
 }
 
-func (m masterRunbooks) planPostRebuildKube() (r runbook) {
+func (m masterRunbooks) planPostRebuildKube(r *runbook) {
 	n := m.node
-	r.addSteps(n.kube.RejoinAndRestoreLabelsStep())
+	r.addSteps(n.rejoin)
 	r.addSteps(controlplane.AddIstioTokenAudienceStep(n.machine))
 	r.addSteps(controlplane.RestartAPIServerIfNeededStep(n.machine))
-	r.addSteps(n.outage.WaitBackInServiceStep())
-	r.addSteps(n.files.MarkRebuildCompleteStep())
-	r.addSteps(n.kube.UndoLeftoverCordonStep())
-	return r
+	n.phaseBooted(r)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
 // planPostUpgrade runs CSM's scripts. The documentation package has them in a folder for the
 // release, or since CSM 1.3 in a common folder.
-func (m masterRunbooks) planPostUpgrade() (r runbook) {
+func (m masterRunbooks) planPostUpgrade(r *runbook) {
 	inDocs := func(script string) []string {
 		const folder = "/usr/share/doc/csm/upgrade/"
 		return []string{folder + "scripts/k8s/" + script, folder + "1.2/scripts/k8s/" + script}
 	}
 	r.addSteps(m.class.checkSameImageStep())
-	r.addSteps(m.class.scriptStep("networking", "apply the networking manifests",
-		"Check the pods of weave and multus.", "/srv/cray/scripts/common/apply-networking-manifests.sh"))
+	if m.node.platform.Facts.Cilium {
+		r.addSteps(noOpStep("networking", "the cluster uses Cilium, and the manifests may bring Weave back"))
+	} else {
+		r.addSteps(m.class.scriptStep("networking", "apply the networking manifests",
+			"Check the pods of weave and multus.", "/srv/cray/scripts/common/apply-networking-manifests.sh"))
+	}
 	r.addSteps(m.class.scriptStep("coredns", "spread the pods of CoreDNS over the nodes",
 		"Check the pods of CoreDNS.", inDocs("apply-coredns-pod-affinity.sh")...))
 	r.addSteps(m.class.scriptStep("control-plane", "upgrade the control plane of Kubernetes",
 		"Check the output of kubeadm on the master.", inDocs("upgrade_control_plane.sh")...))
-	return r
 }

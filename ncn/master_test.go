@@ -424,7 +424,7 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 }
 
 // A wipe that stops before its first write leaves the master as it was: it joins again, and may
-// have pods.
+// have pods once it is proven.
 func TestMasterWhoseDiskIsHeldJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
@@ -436,7 +436,9 @@ func TestMasterWhoseDiskIsHeldJoinsAgain(t *testing.T) {
 		require.ErrorContains(t, err, "volume group etcdvg0 is in use; its services run again; no disk was erased")
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
-		require.False(t, kubeNode(t, w.Kubernetes(), "ncn-m002").Unschedulable)
+		require.True(t, isCordoned(w, "ncn-m002"), "it has left etcd meanwhile")
+		require.NoError(t, ncn.Uncordon(t.Context(), w.Site().Host("ncn-m002")))
+		require.False(t, isCordoned(w, "ncn-m002"))
 	})
 }
 

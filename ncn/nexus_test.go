@@ -61,14 +61,7 @@ func TestNexusImagesFailAtOnceOnARefusedLoginBesideAnOutage(t *testing.T) {
 // A rebuilt worker may be ready in Kubernetes before its run has stored the new host key.
 func TestNexusImagesWaitForTheHostKeyOfAWorkerWithAnOpenRun(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		stop := make(chan struct{})
-		err := ncn.Reboot(t.Context(), s.Host("ncn-w003"), ncn.RunWith(lifecycle.WithStop(stop),
-			lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventStep && e.Index == 1 {
-					close(stop)
-				}
-			})))
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+		stopVerbAfter(t, "wait-capacity", ncn.Reboot, s.Host("ncn-w003"))
 
 		repair, repaired := pinWrongHostKey(t, w, s, "ncn-w003"), time.Now().Add(10*time.Minute)
 		w.OnCall(func(c fakes.Call) error {
@@ -86,12 +79,11 @@ func TestNexusImagesWaitNamesTheFailureAndCanBeStopped(t *testing.T) {
 		failPullsOn(w, map[string]lifecycle.Kind{"ncn-w003": lifecycle.Unavailable})
 		stop, began, lastWait := make(chan struct{}), time.Now(), ""
 		time.AfterFunc(10*time.Minute, func() { close(stop) })
-		err := ncn.Rebuild(t.Context(), s.Host("ncn-w001"), ncn.Worker, ncn.RunWith(lifecycle.WithStop(stop),
-			lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventWait {
-					lastWait = e.Detail
-				}
-			})))
+		err := newJobService(s).With(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventWait && e.Step != "" {
+				lastWait = e.Detail
+			}
+		})).Run(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
 		require.Less(t, time.Since(began), 12*time.Minute)
 		require.Regexp(t, `^[^\n]*ncn-w003: cannot pull [^\n]*injected failure[^\n]*$`, lastWait)

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/goss"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -36,6 +37,12 @@ type nodeComponents struct {
 	returnGate boot.ReturnGate
 	docs       docs.Installer
 	tests      *goss.Validator // nil if the plan runs no tests
+	platform   platform.Node
+	hasBSS     bool
+
+	rejoin        lifecycle.Step
+	configuration []lifecycle.Step // sets the node's CFS configuration, if the spec has one
+	isEndedDrain  func(ctx context.Context, run string) bool
 
 	backupBeforeErasing lifecycle.Step
 	checkSaved          step.Check // refuses to erase unless the backup has the files, labels and taints
@@ -44,15 +51,14 @@ type nodeComponents struct {
 // newNodeComponents connects the components to the site and the facts, without I/O.
 func (p *planner) newNodeComponents() nodeComponents {
 	s, f := p.site, p.facts
-	m, reinstalls, installs := f.newMachine(s), p.spec.Op == OpRebuild, f.installsSystem(p.spec.Op)
+	m, reinstalls := f.newMachine(s), p.spec.Op == OpRebuild
+	installs := f.installsSystem(p.spec.Op) && !f.UpToDate
 	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.bootTimeout())
 	n := nodeComponents{
-		state:   f.recoveryState,
-		machine: m,
-		outage:  gate.NewOutage(s.newSafetyGates(p.spec.Drain), f.Node, bootTimeout),
-		kube: kubenode.Node{
-			API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun, HasEnded: s.hasRunEnded,
-		},
+		state:    f.recoveryState,
+		machine:  m,
+		outage:   gate.NewOutage(s.newSafetyGates(p.spec.Drain), f.Node, bootTimeout),
+		kube:     kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun},
 		services: p.newKubeServices(),
 		files:    p.newBackup(),
 		disks:    disk.Wiper{Machine: m, Selection: f.Selection},
@@ -60,6 +66,11 @@ func (p *planner) newNodeComponents() nodeComponents {
 		bmc:      boot.BMC{Power: s.Power, Machine: m},
 		docs:     docs.Installer{Machine: m, Path: p.spec.Docs, File: f.Docs, Reinstalls: reinstalls},
 		tests:    p.newGossValidator(),
+		platform: p.newPlatformNode(),
+		hasBSS:   !f.NoBSS,
+
+		configuration: p.cfsConfigurationSteps(),
+		isEndedDrain:  func(ctx context.Context, run string) bool { return s.kindOfEndedRun(ctx, run) == OpDrain.Kind() },
 	}
 	if f.LacksFiles {
 		n.docs.ReadSaved = n.files.ReadFile
@@ -70,16 +81,14 @@ func (p *planner) newNodeComponents() nodeComponents {
 	if f.Finishes {
 		n.kube.Snapshot.UID = "" // the plan removes no Node
 	}
-	if s.Exec != nil {
-		n.kube.IsBack = func(ctx context.Context) error { return n.outage.Cluster.IsBack(ctx, f.Node) }
-	}
 	if s.Power != nil && (f.Node.BMC != "" || reinstalls) {
 		n.kube.IsOff = n.bmc.IsOff
 	}
+	n.rejoin = n.kube.RejoinAndRestoreLabelsStep(reinstalls || f.NewNode || f.hasPendingAction())
 	n.drain = kubenode.Drain{
 		Node: n.kube, Outage: n.outage.WithDrain(), Services: n.services,
 		Policy: p.spec.Drain.policyOrDefault(), Timeout: p.spec.Drain.timeoutOrDefault(s.Timeouts.Drain),
-		GoesDown: p.spec.Op.takesOutAndReturnsNode(), RemovesNode: reinstalls,
+		GoesDown: p.spec.Op.takesOutAndReturnsNode(), RemovesNode: reinstalls && !f.UpToDate,
 	}
 	n.restart = &boot.Restart{
 		Machine: m, BMC: n.bmc, BSS: s.BSS, SettleTime: s.settleTime(), Timeout: bootTimeout,
@@ -88,6 +97,9 @@ func (p *planner) newNodeComponents() nodeComponents {
 	}
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
 		n.restart.MayCutPower = n.drain.Outage.CanSpare
+	}
+	if reinstalls && f.Node.Role != lifecycle.Storage {
+		n.restart.WhileBooting = n.kube.NewEarlyCordon()
 	}
 	if f.FromDisk && f.isInService() && p.spec.Op == OpReboot {
 		n.restart.Image, n.restart.FromDisk = "", true
@@ -134,7 +146,7 @@ func (p *planner) newBootParams() boot.Params {
 	f := p.facts
 	params := boot.Params{
 		Machine: p.facts.newMachine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData,
-		MayArm:  p.spec.Op == OpRebuild && !f.Finishes,
+		MayArm:  p.spec.Op == OpRebuild && !f.Finishes && !f.UpToDate,
 		Running: boot.System{Wiped: f.Wiped, LiveDir: f.LiveDir, RunningImage: f.RunningImage},
 	}
 	if !f.NoBSS {
@@ -144,13 +156,19 @@ func (p *planner) newBootParams() boot.Params {
 }
 
 func (p *planner) newGossValidator() *goss.Validator {
-	if p.spec.Op != OpValidate && p.spec.Validate == nil && !p.facts.usesOptionalTransport(viaChecks) {
+	op := p.spec.Op
+	isRequested := p.spec.Validate != nil || op == OpValidate && len(p.facts.Checks) == 0
+	if !isRequested && !p.facts.usesOptionalTransport(viaGoss) {
 		return nil
 	}
-	args := cmp.Or(p.spec.Validate, &ValidateArgs{})
+	args := *cmp.Or(p.spec.Validate, &ValidateArgs{})
+	keepsSystem := op.isRebootOrMaintain() || op == OpUncordon
+	if keepsSystem && len(args.Suites) == 0 { // docs-csm, Reboot_NCNs.md
+		args.Suites = []string{"ncn-healthcheck-" + string(p.facts.Node.Role)}
+	}
 	return &goss.Validator{
-		Machine: p.facts.newMachine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
-		Suites: args.Suites, RetryWindow: args.retryWindow(p.site.Timeouts.Validation), Report: p.hooks.report,
+		Machine: p.facts.newMachine(p.site), Checks: p.site.Goss, Credentials: p.site.Credentials,
+		Suites: args.Suites, RetryWindow: args.retryWindow(p.site.Timeouts.Validation), Report: p.report,
 		Kube:   p.site.Kube,
 		Waiver: func(title string) string { return p.spec.Waive[waiveTest+title] },
 	}

@@ -48,6 +48,10 @@ type Problem struct {
 	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
 	// Unreachable reports that the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
+	// Job has left Action unfinished on the cordoned node. Continue that job: Repair is refused
+	// unless it has the action, or waives it.
+	Job    string `json:"job,omitempty"`
+	Action string `json:"action,omitempty"`
 }
 
 // stateTimeout limits each request of NodeStates.
@@ -93,6 +97,14 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 		default:
 			o.state.Kubernetes = "ready"
 		}
+		if o.hasLeftCordon {
+			if err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+				o.owedAction, err = s.findOwedAction(ctx, node.Name, outage.By)
+				return err
+			}); err != nil {
+				o.state.Errors["journal"] = err.Error()
+			}
+		}
 		o.state.Problems = o.listProblems()
 		return o.state
 	})
@@ -111,6 +123,7 @@ type nodeObservation struct {
 	id            machine.Identity // zero if the node does not answer
 	resetsOverlay bool
 	hasLeftCordon bool // cordoned by a run that has ended
+	owedAction    debt // unfinished under that cordon
 	isMissing     bool // not in Kubernetes
 	files         files.State
 }
@@ -213,6 +226,11 @@ func (o nodeObservation) listProblems() []Problem {
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
 	add(o.state.Power == power.Off && o.state.LastRun != "", "it is off", OpPowerOn)
-	add(o.hasLeftCordon && !isUnfinished, "a run that has ended left it cordoned", OpUncordon)
+	if o.hasLeftCordon && !isUnfinished {
+		all = append(all, Problem{
+			Description: "a run that has ended left it cordoned", Repair: OpUncordon,
+			Job: o.owedAction.job, Action: o.owedAction.Name,
+		})
+	}
 	return all
 }

@@ -42,34 +42,83 @@ type opInfo struct {
 
 func opTable() []opInfo {
 	const rollback = "paths backup unreachable destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks " +
-		"configuration waive"
+		"configuration"
 	const rebuild = rollback + " image globalData"
+	const prove = "validate bootTimeoutSeconds"
 	return []opInfo{
 		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
-		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain bootTimeoutSeconds waive"},
+		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain " + prove},
 		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order",
 			rebuild + " workerImage storageImage storageConfiguration"},
 		{OpRollback, "rebuild nodes with the images that they ran before", rollback},
-		{OpMaintain, "take nodes out of service, and return them", "drain bootTimeoutSeconds waive"},
+		{OpMaintain, "take nodes out of service, run actions, and return them", "drain " + prove},
 		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},
 		{OpRestore, "put the files of a backup back", "backup"},
 		{
 			OpWipe, "back up and erase drained nodes, so that the next boot installs them",
-			"paths backup drain expectedDisks waive",
+			"paths backup drain expectedDisks",
 		},
 		{OpDrain, "cordon nodes, and evict their pods", "drain"},
-		{OpUncordon, "undo the cordon that an ended run has left", ""},
+		{OpUncordon, "check nodes, and undo the cordon that an ended run has left", "validate"},
 		{OpDisarm, "set metal.no-wipe=1, so that nodes keep their disks at their next boot", ""},
-		{OpValidate, "run the test suites of nodes", "validate waive"},
-		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", "waive"},
-		{OpPostRebuild, "disarm rebuilt nodes, and return storage nodes to Ceph", "docs bootTimeoutSeconds waive"},
-		{OpPostRebuildKube, "return rebuilt workers and masters to Kubernetes", "bootTimeoutSeconds waive"},
+		{OpValidate, "run the test suites and the checks of nodes", "validate"},
+		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", ""},
+		{OpPostRebuild, "disarm rebuilt nodes, and return storage nodes to Ceph", "docs bootTimeoutSeconds"},
+		{OpPostRebuildKube, "return rebuilt workers and masters to Kubernetes", prove},
 		{OpPrepareEtcd, "replace a master's member of etcd by one that starts at the next boot", ""},
 		{OpSetBootParameters, "set the image that nodes boot next, and global data", "image globalData configuration"},
 		{OpPostUpgrade, "finish an upgrade, once for the masters or the storage nodes", ""},
 		{OpPowerOn, "turn nodes on", ""},
 		{OpPowerOff, "shut drained nodes down", "force drain"},
 		{OpPowerCycle, "turn drained nodes off and on", "force drain"},
+	}
+}
+
+// Phases returns the phases in which the operation can have actions, in their order.
+func (o Op) Phases() []Phase {
+	switch o {
+	case OpRebuild, OpUpgrade, OpRollback, OpReboot:
+		return allPhases()
+	case OpMaintain:
+		return []Phase{BeforeJob, BeforeOutage, Drained, Booted, AfterJob}
+	case OpPreRebuild:
+		return []Phase{BeforeOutage}
+	case OpWipe:
+		return []Phase{BeforeOutage, Drained}
+	case OpPowerOff, OpPowerCycle:
+		return []Phase{BeforeOutage, Drained, Off}
+	case OpPostRebuild, OpPostRebuildKube:
+		return []Phase{Booted}
+	case OpPostUpgrade:
+		return []Phase{AfterJob}
+	default:
+		return nil
+	}
+}
+
+// Moments returns the moments before which the operation can have checks, in their order.
+func (o Op) Moments() (moments []Moment) {
+	if o.takesNodeOutOfService() {
+		moments = append(moments, Outage)
+	}
+	if o.returnsNode() || o.isOneOf(OpPostRebuild, OpValidate) {
+		moments = append(moments, Return)
+	}
+	if o.returnsNode() || o == OpPostRebuild {
+		moments = append(moments, NextNode)
+	}
+	return moments
+}
+
+// partOf returns the operation that this one is a form or a part of, or "".
+func (o Op) partOf() Op {
+	switch o {
+	case OpUpgrade, OpRollback, OpPreRebuild, OpPrepareEtcd, OpWipe, OpPostRebuild, OpPostRebuildKube:
+		return OpRebuild
+	case OpPostUpgrade:
+		return OpUpgrade
+	default:
+		return ""
 	}
 }
 
@@ -111,6 +160,14 @@ func opOfKind(kind string) Op {
 
 // UsesField reports whether the operation uses the field of [Spec] with that JSON name.
 func (o Op) UsesField(field string) bool {
+	switch field {
+	case "actions":
+		return len(o.Phases()) > 0
+	case "checks":
+		return len(o.Moments()) > 0
+	case "waive":
+		return len(o.Phases())+len(o.Moments()) > 0
+	}
 	return slices.Contains(strings.Fields("op hosts role policy "+o.lookUpInfo().fields), field)
 }
 
@@ -129,6 +186,14 @@ func (o Op) takesNodeOutOfService() bool {
 
 // takesOutAndReturnsNode reports whether the operation takes a node out of service, and returns it.
 func (o Op) takesOutAndReturnsNode() bool { return o.Rebuilds() || o.isRebootOrMaintain() }
+
+// returnsNode reports whether the operation may uncordon a node.
+func (o Op) returnsNode() bool {
+	return o.takesOutAndReturnsNode() || o.isOneOf(OpUncordon, OpPostRebuildKube)
+}
+
+// inheritsDebts reports whether the operation answers for the failed runs of other jobs.
+func (o Op) inheritsDebts() bool { return o.returnsNode() || o == OpWipe }
 
 // Rebuilds reports whether the operation reinstalls nodes, and returns them to service.
 func (o Op) Rebuilds() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpRollback) }

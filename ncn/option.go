@@ -10,14 +10,13 @@ import (
 )
 
 // Option changes what a verb does. Most options set a field of [Spec], and the roles are options
-// too. [Before], [After], [WithReport] and [RunWith] carry functions, which a Spec cannot hold. An
-// option that a call would ignore is refused as Invalid.
+// too. Only [WithReport] carries a function, which a Spec cannot hold. An option that a call would
+// ignore is refused as Invalid.
 type Option interface{ apply(o *options) }
 
 type options struct {
-	spec  Spec
-	hooks hooks
-	run   []lifecycle.Option
+	spec   Spec
+	report []func(*Report)
 }
 
 type optionFunc func(*options)
@@ -34,11 +33,9 @@ func newOptions(opts []Option) options {
 	return all
 }
 
-// rejectAllButHooks refuses all options except hooks, for a call that already has its Spec and
-// starts no run.
-func (o options) rejectAllButHooks() error {
-	if !reflect.ValueOf(o.spec).IsZero() || len(o.run) > 0 {
-		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and WithReport")
+func (o options) checkReportApplies() error {
+	if len(o.report) > 0 && !o.spec.Op.UsesField("validate") {
+		return lifecycle.Invalid.Errorf("the operation %s runs no tests; remove the option WithReport", o.spec.Op)
 	}
 	return nil
 }
@@ -132,8 +129,8 @@ func WithDrain(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec
 // /root/docs-csm-latest.noarch.rpm from a master that has that file.
 func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.spec.Docs = path }) }
 
-// WithValidation configures a validation. A [Rebuild] ends with a validation if the site has
-// Checks, or if this option is given.
+// WithValidation configures a validation. A node is validated before it returns to service if the
+// site has Goss, or if this option is given.
 func WithValidation(v ValidateArgs) Option {
 	return optionFunc(func(o *options) { o.spec.Validate = &v })
 }
@@ -144,13 +141,8 @@ func WithBootTimeout(d time.Duration) Option {
 	return optionFunc(func(o *options) { o.spec.BootTimeoutSeconds = int((d + time.Second - 1) / time.Second) })
 }
 
-// WithReport calls f with the result of a validation, whether the tests passed or not. For a
-// resumed run, give the option again.
+// WithReport calls f with the result of a validation, whether the tests passed or not.
+// Another call that continues the job does not call f.
 func WithReport(f func(*Report)) Option {
-	return optionFunc(func(o *options) { o.hooks.report = append(o.hooks.report, f) })
-}
-
-// RunWith passes options to the run of a verb or of [Site.Resume].
-func RunWith(opts ...lifecycle.Option) Option {
-	return optionFunc(func(o *options) { o.run = append(o.run, opts...) })
+	return optionFunc(func(o *options) { o.report = append(o.report, f) })
 }

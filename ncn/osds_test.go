@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -185,7 +186,7 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 			added.Name, added.WWN, added.Children, added.Signature = "/dev/sdz", "0x5000c500a1b2c3d4", nil, "xfs"
 			return append(disks, &added)
 		})
-		err := lifecycle.Resume(t.Context(), run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal()))
+		err := w.Site().Resume(t.Context(), run)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "turn it on")
 		require.False(t, isArmed(t, w, "ncn-s001"))
@@ -209,7 +210,12 @@ func TestRetryOfDestroyOSDs(t *testing.T) {
 		require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), &failed)
 		turnOff(t, w, "ncn-s002")
 		w.OnCall(nil, newStorageQuorumCheck(t, w))
-		err := lifecycle.Retry(t.Context(), failed.Run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal()))
+		err := lifecycle.Retry(
+			t.Context(),
+			rollout.RunID(failed.Run, "ncn-s001"),
+			ncn.Planner(w.Site()),
+			lifecycle.WithJournal(w.Journal()),
+		)
 		w.OnCall(nil, nil)
 		require.ErrorContains(t, err, "started again")
 	})

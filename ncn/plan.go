@@ -1,11 +1,11 @@
 package ncn
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -13,43 +13,30 @@ import (
 )
 
 // Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing.
-// Show a plan to a person, check it with [lifecycle.DryRun], or run it with [Site.Run]. A plan
-// describes the cluster as it is now: to work on several nodes, submit the spec as a job; see
-// [Kind].
+// Show a plan to a person, or check it with [lifecycle.DryRun]. To do the work, run the spec as a
+// job, which plans each node when its turn comes: see [Kind].
 //
-// The only options are [Before], [After] and [WithReport]. A Policy is refused, because plans have
-// none.
+// A Policy is refused, because plans have none.
 //
 // Errors: Invalid, NotFound, and those of the operation's verb, for the first node that is refused.
-func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycle.Plan, error) {
+func (s *Site) Plan(ctx context.Context, spec Spec) ([]*lifecycle.Plan, error) {
 	const op = "ncn.Plan"
-	o := newOptions(opts)
 	if spec.hasPolicy() {
 		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), op, "")
 	}
-	if err := o.rejectAllButHooks(); err != nil {
-		return nil, wrapRefusal(err, op, "")
-	}
-	b, err := resolveBatch(ctx, s, spec, o.hooks)
+	b, err := resolveBatch(ctx, s, spec)
 	if err != nil {
 		return nil, wrapRefusal(err, op, "")
 	}
 	var plans []*lifecycle.Plan
 	for _, m := range b.members {
-		p, _, err := b.planMember(ctx, m)
+		p, _, err := b.planMember(ctx, m, nil)
 		if err != nil {
 			return nil, wrapRefusal(err, op, m.Host)
 		}
 		plans = append(plans, p)
 	}
 	return plans, nil
-}
-
-// Planner returns a planner that rebuilds the steps of this package's plans from the journal, for
-// [lifecycle.Resume]. Give the options [Before], [After] and [WithReport] of the original plan; the
-// planner refuses other options. The planner reads nothing from the node or the site's services.
-func Planner(site *Site, opts ...Option) lifecycle.Planner {
-	return site.newResumePlanner(newOptions(opts))
 }
 
 const planTimeout = 10 * time.Minute
@@ -59,15 +46,20 @@ const planTimeout = 10 * time.Minute
 type planner struct {
 	site   *Site // with fenced transports
 	spec   Spec
-	hooks  hooks
+	report []func(*Report)
 	facts  Facts
 	reader *factReader // fills in facts
 	width  int         // maximum number of nodes that the job takes out at once
+	drains bool        // the plan evicts pods
+
+	selection selection // the job's actions and checks
+	earlier   history   // the job's failed runs on the node
 }
 
-func newPlanner(site *Site, spec Spec, h hooks) *planner {
-	p := &planner{site: newFencedSite(site), spec: spec, hooks: h}
+func newPlanner(site *Site, spec Spec) *planner {
+	p := &planner{site: newFencedSite(site), spec: spec}
 	p.site.waivers, p.width = &p.spec.Waive, spec.Policy.MaxConcurrent
+	p.facts.JobOp = spec.Op
 	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts}
 	return p
 }
@@ -102,7 +94,7 @@ func (p *planner) selectSupportedProcedure() (procedure, error) {
 
 // checkSiteSupportsOp refuses, without I/O, a node on which the site cannot run the spec.
 func checkSiteSupportsOp(site *Site, spec Spec, node lifecycle.Node) error {
-	p := newPlanner(site, spec, hooks{})
+	p := newPlanner(site, spec)
 	if err := p.setNode(node); err != nil {
 		return err
 	}
@@ -139,79 +131,80 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := p.spec.checkExpectedDisks(p.facts); err != nil {
 		return nil, err
 	}
-	r := proc.runbook()
+	if err := p.planOwnActionsAndChecks(ctx, proc); err != nil {
+		return nil, err
+	}
+	r := p.writeRunbook(proc.runbook)
+	if err := r.dropOmitted(&p.facts.ownFacts, p.spec.Waive); err != nil {
+		return nil, err
+	}
+	if err := p.inheritDebts(ctx); err != nil {
+		return nil, err
+	}
+	r = p.writeRunbook(proc.runbook) // as a resumed run will, from the final facts
 	if err := step.ChainChecks(r.checks...)(ctx); err != nil {
 		return nil, err
 	}
+	p.facts.Changes, p.drains = r.changeIDs(), r.drains
+	return p.assemblePlan(r)
+}
+
+// writeRunbook makes the steps from the facts, without I/O.
+func (p *planner) writeRunbook(write func(*runbook)) *runbook {
+	r := &runbook{planner: p}
+	write(r)
+	r.addFinalStepsOfActions()
+	p.spec.Waive.skipWaivedSteps(r)
+	if p.spec.Op.Erases() && !Phase(p.facts.Node.Name).isOfJob() {
+		serviceWatch{p.site, p.facts}.makeStepsAwaitServices(r)
+	}
+	r.applyDeferredDryRunChecks()
+	return r
+}
+
+func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 	args, badArgs := json.Marshal(p.spec)
 	facts, badFacts := json.Marshal(p.facts)
 	if err := cmp.Or(badArgs, badFacts); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the plan cannot be stored as JSON: %w", err)
 	}
-	return p.assemblePlan(r, args, facts)
-}
-
-func (p *planner) assemblePlan(r runbook, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 	plan := &lifecycle.Plan{
 		ID: p.facts.Plan, Kind: p.spec.Op.Kind(), Target: p.facts.Node.Name, Args: args, Facts: facts,
 		Steps: r.steps, Finally: r.finally,
 		Exclusive: p.spec.Op == OpBackup, // a backup during a wipe or restore would be incomplete
-	}
-	if err := p.hooks.insertCustomSteps(plan); err != nil {
-		return nil, err
 	}
 	p.blockChangesToLocalNode(plan)
 	p.useSeparateDisarmLock(plan)
 	return plan, nil
 }
 
-func (s *Site) newResumePlanner(o options) lifecycle.Planner {
-	o.hooks.shared = true // lifecycle.Resume compares the steps
-	return func(_ context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-		if err := cmp.Or(s.requireTransports(), o.rejectAllButHooks()); err != nil {
-			return nil, err
-		}
-		if op := opOfKind(kind); op == "" || op == OpUpgrade || op == OpRollback {
-			return nil, lifecycle.NotFound.Errorf(
-				"there is no plan of the kind %q here; resume with the program that began it", kind)
-		}
-		p := newPlanner(s, Spec{}, o.hooks)
-		decoder := json.NewDecoder(bytes.NewReader(args))
-		decoder.UseNumber() // the version 1.10 in GlobalData must not become 1.1
-		if err := cmp.Or(decoder.Decode(&p.spec), json.Unmarshal(facts, &p.facts)); err != nil {
-			return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
-		}
-		p.spec.Op = opOfKind(kind)
-		proc, err := p.selectSupportedProcedure()
-		if err != nil {
-			return nil, err
-		}
-		return p.assemblePlan(proc.runbook(), args, facts)
+// restorePlan is the [lifecycle.Planner] of the job's runs. It reads nothing from the node or the
+// site's services. A run with an action or a check that the site lacks is restored only in order to
+// be canceled.
+func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
+	if err := b.site.requireTransports(); err != nil {
+		return nil, err
 	}
-}
-
-// allStepIDs returns the ID of every step that a plan can have.
-func allStepIDs() []string {
-	var ids []string
-	for _, op := range Ops() {
-		for _, role := range allRoles() {
-			for _, facts := range []Facts{{}, {OSDs: &OSDs{}, restartState: restartState{NoBMC: true}}} {
-				facts.Node, facts.InUpgrade = lifecycle.Node{Name: m001, Role: role}, true
-				facts.Source = "any"
-				facts.Docs, facts.Etcd, facts.HostKey = &DocsFile{}, &Member{}, &HostKeyChange{}
-				facts.OptionalTransports = []string{viaCFS, viaCPS, viaChecks}
-				facts.Platform = Features{ISCSI: true, Prechecks: true, ImageCleanup: true}
-				if role == lifecycle.Storage {
-					facts.Node.Name = "ncn-s001"
-				}
-				p := newPlanner(&Site{}, Spec{Op: op}, hooks{})
-				p.facts = facts
-				if proc, err := p.selectProcedure(); err == nil {
-					ids = append(ids, stepIDs(proc.runbook().steps)...)
-				}
-			}
-		}
+	op, isJobPhase := opOfKind(kind), Phase(strings.TrimPrefix(kind, kindPrefix)).isOfJob()
+	if !isJobPhase && (op == "" || op == OpUpgrade || op == OpRollback) {
+		return nil, lifecycle.NotFound.Errorf(
+			"there is no plan of the kind %q here; resume with the program that began it", kind)
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
+	p := b.newPlanner(nil)
+	p.spec, p.facts = Spec{}, Facts{}
+	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
+		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
+	}
+	if err := p.site.checkHasAll(p.facts.selection(), p.spec.Waive); err != nil && !b.isCanceled(ctx) {
+		return nil, err
+	}
+	if isJobPhase {
+		return p.assembleJobPhasePlan()
+	}
+	p.spec.Op = op
+	proc, err := p.selectSupportedProcedure()
+	if err != nil {
+		return nil, err
+	}
+	return p.assemblePlan(p.writeRunbook(proc.runbook))
 }

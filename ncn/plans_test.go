@@ -94,7 +94,7 @@ func planVariants() []planVariant {
 		{"documentation", "rebuild post-rebuild", docs},
 		{"destroy OSDs", "rebuild", with(ncn.DestroyOSDs())},
 		{"no CFS, CPS and checks", "rebuild reboot pre-rebuild post-rebuild-kube validate",
-			without(func(s *ncn.Site) { s.CFS, s.CPS, s.Checks = nil, nil, nil })},
+			without(func(s *ncn.Site) { s.CFS, s.CPS, s.Goss = nil, nil, nil })},
 		{"drained", "power-off power-cycle", drain},
 		{"drained, out of etcd", "wipe", all(drain, leaveEtcd)},
 		{"drained, set to boot-images", "wipe", all(drain, leaveEtcd, setNewImage)},
@@ -175,4 +175,12 @@ func TestPlansMatchGoldenFile(t *testing.T) {
 	want, err := os.ReadFile(golden)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(string(want), b.String()), "if the change is intended, run this test with -update")
+}
+
+func planStepIDs(p *lifecycle.Plan) []string {
+	var list []string
+	for _, s := range p.Steps {
+		list = append(list, s.ID)
+	}
+	return list
 }

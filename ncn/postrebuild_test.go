@@ -79,8 +79,8 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 					return nil
 				}, nil)
 				var seen []string
-				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(writeDocsPackage(t)),
-					recordWaits(&seen))
+				err := ncn.PostRebuild(t.Context(), recordWaits(w.Site().Host("ncn-w001"), &seen),
+					ncn.DocsPackage(writeDocsPackage(t)))
 				require.Equal(t, c.tries, tries)
 				require.NotEmpty(t, seen)
 				require.Contains(t, seen[0], "try 1 of 13")

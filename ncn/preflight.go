@@ -19,8 +19,10 @@ import (
 type Forecast struct {
 	Op    Op             `json:"op"`
 	Nodes []NodeForecast `json:"nodes"` // in the order of their runs
-	Etcd  *Tolerance     `json:"etcd,omitempty"`
-	Ceph  *Tolerance     `json:"ceph,omitempty"`
+	// Actions are the names of the actions that run once for the job.
+	Actions []string   `json:"actions,omitempty"`
+	Etcd    *Tolerance `json:"etcd,omitempty"`
+	Ceph    *Tolerance `json:"ceph,omitempty"`
 }
 
 // Tolerance is the minimum number of further masters or storage nodes that may fail: now, and at
@@ -50,6 +52,11 @@ type NodeForecast struct {
 	Armed bool `json:"armed,omitempty"`
 	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
 	UpToDate bool `json:"upToDate,omitempty"`
+	// Idle reports that a maintenance has nothing to do on the node.
+	Idle bool `json:"idle,omitempty"`
+	// Actions and Checks are the names of the site's own that would run for the node.
+	Actions []string `json:"actions,omitempty"`
+	Checks  []string `json:"checks,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
 	// Unreachable reports that the node does not answer, so its disks are erased without being
@@ -89,14 +96,19 @@ func (s *Site) Preflight(ctx context.Context, spec Spec) (*Forecast, error) {
 }
 
 func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) {
-	b, err := resolveBatch(ctx, s, spec, hooks{})
+	b, err := resolveBatch(ctx, s, spec)
 	if err != nil {
 		return nil, err
 	}
 	b.inJob = true
-	nodes := slices.DeleteFunc(b.members, func(m batchMember) bool { return m.Post })
+	nodes := b.nodes()
 	f := &Forecast{
 		Op: spec.Op, Nodes: mapParallel(nodes, func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) }),
+	}
+	for _, a := range b.selection.Actions {
+		if a.Phase.isOfJob() && !spec.Waive.hasWaiver(a.Name) {
+			f.Actions = append(f.Actions, a.Name)
+		}
 	}
 	if !spec.Op.takesOutAndReturnsNode() {
 		return f, nil
@@ -119,10 +131,11 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 }
 
 func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
-	var p *lifecycle.Plan
 	var facts Facts
-	err := guard.Call("the planning", func() (err error) {
-		p, facts, err = b.planMember(ctx, m)
+	var drains bool
+	err := guard.Call("the planning", func() error {
+		_, p, err := b.planMember(ctx, m, nil)
+		facts, drains = p.facts, p.drains
 		if err == nil && facts.Backup != "" { // a run would find an unusable store only at its backup
 			_, err = b.site.Backups.List(ctx, facts.Backup+"/")
 		}
@@ -132,7 +145,17 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		Node: m.Host, Role: m.Role, XName: facts.Node.XName, RunningImage: facts.RunningImage, Armed: facts.Armed,
 		NextImage: facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.narrowToNode(facts.Node).Image)),
 		Erases:    facts.WipeTargets, ErasesAtBoot: facts.disksErasedAtBoot(), KeptDisks: facts.Kept,
-		UpToDate: facts.UpToDate, Drains: p != nil && slices.Contains(stepIDs(p.Steps), "drain"),
+		UpToDate: facts.UpToDate, Drains: drains, Idle: facts.Idle,
+	}
+	for _, a := range facts.Actions {
+		if a.isPending() {
+			f.Actions = append(f.Actions, a.Name)
+		}
+	}
+	for _, c := range facts.Checks {
+		if !b.spec.Waive.hasWaiver(c.Name) {
+			f.Checks = append(f.Checks, c.Name)
+		}
 	}
 	if facts.OSDs != nil {
 		f.KeptDisks, f.OSDs = nil, facts.OSDs.All

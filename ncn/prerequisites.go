@@ -25,11 +25,11 @@ func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	o := newOptions(opts)
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpRebuild, []string{h.Name}, cmp.Or(o.spec.Role, AnyRole)
 	err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaBSS, viaKube), o.spec.Check())
-	if len(o.run)+len(o.hooks.insert)+len(o.hooks.report) > 0 {
-		err = lifecycle.Invalid.Errorf("this call starts no run; leave out Before, After, WithReport and RunWith")
+	if len(o.report) > 0 {
+		err = lifecycle.Invalid.Errorf("this call starts no run; leave out WithReport")
 	}
 	if err == nil {
-		p := newPlanner(h.site, o.spec, hooks{})
+		p := newPlanner(h.site, o.spec)
 		if err = p.checkUpgradePrerequisites(ctx, h.Name); err == nil {
 			err = p.newPlatformNode().CheckNoExclusionLabel(ctx)
 		}
@@ -43,6 +43,13 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 		return err
 	}
 	p.facts.InUpgrade = true
+	own, err := p.site.selectForSpec(Spec{Op: p.facts.JobOp, Actions: p.spec.Actions}, allRoles())
+	if err != nil {
+		return err
+	}
+	for _, a := range own.Actions {
+		p.facts.Actions = append(p.facts.Actions, plannedAction{selected: a})
+	}
 	r := p.reader
 	silent := r.readIdentity(ctx)
 	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
@@ -50,23 +57,23 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 	}
 	p.facts.HalfBuilt, r.isServingUnreachable = silent != nil ||
 		r.inspected.Wiped != "", silent != nil && r.isNodeInService(ctx)
-	return step.ChainChecks(r.readDocsPackage, r.readBootParams, r.selectSiteCommands, p.detectPlatformFeatures,
+	return step.ChainChecks(r.readDocsPackage, r.readBootParams, p.detectPlatformFeatures,
 		p.checkPlatformPrerequisites, p.checkCFSConfigurationExists)(ctx)
 }
 
 // checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a
 // later role. A half-rebuilt node is exempt.
 func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f Facts) error {
-	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOutOfService {
+	if b.spec.Op != OpUpgrade || b.job == "" || first != b.nodes()[0] || f.Platform.IsOutOfService {
 		return nil
 	}
 	checked := []lifecycle.Role{first.Role}
-	for _, m := range b.members {
-		if m.Post || slices.Contains(checked, m.Role) {
+	for _, m := range b.nodes() {
+		if slices.Contains(checked, m.Role) {
 			continue
 		}
 		checked = append(checked, m.Role)
-		err := newPlanner(b.site, b.spec, hooks{}).checkUpgradePrerequisites(ctx, m.Host)
+		err := newPlanner(b.site, b.spec).checkUpgradePrerequisites(ctx, m.Host)
 		if !errors.Is(err, lifecycle.Precondition) { // other failures may be over before that node's turn
 			continue
 		}
@@ -82,9 +89,9 @@ func (p *planner) newPlatformNode() platform.Node {
 	n := platform.Node{
 		Machine: f.newMachine(s), Inventory: s.Inventory, Kube: s.Kube, BSS: s.BSS, CPS: s.CPS, Ceph: s.newCephClient(),
 		IsWaived: s.isWaived, Facts: f.Platform, SavedLabels: f.Kube.Labels,
-		Erases: p.spec.Op.Erases(), InUpgrade: f.InUpgrade, MaxConcurrent: p.width,
+		Erases: p.spec.Op.Erases() && !f.UpToDate, InUpgrade: f.InUpgrade, MaxConcurrent: p.width,
 		RunningImage: f.RunningImage, NextImage: f.nextImage(p.spec.Image), HasDocsPackage: p.spec.Docs != "",
-		RenewsSessions: slices.Contains(f.Commands.After, platform.CheckISCSISessions),
+		RenewsSessions: p.renewsISCSISessions(),
 	}
 	if image := f.Record.Image; f.Unreachable && image != nil {
 		n.RunningImage = boot.ImagePathFromURL(image.MetalServerURL(""))
@@ -93,6 +100,15 @@ func (p *planner) newPlatformNode() platform.Node {
 		n.ImageName = s.IMS.ImageName
 	}
 	return n
+}
+
+// renewsISCSISessions reports whether the rebuild has the action for the clients of an iSCSI
+// target. After a wipe, a later verb runs that action.
+func (p *planner) renewsISCSISessions() bool {
+	renewal := selected{Use: Use{Name: platform.CheckISCSISessions}, Phase: Booted}
+	action, ok := p.site.findAction(renewal)
+	isAlways := ok && action.Applies == Always && action.scope().fitsOp(OpPostRebuildKube)
+	return isAlways || ok && p.facts.hasAction(renewal.Name)
 }
 
 func (p *planner) detectPlatformFeatures(ctx context.Context) (err error) {
@@ -113,6 +129,9 @@ func (p *planner) checkPlatformPrerequisites(ctx context.Context) error {
 }
 
 func (p *planner) detectCilium(ctx context.Context) (err error) {
+	if p.site.BSS == nil {
+		return nil
+	}
 	p.facts.Platform.Cilium, err = platform.UsesCilium(ctx, p.site.BSS)
 	return err
 }

@@ -40,14 +40,18 @@ func addLaterImages(w *fakes.Cluster) {
 	w.AddBootImage("boot-images/"+imageOfCSM16, "secure-kubernetes-6.1.94-x86_64.squashfs")
 }
 
-// siteCommand returns a command, and the nodes that it was run for.
-func siteCommand(w *fakes.Cluster, name string) (ncn.NodeCommand, *[]string) {
+func alwaysAction(name string, phase ncn.Phase, work ncn.Work) ncn.Action {
+	return ncn.Action{Name: name, Phase: phase, Applies: ncn.Always, Do: work}
+}
+
+// scriptAction returns an action with a script, and the nodes for which the script has run.
+func scriptAction(w *fakes.Cluster, name string, phase ncn.Phase) (ncn.Action, *[]string) {
 	var nodes []string
-	w.HandleCommand("site."+name, func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+	w.HandleCommand("action."+name, func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
 		nodes = append(nodes, args[0])
 		return nil
 	})
-	return ncn.NodeCommand{Name: name, Script: "true"}, &nodes
+	return alwaysAction(name, phase, ncn.Script{Run: "true"}), &nodes
 }
 
 func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
@@ -76,8 +80,8 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 		"iSCSI targets": {node: "ncn-w002", names: "sbps-marshal", waiver: "iscsi-targets",
 			setUp: func(_ *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				w.EnableISCSIProjection(workers...)
-				renew, _ := siteCommand(w, "iscsi-sessions")
-				s.AfterNode = []ncn.NodeCommand{renew}
+				renew, _ := scriptAction(w, "iscsi-sessions", ncn.Booted)
+				s.Actions = []ncn.Action{renew}
 				w.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
 			}},
 		"iSCSI sessions": {node: "ncn-w002", names: "iscsi_post_rollout.sh", waiver: "iscsi-sessions",
@@ -244,8 +248,8 @@ func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 4})
 		s, workers := w.Site(), []string{"ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004"}
 		w.EnableISCSIProjection(workers...)
-		renew, renewed := siteCommand(w, "iscsi-sessions")
-		s.AfterNode = []ncn.NodeCommand{renew}
+		renew, renewed := scriptAction(w, "iscsi-sessions", ncn.Booted)
+		s.Actions = []ncn.Action{renew}
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: workers, Policy: rollout.Policy{MaxConcurrent: 3}}
 		forecast, err := s.Preflight(t.Context(), spec)
 		require.NoError(t, err)

@@ -1,7 +1,6 @@
 package ncn
 
 import (
-	"context"
 	"slices"
 	"strings"
 
@@ -15,24 +14,13 @@ type procedure struct {
 	needs    []string       // required fields of Site
 	optional []string       // fields of Site whose steps are left out if they are nil
 	reads    []step.Check   // fill in the facts at planning, in this order
-	runbook  func() runbook // makes the steps from the facts, without I/O
+	runbook  func(*runbook) // makes the steps from the facts, without I/O
 }
-
-// runbook lists the steps of a plan.
-type runbook struct {
-	checks  []step.Check // run at planning, to refuse early what a step would refuse
-	steps   []lifecycle.Step
-	finally []lifecycle.Step
-}
-
-func (r *runbook) addPlanningChecks(checks ...step.Check) { r.checks = append(r.checks, checks...) }
-func (r *runbook) addSteps(steps ...lifecycle.Step)       { r.steps = append(r.steps, steps...) }
-func (r *runbook) addFinally(steps ...lifecycle.Step)     { r.finally = append(r.finally, steps...) }
 
 // lazyRunbook delays building the components of a node until the runbook is needed, which is after
 // the facts were read.
-func lazyRunbook[T any](parts func() T, write func(T) runbook) func() runbook {
-	return func() runbook { return write(parts()) }
+func lazyRunbook[T any](parts func() T, write func(T, *runbook)) func(*runbook) {
+	return func(r *runbook) { write(parts(), r) }
 }
 
 func allRoles() []lifecycle.Role {
@@ -42,10 +30,10 @@ func allRoles() []lifecycle.Role {
 // selectProcedure returns the procedure of the spec's operation for the node.
 func (p *planner) selectProcedure() (procedure, error) {
 	if p.facts.UpToDate {
-		return p.addSiteSpecificSteps(p.verifyOnlyProcedure()), nil
+		return p.withConfigurationNeeds(p.upToDateProcedure()), nil
 	}
 	if proc := p.procedureForRole(p.facts.Node.Role); proc.runbook != nil {
-		return p.addSiteSpecificSteps(proc), nil
+		return p.withConfigurationNeeds(proc), nil
 	}
 	var roles []string
 	for _, role := range allRoles() {
@@ -101,7 +89,7 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 		}
 	case op == OpValidate: // its transports depend on the suites
 		return procedure{
-			optional: []string{viaChecks},
+			optional: []string{viaGoss},
 			reads:    []step.Check{r.checkPoweredOn},
 			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planValidate),
 		}
@@ -112,63 +100,55 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuild),
 		}
 	case op == OpUncordon && inKube:
-		return procedure{
-			needs: []string{viaKube}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon),
-		}
+		return p.uncordonProcedure()
 	}
 	return procedure{}
 }
 
 // factReadsForRebuild returns the reads of a rebuild, with those of the node's role in the middle.
-func (r *factReader) factReadsForRebuild(ofRole ...step.Check) []step.Check {
+func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
+	r := p.reader
 	return slices.Concat([]step.Check{
 		r.checkNotLocalNode, r.readDocsPackage, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootParams,
 		r.detectAlreadyInstalled,
 		r.skipIfAlreadyInstalled(r.selectDisksToWipe),
-	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange})
+	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost})
 }
 
 // factReadsForWipe is factReadsForRebuild for a wipe.
-func (r *factReader) factReadsForWipe(ofRole ...step.Check) []step.Check {
-	return slices.Concat([]step.Check{
-		r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams,
-	},
-		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange})
+func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
+	r := p.reader
+	return slices.Concat(
+		[]step.Check{
+			r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams,
+		},
+		ofRole,
+		[]step.Check{r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost},
+	)
 }
 
 // selectRebuildRunbook selects the runbook of a rebuild by the state of the node.
 func selectRebuildRunbook[T any](
-	p *planner, parts func() T, answers, unreachable, finish func(T) runbook,
-) func() runbook {
-	return func() runbook {
+	p *planner, parts func() T, answers, unreachable, finish func(T, *runbook),
+) func(*runbook) {
+	return func(r *runbook) {
 		switch {
 		case p.facts.Unreachable:
-			return unreachable(parts())
+			unreachable(parts(), r)
 		case p.facts.Finishes:
-			return finish(parts())
+			finish(parts(), r)
+		default:
+			answers(parts(), r)
 		}
-		return answers(parts())
 	}
 }
 
-// skipDryRunChecksAfter skips, in a dry run, the checks of all steps after the given one, because
-// the node answers only after that step.
-func (r runbook) skipDryRunChecksAfter(id string) runbook {
-	later := r.steps[slices.Index(stepIDs(r.steps), id)+1:]
-	for _, steps := range [][]lifecycle.Step{later, r.finally} {
-		for i, s := range steps {
-			steps[i].Precondition = step.ChainChecks(step.SkipRestInDryRun, s.Precondition)
-			if s.Done != nil {
-				steps[i].Done = func(ctx context.Context) (bool, error) {
-					if lifecycle.InDryRun(ctx) {
-						return false, nil
-					}
-					return s.Done(ctx)
-				}
-			}
-		}
-	}
-	return r
+// beginFinishing begins the rest of a rebuild that has already installed the node.
+func (n nodeComponents) beginFinishing(r *runbook) {
+	omitOutage(r)
+	r.omitPhases(Off)
+	r.addSteps(n.machine.VerifyIdentityStep())
+	r.addSteps(n.configuration...)
 }
 
 // identifyByBMCStep is the first step for a node that does not answer.
@@ -183,65 +163,47 @@ func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	return arm
 }
 
-func (n nodeComponents) planBackup() (r runbook) {
+func (n nodeComponents) planBackup(r *runbook) {
 	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(n.files.BackupStep())
-	return r
 }
 
-func (n nodeComponents) planRestore() (r runbook) {
+func (n nodeComponents) planRestore(r *runbook) {
 	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(n.files.RestoreSteps()...)
 	if n.machine.Node.Role == lifecycle.Master {
 		r.addSteps(controlplane.ReloadEncryptionKeysStep(n.machine))
 	}
-	return r
 }
 
-func (n nodeComponents) planSetBootParameters() (r runbook) {
+func (n nodeComponents) planSetBootParameters(r *runbook) {
 	r.addSteps(n.params.SetImageAndGlobalsStep())
-	return r
+	r.addSteps(n.configuration...)
 }
 
-func (n nodeComponents) planDisarm() (r runbook) {
+func (n nodeComponents) planDisarm(r *runbook) {
 	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
-	return r
 }
 
-func (n nodeComponents) planValidate() (r runbook) {
-	n.addGossTestStep(&r)
-	return r
+func (n nodeComponents) planValidate(r *runbook) {
+	n.addGossTests(r)
+	r.checkBefore(Return)
 }
 
-// addGossTestStep adds no step to a rebuild without tests.
-func (n nodeComponents) addGossTestStep(r *runbook) {
-	if n.tests != nil {
-		r.addPlanningChecks(n.tests.CheckTransports)
-		r.addSteps(n.tests.RunSuitesStep())
-	}
+// planPostRebuild is for masters and workers, whose actions and checks belong to post-rebuild-kube.
+func (n nodeComponents) planPostRebuild(r *runbook) {
+	r.leaveReturnToLaterVerb()
+	n.addInstallationEndSteps(r)
 }
 
-func (n nodeComponents) planPostRebuild() (r runbook) {
+func (n nodeComponents) addInstallationEndSteps(r *runbook) {
 	r.addSteps(n.docs.InstallPackageSteps()...)
 	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
 	r.addSteps(n.params.ClearOverlayResetStep("overlay-keep"))
-	return r
 }
 
-func (n nodeComponents) planDrain() (r runbook) {
+func (n nodeComponents) planDrain(r *runbook) {
 	r.addPlanningChecks(n.drain.Outage.PrecheckEviction, n.drain.Outage.PrecheckCapacity)
-	r.addSteps(n.drain.CordonAndEvictStep())
-	return r
-}
-
-func (n nodeComponents) planUncordon() (r runbook) {
-	r.addSteps(n.kube.UncordonStep())
-	return r
-}
-
-// noOpStep returns a step that only shows why there is nothing to do.
-func noOpStep(id, why string) lifecycle.Step {
-	return lifecycle.Step{
-		ID: id, Effect: lifecycle.Read, Summary: "nothing: " + why, Do: func(context.Context) error { return nil },
-	}
+	r.checkBefore(Outage)
+	r.addDrain(n.drain.CordonAndEvictStep())
 }

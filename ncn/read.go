@@ -69,6 +69,18 @@ func (r *factReader) readIdentity(ctx context.Context) error {
 	return nil
 }
 
+// readRunningSystem is readIdentity for a plan that may restart the node's present system.
+func (r *factReader) readRunningSystem(ctx context.Context) error {
+	if err := r.readIdentity(ctx); err != nil {
+		return err
+	}
+	f, id := r.facts, r.inspected
+	f.Wiped = id.Wiped != "" && id.Ceph == ""
+	f.LiveDir = boot.LiveDirFromCmdline(id.CmdLine)
+	f.FromDisk = f.RunningImage == ""
+	return nil
+}
+
 // readRestartState reads the state and identity of a node before a restart. The node need not
 // answer if it has a BMC.
 func (r *factReader) readRestartState(ctx context.Context) error {
@@ -83,11 +95,10 @@ func (r *factReader) readRestartState(ctx context.Context) error {
 		}
 		f.Armed = bss.IsDiskWipeArmed(e)
 	}
-	switch err := r.readIdentity(ctx); {
+	err := r.readRunningSystem(ctx)
+	f.Silent = err != nil
+	switch {
 	case err == nil:
-		id := r.inspected
-		f.Wiped, f.LiveDir = id.Wiped != "" && id.Ceph == "", boot.LiveDirFromCmdline(id.CmdLine)
-		f.FromDisk = f.RunningImage == ""
 		return nil
 	case r.spec.Force != "" || op == OpPowerOn:
 		return nil
@@ -160,12 +171,25 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
 	// A new installation does not inherit the cordon of a run, not even from the record of a
 	// backup.
-	isVoid := kube.CordonedInRun(n) && (f.installsSystem(r.spec.Op) || r.spec.Op == OpBackup)
-	if isVoid || isLeft && (!r.spec.Op.isRebootOrMaintain() || opOfKind(ended).isRebootOrMaintain()) {
+	installs := f.installsSystem(r.spec.Op) && !f.UpToDate
+	isVoid := kube.CordonedInRun(n) && (installs || r.spec.Op == OpBackup)
+	isKept := r.spec.Op.isRebootOrMaintain() && !opOfKind(ended).isRebootOrMaintain()
+	if f.UpToDate && opOfKind(ended) == OpDrain {
+		isKept = true
+	}
+	if isVoid || isLeft && !isKept {
 		f.Kube.Cordoned, f.Kube.CordonedBy, f.CordonedByRun = false, "", by
 	}
+	f.LeftOut = f.Kube.Cordoned && kube.CordonedInRun(n) && opOfKind(ended) != OpDrain
 	r.mergeLostLabelsAndTaints()
 	return nil
+}
+
+// tryReadKubeNode is readKubeNode for the boot of a node that Kubernetes may need in order to
+// answer.
+func (r *factReader) tryReadKubeNode(ctx context.Context) error {
+	_ = callWithTimeout(ctx, r.readKubeNode) // the return to service then keeps any cordon that it finds
+	return ctx.Err()
 }
 
 // readNexusImagesAndProjections reads which images and projections the other workers must take

@@ -141,7 +141,7 @@ func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 	}
 	hasSSH := errors.Is(silent, lifecycle.Denied) || errors.Is(silent, lifecycle.Unauthenticated)
 	r.isServingUnreachable = r.isNodeInService(ctx)
-	r.facts.Alive = hasSSH || r.isServingUnreachable
+	r.facts.Alive = hasSSH || r.isServingUnreachable || r.hasReadyKubelet(ctx)
 	hasConsent := r.spec.Unreachable
 	if !hasConsent && !r.isServingUnreachable {
 		if hasConsent, err = r.isLeftDownByLastAttempt(ctx, hasSSH); err != nil {
@@ -168,6 +168,18 @@ func (r *factReader) isNodeInService(ctx context.Context) bool {
 	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
+// hasReadyKubelet reports whether the installation that has the node's files still reports to
+// Kubernetes, cordoned or not.
+func (r *factReader) hasReadyKubelet(ctx context.Context) bool {
+	if r.facts.Node.Role == lifecycle.Storage {
+		return false
+	}
+	n, _ := r.site.Kube.Node(ctx, r.facts.Node.Name) // isNodeInService has judged an error
+	ready, _ := n.Ready()
+	return ready &&
+		!kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
+}
+
 // isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new
 // installation, and the node was neither restored nor backed up since. The job's permission to
 // erase the node then still applies. An SSH server that refuses the login must belong to the new
@@ -176,11 +188,14 @@ func (r *factReader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (
 	if r.facts.ReplacesRun == "" {
 		return false, nil
 	}
-	last, unread := r.site.loadRunFacts(ctx, r.facts.ReplacesRun)
-	status, err := lifecycle.StatusOf(ctx, r.site.Journal, r.facts.ReplacesRun)
-	if err := errors.Join(unread, err); errors.As(err, new(*lifecycle.JournalOutageError)) {
+	runs, err := r.site.loadRuns(ctx, r.facts.ReplacesRun)
+	if errors.As(err, new(*lifecycle.JournalOutageError)) {
 		return false, err
 	}
+	if len(runs) == 0 {
+		return false, nil
+	}
+	last, status := runs[0].facts, runs[0].Status
 	tried := func(ids ...string) bool {
 		return slices.ContainsFunc(status.Steps, func(s lifecycle.StepStatus) bool {
 			return slices.Contains(ids, s.ID) && (s.Begun || s.Outcome != "")
@@ -191,7 +206,7 @@ func (r *factReader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (
 		return s.ID == "wipe" && (s.Outcome == lifecycle.OutcomeDone || s.Outcome == lifecycle.OutcomeFound)
 	})
 	isDown := tried("power-on") || !hasSSH && (last.Unreachable || isWiped || tried("power-off"))
-	return unread == nil && err == nil && isLastWord && isDown && !tried("restore"), nil
+	return isLastWord && isDown && !tried("restore"), nil
 }
 
 // selectRollbackImage selects the image that the node ran before its image was last changed.
@@ -438,6 +453,7 @@ func (r *factReader) readKubeStateToRestore(ctx context.Context) error {
 		return err
 	}
 	r.facts.Kube.UID = "" // this plan removes no Node
+	r.facts.NewNode = r.isKubeLost
 	r.facts.Projections.Node, r.facts.Projections.WasProjector = r.facts.Node.Name, r.files.Last.WasProjector
 	return nil
 }

@@ -311,3 +311,18 @@ type bareErrorInventory struct{ lifecycle.Inventory }
 func (bareErrorInventory) Node(context.Context, string) (lifecycle.Node, error) {
 	return lifecycle.Node{}, lifecycle.NotFound
 }
+
+// A partition of the system's disk that is somebody else's refuses the rebuild: the armed boot
+// would erase it.
+func TestForeignPartitionOfASystemDisk(t *testing.T) {
+	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+	w.Machine("ncn-w001").ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device {
+		d[0].Children = append(d[0].Children, &blockdev.Device{
+			Name: "/dev/sda9", Type: "part", Size: 1 << 38, Signature: "ceph_bluestore",
+		})
+		return d
+	})
+	_, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	require.ErrorContains(t, err, "ceph_bluestore")
+}

@@ -140,7 +140,8 @@ func TestRebuildAfterAClockWasAhead(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 2})
 		host, ahead := w.Site().Host("ncn-w001"), func() time.Time { return time.Now().AddDate(1, 0, 0) }
 		w.Fail(fakes.Exec.Command("ncn.restore"), lifecycle.Denied)
-		require.Error(t, ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.RunWith(lifecycle.WithClock(ahead))))
+		require.Error(t, newJobService(w.Site()).With(lifecycle.WithClock(ahead)).Run(t.Context(),
+			ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host.Name}, Role: ncn.Worker}))
 		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker))
 		require.NoError(t, w.Machine("ncn-w001").WriteFile(keys, fakes.File{Data: []byte("a newer key"), Mode: 0o600}))
 		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker))
@@ -244,12 +245,13 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 				}
 				return nil
 			})
-			require.Error(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker,
-				ncn.RunWith(lifecycle.WithJournal(first))))
+			site.Journal = first
+			require.Error(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
 			w.OnCall(nil, nil)
 			time.Sleep(time.Second)
-			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "no time",
-				lifecycle.WithJournal(w.Journal().Controller("second"))))
+			second := newJobService(w.Site())
+			require.NoError(t, second.Cancel(t.Context(), "run-1", "no time"))
+			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(second.Drive(t.Context(), "run-1")))
 			time.Sleep(2 * time.Hour)
 			cordoned(t, w)
 		})
@@ -267,5 +269,22 @@ func TestRebuildOfANodeThatKeptItsSystemMakesANewBackup(t *testing.T) {
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.NotContains(t, summaryOf(p, "backup"), "files are in")
+	})
+}
+
+// A rebuild that failed between the erasing and the power-off was disarmed: its retry does not take
+// the node down.
+func TestRetryOfADisarmedRebuild(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+		site := w.Site()
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+		require.NoError(t, err)
+		w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides), lifecycle.Denied)
+		require.Error(t, site.Run(t.Context(), p))
+		boot := w.Machine("ncn-w001").BootID()
+		err = lifecycle.Retry(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
+		require.ErrorContains(t, err, "erased and disarmed")
+		require.Equal(t, boot, w.Machine("ncn-w001").BootID())
 	})
 }

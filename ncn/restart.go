@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
@@ -25,19 +26,32 @@ func (p *planner) restartProcedure() procedure {
 		proc.needs = append(proc.needs, p.site.transportsNeededByGates(f.Node.Role)...)
 	}
 	isTakenOut := op == OpMaintain || op == OpReboot && (f.isInService() || f.NoBMC)
-	if isTakenOut && f.Node.Role != lifecycle.Storage {
+	returnsNode := isTakenOut || op == OpReboot && !f.Armed
+	switch {
+	case f.Node.Role == lifecycle.Storage:
+	case isTakenOut:
 		proc.reads = append(proc.reads, r.readKubeNode)
+	case returnsNode:
+		proc.reads = append(proc.reads, r.tryReadKubeNode)
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
 		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipedStorage,
 			r.planBackupBeforeErasingBoot, r.planHostKeyChange)
 	}
+	if isServing := !f.Off && !f.Wiped; isServing && !f.NoBSS && p.spec.Force == "" {
+		proc.reads = append(proc.reads, p.detectPlatformFeatures)
+	}
+	if returnsNode {
+		proc.optional = []string{viaGoss}
+	}
+	if returnsNode && op == OpReboot {
+		proc.optional = append(proc.optional, viaCFS)
+	}
 	switch {
 	case op == OpMaintain:
 		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planMaintain)
 	case op == OpReboot && isTakenOut:
-		proc.optional, proc.runbook = []string{viaCFS},
-			lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootInService)
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootInService)
 	case op == OpReboot:
 		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootOutOfService)
 	case op == OpPowerOn:
@@ -58,7 +72,8 @@ type restartRunbooks struct {
 	force   string     // the reason for skipping the gate, or ""
 	mayBoot step.Check // checks the boot parameters before the power-off, and again before the power-on
 
-	followsFailure bool // the plan replaces a failed run of its job, and installs no new system
+	installs bool // the boot installs a new system, and so is only one part of a rebuild
+	isIdle   bool // see Facts.Idle
 
 	// For a storage node after its wipe.
 	storage          storageRunbooks
@@ -74,7 +89,7 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayResetParam(f.Previous.Params)
 	}
 	installs := f.installsSystem(p.spec.Op)
-	s.followsFailure = f.ReplacesRun != "" && !installs
+	s.installs, s.isIdle = installs, f.Idle
 	switch wasArmed := f.Previous != nil && bss.IsDiskWipeArmed(bss.Entry{Params: f.Previous.Params}); {
 	case installs && s.role == lifecycle.Storage:
 		s.mayBoot = s.storage.checkInstallKeepsOSDs
@@ -86,98 +101,123 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 	return s
 }
 
-func (s restartRunbooks) planMaintain() (r runbook) {
-	outage := s.outageGate()
-	r.addPlanningChecks(s.mayBoot)
-	s.addLockAndDrainSteps(&r, s.node.returnGate.CanBoot)
-	r.addSteps(outage.WaitBackInServiceStep())
-	s.addFinalUncordonAndUnlock(&r)
-	return r
+// planMaintain leaves out the stop and the start. A node that needs nothing is not touched, unless
+// a run has left it out of service. A check that the spec names must still pass.
+func (s restartRunbooks) planMaintain(r *runbook) {
+	n, facts := s.node, r.planner.facts
+	hasNoWork := s.isIdle || facts.ReplacesRun != "" && len(facts.Actions) > 0 && !facts.hasPendingAction()
+	if !hasNoWork {
+		r.addPlanningChecks(s.mayBoot)
+		s.takeOut(r, n.returnGate.CanBoot)
+		n.phaseBooted(r)
+		s.proveAndReturn(r)
+		s.addCleanupSteps(r)
+		return
+	}
+	omitOutage(r)
+	r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no maintenance"))
+	if facts.ReplacesRun == "" && facts.CordonedByRun == "" && !facts.LeftOut {
+		if slices.ContainsFunc(facts.Checks, func(c selected) bool { return c.Named && c.Before != Outage }) {
+			r.checkBefore(Return)
+			r.checkBefore(NextNode)
+		} else {
+			r.omitMoments(Return, NextNode)
+		}
+		return
+	}
+	s.proveAndReturn(r)
 }
 
 // planRebootInService drains the node first. A node without a BMC always gets this runbook,
 // whatever its state.
-func (s restartRunbooks) planRebootInService() (r runbook) {
+func (s restartRunbooks) planRebootInService(r *runbook) {
 	n, outage := s.node, s.outageGate()
 	canReturn := n.returnGate.CanBoot
+	var canLogIn step.Check
 	if !s.state.NoBMC {
 		canReturn = step.ChainChecks(n.bmc.CheckNotLocked, n.returnGate.CanBoot)
+		canLogIn = n.bmc.CheckLogin
 	}
 	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkNoDiskAdded, s.checkCordoned, outage.RecheckMayGoDown)
 	r.addPlanningChecks(s.mayBoot)
 	if n.services.UsesCFS {
 		r.addPlanningChecks(n.services.CheckCFSNotFailed)
 	}
-	if s.state.isInService() {
-		r.addPlanningChecks(outage.CheckHealthCommandExists)
-	}
+	r.addPlanningChecks(r.planner.checkReturnScriptsCanRun)
 
-	s.addLockAndDrainSteps(&r, canReturn)
+	s.takeOut(r, canReturn, canLogIn)
 	switch {
 	case s.state.NoBMC:
 		r.addSteps(n.restart.RebootCommandSteps(mayTurnOff)...)
 	case s.state.NoBSS:
 		r.addSteps(n.restart.ShutdownStep(mayTurnOff))
+		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 	case s.state.FromDisk: // BSS may name the kernel of another image than the installed one
 		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
 	default:
-		r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
+		r.addHarmlessSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
 		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		n.phaseOff(r)
 		r.addSteps(n.restart.SetPXEAndPowerOnStep(s.mayBoot))
 		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
 	r.addSteps(n.restart.WaitForBootSteps()...)
-	if n.services.UsesCFS {
-		r.addSteps(n.services.WaitCFSConfiguredStep())
-	}
-	r.addSteps(outage.WaitBackInServiceStep())
+	n.waitConfigured(r)
+	n.phaseBooted(r)
+	s.proveAndReturn(r)
 
 	if !s.state.NoBMC {
-		r.addFinally(n.restart.PowerOnIfLeftOffStep(n.params.CheckBootKeepsSystem))
+		s.finallyPowerOn(r)
 	}
-	s.addFinalUncordonAndUnlock(&r)
-	return r
+	s.addCleanupSteps(r)
 }
 
 // planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new
 // system.
-func (s restartRunbooks) planRebootOutOfService() (r runbook) {
+func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
 	canReturn := step.ChainChecks(n.bmc.CheckNotLocked, n.returnGate.CanBoot)
 	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkWasOnAtPlanning, s.checkNoDiskAdded, n.outage.RecheckMayGoDown)
 	if isRunning {
-		r.addPlanningChecks(s.mayBoot, n.outage.PrecheckShutdown, canReturn)
-		s.addSafetyGateAndLock(&r)
+		r.addPlanningChecks(s.mayBoot, n.outage.PrecheckShutdown, n.bmc.CheckLogin, canReturn)
+		s.takeOutEmptyNode(r)
 	} else {
 		r.addPlanningChecks(s.mayBoot, n.outage.CheckNotLockedByOtherRun, canReturn)
+		omitOutage(r)
+	}
+	if !s.installs && s.role != lifecycle.Storage {
+		r.addSteps(n.kube.TryCordonStep())
 	}
 	if s.state.NoBSS { // the node is off
 		r.addSteps(s.powerOffStep(mayTurnOff))
+		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
+		r.deferDryRunChecks()
 		r.addSteps(n.restart.WaitForBootSteps()...)
-		s.addFailedRebootRecoverySteps(&r)
-		return r
+		s.returnUnlessInstalled(r)
+		return
 	}
 
 	if s.runsWipedSystem { // a canceled rebuild has undone the overlay reset
 		r.addSteps(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
 	}
 	if n.state.Backup != "" {
-		r.addSteps(n.backupBeforeErasing)
+		r.addHarmlessSteps(n.backupBeforeErasing)
 		mayTurnOff = step.ChainChecks(mayTurnOff, step.SkipRestInDryRun, n.files.CheckReadableAndCurrent)
 	}
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
-	r.addSteps(s.powerOffStep(canReturn, mayTurnOff))
+	r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
+	n.phaseOff(r)
 	r.addSteps(n.restart.PowerOnForNetbootStep(s.mayBoot))
 	r.addSteps(n.restart.WaitBootScriptFetchStep())
 	r.addSteps(n.restart.WaitForBootSteps()...)
 	if s.role == lifecycle.Master {
 		r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
 	}
-
-	s.addFailedRebootRecoverySteps(&r)
+	s.returnUnlessInstalled(r)
 
 	if s.state.Armed {
 		r.addFinally(skipUnlessTurnedOn(n.params.DisarmDiskWipeStep("final-disarm")))
@@ -187,64 +227,87 @@ func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 		r.addFinally(skipUnlessTurnedOn(n.params.ClearOverlayResetStep("final-overlay-keep")))
 	}
 	if isRunning {
-		s.addFinalUnlock(&r)
+		s.addFinalUnlock(r)
 	}
-	return r
 }
 
-// addFailedRebootRecoverySteps finishes the work of a failed reboot, which has drained the node and
-// left it off.
-func (s restartRunbooks) addFailedRebootRecoverySteps(r *runbook) {
-	if !s.followsFailure {
+// returnUnlessInstalled ends the reboot of a node that was out of service. A new installation needs
+// the later verbs of a rebuild, which have the actions and checks.
+func (s restartRunbooks) returnUnlessInstalled(r *runbook) {
+	if s.installs {
+		r.leaveReturnToLaterVerb()
 		return
 	}
-	r.addSteps(s.node.outage.WaitBackInServiceStep())
 	if s.role != lifecycle.Storage {
-		r.addSteps(s.node.kube.UndoLeftoverCordonStep())
+		r.addSteps(s.node.kube.CordonStep())
 	}
+	s.node.waitConfigured(r)
+	s.node.phaseBooted(r)
+	s.proveAndReturn(r)
 }
 
-func (s restartRunbooks) planPowerOn() (r runbook) {
+func (s restartRunbooks) planPowerOn(r *runbook) {
 	r.addPlanningChecks(s.mayBoot, s.node.bmc.CheckNotLocked)
 	r.addSteps(s.node.restart.PowerOnStep(s.mayBoot))
-	return r
 }
 
-func (s restartRunbooks) planPowerOff() (r runbook) {
+func (s restartRunbooks) planPowerOff(r *runbook) {
 	n := s.node
 	if s.force != "" || s.state.Off {
 		r.addPlanningChecks(n.bmc.CheckNotLocked)
+		omitOutage(r)
 		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.checkWasOnAtPlanning))
-		return r
+		s.phaseOffUnlessForced(r)
+		return
 	}
 	// refuse temporary blockers too: the operator expects an immediate answer
 	r.addPlanningChecks(n.outage.MayGoDown, n.bmc.CheckNotLocked)
-	s.addSafetyGateAndLock(&r)
-	r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, n.outage.RecheckMayGoDown))
-	s.addFinalUnlock(&r)
-	return r
+	s.takeOutEmptyNode(r)
+	r.addGuardedStep(s.powerOffStep(n.bmc.CheckNotLocked, n.outage.RecheckMayGoDown))
+	n.phaseOff(r)
+	s.addFinalUnlock(r)
 }
 
-func (s restartRunbooks) planPowerCycle() (r runbook) {
+func (s restartRunbooks) planPowerCycle(r *runbook) {
 	n, isGated := s.node, s.force == "" && !s.state.Off
 	if isGated {
 		r.addPlanningChecks(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckNotLocked, n.returnGate.CanBoot)
-		s.addSafetyGateAndLock(&r)
-		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, n.returnGate.CanBoot, s.mayBoot, n.outage.RecheckMayGoDown))
+		s.takeOutEmptyNode(r)
+		r.addGuardedStep(
+			s.powerOffStep(n.bmc.CheckNotLocked, n.returnGate.CanBoot, s.mayBoot, n.outage.RecheckMayGoDown),
+		)
 	} else {
 		r.addPlanningChecks(s.mayBoot, n.bmc.CheckNotLocked)
+		omitOutage(r)
 		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.mayBoot, s.checkWasOnAtPlanning))
 	}
+	s.phaseOffUnlessForced(r)
 	r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 
-	r.addFinally(n.restart.PowerOnIfLeftOffStep(n.params.CheckBootKeepsSystem))
+	s.finallyPowerOn(r)
 	if isGated {
-		s.addFinalUnlock(&r)
+		s.addFinalUnlock(r)
 	}
-	return r
 }
 
-// outageGate returns the gates for addLockAndDrainSteps. A storage node has no pods to drain.
+func (s restartRunbooks) phaseOffUnlessForced(r *runbook) {
+	if s.force != "" {
+		r.omitPhases(Off)
+		return
+	}
+	s.node.phaseOff(r)
+}
+
+// finallyPowerOn turns on a node that the run would leave off, unless an action of the phase Off is
+// half done.
+func (s restartRunbooks) finallyPowerOn(r *runbook) {
+	powerOn := s.node.restart.PowerOnIfLeftOffStep(s.node.params.CheckBootKeepsSystem)
+	r.addFinally(skipUnless(powerOn, func(ctx context.Context) bool {
+		return !r.planner.facts.hasHalfDoneAction(ctx, Off)
+	}))
+}
+
+// outageGate returns the gates for takeOut. A storage node has no pods to drain.
 func (s restartRunbooks) outageGate() gate.Outage {
 	if s.role == lifecycle.Storage {
 		return s.node.outage
@@ -252,40 +315,50 @@ func (s restartRunbooks) outageGate() gate.Outage {
 	return s.node.drain.Outage
 }
 
-// addLockAndDrainSteps adds the steps that take the node out of service.
-func (s restartRunbooks) addLockAndDrainSteps(r *runbook, canReturn step.Check) {
+// takeOut takes a node of any role out of service, for a reboot or a maintenance.
+func (s restartRunbooks) takeOut(r *runbook, canReturn step.Check, beforeDrain ...step.Check) {
 	n, outage := s.node, s.outageGate()
-	r.addSteps(outage.WaitCanSpareStep())
-	if s.role != lifecycle.Worker {
-		r.addSteps(outage.AcquireRoleLockStep())
-	}
 	if s.role != lifecycle.Storage {
-		drain := n.drain.CordonAndEvictStep()
-		drain.Temporary = true
-		if n.kube.CordonedByRun != "" {
-			drain.Done = nil // the Finally steps, which undo the cordon, run only after a step with an effect
-		}
 		r.addPlanningChecks(outage.PrecheckEviction)
-		r.addSteps(drain)
 	}
 	r.addPlanningChecks(outage.PrecheckShutdown, canReturn)
-	r.addSteps(outage.WaitMayGoDownStep(canReturn, n.params.CheckBootKeepsSystem))
+	r.addPlanningChecks(beforeDrain...)
+
+	r.addSteps(outage.WaitCanSpareStep())
+	if s.role != lifecycle.Worker {
+		r.addHarmlessSteps(outage.AcquireRoleLockStep())
+	}
+	n.prepareOutage(r)
+	if s.role != lifecycle.Storage {
+		r.addDrain(n.drain.CordonAndEvictStep(beforeDrain...))
+	}
+	n.waitUntilSpared(r, outage, canReturn, n.params.CheckBootKeepsSystem)
+	r.guardWithPendingChecks(r.steps[len(r.steps)-1].ID)
+	n.phaseDrained(r, s.checkCordoned, outage.RecheckMayGoDown, n.params.CheckBootKeepsSystem)
 }
 
-// addFinalUncordonAndUnlock adds the Finally steps that undo addLockAndDrainSteps.
-func (s restartRunbooks) addFinalUncordonAndUnlock(r *runbook) {
+// takeOutEmptyNode is takeOut without a drain: a node that has pods is refused.
+func (s restartRunbooks) takeOutEmptyNode(r *runbook) {
+	n := s.node
+	n.prepareOutage(r)
+	n.waitUntilSpared(r, n.outage)
+	if s.role != lifecycle.Worker {
+		r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
+	}
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+}
+
+func (s restartRunbooks) proveAndReturn(r *runbook) {
+	s.node.prove(r)
+	s.node.returnToService(r)
+}
+
+// addCleanupSteps adds the final steps that undo takeOut.
+func (s restartRunbooks) addCleanupSteps(r *runbook) {
 	if s.role != lifecycle.Storage {
-		r.addFinally(s.outageGate().UncordonIfBackStep(s.node.kube.CordonedByRun))
+		s.node.finallyReturnIfUnchanged(r)
 	}
 	s.addFinalUnlock(r)
-}
-
-// addSafetyGateAndLock adds the wait until the node may go down, without a drain.
-func (s restartRunbooks) addSafetyGateAndLock(r *runbook) {
-	r.addSteps(s.node.outage.WaitMayGoDownStep())
-	if s.role != lifecycle.Worker {
-		r.addSteps(s.node.outage.AcquireRoleLockStep())
-	}
 }
 
 func (s restartRunbooks) addFinalUnlock(r *runbook) {
@@ -333,12 +406,7 @@ func (s restartRunbooks) checkCordoned(ctx context.Context) error {
 // skipUnlessTurnedOn skips a Finally step of a reboot that has not tried to turn the node on. Such
 // a node stays as [Wipe] has left it.
 func skipUnlessTurnedOn(s lifecycle.Step) lifecycle.Step {
-	done := s.Done
-	s.Done = func(ctx context.Context) (bool, error) {
-		if !lifecycle.InDryRun(ctx) && !step.WasAttempted(ctx, "power-on") {
-			return true, nil
-		}
-		return done(ctx)
-	}
-	return s
+	return skipUnless(s, func(ctx context.Context) bool {
+		return lifecycle.InDryRun(ctx) || step.WasAttempted(ctx, "power-on")
+	})
 }

@@ -83,12 +83,14 @@ func TestIgnoredRebootCommandIsNoSuccess(t *testing.T) {
 	}, aWorker)
 }
 
-func TestCanceledRebootReturnsTheNode(t *testing.T) {
+func TestCanceledRebootReturnsOnlyAnUnchangedNode(t *testing.T) {
 	for _, step := range []string{"drain", "power-off", "power-on"} {
 		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			_, err := cancelVerbAfter(t, w, step, ncn.OpReboot, s.Host(node))
 			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 			require.NoError(t, ncn.IsBack(t.Context(), s.Host(node)))
+			require.Equal(t, step != "drain", isCordoned(w, node))
+			require.NoError(t, ncn.Uncordon(t.Context(), s.Host(node)))
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster)
 	}

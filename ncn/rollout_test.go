@@ -52,7 +52,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		var why []string
 		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal()),
 			lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventWait && e.Target == "rollout-r1" {
+				if e.Type == lifecycle.EventWait && e.Run == "" {
 					why = append(why, e.Detail)
 				}
 			})))

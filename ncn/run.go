@@ -3,69 +3,75 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Run runs a plan as a single run, with the site's journal, observer and actor. The run is refused
-// as Conflict while an open job claims the node, unless it disarms, uncordons or only reads.
-func (s *Site) Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
-	opts = append(s.runOptions(), opts...)
-	if p != nil && opOfKind(p.Kind).isDisarmOrUncordon() {
-		return lifecycle.Run(ctx, p, opts...)
-	}
-	return job.RunPlan(ctx, p, opts...)
-}
-
-// Resume continues an interrupted single run. The run's ID is in the error, and in Site.Journal.
-// Give the options [Before], [After] and [WithReport] of the first call again. The only other
-// option is [RunWith].
-func (s *Site) Resume(ctx context.Context, run string, opts ...Option) error {
-	o := newOptions(opts)
-	runOptions := append(s.runOptions(), o.run...)
-	o.run = nil
-	return job.ResumePlan(ctx, run, s.newResumePlanner(o), runOptions...)
-}
-
-// runOptions returns the options for every run of the site.
-func (s *Site) runOptions() []lifecycle.Option {
-	return []lifecycle.Option{
-		lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer), lifecycle.WithActor(s.Actor),
-	}
-}
-
-// Plan is [Site.Plan] for this node, with the options of the operation's verb except [RunWith].
-func (h Host) Plan(ctx context.Context, op Op, opts ...Option) (*lifecycle.Plan, error) {
-	o := newOptions(opts)
-	if len(o.run) > 0 {
-		err := lifecycle.Invalid.Errorf("planning starts no run; give the options of RunWith to Site.Run")
-		return nil, wrapRefusal(err, "ncn.Plan", h.Name)
-	}
-	p, err := h.planOp(ctx, op, o)
-	return p, wrapRefusal(err, "ncn.Plan", h.Name)
-}
-
-func (h Host) planOp(ctx context.Context, op Op, o options) (*lifecycle.Plan, error) {
-	if op == OpUpgrade {
-		return nil, lifecycle.Invalid.Errorf("an upgrade has several plans; use Site.Plan")
-	}
-	o.spec.Op, o.spec.Hosts = op, []string{h.Name}
-	if err := cmp.Or(h.checkSiteHasInventory(), o.spec.Check(), o.hooks.checkApplicableToOp(op)); err != nil {
-		return nil, err
-	}
-	return newPlanner(h.site, o.spec, o.hooks).buildPlan(ctx, h.Name, h.site.newRunID())
-}
-
-// runOp plans an operation, and runs the plan. verb is the name of the calling function, for
+// runOp runs an operation on the node, as a job. verb is the name of the calling function, for
 // errors.
 func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) error {
 	o := newOptions(opts)
-	p, err := h.planOp(ctx, op, o)
+	o.spec.Op, o.spec.Hosts = op, []string{h.Name}
+	if err := cmp.Or(h.checkSiteHasInventory(), o.checkReportApplies(), o.spec.Check()); err != nil {
+		return wrapRefusal(err, verb, h.Name)
+	}
+	node, err := h.site.findNode(ctx, h.Name)
+	if err == nil {
+		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another driver
+	}
 	if err != nil {
 		return wrapRefusal(err, verb, h.Name)
 	}
-	return lifecycle.Wrap(h.site.Run(ctx, p, o.run...), verb, p.Target)
+	jobs := h.site.newJobService(o.report)
+	var submit []job.Option
+	if op == OpValidate || len(o.report) > 0 { // an equal job has older results, and reports to others
+		submit = append(submit, job.WithID(h.site.newRunID()))
+	}
+	err = jobs.Run(ctx, o.spec, submit...)
+	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), verb, node.Name)
+}
+
+// newJobService returns the service for the job of a verb. Without Site.Journal, that job has a
+// journal of its own, in memory.
+func (s *Site) newJobService(report []func(*Report)) *job.Service {
+	site := *s
+	if isNil(site.Journal) {
+		site.Journal = journal.NewMemory()
+	}
+	jobs := job.New(site.Journal, job.Define(newDefinition(&site, report)))
+	jobs.PollInterval = site.PollInterval
+	return jobs
+}
+
+// errorOfFailedHost turns the error of a job of one node into the state and the cause of the host
+// that has failed. The result still names the job.
+func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error {
+	ended, hasBegun := errors.AsType[*lifecycle.StateError](err)
+	switch {
+	case err == nil:
+		return nil
+	case !hasBegun:
+		return wrapRefusal(err, "", "")
+	case ended.State == lifecycle.StateOpen, ended.State == lifecycle.StateRefused:
+		return err
+	}
+	end, ok := errors.AsType[*rollout.EndError](err)
+	if !ok || len(end.Hosts) == 0 { // another process has driven the host
+		status, _ := jobs.Get(ctx, ended.Run)
+		if status.ID == "" {
+			return err
+		}
+		return cmp.Or(status.Err(), err)
+	}
+	cause := &lifecycle.StateError{Run: ended.Run, State: lifecycle.StateRefused, Err: end.Hosts[0]}
+	if run, ok := errors.AsType[*lifecycle.StateError](cause.Err); ok {
+		cause.State, cause.Err = run.State, run.Err
+	}
+	return &lifecycle.Error{Kind: lifecycle.KindOf(end.Hosts[0]), Err: cause}
 }
 
 // wrapRefusal marks an error as a refusal: it occurred before any change.

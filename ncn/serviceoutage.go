@@ -20,10 +20,12 @@ type serviceWatch struct {
 
 // makeStepsAwaitServices makes the steps wait for a service that is down, once the node is erased.
 // A run that ended at that point would leave the node without a system.
-func (w serviceWatch) makeStepsAwaitServices(r runbook) {
+func (w serviceWatch) makeStepsAwaitServices(r *runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
-			steps[i].Recover = w.newStepRecoverFunc()
+			if steps[i].Recover == nil {
+				steps[i].Recover = w.newStepRecoverFunc()
+			}
 		}
 	}
 }

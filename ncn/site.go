@@ -67,21 +67,15 @@ type Site struct {
 	// image is refused.
 	IMS Images
 
-	// Checks runs tests on nodes. If Checks is nil, a rebuild ends with a validation only if
-	// [WithValidation] is given, and [Validate] runs only suites over SSH.
-	Checks Checks
+	// Goss runs CSM's tests on nodes. With Goss, a node must pass them before it returns to
+	// service. Without, it is tested only if [WithValidation] is given, and only by the suites over
+	// SSH.
+	Goss Goss
 
-	// HealthCommand is a shell command that runs on a node as the last part of [IsBack], until it
-	// ends with status 0, within 2 minutes. The command must change nothing. Its name for fakes is
-	// "site.health". Default: none.
-	HealthCommand string
-
-	// BeforeNode lists the site's own commands that run after the checks, before a rebuild, a
-	// reboot or a maintenance takes a node out of service. AfterNode lists the commands that run
-	// when the node is back, also in [PostRebuild] and [PostRebuildKube]. A failed command fails
-	// the run, but only HealthCommand keeps a node cordoned. The commands run in order. Default:
-	// none.
-	BeforeNode, AfterNode []NodeCommand
+	// Actions and Checks are the site's own parts of the procedure. Every program that drives a
+	// job must have those of the job. Default: none.
+	Actions []Action
+	Checks  []Check
 
 	// Timeouts limit the waits of runs.
 	Timeouts Timeouts
@@ -89,13 +83,13 @@ type Site struct {
 	// Credentials contains secrets for the verbs: see [SwitchAdmin]. nil is allowed.
 	Credentials lifecycle.Credentials
 
-	// Journal records the runs of the verbs, so that [Site.Resume] can continue an interrupted run.
-	// With nil, nothing is recorded, no run can be resumed, and nothing keeps two runs from working
-	// on one node.
+	// Journal records the jobs, also those of the verbs, so that they can be continued. With nil,
+	// nothing is recorded, and nothing keeps two verbs from working on one node.
 	Journal lifecycle.Journal
-	// Observer receives the events of every run. nil is allowed.
+	// Observer receives the events of every verb, and of every job of a service that has [Kind],
+	// also of other kinds. Several jobs may call it concurrently. nil is allowed.
 	Observer lifecycle.Observer
-	// Actor names the person or program on whose behalf the verbs act, for the records.
+	// Actor names the person or program that submits and controls jobs, for the records.
 	Actor string
 
 	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set
@@ -108,7 +102,7 @@ type Site struct {
 	// PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
 	SettleTime, PollInterval time.Duration
 
-	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock.
+	// NewID returns a new job ID. Default: the time and a random part. Now is the wall clock.
 	// Default: time.Now.
 	NewID func() string
 	Now   func() time.Time
@@ -228,7 +222,7 @@ const (
 	viaJournal   = "Journal"
 	viaCFS       = "CFS"
 	viaCPS       = "CPS"
-	viaChecks    = "Checks"
+	viaGoss      = "Goss"
 )
 
 // requireTransports returns Invalid if one of these fields of the site is nil, and names all
@@ -239,7 +233,7 @@ func (s *Site) requireTransports(fields ...string) error {
 	}
 	values := map[string]any{
 		viaInventory: s.Inventory, viaExec: s.Exec, viaPower: s.Power, viaBSS: s.BSS, viaKube: s.Kube, viaEtcd: s.Etcd,
-		viaBackups: s.Backups, viaJournal: s.Journal, viaCFS: s.CFS, viaCPS: s.CPS, viaChecks: s.Checks,
+		viaBackups: s.Backups, viaJournal: s.Journal, viaCFS: s.CFS, viaCPS: s.CPS, viaGoss: s.Goss,
 	}
 	var missing []string
 	for _, field := range fields {
@@ -307,7 +301,8 @@ func (s *Site) UnavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outa
 		if ended != "" && s.isRestartOutcomeUnknown(ctx, o.By) { // its action may still be running
 			continue
 		}
-		if ended.isRebootOrMaintain() && op.takesOutAndReturnsNode() || ended == OpRebuild && op.Rebuilds() {
+		if ended.isRebootOrMaintain() && op.takesOutAndReturnsNode() ||
+			ended.isOneOf(OpRebuild, OpPostRebuildKube) && op.Rebuilds() {
 			out[i].By, out[i].Reason = "", fmt.Sprintf("%s by run %s, which has ended", o.Reason, o.By)
 		}
 	}
@@ -338,7 +333,7 @@ func newFencedSite(s *Site) *Site {
 	f := *s
 	f.Exec, f.CFS, f.IMS = wrapTransportIfSet(f.Exec, nil), wrapTransportIfSet(f.CFS, nil),
 		wrapTransportIfSet(f.IMS, nil)
-	f.Checks, f.Credentials = wrapTransportIfSet(f.Checks, nil), wrapTransportIfSet(f.Credentials, nil)
+	f.Goss, f.Credentials = wrapTransportIfSet(f.Goss, nil), wrapTransportIfSet(f.Credentials, nil)
 	f.BSS, f.Power, f.Backups = wrapTransportIfSet(f.BSS, fence.BSSWithLeaseCheck),
 		wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck), wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
 	f.Kube, f.Etcd, f.CPS = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck),

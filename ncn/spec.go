@@ -64,7 +64,11 @@ type Spec struct {
 	Validate *ValidateArgs `json:"validate,omitempty"`
 	// BootTimeoutSeconds limits each wait for a boot. Default: [Timeouts.Boot].
 	BootTimeoutSeconds int `json:"bootTimeoutSeconds,omitempty"`
-	// Waive lists the health checks to skip, each with a reason.
+	// Actions and Checks name entries of [Site.Actions] and [Site.Checks]. Those that always apply
+	// need to be named only to get parameters.
+	Actions []Use `json:"actions,omitempty"`
+	Checks  []Use `json:"checks,omitempty"`
+	// Waive lists the checks to skip, each with a reason.
 	Waive Waivers `json:"waive,omitempty"`
 
 	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see
@@ -123,6 +127,8 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("force is blank; give a reason")
 	case s.Force != "" && s.Drain != nil:
 		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
+	case s.Force != "" && len(s.Actions)+len(s.Checks)+len(s.Waive) > 0:
+		return lifecycle.Invalid.Errorf("force runs no actions and no checks; leave them out")
 	case s.BootTimeoutSeconds < 0:
 		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)
 	case s.Drain != nil && s.Drain.Seconds < 0:

@@ -43,6 +43,7 @@ func TestPlanNeverExecutes(t *testing.T) {
 // the run.
 func TestOptionsAreAppliedOrRefused(t *testing.T) {
 	const rebuilds = "rebuild upgrade rollback "
+	const withBoth = rebuilds + "reboot maintain wipe post-rebuild post-rebuild-kube power-off power-cycle "
 	fields := map[string]struct{ value, ops string }{
 		"image":                {`{"path":"ncn-images/k8s","version":"0.1.110"}`, "rebuild upgrade boot-parameters"},
 		"workerImage":          {`{"path":"ncn-images/k8s","version":"0.1.110"}`, "upgrade"},
@@ -57,13 +58,15 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"force":                {`"fire"`, "power-off power-cycle"},
 		"drain":                {`{"seconds":60}`, rebuilds + "reboot maintain wipe drain power-off power-cycle"},
 		"docs":                 {`"docs.rpm"`, rebuilds + "post-rebuild"},
-		"validate":             {`{"once":true}`, rebuilds + "validate"},
+		"validate":             {`{"once":true}`, rebuilds + "validate reboot maintain uncordon post-rebuild-kube"},
 		"bootTimeoutSeconds":   {`60`, rebuilds + "reboot maintain post-rebuild post-rebuild-kube"},
 		"configuration":        {`"management-25.3"`, rebuilds + "boot-parameters"},
 		"waive": {
 			`{"postgres":"ticket 7"}`,
-			rebuilds + "reboot maintain wipe validate pre-rebuild post-rebuild post-rebuild-kube",
+			withBoth + "pre-rebuild post-upgrade drain etcd-prepare uncordon validate",
 		},
+		"actions":       {`[{"name":"flash"}]`, withBoth + "pre-rebuild post-upgrade"},
+		"checks":        {`[{"name":"health"}]`, withBoth + "drain etcd-prepare uncordon validate"},
 		"expectedDisks": {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
 	}
 	require.Equal(t, reflect.TypeFor[ncn.Spec]().NumField(), len(fields)+len([]string{"op", "hosts", "role", "policy"}))
@@ -83,7 +86,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site, ctx := w.Site(), t.Context()
-		worker, run := site.Host("ncn-w001"), ncn.RunWith(lifecycle.WithActor("ops"))
+		worker := site.Host("ncn-w001")
 		reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker.Name}}
 		later := reboot
 		later.Policy.NotBefore = time.Now().Add(6 * time.Hour)
@@ -91,17 +94,12 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		for name, err := range map[string]error{
 			"StorageImage in Rebuild": ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, newImages[1]),
 			"Image in Reboot":         ncn.Reboot(ctx, worker, newImages[0]),
-			"WithReport in Reboot":    ncn.Reboot(ctx, worker, ncn.WithReport(func(*ncn.Report) {})),
-			"RunWith in Host.Plan":    second(worker.Plan(ctx, ncn.OpReboot, run)),
-			"RunWith in Site.Plan":    second(site.Plan(ctx, reboot, run)),
-			"Role in Site.Plan":       second(site.Plan(ctx, reboot, ncn.Master)),
+			"WithReport in Drain":     ncn.Drain(ctx, worker, ncn.WithReport(func(*ncn.Report) {})),
+			"WithAction in Backup":    ncn.Backup(ctx, worker, ncn.WithAction("flash", nil)),
 			"Policy in Site.Plan":     second(site.Plan(ctx, later)),
-			"RunWith in Kind":         newJobService(site, run).Run(ctx, reboot),
-			"Image in Planner": second(
-				ncn.Planner(site, newImages[0])(ctx, "ncn.reboot", []byte("{}"), []byte("{}"))),
-			"Image in MayGoDown":    ncn.MayGoDown(ctx, worker, newImages[0]),
-			"Image in PredictDrain": second(ncn.PredictDrain(ctx, worker, newImages[0])),
-			"Force in CanReturn":    ncn.CanReturn(ctx, worker, ncn.Force("fire")),
+			"Image in MayGoDown":      ncn.MayGoDown(ctx, worker, newImages[0]),
+			"Image in PredictDrain":   second(ncn.PredictDrain(ctx, worker, newImages[0])),
+			"Force in CanReturn":      ncn.CanReturn(ctx, worker, ncn.Force("fire")),
 		} {
 			require.ErrorIs(t, err, lifecycle.Invalid, name)
 		}

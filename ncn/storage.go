@@ -17,8 +17,8 @@ func (p *planner) storageProcedure() procedure {
 	case OpRebuild:
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			optional: []string{viaChecks},
-			reads: r.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy),
+			optional: []string{viaCFS, viaGoss},
+			reads: p.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy),
 				r.checkImageFitsWipedStorage),
 			runbook: selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild,
 				storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
@@ -26,7 +26,7 @@ func (p *planner) storageProcedure() procedure {
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			reads:   r.factReadsForWipe(r.checkImageFitsWipedStorage),
+			reads:   p.factReadsForWipe(r.checkImageFitsWipedStorage),
 			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planWipe),
 		}
 	case OpSetBootParameters:
@@ -37,9 +37,10 @@ func (p *planner) storageProcedure() procedure {
 		return proc
 	case OpPostRebuild:
 		return procedure{
-			needs:   []string{viaExec, viaBSS, viaKube},
-			reads:   []step.Check{r.readDocsPackage},
-			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
+			needs:    []string{viaExec, viaBSS, viaKube},
+			optional: []string{viaGoss},
+			reads:    []step.Check{r.readDocsPackage},
+			runbook:  lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
 		}
 	case OpPostUpgrade:
 		return procedure{
@@ -128,7 +129,13 @@ func (s storageRunbooks) armToDestroyOSDsStep() lifecycle.Step {
 	return arm
 }
 
-func (s storageRunbooks) planRebuild() (r runbook) {
+func (s storageRunbooks) stopCeph(r *runbook) {
+	for _, part := range s.ceph.SetNooutAndStopSteps(s.node.outage.RecheckMayGoDown) {
+		r.addGuardedStep(part)
+	}
+}
+
+func (s storageRunbooks) planRebuild(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	osds := s.osdDestroyer()
 	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
@@ -139,13 +146,15 @@ func (s storageRunbooks) planRebuild() (r runbook) {
 		r.addSteps(s.firstBoot.DisableClusterBootstrapStep())
 	}
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
+	n.prepareOutage(r)
 	if destroysOSDs {
-		r.addSteps(osds.DrainStep())
+		r.addGuardedStep(osds.DrainStep())
 	}
-	r.addSteps(s.ceph.SetNooutAndStopSteps(n.outage.RecheckMayGoDown)...)
-	r.addSteps(n.backupBeforeErasing)
+	s.stopCeph(r)
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+	r.addHarmlessSteps(n.backupBeforeErasing)
 
 	if destroysOSDs {
 		// The armed boot erases all disks. The node is armed only while it is off.
@@ -155,11 +164,12 @@ func (s storageRunbooks) planRebuild() (r runbook) {
 		r.addSteps(n.params.SetImageAndGlobalsStep())
 		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
 		r.addSteps(powerOff)
+		n.phaseOff(r)
 		r.addSteps(s.armToDestroyOSDsStep())
 	} else {
 		// Only the node's own installation is erased. The node is never armed.
 		mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)
-		r.addSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
+		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
 		r.addSteps(s.wipeStep(mayErase))
 		r.addSteps(n.params.SetImageAndGlobalsStep())
 		r.addSteps(s.resetOverlaySteps()...)
@@ -167,20 +177,20 @@ func (s storageRunbooks) planRebuild() (r runbook) {
 		r.addSteps(n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, n.disks.CheckNoDiskAdded,
 			n.outage.RecheckMayGoDown,
 			step.SkipRestInDryRun, n.files.CheckReadableAndCurrent))
+		n.phaseOff(r)
 	}
 
 	// Install the new system.
 	r.addSteps(n.restart.PowerOnForNetbootStep(s.checkInstallKeepsOSDs))
 	r.addSteps(n.restart.WaitBootScriptFetchStep())
 	r.addSteps(n.restart.WaitForBootSteps()...)
-	s.addCephReturnSteps(&r)
-	s.addCleanupSteps(&r)
-	return r
+	s.restoreAndReturn(r)
+	s.addCleanupSteps(r)
 }
 
 // planRebuildUnreachable resets the overlay of the system, and leaves the OSDs alone. Only a plan
 // that destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
-func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
+func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.SkipRestInDryRun,
 		n.files.CheckReadableAndCurrent)
@@ -192,14 +202,17 @@ func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 		r.addSteps(s.firstBoot.DisableClusterBootstrapStep())
 	}
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
+	n.prepareOutage(r)
 	if destroysOSDs {
-		r.addSteps(s.osdDestroyer().DrainStep())
+		r.addGuardedStep(s.osdDestroyer().DrainStep())
 	}
-	r.addSteps(s.ceph.SetNooutStep())
-	r.addSteps(n.backupBeforeErasing)
+	r.addGuardedStep(s.ceph.SetNooutStep())
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.outage.RecheckMayGoDown))
+	n.phaseOff(r)
 
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
@@ -210,6 +223,7 @@ func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 		r.addSteps(s.resetOverlaySteps(mayErase, n.bmc.CheckOff)...)
 	}
 	r.addSteps(n.restart.PowerOnForNetbootStep(mayErase))
+	r.deferDryRunChecks()
 	r.addSteps(n.restart.WaitBootScriptFetchStep())
 	waits := n.restart.WaitForBootSteps()
 	if !destroysOSDs {
@@ -217,19 +231,17 @@ func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 			"partitions them."
 	}
 	r.addSteps(waits...)
-	s.addCephReturnSteps(&r)
-	s.addCleanupSteps(&r)
-	return r
+	s.restoreAndReturn(r)
+	s.addCleanupSteps(r)
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
-func (s storageRunbooks) planFinishRebuild() (r runbook) {
-	r.addSteps(s.node.machine.VerifyIdentityStep())
-	s.addCephReturnSteps(&r)
-	return r
+func (s storageRunbooks) planFinishRebuild(r *runbook) {
+	s.node.beginFinishing(r)
+	s.restoreAndReturn(r)
 }
 
-func (s storageRunbooks) addCephReturnSteps(r *runbook) {
+func (s storageRunbooks) restoreAndReturn(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
 		r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
@@ -244,10 +256,11 @@ func (s storageRunbooks) addCephReturnSteps(r *runbook) {
 	}
 	r.addSteps(s.ceph.RejoinClusterSteps()...)
 	r.addSteps(s.ceph.SetUpAuxiliaryServicesSteps()...)
-	r.addSteps(n.docs.InstallPackageSteps()...)
-	n.addGossTestStep(r)
-	r.addSteps(n.outage.WaitBackInServiceStep())
-	r.addSteps(n.files.MarkRebuildCompleteStep())
+	n.waitConfigured(r)
+	n.installDocs(r)
+	n.phaseBooted(r)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
 func (s storageRunbooks) addCleanupSteps(r *runbook) {
@@ -265,37 +278,38 @@ func (s storageRunbooks) addCleanupSteps(r *runbook) {
 	r.addFinally(n.outage.ReleaseRoleLockStep())
 }
 
-func (s storageRunbooks) planWipe() (r runbook) {
+func (s storageRunbooks) planWipe(r *runbook) {
 	n := s.node
 	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
-	r.addSteps(s.ceph.SetNooutAndStopSteps(n.outage.RecheckMayGoDown)...)
-	r.addSteps(n.backupBeforeErasing)
+	n.prepareOutage(r)
+	s.stopCeph(r)
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addSteps(s.wipeStep(step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)))
 	r.addSteps(s.resetOverlaySteps()...)
 
 	r.addFinally(s.ceph.RestartUnlessWipedStep())
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	r.addFinally(n.outage.ReleaseRoleLockStep())
-	return r
 }
 
-func (s storageRunbooks) planPostRebuild() runbook {
-	r := s.node.planPostRebuild()
+func (s storageRunbooks) planPostRebuild(r *runbook) {
+	n := s.node
+	n.addInstallationEndSteps(r)
 	r.addSteps(s.ceph.RejoinClusterSteps()...)
 	r.addSteps(s.ceph.SetUpAuxiliaryServicesSteps()...)
-	r.addSteps(s.node.outage.WaitBackInServiceStep())
-	r.addSteps(s.node.files.MarkRebuildCompleteStep())
-	return r
+	n.phaseBooted(r)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
-func (s storageRunbooks) planPostUpgrade() (r runbook) {
+func (s storageRunbooks) planPostUpgrade(r *runbook) {
 	r.addSteps(s.class.checkSameImageStep())
 	r.addSteps(s.class.deployCephMonitoringStep())
 	r.addSteps(s.firstBoot.EnableImagePreloadStep(s.class.site.Inventory))
-	return r
 }

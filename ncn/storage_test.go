@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -184,7 +185,7 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
 		turnOff(t, w, "ncn-s001")
-		require.NoError(t, ncn.Reboot(t.Context(), h))
+		require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Timeout, "Ceph does not run on it yet")
 		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
 
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
@@ -316,7 +317,7 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 				turnOff(t, w, "ncn-s003")
 				var run *lifecycle.StateError
 				require.ErrorAs(t, err, &run)
-				require.Error(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()),
+				require.Error(t, lifecycle.Retry(t.Context(), rollout.RunID(run.Run, "ncn-s001"), ncn.Planner(w.Site()),
 					lifecycle.WithJournal(w.Journal())))
 				requireNoCall(t, w, "ncn.wipe-start")
 			})
@@ -358,17 +359,7 @@ func newStorageQuorumCheck(t *testing.T, w *fakes.Cluster) func(fakes.Call) erro
 // stopStorageRebuildAfter begins to rebuild ncn-s001, stops the run after a step, and returns the
 // run.
 func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts ...ncn.Option) (run string) {
-	stop := make(chan struct{})
-	opts = append(opts, ncn.Storage,
-		ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventResult && e.Step == step {
-				close(stop)
-			}
-		})))
-	var open *lifecycle.StateError
-	require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), opts...), &open)
-	require.Equal(t, lifecycle.StateOpen, open.State)
-	return open.Run
+	return stopVerbAfter(t, step, ncn.Rebuild, w.Site().Host("ncn-s001"), append(opts, ncn.Storage)...)
 }
 
 // A storage node that has a monitor and no OSDs gets its monitor back.

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
@@ -51,13 +50,7 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 	}
 	o := newOptions(opts)
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpUpgrade, hosts, cmp.Or(o.spec.Role, AnyRole)
-	if asked := lifecycle.NewConfig(o.run...).Journal; asked != lifecycle.NewConfig().Journal {
-		return wrapRefusal(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"),
-			"ncn.Upgrade", "")
-	}
-	jobs := job.New(site.Journal, newJobKind(site, options{hooks: o.hooks}))
-	jobs.PollInterval = site.PollInterval
-	return lifecycle.WrapOp(jobs.With(append(site.runOptions(), o.run...)...).Run(ctx, o.spec), "ncn.Upgrade")
+	return lifecycle.WrapOp(site.newJobService(o.report).Run(ctx, o.spec), "ncn.Upgrade")
 }
 
 // Groups of an upgrade. ncn-m001 and each post-upgrade have a group of their own name.
@@ -200,7 +193,7 @@ func (b batch) planPostUpgrade(ctx context.Context, post batchMember, id string)
 	if first < 0 {
 		return nil, lifecycle.Precondition.Errorf("the inventory has no %s node; add it", post.Role)
 	}
-	p, err := newPlanner(b.site, Spec{Op: OpPostUpgrade}, b.hooks).buildPlan(ctx, nodes[first].Name, id)
+	p, err := newPlanner(b.site, Spec{Op: OpPostUpgrade}).buildPlan(ctx, nodes[first].Name, id)
 	if err == nil {
 		p.Target = post.Host
 	}

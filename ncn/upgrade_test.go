@@ -148,8 +148,11 @@ func TestPostUpgradeLocksItsNode(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3})
 		locked, waited := map[string]int{}, false
 		w.OnCall(func(c fakes.Call) error {
-			var held *lifecycle.LockedError
-			if c.Name == "ncn.csm-script" && errors.As(ncn.Reboot(t.Context(), w.Site().Host("ncn-m001")), &held) {
+			if c.Name != "ncn.csm-script" {
+				return nil
+			}
+			_, err := w.Journal().Acquire(t.Context(), "ncn-m001", "reboot", "ops")
+			if held, ok := errors.AsType[*lifecycle.LockedError](err); ok {
 				locked[held.Run]++
 			}
 			return nil
@@ -311,22 +314,20 @@ func upgradeKilledAt(t *testing.T, at int) (k *crashInjector, end string) {
 	return k, end
 }
 
-// Steps of the caller's own stand in the rebuild of every node that has their place; a place that
-// no node has is refused at once.
-func TestUpgradeWithSteps(t *testing.T) {
+// An upgrade has the actions for each role, in each rebuild.
+func TestUpgradeWithActions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 2, Storage: 3})
 		var done []string
-		own := []ncn.Option{
-			ncn.Before("drain", newRecordingHook(&done, "own")),
-			ncn.After("ceph-return", newRecordingHook(&done, "ceph")),
-		}
-		hosts := []string{"ncn-w001", "ncn-s001"}
-		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts, append(own, newImages...)...))
+		note := ncn.Func(func(_ context.Context, task ncn.Task) error {
+			done = append(done, task.Name+" "+task.Node.Name)
+			return nil
+		})
+		site := w.Site()
+		site.Actions = []ncn.Action{alwaysAction("own", ncn.BeforeOutage, note), alwaysAction("ceph", ncn.Booted, note)}
+		site.Actions[0].Roles = []lifecycle.Role{lifecycle.Worker}
+		site.Actions[1].Roles = []lifecycle.Role{lifecycle.Storage}
+		require.NoError(t, ncn.Upgrade(t.Context(), site, []string{"ncn-w001", "ncn-s001"}, newImages...))
 		require.Equal(t, []string{"ceph ncn-s001", "own ncn-w001"}, done)
-
-		err := ncn.Upgrade(t.Context(), w.Site(), hosts, ncn.Before("drian", newRecordingHook(&done, "own")))
-		require.ErrorIs(t, err, lifecycle.Invalid)
-		require.ErrorContains(t, err, `no operation has a step "drian"`)
 	})
 }

@@ -2,18 +2,18 @@ package ncn
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// isNodeWorkDone reports whether the job's work on a node is already done, by this job or by other
-// means. earlier lists the job's failed runs on the node. The plan of such a node only verifies its
-// health, so that an upgraded node is not erased again because it is briefly not ready.
-func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier []string) (bool, error) {
+// isNodeWorkDone reports whether the job's operation is already done on a node, by this job or by
+// other means. earlier has the job's failed runs on the node. The plan of such a node neither boots
+// nor erases it, so that an upgraded node is not erased again because it is briefly not ready.
+func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier history) (bool, error) {
 	op := b.spec.Op
 	if op != OpUpgrade && (len(earlier) == 0 || !op.isOneOf(OpRebuild, OpReboot)) {
 		return false, nil
@@ -34,18 +34,8 @@ func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier []string
 	if op != OpReboot && now.Mark.Image != boot.ImageFromCmdline(now.CmdLine) {
 		return false, nil
 	}
-	if op != OpUpgrade {
-		// The node already had the right image, so only a new installation or a new boot proves
-		// that the work is done.
-		first, err := b.site.loadRunFacts(ctx, earlier[0])
-		was, is := first.Installed, now.Installed
-		if op == OpReboot {
-			was, is = first.Boot, now.Boot
-		}
-		isNewer := op == OpRebuild && first.Unreachable && now.InstalledAt().After(first.Planned)
-		if err != nil || !isNewer && (was == "" || was == is) {
-			return false, err
-		}
+	if op != OpUpgrade && !hasBootedOrInstalledSince(op, earlier, now) {
+		return false, nil
 	}
 	states, err := b.site.NodeStates(ctx, host)
 	if err != nil {
@@ -57,52 +47,72 @@ func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier []string
 			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
 		}
 	}
-	return len(state.Problems) == 0 &&
-		(op == OpReboot || state.RunningImage != "" && state.RunningImage == state.NextImage), nil
+	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return p.Repair != OpUncordon })
+	runsNextImage := state.RunningImage != "" && state.RunningImage == state.NextImage
+	return !isBroken && (op == OpReboot || runsNextImage), nil
 }
 
-// loadRunFacts returns the facts of a run in Site.Journal, and zero facts if there is no such run.
-func (s *Site) loadRunFacts(ctx context.Context, run string) (f Facts, err error) {
-	if isNil(s.Journal) {
-		return f, nil
+// hasBootedOrInstalledSince reports whether the node has a new boot, for a reboot, or else a new
+// installation since the job's first run on it.
+func hasBootedOrInstalledSince(op Op, earlier history, now machine.Identity) bool {
+	first := earlier[0].facts
+	switch {
+	case op != OpReboot && first.Unreachable:
+		return now.InstalledAt().After(first.Planned)
+	case op != OpReboot:
+		return first.Installed != "" && first.Installed != now.Installed
+	case earlier.wasAttempted("boot"), earlier.wasAttempted("boot-script"):
+		return first.Boot != now.Boot
 	}
-	records, err := s.Journal.Records(ctx, run)
-	if errors.Is(err, lifecycle.NotFound) {
-		return f, nil
-	}
-	if err == nil && records[0].Plan != nil {
-		err = json.Unmarshal(records[0].Plan.Facts, &f)
-	}
-	return f, err
+	// Another boot does not replace the job's own one, if actions had to precede it.
+	precedesBoot := func(a plannedAction) bool { return a.Phase == Drained || a.Phase == Off }
+	return first.Boot != "" && first.Boot != now.Boot && !slices.ContainsFunc(first.Actions, precedesBoot)
 }
 
-// verifyOnlyProcedure verifies a node on which the job's work is done. The procedure also applies
-// the parts of the spec that need no new system.
-func (p *planner) verifyOnlyProcedure() procedure {
+// upToDateProcedure is for a node on which the job's operation is done. The procedure applies the
+// parts of the spec that need no new system, proves the node, and returns it to service.
+func (p *planner) upToDateProcedure() procedure {
+	f, r := p.facts, p.reader
 	proc := procedure{
-		needs: p.site.transportsNeededByGates(p.facts.Node.Role), reads: []step.Check{p.reader.readDocsPackage},
+		needs:    p.site.transportsNeededByGates(f.Node.Role),
+		optional: []string{viaGoss},
+		reads:    []step.Check{r.readDocsPackage, r.readRunningSystem},
+		runbook:  lazyRunbook(p.newRestartRunbooks, restartRunbooks.planUpToDate),
+	}
+	if f.Node.Role != lifecycle.Storage {
+		proc.reads = append(proc.reads, r.readKubeNode)
+	}
+	if !f.NoBSS {
+		proc.reads = append(proc.reads, p.detectPlatformFeatures)
 	}
 	// the failed run may have ended before CFS configured the node
-	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Storage {
-		proc.optional = []string{viaCFS}
+	if f.ReplacesRun != "" && f.Node.Role != lifecycle.Storage {
+		proc.optional = append(proc.optional, viaCFS)
 	}
-	if p.spec.Op == OpRebuild {
-		proc.optional = append(proc.optional, viaChecks)
-	}
-	proc.runbook = lazyRunbook(p.newNodeComponents, func(n nodeComponents) (r runbook) {
-		r.addSteps(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
-		if len(p.spec.GlobalData) > 0 {
-			r.addSteps(n.params.SetImageAndGlobalsStep())
-		}
-		if n.services.UsesCFS {
-			r.addSteps(n.services.WaitCFSConfiguredStep())
-		}
-		r.addSteps(n.docs.InstallPackageSteps()...)
-		if p.spec.Op == OpRebuild { // a reboot has its own suites
-			n.addGossTestStep(&r)
-		}
-		r.addSteps(n.outage.WaitBackInServiceStep())
-		return r
-	})
 	return proc
+}
+
+// planUpToDate takes the node out only for actions that are still to be done.
+func (s restartRunbooks) planUpToDate(r *runbook) {
+	n, p := s.node, r.planner
+	r.addSteps(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
+	if len(p.spec.GlobalData) > 0 {
+		r.addSteps(n.params.SetImageAndGlobalsStep())
+	}
+	hasActions := p.facts.hasPendingAction()
+	if hasActions {
+		s.takeOut(r, nil)
+	} else {
+		omitOutage(r)
+	}
+	r.addSteps(n.configuration...)
+	n.waitConfigured(r)
+	r.addSteps(n.docs.InstallPackageSteps()...)
+	if hasActions {
+		n.phaseBooted(r)
+		s.addCleanupSteps(r)
+	} else {
+		r.addSteps(n.platform.WaitForISCSITargetSteps()...)
+	}
+	s.proveAndReturn(r)
 }

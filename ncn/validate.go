@@ -14,7 +14,7 @@ import (
 // ValidateArgs configures the validation of a node. The journal keeps it as JSON.
 type ValidateArgs struct {
 	// Suites are the test suites to run. Suites named ncn-upgrade-tests-* run over SSH, all others
-	// through Site.Checks. Default: ncn-healthcheck-ROLE and ncn-upgrade-tests-ROLE for the node's
+	// through Site.Goss. Default: ncn-healthcheck-ROLE and ncn-upgrade-tests-ROLE for the node's
 	// role, if the site has the transport for them. The suites ncn-healthcheck-ROLE-single test the
 	// whole cluster, and run only if they are named.
 	Suites []string `json:"suites,omitempty"`
@@ -61,13 +61,13 @@ func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 // the tests that need it fail.
 const SwitchAdmin = goss.SwitchAdmin
 
-// Checks runs suites of tests on nodes, for [Validate]. On a CSM site, each node has a server for
+// Goss runs suites of tests on nodes, for [Validate]. On a CSM site, each node has a server for
 // that, goss-servers. Implementations are safe for concurrent use.
 //
 // Check runs the suite on the node, and returns the result of each test. Failed tests are no error.
 // NotFound: the node has no such suite. Unavailable: the server does not answer now, for example
 // because it is starting.
-type Checks interface {
+type Goss interface {
 	Check(ctx context.Context, node lifecycle.Node, suite string) (Answer, error)
 }
 

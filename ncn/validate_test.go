@@ -49,13 +49,13 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// recordWaits returns an option that appends the wait messages of a run to list.
-func recordWaits(list *[]string) ncn.Option {
-	return ncn.RunWith(lifecycle.WithObserver(func(e lifecycle.Event) {
-		if e.Type == lifecycle.EventWait {
+// recordWaits returns a host whose verbs append their wait messages to list.
+func recordWaits(h ncn.Host, list *[]string) ncn.Host {
+	return h.WithObserver(func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventWait && e.Step != "" {
 			*list = append(*list, e.Detail)
 		}
-	}))
+	})
 }
 
 // A test that fails is asked again until it passes, and the wait says which it is.
@@ -68,7 +68,7 @@ func TestValidateWaitsForATest(t *testing.T) {
 				w.HealGossTest("ncn-w001", title, 10*time.Minute+time.Second)
 				start := time.Now()
 				var seen []string
-				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), recordWaits(&seen))
+				report, err := validateWithReport(t.Context(), recordWaits(w.Site().Host("ncn-w001"), &seen))
 				require.NoError(t, err)
 				require.Equal(t, 10*time.Minute+30*time.Second, time.Since(start), "asked every 30 s")
 				require.True(t, report.Passed())
@@ -158,7 +158,7 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 				w.CacheGossResults("ncn-w001")
 				prepare(t, w)
 				var seen []string
-				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), recordWaits(&seen))
+				report, err := validateWithReport(t.Context(), recordWaits(w.Site().Host("ncn-w001"), &seen))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				var stale *ncn.StaleError
 				require.ErrorAs(t, err, &stale)
@@ -238,7 +238,7 @@ func TestValidateWhileTheClockIsSetBack(t *testing.T) {
 		w.FailGossTest("ncn-w001", "disk-space")
 		w.HealGossTest("ncn-w001", "disk-space", 5*time.Minute)
 		site := w.Site()
-		site.Checks = clockAheadChecks{site.Checks, time.Now().Add(2 * time.Minute)}
+		site.Goss = clockAheadChecks{site.Goss, time.Now().Add(2 * time.Minute)}
 		began := time.Now()
 		_, err := validateWithReport(t.Context(), site.Host("ncn-w001"))
 		require.NoError(t, err)
@@ -248,12 +248,12 @@ func TestValidateWhileTheClockIsSetBack(t *testing.T) {
 
 // clockAheadChecks reports the tests of a node whose clock is an hour ahead until it is corrected.
 type clockAheadChecks struct {
-	ncn.Checks
+	ncn.Goss
 	until time.Time
 }
 
 func (c clockAheadChecks) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
-	a, err := c.Checks.Check(ctx, node, suite)
+	a, err := c.Goss.Check(ctx, node, suite)
 	if time.Now().Before(c.until) {
 		a.Requested, a.Started = a.Requested.Add(time.Hour), a.Started.Add(time.Hour)
 	}
@@ -294,9 +294,9 @@ func TestValidateWaitsForTheTestsToBeInstalled(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()
 		site.Exec = lateSuiteRunner{site.Exec, time.Now().Add(5 * time.Minute)}
-		site.Checks = nil
+		site.Goss = nil
 		var seen []string
-		_, err := validateWithReport(t.Context(), site.Host("ncn-w001"), recordWaits(&seen))
+		_, err := validateWithReport(t.Context(), recordWaits(site.Host("ncn-w001"), &seen))
 		require.NoError(t, err)
 		require.Contains(t, strings.Join(seen, "\n"), "ncn-upgrade-tests-worker.yaml is not there")
 	})
@@ -347,12 +347,12 @@ func TestValidateErrors(t *testing.T) {
 			lifecycle.Invalid, "or once",
 		},
 		"no transport": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks, s.Exec = nil, nil }, nil, lifecycle.Invalid,
-			"Site.Checks and Site.Exec are nil",
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss, s.Exec = nil, nil }, nil, lifecycle.Invalid,
+			"Site.Goss and Site.Exec are nil",
 		},
 		"no transport to a suite": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = nil }, []ncn.Option{named("ncn-smoke-tests")},
-			lifecycle.Invalid, "Site.Checks is nil",
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss = nil }, []ncn.Option{named("ncn-smoke-tests")},
+			lifecycle.Invalid, "Site.Goss is nil",
 		},
 		"no way to an upgrade suite": {
 			func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, []ncn.Option{named("ncn-upgrade-tests-worker")},
@@ -364,18 +364,18 @@ func TestValidateErrors(t *testing.T) {
 			}, nil, lifecycle.Denied, "host key",
 		},
 		"a server that lies": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedOutputChecks("hello") }, nil, lifecycle.Internal,
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss = fixedOutputChecks("hello") }, nil, lifecycle.Internal,
 			"not the answer of goss",
 		},
 		"a suite without tests": {func(_ *fakes.Cluster, s *ncn.Site) {
-			s.Checks = fixedOutputChecks(`{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
+			s.Goss = fixedOutputChecks(`{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
 		}, nil, lifecycle.Internal, "none of the suite's 0 tests"},
 		"a source of checks that tells of no test": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedResultChecks{} }, nil, lifecycle.Internal,
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss = fixedResultChecks{} }, nil, lifecycle.Internal,
 			"none of the suite's 0 tests",
 		},
 		"a source of checks that ran none": {func(_ *fakes.Cluster, s *ncn.Site) {
-			s.Checks = fixedResultChecks{{Title: "a", Skipped: true}}
+			s.Goss = fixedResultChecks{{Title: "a", Skipped: true}}
 		}, nil, lifecycle.Internal,
 			"none of the suite's 1 tests"},
 		"the vault is closed for good": {
@@ -581,7 +581,7 @@ func TestRebuildValidates(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				site := w.Site()
 				if !c.checks {
-					site.Checks = nil
+					site.Goss = nil
 				}
 				var reports int
 				opts := append(c.opts, ncn.WithReport(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
@@ -594,7 +594,7 @@ func TestRebuildValidates(t *testing.T) {
 				for _, f := range forecast {
 					require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 				}
-				require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
+				require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), append(opts, ncn.Worker)...))
 				require.Equal(t, last.ID == "validate", reports == 1)
 			})
 		})

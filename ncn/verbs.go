@@ -8,7 +8,7 @@ import (
 // is backed up, drained, erased, and booted from the network. Then it is disarmed, returned to
 // Kubernetes with its labels and taints, and its files are restored. Rebuild installs the
 // documentation that [DocsPackage] names, and the node's tests must pass ([Validate]) where the
-// site has Checks.
+// site has Goss.
 //
 // The Node object is removed only while the node is proven to be off, because a running kubelet
 // could cause duplicate pods of a StatefulSet. Labels, annotations, taints and an administrator's
@@ -46,8 +46,8 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // must be able to spare the node, its Postgres leaders move away, and its pods are evicted. Its BMC
 // then asks the system to shut down, cuts the power after 5 minutes if the cluster can still spare
 // the node, and turns the node on.
-// Reboot returns when the node is back on a new boot, configured by CFS, and uncordoned. At a site
-// with BSS, the node must also pass [Site.Checks]. A node that is not back stays cordoned. Source:
+// Reboot returns when the node is back on a new boot, is configured by CFS, has passed the tests of
+// [Site.Goss] and the site's checks, and is uncordoned. Otherwise the node stays cordoned. Source:
 // docs-csm, operations/node_management/Reboot_NCNs.md.
 //
 // With Site.BSS and a BMC, the node boots once from the network, or from disk if it did so last
@@ -55,9 +55,13 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that
 // hangs.
 //
-// A node that is wiped or off is only set to boot from the network, and turned off and on. Reboot
-// then waits until the node is up, and changes no cordon. An armed node is not drained, and is
-// refused while it has evictable pods.
+// A node that is off is cordoned, turned on, proven and returned in the same way. A boot that
+// installs the node, as after [Wipe], is only one part of a rebuild: Reboot then waits until the
+// node is up, and changes no cordon. An armed node is not drained, and is refused while it has
+// evictable pods.
+//
+// The cordon of a person or of [Drain] is kept. So is that of an unfinished rebuild, and Reboot
+// then fails.
 //
 // An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an
 // armed node without a recorded [Wipe], unless [AllowErase] permits the reboot. An armed storage
@@ -84,14 +88,15 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Reboot", OpReboot, opts)
 }
 
-// Maintain takes a node of any role out of service, and returns it. Insert the work in between with
-// [After] the step "safe-to-stop"; the work may restart the node. Package maintenance does so, and
-// also asks the gate again before each action.
+// Maintain takes a node of any role out of service, runs the actions of [WithAction] and those that
+// always apply, and returns the node. An action of the phase [Drained] may restart the node.
 //
 // Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the
 // node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is
 // not back stays cordoned. The node that this program runs on is refused.
-// Options: [WithDrain], [WithBootTimeout].
+//
+// If all named actions say [NotNeeded], the node is not touched. Without a named action, the
+// actions of the phase Drained decide. Without any, the node is only taken out and returned.
 //
 // Errors: Precondition (see [MayGoDown]; a restart would erase the node), Timeout (names the
 // condition), Invalid, NotFound, Unavailable.
@@ -154,7 +159,12 @@ func Drain(ctx context.Context, h Host, opts ...Option) error {
 // Uncordon returns a node to service that this module has cordoned and left so, for example after
 // [Drain], or after [kube.Drain] outside a run. An administrator's cordon is a Precondition error:
 // ask that person to uncordon the node. So is the cordon of a run that has not ended, or that
-// Site.Journal does not have. With Site.Exec, the node must pass [IsBack].
+// Site.Journal does not have.
+//
+// With Site.Exec, the node must be back, and must not be half built. The node must also pass the
+// tests of Site.Goss, the site's checks, and the checks of each run that has changed it under this
+// cordon. If the site lacks such a check, or such a run has not finished an action, Uncordon
+// refuses (Precondition) unless [Waive] names it. Every verb that returns a node does so.
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Uncordon", OpUncordon, opts)
 }
@@ -269,8 +279,8 @@ func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
 // has ended. For a master, it waits until the node is ready, restores its labels and taints, sets
 // the API server to accept Istio's tokens again, and undoes the cordon.
 //
-// A master's API server is restarted if it cannot read secrets. The cordon stays until [IsBack]
-// holds.
+// A master's API server is restarted if it cannot read secrets. The cordon stays until the actions
+// of the phase [Booted] have succeeded, and the node has passed [IsBack] and its tests.
 //
 // The earlier state comes from the node's latest backup. Without one, nothing is restored.
 //
@@ -280,7 +290,8 @@ func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
 }
 
-// Validate runs the test suites for a node's role, and changes nothing. Suites that fail are
+// Validate runs the test suites for a node's role and the site's checks before the [Return], and
+// changes nothing. A site with such checks and without Goss runs no suites. Suites that fail are
 // retried every Site.PollInterval, or every 30 s, for up to an hour, or the time of
 // [WithValidation]. [WithReport] receives the result of each test.
 //
@@ -321,8 +332,8 @@ func PowerOn(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // PowerOff shuts a node down, and cuts its power if it is still on after 5 minutes. PowerOff
-// refuses a node that has evictable pods (call [Drain] first), or that the cluster cannot spare,
-// unless [Force] is given. Errors are those of [PowerOn].
+// refuses a node that has evictable pods (call [Drain] first), or that the cluster or the compute
+// nodes cannot spare, unless [Force] is given. Errors are those of [PowerOn].
 func PowerOff(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PowerOff", OpPowerOff, opts)
 }

@@ -68,7 +68,7 @@ func TestVerbs(t *testing.T) {
 		require.NoError(t, ncn.Restore(t.Context(), host))
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
 
-		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
+		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{Target: host.Name})
 		require.NoError(t, err)
 		var kinds []string
 		for _, s := range runs {
@@ -311,57 +311,24 @@ func TestDryRun(t *testing.T) {
 	})
 }
 
-// A user's own step is part of the plan, and of the plan that is made again when the run is
-// resumed.
-func TestWithCustomStep(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		site := w.Site()
-		flashed := 0
-		flash := ncn.After("restore", func(string) []lifecycle.Step {
-			return []lifecycle.Step{{
-				ID: "flash", Summary: "flash the NIC", Effect: lifecycle.OneShot,
-				Done: func(context.Context) (bool, error) { return flashed > 0, nil },
-				Do:   func(context.Context) error { flashed++; return nil },
-			}}
-		})
-		stop := make(chan struct{})
-		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, flash)
-		require.NoError(t, err)
-		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithStop(stop),
-			lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventResult && e.Step == "wipe" {
-					close(stop)
-				}
-			}))
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
-
-		err = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
-		require.ErrorIs(t, err, lifecycle.Conflict)
-		require.ErrorContains(t, err, `"flash"`, "the first difference is named")
-
-		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site, flash),
-			lifecycle.WithJournal(w.Journal())))
-		require.Equal(t, 1, flashed)
-	})
-}
-
 // A user's own step may look at the node before its intent is in the journal.
 func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1}) // fails the test when I14 is broken
 		w.HandleCommand("firmware",
 			func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })
-		host := w.Site().Host("ncn-w001")
+		site := w.Site()
+		host := site.Host("ncn-w001")
 		look := lifecycle.Command{Name: "firmware", Script: "nic-firmware --show", ReadOnly: true}
-		flash := ncn.After("restore", func(string) []lifecycle.Step {
+		flash := ncn.Steps(func(ncn.Task) []lifecycle.Step {
 			return []lifecycle.Step{{
 				ID: "flash", Summary: "flash the NIC", Effect: lifecycle.OneShot,
 				Done: func(ctx context.Context) (bool, error) { _, err := host.Exec(ctx, look); return false, err },
 				Do:   func(context.Context) error { return nil },
 			}}
 		})
-		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, flash))
+		site.Actions = []ncn.Action{alwaysAction("nic", ncn.Booted, flash)}
+		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker))
 	})
 }
 

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -10,21 +11,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 )
 
-// Waivers have, by the name of a health check, the reason for going on without that check. The
-// journal keeps them with the request and its actor. The names are:
+// Waivers have, by the name of a check, the reason for going on without that check. The journal
+// keeps them with the request and its actor. A name is that of a [Check] or an [Action] of the
+// site, of one that an earlier job still owes a node (see [Uncordon]), or one of these:
 //
 //	ceph-health       Ceph may have warnings; it must still be able to do without the node
 //	configuration     the state of the node in CFS, before and after the boot
 //	dvs               two other workers serve DVS
-//	health-command    Site.HealthCommand
 //	hooks             the site has no Hook objects of its own
 //	image-role        the name of a new image does not show that it is for another role
-//	iscsi-sessions    the site has a command that renews the sessions of iSCSI clients
+//	iscsi-sessions    the site has an action of this name, which renews the sessions of iSCSI clients
 //	iscsi-targets     two other workers are iSCSI targets, and the node becomes one again
 //	key-pods          the node's etcd and speaker pods have started
 //	nexus-images      the other workers have the images of Nexus
 //	postgres          every Postgres is healthy, and no leader stays on the node
 //	release-upgrade   CSM's scripts have prepared the cluster for the image's release
+//	validate          the node passes its tests: see Site.Goss
 //	worker-prechecks  prechecks_for_worker_reboots passes
 //	test:TITLE        the test of a validation with that title
 //
@@ -34,20 +36,19 @@ type Waivers map[string]string
 const (
 	waiveCephHealth    = "ceph-health"
 	waiveConfiguration = "configuration"
-	waiveHealthCommand = "health-command"
 	waivePostgres      = "postgres"
 	waiveTest          = "test:"
 )
 
 func waivableChecks() []string {
 	return []string{
-		waiveCephHealth, waiveConfiguration, platform.CheckDVS, waiveHealthCommand, platform.CheckHooks,
+		waiveCephHealth, waiveConfiguration, platform.CheckDVS, platform.CheckHooks,
 		platform.CheckISCSISessions, platform.CheckISCSITargets, "key-pods", "nexus-images", waivePostgres,
-		platform.CheckImageRole, platform.CheckReleaseUpgrade, "worker-prechecks",
+		platform.CheckImageRole, platform.CheckReleaseUpgrade, "validate", "worker-prechecks",
 	}
 }
 
-// Waive lets an operation go on without a health check: see [Waivers]. The reason is required.
+// Waive lets an operation go on without a check: see [Waivers]. The reason is required.
 func Waive(check, reason string) Option {
 	return optionFunc(func(o *options) {
 		if o.spec.Waive == nil {
@@ -59,16 +60,49 @@ func Waive(check, reason string) Option {
 
 func (w Waivers) validate() error {
 	for _, name := range slices.Sorted(maps.Keys(w)) {
-		title, isTest := strings.CutPrefix(name, waiveTest)
-		switch reason := w[name]; {
-		case (!isTest || title == "") && !slices.Contains(waivableChecks(), name):
-			return lifecycle.Invalid.Errorf("the check %.100q cannot be waived; these can: %s, and test:TITLE",
-				name, strings.Join(waivableChecks(), ", "))
-		case strings.TrimSpace(reason) == "" || len(reason) > 500:
+		if reason := w[name]; strings.TrimSpace(reason) == "" || len(reason) > 500 {
 			return lifecycle.Invalid.Errorf("the waiver of %.100q needs a reason of at most 500 bytes; give one", name)
 		}
 	}
 	return nil
+}
+
+// checkWaivedNames refuses a waiver that names nothing.
+func (b batch) checkWaivedNames(ctx context.Context) error {
+	known := waivableChecks()
+	for _, s := range slices.Concat(mapScopes(b.site.Actions), mapScopes(b.site.Checks)) {
+		known = append(known, s.name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.spec.Waive)) {
+		title, isTest := strings.CutPrefix(name, waiveTest)
+		if isTest && title != "" || slices.Contains(known, name) {
+			continue
+		}
+		isOwed, err := b.isOwedByAnyNode(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !isOwed {
+			return lifecycle.Invalid.Errorf("the check %.100q cannot be waived; these can: %s, and test:TITLE",
+				name, strings.Join(known, ", "))
+		}
+	}
+	return nil
+}
+
+// isOwedByAnyNode reports whether a run has changed one of the nodes, and left the named action or
+// check open.
+func (b batch) isOwedByAnyNode(ctx context.Context, name string) (bool, error) {
+	if !b.spec.Op.inheritsDebts() {
+		return false, nil
+	}
+	for _, host := range b.spec.Hosts {
+		runs, err := b.site.loadRunsSince(ctx, host, "")
+		if err != nil || slices.ContainsFunc(runs.listDebts(), func(d debt) bool { return d.Name == name }) {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 func (w Waivers) hasWaiver(check string) bool { return w[check] != "" }
@@ -83,15 +117,19 @@ func (s *Site) withWaivers(w *Waivers) *Site {
 	return &site
 }
 
-// skipWaivedSteps replaces each step whose ID names a waived check by a step that does nothing.
-func (w Waivers) skipWaivedSteps(r runbook) {
+// skipWaivedSteps replaces each built-in step whose ID names a waived check.
+func (w Waivers) skipWaivedSteps(r *runbook) {
 	for i, s := range r.steps {
 		check := s.ID
 		if check == "configured" {
 			check = waiveConfiguration
 		}
-		if w.hasWaiver(check) {
-			r.steps[i] = noOpStep(s.ID, "the check "+check+" is waived: "+printable.SanitizeLine(w[check], 500))
+		if w.hasWaiver(check) && slices.Contains(waivableChecks(), check) {
+			r.steps[i] = w.waivedStep(s.ID, check)
 		}
 	}
+}
+
+func (w Waivers) waivedStep(id, check string) lifecycle.Step {
+	return noOpStep(id, "the check "+check+" is waived: "+printable.SanitizeLine(w[check], 500))
 }

@@ -41,11 +41,14 @@ func TestRebuildSyncsClock(t *testing.T) {
 			return nil
 		})
 		site := cluster.Site()
-		syncClock := ncn.After("restore", func(host string) []lifecycle.Step {
-			return []lifecycle.Step{syncClockStep(site, host)}
-		})
+		site.Actions = []ncn.Action{{
+			Name: "clock", Phase: ncn.Booted, Applies: ncn.Always,
+			Do: ncn.Steps(func(task ncn.Task) []lifecycle.Step {
+				return []lifecycle.Step{syncClockStep(site, task.Node.Name)}
+			}),
+		}}
 
-		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker, syncClock))
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
 		require.Equal(t, 1, calls)
 	})
 }

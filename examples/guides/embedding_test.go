@@ -65,13 +65,17 @@ func newKubernetesSite(nodes lifecycle.StaticInventory) *ncn.Site {
 	}
 }
 
-func rebuildOrResume(ctx context.Context, site *ncn.Site, name string) error {
+func rebuildWithSecondTry(ctx context.Context, site *ncn.Site, name string) error {
 	err := ncn.Rebuild(ctx, site.Host(name), ncn.Worker)
-	var stopped *lifecycle.StateError
-	if errors.As(err, &stopped) && stopped.State == lifecycle.StateOpen {
-		return site.Resume(ctx, stopped.Run) // in this process or in the next one
+	var ended *lifecycle.StateError
+	if !errors.As(err, &ended) || !lifecycle.KindOf(err).Temporary() || ended.Run == "" {
+		return err
 	}
-	return err
+	jobs := job.New(site.Journal, ncn.Kind(site)) // in this process or in the next one
+	if err := jobs.Continue(ctx, ended.Run); err != nil {
+		return err
+	}
+	return jobs.Drive(ctx, ended.Run)
 }
 
 func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
@@ -146,7 +150,7 @@ func TestFailedBackupErasesNothing(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		cluster.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
 
-		err := rebuildOrResume(t.Context(), cluster.Site(), "ncn-w001")
+		err := rebuildWithSecondTry(t.Context(), cluster.Site(), "ncn-w001")
 
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.Equal(t, 1, cluster.Machine("ncn-w001").Generation())

@@ -56,11 +56,12 @@ func TestLockedBMC(t *testing.T) {
 	_, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/lock", lock, nil))
-	_, err := s.NCN.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
+	_, err := s.NCN.Plan(t.Context(), spec)
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.ErrorContains(t, err, "locked")
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/lock", lock, nil))
-	_, err = s.NCN.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+	_, err = s.NCN.Plan(t.Context(), spec)
 	require.NoError(t, err)
 }
 

@@ -97,10 +97,11 @@ func fetchNode(t *testing.T, s *site.Site, name string) lab.Node {
 }
 
 func rebuildWorker(ctx context.Context, s *site.Site, node string, opts ...lifecycle.Option) (*lifecycle.Plan, error) {
-	p, err := s.NCN.Host(node).Plan(ctx, ncn.OpRebuild, ncn.Worker)
+	plans, err := s.NCN.Plan(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{node}, Role: ncn.Worker})
 	if err != nil {
 		return nil, err
 	}
+	p := plans[0]
 	return p, lifecycle.Run(ctx, p, append([]lifecycle.Option{lifecycle.WithJournal(s.Journal)}, opts...)...)
 }
 
@@ -608,19 +609,22 @@ func TestControlPageCordonsAndUncordons(t *testing.T) {
 func TestViolationsUseTheJournal(t *testing.T) {
 	const target = "ncn-w001"
 	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
-	stop := make(chan struct{})
-	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithStop(stop),
-		lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventResult && e.Step == "arm" {
-				close(stop)
-			}
-		}))
+	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{target}, Role: ncn.Worker}
+	id, err := s.Jobs().Submit(t.Context(), spec)
+	require.NoError(t, err)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	err = s.Jobs(lifecycle.WithObserver(func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventResult && e.Step == "arm" {
+			interrupt()
+		}
+	})).Drive(ctx, id)
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	require.True(t, fetchNode(t, s, target).Armed)
 	require.Empty(t, fetchViolations(t, s))
 
-	require.NoError(t, lifecycle.Cancel(t.Context(), plan.ID, ncn.Planner(s.NCN), "a test",
-		lifecycle.WithJournal(s.Journal)))
+	require.NoError(t, s.Jobs().Cancel(t.Context(), id, "a test"))
+	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(s.Jobs().Drive(t.Context(), id)))
 	require.False(t, fetchNode(t, s, target).Armed)
 	require.Empty(t, fetchViolations(t, s))
 

@@ -1,72 +1,178 @@
 package main
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"io"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // A job of any kind has an exit code and a next command in every state but success.
-func TestExitCodeAndAdviceOfAJob(t *testing.T) {
+func TestExitCodeOfAJob(t *testing.T) {
 	for _, c := range []struct {
 		state lifecycle.State
 		hosts []job.HostState
 		code  int
-		next  string
 	}{
-		{lifecycle.StateDone, []job.HostState{job.HostDone, job.HostSkipped}, exitOK, ""},
-		{lifecycle.StateDone, []job.HostState{job.HostDone, job.HostFailed}, exitPartial, "logs j-b"},
-		{lifecycle.StateFailed, []job.HostState{job.HostRefused, job.HostWaiting}, exitRefused, "continue j"},
-		{lifecycle.StateFailed, []job.HostState{job.HostRefused, job.HostFailed}, exitFailed, "continue j"},
-		{lifecycle.StateFailed, []job.HostState{job.HostDone, job.HostRefused}, exitPartial, "continue j"},
-		{lifecycle.StateFailed, []job.HostState{job.HostDone, job.HostNeedsHuman}, exitNeedsHuman, "logs j-b"},
-		{lifecycle.StateFailed, []job.HostState{job.HostFailed, job.HostUnknown}, exitNeedsHuman, "logs j-b"},
-		{lifecycle.StateFailed, []job.HostState{job.HostWaiting, job.HostWaiting}, exitFailed, "continue j"},
-		{lifecycle.StateCanceled, []job.HostState{job.HostCanceled, job.HostWaiting}, exitFailed, "continue j"},
-		{lifecycle.StateOpen, []job.HostState{job.HostRunning, job.HostWaiting}, exitFailed, "continue j"},
-		{lifecycle.StateOpen, []job.HostState{job.HostDone, job.HostRunning}, exitPartial, "continue j"},
+		{lifecycle.StateDone, []job.HostState{job.HostDone, job.HostSkipped}, exitOK},
+		{lifecycle.StateDone, []job.HostState{job.HostDone, job.HostFailed}, exitPartial},
+		{lifecycle.StateFailed, []job.HostState{job.HostRefused, job.HostWaiting}, exitRefused},
+		{lifecycle.StateFailed, []job.HostState{job.HostRefused, job.HostFailed}, exitFailed},
+		{lifecycle.StateFailed, []job.HostState{job.HostDone, job.HostRefused}, exitPartial},
+		{lifecycle.StateFailed, []job.HostState{job.HostDone, job.HostSkipped}, exitPartial},
+		{lifecycle.StateFailed, []job.HostState{job.HostDone, job.HostNeedsHuman}, exitNeedsHuman},
+		{lifecycle.StateFailed, []job.HostState{job.HostFailed, job.HostUnknown}, exitNeedsHuman},
+		{lifecycle.StateFailed, []job.HostState{job.HostWaiting, job.HostWaiting}, exitFailed},
+		{lifecycle.StateCanceled, []job.HostState{job.HostCanceled, job.HostWaiting}, exitFailed},
+		{lifecycle.StateOpen, []job.HostState{job.HostRunning, job.HostWaiting}, exitFailed},
+		{lifecycle.StateOpen, []job.HostState{job.HostDone, job.HostRunning}, exitPartial},
 	} {
 		status := job.Status{ID: "j", Kind: "firmware", Spec: []byte("{}"), State: c.state}
 		for i, state := range c.hosts {
-			h := job.HostStatus{Name: "ab"[i : i+1], Run: "j-" + "ab"[i:i+1], State: state}
-			if state.IsFailure() {
-				step := lifecycle.StepRecord{ID: "flash", Help: "check the console"}
-				h.Steps = []lifecycle.StepStatus{{StepRecord: step, Outcome: lifecycle.OutcomeFailed}}
-			}
-			status.Hosts = append(status.Hosts, h)
+			status.Hosts = append(status.Hosts, job.HostStatus{Name: "ab"[i : i+1], State: state})
 		}
 		var said syncBuffer
 		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, &said, noEnv)
 		require.Equal(t, c.code, a.printErrorReturnExitCode(
 			a.jobErrorWithAdvice(t.Context(), status, errors.New("stopped"))), c)
-		if c.next == "" {
+		if c.code == exitOK {
 			require.Empty(t, said.String())
 			continue
 		}
-		require.Contains(t, said.String(), "next: ncnctl "+c.next, c)
-		require.Equal(t, min(1, len(listFailedHosts(status))),
-			strings.Count(said.String(), "hint: flash: check the console"), c)
+		require.Contains(t, said.String(), "next: ncnctl show j", c)
 	}
 }
 
-// Without the finished storage node, the new upgrade would be refused for an unused image.
-func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
-	status := job.Status{
-		ID: "j", Kind: "ncn", State: lifecycle.StateFailed,
-		Spec: []byte(`{"op": "upgrade", "hosts": ["ncn-s001", "ncn-w001", "ncn-w002"],
-			"workerImage": {"path": "k8s", "version": "2"}, "storageImage": {"path": "ceph", "version": "3"}}`),
-		Hosts: []job.HostStatus{
-			{Name: "ncn-s001", State: job.HostDone},
-			{Name: "ncn-w001", State: job.HostFailed, Attempts: 2},
-			{Name: "ncn-w002", State: job.HostSkipped},
-		},
+// The advised command makes a job with the actions, checks, parameters and waivers of the old one.
+func TestAdviceToPlanAnewKeepsActionsAndChecks(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		trial := newTrial(o)
+		old := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, Waive: ncn.Waivers{"postgres": "broken"}}
+		params := map[string]any{"version": "1.10", "slots": json.Number("2"), "mode": "fast"}
+		old.Actions = []ncn.Use{{Name: "flash", Params: params}}
+		old.Checks = []ncn.Use{{Name: "fabric", Params: params}}
+		o.failAt("ncn-w001", "drain")
+		require.Error(o.t, trial.jobs.Run(o.t.Context(), old))
+		_, _, said := o.run("continue", trial.listJobs()[0].ID)
+		o.OnCall(nil, nil)
+		time.Sleep(time.Minute)
+
+		anew := regexp.MustCompile(`next: ncnctl (.*)   # or plan anew\n`).FindStringSubmatch(said)
+		require.NotNil(o.t, anew)
+		require.True(o.t, trial.typeCommand(strings.ReplaceAll(anew[1], "'", "")+" --confirm ncn-w001"))
+		spec, err := job.SpecOf[ncn.Spec](trial.listJobs()[0])
+		require.NoError(o.t, err)
+		require.Equal(o.t, old, spec)
+	})
+}
+
+// ncnctl lacks the action of another program's job, so each of its commands would drop the action.
+func TestNoAdviceToContinueTheJobOfAnotherProgram(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		trial := newTrial(o)
+		o.failAt("ncn-w001", "action-flash")
+		require.Error(o.t, trial.runJob("ncn-w001", ncn.Spec{Op: ncn.OpReboot}))
+		o.site.Actions = nil
+		_, out, _ := o.run("show", "ncn-w001")
+		require.Regexp(o.t, `(?m)^hint: .*lacks the action flash`, out)
+		next := nextLine.FindAllStringSubmatch(out, -1)
+		require.Len(o.t, next, 1)
+		require.Regexp(o.t, "^logs ", next[0][1])
+	})
+}
+
+// failAction lets a job fail at the first attempt of its action "fw", and returns the job's ID.
+func (o operator) failAction(command string, phase ncn.Phase, failure error) string {
+	o.site.Actions = []ncn.Action{{
+		Name: "fw", Phase: phase, Applies: ncn.OnRequest,
+		Do: ncn.Func(func(context.Context, ncn.Task) (err error) {
+			err, failure = failure, nil
+			return err
+		}),
+	}}
+	code, _ := o.runCommand(command + " --action fw")
+	require.NotEqual(o.t, exitOK, code)
+	id := o.newestJob().ID
+	time.Sleep(time.Minute)
+	return id
+}
+
+func TestAdviceNamesTheJobThatOwesAnAction(t *testing.T) {
+	for _, command := range []string{"uncordon", "drain", "power on"} {
+		t.Run(command, func(t *testing.T) {
+			asOperator(t, fakes.CSM16, func(o operator) {
+				owing := o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Internal)
+				want := []string{"continue " + owing}
+				_, next := o.runCommand(command + " ncn-w001")
+				require.Equal(o.t, want, next)
+
+				out, _ := o.expect(exitOK, "show ncn-w001")
+				next = nil
+				for _, m := range nextLine.FindAllStringSubmatch(out, -1) {
+					if !strings.HasPrefix(m[1], "logs ") {
+						next = append(next, m[1])
+					}
+				}
+				require.Equal(o.t, want, next)
+
+				o.expect(exitOK, want[0])
+				require.NoError(o.t, ncn.IsBack(o.t.Context(), o.Site().Host("ncn-w001")))
+			})
+		})
 	}
-	require.Equal(t, "upgrade ncn-s001 ncn-w001 --worker-image k8s:2 --storage-image ceph:3",
-		strings.Join(argsForRemainingHosts(status), " "))
+}
+
+func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
+	for _, owesAction := range []bool{true, false} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			if owesAction {
+				o.failAction("reboot ncn-w002", ncn.Off, lifecycle.Internal)
+			} else {
+				o.failAt("ncn-w002", "boot-script")
+				o.expect(exitFailed, "reboot ncn-w002 --confirm ncn-w002")
+				o.OnCall(nil, nil)
+				time.Sleep(time.Minute)
+			}
+			failed := o.newestJob().ID
+			code, _ := o.runCommand("power on ncn-w002")
+			require.Equal(o.t, exitOK, code)
+
+			changes := len(o.Calls())
+			code, next := o.runCommand("continue ncn-w002")
+			require.Equal(o.t, exitRefused, code)
+			require.Equal(o.t, []string{"continue " + failed}, next)
+			require.Len(o.t, o.Calls(), changes)
+
+			o.expect(exitOK, next[0])
+			_, next = o.runCommand("continue ncn-w002")
+			require.Regexp(o.t, "^show ", next[0])
+		})
+	}
+}
+
+func TestAdviceWarnsThatContinueRepeatsAnActionWithAnUnknownOutcome(t *testing.T) {
+	const warning = `(?m)^hint: ncn-w001: action-fw: .*Look at the node first: .*runs the action again`
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Unknown.Errorf("the connection broke"))
+		out, _ := o.expect(exitOK, "show ncn-w001")
+		require.Regexp(o.t, warning, out)
+		require.NotContains(o.t, out, "then continue the job")
+	})
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Internal)
+		out, _ := o.expect(exitOK, "show ncn-w001")
+		require.NotRegexp(o.t, warning, out)
+		require.Contains(o.t, out, "then continue the job")
+	})
 }

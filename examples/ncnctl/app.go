@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -38,8 +37,11 @@ type app struct {
 	env           func(string) string
 
 	pipeClosed chan struct{}   // receives when nobody reads stdout or stderr any more
-	stop       <-chan struct{} // closed by the first signal, or by unread
+	stop       <-chan struct{} // closed by the first signal, or by pipeClosed
 	driving    atomic.Bool     // a job runs in this process, and can stop between two steps
+	isSignaled atomic.Bool     // set before the pause is recorded, and so before stop is closed
+	// pauseOwnJob is set while the command runs a job that it has submitted or continued.
+	pauseOwnJob atomic.Pointer[func() error]
 }
 
 func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
@@ -97,35 +99,6 @@ func (o brokenPipeNotifier) Write(p []byte) (int, error) {
 		}
 	}
 	return n, err
-}
-
-// watchSignals handles signals and closed pipes. The first of them stops jobs at their next safe
-// point, or ends the command at once when no job runs. A later SIGINT or SIGTERM interrupts jobs.
-func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
-	ctx, option, done := lifecycle.StopOnInterrupt(ctx)
-	signaled, stop := lifecycle.NewConfig(option).Stop, make(chan struct{})
-	a.stop = stop
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		select {
-		case <-signaled:
-		case <-a.pipeClosed:
-		case <-ctx.Done():
-			return
-		}
-		close(stop)
-		if a.driving.Load() {
-			a.printToStderr("stopping at the next safe point; Ctrl-C again interrupts the running step")
-			return
-		}
-		cancel()
-	})
-	return ctx, func() {
-		cancel()
-		done()
-		wg.Wait()
-	}
 }
 
 // printToStderr writes a line for the user to standard error.

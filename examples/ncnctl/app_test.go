@@ -93,6 +93,7 @@ func TestInterrupt(t *testing.T) {
 	require.Contains(t, said.String(), "power-on: done", "the step under way is brought to its end")
 	require.NotContains(t, said.String(), "boot-script: wait until")
 	require.Contains(t, said.String(), "stopped, and can be continued")
+	require.Contains(t, out.String(), "rebuild, paused")
 	require.Regexp(t, `next: ncnctl --site \S+ continue \S+\n`, said.String())
 	require.Regexp(t, `ncn-w001 +running .* boot-script: .*\nncn-w002 +waiting `, out.String())
 

@@ -21,7 +21,7 @@ type globalFlags struct {
 	Actor   string        `help:"Your name in the records. Default: the current user." placeholder:"NAME"`
 	NoColor bool          `help:"Print no colors. The environment variable NO_COLOR does the same."`
 	Quiet   bool          `help:"Print no progress, only failures and waits of more than 30s." short:"q"`
-	Timeout time.Duration `help:"Interrupt the command after this time. Its job stays open." placeholder:"TIME"`
+	Timeout time.Duration `help:"Interrupt the command after this time. Its job is not paused." placeholder:"TIME"`
 }
 
 // commands is the command line's grammar.
@@ -32,7 +32,7 @@ type commands struct {
 	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
 	Upgrade  upgradeCmd  `cmd:"" group:"Start a job:" help:"Rebuild nodes of all roles with new images, in order."`
 	Rollback rollbackCmd `cmd:"" group:"Start a job:" help:"Rebuild nodes with the images that they ran before."`
-	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run plug-ins, and return them to service."`
+	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run actions, and return them to service."`
 	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
 
 	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
@@ -136,4 +136,4 @@ func formatExamples(lines ...string) string {
 }
 
 // stopHelp ends the help of every command that runs a job.
-const stopHelp = "\n\nCtrl-C or a closed pipe (| head) stops the job. To go on: ncnctl continue JOB"
+const stopHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To go on: ncnctl continue JOB"

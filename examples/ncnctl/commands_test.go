@@ -14,6 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -58,7 +59,7 @@ func TestExamplesInTheHelpParse(t *testing.T) {
 // Any operation may be the repair that "next:" names.
 func TestEveryOperationHasACommand(t *testing.T) {
 	for _, op := range ncn.Ops() {
-		parseArgs(t, append(subcommandForOp(op), "ncn-w001")...)
+		parseArgs(t, append(advice.Subcommand(op), "ncn-w001")...)
 	}
 }
 

@@ -96,6 +96,8 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 	switch {
 	case value != nil && value.Enum != "":
 		return value.EnumSlice()
+	case value != nil && (value.Name == "action" || value.Name == "check"):
+		return a.listActionOrCheckNames(value.Name)
 	case value != nil:
 		return a.listNodeAndJobNames(ctx, value.Name)
 	case strings.HasPrefix(last, "-"):
@@ -119,6 +121,22 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 		words = append(words, a.listNodeAndJobNames(ctx, arg.Name)...)
 	}
 	return words
+}
+
+// listActionOrCheckNames returns the site's values for the flag "action" or "check".
+func (a *app) listActionOrCheckNames(flag string) []string {
+	s, err := a.openSite()
+	if err != nil {
+		return nil
+	}
+	names := map[string][]string{}
+	for _, action := range s.NCN.Actions {
+		names["action"] = append(names["action"], action.Name)
+	}
+	for _, check := range s.NCN.Checks {
+		names["check"] = append(names["check"], check.Name)
+	}
+	return names[flag]
 }
 
 // listNodeAndJobNames returns the nodes, and the latest jobs, for an argument or a flag that takes

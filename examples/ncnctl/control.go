@@ -69,7 +69,8 @@ type continueCmd struct {
 func (*continueCmd) Help() string {
 	return "A failed or canceled job is reopened, a pause ends, and held hosts are released. With hosts, only " +
 		"these are released. A failed node is planned again; one that somebody has repaired is only validated. " +
-		"The job then runs here, unless another process runs it.\n\n" +
+		"The job then runs here, unless another process runs it. A job is refused if the site file lacks one of " +
+		"its actions or checks.\n\n" +
 		formatExamples("continue ncn-w001", "continue ID --detach") + stopHelp
 }
 
@@ -83,41 +84,73 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
-	// a host's newest job may be weeks old
-	if before.State != lifecycle.StateOpen && before.Err() != nil && id != c.Job {
-		printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
-		printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", id,
-			jobOperationOrKind(before), joinFirstNames(jobHostNames(before)), before.State, formatTime(before.Updated))
-		if err := a.askConfirmation(ctx, c.confirmFlag, jobHostNames(before)); err != nil {
-			return err
-		}
-	}
-	if len(c.Hosts) > 0 {
-		err = a.sendRequestPerHost(id, c.prependHost(host), func(h string) error { return jobs.Unhold(ctx, id, h) })
-	} else if err = errorWithAdvice("", jobs.Continue(ctx, id), a.formatNcnctlCommand("show", id)); err == nil {
-		printFieldIfSet(a.stderr, "The pause has ended; it was requested", before.Paused)
-	}
-	switch {
-	case err != nil:
+	if err := c.prepare(ctx, a, jobs, before); err != nil {
 		return err
-	case c.Detach:
-		return a.printDetachedJobID(id)
 	}
-	err = a.driveJobWithProgress(ctx, jobs, id)
-	wasBlocked := before.State != lifecycle.StateOpen || before.Paused != "" ||
-		countHostsInState(before, job.HostHeld) > 0
-	switch {
-	case !isDrivenElsewhere(err, id):
-		return a.reportJobResult(ctx, jobs, id, err)
-	case !wasBlocked:
-		var locked *lifecycle.LockedError
-		errors.As(err, &locked)
-		err = lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
-		return &commandError{err: err, code: exitLocked, next: []string{a.formatNcnctlCommand("show", id, "--watch")}}
+	unblock := func() (string, error) {
+		if len(c.Hosts) > 0 {
+			unhold := func(h string) error { return jobs.Unhold(ctx, id, h) }
+			return id, a.sendRequestPerHost(id, c.prependHost(host), unhold)
+		}
+		if err := jobs.Continue(ctx, id); err != nil {
+			if before.State == lifecycle.StateDone && host != "" {
+				if holder := a.findJobHoldingCordon(ctx, jobs, host); holder != "" {
+					return id, errorWithAdvice("", err,
+						a.formatNcnctlCommand("continue", holder)+"   # that job has left "+host+" cordoned")
+				}
+			}
+			return id, errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+		}
+		printFieldIfSet(a.stderr, "The pause has ended; it was requested", before.Paused)
+		return id, nil
 	}
-	a.printToStderr("another process runs the job, and continues it\nnext: %s",
-		a.formatNcnctlCommand("show", id, "--watch"))
-	return nil
+	return a.runOwnJob(ctx, jobs, unblock, func(string) jobEnding {
+		if c.Detach {
+			return func() error { return a.printDetachedJobID(id) }
+		}
+		err := a.driveJobWithProgress(ctx, jobs, id)
+		return func() error { return a.reportContinuedJob(ctx, jobs, before, err) }
+	})
+}
+
+// prepare returns nil once the job may be continued, and changes nothing.
+func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s job.Status) error {
+	if s.State == lifecycle.StateDone { // Continue refuses the job
+		return nil
+	}
+	if err := jobs.CheckDriver(ctx, s.ID); err != nil {
+		return errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
+	}
+	if s.State == lifecycle.StateOpen {
+		if !s.Stopped || s.Canceled != "" {
+			return nil
+		}
+		return jobs.WaitStopped(ctx, s.ID) // a driver that is stopping would not go on
+	}
+	if s.ID == c.Job {
+		return nil
+	}
+	// a host's newest job may be weeks old
+	printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
+	printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", s.ID,
+		s.Operation, joinFirstNames(jobNodeNames(s)), s.State, formatTime(s.Updated))
+	return a.askConfirmation(ctx, c.confirmFlag, jobNodeNames(s))
+}
+
+// reportContinuedJob is reportJobResult, unless another process drives the job.
+func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before job.Status, driveErr error) error {
+	id := before.ID
+	if !isDrivenElsewhere(driveErr, id) {
+		return a.reportJobResult(ctx, jobs, id, driveErr)
+	}
+	watch := a.formatNcnctlCommand("show", id, "--watch")
+	if before.State != lifecycle.StateOpen || before.Paused != "" || countHostsInState(before, job.HostHeld) > 0 {
+		a.printToStderr("another process runs the job, and continues it\nnext: %s", watch)
+		return nil
+	}
+	locked, _ := errors.AsType[*lifecycle.LockedError](driveErr)
+	err := lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
+	return &commandError{err: err, code: exitLocked, next: []string{watch}}
 }
 
 // reasonFlag is the flag with the reason of a request.

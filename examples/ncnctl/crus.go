@@ -58,7 +58,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	session := s.Compute
 	session.Spec = spec
-	err := a.confirmSubmitAndRun(ctx, c.jobFlags, spec, func() (jobReview, error) {
+	err := a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		selection, err := crus.Preview(ctx, session)
 		return jobReview{
 			spec: spec, hosts: selection.Hosts(), forecast: selection,

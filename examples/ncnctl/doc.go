@@ -6,7 +6,7 @@
 //	ncnctl rebuild HOST…            back up, drain, erase, boot from the network, restore
 //	ncnctl reboot HOST…             drain, shut down, boot, return to service
 //	ncnctl upgrade HOST…            rebuild nodes of all roles with new images, in the right order
-//	ncnctl maintain HOST… --plugin NAME    drain, run plug-ins, return to service
+//	ncnctl maintain HOST… --action NAME    drain, run the site's actions, return to service
 //	ncnctl crus --partition NAME …         upgrade compute nodes a few at a time
 //	ncnctl drain|uncordon HOST…
 //	ncnctl power on|off|cycle HOST…
@@ -14,7 +14,8 @@
 //
 // HOST may be a range such as ncn-w[001-003]. --all selects all nodes, or all of one --role; an
 // empty selection is an error. --dry-run shows what would happen. --detach only records the job,
-// for "ncnctl serve" or examples/server to run.
+// for "ncnctl serve" or examples/server to run. --action and --check name actions and checks of the
+// site file, besides those that always apply. --set gives parameters to all the named ones.
 //
 // These commands work for jobs of every kind, also for those that other programs made in the same
 // journal. JOB is an ID, or a host, which stands for its open job, or else its newest:
@@ -67,10 +68,14 @@
 //
 // # Ctrl-C
 //
-// The first Ctrl-C, SIGTERM or SIGHUP stops the job at the next safe point, between two steps. So
-// does a closed pipe, as in "ncnctl rebuild … | head". A signal more than a second later
-// interrupts the running step. The job stays open, and "ncnctl continue" goes on with it. So does
-// a server: pause or cancel the job to prevent that.
+// The first Ctrl-C, SIGTERM or SIGHUP pauses the job that the command has submitted or continued.
+// So does a closed pipe, as in "ncnctl rebuild … | head". The job stops at the next safe point,
+// between two steps, also if a server runs it. A signal more than a second later interrupts a step
+// that runs in this process. No process goes on with the job before "ncnctl continue" or "ncnctl
+// cancel". If the journal does not take the pause, the command says so.
+//
+// The commands serve, show and cancel pause nothing. Neither does a crash or the end of --timeout:
+// a server then goes on with the job.
 //
 // # Exit codes
 //

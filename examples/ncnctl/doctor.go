@@ -82,6 +82,12 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return err
 	}
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
+	if len(c.Waive) > 0 && len(nodes) > 0 { // only a job knows the names that can be waived
+		spec := ncn.Spec{Op: ncn.OpValidate, Hosts: []string{nodes[0].Name}, Waive: c.Waive}
+		if _, err := s.Jobs().Preview(ctx, spec); errors.Is(err, lifecycle.Invalid) {
+			return err
+		}
+	}
 	inventory := doctorCheck{What: "inventory", Field: gatewayKeys}
 	if inventory.run = func(context.Context) error { return inventoryErr }; s.File.Gateway == "" {
 		inventory.Field = "kubeconfig, nodes"
@@ -89,7 +95,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
 	runChecksConcurrently(ctx, checks, verdictForErrorKind)
 	markChecksOfDownNodes(ctx, s, nodes, checks)
-	if s.NCN.Checks != nil && s.NCN.Credentials != nil {
+	if s.NCN.Goss != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}
 	gates := []doctorCheck{}
@@ -130,6 +136,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return a.missingPrerequisitesError(gates, len(nodes))
 	}
 	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), joinFirstNames(notBack))
+	const maxAdvised = 3
 	return errorWithAdvice("", err, next[:min(len(next), maxAdvised)]...)
 }
 

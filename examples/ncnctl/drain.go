@@ -79,6 +79,14 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 	if err != nil {
 		return err
 	}
+	spec := ncn.Spec{Op: ncn.OpDrain, Hosts: hosts, Drain: args}
+	if err := c.checkFlags.addToSpec(&spec); err != nil {
+		return err
+	}
+	forecast, err := s.NCN.Preflight(ctx, spec)
+	if err != nil {
+		return err
+	}
 	var predictions []*kube.Prediction
 	var refusal error
 	for _, host := range hosts {
@@ -88,7 +96,11 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		}
 		predictions, refusal = append(predictions, p), cmp.Or(refusal, p.RefusalError())
 	}
-	err = a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "predictions": predictions}, func() {
+	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "forecast": forecast}
+	err = a.printInOutputFormat(data, func() {
+		for _, n := range forecast.Nodes {
+			printFieldIfSet(a.stdout, "Checks of "+n.Node, strings.Join(n.Checks, ", "))
+		}
 		for _, p := range predictions {
 			a.printDrainPrediction(p)
 		}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -22,6 +23,11 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		if n.UpToDate {
 			printSanitizedLine(w, "  Runs that image already, and is only validated.")
 		}
+		if n.Idle {
+			printSanitizedLine(w, "  Needs none of the actions, and stays in service.")
+		}
+		printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
+		printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
 		printDisks(w, "Erased at once, with all data", n.Erases)
 		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
 		printDisks(w, "Kept", n.KeptDisks)
@@ -47,6 +53,7 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		}
 		printFieldIfSet(w, "  Would be refused", n.Refused)
 	}
+	printFieldIfSet(w, "Actions, once for the job", strings.Join(f.Actions, ", "))
 	if slices.ContainsFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}

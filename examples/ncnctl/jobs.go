@@ -41,7 +41,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 				labels = append(labels, key+"="+j.Labels[key])
 			}
 			rows = append(rows, []string{
-				j.ID, jobOperationOrKind(j), jobStateOrPaused(j), joinFirstNames(jobHostNames(j)),
+				j.ID, j.Operation, jobStateOrPaused(j), joinFirstNames(jobHostNames(j)),
 				formatHostStateCounts(j), formatTime(j.Began), j.Actor,
 				j.Driver, strings.Join(labels, " "),
 			})
@@ -58,7 +58,7 @@ func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status
 	}
 	filter.Kind, filter.Limit = ncn.Spec{}.JobKind(), 0
 	list, err := jobs.List(ctx, filter)
-	list = slices.DeleteFunc(list, func(j job.Status) bool { return jobOperationOrKind(j) != c.Kind })
+	list = slices.DeleteFunc(list, func(j job.Status) bool { return j.Operation != c.Kind })
 	if c.Limit > 0 {
 		list = list[:min(len(list), c.Limit)]
 	}
@@ -69,7 +69,8 @@ type serveCmd struct{}
 
 // Help says what stops the server.
 func (*serveCmd) Help() string {
-	return "Ctrl-C or a closed pipe (| head) stops the jobs at their next safe point. The next server continues them."
+	return "Ctrl-C or a closed pipe (| head) stops the jobs at their next safe point. The next server continues them: " +
+		"they are not paused."
 }
 
 // Run drives all jobs, also those that other programs made, until the user stops the program.

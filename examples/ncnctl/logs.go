@@ -42,7 +42,7 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	if err != nil {
 		return err
 	}
-	status, err := jobs.Describe(ctx, id)
+	status, err := jobs.Get(ctx, id)
 	if err != nil {
 		return err
 	}

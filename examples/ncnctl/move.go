@@ -54,20 +54,16 @@ func formatSSHNcnctlCommand(node, dir string, args ...string) string {
 	return shellJoin(list)
 }
 
-// suggestHandoverCommand returns the command that hands a job over to a node which the job will
-// leave alone, to a master if possible. A journal in etcd needs no move.
-func (a *app) suggestHandoverCommand(ctx context.Context, s job.Status) string {
-	if a.site.File.JournalEtcd != nil {
-		return a.formatNcnctlCommand("continue", s.ID) + "   # on another node"
-	}
+// chooseNodeForHandover returns a node that the job will leave alone, a master if possible.
+func (a *app) chooseNodeForHandover(ctx context.Context, s job.Status) string {
 	nodes, _ := a.site.NCN.Inventory.Nodes(ctx) // advice is optional
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
 		isLeft := func(h job.HostStatus) bool { return h.Name == n.Name && h.State != job.HostDone }
 		return slices.ContainsFunc(s.Hosts, isLeft) || a.site.NCN.CheckNotLocal(ncn.OpRebuild, n.Name) != nil
 	})
 	if len(nodes) == 0 {
-		return a.formatNcnctlCommand("move", "NODE")
+		return "NODE"
 	}
 	master := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Master })
-	return a.formatNcnctlCommand("move", nodes[max(0, master)].Name)
+	return nodes[max(0, master)].Name
 }

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -15,7 +15,7 @@ import (
 type nodeJob struct {
 	hostSelector
 	jobFlags
-	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a health check, such as postgres."`
+	checkFlags
 }
 
 // submitSpec completes a spec with the selected nodes, and submits it.
@@ -27,11 +27,13 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Hosts, err = c.resolveHosts(ctx, s); err != nil {
 		return err
 	}
-	spec.Waive = c.Waive
+	if err := c.checkFlags.addToSpec(&spec); err != nil {
+		return err
+	}
 	if spec.Role = ncn.Role(c.Role); c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
-	return a.confirmSubmitAndRun(ctx, c.jobFlags, spec, func() (jobReview, error) {
+	return a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		if !spec.Op.Disrupts() && !c.DryRun {
 			return jobReview{spec: spec}, nil
 		}
@@ -56,6 +58,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 // rollingJob adds the flags of the commands that drain many nodes under a policy.
 type rollingJob struct {
 	nodeJob
+	actionFlag
 	Drain  drainFlags  `embed:"" group:"Draining:" prefix:"drain-"`
 	Policy policyFlags `embed:"" group:"Policy:"`
 }
@@ -65,6 +68,7 @@ func (c *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spe
 		return err
 	}
 	spec.Policy = c.Policy.toPolicy()
+	spec.Actions = usesOf(c.Action)
 	return c.nodeJob.submitSpec(ctx, a, spec)
 }
 
@@ -154,8 +158,9 @@ func (c *uncordonCmd) Run(ctx context.Context, a *app) error {
 }
 
 type powerCmd struct {
-	Action string `arg:"" enum:"on,off,cycle" help:"on, off or cycle."`
+	Switch string `arg:"" enum:"on,off,cycle" help:"on, off or cycle."`
 	nodeJob
+	actionFlag
 	Force string `placeholder:"REASON" help:"Cut the power at once, although pods run or the cluster needs the node."`
 }
 
@@ -171,12 +176,13 @@ var powerOps = map[string]ncn.Op{"on": ncn.OpPowerOn, "off": ncn.OpPowerOff, "cy
 
 // Run switches the nodes.
 func (c *powerCmd) Run(ctx context.Context, a *app) error {
-	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Action], Force: c.Force})
+	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Switch], Force: c.Force, Actions: usesOf(c.Action)})
 }
 
 type stepCmd struct {
 	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
 	nodeJob
+	actionFlag
 	Path      []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
 	From      string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: newest."`
 	Image     imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
@@ -207,7 +213,7 @@ func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	spec := ncn.Spec{
 		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value,
 		GlobalData:    parseJSONOrTextValues(c.Global),
-		Configuration: c.Configuration,
+		Configuration: c.Configuration, Actions: usesOf(c.Action),
 	}
 	if len(c.Suite) > 0 || c.TimeLimit != 0 || c.Once {
 		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Seconds: int(c.TimeLimit.Seconds()), Once: c.Once}
@@ -215,26 +221,10 @@ func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	return c.submitSpec(ctx, a, spec)
 }
 
-// subcommandForOp returns the words of the command that runs an operation.
-func subcommandForOp(op ncn.Op) []string {
-	for action, powerOp := range powerOps {
-		if op == powerOp {
-			return []string{"power", action}
-		}
-	}
-	own := []ncn.Op{
-		ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon,
-	}
-	if slices.Contains(own, op) {
-		return []string{string(op)}
-	}
-	return []string{"step", string(op)}
-}
-
 // stepSubcommandNames returns the operations that have no command of their own.
 func stepSubcommandNames() (names []string) {
 	for _, op := range ncn.Ops() {
-		if subcommandForOp(op)[0] == "step" {
+		if advice.Subcommand(op)[0] == "step" {
 			names = append(names, string(op))
 		}
 	}

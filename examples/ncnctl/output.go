@@ -30,7 +30,7 @@ func replaceOptionNamesWithFlags(s string) string {
 	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=REASON (drain: --delete)")
 	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
 		return "this needs " + strings.NewReplacer(
-			"Site.BSS", "gateway", "Site.Checks", "gateway", "Site.Power", "nodes.NAME.bmc",
+			"Site.BSS", "gateway", "Site.Goss", "gateway", "Site.Power", "nodes.NAME.bmc",
 			"Site.Backups", "backups", "Site.Etcd", "etcd", "Site.Credentials", "credentials",
 			"is nil; set it", "in the site file",
 		).Replace(match)

@@ -86,7 +86,8 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	} else {
 		p.printEvent(b, line, e.Time)
 	}
-	if e.Type == lifecycle.EventEnd { // the screen has no room for all hosts: the bar moves above the others
+	// The screen has no room for all hosts: an ended bar moves above the others.
+	if e.Type == lifecycle.EventEnd || e.Type == lifecycle.EventJobEnd {
 		p.bars = slices.DeleteFunc(p.bars, func(other *progressBar) bool { return other == b })
 		if p.app.isInteractive && !p.app.Quiet {
 			p.app.printToStderr("%s", translateAndSanitizeLine(b.formatLine(e.Time)))
@@ -97,15 +98,19 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 
 // findOrAddBar returns the bar of the event's run, and adds one for a new run.
 func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
-	at := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == e.Run })
-	if at < 0 {
-		at = len(p.bars)
-		p.bars = append(p.bars, &progressBar{name: cmp.Or(e.Target, "jobs"), run: e.Run, runStart: e.Time})
+	isOfJob := e.Run == "" || e.Type == lifecycle.EventHost || e.Type == lifecycle.EventHostEnd
+	id := e.Run
+	if isOfJob {
+		id = e.Job
 	}
-	b := p.bars[at]
-	if e.Type == lifecycle.EventPlan && lifecycle.IsJob(e.Summary) {
-		b.name, b.isJob, b.index = "job "+e.Run, true, p.countEnded(e.Run)
+	if at := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == id }); at >= 0 {
+		return p.bars[at]
 	}
+	b := &progressBar{name: cmp.Or(e.Node, "jobs"), run: id, runStart: e.Time}
+	if e.Type == lifecycle.EventJob {
+		b.name, b.isJob, b.index = "job "+e.Job, true, p.countEnded(e.Job)
+	}
+	p.bars = append(p.bars, b)
 	return b
 }
 
@@ -122,19 +127,21 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	b.total = e.Total
 	step := fmt.Sprintf("%d/%d %s", e.Index, e.Total, e.Step)
 	switch {
-	case e.Type == lifecycle.EventPlan:
+	case e.Type == lifecycle.EventPlan, e.Type == lifecycle.EventJob:
 		b.text = "begins"
-	case e.Type == lifecycle.EventEnd:
+	case e.Type == lifecycle.EventEnd, e.Type == lifecycle.EventJobEnd:
 		b.text = string(e.State)
 		return b.text + ", " + formatDuration(e.Time.Sub(b.runStart))
-	case e.Type == lifecycle.EventWait && (b.isJob || e.Step == ""):
-		b.text = joinNonEmpty(": ", e.Step, e.Detail)
-	case b.isJob && e.Type == lifecycle.EventStep:
-		b.text = e.Step + " begins"
+	case e.Type == lifecycle.EventWait && b.isJob:
+		b.text = joinNonEmpty(": ", e.Node, e.Detail)
+	case e.Type == lifecycle.EventWait && e.Step == "":
+		b.text = e.Detail
+	case e.Type == lifecycle.EventHost:
+		b.text = e.Node + " begins"
 		return "" // the host's run says so
-	case b.isJob:
+	case e.Type == lifecycle.EventHostEnd:
 		b.index++
-		b.text = e.Step + ": " + string(e.Outcome)
+		b.text = e.Node + ": " + string(e.Outcome)
 		return joinNonEmpty(": ", fmt.Sprintf("%d/%d %s", b.index, e.Total, b.text), e.Detail)
 	case e.Type == lifecycle.EventStep:
 		b.index, b.stepStart, b.wait, b.printedAt = e.Index, e.Time, "", time.Time{}

@@ -21,14 +21,15 @@ func TestProgressBars(t *testing.T) {
 	p.countEnded = func(string) int { return 1 }
 	require.True(t, a.driving.Load(), "Ctrl-C waits for a safe point")
 	ofJob := func(e lifecycle.Event) {
-		e.Time, e.Run, e.Target, e.Total = time.Now(), "j", "j", 3
+		e.Time, e.Job, e.Total = time.Now(), "j", 3
 		p.handleEvent(e)
 	}
 	ofHost := func(host string, e lifecycle.Event) {
-		e.Time, e.Run, e.Target, e.Total = time.Now(), "j-"+host, host, 14
+		e.Job = "j"
+		e.Time, e.Run, e.Node, e.Total = time.Now(), "j-"+host, host, 14
 		p.handleEvent(e)
 	}
-	ofJob(lifecycle.Event{Type: lifecycle.EventPlan, Summary: lifecycle.JobKindPrefix + "ncn"})
+	ofJob(lifecycle.Event{Type: lifecycle.EventJob})
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventPlan, Summary: "ncn.rebuild"})
 	ofHost("ncn-w003", lifecycle.Event{Type: lifecycle.EventStep, Index: 7, Step: "power-off", Summary: "turn it off"})
 	ofHost("ncn-w003", lifecycle.Event{
@@ -37,7 +38,9 @@ func TestProgressBars(t *testing.T) {
 	})
 	a.printToStderr("a word")
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventEnd, State: lifecycle.StateDone})
-	ofJob(lifecycle.Event{Type: lifecycle.EventResult, Step: "ncn-w002", Index: 2, Outcome: lifecycle.OutcomeDone})
+	ofJob(lifecycle.Event{
+		Type: lifecycle.EventHostEnd, Node: "ncn-w002", Run: "j-ncn-w002", Index: 2, Outcome: lifecycle.OutcomeDone,
+	})
 	ofJob(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: paused"})
 	p.close()
 	require.False(t, a.driving.Load())
@@ -118,7 +121,7 @@ func TestQuietReportsLongWaits(t *testing.T) {
 		if e.Time.IsZero() {
 			e.Time = began
 		}
-		e.Run, e.Target, e.Index, e.Total = "r", "ncn-w001", 1, 1
+		e.Run, e.Node, e.Index, e.Total = "r", "ncn-w001", 1, 1
 		p.handleEvent(e)
 	}
 	p.close()

@@ -3,11 +3,7 @@ package main
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
-	"strings"
 
-	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -61,49 +57,4 @@ func (a *app) suggestRefusalOverrides(err error, command func(flags ...string) s
 		next = append(next, command("--from", from))
 	}
 	return next
-}
-
-// suggestFailedRebuildCommands returns the commands for a node whose rebuild has failed or was
-// refused, besides continuing the job. The node is planned again, because the journal has a refusal
-// only as text.
-func (a *app) suggestFailedRebuildCommands(
-	ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState,
-) []string {
-	spec.Image, spec.Configuration = spec.ImageFor(n.Role), spec.ConfigurationFor(n.Role)
-	own := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Node}, Role: ncn.AnyRole, Image: spec.Image}
-	args := []string{"rebuild", n.Node}
-	if spec.Image != nil {
-		args = append(args, "--image", spec.Image.Path+":"+spec.Image.Version)
-	}
-	if spec.Op == ncn.OpRollback {
-		own.Op, args[0] = spec.Op, "rollback"
-	}
-	if own.DestroyOSDs = spec.DestroyOSDs; own.DestroyOSDs {
-		args = append(args, "--destroy-osds")
-	}
-	if own.Unreachable = spec.Unreachable; own.Unreachable {
-		args = append(args, "--unreachable")
-	}
-	if own.Configuration = spec.Configuration; own.Configuration != "" {
-		args = append(args, "--configuration", own.Configuration)
-	}
-	own.Waive = spec.Waive
-	for _, check := range slices.Sorted(maps.Keys(own.Waive)) {
-		args = append(args, "--waive", check+"="+own.Waive[check])
-	}
-	if host.State != job.HostRefused {
-		if spec.Image == nil || !strings.Contains(n.NextImage, spec.Image.Version) {
-			return nil
-		}
-		if args = []string{"rollback", n.Node}; n.RunningImage == "" {
-			args = append(args, "--unreachable")
-		}
-		return []string{a.formatNcnctlCommand(args...) + "   # or return to the earlier image"}
-	}
-	forecast, err := a.site.NCN.Preflight(ctx, own)
-	if err != nil {
-		return nil
-	}
-	command := func(flags ...string) string { return a.formatNcnctlCommand(slices.Concat(args, flags)...) }
-	return a.suggestRefusalOverrides(forecast.Nodes[0].Err, command)
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -25,7 +24,8 @@ import (
 // operator types commands at a cluster in memory, whose waits take no real time.
 type operator struct {
 	*fakes.Cluster
-	t *testing.T
+	t    *testing.T
+	site *ncn.Site
 }
 
 func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
@@ -33,7 +33,8 @@ func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	synctest.Test(t, func(t *testing.T) {
-		test(operator{fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 4}), t})
+		cluster := fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 4})
+		test(operator{cluster, t, cluster.Site()})
 	})
 }
 
@@ -43,7 +44,8 @@ var nextLine = regexp.MustCompile(`(?m)^next: ncnctl (.*?)(   #.*)?$`)
 func (o operator) run(args ...string) (code int, out, said string) {
 	var stdout, stderr syncBuffer
 	withSite := func(a *app) {
-		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewDir(o.t.TempDir())}
+		own := *o.site // ncnctl sets the actor
+		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
 	}
 	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr, noEnv, withSite)
 	o.t.Logf("$ ncnctl %s\n%s", strings.Join(args, " "), &stderr)

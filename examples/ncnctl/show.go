@@ -31,7 +31,7 @@ func (*showCmd) Help() string {
 func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err == nil && c.Watch {
-		return a.watchJob(ctx, jobs, id)
+		return a.watchJob(ctx, jobs, id)()
 	}
 	var view struct {
 		*job.Status
@@ -49,16 +49,17 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	if err != nil && view.Node == nil {
 		return err
 	}
-	view.Next = []string{}
+	var status job.Status
 	if id != "" {
-		status, err := jobs.Describe(ctx, id)
-		if err != nil {
+		if status, err = jobs.Describe(ctx, id); err != nil {
 			return err
 		}
-		view.Status, view.Next = &status, a.suggestCommandsForJob(ctx, status)
+		view.Status = &status
 	}
-	if view.Node != nil && (id == "" || view.State != lifecycle.StateOpen) { // an open job repairs its node itself
-		view.Next = append(view.Next, a.suggestNodeRepairCommands(*view.Node)...)
+	hints, next := a.renderAdvice(ctx, status)
+	view.Next = append([]string{}, next...)
+	if view.Node != nil && !isInChargeOfHost(status, host) {
+		view.Next = append(view.Next, a.formatRepairCommands(*view.Node)...)
 	}
 	return a.printInOutputFormat(view, func() {
 		if view.Node != nil {
@@ -68,34 +69,56 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 			a.printJob(*view.Status)
 			a.printSteps(*view.Status, host)
 		}
+		for _, hint := range hints {
+			printFieldIfSet(a.stdout, "hint", hint)
+		}
 		for _, command := range view.Next {
 			fmt.Fprintln(a.stdout, "next:", command)
 		}
 	})
 }
 
-// watchJob follows a job that another process drives.
-func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) error {
+// isInChargeOfHost reports whether the job or its advice takes care of the host's problems.
+func isInChargeOfHost(s job.Status, host string) bool {
+	return s.State == lifecycle.StateOpen || hasRemedy(s, job.RemedyOtherProgram) ||
+		slices.ContainsFunc(s.Advice, func(a job.Advice) bool { return a.Host == host })
+}
+
+// watchJob follows a job that another process drives, until the job ends or the user stops the
+// command.
+func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnding {
 	ticker := time.NewTicker(cmp.Or(jobs.PollInterval, rollout.DefaultPollInterval))
 	defer ticker.Stop()
+	fail := func(err error) jobEnding {
+		return func() error { return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch")) }
+	}
+	report := func(err error) jobEnding {
+		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
+	}
+	const onlyTheWatch = "only the watch was stopped, not job %s"
 	shown := map[string]string{}
 	for {
 		status, err := jobs.Describe(ctx, id)
 		switch {
 		case ctx.Err() != nil: // the status may be incomplete
-			err = lifecycle.KindOf(ctx.Err()).Errorf("only the watch was stopped, not job %s", id)
-			return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch"))
+			return fail(lifecycle.KindOf(ctx.Err()).Errorf(onlyTheWatch, id))
 		case err != nil:
-			return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch"))
+			return fail(err)
 		}
 		a.printJobStatusChanges(shown, status)
 		if status.State != lifecycle.StateOpen {
-			return a.reportJobResult(ctx, jobs, id, nil)
+			return report(nil)
 		}
 		if status.NeedsHandover && countHostsInState(status, job.HostRunning) == 0 {
-			return a.reportJobResult(ctx, jobs, id, lifecycle.Precondition.Errorf("%s", status.WaitReason))
+			return report(lifecycle.Precondition.Errorf("%s", status.WaitReason))
 		}
 		select {
+		case <-a.stop:
+			if a.pauseOwnJob.Load() != nil {
+				a.printToStderr("waiting until the process that runs the job is at a safe point; " +
+					"Ctrl-C again ends only this wait")
+			}
+			return fail(lifecycle.Canceled.Errorf(onlyTheWatch, id))
 		case <-ctx.Done():
 		case <-ticker.C:
 		}
@@ -120,7 +143,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 
 // printJob prints a job with one row for each host.
 func (a *app) printJob(s job.Status) {
-	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, jobOperationOrKind(s), jobStateOrPaused(s),
+	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, s.Operation, jobStateOrPaused(s),
 		formatHostStateCounts(s))
 	printSanitizedLine(a.stdout, "Began %s for %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
@@ -132,7 +155,7 @@ func (a *app) printJob(s job.Status) {
 	}
 	printFieldIfSet(a.stdout, "No new host starts", s.WaitReason)
 	isPost := func(host string) bool { return host == ncn.PostStorage || host == ncn.PostKubernetes }
-	if jobOperationOrKind(s) == string(ncn.OpUpgrade) && !slices.ContainsFunc(jobHostNames(s), isPost) {
+	if s.Operation == string(ncn.OpUpgrade) && !slices.ContainsFunc(jobHostNames(s), isPost) {
 		printFieldIfSet(a.stdout, "Post-upgrade", "not part of this job, because other nodes run another image")
 	}
 	fmt.Fprintln(a.stdout)
@@ -149,7 +172,7 @@ func (a *app) printJob(s job.Status) {
 	a.printTable(rows)
 }
 
-// printSteps prints the steps of the named or the only host, and what to check after failures.
+// printSteps prints the steps of the named or the only host.
 func (a *app) printSteps(s job.Status, host string) {
 	for _, h := range s.Hosts {
 		if len(h.Steps) == 0 || h.Name != host && len(s.Hosts) > 1 {
@@ -167,17 +190,6 @@ func (a *app) printSteps(s job.Status, host string) {
 		fmt.Fprintln(a.stdout)
 		a.printTable(rows)
 	}
-	for _, hint := range listFailedStepHints(s) {
-		printFieldIfSet(a.stdout, "hint", hint)
-	}
-}
-
-// jobOperationOrKind returns the operation of a job on nodes, and the kind of any other job.
-func jobOperationOrKind(s job.Status) string {
-	if spec, err := job.SpecOf[ncn.Spec](s); err == nil {
-		return string(spec.Op)
-	}
-	return strings.TrimPrefix(s.Kind, ncn.Spec{}.JobKind()+".") // a single run has the kind of its plan
 }
 
 func jobStateOrPaused(s job.Status) string {
@@ -192,6 +204,11 @@ func jobHostNames(s job.Status) (names []string) {
 		names = append(names, h.Name)
 	}
 	return names
+}
+
+// jobNodeNames is jobHostNames without the phases that run once for the job.
+func jobNodeNames(s job.Status) []string {
+	return slices.DeleteFunc(jobHostNames(s), rollout.IsJobPhase)
 }
 
 func countHostsInState(s job.Status, state job.HostState) (n int) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -35,9 +36,9 @@ type jobReview struct {
 	schedule func(each time.Duration) (rollout.Schedule, error)
 }
 
-// confirmSubmitAndRun is the way of every request: preview, confirm, submit, run. inspect is called
+// runRequest is the way of every request: preview, confirm, submit, run. inspect is called
 // once the service has accepted the spec.
-func (a *app) confirmSubmitAndRun(
+func (a *app) runRequest(
 	ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (jobReview, error),
 ) error {
 	jobs, err := a.openJobService()
@@ -67,18 +68,17 @@ func (a *app) confirmSubmitAndRun(
 			return err
 		}
 	}
-	id, err := jobs.Submit(ctx, r.spec, job.WithLabels(flags.Label))
-	if err != nil {
-		return err
-	}
-	if flags.Detach {
-		return a.printDetachedJobID(id)
-	}
-	err = a.driveJobWithProgress(ctx, jobs, id)
-	if isDrivenElsewhere(err, id) { // a server was quicker
-		return a.watchJob(ctx, jobs, id)
-	}
-	return a.reportJobResult(ctx, jobs, id, err)
+	submit := func() (string, error) { return jobs.Submit(ctx, r.spec, job.WithLabels(flags.Label)) }
+	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
+		if flags.Detach {
+			return func() error { return a.printDetachedJobID(id) }
+		}
+		err := a.driveJobWithProgress(ctx, jobs, id)
+		if isDrivenElsewhere(err, id) { // a server was quicker
+			return a.watchJob(ctx, jobs, id)
+		}
+		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
+	})
 }
 
 func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview) {
@@ -86,11 +86,12 @@ func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview
 	if r.describe(w); r.schedule != nil {
 		return
 	}
-	if len(preview.Hosts) > 1 {
-		printSanitizedLine(w, "%d nodes; order: %s", len(r.hosts), joinFirstNames(preview.Hosts))
+	hosts := slices.DeleteFunc(slices.Clone(preview.Hosts), rollout.IsJobPhase)
+	if len(hosts) > 1 {
+		printSanitizedLine(w, "%d nodes; order: %s", len(r.hosts), joinFirstNames(hosts))
 	}
-	if len(preview.Hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
-		printFieldIfSet(w, "Policy", describePolicy(preview.Policy, len(preview.Hosts)))
+	if len(hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
+		printFieldIfSet(w, "Policy", describePolicy(preview.Policy, len(hosts)))
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"io"
 	"strings"
 	"sync"
@@ -63,14 +64,20 @@ func TestConfirmedDisksAreInTheSpec(t *testing.T) {
 	}
 }
 
-// The command line continues a single run that a program began with a verb.
-func TestContinueSingleRun(t *testing.T) {
+// The command line continues the job that a program began with a verb.
+func TestContinueJobOfAVerb(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2})
-	stopped := make(chan struct{})
-	close(stopped)
-	err := ncn.Reboot(t.Context(), loadSite(t, l).NCN.Host("ncn-w001"), ncn.RunWith(lifecycle.WithStop(stopped)))
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	s := loadSite(t, l).NCN
+	s.Observer = func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventStep {
+			interrupt()
+		}
+	}
+	err := ncn.Reboot(ctx, s.Host("ncn-w001"))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
-	code, _, said := runOn(l, "reboot", "ncn-w001", "--confirm", "ncn-w001")
+	code, _, said := runOn(l, "drain", "ncn-w001", "--confirm", "ncn-w001")
 	require.Equal(t, exitLocked, code, said)
 	code, out, said := runOn(l, "continue", "ncn-w001")
 	require.Equal(t, exitOK, code, said)

@@ -35,8 +35,8 @@ func runOrResumeRebootJob(ctx context.Context, siteFile string, nodes []string, 
 		return err
 	}
 	defer s.Close()
-	show := lifecycle.WithObserver(func(e lifecycle.Event) { fmt.Println(e.Target, e.Type, e.Step, e.Detail) })
-	jobs := job.New(s.NCN.Journal, ncn.Kind(s.NCN)).With(append(opts, show, lifecycle.WithActor(s.NCN.Actor))...)
+	show := lifecycle.WithObserver(func(e lifecycle.Event) { fmt.Println(e.Node, e.Type, e.Step, e.Detail) })
+	jobs := job.New(s.NCN.Journal, ncn.Kind(s.NCN)).With(append(opts, show)...)
 	labels := map[string]string{"program": "reboot"}
 	if len(nodes) > 0 {
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: rollout.Policy{MaxConcurrent: 2}}

@@ -84,7 +84,7 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 	}
 	tell := lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Step == "" { // clients see the steps
-			logs.Info("job", "run", e.Run, "event", e.String())
+			logs.Info("job", "job", e.Job, "run", e.Run, "event", e.String())
 		}
 	})
 	tokens, err := c.Tokens.newVerifier(logs)

@@ -155,7 +155,7 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	rest := <-log
 	require.Contains(t, rest, "stopping at the next safe point")
-	require.Contains(t, rest, "run "+jobs[unfinished]+" ended: done")
+	require.Contains(t, rest, "job "+jobs[unfinished]+": rebuild ended: done")
 	require.NoError(t, cmd.Wait())
 }
 

@@ -52,9 +52,6 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	if len(c.Images) > 0 && (f.Gateway == "" || !c.bootsWithoutBOS()) {
 		wrong.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
 	}
-	if f.isComputeOnly() && f.Health != "" { // else a wrong indentation would turn the check off
-		wrong.add("health checks only management nodes: move it to compute.health")
-	}
 	if c.Power && !f.hasBMCs() {
 		wrong.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
 	}

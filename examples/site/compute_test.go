@@ -33,10 +33,11 @@ func TestComputeNodesWithoutCrayServices(t *testing.T) {
 	require.Equal(t, "new-cn1", image)
 
 	for text, field := range map[string]string{
-		"compute: {power: true}\n":                         "compute.power",
-		"compute: {reboot: x, images: {a: {kernel: k}}}\n": "compute.images",
-		"compute: {reboot: x}\nhealth: nhc\n":              "compute.health",
-		"slurm: head\ncompute: {reboot: x}\n":              "ssh.key",
+		"compute: {power: true}\n":                            "compute.power",
+		"compute: {reboot: x, images: {a: {kernel: k}}}\n":    "compute.images",
+		"compute: {reboot: x}\nhealth: nhc\n":                 "compute.health",
+		"compute: {reboot: x}\nchecks: [{name: a, run: b}]\n": "use the keys of compute",
+		"slurm: head\ncompute: {reboot: x}\n":                 "ssh.key",
 	} {
 		_, err := loadCompute(t, text)
 		require.ErrorContains(t, err, field)

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"maps"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -20,15 +19,15 @@ import (
 const DefaultKeep = 90 * 24 * time.Hour
 
 // NewJobService returns the jobs of a site: operations on its nodes, maintenance sessions, and
-// upgrades of compute nodes if compute has a WLM. Sessions get the plug-in reboot, and with BSS
+// upgrades of compute nodes if compute has a WLM. Sessions get the workflow reboot, and with BSS
 // also rebuild.
 func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *job.Service {
-	plugins := map[string]maintenance.Plugin{"reboot": maintenance.Operation(ncn.Spec{Op: ncn.OpReboot})}
+	workflows := map[string]ncn.Spec{"reboot": {Op: ncn.OpReboot}}
 	if n.BSS != nil {
-		plugins["rebuild"] = maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole})
+		workflows["rebuild"] = ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole}
 	}
-	maps.Copy(plugins, sessions.Plugins)
-	sessions.Site, sessions.Plugins = n, plugins
+	maps.Copy(workflows, sessions.Workflows)
+	sessions.Site, sessions.Workflows = n, workflows
 	kinds := []job.Kind{ncn.Kind(n), maintenance.Kind(sessions)}
 	if compute.WLM != nil {
 		kinds = append(kinds, crus.Kind(compute))
@@ -46,13 +45,10 @@ func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 	return jobs.With(opts...)
 }
 
-// Maintenance says what maintenance sessions can do besides rebooting and rebuilding hosts.
+// Maintenance configures maintenance sessions. Their plug-ins are the site's actions.
 type Maintenance struct {
-	MaxConcurrent int               `json:"maxConcurrent,omitempty"` // hosts maintained at once. Default: 1
-	Plugins       map[string]Script `json:"plugins,omitempty"`       // by plug-in: scripts that run on the host
-	// by plug-in: a program and its arguments, see maintenance.Program
-	Programs map[string][]string `json:"programs,omitempty"`
-	Folder   string              `json:"folder,omitempty"` // for downloads; without it there are none
+	MaxConcurrent int    `json:"maxConcurrent,omitempty"` // hosts maintained at once. Default: 1
+	Folder        string `json:"folder,omitempty"`        // for downloads; without it there are none
 	// hosts that downloads may come from; .example.com is all below it
 	From    []string       `json:"from,omitempty"`
 	Private []netip.Prefix `json:"private,omitempty"` // addresses of such hosts that are not public
@@ -61,40 +57,14 @@ type Maintenance struct {
 	ArchivePlugins bool                `json:"archivePlugins,omitempty"` // see maintenance.Config
 }
 
-// Script is a plug-in that runs on the host: see [maintenance.Command].
-type Script struct {
-	Run   string `json:"run"`             // the text of a script; it may restart the host
-	Check string `json:"check,omitempty"` // ends with status 0 if the effect of Run is in place
-}
-
-func (m Maintenance) validatePluginSettings(wrong *fieldErrors) {
-	for _, name := range slices.Sorted(maps.Keys(m.Plugins)) {
-		if m.Plugins[name].Run == "" {
-			wrong.add("maintenance.plugins.%s.run is missing: want a script", name)
-		}
-		if _, ok := m.Programs[name]; ok {
-			wrong.add("maintenance.plugins.%s is also in maintenance.programs: rename one", name)
-		}
-	}
-}
-
 func (m Maintenance) toConfig(trust *tls.Config) maintenance.Config {
 	s := maintenance.Config{
 		MaxConcurrent: m.MaxConcurrent, DownloadDir: m.Folder, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
-		Plugins: map[string]maintenance.Plugin{},
 	}
 	if m.Folder != "" {
 		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{
 			Egress: bootsrv.Egress{Hosts: m.From, Private: m.Private}, TLS: trust,
 		})
-	}
-	for name, script := range m.Plugins {
-		s.Plugins[name] = maintenance.Command(script.Run, script.Check)
-	}
-	for name, command := range m.Programs {
-		if len(command) > 0 {
-			s.Plugins[name] = maintenance.Program(command[0], command[1:]...)
-		}
 	}
 	return s
 }

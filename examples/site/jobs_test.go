@@ -49,9 +49,8 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 
 	server := load().Jobs()
 	add(server.Submit(ctx, ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w002"}}))
-	add(server.Submit(ctx, maintenance.Session{Hosts: []string{"ncn-w003"}, State: "MAINTENANCE", Workflow: "default",
-		StartAt: maintenance.Time{Time: time.Now()},
-		Actions: []maintenance.Action{{Plugin: "reboot", Type: maintenance.ActionHost}}}))
+	add(server.Submit(ctx, maintenance.Session{Hosts: []string{"ncn-w003"}, State: "MAINTENANCE", Workflow: "reboot",
+		StartAt: maintenance.Time{Time: time.Now()}}))
 	add(server.Submit(ctx, crus.Spec{StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
 		FailedLabel: "nodes-that-failed", UpgradeStepSize: 40, UpgradeTemplateID: "my-bos-session-template",
 		WorkloadManagerType: "slurm"}))
@@ -86,9 +85,8 @@ func TestSessionRebuildsAMaster(t *testing.T) {
 	require.NoError(t, err)
 	defer s.Close()
 	err = s.Jobs().Run(t.Context(),
-		maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
-			StartAt: maintenance.Time{Time: time.Now()},
-			Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}}})
+		maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "rebuild",
+			StartAt: maintenance.Time{Time: time.Now()}})
 	require.NoError(t, err)
 	require.Equal(t, 2, l.Cluster().Machine("ncn-m002").Generation())
 	require.Equal(t, 2, l.Cluster().Machine("ncn-w001").Generation())

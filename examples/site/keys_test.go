@@ -276,13 +276,16 @@ func TestBootNodesComeFromHSM(t *testing.T) {
 	require.ErrorIs(t, nodes.Load(t.Context()), lifecycle.Precondition, "no node has these roles")
 }
 
-func TestCommandsRunBeforeAndAfterANode(t *testing.T) {
+func TestActionsRunBeforeAndAfterANode(t *testing.T) {
 	l := startLabWith(t, lab.Config{Masters: 1})
-	s := loadWith(t, l, `beforeNode:
-  - {name: announce, host: ncn-m001, run: 'echo "$NODE" >/etc/announced'}
-  - {name: other-role, roles: [storage], run: exit 1}
-afterNode:
-  - {name: stamp, run: ': >/etc/stamped'}`)
+	s := loadWith(t, l, `actions:
+  - {name: announce, phase: before-outage, applies: always, host: ncn-m001, run: 'echo "$NODE" >/etc/announced'}
+  - {name: other-role, phase: drained, applies: always, roles: [storage], run: exit 1}
+  - {name: other-operation, phase: drained, applies: always, operations: [rebuild], run: exit 1}
+  - {name: not-requested, phase: drained, applies: on-request, run: exit 1}
+  - {name: stamp, phase: booted, applies: always, run: ': >/etc/stamped'}
+checks:
+  - {name: stamped, run: test -e /etc/stamped}`)
 	require.NoError(t, ncn.Reboot(t.Context(), s.NCN.Host(worker)))
 	text, err := l.Cluster().Machine("ncn-m001").ReadFile("/etc/announced")
 	require.NoError(t, err)

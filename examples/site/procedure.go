@@ -1,10 +1,12 @@
 package site
 
 import (
-	"slices"
+	"encoding/json"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -26,28 +28,98 @@ func (t Timeouts) toNCNTimeouts() ncn.Timeouts {
 	}
 }
 
-// Command is the site's own command before or after each node: see [ncn.NodeCommand].
-type Command struct {
-	Name    string           `json:"name"`
-	Run     string           `json:"run"`              // script; $NODE has the node's name
-	Host    string           `json:"host,omitempty"`   // node that runs the script. Default: the node itself
-	Roles   []lifecycle.Role `json:"roles,omitempty"`  // Default: all
-	Timeout Duration         `json:"timeout,omitzero"` // Default: 10m
+// Action is the site's own change in a phase of the procedure: see [ncn.Action] and [ncn.Script].
+type Action struct {
+	Name    string      `json:"name"`
+	Phase   Phase       `json:"phase"`
+	Applies ncn.Applies `json:"applies"` // always or on-request
+	Limits
+
+	Run     string   `json:"run,omitempty"`    // script; $NODE has the node's name
+	Check   string   `json:"check,omitempty"`  // script that ends with status 0 if the effect of Run is in place
+	Host    string   `json:"host,omitempty"`   // node that runs both, or "controller". Default: the node itself
+	Timeout Duration `json:"timeout,omitzero"` // Default: 1h
+	// Program replaces the script by a program and its arguments: see [maintenance.Program].
+	Program []string `json:"program,omitempty"`
 }
 
-func toNCNNodeCommands(commands []Command) (all []ncn.NodeCommand) {
-	for _, c := range commands {
-		all = append(all, ncn.NodeCommand{
-			Name: c.Name, Script: c.Run, On: c.Host, Roles: c.Roles, Timeout: c.Timeout.Duration,
+// Phase is an [ncn.Phase] in a site file.
+type Phase ncn.Phase
+
+// UnmarshalJSON also reads false, which YAML makes of the word off without quotes.
+func (p *Phase) UnmarshalJSON(text []byte) error {
+	if string(text) == "false" {
+		*p = Phase(ncn.Off)
+		return nil
+	}
+	return json.Unmarshal(text, (*string)(p))
+}
+
+// Check is the site's own condition: see [ncn.Check].
+type Check struct {
+	Name    string      `json:"name"`
+	Before  ncn.Moment  `json:"before,omitempty"`  // Default: return
+	Applies ncn.Applies `json:"applies,omitempty"` // Default: always
+	Limits
+
+	Run     string   `json:"run"`              // script; $NODE has the node's name
+	Host    string   `json:"host,omitempty"`   // node that runs the script, or "controller". Default: the node itself
+	Timeout Duration `json:"timeout,omitzero"` // Default: 10m
+}
+
+// Limits restrict an action or a check.
+type Limits struct {
+	Operations []ncn.Op         `json:"operations,omitempty"` // Default: all
+	Roles      []lifecycle.Role `json:"roles,omitempty"`      // Default: all
+}
+
+func (f *File) ncnActions() (all []ncn.Action) {
+	for _, a := range f.Actions {
+		var work ncn.Work = ncn.Script{Run: a.Run, Check: a.Check, On: a.Host, Timeout: a.Timeout.Duration}
+		if len(a.Program) > 0 {
+			work = maintenance.Program(a.Program[0], a.Program[1:]...)
+		}
+		all = append(all, ncn.Action{
+			Name: a.Name, Phase: ncn.Phase(a.Phase), Applies: a.Applies, Ops: a.Operations, Roles: a.Roles, Do: work,
 		})
 	}
 	return all
 }
 
+func (f *File) ncnChecks() (all []ncn.Check) {
+	for _, c := range f.Checks {
+		all = append(all, ncn.Check{
+			Name: c.Name, Before: c.Before, Applies: c.Applies, Ops: c.Operations, Roles: c.Roles,
+			Script: c.Run, On: c.Host, Timeout: c.Timeout.Duration,
+		})
+	}
+	return all
+}
+
+// reportRemovedKeys names the replacement of each key that actions and checks have replaced.
+func reportRemovedKeys(fields map[string]any, wrong *fieldErrors) {
+	for _, removed := range []struct{ key, replacement string }{
+		{"health", "checks: [{name: health, run: SCRIPT}], or compute.health for compute nodes"},
+		{"beforeNode", "actions: [{name: NAME, phase: before-outage, applies: always, run: SCRIPT}]"},
+		{"afterNode", "actions: [{name: NAME, phase: booted, applies: always, run: SCRIPT}]"},
+		{"maintenance.plugins", "actions: [{name: NAME, phase: drained, applies: on-request, run: SCRIPT}]"},
+		{"maintenance.programs", "actions: [{name: NAME, phase: drained, applies: on-request, program: [PATH]}]"},
+	} {
+		parent, key := fields, removed.key
+		if section, rest, isNested := strings.Cut(key, "."); isNested {
+			parent, _ = fields[section].(map[string]any)
+			key = rest
+		}
+		if _, isSet := parent[key]; isSet {
+			wrong.add("the key %s was removed: use %s", removed.key, removed.replacement)
+		}
+	}
+}
+
 // maxTimeout keeps the sums of limits, which steps have, from overflowing.
 const maxTimeout = 8760 * time.Hour
 
-func (f *File) validateTimeoutsAndHooks(wrong *fieldErrors) {
+func (f *File) validateProcedure(wrong *fieldErrors) {
 	t := f.Timeouts.toNCNTimeouts()
 	if min(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) < 0 {
 		wrong.add("timeouts has a negative time: want one such as 30m")
@@ -55,20 +127,16 @@ func (f *File) validateTimeoutsAndHooks(wrong *fieldErrors) {
 	if max(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) > maxTimeout {
 		wrong.add("timeouts has a time above a year: want at most 8760h")
 	}
-	if f.isComputeOnly() && (len(f.BeforeNode)+len(f.AfterNode) > 0 || f.Timeouts != Timeouts{}) {
-		wrong.add("timeouts, beforeNode and afterNode are only for management nodes: use the keys of compute")
+	if f.isComputeOnly() && (len(f.Actions)+len(f.Checks) > 0 || f.Timeouts != Timeouts{}) {
+		wrong.add("timeouts, actions and checks are only for management nodes: use the keys of compute")
 	}
-	validateHookCommands(wrong, "beforeNode", f.BeforeNode)
-	validateHookCommands(wrong, "afterNode", f.AfterNode)
-}
-
-func validateHookCommands(wrong *fieldErrors, key string, commands []Command) {
-	for i, c := range toNCNNodeCommands(commands) {
-		if err := c.Check(); err != nil {
-			wrong.add("%s: %s", key, lifecycle.CauseText(err))
+	for _, a := range f.Actions {
+		hasScriptKeys := a.Run != "" || a.Check != "" || a.Host != "" || a.Timeout.Duration != 0
+		if len(a.Program) > 0 && hasScriptKeys {
+			wrong.add("the action %q has a program: leave run, check, host and timeout out", a.Name)
 		}
-		if slices.ContainsFunc(commands[:i], func(other Command) bool { return other.Name == c.Name }) {
-			wrong.add("%s has %q twice: rename one", key, c.Name)
-		}
+	}
+	if err := (&ncn.Site{Actions: f.ncnActions(), Checks: f.ncnChecks()}).CheckActionsAndChecks(); err != nil {
+		wrong.add("%s", lifecycle.CauseText(err))
 	}
 }

@@ -62,19 +62,17 @@ type File struct {
 	BMCs        BMCs            `json:"bmcs,omitzero"`
 	Inventory   Inventory       `json:"inventory,omitempty"` // instead of gateway
 	Nodes       map[string]Node `json:"nodes,omitempty"`
-	// shell command; a node is back only when it ends with status 0 there
-	Health string   `json:"health,omitempty"`
-	Settle Duration `json:"settle,omitzero"` // see ncn.Site.SettleTime
-	Poll   Duration `json:"poll,omitzero"`   // polling interval of waits
+	Settle      Duration        `json:"settle,omitzero"` // see ncn.Site.SettleTime
+	Poll        Duration        `json:"poll,omitzero"`   // polling interval of waits
 	// how long servers of jobs keep the records of ended runs. Default: 2160h
 	Keep        Duration    `json:"keep,omitzero"`
 	Maintenance Maintenance `json:"maintenance,omitzero"`
 	Compute     Compute     `json:"compute,omitzero"`
 	HSMNodes    HSMNodes    `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 
-	Timeouts   Timeouts  `json:"timeouts,omitzero"`
-	BeforeNode []Command `json:"beforeNode,omitempty"` // before a node is taken out of service
-	AfterNode  []Command `json:"afterNode,omitempty"`  // when it is back
+	Timeouts Timeouts `json:"timeouts,omitzero"`
+	Actions  []Action `json:"actions,omitempty"`
+	Checks   []Check  `json:"checks,omitempty"`
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
 	// source is asked only if one lacks the name. The names are "token" (client and secret for the
@@ -191,6 +189,10 @@ func (f *File) decodeYAML(text []byte) error {
 		return err
 	}
 	var wrong fieldErrors
+	reportRemovedKeys(fields, &wrong)
+	if len(wrong) > 0 {
+		return wrong.asError()
+	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		one, err := json.Marshal(map[string]any{name: fields[name]})
 		if err != nil {
@@ -244,11 +246,10 @@ func (f *File) validate() error {
 	f.validateInventorySettings(&wrong)
 	f.validateHSMNodeSettings(&wrong)
 	f.validateComputeSettings(&wrong)
-	f.Maintenance.validatePluginSettings(&wrong)
 	f.validateBackupSettings(&wrong)
 	f.BMCs.validate(&wrong)
 	f.validateSSHSettings(&wrong)
-	f.validateTimeoutsAndHooks(&wrong)
+	f.validateProcedure(&wrong)
 	if f.Keep.Duration < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
@@ -276,15 +277,14 @@ func (f File) buildSite() (*Site, error) {
 		HostKeys: f.SSH.HostKeys,
 		Kube:     api,
 		// The switches' password, "switch-admin", is needed by one suite of tests.
-		Credentials:   secrets,
-		Journal:       s.Journal,
-		LocalNode:     os.Getenv("LIFECYCLE_NODE"),
-		HealthCommand: f.Health,
-		BeforeNode:    toNCNNodeCommands(f.BeforeNode),
-		AfterNode:     toNCNNodeCommands(f.AfterNode),
-		Timeouts:      f.Timeouts.toNCNTimeouts(),
-		SettleTime:    f.Settle.Duration,
-		PollInterval:  f.Poll.Duration,
+		Credentials:  secrets,
+		Journal:      s.Journal,
+		LocalNode:    os.Getenv("LIFECYCLE_NODE"),
+		Actions:      f.ncnActions(),
+		Checks:       f.ncnChecks(),
+		Timeouts:     f.Timeouts.toNCNTimeouts(),
+		SettleTime:   f.Settle.Duration,
+		PollInterval: f.Poll.Duration,
 	}
 	s.configureBackupStore(secrets)
 	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential
@@ -318,7 +318,7 @@ func (s *Site) configureCrayClients() {
 	s.NCN.CFS = csm.NewCFS(services)
 	s.NCN.CPS = csm.NewCPS(services)
 	s.NCN.IMS = csm.NewIMS(services)
-	s.NCN.Checks = csm.NewGoss(services)
+	s.NCN.Goss = csm.NewGoss(services)
 }
 
 // Close closes the connections of the site.

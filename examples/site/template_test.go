@@ -67,6 +67,10 @@ func listKeys(key string, t reflect.Type) (keys []string) {
 		return []string{key}
 	}
 	for i := range t.NumField() {
+		if t.Field(i).Anonymous {
+			keys = append(keys, listKeys(key, t.Field(i).Type)...)
+			continue
+		}
 		name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
 		keys = append(keys, listKeys(strings.TrimPrefix(key+"."+name, "."), t.Field(i).Type)...)
 	}

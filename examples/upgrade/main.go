@@ -1,82 +1,99 @@
-// Command upgrade rebuilds workers with another image, two at a time, and has a step of its own in
-// each rebuild: it silences the node's alerts before the node is drained. An upgrade that was
-// interrupted continues when the same command is run again: its ID is in the journal.
+// Command upgrade flashes the firmware of nodes: one canary, and then two at a time. The program
+// adds an action and a check of its own to a site. The library drains each node, waits for its
+// reboot, and returns the node to service only if the check passes. Nodes that have the version
+// already are left alone.
 //
-//	go run ./upgrade /tmp/lab/site.yaml http://127.0.0.1:9093 upgrade-1 ncn-images/k8s 0.2.99 ncn-w001 ncn-w002
+// Run the same command again to continue the job after a crash, a pause or a failure. ncnctl can
+// show, pause and cancel the job, but cannot drive it, because ncnctl lacks the action.
+//
+//	go run ./upgrade site.yaml firmware-2.1 2.1 ncn-w001 ncn-w002 ncn-w003
+//
+// The nodes need the vendor's tool, /opt/firmware/fwtool. The tests have a stand-in for the lab.
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log"
-	"net/http"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+// flash stages the firmware, which the reboot activates. The scripts read the line version=VERSION.
+var flash = ncn.Action{
+	Name: "firmware", Phase: ncn.Drained, Applies: ncn.OnRequest,
+	Do: ncn.Script{
+		Run:   `IFS== read -r key version && /opt/firmware/fwtool flash "$version" && systemctl reboot`,
+		Check: `IFS== read -r key version && [ "$(/opt/firmware/fwtool version)" = "$version" ]`,
+	},
+}
+
+var sensors = ncn.Check{Name: "sensors", Before: ncn.Return, Timeout: 5 * time.Minute, Run: checkSensors}
+
+// checkSensors returns an error unless the node has sensors, and all of them are "ok".
+func checkSensors(ctx context.Context, t ncn.Task) error {
+	out, err := t.Host.Exec(ctx, lifecycle.Command{
+		Name: "sensors", Script: "/opt/firmware/fwtool sensors", ReadOnly: true,
+	})
+	if err != nil {
+		return err
+	}
+	for line := range strings.SplitSeq(strings.TrimSpace(string(out.Stdout)), "\n") {
+		if !strings.HasSuffix(line, " ok") {
+			return fmt.Errorf("a sensor reports %q", line)
+		}
+	}
+	return nil
+}
+
 func main() {
-	if len(os.Args) < 7 {
-		log.Fatal("usage: upgrade SITE.yaml ALERTMANAGER ID IMAGE-PATH VERSION NODE…")
+	if len(os.Args) < 5 {
+		log.Fatal("usage: upgrade SITE.yaml JOB-ID VERSION NODE…")
 	}
 	s, err := site.Load(os.Args[1])
 	if err != nil {
 		log.Fatal(err)
 	}
+	s.NCN.Observer = func(e lifecycle.Event) { log.Print(e) }
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	jobs := newJobServiceWithSilencing(s.NCN, newAlertSilencer(os.Args[2])).With(stop,
-		lifecycle.WithObserver(func(e lifecycle.Event) { log.Print(e) }))
-	err = jobs.Run(ctx, newWorkerRebuildSpec(os.Args[4], os.Args[5], os.Args[6:]), job.WithID(os.Args[3]))
+	err = upgrade(ctx, newJobService(s.NCN).With(stop), os.Args[2], os.Args[3], os.Args[4:])
 	done()
 	if err = errors.Join(err, s.Close()); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func newWorkerRebuildSpec(path, version string, nodes []string) ncn.Spec {
-	return ncn.Spec{
-		Op: ncn.OpRebuild, Hosts: nodes, Role: ncn.Worker, Image: &bss.Image{Path: path, Version: version},
-		Policy: rollout.Policy{MaxConcurrent: 2, Canary: 1},
-	}
+// newJobService registers the action and the check, besides those that the site has.
+func newJobService(s *ncn.Site) *job.Service {
+	s.Actions = append(s.Actions, flash)
+	s.Checks = append(s.Checks, sensors)
+	return job.New(s.Journal, ncn.Kind(s))
 }
 
-func newJobServiceWithSilencing(s *ncn.Site, silence func(ctx context.Context, node string) error) *job.Service {
-	own := func(node string) []lifecycle.Step {
-		return []lifecycle.Step{{
-			ID: "silence", Effect: lifecycle.Idempotent, Summary: "silence the alerts of " + node,
-			Do: func(ctx context.Context) error { return silence(ctx, node) },
-		}}
+// upgrade starts the job with that ID, or continues the job, and returns when the job has ended.
+func upgrade(ctx context.Context, jobs *job.Service, id, version string, nodes []string) error {
+	spec := ncn.Spec{
+		Op: ncn.OpMaintain, Hosts: nodes,
+		Actions: []ncn.Use{{Name: flash.Name, Params: map[string]any{"version": version}}},
+		Policy:  rollout.Policy{Canary: 1, MaxConcurrent: 2},
 	}
-	return job.New(s.Journal, ncn.Kind(s, ncn.Before("drain", own)))
-}
-
-// newAlertSilencer asks an Alertmanager to be silent about a node for two hours.
-func newAlertSilencer(url string) func(context.Context, string) error {
-	return func(ctx context.Context, node string) error {
-		const form = `{"matchers":[{"name":"instance","value":%q,"isRegex":false}],"startsAt":%q,"endsAt":%q,"createdBy":"upgrade","comment":"rebuild"}`
-		now := time.Now().UTC()
-		body := fmt.Appendf(nil, form, node, now.Format(time.RFC3339), now.Add(2*time.Hour).Format(time.RFC3339))
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/v2/silences", bytes.NewReader(body))
-		if err != nil {
-			return err
-		}
-		req.Header.Set("Content-Type", "application/json")
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return lifecycle.Errorf(lifecycle.Unavailable, "upgrade", node, "Alertmanager does not answer: %w", err)
-		}
-		defer resp.Body.Close()
-		if resp.StatusCode != http.StatusOK {
-			return lifecycle.Errorf(lifecycle.Unavailable, "upgrade", node, "Alertmanager answers %s", resp.Status)
-		}
-		return nil
+	if _, err := jobs.Submit(ctx, spec, job.WithID(id)); err != nil { // refuses the ID of another request
+		return err
 	}
+	status, err := jobs.Get(ctx, id)
+	if err != nil || status.State == lifecycle.StateDone {
+		return err
+	}
+	if err := jobs.Continue(ctx, id); err != nil {
+		return err
+	}
+	return jobs.Drive(ctx, id)
 }

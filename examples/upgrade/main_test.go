@@ -3,6 +3,11 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,64 +16,223 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// The half hour of each rebuild passes in milliseconds, and faults are armed for the calls that
-// they hit.
-func TestUpgradeWithFaults(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 4})
-		w.LoseReply(fakes.PowerSet.On("ncn-w001")) // the BMC obeys, and its answer is lost
-		w.Slow(fakes.PowerState.On("ncn-w002"), 20*time.Second)
-		var asked atomic.Int32
-		silence := func(_ context.Context, node string) error {
-			if asked.Add(1) == 1 {
-				return lifecycle.Errorf(lifecycle.Unavailable, "test", node, "Alertmanager restarts")
-			}
+const jobID, version = "firmware-2.1", "2.1"
+
+var nodes = []string{"ncn-w001", "ncn-w002", "ncn-w003"}
+
+// hardware is a fake cluster whose nodes have firmware and sensors.
+type hardware struct {
+	*fakes.Cluster
+	isFanBroken atomic.Bool
+
+	mu       sync.Mutex
+	flashes  map[string]int    // by node
+	stagedAt map[string]string // by node: the boot ID at the last flash
+}
+
+func newHardware(t *testing.T) *hardware {
+	h := &hardware{
+		Cluster: fakes.NewCluster(
+			t,
+			fakes.Layout{Workers: 5},
+		),
+		flashes:  map[string]int{},
+		stagedAt: map[string]string{},
+	}
+	h.HandleCommand("action.firmware", func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.flashes[m.Name()]++
+		h.stagedAt[m.Name()] = m.BootID()
+		m.Reboot()
+		return nil
+	})
+	h.HandleCommand("action.firmware.check", func(m *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		boot, isStaged := h.stagedAt[m.Name()]
+		if !isStaged || boot == m.BootID() || args[1] != "version="+version {
+			return &lifecycle.ExitError{Status: 1}
+		}
+		return nil
+	})
+	h.HandleCommand("sensors", func(_ *fakes.Machine, _ []string, _ io.Reader, stdout, _ io.Writer) error {
+		fan := "ok"
+		if h.isFanBroken.Load() {
+			fan = "critical"
+		}
+		_, err := fmt.Fprintf(stdout, "cpu ok\nfan %s\n", fan)
+		return err
+	})
+	return h
+}
+
+func (h *hardware) isCordoned(name string) bool {
+	node, _ := h.Kubernetes().Node(name)
+	return node.Unschedulable
+}
+
+func (h *hardware) requireUpgradedOnce(t *testing.T) {
+	t.Helper()
+	require.Equal(t, map[string]int{"ncn-w001": 1, "ncn-w002": 1, "ncn-w003": 1}, h.flashes)
+	for _, name := range nodes {
+		require.True(t, h.Machine(name).IsUp(), name)
+		require.False(t, h.isCordoned(name), name)
+	}
+	require.Empty(t, h.Check())
+}
+
+// upgradeAndDie runs the program, and kills it at a point: before or after a record of the journal,
+// or a change of the cluster. The result reports whether the program got that far.
+func (h *hardware) upgradeAndDie(t *testing.T, point int64) (isKilled bool) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	process := h.Journal().Controller("first")
+	var passed atomic.Int64
+	pass := func() error {
+		if passed.Add(1) < point {
 			return nil
 		}
-		nodes := []string{"ncn-w001", "ncn-w002", "ncn-w003"}
-		err := newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(),
-			newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes))
-		require.ErrorContains(t, err, "Alertmanager restarts", "the canary failed, and no other node was begun")
-		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
-
-		require.NoError(t, newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(),
-			newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes)))
-		for _, node := range nodes {
-			require.Equal(t, 2, w.Machine(node).Generation(), node)
+		process.Kill()
+		cancel()
+		return errors.New("killed")
+	}
+	onCall := func(c fakes.Call) error {
+		if !c.Writes {
+			return nil
 		}
+		return pass()
+	}
+	h.OnCall(onCall, onCall)
+	defer h.OnCall(nil, nil)
+	h.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error { return pass() })
+	defer h.Journal().OnAppend(nil)
+
+	s := h.Site()
+	s.Journal = process
+	err := upgrade(ctx, newJobService(s), jobID, version, nodes)
+	isKilled = passed.Load() >= point
+	if !isKilled {
+		require.NoError(t, err)
+	}
+	return isKilled
+}
+
+func TestEachNodeIsFlashedOnceAcrossKills(t *testing.T) {
+	stride := int64(1)
+	if testing.Short() {
+		stride = 7
+	}
+	point := int64(1)
+	for isKilled := true; isKilled; point += stride {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHardware(t)
+			isKilled = h.upgradeAndDie(t, point)
+			err := upgrade(t.Context(), newJobService(h.Site()), jobID, version, nodes)
+			require.NoError(t, err, "killed at point %d", point)
+			h.requireUpgradedOnce(t)
+		})
+	}
+	require.Greater(t, point, int64(100), "too few points were found")
+}
+
+func TestFailedCheckKeepsTheCordonAndHaltsTheJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHardware(t)
+		jobs := newJobService(h.Site())
+		h.isFanBroken.Store(true)
+		err := upgrade(t.Context(), jobs, jobID, version, nodes)
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err), err)
+		require.ErrorContains(t, err, "fan critical")
+		require.True(t, h.isCordoned("ncn-w001"))
+		require.False(t, h.isCordoned("ncn-w002"))
+		require.Equal(t, map[string]int{"ncn-w001": 1}, h.flashes)
+
+		require.Error(t, upgrade(t.Context(), jobs, jobID, version, nodes), "the fan is still broken")
+		require.True(t, h.isCordoned("ncn-w001"))
+
+		h.isFanBroken.Store(false)
+		require.ErrorIs(t, upgrade(t.Context(), jobs, jobID, "2.2", nodes), lifecycle.Conflict)
+		require.NoError(t, upgrade(t.Context(), jobs, jobID, version, nodes))
+		h.requireUpgradedOnce(t)
 	})
 }
 
-// The process is killed right after a node was silenced. The next one continues the upgrade by its
-// ID.
-func TestUpgradeKilled(t *testing.T) {
+func TestNodesWithTheVersionAreLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		nodes := []string{"ncn-w001", "ncn-w002"}
-		for life := 1; life <= 2; life++ {
-			process := w.Journal().Controller("life")
-			ctx, cancel := context.WithCancel(t.Context())
-			silence := func(context.Context, string) error {
-				if life == 1 {
-					process.Kill()
-					cancel()
-					return errors.New("killed")
-				}
-				return nil
-			}
-			site := w.Site()
-			site.Journal = process
-			err := newJobServiceWithSilencing(site, silence).Run(ctx,
-				newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes), job.WithID("upgrade-1"))
-			require.Equal(t, life == 1, err != nil, err)
-			cancel()
-		}
-		for _, node := range nodes {
-			require.Equal(t, 2, w.Machine(node).Generation(), node)
-		}
+		h := newHardware(t)
+		jobs := newJobService(h.Site())
+		require.NoError(t, upgrade(t.Context(), jobs, jobID, version, nodes))
+		changes := len(h.Calls())
+		require.NoError(t, upgrade(t.Context(), jobs, "another-job", version, nodes))
+		require.Len(t, h.Calls(), changes)
 	})
+}
+
+// fwtool stands in for the vendor's tool. A new version runs from the next boot on.
+const fwtool = `boot=$(cat /proc/sys/kernel/random/boot_id)
+case $1 in
+flash)
+  [ ! -e /etc/firmware.lock ] || { echo the flash is locked; exit 1; }
+  echo "$2 $boot" >/etc/firmware ;;
+version) [ -e /etc/firmware ] && read -r new at </etc/firmware && [ "$at" != "$boot" ] && echo "$new" || echo 1.0 ;;
+sensors) echo fan ok ;;
+esac
+`
+
+// In the lab, the nodes run the scripts themselves.
+func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds ncnctl, and waits for nodes in real time")
+	}
+	ctx := t.Context()
+	ncnctl := filepath.Join(t.TempDir(), "ncnctl")
+	out, err := exec.CommandContext(ctx, "go", "build", "-o", ncnctl, "../ncnctl").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	l, err := lab.Start(ctx, lab.Config{Dir: t.TempDir(), Workers: 5, Speed: 300})
+	require.NoError(t, err)
+	defer l.Close()
+	for _, name := range nodes {
+		tool := fakes.File{Mode: 0o755, Data: []byte(fwtool)}
+		require.NoError(t, l.Cluster().Machine(name).PutFile("/opt/firmware/fwtool", tool))
+	}
+	s, err := site.Load(l.SiteFile())
+	require.NoError(t, err)
+	defer s.Close()
+	jobs := newJobService(s.NCN)
+	jobs.PollInterval = 20 * time.Millisecond
+
+	canary := l.Cluster().Machine(nodes[0])
+	require.NoError(t, canary.PutFile("/etc/firmware.lock", fakes.File{Mode: 0o644}))
+	require.ErrorContains(t, upgrade(ctx, jobs, jobID, version, nodes), "the flash is locked")
+	require.NoError(t, canary.Remove("/etc/firmware.lock"))
+	before, err := jobs.Get(ctx, jobID)
+	require.NoError(t, err)
+	changes := len(l.Cluster().Calls())
+
+	command := exec.CommandContext(ctx, ncnctl, "--site", l.SiteFile(), "continue", jobID)
+	out, _ = command.CombinedOutput()
+	require.Equal(t, 3, command.ProcessState.ExitCode(), "%s", out)
+	require.Regexp(t, `lacks the action firmware\b`, string(out))
+	after, err := jobs.Get(ctx, jobID)
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+	require.Len(t, l.Cluster().Calls(), changes)
+
+	require.NoError(t, upgrade(ctx, jobs, jobID, version, nodes))
+	after, err = jobs.Get(ctx, jobID)
+	require.NoError(t, err)
+	for _, h := range after.Hosts {
+		require.Equal(t, job.HostDone, h.State)
+		staged, err := l.Cluster().Machine(h.Name).ReadFile("/etc/firmware")
+		require.NoError(t, err)
+		require.Contains(t, string(staged), version+" ")
+	}
+	require.Empty(t, l.Violations())
 }

@@ -17,13 +17,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-func gossClientFactories() map[string]func(*fakes.Cluster) ncn.Checks {
-	return map[string]func(*fakes.Cluster) ncn.Checks{
-		"face 1": func(w *fakes.Cluster) ncn.Checks { return w.Goss() },
-		"wire": func(w *fakes.Cluster) ncn.Checks {
+func gossClientFactories() map[string]func(*fakes.Cluster) ncn.Goss {
+	return map[string]func(*fakes.Cluster) ncn.Goss{
+		"face 1": func(w *fakes.Cluster) ncn.Goss { return w.Goss() },
+		"wire": func(w *fakes.Cluster) ncn.Goss {
 			return csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: handlerTransport{fakehttp.NewGossHandler(w)}}})
 		},
-		"wire, behind one listener": func(w *fakes.Cluster) ncn.Checks {
+		"wire, behind one listener": func(w *fakes.Cluster) ncn.Goss {
 			return csm.NewGoss(csm.Config{
 				HTTP: &http.Client{
 					Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true})},
@@ -91,7 +91,7 @@ func TestGossConforms(t *testing.T) {
 				require.True(t, a.Started.Before(a.Requested), "it is from a cache")
 
 				site := w.Site()
-				site.Checks = nil // the reboot's own validation would fill the cache
+				site.Goss = nil // the reboot's own validation would fill the cache
 				require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001")))
 				a, err = goss.Check(t.Context(), node, suite)
 				require.NoError(t, err)
@@ -127,7 +127,7 @@ func TestValidateConforms(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 			w.FailGossTest("ncn-w001", "disk-space")
 			site := w.Site()
-			site.Checks = face(w)
+			site.Goss = face(w)
 			var report *ncn.Report
 			err := ncn.Validate(t.Context(), site.Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Seconds: 70}),
 				ncn.WithReport(func(r *ncn.Report) { report = r }))

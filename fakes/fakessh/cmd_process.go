@@ -42,6 +42,11 @@ func (c *invocation) runInChildShell(p program) int {
 		return 128 + 15
 	}
 	defer release()
+	for name, v := range interp.HandlerCtx(c.ctx).Env.Each {
+		if v.Exported && v.IsSet() {
+			p.env = append(p.env, name+"="+v.String())
+		}
+	}
 	child := c.sh.newChildShell()
 	defer child.unregisterProcess()
 	return child.runProgram(p, streams{in: c.stdin, out: c.out, err: c.err})

@@ -21,6 +21,7 @@ type program struct {
 	name string // $0
 	text string
 	args []string
+	env  []string // NAME=VALUE: the variables that the parent shell has exported
 }
 
 type streams struct {
@@ -41,10 +42,12 @@ func (sh *shell) runProgram(p program, std streams) int {
 		_, _ = fmt.Fprintf(std.err, "%s: %v\n", p.name, err)
 		return 2
 	}
+	env := slices.Concat([]string{ // the last value of a name wins
+		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "USER=root", "LOGNAME=root", "SHELL=/bin/sh",
+		"UID=0", "EUID=0", "GID=0", "TMPDIR=/tmp",
+	}, p.env, []string{pidVariable + "=" + strconv.Itoa(sh.pid)})
 	runner, err := interp.New(
-		interp.Env(expand.ListEnviron(
-			"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "USER=root", "LOGNAME=root", "SHELL=/bin/sh",
-			"UID=0", "EUID=0", "GID=0", "TMPDIR=/tmp", pidVariable+"="+strconv.Itoa(sh.pid))),
+		interp.Env(expand.ListEnviron(env...)),
 		func(r *interp.Runner) error { r.Dir = "/"; return nil }, // interp.Dir would check the real directory
 		interp.StdIO(std.in, std.out, std.err),
 		func(r *interp.Runner) error { r.Params = p.args; return nil }, // interp.Params would parse options in them
@@ -168,7 +171,7 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 		args = args[1:]
 	}
 	switch name := args[0]; name {
-	case ":", "break", "cd", "continue", "echo", "exec", "exit", "export", "false", "getopts", "printf",
+	case ":", "break", "cd", "continue", "echo", "exec", "exit", "false", "getopts", "printf",
 		"read", "readonly",
 		"return", "set", "shift", "true", "unset", "wait":
 		return args, nil
@@ -177,6 +180,13 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 			return []string{refusedCommand, name, "fakessh does not imitate -O, -G and -N"}, nil
 		}
 		return args, nil
+	case "export": // the interpreter has it only as a keyword of bash, which eval parses
+		for _, arg := range args[1:] {
+			if !syntax.ValidName(arg) {
+				return []string{refusedCommand, name, "fakessh imitates only export NAME"}, nil
+			}
+		}
+		return []string{"eval", strings.Join(args, " ")}, nil
 	case "eval":
 		text, err := sandboxEvalText(strings.Join(args[1:], " "))
 		if err != nil {

@@ -72,6 +72,15 @@ func (k *Cluster) LostAdminCordon(name string) (by string, lost bool) {
 	return by, cordoned && n != nil && !n.rec.Node.Unschedulable
 }
 
+// NeverCordonedSince returns when a Node was registered, if nobody has ever cordoned that Node.
+func (k *Cluster) NeverCordonedSince(name string) (registered time.Time, ok bool) {
+	it := k.nodes.findItem("", name)
+	if it == nil || it.wasCordoned {
+		return time.Time{}, false
+	}
+	return it.rec.Node.Created, true
+}
+
 // IsKubeletRunning reports whether the machine's kubelet runs, and its node is registered.
 func (k *Cluster) IsKubeletRunning(name string) bool { return k.machines[name].kubelet }
 

@@ -29,6 +29,8 @@ type item struct {
 	started  int           // counts the starts of a pod's containers, so that an older timer does nothing
 	ended    bool          // a pod's containers have ended, but the pod has finalizers
 	joining  bool          // a Patroni member that will publish its state soon
+
+	wasCordoned bool // a node was cordoned at some time
 }
 
 // table has all objects of one kind, sorted by namespace and name.
@@ -184,6 +186,7 @@ func (k *Cluster) updateNode(it *item, change func(*kube.Node)) {
 		n.CordonedAt = time.Time{}
 		if n.Unschedulable {
 			n.CordonedAt = k.now()
+			it.wasCordoned = true
 		}
 	}
 	rec := *it.rec

@@ -2,12 +2,14 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // collectViolations copies the cluster's violations into the result.
@@ -91,11 +93,23 @@ func (s *simulator) checkRunsSurviveControllerFaults(done map[string]bool) {
 		return
 	}
 	for _, e := range s.ends {
-		if e.State != lifecycle.StateDone && (alone || !done[e.Target]) {
+		if e.State != lifecycle.StateDone && !s.wasRefusedAtPlanning(e.Run) && (alone || !done[e.Target]) {
 			s.addViolation("I12", "run %s of %s ended %s (%s), although the only faults were stopped controllers",
 				e.Run, e.Target, e.State, e.Message)
 		}
 	}
+}
+
+// wasRefusedAtPlanning reports whether id is a job of one node that has no run, as for a node with
+// a foreign disk.
+func (s *simulator) wasRefusedAtPlanning(id string) bool {
+	ctx := context.Background()
+	job, err := rollout.Load(ctx, s.cluster.Journal(), id)
+	if err != nil || len(job.Hosts.Hosts) != 1 {
+		return false
+	}
+	_, err = s.cluster.Journal().Records(ctx, rollout.RunID(id, job.Hosts.Hosts[0].Host))
+	return errors.Is(err, lifecycle.NotFound)
 }
 
 // hashFinalState adds the final state to the hash.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -23,29 +24,17 @@ func (a aliasInventory) Node(ctx context.Context, name string) (lifecycle.Node, 
 	return a.Inventory.Node(ctx, strings.TrimSuffix(name, aliasSuffix))
 }
 
-// startRebuildUnderAlias starts the second program. If the program's run is refused, the program
-// ends. Otherwise, the program completes its run.
+// startRebuildUnderAlias starts the second program. If the program's job is refused, the program
+// ends. Otherwise, the program completes its job.
 func (s *simulator) startRebuildUnderAlias(f *Fault, host string) {
 	id := fmt.Sprintf("alias-%d", f.Number)
-	s.markFaultFired(f, "%s%s is rebuilt as run %s", host, aliasSuffix, id)
+	s.markFaultFired(f, "%s%s is rebuilt as job %s", host, aliasSuffix, id)
 	s.startProcessWithWork(s.root, func(ctx context.Context, p *Process) error {
-		for round := range maxRounds {
-			status, err := lifecycle.StatusOf(ctx, p.Journal, id)
-			switch {
-			case errors.Is(err, lifecycle.NotFound) && round > 0, err == nil && status.State != lifecycle.StateOpen:
-				return nil
-			case errors.Is(err, lifecycle.NotFound):
-				if plan, err := p.Site.Host(host+aliasSuffix).Plan(ctx, ncn.OpRebuild, ncn.Worker); err == nil {
-					plan.ID = id
-					_ = lifecycle.Run(ctx, plan, p.Options()...) // the journal has the result
-				}
-			case err == nil:
-				_ = lifecycle.Resume(ctx, id, ncn.Planner(p.Site), p.Options()...)
-			}
-			if err := sleepContext(ctx, retryInterval); err != nil {
-				return err
-			}
+		spec := rebuildOf(ncn.Spec{}, host+aliasSuffix)
+		_, err := p.newJobService().Submit(ctx, spec, job.WithID(id))
+		if errors.Is(err, lifecycle.Conflict) {
+			return nil
 		}
-		return nil
+		return p.runJob(ctx, id, spec, neverContinue)
 	})
 }

@@ -16,26 +16,37 @@ var mutantFlag = flag.String("sim.mutant", "", "the one mutant that TestMutants 
 
 // mutants are the known bugs that seeds must find, and the invariant that each breaks. The museum
 // has a scene for each other one: no-readback needs two lost writes in a row, which seeds find too
-// late.
-var mutants = []struct{ name, invariant string }{
-	{"record-before-do", "I14"},
-	{"delete-then-set", "I7"},
-	{"drop-finally", "I7"},
-	{"retry-unknown", "I9"},
-	{"power-done-on-accept", "I9"},
-	{"wipe-without-identity", "I2"},
-	{"check-inside-loop", "I3"},
-	{"replan-on-resume", "I3"},
-	{"token-in-journal-only", "I5"},
-	{"no-backup-readback", "I4"},
-	{"no-fence", "I6"},
-	{"disk-by-name", "I3"},
-	{"unknown-signature-accepted", "I3"},
-	{"old-boot-accepted", "I12"},
-	{"cancel-mid-wipe", "I14"},
-	{"uncordon-foreign", "I8"},
-	{"delete-for-eviction", "I8"},
-	{"force-delete-unproven", "I9"},
+// late. A bug that needs a rare fault within a few calls names the kinds to draw from.
+var mutants = []knownBug{
+	{"record-before-do", "I14", nil},
+	{"delete-then-set", "I7", nil},
+	{"drop-finally", "I7", nil},
+	{"retry-unknown", "I9", nil},
+	{"power-done-on-accept", "I9", nil},
+	{"wipe-without-identity", "I2", nil},
+	{"check-inside-loop", "I3", []sim.Kind{sim.AdminMount}},
+	{"replan-on-resume", "I3", nil},
+	{"token-in-journal-only", "I5", []sim.Kind{sim.Crash, sim.CrashAfter, sim.LoseReply}},
+	{"no-backup-readback", "I4", []sim.Kind{sim.CorruptObject, sim.Ignore}},
+	{"no-fence", "I6", nil},
+	{"disk-by-name", "I3", nil},
+	{"unknown-signature-accepted", "I3", nil},
+	{"old-boot-accepted", "I12", []sim.Kind{sim.AdminDisarm}},
+	{"cancel-mid-wipe", "I14", []sim.Kind{sim.Cancel, sim.Slow}},
+	{"uncordon-foreign", "I8", nil},
+	{"delete-for-eviction", "I8", nil},
+	{"force-delete-unproven", "I9", nil},
+}
+
+type knownBug struct {
+	name, invariant string
+	faults          []sim.Kind // nil: all
+}
+
+func (b knownBug) scenario(seed uint64) sim.Config {
+	cfg := workerScenario(seed)
+	cfg.Faults = b.faults
+	return cfg
 }
 
 const maxMutantSeeds = 5000
@@ -50,13 +61,13 @@ func TestMutants(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			for next := uint64(1); ; {
 				mutant.Set(m.name)
-				found := findFailingSeed(t, next, m.invariant)
+				found := findFailingSeed(t, next, m)
 				mutant.Set("")
 				if found.seed == 0 {
 					t.Errorf("%s survived %s for %d seeds", m.name, m.invariant, maxMutantSeeds)
 					return
 				}
-				if r := sim.Run(t, workerScenario(found.seed)); r.Violated(m.invariant) {
+				if r := sim.Run(t, m.scenario(found.seed)); r.Violated(m.invariant) {
 					t.Logf("seed %d breaks %s without the bug", found.seed, m.invariant)
 					next = found.seed + 1
 					continue
@@ -73,8 +84,8 @@ type failingSeed struct {
 	breach string
 }
 
-// findFailingSeed returns the lowest seed from first on that breaks the invariant.
-func findFailingSeed(t *testing.T, first uint64, invariant string) failingSeed {
+// findFailingSeed returns the lowest seed from first on that breaks the bug's invariant.
+func findFailingSeed(t *testing.T, first uint64, bug knownBug) failingSeed {
 	var mu sync.Mutex
 	var lowest failingSeed
 	next := first - 1
@@ -91,8 +102,8 @@ func findFailingSeed(t *testing.T, first uint64, invariant string) failingSeed {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				for seed := take(); seed != 0; seed = take() {
-					for _, b := range sim.Run(t, workerScenario(seed)).Violations {
-						if b.Invariant != invariant {
+					for _, b := range sim.Run(t, bug.scenario(seed)).Violations {
+						if b.Invariant != bug.invariant {
 							continue
 						}
 						mu.Lock()

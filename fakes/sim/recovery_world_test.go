@@ -237,7 +237,7 @@ type operatorProcess struct {
 	step   string // that the fault hits
 	fired  bool
 	dead   bool
-	isBack bool // the run has seen the node back in service
+	isBack bool // the run has seen the node back in service, or has completed a restore
 	lowest int  // tolerance of etcd and Ceph
 }
 
@@ -251,6 +251,8 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	}
 	hasEnded := e.Type == lifecycle.EventResult
 	p.isBack = p.isBack || hasEnded && e.Step == "wait-healthy" && e.Outcome == lifecycle.OutcomeDone
+	isRestored := e.Operation == string(ncn.OpRestore) && e.Index == e.Total && e.Outcome != lifecycle.OutcomeFailed
+	p.isBack = p.isBack || hasEnded && isRestored
 	switch {
 	case p.step == "" || e.Step != p.step || p.fired:
 	case p.fault.kind == killBefore, p.fault.kind == killWithin && hasEnded:
@@ -472,7 +474,7 @@ func (w *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
 	}
 }
 
-// finishOpenRun continues or cancels a job or a single run, hours after its interruption.
+// finishOpenRun continues or cancels a job, hours after its interruption.
 func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
 	time.Sleep(2 * time.Hour)
 	r, what := w.sent[id], "continue "+id

@@ -79,13 +79,13 @@ func (c *cluster) rebootKilledAndResumed(t *testing.T) {
 
 // The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
 func (c *cluster) runScriptThatReboots(t *testing.T) {
-	id := regexp.MustCompile(`(?m)^[-0-9a-f]{36}$`).FindString(
-		c.runNcnctl(t, "maintain n1 n2 --plugin patch --detach"+confirm))
+	id := regexp.MustCompile(`(?m)^\d{8}t\d{6}-[0-9a-f]{8}$`).FindString(
+		c.runNcnctl(t, "maintain n1 n2 --action patch --detach"+confirm))
 	c.killNcnctlWhen(t, "continue "+id, "the script on n2", func() bool {
 		return strings.Contains(readFile(t, c.guests[1].qemu.log), "patched by root")
 	})
 	c.runNcnctl(t, "continue "+id)
-	require.Contains(t, c.runNcnctl(t, "show "+id), "maintenance, done; 2 done")
+	require.Contains(t, c.runNcnctl(t, "show "+id), "maintain, done; 2 done")
 	logs := c.runNcnctl(t, "logs "+id)
 	for _, g := range c.guests {
 		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")

@@ -51,6 +51,7 @@ func newScenarios() map[string]scenario {
 		"storage-installed": newRebuild(storage, "ncn-s002", ncn.Storage, "restore", lifecycle.RecordIntent),
 		"compute-drained":   newComputeUpgrade(),
 		"maintenance-begun": newMaintenance(workers),
+		"action-begun":      newRebootWithAction(workers),
 	}
 }
 
@@ -119,7 +120,7 @@ func newComputeUpgrade() scenario {
 	}
 }
 
-// newMaintenance dies when the plug-in has run on the first host, and its result is not recorded.
+// newMaintenance dies when the action has run on the first host, and its result is not recorded.
 func newMaintenance(layout fakes.Layout) scenario {
 	hosts := []string{"ncn-w001", "ncn-w002"}
 	return scenario{
@@ -134,38 +135,62 @@ func newMaintenance(layout fakes.Layout) scenario {
 			for _, host := range hosts {
 				data, err := c.Machine(host).ReadFile(siteFile)
 				require.NoError(t, err)
-				require.Equal(t, "patched", string(data), "the plug-in must run exactly once on %s", host)
+				require.Equal(t, "patched", string(data), "the action must run exactly once on %s", host)
 			}
 		},
 	}
 }
 
-// newPatchPlugin returns a plug-in that appends to a file, so that a second run would show.
-func newPatchPlugin(c *fakes.Cluster) maintenance.Plugin {
-	return maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
+// newRebootWithAction dies like newMaintenance. The job also has a check, and an action before its
+// first node.
+func newRebootWithAction(layout fakes.Layout) scenario {
+	s := newMaintenance(layout)
+	s.setUp = func(*testing.T, *fakes.Cluster) job.Spec {
+		return ncn.Spec{
+			Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002"},
+			Actions: []ncn.Use{{Name: "announce"}, {Name: "patch", Params: map[string]any{"level": 2}}},
+			Checks:  []ncn.Use{{Name: "patched"}},
+		}
+	}
+	return s
+}
+
+// newPatchAction returns an action that appends to a file, so that a second run would show.
+func newPatchAction(c *fakes.Cluster) ncn.Action {
+	steps := func(task ncn.Task) []lifecycle.Step {
+		m := c.Machine(task.Node.Name)
 		return []lifecycle.Step{{
-			ID: "patch", Effect: lifecycle.OneShot,
+			Effect: lifecycle.OneShot,
 			Done: func(context.Context) (bool, error) {
-				_, err := c.Machine(task.Host.Name).ReadFile(siteFile)
+				_, err := m.ReadFile(siteFile)
 				return err == nil, nil
 			},
 			Do: func(context.Context) error {
-				m := c.Machine(task.Host.Name)
 				data, _ := m.ReadFile(siteFile) // missing at first
 				return m.PutFile(siteFile, fakes.File{Mode: 0o600, Data: append(data, "patched"...)})
 			},
-		}}, nil
-	}}
+		}}
+	}
+	return ncn.Action{Name: "patch", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: ncn.Steps(steps)}
 }
 
 func newService(c *fakes.Cluster, j lifecycle.Journal, owner string) *job.Service {
 	site := c.Site()
 	site.Journal = j
-	plugins := map[string]maintenance.Plugin{"patch": newPatchPlugin(c)}
+	announce := func(context.Context, ncn.Task) error { return nil }
+	site.Actions = []ncn.Action{
+		{Name: "announce", Phase: ncn.BeforeJob, Applies: ncn.OnRequest, Do: ncn.Func(announce)},
+		newPatchAction(c),
+	}
+	checkPatched := func(_ context.Context, task ncn.Task) error {
+		_, err := c.Machine(task.Node.Name).ReadFile(siteFile)
+		return err
+	}
+	site.Checks = []ncn.Check{{Name: "patched", Applies: ncn.OnRequest, Run: checkPatched}}
 	return job.New(j,
 		ncn.Kind(site),
 		crus.Kind(crus.Session{Groups: c.Groups(), Boot: c.BOS(), WLM: c.Slurm()}),
-		maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}),
+		maintenance.Kind(maintenance.Config{Site: site}),
 	).With(lifecycle.WithOwner(owner), lifecycle.WithActor("test"))
 }
 

@@ -57,7 +57,7 @@ func TestAllowedImports(t *testing.T) {
 		"etcd/etcdv3":               {"", "etcd", "internal/etcdconn"},
 		"ncn": {
 			"", "backup", "bss", "etcd", "internal/guard", "internal/printable", "internal/randid", "job",
-			"job/rollout", "kube", "ncn/services", "power",
+			"job/rollout", "journal", "kube", "ncn/services", "power", "ncn/internal/script",
 			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/controlplane", "ncn/internal/disk",
 			"ncn/internal/docs", "ncn/internal/fence", "ncn/internal/files", "ncn/internal/gate",
 			"ncn/internal/goss", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
@@ -99,6 +99,7 @@ func TestAllowedImports(t *testing.T) {
 			"ncn/internal/fence", "ncn/internal/gate", "ncn/internal/machine", "ncn/internal/step",
 		},
 		"ncn/internal/machine": {"", "ncn/internal/step"},
+		"ncn/internal/script":  {"", "internal/process", "internal/shell"},
 		"ncn/internal/step":    {""},
 		"ncn/services":         {"", "kube", "internal/guard", "internal/jobscope"},
 		"ncn/sshrun":           {"", "internal/shell"},
@@ -109,13 +110,13 @@ func TestAllowedImports(t *testing.T) {
 		"crus/bos":             {"", "crus", "internal/httpx"},
 		"crus/hsm":             {"", "crus", "internal/httpx"},
 		"crus/direct":          {"", "journal", "power", "bss", "crus"},
-		"maintenance":          {"", "job", "job/rollout", "ncn", "internal/shell"},
+		"maintenance":          {"", "job", "job/rollout", "ncn", "internal/process"},
 
 		"fakes": {
 			"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile",
 			"fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel",
 			"fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute", "fakes/blockdev",
-			"fakes/internal/memceph",
+			"fakes/internal/memceph", "job/rollout",
 		},
 
 		"fakes/internal/cmdline":  {},
@@ -167,6 +168,7 @@ func TestAllowedImports(t *testing.T) {
 		"internal/clustertest": {},
 		"internal/compattest":  {},
 		"internal/guard":       {},
+		"internal/process":     {""},
 		"internal/jobscope":    {},
 		"internal/scaletest":   {"", "job/rollout", "journal"},
 		"internal/mutant":      {},

@@ -325,9 +325,9 @@ func TestCeph(t *testing.T) {
 	require.Empty(t, w.Check())
 
 	l.takeHostDown(3)
-	reboot, err := site.Host("ncn-s001").Plan(ctx, ncn.OpReboot)
+	reboot, err := site.Plan(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-s001"}})
 	require.NoError(t, err)
-	steps, err := lifecycle.DryRun(ctx, reboot)
+	steps, err := lifecycle.DryRun(ctx, reboot[0])
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(steps), "host ncn-s003 (root=default) (2 osds) is down")
 	l.mustRunCeph("osd", "out", "4", "5") // as Ceph does after ten minutes

@@ -390,18 +390,24 @@ func (n *node) addDisk(t *testing.T, name string) loop {
 	return l
 }
 
-// runWipe wipes the node as a new run.
+// firstRun is the ID of the run in a node's first job.
+const firstRun = "itest-1-ncn-w001"
+
+// runWipe wipes the node as a new job. The functions in planned are called between the planning
+// and the first step.
 func (n *node) runWipe(t *testing.T, planned ...func()) error {
 	t.Helper()
 	n.runs++
-	p, err := n.site.Host("ncn-w001").Plan(testContext(t), ncn.OpWipe, ncn.Worker)
-	if err != nil {
-		return err
+	site := *n.site
+	site.Observer = func(e lifecycle.Event) {
+		if e.Type != lifecycle.EventPlan {
+			return
+		}
+		for _, f := range planned {
+			f()
+		}
 	}
-	for _, f := range planned {
-		f()
-	}
-	return n.site.Run(testContext(t), p)
+	return ncn.Wipe(testContext(t), site.Host("ncn-w001"), ncn.Worker)
 }
 
 // readGuardLog are the lines that the guard kept since the last time.

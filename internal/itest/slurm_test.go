@@ -87,7 +87,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 		err = crus.Run(living, session, lifecycle.WithJournal(controller),
 			lifecycle.WithObserver(func(e lifecycle.Event) {
 				fmt.Fprintf(&events, "%5.1fs life %d %s %s %s %s\n", time.Since(began).Seconds(), life,
-					e.Type, e.Target,
+					e.Type, e.Node,
 					e.Step, e.Detail)
 			}))
 		kill()

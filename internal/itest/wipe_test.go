@@ -107,7 +107,7 @@ func TestWipeLoopDevices(t *testing.T) {
 		require.Equal(t, kept[name], now[name], name)
 	}
 	require.True(t, n.isArmed(t))
-	require.Equal(t, "itest-1\n", n.runInNamespace(t, "cat /var/lib/lifecycle/wiped")+"\n")
+	require.Equal(t, firstRun+"\n", n.runInNamespace(t, "cat /var/lib/lifecycle/wiped")+"\n")
 	mounts := n.runInNamespace(t, "cat /proc/self/mounts")
 	require.Contains(t, mounts, system.dev+" ")
 	require.NotContains(t, mounts, "/var/lib/containerd")
@@ -355,7 +355,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 			require.ErrorContains(t, err, "no disk was erased")
 			require.Empty(t, cmp.Diff(sums, n.imageChecksums(t)))
 			require.False(t, n.isArmed(t))
-			log := n.runInNamespace(t, `cat "/run/lifecycle/wipe/$1/state" "/run/lifecycle/wipe/$1/log"`, "itest-1")
+			log := n.runInNamespace(t, `cat "/run/lifecycle/wipe/$1/state" "/run/lifecycle/wipe/$1/log"`, firstRun)
 			require.Contains(t, log, "failed "+disks[1].dev)
 			require.NotContains(t, log, "erasing\n")
 			require.Contains(t, log, "Device or resource busy")
@@ -424,7 +424,7 @@ func TestWipeStopsWhereADiskIsTaken(t *testing.T) {
 		require.Equal(t, sums[filepath.Base(d.image)], now[filepath.Base(d.image)])
 	}
 	require.False(t, n.isArmed(t))
-	log := n.runInNamespace(t, `cat "/run/lifecycle/wipe/$1/state" "/run/lifecycle/wipe/$1/log"`, "itest-1")
+	log := n.runInNamespace(t, `cat "/run/lifecycle/wipe/$1/state" "/run/lifecycle/wipe/$1/log"`, firstRun)
 	require.Contains(t, log, "erased "+disks[0].dev+"\nfailed "+disks[1].dev)
 	require.Contains(t, log, "Device or resource busy")
 	n.readGuardLog(t)

@@ -21,12 +21,17 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/mutant"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-const node = "ncn-w001"
+const (
+	node  = "ncn-w001"
+	jobID = "job"
+)
 
 // knownBug is one known bug: where it was seen, what it breaks, and a scene in which it does.
 type knownBug struct {
@@ -117,16 +122,13 @@ var knownBugs = []knownBug{
 		}},
 	{"no-fence", "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes", "I6",
 		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
 			first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
-			p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
-			require.NoError(t, err)
 			onIntent(w, "power-off", func() {
 				w.Journal().OnAppend(nil)
 				first.ExpireLeases()
-				_ = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(second))
+				_ = newJobs(w.Site(), second).Drive(t.Context(), jobID)
 			})
-			_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(first))
+			_ = newJobs(w.Site(), first).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
 		}},
 	{"image-unchecked", "docs-csm set-bss-images-cfs-config.yaml does not look up the image that BSS has already",
 		"I16", func(t *testing.T, w *fakes.Cluster) {
@@ -156,18 +158,15 @@ var knownBugs = []knownBug{
 		}},
 	{"cancel-mid-wipe", "a wipe that is interrupted half-way; argo terminates the pod of the step", "I14",
 		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
-			p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
-			require.NoError(t, err)
 			other := w.Journal().Controller("other")
 			w.OnCall(nil, func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
-					return lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "in a hurry",
-						lifecycle.WithJournal(other))
+					return other.Signal(t.Context(), rollout.RunID(jobID, node),
+						lifecycle.Request{Action: lifecycle.ActionCancel, Reason: "in a hurry"})
 				}
 				return nil
 			})
-			_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+			_ = newJobs(w.Site(), w.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
 			time.Sleep(time.Hour)
 		}},
 	{"empty-means-all", "Google's Diskerase: the empty set was taken to mean everything", "I10",
@@ -222,12 +221,15 @@ var knownBugs = []knownBug{
 		}},
 	{"stale-ready-accepted", "kubectl wait --for=condition=Ready passes for 40 s after a node went down", "I17",
 		func(t *testing.T, w *fakes.Cluster) {
-			_ = ncn.Maintain(t.Context(), w.Site().Host(node), ncn.After("safe-to-stop", func(string) []lifecycle.Step {
-				return []lifecycle.Step{{ID: "restart", Effect: lifecycle.Idempotent,
-					Do: func(ctx context.Context) error {
-						return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
-					}}}
-			}))
+			site := w.Site()
+			site.Actions = []ncn.Action{newAction("restart", func(ctx context.Context, _ ncn.Task) error {
+				return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
+			})}
+			// The tests of goss, or the wait after an action of the phase Drained, would hide the
+			// bug.
+			site.Actions[0].Phase = ncn.Booted
+			site.Goss = nil
+			_ = ncn.Maintain(t.Context(), site.Host(node))
 		}},
 	{"armed-before-drain", "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins", "I3",
 		func(t *testing.T, w *fakes.Cluster) {
@@ -241,6 +243,63 @@ var knownBugs = []knownBug{
 			})
 			_ = ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
 		}},
+	{"unknown-action-dropped", "ncnctl continue erased the nodes without another program's failed step", "I19",
+		func(t *testing.T, w *fakes.Cluster) {
+			site := w.Site()
+			site.Actions = []ncn.Action{newAction("export", failAlways)}
+			site.Actions[0].Phase = ncn.BeforeOutage
+			require.Error(t, newJobs(site, w.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID)))
+			_ = continueJob(t.Context(), newJobs(w.Site(), w.Journal()), jobID)
+		}},
+	{"check-dropped-on-continue", "a continued job was planned again without the program's own steps", "I19",
+		func(t *testing.T, w *fakes.Cluster) {
+			site := w.Site()
+			site.Checks = []ncn.Check{{Name: "osds", Before: ncn.NextNode, Run: failAlways}}
+			jobs := newJobs(site, w.Journal())
+			require.Error(
+				t,
+				jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node}}, job.WithID(jobID)),
+			)
+			_ = continueJob(t.Context(), jobs, jobID)
+		}},
+	{"unproven-node-returned", "a node that had failed its validation took pods again", "I20",
+		func(t *testing.T, w *fakes.Cluster) {
+			site := w.Site()
+			site.Checks = []ncn.Check{{Name: "links", Run: failAlways}}
+			require.Error(t, ncn.Reboot(t.Context(), site.Host(node)))
+		}},
+	{"uncordon-forgets-action", "a node whose script had failed took pods again", "I20",
+		func(t *testing.T, w *fakes.Cluster) {
+			site := w.Site()
+			site.Actions = []ncn.Action{newAction("firmware", failAlways)}
+			require.Error(t, ncn.Maintain(t.Context(), site.Host(node)))
+			_ = ncn.Uncordon(t.Context(), w.Site().Host(node))
+		}},
+	{"new-node-uncordoned", "docs-csm: the Node of a new installation takes pods before its tests", "I20",
+		runPlainRebuild},
+}
+
+func newAction(name string, do ncn.Func) ncn.Action {
+	return ncn.Action{Name: name, Phase: ncn.Drained, Applies: ncn.Always, Do: do}
+}
+
+func failAlways(context.Context, ncn.Task) error { return lifecycle.Denied.Errorf("no") }
+
+func rebuildSpec() ncn.Spec {
+	return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{node}, Role: ncn.Worker}
+}
+
+// newJobs returns the service of a controller that sees the journal as j.
+func newJobs(site *ncn.Site, j lifecycle.Journal) *job.Service {
+	site.Journal = j
+	return job.New(j, ncn.Kind(site))
+}
+
+func continueJob(ctx context.Context, jobs *job.Service, id string) error {
+	if err := jobs.Continue(ctx, id); err != nil {
+		return err
+	}
+	return jobs.Drive(ctx, id)
 }
 
 // addSingleReplicaPod adds a StatefulSet of one pod, on the node, and returns the pod.
@@ -256,7 +315,8 @@ func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
 	return kube.Pod{}
 }
 
-// bugsTestedElsewhere lists the bugs whose tests need the internals of their own package.
+// bugsTestedElsewhere lists the bugs whose tests need the internals of their own package, or
+// other evidence than a violation.
 var bugsTestedElsewhere = map[string]string{
 	"fsync-skipped":           "journal.TestMutantFsyncSkipped",
 	"torn-tail-accepted":      "journal.TestMutantTornTailAccepted",
@@ -265,8 +325,8 @@ var bugsTestedElsewhere = map[string]string{
 	"window-end-starts":       "rollout.TestMutantsOfDecide",
 	"resume-loses-width":      "rollout.TestMutantResumeLosesWidth",
 	"edit-unnoticed":          "sim.TestMutantEditUnnoticed",
-	"host-left-disabled":      "maintenance.TestMutants",
-	"plug-in-run-twice":       "maintenance.TestMutants",
+	"host-left-disabled":      "mutant.TestMutantsOfSessions",
+	"plug-in-run-twice":       "mutant.TestMutantsOfSessions",
 	"mount-unknown":           "vmtest.TestMutants",
 	"overlay-unseen":          "vmtest.TestMutants",
 	"inactive-group-accepted": "vmtest.TestMutants",
@@ -275,10 +335,7 @@ var bugsTestedElsewhere = map[string]string{
 
 // runPlainRebuild is a rebuild; how it ends does not matter, only what it breaks.
 func runPlainRebuild(t *testing.T, w *fakes.Cluster) {
-	p, err := w.Site().Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
-	if err == nil {
-		_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
-	}
+	_ = ncn.Rebuild(t.Context(), w.Site().Host(node), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 }
 
 func onIntent(w *fakes.Cluster, step string, f func()) {
@@ -293,7 +350,6 @@ func onIntent(w *fakes.Cluster, step string, f func()) {
 // runKilledRebuild is a rebuild whose controller dies when the call that f names has had its
 // effect, and is resumed.
 func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile func()) {
-	site := w.Site()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	first := w.Journal().Controller("first")
@@ -305,12 +361,10 @@ func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, m
 		}
 		return nil
 	})
-	p, err := site.Host(node).Plan(ctx, ncn.OpRebuild, ncn.Worker)
-	require.NoError(t, err)
-	require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
+	require.Error(t, newJobs(w.Site(), first).Run(ctx, rebuildSpec(), job.WithID(jobID)))
 	w.OnCall(nil, nil)
 	meanwhile()
-	_ = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal().Controller("second")))
+	_ = newJobs(w.Site(), w.Journal().Controller("second")).Drive(t.Context(), jobID)
 }
 
 func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Violation) {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -32,16 +33,19 @@ func (l *lab) rollBackBrokenImage() {
 	before := l.runShell(layout)
 	l.runShell("echo kept >/root/.ssh/config")
 	ctx := l.ctx
-	p, err := l.ncnHost().Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", brokenVersion))
+	spec := l.newRebuildSpec()
+	spec.Image = &bss.Image{Path: "ncn-images/k8s", Version: brokenVersion}
+	jobs := newJobService(l.site)
+	id, err := jobs.Submit(ctx, spec)
 	require.NoError(l.t, err)
 	ended := make(chan error, 1)
-	go func() { ended <- lifecycle.Run(ctx, p, lifecycle.WithJournal(l.Journal())) }()
+	go func() { ended <- jobs.Drive(ctx, id) }()
 	l.waitUntil("the new image fails", func() bool {
 		console, _ := os.ReadFile(filepath.Join(l.vm.dir, "console.log"))
 		return len(ended) > 0 || strings.Contains(string(console), "FAILED: the image does not mount")
 	})
 	l.waitUntil("the rebuild ends", func() bool { // one request ends the wait for the boot, a later one the clean-up's
-		_ = l.Journal().Signal(ctx, p.ID, lifecycle.Request{Action: lifecycle.ActionCancel})
+		_ = jobs.Cancel(ctx, id, "the image does not boot")
 		return len(ended) > 0
 	})
 	require.ErrorIs(l.t, <-ended, lifecycle.Canceled)

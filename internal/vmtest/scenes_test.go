@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -104,6 +105,12 @@ func (l *lab) compareWithFakes() {
 }
 
 func (l *lab) ncnHost() ncn.Host { return l.site.Host(l.node.Name) }
+
+func newJobService(site *ncn.Site) *job.Service { return job.New(site.Journal, ncn.Kind(site)) }
+
+func (l *lab) newRebuildSpec() ncn.Spec {
+	return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{l.node.Name}, Role: ncn.Worker}
+}
 
 func (l *lab) testRebuildWorker() {
 	before := l.runShell(layout)
@@ -213,7 +220,7 @@ func (l *lab) cutWhileErasing() {
 	l.requireRebuilt(before)
 }
 
-// killedWhileErasing ends the process that drives the run, as far as the cluster can tell, right
+// killedWhileErasing ends the process that drives the job, as far as the cluster can tell, right
 // after the erasing began.
 func (l *lab) killedWhileErasing() {
 	before := l.runShell(layout)
@@ -231,14 +238,16 @@ func (l *lab) killedWhileErasing() {
 		}
 		return nil
 	}
-	p, err := l.ncnHost().Plan(ctx, ncn.OpRebuild, ncn.Worker)
+	doomed := *l.site
+	doomed.Journal = first
+	id, err := newJobService(&doomed).Submit(ctx, l.newRebuildSpec())
 	require.NoError(l.t, err)
 	l.OnCall(nil, killed)
-	require.Error(l.t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
+	require.Error(l.t, newJobService(&doomed).Drive(ctx, id))
 	l.OnCall(nil, nil)
 	require.True(l.t, dead.Load())
 
-	require.NoError(l.t, l.site.Resume(l.ctx, p.ID))
+	require.NoError(l.t, newJobService(l.site).Drive(l.ctx, id))
 	l.requireRebuilt(before)
 }
 

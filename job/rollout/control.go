@@ -12,6 +12,7 @@ import (
 // followed by a space and the host's name.
 const (
 	ActionPause  = "pause"
+	ActionStop   = "stop"
 	ActionResume = "resume"
 	ActionDelete = "forget"
 	ActionHold   = "hold"
@@ -35,6 +36,12 @@ type Control struct {
 // Pause starts no further host until [Control.Resume]. Running hosts continue.
 func (c Control) Pause(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, ActionPause, "", because)
+}
+
+// Stop is [Control.Pause], and also stops the running hosts at their next safe point. Their runs
+// stay open, and no process drives the rollout until [Control.Resume] or [Control.Cancel].
+func (c Control) Stop(ctx context.Context, because string) error {
+	return c.recordRequestInJournal(ctx, ActionStop, "", because)
 }
 
 // Resume ends a pause.
@@ -108,6 +115,11 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
 		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)
+	case action == ActionSkip && IsJobPhase(host):
+		return lifecycle.Precondition.Errorf(
+			"job %s cannot do without this step; continue or cancel the job",
+			c.Rollout,
+		)
 	case action == ActionHold && !s.Hosts.Hosts[i].isWaiting(), action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
 		return lifecycle.Precondition.Errorf("job %s has begun or ended this host already", c.Rollout)
 	}

@@ -17,6 +17,7 @@ type State struct {
 	OtherOutages []lifecycle.Outage // unavailable hosts that are not among Hosts
 	OutageError  string             // error of the last [Rollout.Unavailable] call; empty if it succeeded
 	Paused       string             // by whom and why; empty when not paused
+	Stopped      bool               // the pause also stops running hosts
 	Canceled     string             // by whom and why; empty when not canceled
 	Halted       string             // why the rollout halted; empty when it has not
 	LastStarted  int                // index of the host that was started last, from 1; 0 means none
@@ -24,6 +25,8 @@ type State struct {
 	Unhealthy    string             // last error of Health; empty when healthy
 	GateSince    time.Time          // when the current health gate began; zero when there is none
 	BlockedSince time.Time          // since when outages keep every host from running; zero when they do not
+
+	cancels int // requests to cancel since the last retry
 }
 
 // HostState is the state of one host of a rollout: waiting, running or ended.
@@ -130,6 +133,7 @@ type scheduler struct {
 	group          []int // by host
 	waves          int
 	windows        windowSet
+	first, end     int // range of the hosts without BeforeJob and AfterJob
 
 	isOpen    bool // cached result of windowSet.isOpenAt, valid from openFrom until openUntil
 	openFrom  time.Time
@@ -157,7 +161,10 @@ type hostCounts struct {
 	runningIndex   int // index of a running host, or -1
 	asideOut       int // waiting hosts that were taken out of service
 	canaryOpen     bool
-	canaryFail     int // from 1; 0 when no canary failed
+	canaryFail     int  // from 1; 0 when no canary failed
+	phaseFail      int  // from 1; 0 when neither BeforeJob nor AfterJob failed
+	awaitsFirst    bool // BeforeJob is not done
+	awaitsHosts    bool // a host before AfterJob has not ended
 	all            attemptCount
 	lastEnd        time.Time // when the last host ended
 	nextDeadline   time.Time // the next deadline of a host
@@ -169,12 +176,12 @@ func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
 		return nil, err
 	}
 	r := &scheduler{
-		Policy: p, width: max(1, p.MaxConcurrent), windows: ws, wave: p.assignWaves(len(hosts)),
-		group: make([]int, len(hosts)),
+		Policy: p, width: max(1, p.MaxConcurrent), windows: ws, group: make([]int, len(hosts)), end: len(hosts),
 	}
+	r.assignWavesAroundJobPhases(hosts)
 	r.maxUnavailable = r.width
 	if p.MaxUnavailable != (IntOrPercent{}) {
-		r.maxUnavailable = p.MaxUnavailable.HostCount(len(hosts))
+		r.maxUnavailable = p.MaxUnavailable.HostCount(r.end - r.first)
 	}
 	groups := map[string]int{}
 	for i := range hosts {
@@ -204,6 +211,25 @@ func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
 	r.perWave, r.perGroup = make([]attemptCount, r.waves), make([]int, len(groups))
 	return r, nil
 }
+
+// assignWavesAroundJobPhases puts BeforeJob into the first wave and AfterJob into the last one,
+// without counting either.
+func (r *scheduler) assignWavesAroundJobPhases(hosts []HostState) {
+	if len(hosts) > 1 && hosts[0].Host == BeforeJob {
+		r.first++
+	}
+	if len(hosts) > r.first+1 && hosts[len(hosts)-1].Host == AfterJob {
+		r.end--
+	}
+	r.wave = append(make([]int, r.first), r.assignWaves(r.end-r.first)...)
+	if r.end < len(hosts) {
+		r.wave = append(r.wave, r.wave[r.end-1])
+	}
+}
+
+func (r *scheduler) isCanary(i int) bool { return i >= r.first && i < min(r.first+r.Canary, r.end) }
+
+func (r *scheduler) isJobPhase(i int) bool { return i < r.first || i >= r.end }
 
 func (r *scheduler) decideNext(s *State, now time.Time) Decision {
 	var d Decision
@@ -239,7 +265,7 @@ func (r *scheduler) finalState(s *State, halted string) lifecycle.State {
 	switch {
 	case halted != "":
 		return lifecycle.StateFailed
-	case s.Canceled != "" && (r.counts.waiting > 0 || r.counts.all.failed > 0):
+	case s.Canceled != "" && (r.counts.waiting > 0 || r.counts.all.failed > 0 || r.counts.phaseFail > 0):
 		return lifecycle.StateCanceled
 	}
 	return lifecycle.StateDone
@@ -268,6 +294,9 @@ func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
 	clear(r.perGroup)
 	r.markGroupsAwaitingOthers(s)
 	c := &r.counts
+	c.awaitsFirst = r.first > 0 && s.Hosts[0].Outcome != lifecycle.OutcomeDone
+	c.awaitsHosts = r.end < len(s.Hosts) &&
+		slices.ContainsFunc(s.Hosts[:r.end], func(h HostState) bool { return h.Outcome == "" })
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
 		if h.Outage != nil && !h.isRunning() {
@@ -300,6 +329,10 @@ func (r *scheduler) markGroupsAwaitingOthers(s *State) {
 }
 
 func (r *scheduler) waitsForEarlierGroup(i int) bool {
+	switch {
+	case i >= r.first && r.counts.awaitsFirst, i >= r.end && r.counts.awaitsHosts:
+		return true
+	}
 	return r.after != nil && r.waitsForGroup[r.group[i]]
 }
 
@@ -316,6 +349,12 @@ func (r *scheduler) countEndedHost(h *HostState, i int) {
 }
 
 func (r *scheduler) countSuccessOrFailure(i int, failed bool) {
+	if r.isJobPhase(i) {
+		if failed {
+			r.counts.phaseFail = i + 1
+		}
+		return
+	}
 	wave := &r.perWave[r.wave[i]]
 	r.counts.all.hosts++
 	wave.hosts++
@@ -324,7 +363,7 @@ func (r *scheduler) countSuccessOrFailure(i int, failed bool) {
 	}
 	r.counts.all.failed++
 	wave.failed++
-	if i < r.Canary && r.counts.canaryFail == 0 {
+	if r.isCanary(i) && r.counts.canaryFail == 0 {
 		r.counts.canaryFail = i + 1
 	}
 }
@@ -332,7 +371,7 @@ func (r *scheduler) countSuccessOrFailure(i int, failed bool) {
 func (r *scheduler) countWaitingHost(h *HostState, i int) {
 	c := &r.counts
 	c.waiting++
-	c.canaryOpen = c.canaryOpen || i < r.Canary
+	c.canaryOpen = c.canaryOpen || r.isCanary(i)
 	switch {
 	case !h.isBlockedFromStarting() && !r.waitsForEarlierGroup(i):
 		c.nextWave = min(c.nextWave, r.wave[i])
@@ -347,7 +386,7 @@ func (r *scheduler) countRunningHost(h *HostState, i int, now time.Time, d *Deci
 	c.unavailable++
 	c.runningIndex = i
 	c.lastOpenedWave = max(c.lastOpenedWave, r.wave[i])
-	c.canaryOpen = c.canaryOpen || i < r.Canary
+	c.canaryOpen = c.canaryOpen || r.isCanary(i)
 	r.perGroup[r.group[i]]++
 	if r.HostDeadline == 0 {
 		return
@@ -369,6 +408,10 @@ func (r *scheduler) countRunningHost(h *HostState, i int, now time.Time, d *Deci
 // haltReason returns why the rollout must halt, or "".
 func (r *scheduler) haltReason(s *State) string {
 	c := &r.counts
+	if c.phaseFail > 0 {
+		h := &s.Hosts[c.phaseFail-1]
+		return fmt.Sprintf("%s failed: %s", h.Host, cmp.Or(h.Message, "it exceeded its deadline"))
+	}
 	if c.canaryFail > 0 {
 		h := &s.Hosts[c.canaryFail-1]
 		return fmt.Sprintf("the canary %s failed: %s", h.Host, cmp.Or(h.Message, "it exceeded its deadline"))
@@ -567,7 +610,7 @@ func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 			grouped++
 			most = r.groupWidth[group]
 			inGroup.addName(h.Host)
-		case unavailable+more > r.maxUnavailable:
+		case i < r.end && unavailable+more > r.maxUnavailable: // AfterJob takes no host out
 			limited++
 		default:
 			d.Start = append(d.Start, h.Host)

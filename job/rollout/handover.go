@@ -49,7 +49,7 @@ func (r *scheduler) checkNeedsOtherDriver(s *State, next Decision) (refusal erro
 		case h.Outcome != "":
 		case h.driverErr != nil:
 			refusal = h.driverErr
-			blocksOthers = blocksOthers || h.isRunning() || i < r.Canary && waitsForCanary ||
+			blocksOthers = blocksOthers || h.isRunning() || r.isCanary(i) && waitsForCanary ||
 				h.Outage != nil && next.Blocked
 		case h.isRunning():
 			return nil

@@ -51,7 +51,7 @@ func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 		journal: &hostJournal{Journal: d.Journal, rollout: d.lease},
 	}
 	d.running[i] = h
-	if d.state.Canceled != "" {
+	for range d.state.cancels { // a second request ends the waits of Finally steps
 		h.journal.requestCancel("rollout "+d.rollout.ID, "canceled "+d.state.Canceled)
 	}
 	if held := d.state.Hosts[i].Held; held != "" {
@@ -107,7 +107,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 		}
 		if detail != told {
 			h.d.notifyObservers(lifecycle.Event{
-				Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Target: h.name, Detail: detail,
+				Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Node: h.name, Detail: detail,
 			})
 		}
 		told = detail
@@ -196,7 +196,7 @@ func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lif
 
 // checkLockedByOtherRun returns the error with which another run's lock refuses this run, or nil.
 func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
-	if h.d.rollout.ReadOnly {
+	if h.d.rollout.ReadOnly || IsJobPhase(h.name) {
 		return nil
 	}
 	// The run's own ID would tie the run to the host's lock, which a plan that only reads avoids.

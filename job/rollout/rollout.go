@@ -24,6 +24,18 @@ func planKindOfJob(job Job) string { return lifecycle.JobKindPrefix + cmp.Or(job
 // DefaultPollInterval is the default of [Rollout.PollInterval].
 const DefaultPollInterval = 10 * time.Second
 
+// Reserved names for the first and the last of [Rollout.Hosts]. Their plans are about the job as a
+// whole. BeforeJob must succeed before any other host starts, and AfterJob starts when all others
+// have ended. Neither can be skipped, or is a canary, and a failure of either halts the rollout.
+// Their plans need a [lifecycle.Plan].Lock, because other jobs have the same names.
+const (
+	BeforeJob = "before-job"
+	AfterJob  = "after-job"
+)
+
+// IsJobPhase reports whether host is [BeforeJob] or [AfterJob].
+func IsJobPhase(host string) bool { return host == BeforeJob || host == AfterJob }
+
 // pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Health].
 const pollTimeout = 30 * time.Second
 
@@ -62,9 +74,14 @@ type Rollout struct {
 	// Hosts may have an underscore: see [lifecycle.JobOfRun]. Default: the old run continues at the
 	// step that failed, as with [lifecycle.Retry].
 	Replan func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error)
-	// ShouldRetry reports whether a failed run continues at its failed step although Replan is set.
-	// Default: false.
-	ShouldRetry func(failed lifecycle.Status) bool
+	// IsFatal reports whether the failure of a host's run halts the rollout, whatever its failure
+	// budget. Default: false.
+	IsFatal func(failed lifecycle.Status) bool
+	// CheckLeftBehind is called at the end for each host that was started, and has failed or was
+	// skipped since. runs has the IDs of the host's runs; a run may not exist. An error, which
+	// describes the host's state, makes the rollout end with [lifecycle.StateFailed]. Default: such
+	// hosts do not keep a rollout from being done.
+	CheckLeftBehind func(ctx context.Context, host string, runs []string) error
 	// Required lists hosts without which the rollout is not done, such as a final action. If such a
 	// host is refused or skipped, the other hosts continue, and the rollout then ends with
 	// [lifecycle.StateFailed]. After [Reopen], the host is tried again.
@@ -111,7 +128,8 @@ type Rollout struct {
 // takes no requests.
 //
 // The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or
-// failed within the budget. Otherwise it carries a [lifecycle.StateError] with the state:
+// failed within the budget; see also [Rollout.CheckLeftBehind]. Otherwise it carries a
+// [lifecycle.StateError] with the state:
 //   - [lifecycle.StateFailed]: the policy halted the rollout, and the error says why;
 //   - [lifecycle.StateCanceled]: the rollout was canceled;
 //   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it
@@ -121,8 +139,7 @@ type Rollout struct {
 // hosts, [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a
 // [lifecycle.LockedError] while another driver holds it.
 //
-// Observers are told of the rollout, whose steps are the hosts, and of every run; one event at a
-// time.
+// Observers are told of the rollout, of its hosts and of their runs; one event at a time.
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	const op = "rollout.Run"
 	if r.Plan == nil {
@@ -171,7 +188,10 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 			"no hosts are selected: name at least one; an empty selection never means all")
 	}
 	seen := make(map[string]bool, len(a.Hosts))
-	for _, h := range a.Hosts {
+	for i, h := range a.Hosts {
+		if h == BeforeJob && i > 0 || h == AfterJob && i < len(a.Hosts)-1 {
+			return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "the host name %s is reserved: rename the host", h)
+		}
 		if h == "" || seen[h] {
 			return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "Rollout.Hosts has a duplicate or empty name: %q", h)
 		}
@@ -193,7 +213,10 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	order := map[string]int{}
 	groups := make(map[string]string, len(a.Hosts))
 	for _, h := range a.Hosts {
-		g := r.Group(h)
+		g := h
+		if !IsJobPhase(h) {
+			g = r.Group(h)
+		}
 		if groups[h] = g; order[g] == 0 {
 			order[g] = len(order) + 1
 		}
@@ -369,7 +392,8 @@ func (d *driver) initState(a planArgs, s State) (err error) {
 
 // driveRollout runs the rest of the rollout.
 func (d *driver) driveRollout(ctx context.Context, op string) error {
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: planKindOfJob(d.rollout.Job)})
+	start := d.Now()
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
 	d.pollControlRequests(ctx) // a request to cancel must take effect before any further step
 	state, err := d.runHosts(jobscope.New(ctx))
 	if d.stopCause == nil {
@@ -382,7 +406,10 @@ func (d *driver) driveRollout(ctx context.Context, op string) error {
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
 	}
-	end := lifecycle.Event{Type: lifecycle.EventEnd, State: state, Detail: d.formatSummary()}
+	end := lifecycle.Event{
+		Type: lifecycle.EventJobEnd, State: state, Detail: d.formatSummary(), Duration: d.Now().Sub(start),
+		ErrorKind: lifecycle.KindOf(err),
+	}
 	if err != nil {
 		end.Detail = err.Error()
 	}
@@ -411,14 +438,37 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for state == lifecycle.StateOpen && d.stopCause == nil {
 		state = d.decideAndWait(ctx)
 	}
-	if why := d.state.describeSkippedRequiredHosts(); why != "" && state == lifecycle.StateDone && d.stopCause == nil {
-		d.recordHalt(ctx, why)
-		state = lifecycle.StateFailed
+	if state == lifecycle.StateDone && d.stopCause == nil {
+		if why := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); why != "" {
+			d.recordHalt(ctx, why)
+			state = lifecycle.StateFailed
+		}
 	}
 	if d.stopCause != nil {
 		return lifecycle.StateOpen, d.stopCause
 	}
 	return state, d.finalError(state)
+}
+
+// describeHostsLeftBehind returns the errors of [Rollout.CheckLeftBehind], or "".
+func (d *driver) describeHostsLeftBehind(ctx context.Context) string {
+	if d.rollout.CheckLeftBehind == nil {
+		return ""
+	}
+	var hosts nameList
+	for i := range d.state.Hosts {
+		h := &d.state.Hosts[i]
+		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone {
+			continue
+		}
+		err := guard.Call("CheckLeftBehind", func() error {
+			return d.rollout.CheckLeftBehind(ctx, h.Host, append(slices.Clone(h.EarlierRuns), h.Run))
+		})
+		if err != nil {
+			hosts.addName(h.Host + ": " + err.Error())
+		}
+	}
+	return hosts.String()
 }
 
 // decideAndWait makes one decision, applies it, and waits for the next event. The result is
@@ -532,7 +582,7 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 	if h.Attempts > 0 {
 		records, err := d.Journal.Records(ctx, h.Run)
 		if lifecycle.KindOf(err).Temporary() { // decide again after a poll
-			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Step: h.Host, Detail: err.Error()})
+			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Node: h.Host, Detail: err.Error()})
 			return false
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
@@ -556,7 +606,7 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 	}
 	h.markStarted(intent, d.Now())
 	d.state.LastStarted = i + 1
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: h.Host, Index: i + 1})
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
 	d.launchHostRun(ctx, i, h.Attempts > 1)
 	return true
 }
@@ -565,7 +615,7 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 func (r *Rollout) needsNewPlan(records []lifecycle.Record) bool {
 	run := lifecycle.Summarize(records)
 	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
-	return r.Replan != nil && hasFailed && (r.ShouldRetry == nil || !r.ShouldRetry(run))
+	return r.Replan != nil && hasFailed
 }
 
 // appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
@@ -738,6 +788,9 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
 			rec.State = lifecycle.StateRefused
 		}
+		if !d.haltIfFatal(ctx, h, rec.Message) {
+			return
+		}
 	} else if h.Overdue {
 		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.Timeout
 		rec.Message = fmt.Sprintf("the host was done, but ran longer than %v", d.rules.HostDeadline)
@@ -745,6 +798,26 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	if d.applyConclusion(ctx, res.run, &rec) {
 		d.recordHostResult(ctx, rec)
 	}
+}
+
+// haltIfFatal halts the rollout if [Rollout.IsFatal] says so, and reports whether the host's result
+// may be recorded. The halt is recorded first, so that a crash cannot lose it.
+func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) bool {
+	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
+		return true
+	}
+	run, err := lifecycle.StatusOf(ctx, d.Journal, h.Run)
+	switch {
+	case errors.Is(err, lifecycle.NotFound): // refused at planning
+		return true
+	case err != nil:
+		d.stopRollout(err)
+		return false
+	case !d.rollout.IsFatal(run):
+		return true
+	}
+	d.recordHalt(ctx, h.Host+" failed: "+failure)
+	return d.state.Halted != ""
 }
 
 // recordHostResult records the result of a host.
@@ -758,10 +831,16 @@ func (d *driver) recordHostResult(ctx context.Context, rec lifecycle.Record) {
 		return
 	}
 	i := d.index[rec.Step]
-	d.state.Hosts[i].markEnded(rec, d.Now())
-	d.emitEvent(lifecycle.Event{
-		Type: lifecycle.EventResult, Step: rec.Step, Index: i + 1, Outcome: rec.Outcome, Detail: rec.Message,
-	})
+	h := &d.state.Hosts[i]
+	end := lifecycle.Event{
+		Type: lifecycle.EventHostEnd, Node: h.Host, Run: h.Run, Index: i + 1, Outcome: rec.Outcome, State: rec.State,
+		ErrorKind: rec.Kind, Detail: rec.Message,
+	}
+	if h.isRunning() {
+		end.Duration = d.Now().Sub(h.Started)
+	}
+	h.markEnded(rec, d.Now())
+	d.emitEvent(end)
 }
 
 // markStarted applies the intent with which the rollout starts the host.
@@ -792,29 +871,32 @@ func (d *driver) finalError(state lifecycle.State) error {
 	case lifecycle.StateDone:
 		return nil
 	case lifecycle.StateCanceled:
-		return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "canceled %s; %s", d.state.Canceled, d.formatSummary())
+		text := fmt.Sprintf("canceled %s; %s", d.state.Canceled, d.formatSummary())
+		return &lifecycle.Error{Op: "rollout", Kind: lifecycle.Canceled, Err: d.newEndError(text)}
 	default:
 		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
-		return &lifecycle.Error{Op: "rollout", Kind: d.firstHostErrorKind(), Err: &haltedError{text, d.failures}}
+		return &lifecycle.Error{Op: "rollout", Kind: d.firstHostErrorKind(), Err: d.newEndError(text)}
 	}
 }
 
-// haltedError is the cause of a failed rollout. It unwraps to the error of each failed host, in the
-// order of the hosts. A host that failed in an earlier process has only its text.
-type haltedError struct {
-	text  string
-	hosts map[int]error
+// EndError is the cause of a rollout that has failed or was canceled.
+type EndError struct {
+	Message string
+	// Hosts has the error of each host that failed in this process, in the order of the hosts.
+	Hosts []error
 }
 
-func (e *haltedError) Error() string { return e.text }
+func (e *EndError) Error() string { return e.Message }
 
 // Unwrap makes [errors.As] find the cause of a host's failure.
-func (e *haltedError) Unwrap() []error {
-	var errs []error
-	for _, i := range slices.Sorted(maps.Keys(e.hosts)) {
-		errs = append(errs, e.hosts[i])
+func (e *EndError) Unwrap() []error { return e.Hosts }
+
+func (d *driver) newEndError(message string) *EndError {
+	e := &EndError{Message: message}
+	for _, i := range slices.Sorted(maps.Keys(d.failures)) {
+		e.Hosts = append(e.Hosts, d.failures[i])
 	}
-	return errs
+	return e
 }
 
 // firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when
@@ -865,7 +947,8 @@ func (d *driver) reportBlockReasons(why []BlockReason) {
 }
 
 func (d *driver) emitEvent(e lifecycle.Event) {
-	e.Time, e.Run, e.Target, e.Total = d.Now(), d.rollout.ID, d.lease.Target, len(d.state.Hosts)
+	e.Time = d.Now()
+	e.Total = len(d.state.Hosts)
 	d.notifyObservers(e)
 }
 
@@ -873,6 +956,8 @@ func (d *driver) emitEvent(e lifecycle.Event) {
 func (d *driver) notifyObservers(e lifecycle.Event) {
 	d.observerMu.Lock()
 	defer d.observerMu.Unlock()
+	e.Job = d.rollout.ID
+	e.Operation = cmp.Or(d.rollout.Job.Operation, d.rollout.Job.Kind, "rollout")
 	d.observers.Notify(e)
 }
 
@@ -909,6 +994,9 @@ func (d *driver) pollControlRequests(ctx context.Context) {
 		if !isCancelRequest(asked[d.handledRequests]) || d.handledRequests >= d.oldRequests {
 			d.applyControlRequest(ctx, asked[d.handledRequests])
 		}
+	}
+	if err := d.state.CheckNotStopped(); err != nil {
+		d.stopRollout(err)
 	}
 }
 

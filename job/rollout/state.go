@@ -15,11 +15,12 @@ import (
 
 // Job is the stored request from which package job restores a rollout, in any process.
 type Job struct {
-	Kind   string            `json:"kind,omitempty"`
-	Args   json.RawMessage   `json:"args,omitempty"`  // the spec
-	Facts  json.RawMessage   `json:"facts,omitempty"` // read from the cluster at the submission
-	Labels map[string]string `json:"labels,omitempty"`
-	Claims []string          `json:"claims,omitempty"`
+	Kind      string            `json:"kind,omitempty"`
+	Operation string            `json:"operation,omitempty"` // for display; default: Kind
+	Args      json.RawMessage   `json:"args,omitempty"`      // the spec
+	Facts     json.RawMessage   `json:"facts,omitempty"`     // read from the cluster at the submission
+	Labels    map[string]string `json:"labels,omitempty"`
+	Claims    []string          `json:"claims,omitempty"`
 	// IgnoresOpenRuns admits the job even if one of its unclaimed hosts has an open run.
 	IgnoresOpenRuns bool `json:"ignoresRuns,omitempty"`
 }
@@ -276,10 +277,15 @@ func (s *State) applyControlRequest(req lifecycle.Request, index map[string]int)
 	switch {
 	case action == ActionPause && host == "":
 		s.Paused = formatActorAndReason(req)
+	case action == ActionStop && host == "":
+		s.Paused = formatActorAndReason(req)
+		s.Stopped = true
 	case action == ActionResume && host == "":
 		s.Paused = ""
+		s.Stopped = false
 	case isCancelRequest(req):
 		s.Canceled = formatActorAndReason(req)
+		s.cancels++
 	case action == ActionHold && waits:
 		s.Hosts[i].Held = formatActorAndReason(req)
 	case action == ActionUnhold && known:
@@ -291,6 +297,15 @@ func (s *State) applyControlRequest(req lifecycle.Request, index map[string]int)
 		return false
 	}
 	return true
+}
+
+// CheckNotStopped returns a [lifecycle.Canceled] error if no process may drive the rollout: see
+// [Control.Stop].
+func (s *State) CheckNotStopped() error {
+	if s.Stopped && s.Canceled == "" {
+		return lifecycle.Canceled.Errorf("paused %s", s.Paused)
+	}
+	return nil
 }
 
 // isCancelRequest reports whether a request ends the rollout.

@@ -13,7 +13,7 @@
 //	cfs := csm.NewCFS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // a services.Configuration
 //	cps := csm.NewCPS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // a services.Projection
 //	ims := csm.NewIMS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // an ncn.Images
-//	goss := csm.NewGoss(csm.Config{})                                        // an ncn.Checks
+//	goss := csm.NewGoss(csm.Config{})                                        // an ncn.Goss
 //
 //	bmcs := csm.Chain{creds, csm.NewSCSD(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens})} // "bmc/x3000c0s7b0"
 //	locks := csm.NewLocks(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens})                 // a power.Locks

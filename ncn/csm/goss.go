@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Goss is the [ncn.Checks] of the goss-servers of a CSM site (Cray-HPE/csm-testing,
+// Goss is the [ncn.Goss] of the goss-servers of a CSM site (Cray-HPE/csm-testing,
 // goss-testing/dat/goss-servers.cfg): one `goss serve` for each suite, on the node itself, at
 // http://NODE.hmn:PORT/SUITE. Goss sends no token, because the goss-servers need none. Goss is safe
 // for concurrent use.
@@ -27,7 +27,7 @@ type Goss struct {
 	nodes map[string]Override
 }
 
-var _ ncn.Checks = (*Goss)(nil)
+var _ ncn.Goss = (*Goss)(nil)
 
 const (
 	gossTimeout  = 10 * time.Minute

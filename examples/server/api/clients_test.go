@@ -167,7 +167,7 @@ func TestGeneratedClientSendsTheFlows(t *testing.T) {
 	w.runAgainstBubble(t, "flows.js", func(t *testing.T) (embeddedServer, scenes) {
 		var notes recordingPlugins
 		layout := fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Compute: 4}
-		e := newEmbeddedServer(t, layout, map[string]maintenance.Plugin{"os_upgrade": notes.newPlugin()})
+		e := newEmbeddedServer(t, layout, notes.newAction("os_upgrade", ncn.Drained))
 		e.createComputeGroups()
 		t.Cleanup(func() {
 			states, err := e.Site.NodeStates(context.Background(), "ncn-m002", "ncn-w001", "ncn-w002")
@@ -201,13 +201,9 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		return lifecycle.Internal.Errorf("%s\n  the second line of the output", hostileHTML)
 	}
 	e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000},
-		map[string]maintenance.Plugin{
-			"flash": {Steps: func(maintenance.Task) ([]lifecycle.Step, error) {
-				return []lifecycle.Step{
-					{ID: "flash", Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash},
-				}, nil
-			}},
-		})
+		newFlashAction(func(ncn.Task) []lifecycle.Step {
+			return []lifecycle.Step{{Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash}}
+		}))
 	e.Jobs = e.Jobs.With(lifecycle.WithActor("alice"), lifecycle.WithOwner("lifecycle@admin01 pid 4711"))
 	var id string
 	submit := func(spec job.Spec) {

@@ -37,10 +37,11 @@ func tokenIsScope(r *http.Request) (api.Caller, error) {
 	return api.Caller{Name: "alice", Scopes: []string{scope}}, nil
 }
 
-func newEmbeddedServer(t *testing.T, layout fakes.Layout, plugins map[string]maintenance.Plugin) embeddedServer {
+func newEmbeddedServer(t *testing.T, layout fakes.Layout, actions ...ncn.Action) embeddedServer {
 	world := fakes.NewCluster(t, layout)
 	site := world.Site()
-	jobs := job.New(site.Journal, ncn.Kind(site), maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}),
+	site.Actions = actions
+	jobs := job.New(site.Journal, ncn.Kind(site), maintenance.Kind(maintenance.Config{Site: site}),
 		crus.Kind(crus.Session{Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm()}))
 	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: tokenIsScope, BasePath: "/lifecycle/"})
 	mux := http.NewServeMux()
@@ -57,7 +58,7 @@ func (e embeddedServer) sendRequest(scope, method, path, body string) *httptest.
 }
 
 func TestLocationBelowAPrefix(t *testing.T) {
-	e := newEmbeddedServer(t, fakes.Layout{Workers: 3}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 3})
 	for path, body := range map[string]string{
 		"/lifecycle/ncn/reboot":              `{"hosts":["ncn-w001"]}`,
 		"/lifecycle/apis/nls/v1/ncn/rebuild": `{"hosts":["ncn-w002"]}`,
@@ -71,13 +72,13 @@ func TestLocationBelowAPrefix(t *testing.T) {
 }
 
 func TestServerWithoutAuthorizerRefusesEverybody(t *testing.T) {
-	e := newEmbeddedServer(t, fakes.Layout{Workers: 1}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 1})
 	e.Authorize = nil
 	require.Equal(t, 401, e.sendRequest(api.Admin, "GET", "/lifecycle/ncn/reboot", "").Code)
 }
 
 func TestFaultOfTheAuthorizerIsLoggedAndNotSent(t *testing.T) {
-	e := newEmbeddedServer(t, fakes.Layout{Workers: 1}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 1})
 	var log strings.Builder
 	e.Log = slog.New(slog.NewTextHandler(&log, nil))
 	e.Authorize = func(*http.Request) (api.Caller, error) { return api.Caller{}, errors.New("ldap://canary") }
@@ -97,8 +98,7 @@ func TestOnlyTheKindsOfTheJobServiceHaveRoutes(t *testing.T) {
 }
 
 func TestReaderSeesNoPluginMetadata(t *testing.T) {
-	plugin := (&recordingPlugins{}).newPlugin()
-	e := newEmbeddedServer(t, fakes.Layout{Workers: 2}, map[string]maintenance.Plugin{"flash": plugin})
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 2}, (&recordingPlugins{}).newAction("flash", ncn.Drained))
 	created := e.sendRequest(api.Admin, "POST", "/lifecycle/v1/maintenance",
 		`{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
 		"maintenance_at": "2999-01-01 00:00:00", "workflow": "default", "metadata": {"a": "canary"},

@@ -7,14 +7,17 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // estimateTimeLeft assumes that each further host takes the median time of the done hosts of its
-// group, or else of the job. Windows, soak times and outages are not counted.
+// group, or else of the job. Windows, soak times, outages and the actions of the job's own
+// phases are not counted.
 func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool) {
+	nodes := withoutJobPhases(j.Hosts)
 	var all []time.Duration
 	byGroup := map[string][]time.Duration{}
-	for _, h := range j.Hosts {
+	for _, h := range nodes {
 		if h.State == job.HostDone {
 			took := h.Ended.Sub(h.Started)
 			all, byGroup[h.Group] = append(all, took), append(byGroup[h.Group], took)
@@ -28,7 +31,7 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 		typical[group] = medianDuration(times)
 	}
 	queues := map[string][]time.Duration{} // the time that each host needs; by group if groups take turns
-	for _, h := range j.Hosts {
+	for _, h := range nodes {
 		queue, needs := "", cmp.Or(typical[h.Group], overall)
 		if j.Policy.Serial {
 			queue = h.Group
@@ -48,6 +51,10 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 		left += estimateMakespan(queue, width)
 	}
 	return left, true
+}
+
+func withoutJobPhases(hosts []job.HostStatus) []job.HostStatus {
+	return slices.DeleteFunc(slices.Clone(hosts), func(h job.HostStatus) bool { return rollout.IsJobPhase(h.Name) })
 }
 
 func medianDuration(times []time.Duration) time.Duration {

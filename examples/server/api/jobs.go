@@ -2,6 +2,8 @@ package api
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -77,6 +79,9 @@ type JobRequest struct {
 
 	// Configuration is set in CFS together with the image. Default: each node keeps its own.
 	Configuration string `json:"desiredCfsConfig,omitempty"`
+	// Actions and Checks name those of the site, with their parameters: see [ncn.Spec].
+	Actions []ncn.Use `json:"actions,omitempty"`
+	Checks  []ncn.Use `json:"checks,omitempty"`
 	// Waive has the health checks to go on without, each with a reason: see [ncn.Waivers].
 	Waive map[string]string `json:"waive,omitempty"`
 }
@@ -86,7 +91,7 @@ func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{MaxConcurrent: 1},
-			Configuration: in.Configuration, Waive: in.Waive,
+			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive,
 			Unreachable: in.Unreachable, Backup: in.Backup,
 		}
 		if op.Rebuilds() {
@@ -139,7 +144,11 @@ func isJobOfOperation(status job.Status, op ncn.Op) bool {
 func (s *Server) newListJobsHandler(op ncn.Op) Handler {
 	return Handle(func(c *Call, _ None) (JobList, error) {
 		all, err := s.listJobsOfKind(c, ncn.Spec{})
-		return JobList{slices.DeleteFunc(all, func(j job.Status) bool { return !isJobOfOperation(j, op) })}, err
+		all = slices.DeleteFunc(all, func(j job.Status) bool { return !isJobOfOperation(j, op) })
+		for i := range all {
+			hideParameters(c, &all[i])
+		}
+		return JobList{all}, err
 	})
 }
 
@@ -162,7 +171,45 @@ func (s *Server) newGetJobHandler(op ncn.Op) Handler {
 		if err != nil {
 			return job.Status{}, err
 		}
-		return s.Jobs.Describe(c.Context(), id)
+		status, err := s.Jobs.Describe(c.Context(), id)
+		hideParameters(c, &status)
+		return status, err
+	})
+}
+
+// hideParameters removes the parameters of actions and checks from a job on nodes, unless the
+// caller has the scope admin.
+func hideParameters(c *Call, status *job.Status) {
+	spec, err := job.SpecOf[ncn.Spec](*status)
+	if err != nil || c.Caller.hasScope(Admin) || !hasParameters(spec) {
+		return
+	}
+	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
+		for i := range uses {
+			uses[i].Params = nil
+		}
+	}
+	status.Spec, _ = json.Marshal(spec) // the spec was read from JSON
+	hideCopiesOfParameters(status)
+}
+
+func hasParameters(spec ncn.Spec) bool {
+	return slices.ContainsFunc(slices.Concat(spec.Actions, spec.Checks), func(u ncn.Use) bool {
+		return len(u.Params) > 0
+	})
+}
+
+// hideCopiesOfParameters removes the arguments of the steps, which an action may make of its
+// parameters, and the advice whose spec has parameters.
+func hideCopiesOfParameters(status *job.Status) {
+	for _, h := range status.Hosts {
+		for i := range h.Steps {
+			h.Steps[i].Args = nil
+		}
+	}
+	status.Advice = slices.DeleteFunc(status.Advice, func(a job.Advice) bool {
+		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
+		return a.Spec != nil && (err != nil || hasParameters(spec))
 	})
 }
 
@@ -184,7 +231,7 @@ func (s *Server) newJobActionHandler(op ncn.Op) Handler {
 		}
 		switch ctx, jobs, action := c.Context(), s.jobServiceAsCaller(c), c.PathValue("action"); action {
 		case "retry":
-			err = jobs.Retry(ctx, id)
+			err = retryJob(ctx, jobs, id)
 		case "continue":
 			err = jobs.Continue(ctx, id)
 		case "skip":
@@ -196,7 +243,7 @@ func (s *Server) newJobActionHandler(op ncn.Op) Handler {
 		case "pause":
 			err = jobs.Pause(ctx, id, "asked over HTTP")
 		case "resume":
-			err = jobs.Resume(ctx, id)
+			err = jobs.Unpause(ctx, id)
 		default:
 			err = lifecycle.NotFound.Errorf(
 				"a job has no action %.40q; use continue, retry, rerun, pause, resume or skip?host=NAME",
@@ -207,4 +254,19 @@ func (s *Server) newJobActionHandler(op ncn.Op) Handler {
 		"action", "Only rerun makes a new job, and answers 202.",
 		stringSchema("continue", "retry", "rerun", "pause", "resume", "skip"),
 	}, parameter{"host", "The host that skip leaves out.", stringSchema()})
+}
+
+// retryJob continues a job that has failed or was canceled. Unlike the action continue, retry is
+// refused for an open job, and never releases a held host.
+func retryJob(ctx context.Context, jobs *job.Service, id string) error {
+	status, err := jobs.Get(ctx, id)
+	switch {
+	case err != nil:
+		return err
+	case status.State == lifecycle.StateOpen:
+		return lifecycle.Precondition.Errorf("job %s is open, so there is nothing to retry", id)
+	case slices.ContainsFunc(status.Hosts, func(h job.HostStatus) bool { return h.State == job.HostHeld }):
+		return lifecycle.Precondition.Errorf("job %s has held hosts; use continue, which releases them", id)
+	}
+	return jobs.Continue(ctx, id)
 }

@@ -12,8 +12,8 @@ import (
 )
 
 // maintenanceContract is Fenix's maintenance API. Where its document is silent:
-//   - PUT continues a failed session at the step that failed. Fields in the body replace those of
-//     the session before that. The body may be missing.
+//   - PUT continues a failed session, and repeats no action that has succeeded. Fields in the body
+//     replace those of the session before that. The body may be missing.
 //   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are
 //     422.
 //   - While a session has a host, another one for that host at the same time is 409. An equal one
@@ -113,11 +113,7 @@ func redactPluginMetadata(session *maintenance.Session, status *job.Status) {
 	for i := range session.Actions {
 		session.Actions[i].Metadata = nil
 	}
-	for _, h := range status.Hosts {
-		for i := range h.Steps {
-			h.Steps[i].Args = nil // a plug-in may make them of the metadata
-		}
-	}
+	hideCopiesOfParameters(status)
 }
 
 // newOptionalBodyHandler returns a handler for requests whose body may be missing, which means {}.

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // recordingPlugins are plug-ins that write down what they did, and a source of downloads that has
@@ -35,20 +36,18 @@ func (n *recordingPlugins) Copy(_ context.Context, url string, w io.Writer, _ in
 	return err
 }
 
-func (n *recordingPlugins) newPlugin() maintenance.Plugin {
-	return maintenance.Plugin{Steps: func(t maintenance.Task) ([]lifecycle.Step, error) {
-		text := strings.TrimSpace(fmt.Sprint(t.Action.Plugin, " ", t.Host.Name))
-		return []lifecycle.Step{{ID: t.Action.Plugin, Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			if n.broken == text {
-				return lifecycle.Precondition.Errorf("%s is broken", text)
-			}
-			n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["openstack_release"], " ",
-				t.Action.Metadata["upgrade"]))
-			return nil
-		}}}, nil
-	}}
+func (n *recordingPlugins) newAction(name string, phase ncn.Phase) ncn.Action {
+	record := func(_ context.Context, t ncn.Task) error {
+		text := strings.TrimSpace(t.Name + " " + t.Node.Name)
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.broken == text {
+			return lifecycle.Precondition.Errorf("%s is broken", text)
+		}
+		n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["openstack_release"], " ", t.Params["upgrade"]))
+		return nil
+	}
+	return ncn.Action{Name: name, Phase: phase, Applies: ncn.OnRequest, Do: ncn.Func(record)}
 }
 
 func (n *recordingPlugins) failOn(what string) {
@@ -57,10 +56,12 @@ func (n *recordingPlugins) failOn(what string) {
 	n.broken = what
 }
 
-func (n *recordingPlugins) maintenanceConfig(folder string) maintenance.Config {
-	return maintenance.Config{Source: n, DownloadDir: folder, Plugins: map[string]maintenance.Plugin{
-		"prepare": n.newPlugin(), "esw_upgrade": n.newPlugin(), "os_upgrade": n.newPlugin(), "finalize": n.newPlugin(),
-	}}
+// fenixActions returns the plug-ins in Fenix's document.
+func (n *recordingPlugins) fenixActions() []ncn.Action {
+	return []ncn.Action{
+		n.newAction("prepare", ncn.BeforeJob), n.newAction("os_upgrade", ncn.Drained),
+		n.newAction("esw_upgrade", ncn.Drained), n.newAction("finalize", ncn.AfterJob),
+	}
 }
 
 // The hosts in Fenix's document.

@@ -111,7 +111,7 @@ func TestOpenAPI(t *testing.T) {
 }
 
 func TestOpenAPIServesAGeneratedClient(t *testing.T) {
-	e := newEmbeddedServer(t, fakes.Layout{Workers: 3}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 3})
 	doc, text := loadOpenAPI(t, e.Handler(), "/openapi.json")
 	boot, bootText := loadOpenAPI(t, e.Handler(), "/openapi-boot.json")
 	for _, d := range []*openapi3.T{doc, boot} {

@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/ncn"
 )
 
 const (
@@ -52,7 +53,7 @@ type JobSummary struct {
 	Actor     string                `json:"actor,omitempty"`
 	Began     time.Time             `json:"began"`
 	FirstHost string                `json:"firstHost,omitempty"`
-	Counts    map[job.HostState]int `json:"counts"` // of hosts, by state
+	Counts    map[job.HostState]int `json:"counts"` // of nodes, by state
 }
 
 // JobSummaries is the reply of GET /jobs.
@@ -70,9 +71,9 @@ type JobProgress struct {
 	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host,
 	// and while the job is paused, halted or canceled.
 	SecondsLeft *int `json:"secondsLeft,omitempty"`
-	// Next are the commands with which an operator goes on after a failure, a pause or at a
-	// handover.
-	Next []string `json:"next,omitempty"`
+	// Hints and Next are the job's advice as things to check, and as commands of ncnctl.
+	Hints []string `json:"hints,omitempty"`
+	Next  []string `json:"next,omitempty"`
 }
 
 func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
@@ -95,11 +96,11 @@ func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
 	}
 	for _, j := range all {
 		summary := JobSummary{
-			ID: j.ID, Operation: jobOperationOrKind(j), State: j.State, Paused: j.Paused, Actor: j.Actor,
+			ID: j.ID, Operation: j.Operation, State: j.State, Paused: j.Paused, Actor: j.Actor,
 			Began:  j.Began,
 			Counts: map[job.HostState]int{},
 		}
-		for _, h := range j.Hosts {
+		for _, h := range withoutJobPhases(j.Hosts) {
 			summary.FirstHost = cmp.Or(summary.FirstHost, h.Name)
 			summary.Counts[h.State]++
 		}
@@ -108,46 +109,22 @@ func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
 	return reply, nil
 }
 
-func jobOperationOrKind(j job.Status) string {
-	if spec, err := job.SpecOf[ncn.Spec](j); err == nil {
-		return string(spec.Op)
-	}
-	return j.Kind
-}
-
 func (s *Server) getJobProgress(c *Call, _ None) (JobProgress, error) {
 	j, err := s.Jobs.Overview(c.Context(), c.PathValue("id"))
 	if err != nil {
 		return JobProgress{}, err
 	}
-	p := JobProgress{Job: j, Operation: jobOperationOrKind(j), Now: time.Now().UTC(), Next: s.suggestNcnctlCommands(j)}
-	p.Job.Spec = nil // may have the metadata of plug-ins
+	p := JobProgress{Job: j, Operation: j.Operation, Now: time.Now().UTC()}
+	p.Job.Spec = nil // may have the parameters of actions
+	moveTo := ""
+	if _, isLocal := s.Site.Journal.(*journal.Dir); isLocal {
+		moveTo = "NODE"
+	}
+	p.Hints, p.Next = advice.Render(j, moveTo, func(args ...string) string {
+		return "ncnctl " + strings.Join(args, " ") // only IDs and names of hosts, which need no quotes
+	})
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
 		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
 	}
 	return p, nil
-}
-
-// maxAdvisedHosts is the number of failed hosts that get a command of their own.
-const maxAdvisedHosts = 3
-
-// suggestNcnctlCommands leaves the repair of a node to "ncnctl show", which asks the node.
-func (s *Server) suggestNcnctlCommands(j job.Status) (commands []string) {
-	if _, isLocal := s.Site.Journal.(*journal.Dir); j.NeedsHandover && isLocal {
-		return []string{"ncnctl move NODE"}
-	} else if j.NeedsHandover {
-		return []string{"ncnctl continue " + j.ID + "   # on another node"}
-	}
-	for _, h := range j.Hosts {
-		if h.State.IsFailure() && h.State != job.HostCanceled && len(commands) < maxAdvisedHosts {
-			commands = append(commands, "ncnctl show "+h.Name)
-		}
-	}
-	isPaused := j.State == lifecycle.StateOpen && j.Paused != ""
-	// a single run has no spec
-	canReopen := j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone && j.Spec != nil
-	if isPaused || canReopen {
-		commands = append(commands, "ncnctl continue "+j.ID)
-	}
-	return commands
 }

@@ -37,7 +37,7 @@ func getJSON[T any](t *testing.T, e embeddedServer, path string) (reply T) {
 
 func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 8}, nil)
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 8})
 		e.serveJobs(t)
 		hosts, err := lifecycle.ExpandHosts("ncn-m[002-003]", "ncn-w[001-008]")
 		require.NoError(t, err)
@@ -61,18 +61,22 @@ func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 	})
 }
 
+func newFlashAction(steps ncn.Steps) ncn.Action {
+	return ncn.Action{Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: steps}
+}
+
 func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		flash := maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
-			args, err := json.Marshal(task.Action.Metadata)
+		flash := newFlashAction(func(task ncn.Task) []lifecycle.Step {
+			args, _ := json.Marshal(task.Params)
 			do := func(ctx context.Context) error {
 				lifecycle.NotifyWaiting(ctx, "the firmware", "40% are written")
 				time.Sleep(5 * time.Minute)
 				return lifecycle.Internal.Errorf("bad checksum")
 			}
-			return []lifecycle.Step{{ID: "flash", Effect: lifecycle.Idempotent, Args: args, Do: do}}, err
-		}}
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, map[string]maintenance.Plugin{"flash": flash})
+			return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: do}}
+		})
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, flash)
 		e.serveJobs(t)
 		id, err := e.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{"ncn-w001", "ncn-w002"}, State: maintenance.StateWaiting, Workflow: "default",
@@ -101,7 +105,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		assert.Equal(t, lifecycle.OutcomeFailed, steps[at].Outcome)
 		assert.Contains(t, steps[at].Output, "bad checksum")
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
-		assert.Equal(t, []string{"ncnctl show ncn-w001", "ncnctl continue " + id},
+		assert.Equal(t, []string{"ncnctl show ncn-w001", "ncnctl continue " + id + "   # once the cause is corrected"},
 			getJSON[api.JobProgress](t, e, "/jobs/"+id).Next)
 		assert.Equal(t, 404, e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+id, "").Code, "a job is no host's run")
 	})
@@ -109,7 +113,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 
 func TestJobsOfAllKindsAreListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, nil)
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
 		require.NoError(t, e.Jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001"}}))
 		time.Sleep(time.Second)
 		_, err := e.Jobs.Submit(t.Context(), maintenance.Session{
@@ -132,7 +136,7 @@ func TestJobsOfAllKindsAreListed(t *testing.T) {
 
 func TestToleranceFallsWhileANodeIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 3}, nil)
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 3})
 		e.serveJobs(t)
 		ask := func() string { return string(getJSON[json.RawMessage](t, e, "/tolerance")) }
 		require.JSONEq(t, `{"etcd": {"nodes": 1}, "ceph": {"nodes": 1}}`, ask())

@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/bearer"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/maintenance"
 )
 
 // serverFixture is a lab and a server for it.
@@ -73,9 +74,10 @@ func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Han
 	require.NoError(t, yaml.Unmarshal(text, &file))
 	r := &serverFixture{lab: l, site: s, folder: t.TempDir()}
 	stop, ended := make(chan struct{}), make(chan error, 1)
+	s.NCN.Actions = r.notes.fenixActions()
+	sessions := maintenance.Config{Source: &r.notes, DownloadDir: r.folder}
 	server := api.New(api.Config{
-		Site: s.NCN, Jobs: site.NewJobService(s.NCN, s.Compute, r.notes.maintenanceConfig(r.folder)).With(
-			lifecycle.WithStop(stop)),
+		Site: s.NCN, Jobs: site.NewJobService(s.NCN, s.Compute, sessions).With(lifecycle.WithStop(stop)),
 		Authorize: bearer.New(file.Tokens.Config).Authorize, TokenURL: file.Tokens.URL,
 		Docs: filepath.Dir(l.SiteFile()), GlobalData: map[string]any{"upgrade": "2026-12"},
 		Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),

@@ -44,6 +44,10 @@ var enums = map[reflect.Type][]any{
 		job.HostCanceled,
 		job.HostUnknown, job.HostNeedsHuman,
 	},
+	reflect.TypeFor[job.Remedy](): {
+		job.RemedyCheck, job.RemedyDescribe, job.RemedyReadRun, job.RemedyContinue, job.RemedyCancel,
+		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit,
+	},
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
 }
 

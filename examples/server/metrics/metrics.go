@@ -48,8 +48,6 @@ type Collector struct {
 	log       *slog.Logger
 	durations *prometheus.HistogramVec
 
-	stepStarts sync.Map // by the run of a host: the time at which its current step began
-
 	mu       sync.Mutex
 	gauges   []prometheus.Metric
 	lastRead time.Time
@@ -69,14 +67,8 @@ func New(site *ncn.Site, jobs *job.Service, log *slog.Logger) *Collector {
 
 // Observe measures steps; give it to [lifecycle.WithObserver].
 func (c *Collector) Observe(e lifecycle.Event) {
-	start, isHostRun := c.stepStarts.Load(e.Run) // the steps of a job's own run are its hosts
-	switch {
-	case e.Type == lifecycle.EventPlan && !lifecycle.IsJob(e.Summary), e.Type == lifecycle.EventStep && isHostRun:
-		c.stepStarts.Store(e.Run, e.Time)
-	case e.Type == lifecycle.EventResult && isHostRun:
-		c.durations.WithLabelValues(e.Step, string(e.Outcome)).Observe(e.Time.Sub(start.(time.Time)).Seconds())
-	case e.Type == lifecycle.EventEnd:
-		c.stepStarts.Delete(e.Run)
+	if e.Type == lifecycle.EventResult {
+		c.durations.WithLabelValues(e.Step, string(e.Outcome)).Observe(e.Duration.Seconds())
 	}
 }
 

@@ -65,10 +65,12 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 # The limits of waits; these are the defaults. docs/site-file.md has more.
 #timeouts: {boot: 30m, drain: 15m, configuration: 4h, validation: 1h}
 
-# Your own commands for each node. They must be harmless when they run twice.
-#beforeNode:
-#  - {name: announce, host: ncn-m002, run: 'logger "maintenance of $NODE begins"'}
-#afterNode:
+# Your own changes. docs/site-file.md lists the phases.
+#actions:
+#  - {name: announce, phase: before-outage, applies: always, host: ncn-m002, run: 'logger "maintenance of $NODE begins"'}
+
+# A node returns to service only when these scripts pass on it.
+#checks:
 #  - {name: mounts, roles: [worker], run: mountpoint /lus}
 
 # For ncnctl crus: a node on which scontrol runs.

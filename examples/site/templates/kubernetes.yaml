@@ -27,21 +27,20 @@ ssh:
 #nodes:
 #  n1: {addr: "10.0.0.5:2222"}
 
-# A node is back only when this command passes on it.
-#health: systemctl is-active containerd
-
 # The limits of waits; these are the defaults.
 #timeouts: {boot: 30m, drain: 15m}
 
-# Your own commands for each node. They must be harmless when they run twice.
-#beforeNode:
-#  - {name: announce, run: 'logger "maintenance of $NODE begins"'}
-#afterNode:
-#  - {name: mounts, roles: [worker], run: mountpoint /data}
+# Your own changes. docs/site-file.md lists the phases. To run the second one:
+# ncnctl maintain --all --action patch
+#actions:
+#  - {name: announce, phase: before-outage, applies: always, run: 'logger "maintenance of $NODE begins"'}
+#  - name: patch
+#    phase: drained
+#    applies: on-request
+#    run: apt-get install -y nfs-common
+#    check: test -x /sbin/mount.nfs
 
-# For: ncnctl maintain --all --plugin patch
-#maintenance:
-#  plugins:
-#    patch:
-#      run: apt-get install -y nfs-common && reboot
-#      check: test -x /sbin/mount.nfs
+# A node returns to service only when these scripts pass on it.
+#checks:
+#  - {name: containerd, run: systemctl is-active containerd}
+#  - {name: mounts, roles: [worker], run: mountpoint /data}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -60,6 +61,21 @@ func (b BMC) IsOff(ctx context.Context) (bool, error) {
 // CheckNotLocked refuses a BMC that is locked.
 func (b BMC) CheckNotLocked(ctx context.Context) error {
 	return power.CheckWritePermitted(ctx, b.Power, b.Address())
+}
+
+// CheckLogin refuses a BMC that cannot be asked, or that reports a node as off which answered at
+// planning and still does.
+func (b BMC) CheckLogin(ctx context.Context) error {
+	isOff, err := b.HasPowerState(ctx, power.Off)
+	if err != nil {
+		return fmt.Errorf("the BMC cannot be used, but is needed to restart the node: %w", err)
+	}
+	if isOff && b.Machine.BootID != "" && b.Machine.CheckIdentity(ctx) == nil {
+		return lifecycle.Precondition.Errorf(
+			"the BMC at %s reports that the machine is off, but the node answers; correct the BMC's address",
+			b.Machine.Node.BMC)
+	}
+	return nil
 }
 
 func (b BMC) turnOn(ctx context.Context) error {

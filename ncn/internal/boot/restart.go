@@ -31,6 +31,10 @@ type Restart struct {
 	// MayCutPower is called if the system has ignored the request to shut down, and still serves.
 	MayCutPower step.Check
 
+	// WhileBooting is called at each poll of the wait for the boot, and may change the cluster. nil
+	// is allowed.
+	WhileBooting func(context.Context)
+
 	LastFetch int64          // time of the last boot script fetch at planning, in Unix seconds
 	Image     string         // expected image; empty means any
 	FromDisk  bool           // the node must boot from its disks again

@@ -49,8 +49,8 @@ func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 	}
 }
 
-// CheckStopped refuses if Ceph was started again on the node. Before a retry, the Finally steps
-// have started it.
+// CheckStopped refuses if Ceph was started again on the node, as the Finally steps of a failed run
+// do.
 func (h Host) CheckStopped(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
 	if err != nil {

@@ -24,8 +24,6 @@ type Cluster struct {
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)
 	// Ceph asks another storage node about a host.
 	Ceph func(ctx context.Context, host string) (ceph.HostStatus, error)
-	// CheckHealth runs the site's own health command. nil means that the site has none.
-	CheckHealth func(context.Context, lifecycle.Node) error
 	// HasEnded reports whether a run is known to have ended, so that its lock is void.
 	HasEnded func(ctx context.Context, run string) bool
 	// KeepsControlPlane refuses the only master, for a run that does not wait for its return.

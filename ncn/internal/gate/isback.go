@@ -10,8 +10,8 @@ import (
 )
 
 // IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it
-// ready on this boot, etcd or Ceph is healthy with it, and the site's health command passes.
-// Cordons are ignored. After an action on the node, call WaitBackInService instead.
+// ready on this boot, and etcd or Ceph is healthy with it. Cordons are ignored. After an action on
+// the node, call WaitBackInService instead.
 func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 	m, why := c.probeNode(ctx, node)
 	if why != "" {
@@ -93,19 +93,10 @@ func (b *bootWatch) checkNewKubeletHeartbeat(ctx context.Context, api kube.API, 
 }
 
 func (c Cluster) checkNodeHealthy(ctx context.Context, node lifecycle.Node, m Machine) error {
-	var err error
 	if node.Role == lifecycle.Storage {
-		err = c.checkCephHealthy(ctx, node)
-	} else {
-		err = c.checkKubeNodeReady(ctx, node, m)
+		return c.checkCephHealthy(ctx, node)
 	}
-	if err != nil || c.CheckHealth == nil {
-		return err
-	}
-	if err := c.CheckHealth(ctx, node); err != nil {
-		return newTemporaryBlocker("the health command fails: %v", err)
-	}
-	return nil
+	return c.checkKubeNodeReady(ctx, node, m)
 }
 
 func (c Cluster) checkKubeNodeReady(ctx context.Context, node lifecycle.Node, m Machine) error {

@@ -6,16 +6,10 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// IDs of the steps whose results other steps read.
-const (
-	stepLock      = "lock"
-	stepMayGoDown = "safe-to-stop"
-	stepIsBack    = "wait-healthy"
-)
+const stepLock = "lock"
 
 const (
 	detachTimeout  = 10 * time.Minute // Kubernetes detaches by force after 6 minutes
@@ -77,20 +71,6 @@ func ignoreTemporary(err error) error {
 	return err
 }
 
-// CheckHealthCommandExists refuses a node that lacks the site's health command. Other failures of
-// the command may be the reason for the outage.
-func (o Outage) CheckHealthCommandExists(ctx context.Context) error {
-	if o.Cluster.CheckHealth == nil {
-		return nil
-	}
-	const notFound = 127
-	if exit, ok := errors.AsType[*lifecycle.ExitError](o.Cluster.CheckHealth(ctx, o.Node)); ok &&
-		exit.Status == notFound {
-		return lifecycle.Invalid.Errorf("the node lacks the site's health command; correct or install it: %w", exit)
-	}
-	return nil
-}
-
 // WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
 func (o Outage) WaitForCapacity(ctx context.Context) error {
 	return lifecycle.Wait(ctx, o.DescribeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
@@ -146,7 +126,7 @@ func (o Outage) WaitCanSpareStep() lifecycle.Step {
 // WaitMayGoDownStep waits for the gate, after the checks in before.
 func (o Outage) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: stepMayGoDown, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
+		ID: "safe-to-stop", Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
 		Summary:      "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
 		Help:         "Evict the pods that the reason names, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
@@ -228,10 +208,28 @@ func (o Outage) ReleaseRoleLockStep() lifecycle.Step {
 func (o Outage) WaitBackInServiceStep() lifecycle.Step {
 	o.Cluster.Interruptible = true
 	return lifecycle.Step{
-		ID: stepIsBack, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
+		ID: "wait-healthy", Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
 		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
-		Help:    "The node stays cordoned. Repair it, then run the operation uncordon.",
+		Help:    "The node stays cordoned. Repair it, then continue the job.",
 		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, o.BackTimeout) },
+	}
+}
+
+// WaitStablyUpStep waits for a node that an action may have restarted. A wiped node counts as up,
+// because only its rebuild can repair it.
+func (o Outage) WaitStablyUpStep(id string) lifecycle.Step {
+	o.Cluster.Interruptible = true
+	inspect := o.Cluster.Inspect
+	o.Cluster.Inspect = func(ctx context.Context, node lifecycle.Node) (Machine, error) {
+		m, err := inspect(ctx, node)
+		m.Wiped = false
+		return m, err
+	}
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
+		Summary: "wait until " + o.Node.Name + " is up, in case the action has restarted it",
+		Help:    "Check the node's console, then continue the job.",
+		Do:      func(ctx context.Context) error { return o.Cluster.WaitNodeStablyUp(ctx, o.Node, o.BackTimeout) },
 	}
 }
 
@@ -245,42 +243,4 @@ func (o Outage) WaitEtcdMemberHealthyStep() lifecycle.Step {
 			return o.Cluster.WaitEtcdMemberHealthy(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
 		},
 	}
-}
-
-// UncordonIfBackStep undoes the run's cordon, however the run ends, unless the node is not back
-// (I17). leftBy is the failed run whose cordon this run takes over, or "".
-func (o Outage) UncordonIfBackStep(leftBy string) lifecycle.Step {
-	return lifecycle.Step{
-		ID: "uncordon", Effect: lifecycle.Idempotent, Timeout: o.BackTimeout + step.SettleTimeout + time.Minute,
-		Summary: "undo this run's cordon of " + o.Node.Name + ", if the node is back",
-		Help:    "Check Kubernetes, then run the operation uncordon.",
-		Do: func(ctx context.Context) error {
-			if !o.IsSafeToUncordon(ctx) {
-				lifecycle.SetStepMessage(ctx,
-					o.Node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
-				return ctx.Err()
-			}
-			opts := []kube.Option{kube.WithTimeout(step.SettleTimeout), kube.WithPollInterval(o.Cluster.PollInterval)}
-			err := kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, opts...)
-			if err == nil && leftBy != "" && step.Succeeded(ctx, stepIsBack) {
-				err = kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, append(opts, kube.WithOwner(leftBy))...)
-			}
-			return err
-		},
-	}
-}
-
-// IsSafeToUncordon reports, at the end of a run, whether the node never went down, or is back.
-func (o Outage) IsSafeToUncordon(ctx context.Context) bool {
-	switch {
-	case step.Succeeded(ctx, stepIsBack), !step.Succeeded(ctx, stepMayGoDown):
-		return true
-	case step.AnyFailed(ctx, "power-on", "boot-script", "boot", "configured", stepIsBack): // the run has waited already
-		return false
-	}
-	timeout := o.BackTimeout
-	if step.Succeeded(ctx, "boot") || step.WasAttempted(ctx, stepIsBack) { // no boot is left to wait for
-		timeout = min(timeout, 90*time.Second+o.Cluster.MinUptime)
-	}
-	return o.Cluster.WaitBackInService(ctx, o.Node, timeout) == nil
 }

@@ -58,14 +58,14 @@ func (c Validator) suiteNames() []string {
 // CheckTransports refuses suites that cannot be run.
 func (c Validator) CheckTransports(context.Context) error {
 	if len(c.suiteNames()) == 0 {
-		return lifecycle.Invalid.Errorf("Site.Checks and Site.Exec are nil; set one of them")
+		return lifecycle.Invalid.Errorf("Site.Goss and Site.Exec are nil; set one of them")
 	}
 	for _, name := range c.suiteNames() {
 		switch overSSH := strings.HasPrefix(name, upgradeSuites); {
 		case overSSH && c.Machine.Exec == nil:
 			return lifecycle.Invalid.Errorf("Site.Exec is nil; set it")
 		case !overSSH && c.Checks == nil:
-			return lifecycle.Invalid.Errorf("Site.Checks is nil; set it")
+			return lifecycle.Invalid.Errorf("Site.Goss is nil; set it")
 		}
 	}
 	return nil
@@ -76,7 +76,7 @@ func (c Validator) RunSuitesStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "validate", Effect: lifecycle.Read, Timeout: c.RetryWindow + suiteTimeout,
 		Summary: "run the tests of " + c.Machine.Node.Name + " until they pass: " + strings.Join(c.suiteNames(), ", "),
-		Help:    "Repair what the failed tests name, then run the operation validate.",
+		Help:    "Repair what the failed tests name, then continue the job.",
 		Do:      c.validate,
 	}
 }

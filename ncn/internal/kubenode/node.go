@@ -5,13 +5,11 @@ package kubenode
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -24,11 +22,6 @@ type Node struct {
 	Machine       machine.Machine   // its Exec may be nil
 	Snapshot      kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
 	CordonedByRun string            // the ended run whose cordon this plan takes over, or ""
-	// HasEnded reports whether a run is known to have ended.
-	HasEnded func(ctx context.Context, run string) bool
-	// IsBack checks that the node is back in service. It is nil if the site cannot run commands on
-	// the node.
-	IsBack step.Check
 	// MayRemove refuses to remove a Node that differs from Snapshot. nil is allowed.
 	MayRemove step.Check
 	// IsOff proves that the node is off. nil means that no proof is possible.
@@ -92,172 +85,99 @@ func (n Node) DeleteNodeObjectStep() lifecycle.Step {
 	}
 }
 
-// RejoinAndRestoreLabelsStep waits for the node, and restores its Snapshot.
-func (n Node) RejoinAndRestoreLabelsStep() lifecycle.Step {
+// RejoinAndRestoreLabelsStep waits for the node, and restores its Snapshot. With cordons, the step
+// also cordons the Node as soon as it exists.
+func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "rejoin", Effect: lifecycle.Idempotent, Timeout: step.BootTimeout,
 		Summary: "wait until " + node + " is back in Kubernetes and ready, and restore its labels and taints",
-		Help:    "Check the node's kubelet, then run the operation post-rebuild-kube.",
+		Help:    "Check the node's kubelet, then continue the job.",
 		Done: func(ctx context.Context) (bool, error) {
 			if lifecycle.InDryRun(ctx) {
 				return false, nil
 			}
 			ok, _, err := kube.HasRejoined(ctx, n.API, n.stateToRestore())
-			return ok, err
+			if !ok || !cordons {
+				return ok, err
+			}
+			now, err := n.API.Node(ctx, node)
+			return now.Unschedulable, err
 		},
 		Do: func(ctx context.Context) error {
+			if cordons {
+				if err := n.waitToCordonNewNode(ctx, step.BootTimeout); err != nil {
+					return err
+				}
+			}
 			return kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(),
 				n.kubeOptions(kube.WithTimeout(step.BootTimeout))...)
 		},
 	}
 }
 
-// UncordonStep undoes the cordon of an ended run, and refuses other cordons (I8).
-func (n Node) UncordonStep() lifecycle.Step {
-	name := n.Machine.Node.Name
-	return lifecycle.Step{
-		ID: "uncordon", Effect: lifecycle.Idempotent, Summary: "put " + name + " back into service",
-		Help: "Only the cordon of a run that has ended is undone. An administrator's cordon is kept.",
-		Done: func(ctx context.Context) (bool, error) {
-			now, err := n.API.Node(ctx, name)
-			return err == nil && !now.Unschedulable, err
-		},
-		Precondition: n.checkMayUncordon,
-		Do: func(ctx context.Context) error {
-			return kube.Uncordon(ctx, n.API, name, kube.UncordonAnyOwner())
-		},
-	}
-}
-
-func (n Node) checkMayUncordon(ctx context.Context) error {
-	name := n.Machine.Node.Name
-	now, err := n.API.Node(ctx, name)
-	if err != nil || !now.Unschedulable {
+// cordonNewNode cordons the Node of a new installation, which registers without a cordon. The
+// Snapshot comes first, because it may have an administrator's cordon.
+func (n Node) cordonNewNode(ctx context.Context) error {
+	if err := kube.RestoreNode(ctx, n.API, n.stateToRestore(), n.kubeOptions()...); err != nil {
 		return err
 	}
-	if n.Machine.Exec != nil {
-		if id, err := n.Machine.Inspect(ctx); err == nil && id.Wiped != "" {
-			return lifecycle.Precondition.Errorf("the node is wiped, and cannot run pods; rebuild it")
-		}
-	}
-	by := kube.CordonedBy(now)
-	switch {
-	case n.HasEnded(ctx, by), kube.CordonedOutsideRun(now):
-		if err := step.ChainChecks(n.IsBack)(ctx); err != nil {
-			return fmt.Errorf("the node is not back: %w; repair it, or overrule this with kubectl uncordon %s", err,
-				name)
-		}
-		return nil
-	case by == "":
-		return lifecycle.Precondition.Errorf(
-			"somebody else cordoned the node; ask that person to uncordon it: kubectl uncordon %s", name)
-	}
-	return lifecycle.Precondition.Errorf("%s cordoned the node, and may not have ended: resume or cancel that run, "+
-		"or, if there is no such run, kubectl uncordon %s", by, name)
+	return kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...)
 }
 
-// UndoLeftoverCordonStep undoes the cordon of an ended run, and keeps other cordons.
-func (n Node) UndoLeftoverCordonStep() lifecycle.Step {
-	name := n.Machine.Node.Name
-	return lifecycle.Step{
-		ID: "uncordon", Effect: lifecycle.Idempotent, Summary: "put " + name + " back into service",
-		Help: "Check Kubernetes, then run the operation uncordon.",
-		Do: func(ctx context.Context) error {
-			now, err := n.API.Node(ctx, name)
-			if by := kube.CordonedBy(now); err != nil || by == "" || by != n.CordonedByRun && !n.HasEnded(ctx, by) {
-				return err
-			}
-			return kube.Uncordon(ctx, n.API, name, n.kubeOptions(kube.UncordonAnyOwner())...)
-		},
-	}
-}
-
-// UncordonAfterRebuildStep undoes this run's cordon, unless the node is half erased, half installed
-// or not back: such a node must get no new pods.
-func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.Context) bool) lifecycle.Step {
-	name := n.Machine.Node.Name
-	return lifecycle.Step{
-		ID: "uncordon", Effect: lifecycle.Idempotent, Timeout: 2*step.BootTimeout + o.BackTimeout,
-		Summary: "undo this run's cordon of " + name,
-		Help:    "If the node was erased and its files are not restored, keep it out of service, and rebuild it.",
-		Do: func(ctx context.Context) error {
-			isWiped := step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "power-off")
-			if isWiped && (!step.Succeeded(ctx, "restore") || !step.Succeeded(ctx, "rejoin")) {
-				return n.cordonHalfRebuiltNode(ctx)
-			}
-			if isWiped && !o.IsSafeToUncordon(ctx) { // the new Node has registered without a cordon
-				lifecycle.SetStepMessage(ctx,
-					name+" is cordoned, because it is not back; repair the node, and uncordon it")
-				return kube.Cordon(ctx, n.API, name, n.kubeOptions()...)
-			}
-			return lifecycle.Wait(ctx, "Kubernetes, to uncordon "+name, n.Machine.PollInterval(), step.SettleTimeout,
-				func(ctx context.Context) (bool, string, error) {
-					return true, "", n.uncordonUnlessErased(ctx, mayBeErased)
-				})
-		},
-	}
-}
-
-// cordonHalfRebuiltNode cordons a node that was erased and not restored, and puts its labels and
-// taints back. If the node was turned on, its new system may register itself in Kubernetes after
-// the run was canceled or has failed.
-func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
-	node, timeout := n.Machine.Node.Name, step.BootTimeout
-	if !n.mayBeBooting(ctx) {
-		timeout = undoTimeout
-	}
-	var now kube.Node
-	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned",
-		n.Machine.PollInterval(), timeout,
+func (n Node) waitToCordonNewNode(ctx context.Context, timeout time.Duration) error {
+	what := n.Machine.Node.Name + " to register in Kubernetes, so that it can be cordoned"
+	return lifecycle.Wait(ctx, what, n.Machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
-			err := kube.Cordon(ctx, n.API, node, n.kubeOptions()...)
-			if err == nil {
-				now, err = n.API.Node(ctx, node)
-			}
+			err := n.cordonNewNode(ctx)
 			if errors.Is(err, lifecycle.NotFound) {
-				return false, "it is not registered; cancel the run to end this wait", step.CheckInterrupted(ctx)
+				return false, "it is not registered; cancel the job to end this wait", step.CheckInterrupted(ctx)
 			}
 			return err == nil, "", err
 		})
-	if err != nil {
-		return lifecycle.KindOf(err).Errorf(
-			"the node is half installed, and could not be cordoned; keep it out of service, or rebuild it: %w", err)
-	}
-	why := "it was erased, and its files are not restored; rebuild it"
-	if step.Succeeded(ctx, "restore") {
-		why = "it has not rejoined; repair it, and run the operation post-rebuild-kube"
-	}
-	lifecycle.SetStepMessage(ctx, node+" stays cordoned: "+why)
-	if now.UID == n.Snapshot.UID { // the Node from before the erasing
-		return nil
-	}
-	// Labels and taints need no ready node. The next plan restores what is still missing.
-	_ = kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(time.Minute))...)
-	return ctx.Err()
 }
 
-// mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
-func (n Node) mayBeBooting(ctx context.Context) bool {
-	if !step.WasAttempted(ctx, "power-on") ||
-		step.HasFailedPermanently(ctx, "boot-script", "boot", "host-key", "rejoin") {
-		return false
+// NewEarlyCordon returns a function for each poll while the node boots. The function tries to
+// cordon the Node until that has succeeded once. Failures are left to a later step, because
+// Kubernetes may need the node to come back.
+func (n Node) NewEarlyCordon() func(context.Context) {
+	isCordoned := false
+	return func(ctx context.Context) {
+		if isCordoned {
+			return
+		}
+		ctx, cancel := context.WithTimeout(ctx, undoTimeout)
+		defer cancel()
+		isCordoned = n.cordonNewNode(ctx) == nil
 	}
-	off, _ := n.IsOff(ctx)
-	return !off
 }
 
-func (n Node) uncordonUnlessErased(ctx context.Context, mayBeErased func(context.Context) bool) error {
+// TryCordonStep cordons a node that is off, so that the node gets no pods before its checks. A
+// Kubernetes that does not answer is accepted, because it may need this node.
+func (n Node) TryCordonStep() lifecycle.Step {
+	s := n.CordonStep()
+	s.ID = "early-cordon"
+	s.Summary += ", if Kubernetes answers"
+	s.Done = nil
+	s.Do = func(ctx context.Context) error {
+		err := kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions(kube.WithTimeout(undoTimeout))...)
+		if err != nil && ctx.Err() == nil {
+			lifecycle.SetStepMessage(ctx, "not cordoned yet: "+err.Error())
+		}
+		return ctx.Err()
+	}
+	return s
+}
+
+// CordonStep cordons a node that was not drained, and waits for Kubernetes to answer.
+func (n Node) CordonStep() lifecycle.Step {
 	name := n.Machine.Node.Name
-	switch now, err := n.API.Node(ctx, name); {
-	case errors.Is(err, lifecycle.NotFound):
-		return nil
-	case err != nil:
-		return err
-	case now.UID == n.Snapshot.UID && kube.CordonedBy(now) == step.RunID(ctx) && mayBeErased(ctx):
-		lifecycle.SetStepMessage(ctx,
-			name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
-		return nil
+	return lifecycle.Step{
+		ID: "cordon", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
+		Summary: "cordon " + name + " until its checks have passed",
+		Help:    "Check Kubernetes, then continue the job.",
+		Do: func(ctx context.Context) error {
+			return kube.Cordon(ctx, n.API, name, n.kubeOptions(kube.WithTimeout(step.SettleTimeout))...)
+		},
 	}
-	return kube.Uncordon(ctx, n.API, name, n.kubeOptions()...)
 }

@@ -154,7 +154,7 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 		}
 		steps = append(steps, lifecycle.Step{
 			ID: "projection", Effect: lifecycle.Idempotent, Timeout: s.stepTimeout(), Summary: summary,
-			Help: "Check the pods of CPS, then run the operation post-rebuild-kube.",
+			Help: "Check the pods of CPS, then continue the job.",
 			Done: func(ctx context.Context) (bool, error) {
 				if lifecycle.InDryRun(ctx) && s.Projections.WasProjector {
 					return false, nil
@@ -176,7 +176,7 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 	return append(steps, lifecycle.Step{
 		ID: "key-pods", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
 		Summary: "wait until the key pods of " + node.Name + " have started",
-		Help:    "Check the pod that the reason names, then run the operation post-rebuild-kube.",
+		Help:    "Check the pod that the reason names, then continue the job.",
 		Do:      func(ctx context.Context) error { return services.WaitForKeyPods(ctx, s.API, node.Name, opts...) },
 	})
 }

@@ -58,7 +58,7 @@ type Node struct {
 	MaxConcurrent           int    // how many workers the job takes out at once
 	RunningImage, NextImage string // paths of the images; "" means unknown
 	HasDocsPackage          bool   // the caller has named one
-	RenewsSessions          bool   // the site has a command for the iSCSI clients
+	RenewsSessions          bool   // the plan has an action for the iSCSI clients
 }
 
 // DetectFeatures reads the facts, given Facts.IsOutOfService. A node that is out has no clients,

@@ -88,7 +88,7 @@ func (n Node) checkISCSISessionRenewal(context.Context) error {
 	}
 	return lifecycle.Precondition.Errorf(
 		"compute nodes hang after the rebuild of their iSCSI target, unless they log in "+
-			"again; add a command named %s after each node, which runs iscsi_post_rollout.sh on them",
+			"again; add an action named %s in the phase booted, which runs iscsi_post_rollout.sh on them",
 		CheckISCSISessions)
 }
 
@@ -114,7 +114,7 @@ func (n Node) checkNoCustomArgoHooks(ctx context.Context) error {
 	}
 	if len(foreign) > 0 {
 		return lifecycle.Precondition.Errorf("the Hook objects %s in the namespace argo would not run; "+
-			"make them commands before or after each node, and waive this check", strings.Join(foreign, ", "))
+			"make them actions, and waive this check", strings.Join(foreign, ", "))
 	}
 	return err
 }

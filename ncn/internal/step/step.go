@@ -72,6 +72,11 @@ func Succeeded(ctx context.Context, step string) bool {
 	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound
 }
 
+// MayHaveActed reports whether a step of this run has begun its effect, or has succeeded.
+func MayHaveActed(ctx context.Context, step string) bool {
+	return lifecycle.StepBegan(ctx, step) || Succeeded(ctx, step)
+}
+
 // AnyFailed reports whether one of the steps has failed by itself, and not because the run was
 // canceled.
 func AnyFailed(ctx context.Context, steps ...string) bool {

@@ -196,14 +196,15 @@ function jobSummary({ job, operation, secondsLeft }, counts, now) {
     progressBar(counts));
 }
 
-function jobNotices({ job, next }) {
+function jobNotices({ job, hints = [], next }) {
   const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
     el('p', el('a', linkTo({ job: job.id, host: host.host }), host.host), ` ${host.state}: `, firstLine(host.message)));
   return [
     notice('warn', 'No new node starts', job.waitsFor),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
-    job.state !== 'done' && failures.length === 0 && notice('bad', 'Result', job.message),
+    job.state !== 'done' && notice('bad', 'Result', job.message),
     failures.length > 0 && el('div.notice.bad', failures),
+    hints.map((hint) => notice('warn', 'Hint', hint)),
     next && el('div.notice.busy.next', el('b', 'Next'), next.map((command) => el('code', command))),
   ];
 }

@@ -1,0 +1,149 @@
+// Package advice prints the advice of a job as commands of ncnctl, for ncnctl and the server.
+package advice
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Render returns the advice of a job as things to check, and as command lines. format makes a
+// command line of ncnctl's arguments. moveTo is the node to which a handover moves the journal, or
+// "" if all nodes share the journal.
+func Render(s job.Status, moveTo string, format func(args ...string) string) (hints, commands []string) {
+	for _, a := range s.Advice {
+		var args []string
+		remark := a.Reason
+		switch a.Remedy {
+		case job.RemedyCheck, job.RemedyOtherProgram:
+			hints = append(hints, join(": ", a.Host, a.Reason))
+		case job.RemedyDescribe:
+			args = []string{"show", a.Host}
+		case job.RemedyReadRun:
+			args = []string{"logs", a.Run}
+		case job.RemedyContinue:
+			args = []string{"continue", cmp.Or(a.Job, s.ID)}
+		case job.RemedyCancel:
+			args = []string{"cancel", s.ID, "--reason", "TEXT"}
+		case job.RemedyHandOver:
+			args = []string{"move", moveTo}
+			if moveTo == "" {
+				args, remark = []string{"continue", s.ID}, "on another node"
+			}
+		case job.RemedySubmit:
+			if spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec}); err == nil {
+				args = Arguments(spec)
+				remark = join("; ", remark, describeOmissions(spec))
+			}
+		}
+		if args != nil {
+			commands = append(commands, join("   # ", format(args...), remark))
+		}
+	}
+	return hints, commands
+}
+
+func join(separator string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(p string) bool { return p == "" }), separator)
+}
+
+// Subcommand returns the words of the command that runs an operation.
+func Subcommand(op ncn.Op) []string {
+	if state, ok := strings.CutPrefix(string(op), "power-"); ok {
+		return []string{"power", state}
+	}
+	own := []ncn.Op{
+		ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon,
+	}
+	if slices.Contains(own, op) {
+		return []string{string(op)}
+	}
+	return []string{"step", string(op)}
+}
+
+// Arguments returns the arguments with which ncnctl submits a spec. The result is nil if the spec's
+// actions and checks have different parameters, because --set is for all of them.
+func Arguments(spec ncn.Spec) []string {
+	args := append(Subcommand(spec.Op), spec.Hosts...)
+	add := func(flag, value string) {
+		if value != "" {
+			args = append(args, flag, value)
+		}
+	}
+	addSwitch := func(flag string, isSet bool) {
+		if isSet {
+			args = append(args, flag)
+		}
+	}
+	add("--image", formatImage(spec.Image))
+	add("--worker-image", formatImage(spec.WorkerImage))
+	add("--storage-image", formatImage(spec.StorageImage))
+	add("--configuration", spec.Configuration)
+	add("--storage-configuration", spec.StorageConfiguration)
+	add("--from", spec.Backup)
+	add("--force", spec.Force)
+	addSwitch("--destroy-osds", spec.DestroyOSDs)
+	addSwitch("--unreachable", spec.Unreachable)
+	addSwitch("--erase", spec.AllowErase)
+	for _, use := range spec.Actions {
+		add("--action", use.Name)
+	}
+	for _, use := range spec.Checks {
+		add("--check", use.Name)
+	}
+	if uses := slices.Concat(spec.Actions, spec.Checks); len(uses) > 0 {
+		params := uses[0].Params
+		if slices.ContainsFunc(uses, func(u ncn.Use) bool { return !reflect.DeepEqual(u.Params, params) }) {
+			return nil
+		}
+		for _, key := range slices.Sorted(maps.Keys(params)) {
+			add("--set", key+"="+formatValue(params[key]))
+		}
+	}
+	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
+		add("--waive", check+"="+spec.Waive[check])
+	}
+	return args
+}
+
+// describeOmissions names the settings of a spec for which [Arguments] has no flags.
+func describeOmissions(spec ncn.Spec) string {
+	var names []string
+	for name, isSet := range map[string]bool{
+		"drain flags": spec.Drain != nil, "policy": !reflect.ValueOf(spec.Policy).IsZero(), "docs": spec.Docs != "",
+		"paths": len(spec.Paths) > 0, "global data": len(spec.GlobalData) > 0, "validation": spec.Validate != nil,
+		"boot timeout": spec.BootTimeoutSeconds != 0,
+	} {
+		if isSet {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	slices.Sort(names)
+	return "add the job's " + strings.Join(names, ", ")
+}
+
+func formatImage(image *bss.Image) string {
+	if image == nil {
+		return ""
+	}
+	return image.Path + ":" + image.Version
+}
+
+// formatValue writes a parameter as --set reads it: as JSON, or else as text.
+func formatValue(value any) string {
+	if text, ok := value.(string); ok && !json.Valid([]byte(text)) {
+		return text
+	}
+	text, _ := json.Marshal(value) // the value was read from JSON
+	return string(text)
+}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// actionFlag is the flag of the commands whose operation can have actions.
+type actionFlag struct {
+	Action []string `placeholder:"NAME" help:"Action of the site file to run. May be repeated."`
+}
+
+// checkFlags has the flags that add, configure and skip the site's checks.
+type checkFlags struct {
+	Check []string          `placeholder:"NAME" help:"Check of the site file that must pass. May be repeated."`
+	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter of all named actions and checks."`
+	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check or an action by name."`
+}
+
+// addToSpec adds the checks and waivers, and gives the parameters to all actions and checks.
+func (f checkFlags) addToSpec(spec *ncn.Spec) error {
+	spec.Checks = usesOf(f.Check)
+	spec.Waive = f.Waive
+	if len(f.Set) > 0 && len(spec.Actions)+len(spec.Checks) == 0 {
+		return lifecycle.Invalid.Errorf("--set has no action or check to apply to; give --action or --check")
+	}
+	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
+		for i := range uses {
+			uses[i].Params = parseJSONOrTextValues(f.Set)
+		}
+	}
+	return nil
+}
+
+func usesOf(names []string) (uses []ncn.Use) {
+	for _, name := range names {
+		uses = append(uses, ncn.Use{Name: name})
+	}
+	return uses
+}
+
+type maintainCmd struct{ rollingJob }
+
+// Help shows examples.
+func (*maintainCmd) Help() string {
+	return "The site file defines the actions; an action may reboot its node. A node that needs none of the " +
+		"actions is left alone.\n\n" + formatExamples(
+		"maintain 'ncn-w[001-003]' --action patch --set version=2",
+		"maintain --all --role worker --action firmware --check fabric --canary 1",
+	) + stopHelp
+}
+
+// Run maintains the nodes.
+func (c *maintainCmd) Run(ctx context.Context, a *app) error {
+	return c.submitRollingSpec(ctx, a, ncn.Spec{Op: ncn.OpMaintain})
+}

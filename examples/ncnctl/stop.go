@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// watchSignals handles signals and closed pipes. The first of them pauses the command's own job,
+// and then stops the jobs of this process at their next safe point. A command without a job ends at
+// once. A later SIGINT or SIGTERM interrupts jobs.
+func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
+	ctx, option, done := lifecycle.StopOnInterrupt(ctx)
+	signaled, stop := lifecycle.NewConfig(option).Stop, make(chan struct{})
+	a.stop = stop
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		select {
+		case <-signaled:
+		case <-a.pipeClosed:
+		case <-ctx.Done():
+			return
+		}
+		a.isSignaled.Store(true)
+		pause := a.pauseOwnJob.Load()
+		if pause != nil { // first, or a server could take the job over as soon as this process lets go
+			_ = (*pause)() // runOwnJob reports the error
+		}
+		close(stop)
+		switch {
+		case a.driving.Load():
+			a.printToStderr("stopping at the next safe point; Ctrl-C again interrupts the running step")
+		case pause == nil:
+			cancel()
+		}
+	})
+	return ctx, func() {
+		cancel()
+		done()
+		wg.Wait()
+	}
+}
+
+// runOwnJob calls open, which submits or continues a job, and then run, which drives or watches the
+// job until a.stop is closed. A signal at any moment of the two calls pauses the job. runOwnJob
+// then waits until no process drives the job.
+func (a *app) runOwnJob(
+	ctx context.Context, jobs *job.Service, open func() (id string, err error), run func(id string) jobEnding,
+) error {
+	a.pauseOwnJob.Store(new(func() error { return nil })) // a signal now waits for the job's ID
+	id, err := open()
+	if err != nil && (id == "" || !a.isSignaled.Load()) {
+		return err
+	}
+	pause := sync.OnceValue(func() error {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+		defer cancel()
+		return jobs.Stop(ctx, id, "ncnctl "+a.name+" was interrupted")
+	})
+	a.pauseOwnJob.Store(&pause)
+	var end jobEnding
+	if !a.isSignaled.Load() {
+		end = run(id)
+	}
+	a.pauseOwnJob.Store(nil)
+	if !a.isSignaled.Load() {
+		return end()
+	}
+	return a.reportJobResult(ctx, jobs, id, a.confirmStop(ctx, jobs, id, pause()))
+}
+
+// jobEnding prints how a command has left its job, and returns the command's error.
+type jobEnding func() error
+
+// lastStopWait limits the wait for a job to stop after a second signal.
+const lastStopWait = 2 * time.Second
+
+// confirmStop returns the error of a command that a signal has stopped. pauseErr is the result of
+// recording the pause.
+func (a *app) confirmStop(ctx context.Context, jobs *job.Service, id string, pauseErr error) error {
+	if pauseErr != nil { // if the job has ended, the report ignores this error
+		return &unconfirmedStopError{fmt.Errorf("the pause could not be recorded: %w", pauseErr)}
+	}
+	err := jobs.WaitStopped(ctx, id)
+	if err != nil && ctx.Err() != nil { // a second signal has canceled ctx
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastStopWait)
+		defer cancel()
+		err = jobs.WaitStopped(ctx, id)
+	}
+	if err != nil {
+		return &unconfirmedStopError{
+			fmt.Errorf("the pause was recorded, but has not been seen to take effect: %w", err),
+		}
+	}
+	return lifecycle.Canceled.Errorf("interrupted; the job is paused")
+}
+
+// unconfirmedStopError means that a job may go on, although the user has stopped its command.
+type unconfirmedStopError struct{ error }
+
+func (e *unconfirmedStopError) Unwrap() error { return e.error }
+
+// describeOpenJob says what becomes of a job that a command leaves open, with that error.
+func describeOpenJob(s job.Status, err error) string {
+	switch {
+	case errors.As(err, new(*unconfirmedStopError)):
+		return "NOT known to be stopped: another process may go on with it"
+	case s.Stopped && s.Canceled == "", s.NeedsHandover:
+		return "stopped, and can be continued"
+	}
+	return "left open, and not stopped: a server goes on with it, or ncnctl continue"
+}

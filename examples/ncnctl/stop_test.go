@@ -1,0 +1,320 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// holdFirstCordon keeps the first change of Kubernetes from happening until release is called.
+func holdFirstCordon(t *testing.T, c *fakes.Cluster) (held <-chan struct{}, release func()) {
+	reached, released := make(chan struct{}), make(chan struct{})
+	release = sync.OnceFunc(func() { close(released) })
+	t.Cleanup(release)
+	var once sync.Once
+	c.OnCall(func(call fakes.Call) error {
+		if call.Op == fakes.KubePatchNode {
+			once.Do(func() { close(reached) })
+			<-released
+		}
+		return nil
+	}, nil)
+	return reached, release
+}
+
+// A server shares the journal, and would take the job over as soon as ncnctl lets go.
+func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
+	l := startLab(t, lab.Config{Workers: 3})
+	held, release := holdFirstCordon(t, l.Cluster())
+	var said syncBuffer
+	code := make(chan int, 1)
+	go func() {
+		args := []string{"--site", l.SiteFile(), "rebuild", "ncn-w001", "ncn-w002", "--confirm", "lab:2"}
+		code <- run(t.Context(), args, strings.NewReader(""), io.Discard, &said, noEnv)
+	}()
+	select {
+	case <-held:
+	case <-code:
+		require.Fail(t, "no node was cordoned", said.String())
+	}
+	sendInterrupt(t)
+	said.waitForText(t, "stopping at the next safe point")
+	release()
+	require.Equal(t, exitFailed, <-code, said.String())
+	require.Contains(t, said.String(), "stopped, and can be continued")
+
+	server := loadSite(t, l).Jobs()
+	id, _, err := server.Locate(t.Context(), "ncn-w001")
+	require.NoError(t, err)
+	changes := len(l.Cluster().Calls())
+	err = server.Drive(t.Context(), id) // as Serve does for each open job
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+	require.Len(t, l.Cluster().Calls(), changes)
+	require.Equal(t, 1, l.Cluster().Machine("ncn-w001").Generation())
+
+	got, _, text := runOn(l, "continue", id, "--detach")
+	require.Equal(t, exitOK, got, text)
+	require.NoError(t, server.Drive(t.Context(), id))
+	require.Equal(t, 2, l.Cluster().Machine("ncn-w002").Generation())
+	require.Empty(t, l.Violations())
+}
+
+// hookedJournal calls functions around the writes of one process. The functions may be nil.
+type hookedJournal struct {
+	lifecycle.Journal
+	beforeSignal func(lifecycle.Request) error
+	afterRelease func(lifecycle.Lease)
+}
+
+func (j *hookedJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+	if j.beforeSignal != nil {
+		if err := j.beforeSignal(req); err != nil {
+			return err
+		}
+	}
+	return j.Journal.Signal(ctx, run, req)
+}
+
+func (j *hookedJournal) Release(ctx context.Context, lease lifecycle.Lease) error {
+	err := j.Journal.Release(ctx, lease)
+	if j.afterRelease != nil {
+		j.afterRelease(lease)
+	}
+	return err
+}
+
+// backgroundCommand is a command line that runs while the test goes on. A closed pipe stands in for
+// a signal, which cannot enter a bubble.
+type backgroundCommand struct {
+	journal   hookedJournal
+	closePipe func()
+	said      syncBuffer
+	code      chan int
+}
+
+// start runs a command line, and returns when the command and the cluster are blocked.
+func (c *backgroundCommand) start(o operator, command string) {
+	c.code = make(chan int, 1)
+	c.journal.Journal = o.Journal().Controller("ncnctl")
+	s := o.Site()
+	s.Journal = &c.journal
+	go func() {
+		c.code <- run(o.t.Context(), strings.Fields(command), strings.NewReader(""), io.Discard, &c.said, noEnv,
+			func(a *app) {
+				a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: s}
+				c.closePipe = func() { _, _ = brokenPipeNotifier{closedPipe{}, a.pipeClosed}.Write(nil) }
+			})
+	}()
+	synctest.Wait()
+}
+
+type closedPipe struct{}
+
+func (closedPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
+
+func (o operator) newServer() *job.Service {
+	s := o.Site()
+	s.Journal = o.Journal().Controller("server")
+	return job.New(s.Journal, ncn.Kind(s))
+}
+
+// serve runs a server until the test ends.
+func (o operator) serve() {
+	ended := make(chan error, 1)
+	go func() { ended <- o.newServer().Serve(o.t.Context()) }()
+	o.t.Cleanup(func() { require.NoError(o.t, <-ended) })
+}
+
+func (o operator) newestJob() job.Status {
+	list, err := o.newServer().List(context.Background(), job.Filter{Limit: 1})
+	require.NoError(o.t, err)
+	return list[0]
+}
+
+// requireStoppedForGood lets a server look at the job for an hour, and then continues the job.
+func (o operator) requireStoppedForGood(c *backgroundCommand) {
+	require.Equal(o.t, exitFailed, <-c.code, &c.said)
+	require.Contains(o.t, c.said.String(), "stopped, and can be continued")
+	changes := len(o.Calls())
+	o.serve()
+	time.Sleep(time.Hour)
+	require.Len(o.t, o.Calls(), changes)
+	require.Equal(o.t, 1, o.Machine("ncn-w001").Generation())
+
+	id := o.newestJob().ID
+	o.expect(exitOK, "continue "+id+" --detach")
+	o.expect(exitOK, "show "+id+" --watch")
+	require.Equal(o.t, 2, o.Machine("ncn-w001").Generation())
+	require.Empty(o.t, o.Check())
+}
+
+const rebuildOne = "rebuild ncn-w001 --confirm ncn-w001"
+
+func TestCtrlCIsAPauseBeforeTheLeaseIsReleased(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		var c backgroundCommand
+		var wasReleasedEarly atomic.Bool
+		c.journal.beforeSignal = func(lifecycle.Request) error {
+			time.Sleep(time.Second) // a slow journal
+			return nil
+		}
+		soon := time.Now().Add(time.Minute).Format(time.RFC3339)
+		c.start(o, rebuildOne+" --not-before "+soon) // a job that only waits can let go at once
+		c.journal.afterRelease = func(lifecycle.Lease) {
+			if !o.newestJob().Stopped {
+				wasReleasedEarly.Store(true)
+			}
+		}
+		c.closePipe()
+		o.requireStoppedForGood(&c)
+		require.False(o.t, wasReleasedEarly.Load())
+	})
+}
+
+func TestCtrlCIsAPauseBetweenSubmitAndDrive(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		var c backgroundCommand
+		proceed := make(chan struct{})
+		c.journal.afterRelease = func(lifecycle.Lease) { <-proceed } // first called by Submit
+		c.start(o, rebuildOne)
+		c.closePipe()
+		synctest.Wait()
+		close(proceed)
+		synctest.Wait()
+		require.Empty(o.t, o.Calls())
+		o.requireStoppedForGood(&c)
+	})
+}
+
+func TestCtrlCIsAPauseIfAServerWasQuicker(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		held, release := holdFirstCordon(o.t, o.Cluster)
+		var c backgroundCommand
+		c.journal.afterRelease = func(lifecycle.Lease) { <-held } // first called by Submit
+		c.start(o, rebuildOne)
+		o.serve()
+		<-held
+		synctest.Wait()
+		c.closePipe()
+		time.Sleep(time.Minute)
+		require.True(o.t, o.newestJob().Stopped)
+		require.Empty(o.t, c.code, "the server is still in a step")
+		release()
+		o.requireStoppedForGood(&c)
+	})
+}
+
+func TestCtrlCIsAPauseOfAContinuedJob(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		held, release := holdFirstCordon(o.t, o.Cluster)
+		var c backgroundCommand
+		c.start(o, "continue "+o.detach(rebuildOne))
+		<-held
+		c.closePipe()
+		synctest.Wait()
+		release()
+		o.requireStoppedForGood(&c)
+	})
+}
+
+func TestUnrecordedPauseIsNotCalledStopped(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		held, release := holdFirstCordon(o.t, o.Cluster)
+		var c backgroundCommand
+		c.journal.beforeSignal = func(req lifecycle.Request) error {
+			require.Equal(o.t, rollout.ActionStop, req.Action)
+			return lifecycle.Unavailable.Errorf("the disk is full")
+		}
+		c.start(o, rebuildOne)
+		<-held
+		c.closePipe()
+		synctest.Wait()
+		release()
+		require.Equal(o.t, exitFailed, <-c.code, &c.said)
+		require.Regexp(o.t, "the pause could not be recorded: .*the disk is full", c.said.String())
+		require.Contains(o.t, c.said.String(), "NOT known to be stopped")
+		require.NotContains(o.t, c.said.String(), "can be continued")
+		require.Equal(o.t, 1, o.Machine("ncn-w001").Generation(), "this process has stopped anyway")
+	})
+}
+
+func TestStoppedServerAndWatchPauseNothing(t *testing.T) {
+	for _, command := range []string{"serve", "show ncn-w001 --watch"} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			id := o.detach(rebuildOne)
+			var c backgroundCommand
+			c.start(o, command)
+			c.closePipe()
+			<-c.code
+			require.Equal(o.t, lifecycle.StateOpen, o.newestJob().State, command)
+			require.NoError(o.t, o.newServer().Drive(o.t.Context(), id), command)
+		})
+	}
+}
+
+func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
+	for _, isPaused := range []bool{true, false} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			ctx, s := o.t.Context(), o.Site()
+			s.Actions = []ncn.Action{{
+				Name: "own-step", Phase: ncn.Drained, Applies: ncn.Always,
+				Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal }),
+			}}
+			program := job.New(s.Journal, ncn.Kind(s))
+			id, err := program.Submit(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
+			require.NoError(o.t, err)
+			if isPaused {
+				require.NoError(o.t, program.Pause(ctx, id, "lunch"))
+			} else {
+				require.Error(o.t, program.Drive(ctx, id))
+			}
+			before, changes := o.newestJob(), len(o.Calls())
+			for _, command := range []string{"continue ncn-w001", "continue " + id, "continue " + id + " --detach"} {
+				_, said := o.expect(exitRefused, command)
+				require.Contains(o.t, said, "lacks the action own-step")
+				require.NotContains(o.t, said, "confirm")
+			}
+			require.Equal(o.t, before, o.newestJob())
+			require.Len(o.t, o.Calls(), changes)
+		})
+	}
+}
+
+// A second Ctrl-C cancels the command's context.
+func TestSecondCtrlCConfirmsTheStopUnlessAnotherProcessDrives(t *testing.T) {
+	for _, hasServer := range []bool{false, true} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			id, jobs := o.detach(rebuildOne), job.New(o.site.Journal, ncn.Kind(o.site))
+			if hasServer {
+				held, release := holdFirstCordon(o.t, o.Cluster)
+				defer release()
+				o.serve()
+				<-held
+			}
+			require.NoError(o.t, jobs.Stop(o.t.Context(), id, "interrupted"))
+			ctx, cancel := context.WithCancel(o.t.Context())
+			cancel()
+			began := time.Now()
+			err := new(app).confirmStop(ctx, jobs, id, nil)
+			require.Equal(o.t, hasServer, errors.As(err, new(*unconfirmedStopError)), err)
+			require.Less(o.t, time.Since(began), 5*time.Second)
+		})
+	}
+}

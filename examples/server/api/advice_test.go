@@ -1,0 +1,112 @@
+package api_test
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// newServerWithFailingAction has the action "flash", which copies its parameters to its step.
+func newServerWithFailingAction(t *testing.T) embeddedServer {
+	e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, newFlashAction(func(t ncn.Task) []lifecycle.Step {
+		args, _ := json.Marshal(t.Params)
+		return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: failToFlash}}
+	}))
+	e.serveJobs(t)
+	return e
+}
+
+func failToFlash(context.Context) error { return lifecycle.Internal.Errorf("bad checksum") }
+
+// sendAndWait sends a request as administrator, and returns the newest job when it has ended.
+func (e embeddedServer) sendAndWait(t *testing.T, method, path, body string) job.Status {
+	reply := e.sendRequest(api.Admin, method, "/lifecycle"+path, body)
+	require.Less(t, reply.Code, 300, reply.Body)
+	status, err := e.Jobs.Wait(t.Context(), getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].ID)
+	require.NoError(t, err)
+	return status
+}
+
+func TestReaderSeesNoParametersOfAFailedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newServerWithFailingAction(t)
+		id := e.sendAndWait(t, "POST", "/ncn/reboot",
+			`{"hosts": ["ncn-w001"], "actions": [{"name": "flash", "params": {"a": "canary"}}]}`).ID
+		e.sendAndWait(t, "POST", "/ncn/reboot/"+id+"/continue", "") // the advice is now to plan anew
+		e.requireHiddenFromReaders(t, id, "/ncn/reboot/"+id)
+	})
+}
+
+func TestReaderSeesNoMetadataOfAFailedSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newServerWithFailingAction(t)
+		id := e.sendAndWait(t, "POST", "/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
+			"maintenance_at": "1999-01-01 00:00:00", "workflow": "default",
+			"actions": [{"plugin": "flash", "type": "host", "metadata": {"a": "canary"}}]}`).ID
+		e.sendAndWait(t, "PUT", "/v1/maintenance/"+id, "")
+		detail := "/v1/maintenance/" + id + "/detail"
+		e.requireHiddenFromReaders(t, id, detail)
+
+		e.sendAndWait(t, "PUT", "/v1/maintenance/"+id, `{"metadata": {"release": "Rocky"}}`)
+		assert.NotContains(t, e.sendRequest(api.Admin, "GET", "/lifecycle"+detail, "").Body.String(), "plan anew",
+			"a new job would lack the session's metadata")
+	})
+}
+
+// requireHiddenFromReaders checks that only administrators see "canary": at path, in the request,
+// the step and the advice.
+func (e embeddedServer) requireHiddenFromReaders(t *testing.T, id, path string) {
+	require.Equal(t, 3, strings.Count(e.sendRequest(api.Admin, "GET", "/lifecycle"+path, "").Body.String(), "canary"))
+	require.Contains(t, string(getJSON[json.RawMessage](t, e, path)), "flash")
+	for _, c := range e.Contracts() {
+		for _, r := range c.Routes {
+			reply := e.sendRequest(api.Read, r.Method, "/lifecycle"+pathValue.ReplaceAllString(r.Path, id), "")
+			assert.NotContains(t, reply.Body.String(), "canary", r.ID)
+		}
+	}
+}
+
+func TestJobThatLeftANodeCordonedIsNotShownAsDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newServerWithFailingAction(t)
+		id := e.sendAndWait(t, "POST", "/ncn/reboot", `{"hosts": ["ncn-w001"], "actions": [{"name": "flash"}]}`).ID
+		e.sendAndWait(t, "POST", "/ncn/reboot/"+id+"/skip?host=ncn-w001", "")
+		e.sendAndWait(t, "POST", "/ncn/reboot/"+id+"/continue", "")
+		shown := getJSON[api.JobProgress](t, e, "/jobs/"+id).Job
+		require.Equal(t, job.HostSkipped, shown.Hosts[0].State)
+		require.Equal(t, lifecycle.StateFailed, shown.State)
+		require.Contains(t, shown.Message, "ncn-w001")
+	})
+}
+
+func TestComputeUpgradeSaysHowToReturnDrainedNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEmbeddedServer(t, fakes.Layout{Compute: 2})
+		e.createComputeGroups()
+		e.serveJobs(t)
+		id, err := e.Jobs.Submit(t.Context(), crus.Spec{
+			StartingLabel: "starting", UpgradingLabel: "upgrading", FailedLabel: "failed",
+			UpgradeStepSize: 1, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
+		})
+		require.NoError(t, err)
+		time.Sleep(10 * time.Second) // virtual time, less than a boot
+		status, err := e.Jobs.Describe(t.Context(), id)
+		require.NoError(t, err)
+		_, commands := advice.Render(status, "", func(args ...string) string { return strings.Join(args, " ") })
+		require.Contains(t, strings.Join(commands, "\n"), "cancel "+id+" --reason")
+	})
+}

@@ -1,0 +1,199 @@
+package fakes
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// This file checks that no action or check of a site is dropped (I19). It compares the names that a
+// job has recorded with the steps that its runs have completed.
+
+// ownEntry is an action or a check in the facts of a job or a run. An action has a phase.
+type ownEntry struct {
+	Name     string           `json:"name"`
+	Phase    ncn.Phase        `json:"phase"`
+	Before   ncn.Moment       `json:"before"`
+	Roles    []lifecycle.Role `json:"roles"`
+	Named    bool             `json:"named"`    // the spec names the entry
+	LeftOut  string           `json:"leftOut"`  // why a run has no steps for the action
+	Complete bool             `json:"complete"` // according to the run's plan, earlier runs did the action
+}
+
+type ownEntries struct {
+	Actions []ownEntry `json:"actions"`
+	Checks  []ownEntry `json:"checks"`
+}
+
+func (e ownEntry) precedesOutage() bool {
+	return e.Phase == ncn.BeforeOutage || e.Phase == ncn.Drained || e.Before == ncn.Outage
+}
+
+// ownsStep reports whether the step belongs to the action or check.
+func (e ownEntry) ownsStep(id string) bool {
+	switch {
+	case e.Phase != "":
+		return id == "action-"+e.Name || strings.HasPrefix(id, "action-"+e.Name+"/")
+	case e.Before == ncn.NextNode:
+		return id == "settle-"+e.Name
+	}
+	return id == "check-"+e.Name
+}
+
+// nodeRun is a run of package ncn, with the parts of its plan that I19 and I20 need.
+type nodeRun struct {
+	runRecords
+	waivers ncn.Waivers
+	facts   struct {
+		ownEntries
+		Job      string `json:"job"`
+		UpToDate bool   `json:"upToDate"`
+	}
+}
+
+// loadNodeRuns returns the runs of package ncn on a node or a job's phase, oldest first.
+func (c *Cluster) loadNodeRuns(target string) (runs []nodeRun) {
+	for _, r := range c.loadRuns(target) {
+		if !strings.HasPrefix(r.Kind, "ncn.") {
+			continue
+		}
+		run, plan := nodeRun{runRecords: r}, r.records[0].Plan
+		var spec struct{ Waive ncn.Waivers }
+		if json.Unmarshal(plan.Args, &spec) == nil && json.Unmarshal(plan.Facts, &run.facts) == nil {
+			run.waivers = spec.Waive
+			runs = append(runs, run)
+		}
+	}
+	return runs
+}
+
+// succeededAt returns the position of the record with which a step has succeeded, or 0 if its last
+// attempt has not.
+func (r runRecords) succeededAt(step string) int {
+	for i, record := range slices.Backward(r.records) {
+		switch {
+		case record.Step != step:
+		case record.Outcome == lifecycle.OutcomeDone, record.Outcome == lifecycle.OutcomeFound:
+			return i
+		default:
+			return 0
+		}
+	}
+	return 0
+}
+
+func (r runRecords) hasSucceeded(step string) bool { return r.succeededAt(step) > 0 }
+
+// hasSettled reports whether the run has completed or waived the entry, or found it not needed.
+func (r nodeRun) hasSettled(e ownEntry) bool {
+	isLeftOut := func(a ownEntry) bool { return a.Name == e.Name && a.LeftOut != "" }
+	if r.waivers[e.Name] != "" || slices.ContainsFunc(r.facts.Actions, isLeftOut) {
+		return true
+	}
+	hasSteps := false
+	for _, s := range r.records[0].Plan.Steps {
+		if e.ownsStep(s.ID) && !r.hasSucceeded(s.ID) {
+			return false
+		}
+		hasSteps = hasSteps || e.ownsStep(s.ID)
+	}
+	return hasSteps
+}
+
+// hasPassedThrough reports whether a run that is done has taken its node through the place of the
+// entry. An action that the spec names must run in any case.
+func (r nodeRun) hasPassedThrough(e ownEntry) bool {
+	hasProven := r.hasSucceeded("wait-healthy") || r.hasSucceeded("healthy")
+	switch {
+	case e.Phase != "" && e.Named:
+		return true
+	case e.Phase != "" && r.facts.UpToDate: // the job's own outage is over, or was not needed
+		return false
+	case e.precedesOutage():
+		return r.hasSucceeded("drain") || r.hasSucceeded("safe-to-stop")
+	case e.Phase == ncn.Off:
+		return r.hasSucceeded("power-off")
+	}
+	return hasProven || r.Kind == ncn.OpValidate.Kind()
+}
+
+// loadJobEntries returns the actions and checks that a job has recorded, in either form: that of an
+// [ncn.Spec], or that of a maintenance session. isOriginal is false after an update of the spec.
+func (c *Cluster) loadJobEntries(job string) (entries []ownEntry, isOriginal bool) {
+	status, err := rollout.Load(context.Background(), c.watchedJournal, job)
+	var facts struct {
+		ownEntries
+		Session ownEntries `json:"facts"`
+	}
+	if err != nil || json.Unmarshal(status.Job.Facts, &facts) != nil {
+		return nil, false
+	}
+	records, err := c.watchedJournal.Records(context.Background(), job)
+	isUpdate := func(r lifecycle.Record) bool { return r.Plan != nil }
+	isOriginal = err == nil && !slices.ContainsFunc(records[1:], isUpdate)
+	return slices.Concat(facts.Actions, facts.Checks, facts.Session.Actions, facts.Session.Checks), isOriginal
+}
+
+// checkNothingDropped checks the entries of a run's job for which isDue is true. event names what
+// has made them due.
+func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(nodeRun, ownEntry) bool) {
+	runs := c.loadNodeRuns(m.node.Name)
+	at := slices.IndexFunc(runs, func(r nodeRun) bool { return r.Run == id })
+	if at < 0 {
+		return
+	}
+	run := runs[at]
+	entries := slices.Concat(run.facts.Actions, run.facts.Checks)
+	if ofJob, isOriginal := c.loadJobEntries(run.facts.Job); isOriginal { // an update may be newer than the run
+		entries = append(entries, ofJob...)
+	}
+	for _, e := range entries {
+		candidates := runs[:at+1]
+		switch {
+		case e.Phase == ncn.BeforeJob:
+			candidates = c.loadNodeRuns(rollout.BeforeJob)
+		case e.Phase == ncn.AfterJob, len(e.Roles) > 0 && !slices.Contains(e.Roles, m.node.Role), !isDue(run, e):
+			continue
+		case e.Phase == "": // the result of a check is not valid for a later run
+			candidates = runs[at : at+1]
+		}
+		if !hasJobSettled(candidates, run.facts.Job, e) {
+			c.addViolation("I19", "run %s %s without %s, which its job has recorded", id, event, e.Name)
+		}
+	}
+}
+
+func hasJobSettled(runs []nodeRun, job string, e ownEntry) bool {
+	return slices.ContainsFunc(runs, func(r nodeRun) bool { return r.facts.Job == job && r.hasSettled(e) })
+}
+
+// checkNothingDroppedBeforeErasing checks the first write of a wipe.
+func (c *Cluster) checkNothingDroppedBeforeErasing(m *Machine, run string) {
+	c.checkNothingDropped(m, run, "erases "+m.node.Name, func(_ nodeRun, e ownEntry) bool { return e.precedesOutage() })
+}
+
+// checkNothingDroppedWhenDone checks a run or a job once, when it is done.
+func (c *Cluster) checkNothingDroppedWhenDone(r runRecords) {
+	if r.State != lifecycle.StateDone || c.checkedWhenDone[r.Run] {
+		return
+	}
+	c.checkedWhenDone[r.Run] = true
+	if m := c.machines[r.Target]; m != nil && r.Kind != ncn.OpPostUpgrade.Kind() {
+		c.checkNothingDropped(m, r.Run, "is done", nodeRun.hasPassedThrough)
+	}
+	if !lifecycle.IsJob(r.Kind) {
+		return
+	}
+	entries, _ := c.loadJobEntries(r.Run)
+	for _, e := range entries {
+		isOfJob := e.Phase == ncn.BeforeJob || e.Phase == ncn.AfterJob
+		if isOfJob && !hasJobSettled(c.loadNodeRuns(string(e.Phase)), r.Run, e) {
+			c.addViolation("I19", "job %s is done without %s, which it has recorded", r.Run, e.Name)
+		}
+	}
+}

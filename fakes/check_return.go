@@ -1,0 +1,117 @@
+package fakes
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// This file checks that a changed node is proven before it serves (I20).
+
+// runActivity is what the cluster has seen of a run.
+type runActivity struct {
+	firstWrite, lastWrite time.Time
+	changedIn             []string // steps that have erased, restarted or powered the run's node
+}
+
+// noteWriteOfRun records a call with which a run changes something.
+func (c *Cluster) noteWriteOfRun(call Call) {
+	a := c.activity[call.By.Run]
+	if a.firstWrite.IsZero() {
+		a.firstWrite = call.Time
+	}
+	a.lastWrite = call.Time
+	c.activity[call.By.Run] = a
+	if call.Op == PowerSet || call.Op == Exec && call.Name == "ncn.reboot" {
+		c.noteChangeOfNode(call.By)
+	}
+}
+
+func (c *Cluster) noteChangeOfNode(by lifecycle.Execution) {
+	a := c.activity[by.Run]
+	a.changedIn = append(a.changedIn, by.Step)
+	c.activity[by.Run] = a
+}
+
+// lastChangeOf returns the position of the last intent with which a run has changed its node, or 0.
+// The cluster cannot see what an action does, so each counts once the node is out of service.
+func (c *Cluster) lastChangeOf(r nodeRun) int {
+	for i, record := range slices.Backward(r.records) {
+		isOfAction := func(a ownEntry) bool { return a.Phase != ncn.BeforeOutage && a.ownsStep(record.Step) }
+		isChange := slices.Contains(c.activity[r.Run].changedIn, record.Step) ||
+			slices.ContainsFunc(r.facts.Actions, isOfAction)
+		if record.Type == lifecycle.RecordIntent && isChange {
+			return i
+		}
+	}
+	return 0
+}
+
+// checkProvenBeforeUncordon checks an uncordon by a run of package ncn. The run answers for all
+// runs since the one that has made the cordon.
+func (c *Cluster) checkProvenBeforeUncordon(node, id, cordonedBy string) {
+	runs := c.loadNodeRuns(node)
+	indexOf := func(id string) int { return slices.IndexFunc(runs, func(r nodeRun) bool { return r.Run == id }) }
+	first, last := indexOf(cordonedBy), indexOf(id)
+	if last < 0 {
+		return
+	}
+	if first < 0 || first > last {
+		first = last
+	}
+	runs = runs[first : last+1]
+	run := runs[len(runs)-1]
+	for i, changer := range runs {
+		if c.lastChangeOf(changer) == 0 {
+			continue
+		}
+		for _, missing := range c.listMissingProofs(runs[i:]) {
+			c.addViolation("I20", "run %s uncordons %s, which run %s has changed, although %s has not succeeded since",
+				run.Run, node, changer.Run, missing)
+		}
+	}
+}
+
+// listMissingProofs returns the steps, actions and checks that keep the last of the runs from
+// returning the node which the first has changed.
+func (c *Cluster) listMissingProofs(runs []nodeRun) (missing []string) {
+	changer, run := runs[0], runs[len(runs)-1]
+	changedAt := c.lastChangeOf(run)
+	for _, s := range run.records[0].Plan.Steps {
+		isProof := s.ID == "wait-healthy" || s.ID == "healthy" || s.ID == "validate"
+		if isProof && run.succeededAt(s.ID) <= changedAt {
+			missing = append(missing, s.ID)
+		}
+	}
+	for _, e := range changer.facts.Checks {
+		isDue := e.Before == ncn.Return && run.waivers[e.Name] == ""
+		if isDue && run.succeededAt("check-"+e.Name) <= changedAt {
+			missing = append(missing, e.Name)
+		}
+	}
+	for _, e := range changer.facts.Actions {
+		hasSettled := func(r nodeRun) bool {
+			isComplete := func(a ownEntry) bool { return a.Name == e.Name && a.Complete }
+			return r.hasSettled(e) || slices.ContainsFunc(r.facts.Actions, isComplete)
+		}
+		if e.Phase != ncn.BeforeOutage && !slices.ContainsFunc(runs, hasSettled) {
+			missing = append(missing, e.Name)
+		}
+	}
+	return missing
+}
+
+// checkNewNodeWasCordoned checks that an ended rebuild has cordoned the Node that registered
+// meanwhile, or has asked for a person.
+func (c *Cluster) checkNewNodeWasCordoned(r runRecords) {
+	if r.Kind != ncn.OpRebuild.Kind() || r.State == lifecycle.StateOpen || r.State == lifecycle.StateNeedsHuman {
+		return
+	}
+	a := c.activity[r.Run]
+	registered, wasNeverCordoned := c.kube.NeverCordonedSince(r.Target)
+	if wasNeverCordoned && len(a.changedIn) > 0 && registered.After(a.firstWrite) && registered.Before(a.lastWrite) {
+		c.addViolation("I20", "run %s ended %s, and has never cordoned the new Node of %s", r.Run, r.State, r.Target)
+	}
+}

@@ -1,0 +1,126 @@
+// Package process runs the programs of actions and checks on the controller.
+package process
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Run runs a program to completion, with no environment but PATH. name names the program in errors.
+// The program is killed when ctx ends, when this process dies, and when the run of ctx loses its
+// lease, because another controller may then run the program again.
+//
+// Errors: Internal with a [lifecycle.ExitError], Unknown (the program was killed, and may have had
+// its effect), Invalid (it cannot be run).
+func Run(ctx context.Context, name string, command []string, input []byte) (lifecycle.Result, error) {
+	ctx, stop := cancelOnLeaseLoss(ctx)
+	defer stop()
+	for busy := 0; ; busy++ {
+		out, err := runOnce(ctx, name, command, input)
+		if !errors.Is(err, syscall.ETXTBSY) || busy == 100 {
+			return out, err
+		}
+		// a child that was just forked still has the unpacked file open, until its own exec
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+func runOnce(ctx context.Context, name string, command []string, input []byte) (lifecycle.Result, error) {
+	var stdout, stderr limitedBuffer
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &stdout, &stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the program's children end with it
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = 5 * time.Second
+	err := runKillingOnParentDeath(ctx, cmd)
+	out := lifecycle.Result{Stdout: stdout.kept, Stderr: stderr.kept}
+	exit, hasExited := errors.AsType[*exec.ExitError](err)
+	switch {
+	case err == nil, errors.Is(err, exec.ErrWaitDelay): // status 0, and a child still has the output open
+		return out, nil
+	case ctx.Err() != nil:
+		return out, lifecycle.Unknown.Errorf("%s was killed before it ended: %w", name, context.Cause(ctx))
+	case hasExited:
+		return out, lifecycle.Internal.Errorf("%w",
+			&lifecycle.ExitError{Command: name, Status: exitStatus(exit), Stderr: Tail(out.Stderr)})
+	}
+	return out, lifecycle.Invalid.Errorf("%s cannot be run: %w", name, err)
+}
+
+// exitStatus returns the status as a shell reports it.
+func exitStatus(exit *exec.ExitError) int {
+	if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+	return exit.ExitCode()
+}
+
+// Tail returns the last 500 bytes of a program's output, for a message.
+func Tail(output []byte) string {
+	const most = 500
+	return string(bytes.TrimSpace(bytes.ToValidUTF8(output[max(0, len(output)-most):], []byte("?"))))
+}
+
+// cancelOnLeaseLoss returns a context that ends when a check of the run's lease fails. The lease is
+// checked once a second, until stop is called.
+func cancelOnLeaseLoss(parent context.Context) (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(time.Second):
+			}
+			if err := lifecycle.CheckLease(ctx); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	return ctx, func() { cancel(nil); watcher.Wait() }
+}
+
+// killGroupScript reads the ID of a process group, and kills the group if its input ends without a
+// second line.
+const killGroupScript = `read -r group && { read -r ended || kill -9 "-$group"; }`
+
+// runKillingOnParentDeath runs a program that has a process group of its own. If this process dies,
+// a shell kills the group: otherwise, the next process could run the program a second time beside
+// the first.
+func runKillingOnParentDeath(ctx context.Context, cmd *exec.Cmd) error {
+	watcher := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", killGroupScript)
+	watcher.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it
+	lines, err := watcher.StdinPipe()
+	if err != nil {
+		return err
+	}
+	if err := watcher.Start(); err != nil {
+		return err
+	}
+	defer func() { _, _ = lines.Close(), watcher.Wait() }()
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	_, _ = fmt.Fprintln(lines, cmd.Process.Pid)
+	err = cmd.Wait()
+	_, _ = fmt.Fprintln(lines, "ended")
+	return err
+}
+
+// limitedBuffer keeps the first MiB that is written to it.
+type limitedBuffer struct{ kept []byte }
+
+func (l *limitedBuffer) Write(p []byte) (int, error) {
+	l.kept = append(l.kept, p[:min(1<<20-len(l.kept), len(p))]...)
+	return len(p), nil
+}

@@ -1,0 +1,119 @@
+package job
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// Advice is one thing that a person can do about a job. A program prints it in its own words, such
+// as a command line or a button.
+type Advice struct {
+	Remedy Remedy `json:"remedy"`
+	Host   string `json:"host,omitempty"`   // empty for the whole job
+	Reason string `json:"reason,omitempty"` // what to check, or when the remedy fits
+	Run    string `json:"run,omitempty"`    // for RemedyReadRun
+	Job    string `json:"job,omitempty"`    // for RemedyContinue of another job
+	// Kind and Spec describe the new job of RemedySubmit. Spec may have parameters of this job.
+	Kind string          `json:"kind,omitempty"`
+	Spec json.RawMessage `json:"spec,omitempty"`
+}
+
+// Remedy is the type of an [Advice].
+type Remedy string
+
+// The remedies.
+const (
+	RemedyCheck        Remedy = "check"         // check what Reason says
+	RemedyDescribe     Remedy = "describe"      // [Service.Describe] has more advice for the host
+	RemedyReadRun      Remedy = "read-run"      // read the records of Run
+	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
+	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel]
+	RemedyHandOver     Remedy = "hand-over"     // continue on another node: see [Status].NeedsHandover
+	RemedyOtherProgram Remedy = "other-program" // continue with a program that has what Reason names
+	RemedySubmit       Remedy = "submit"        // submit Spec as a new job
+)
+
+// SubmitAdvice returns the advice to submit a spec. host and reason may be empty.
+func SubmitAdvice(spec Spec, host, reason string) Advice {
+	text, err := encodeJSON(spec)
+	if err != nil {
+		return Advice{Remedy: RemedyCheck, Host: host, Reason: err.Error()}
+	}
+	return Advice{Remedy: RemedySubmit, Host: host, Reason: reason, Kind: spec.JobKind(), Spec: text}
+}
+
+const (
+	maxAdvisedHosts = 3
+	adviceTimeout   = time.Minute
+)
+
+// adviseBriefly returns the advice of [Service.Overview].
+func (s *Service) adviseBriefly(status Status) (all []Advice) {
+	for _, h := range status.Hosts {
+		if h.State.IsFailure() && h.State != HostCanceled && len(all) < maxAdvisedHosts {
+			all = append(all, Advice{Remedy: RemedyDescribe, Host: h.Name})
+		}
+	}
+	isUnderWay := status.State == lifecycle.StateOpen && status.Paused == ""
+	return slices.DeleteFunc(append(all, s.adviseHowToGoOn(status)...), func(a Advice) bool {
+		return isUnderWay && a.Remedy == RemedyContinue
+	})
+}
+
+// adviseFully returns the advice of [Service.Describe].
+func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
+	status.Advice = slices.Concat(adviseOnFailedHosts(status), s.adviseHowToGoOn(status))
+	kind, err := s.findKind(status.Kind)
+	if err != nil {
+		return status.Advice
+	}
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	return kind.advise(ctx, status)
+}
+
+// adviseOnFailedHosts returns the help of each step that failed, and the first failed runs.
+func adviseOnFailedHosts(status Status) []Advice {
+	var checks, runs []Advice
+	for _, h := range status.Hosts {
+		for _, step := range h.Steps {
+			check := Advice{Remedy: RemedyCheck, Reason: step.ID + ": " + step.Help}
+			isNew := !slices.ContainsFunc(checks, func(a Advice) bool { return a.Reason == check.Reason })
+			if step.Outcome == lifecycle.OutcomeFailed && step.Help != "" && isNew {
+				checks = append(checks, check)
+			}
+		}
+		if h.State.IsFailure() && len(h.Steps) > 0 && len(runs) < maxAdvisedHosts {
+			runs = append(runs, Advice{Remedy: RemedyReadRun, Host: h.Name, Run: h.Run})
+		}
+	}
+	return append(checks, runs...)
+}
+
+// adviseHowToGoOn says which program can continue the job, without I/O.
+func (s *Service) adviseHowToGoOn(status Status) []Advice {
+	if status.State == lifecycle.StateDone {
+		return nil
+	}
+	recorded := rollout.Status{Job: status.recordedJob()}
+	recorded.Run = status.ID
+	_, err := s.restoreRunnableRollout(recorded)
+	switch {
+	case err != nil:
+		return []Advice{{Remedy: RemedyOtherProgram, Reason: lifecycle.CauseText(err)}}
+	case status.NeedsHandover:
+		return []Advice{{Remedy: RemedyHandOver}}
+	case status.State == lifecycle.StateOpen:
+		return []Advice{{Remedy: RemedyContinue}}
+	}
+	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected"}}
+}
+
+func (s Status) recordedJob() rollout.Job {
+	return rollout.Job{Kind: s.Kind, Args: s.Spec, Facts: s.Facts}
+}

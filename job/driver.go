@@ -1,0 +1,64 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// CheckDriver returns nil if this program has all that it needs to drive the job, and changes
+// nothing. Call it before [Service.Continue], which ends a pause for any driver.
+//
+// Errors: NotFound (the job, its kind, or something that the job needs: see
+// [Definition].CheckDriver).
+func (s *Service) CheckDriver(ctx context.Context, id string) error {
+	j, err := rollout.Load(ctx, s.journal, id)
+	if err == nil {
+		_, err = s.restoreRunnableRollout(j)
+	}
+	return lifecycle.WrapOp(err, "job.CheckDriver")
+}
+
+// WaitStopped blocks until a [Service.Stop] has taken effect, so that no process drives the job, or
+// until the job has ended.
+//
+// Errors: Precondition (the job was not stopped, or was continued or canceled since), NotFound.
+func (s *Service) WaitStopped(ctx context.Context, id string) error {
+	for {
+		err := s.checkStopped(ctx, id)
+		if !errors.As(err, new(*lifecycle.LockedError)) {
+			return lifecycle.WrapOp(err, "job.WaitStopped")
+		}
+		// The caller's own stop channel is usually closed by now, and must not end the wait.
+		if err := s.With(lifecycle.WithStop(nil)).sleepPollInterval(ctx); err != nil {
+			return lifecycle.WrapOp(err, "job.WaitStopped")
+		}
+	}
+}
+
+// checkStopped returns a [lifecycle.LockedError] while a stopped job still has a driver. Only an
+// attempt to lock the job tells whether its last driver is alive.
+func (s *Service) checkStopped(ctx context.Context, id string) error {
+	status, err := s.getStatus(ctx, id)
+	switch {
+	case err != nil || status.State != lifecycle.StateOpen:
+		return err
+	case !status.Stopped || status.Canceled != "":
+		return lifecycle.Precondition.Errorf("job %s is not stopped; somebody has continued or canceled it", id)
+	}
+	heads, err := s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
+	i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return h.Run == id })
+	if err != nil || i < 0 { // the job has just ended
+		return err
+	}
+	lastDriver := cmp.Or(heads[i].Owner, s.runConfig().Owner) // keeps Status.Driver
+	lease, err := s.journal.Acquire(ctx, heads[i].Target, id, lastDriver)
+	if err != nil {
+		return err
+	}
+	return s.journal.Release(context.WithoutCancel(ctx), lease)
+}

@@ -1,0 +1,212 @@
+package job_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+func (s *testSite) countRecords(t *testing.T) (n int64) {
+	t.Helper()
+	runs, err := s.store.Find(t.Context(), lifecycle.Query{})
+	require.NoError(t, err)
+	for _, r := range runs {
+		n += r.Rev
+	}
+	return n
+}
+
+func (s *testSite) stateOfRun(t *testing.T, id string) lifecycle.State {
+	t.Helper()
+	status, err := lifecycle.StatusOf(t.Context(), s.store, id)
+	require.NoError(t, err)
+	return status.State
+}
+
+func TestNoServerDrivesAStoppedJob(t *testing.T) {
+	for want, control := range map[lifecycle.State]func(context.Context, testProcess, string) error{
+		lifecycle.StateDone:     func(ctx context.Context, p testProcess, id string) error { return p.Continue(ctx, id) },
+		lifecycle.StateCanceled: func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "no") },
+	} {
+		runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
+			id := p.mustSubmit(t, newFlashSpec("a", "b", "c"))
+			driven := make(chan error, 1)
+			go func() { driven <- s.startClient(t).Drive(ctx, id) }()
+			time.Sleep(time.Minute) // a and b boot
+			s.startServer(t)
+			require.NoError(t, p.Stop(ctx, id, "Ctrl-C"))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-driven))
+
+			synctest.Wait()
+			records := s.countRecords(t)
+			time.Sleep(time.Hour)
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Drive(ctx, id)))
+			require.Equal(t, records, s.countRecords(t), "a poll writes nothing")
+			s.requireFlashedOnce(t, 2)
+
+			require.NoError(t, control(ctx, p, id))
+			require.Equal(t, want, p.waitForJob(t, id).State)
+			s.requireFlashedOnce(t, map[lifecycle.State]int{lifecycle.StateDone: 3, lifecycle.StateCanceled: 2}[want])
+		})
+	}
+}
+
+func (s *testSite) newServiceThatLacksAnAction() *job.Service {
+	d := s.jobDefinition()
+	d.CheckDriver = func(flashSpec, struct{}) error { return lifecycle.NotFound.Errorf("no action firmware") }
+	return job.New(s.store.Controller("lacking"), job.Define(d))
+}
+
+func TestDriverThatLacksAPartOnlyCancels(t *testing.T) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
+		id := p.mustSubmit(t, newFlashSpec("a", "b", "c"))
+		interrupted, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Drive(interrupted, id)))
+		lacking := s.newServiceThatLacksAnAction()
+		records := s.countRecords(t)
+		err := lacking.Drive(ctx, id)
+		require.ErrorIs(t, err, lifecycle.NotFound)
+		require.ErrorContains(t, err, "firmware")
+		serving, stop := context.WithTimeout(ctx, time.Hour)
+		defer stop()
+		require.NoError(t, lacking.Serve(serving))
+		require.Equal(t, records, s.countRecords(t))
+
+		require.NoError(t, lacking.Cancel(ctx, id, "wrong version"))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(lacking.Drive(ctx, id)))
+		require.Equal(t, lifecycle.StateCanceled, s.stateOfRun(t, rollout.RunID(id, "a")))
+		require.ErrorIs(t, lacking.Continue(ctx, id), lifecycle.NotFound)
+		require.ErrorIs(t, lacking.Update(ctx, id, newFlashSpec("a", "b")), lifecycle.NotFound)
+		require.Equal(t, lifecycle.StateCanceled, s.stateOfRun(t, id))
+
+		require.NoError(t, p.Continue(ctx, id))
+		require.NoError(t, p.Drive(ctx, id))
+		s.requireFlashedOnce(t, 3)
+	})
+}
+
+// waitSpec has one host, whose step and final step wait for an hour each, unless they are canceled.
+type waitSpec struct{}
+
+func (waitSpec) JobKind() string { return "wait" }
+
+func newWaitDefinition() job.Definition[waitSpec, struct{}] {
+	wait := func(ctx context.Context) error {
+		end := time.Now().Add(time.Hour)
+		return lifecycle.Wait(
+			ctx,
+			"the node",
+			time.Second,
+			2*time.Hour,
+			func(ctx context.Context) (bool, string, error) {
+				return !time.Now().Before(end), "it is off", lifecycle.SafePoint(ctx)
+			},
+		)
+	}
+	plan := func() *lifecycle.Plan {
+		return &lifecycle.Plan{
+			Kind: "wait.host", Target: "w",
+			Steps:   []lifecycle.Step{{ID: "boot", Effect: lifecycle.Idempotent, Timeout: 3 * time.Hour, Do: wait}},
+			Finally: []lifecycle.Step{{ID: "tidy", Effect: lifecycle.Idempotent, Timeout: 3 * time.Hour, Do: wait}},
+		}
+	}
+	return job.Definition[waitSpec, struct{}]{Rollout: func(string, waitSpec, struct{}) (*rollout.Rollout, error) {
+		return &rollout.Rollout{
+			Hosts: []string{"w"},
+			Plan:  func(context.Context, string) (*lifecycle.Plan, error) { return plan(), nil },
+			Planner: func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+				return plan(), nil
+			},
+		}, nil
+	}}
+}
+
+func TestStopLeavesARunningHostOpen(t *testing.T) {
+	for _, want := range []lifecycle.State{lifecycle.StateDone, lifecycle.StateCanceled} {
+		runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
+			jobs, began := job.New(s.store, job.Define(newWaitDefinition())), time.Now()
+			time.AfterFunc(time.Minute, func() { _ = jobs.Stop(ctx, "j", "Ctrl-C") })
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(jobs.Run(ctx, waitSpec{}, job.WithID("j"))))
+			require.Less(t, time.Since(began), 2*time.Minute)
+			require.Equal(t, lifecycle.StateOpen, s.stateOfRun(t, "j-w"))
+
+			if want == lifecycle.StateDone {
+				require.NoError(t, jobs.Continue(ctx, "j"))
+			} else {
+				require.NoError(t, jobs.Cancel(ctx, "j", "no"))
+			}
+			require.Equal(t, want, lifecycle.StateOf(jobs.Drive(ctx, "j")))
+			require.Equal(t, want, s.stateOfRun(t, "j-w"))
+		})
+	}
+}
+
+func TestSecondCancelEndsTheWaitOfAnInterruptedJob(t *testing.T) {
+	for cancels, wantWait := range map[int]time.Duration{1: time.Hour, 2: 0} {
+		runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
+			jobs := job.New(s.store, job.Define(newWaitDefinition()))
+			interrupted, stop := context.WithTimeout(ctx, 10*time.Minute)
+			defer stop()
+			time.AfterFunc(time.Minute, func() { _ = jobs.Cancel(ctx, "j", "first") })
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(jobs.Run(interrupted, waitSpec{}, job.WithID("j"))))
+			if cancels == 2 {
+				require.NoError(t, jobs.Cancel(ctx, "j", "second"))
+			}
+			began := time.Now()
+			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(jobs.Drive(ctx, "j")))
+			require.Equal(t, wantWait, time.Since(began).Truncate(time.Minute), "after %d requests", cancels)
+		})
+	}
+}
+
+func TestOneObserverSeesJobsOfEveryKind(t *testing.T) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
+		var events []string
+		observe := func(e lifecycle.Event) {
+			isShown := e.Type != lifecycle.EventWait && (e.Step == "" || e.Step == "boot")
+			if isShown {
+				events = append(
+					events,
+					fmt.Sprintf("%s %s %s [%s %s %s] %v %s", e.Job, e.Operation, e.Type, e.Run, e.Node,
+						e.Step, e.Duration, string(e.ErrorKind)),
+				)
+			}
+		}
+		d := s.jobDefinition()
+		d.Operation = func(spec flashSpec) string { return "flash-" + spec.Version }
+		d.Options = func() []lifecycle.Option { return []lifecycle.Option{lifecycle.WithObserver(observe)} }
+		jobs := job.New(s.store, job.Define(newWaitDefinition()), job.Define(d))
+		s.broken["a"] = true
+		require.Error(t, jobs.Run(ctx, flashSpec{Hosts: []string{"a"}, Version: "2"}, job.WithID("f")))
+		require.NoError(t, jobs.Run(ctx, waitSpec{}, job.WithID("j")))
+		kind := string(lifecycle.Precondition)
+		require.Equal(t, []string{
+			"f flash-2 job [  ] 0s ",
+			"f flash-2 host [f-a a ] 0s ",
+			"f flash-2 plan [f-a a ] 0s ",
+			"f flash-2 step [f-a a boot] 0s ",
+			"f flash-2 result [f-a a boot] 0s " + kind,
+			"f flash-2 end [f-a a ] 0s " + kind,
+			"f flash-2 host-end [f-a a ] 0s " + kind,
+			"f flash-2 job-end [  ] 0s " + kind,
+			"j wait job [  ] 0s ",
+			"j wait host [j-w w ] 0s ",
+			"j wait plan [j-w w ] 0s ",
+			"j wait step [j-w w boot] 0s ",
+			"j wait result [j-w w boot] 1h0m0s ",
+			"j wait end [j-w w ] 2h0m0s ",
+			"j wait host-end [j-w w ] 2h0m0s ",
+			"j wait job-end [  ] 2h0m0s ",
+		}, events)
+	})
+}

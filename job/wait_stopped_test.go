@@ -1,0 +1,43 @@
+package job_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+func TestWaitStoppedWaitsForTheRunningStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newTestSite(), t.Context()
+		server := job.New(s.store.Controller("server"), job.Define(s.jobDefinition()))
+		operator := job.New(s.store.Controller("operator"))
+		id, err := server.Submit(ctx, newFlashSpec("w1", "w2"))
+		require.NoError(t, err)
+		require.ErrorIs(t, operator.WaitStopped(ctx, id), lifecycle.Precondition)
+		require.ErrorIs(t, operator.CheckDriver(ctx, id), lifecycle.NotFound)
+		require.NoError(t, server.CheckDriver(ctx, id))
+
+		began := time.Now()
+		driven := make(chan error, 1)
+		go func() { driven <- server.Drive(ctx, id) }()
+		synctest.Wait()
+		require.NoError(t, operator.Stop(ctx, id, "wrong rack"))
+		before, err := operator.Describe(ctx, id)
+		require.NoError(t, err)
+		require.NoError(t, operator.WaitStopped(ctx, id))
+		require.GreaterOrEqual(t, time.Since(began), 5*time.Minute, "the boot of w1 has ended")
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-driven))
+		after, err := operator.Describe(ctx, id)
+		require.NoError(t, err)
+		require.Equal(t, before.Driver, after.Driver)
+
+		require.NoError(t, server.Continue(ctx, id))
+		require.NoError(t, server.Drive(ctx, id))
+		require.NoError(t, operator.WaitStopped(ctx, id), "the job has ended")
+	})
+}

@@ -1,0 +1,187 @@
+package ncn
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Phase is the place of an [Action] in the procedure. The package's documentation shows the
+// procedure, and which operations have which phases.
+type Phase string
+
+// The phases, in their order.
+const (
+	// BeforeJob runs once for a job. No node starts before its actions have succeeded.
+	BeforeJob Phase = "before-job"
+	// BeforeOutage runs while the node still serves. If a run fails later and returns the node
+	// unchanged, the continued job repeats the steps that are not one-shot.
+	BeforeOutage Phase = "before-outage"
+	// Drained runs while the node is up, cordoned and empty, and the cluster can spare it. Only
+	// actions of this phase may restart the node. The restart must begin, or be scheduled with
+	// shutdown(8), within 30 seconds (6 times Site.SettleTime) after the action ends. A plan
+	// erases disks only in the boot in which it has listed them. So in a rebuild or wipe, a restart
+	// fails the run before anything is erased, and the continued job goes on after the action.
+	Drained Phase = "drained"
+	// Off runs while the node is off, and must leave it off. The node needs a BMC. After a failed
+	// action, the node stays off.
+	Off Phase = "off"
+	// Booted runs when the node is up again with its files, and still cordoned.
+	Booted Phase = "booted"
+	// AfterJob runs once for a job, when all nodes have ended, unless the job has halted.
+	AfterJob Phase = "after-job"
+)
+
+func allPhases() []Phase { return []Phase{BeforeJob, BeforeOutage, Drained, Off, Booted, AfterJob} }
+
+func (p Phase) isOfJob() bool { return p == BeforeJob || p == AfterJob }
+
+func (p Phase) compare(other Phase) int {
+	return slices.Index(allPhases(), p) - slices.Index(allPhases(), other)
+}
+
+// Applies tells which jobs have an [Action] or a [Check].
+type Applies string
+
+// The values of Applies.
+const (
+	Always    Applies = "always"     // every job that fits Ops
+	OnRequest Applies = "on-request" // the jobs whose [Spec] names it
+)
+
+// Action is a site's own change to a node, or to the site once for a job. Register it in
+// [Site.Actions].
+//
+// A job records the names of its actions, and a program that lacks one does not drive the job. The
+// actions of one phase run in the order of Site.Actions, and those on request afterwards, in the
+// order of the spec. A failed action fails the run, and keeps a changed node cordoned. A continued
+// job does not repeat the steps that have succeeded, except as [BeforeOutage] and
+// [lifecycle.Step].Temporary describe, and in the phase Booted after the job has booted the node
+// again. A one-shot step without Done, such as a [Script] on the controller without Check, is not
+// repeated even then.
+type Action struct {
+	// Name has up to 100 letters, digits, hyphens, underscores and dots, and is unique among the
+	// site's actions and checks. The action's step is "action-NAME".
+	Name    string
+	Phase   Phase   // required
+	Applies Applies // required
+	// Ops limits the action to some operations. OpRebuild includes upgrades, rollbacks, and the
+	// verbs that run a part of a rebuild. Default: all operations that have the phase.
+	Ops []Op
+	// Roles limits the action to some nodes. Default: all roles.
+	Roles []lifecycle.Role
+	// Do is a [Func], a [Script], [Steps], or a type of your own. Required.
+	Do Work
+}
+
+// Work is what an [Action] does. Its methods are called concurrently for different nodes.
+type Work interface {
+	// Plan reads what the steps need, and changes nothing. Plan may be called more than once, and
+	// also for a preflight. The journal keeps the facts, so they must contain no secrets. The error
+	// [NotNeeded] leaves the action out for this node. Any other error refuses the node before any
+	// change. Once a step has begun, a continued job keeps the facts, and does not call Plan.
+	Plan(ctx context.Context, t Task) (facts json.RawMessage, err error)
+	// Steps makes the steps without I/O, so that a resumed run gets the same ones. In the run,
+	// their IDs are "action-NAME/ID", or "action-NAME" for an empty ID. The final steps run at the
+	// end of the node's run, however it ends, if one of the steps has begun. Actions of [BeforeJob]
+	// cannot have final steps.
+	//
+	// A step must not call a verb of this package for the node, which its job has claimed.
+	Steps(t Task, facts json.RawMessage) (steps, final []lifecycle.Step)
+}
+
+// NotNeeded is the error with which [Work].Plan says that an action has nothing to do on a node.
+const NotNeeded = lifecycle.Kind("not needed")
+
+// Task is the input of an action or a check.
+type Task struct {
+	Job   string // ID of the job; empty in [Site.Plan], [Site.Preflight] and the gates
+	Op    Op
+	Name  string // of the action or check
+	Phase Phase  // of the action; empty for a check
+	// Node is the node of the run, and Host runs commands on it. Both are zero in the phases
+	// BeforeJob and AfterJob, which have the names of all nodes of the job in Hosts.
+	Node  lifecycle.Node
+	Host  Host
+	Hosts []string
+	// Params are those of the spec's [Use]. Numbers are [json.Number].
+	Params map[string]any
+	// Metadata and Dir are set for the actions of a maintenance session: its metadata, and the
+	// directory of its downloads on the controller.
+	Metadata map[string]any
+	Dir      string
+
+	// ChangesFirst tells Plan that a boot or another action changes the node before this action's
+	// turn, so that the node's present state may not show whether the action is needed.
+	ChangesFirst bool
+	// Broken reports that the node did not answer at planning, or is half built. Its repair should
+	// not be refused.
+	Broken bool
+
+	site       *Site
+	laterBoots int // see ownFacts.LaterBoots
+}
+
+// Use names an action or a check of the site in a [Spec].
+type Use struct {
+	Name string `json:"name"`
+	// Params become [Task.Params]. The journal keeps them, so they must contain no secrets.
+	Params map[string]any `json:"params,omitempty"`
+}
+
+// WithAction adds an action of [Site.Actions] to the operation. params may be nil.
+func WithAction(name string, params map[string]any) Option {
+	return optionFunc(func(o *options) { o.spec.Actions = append(o.spec.Actions, Use{name, params}) })
+}
+
+// defaultActionTimeout is long, because firmware updates are slow.
+const defaultActionTimeout = time.Hour
+
+// Func is [Work] of one step, which has an hour. After an interruption the function is called
+// again, so a second call must be harmless.
+type Func func(ctx context.Context, t Task) error
+
+// Plan reads nothing.
+func (Func) Plan(context.Context, Task) (json.RawMessage, error) { return nil, nil }
+
+// Steps returns one idempotent step.
+func (f Func) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Timeout: defaultActionTimeout,
+		Do: func(ctx context.Context) error { return f(ctx, t) },
+	}}, nil
+}
+
+// Steps is [Work] that needs no facts and no final steps. Use it for a one-shot step, whose Done
+// tells after an interruption whether the change has happened.
+type Steps func(t Task) []lifecycle.Step
+
+// Plan reads nothing.
+func (Steps) Plan(context.Context, Task) (json.RawMessage, error) { return nil, nil }
+
+// Steps calls the function.
+func (s Steps) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) { return s(t), nil }
+
+func (a Action) scope() scope {
+	return scope{name: a.Name, applies: a.Applies, ops: a.Ops, roles: a.Roles, phase: a.Phase}
+}
+
+func (a Action) validate() error {
+	switch {
+	case !slices.Contains(allPhases(), a.Phase):
+		return lifecycle.Invalid.Errorf("unknown phase %.50q; use one of %v", a.Phase, allPhases())
+	case a.Applies == "":
+		return lifecycle.Invalid.Errorf("say whether it applies %s or %s", Always, OnRequest)
+	case isNil(a.Do):
+		return lifecycle.Invalid.Errorf("it does nothing; set Do")
+	case a.Phase.isOfJob() && len(a.Roles) > 0:
+		return lifecycle.Invalid.Errorf("the phase %s has no node; leave the roles out", a.Phase)
+	}
+	if script, ok := a.Do.(Script); ok {
+		return script.validate(a.Phase)
+	}
+	return nil
+}

@@ -1,0 +1,281 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// maxAdvisedNodes is the number of nodes that are asked for the advice on one job.
+const maxAdvisedNodes = 3
+
+// advise adds to the advice on an ended job: new jobs that repair its nodes, or replace it.
+func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
+	s.Advice = warnOfRepeatedActions(s)
+	if s.State == lifecycle.StateOpen { // the job repairs its nodes itself
+		return s.Advice
+	}
+	// A new job of this program would run without the missing actions and checks.
+	hasAll := b.site.checkHasAll(b.selection, b.spec.Waive) == nil
+	var disarms, blockers, problems, overrides, repairs []job.Advice
+	for _, n := range b.readStatesOfLeftNodes(ctx, s) {
+		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
+		for _, p := range n.Problems {
+			problems = append(problems, job.Advice{Remedy: job.RemedyCheck, Host: n.Node, Reason: p.Description})
+			if b.isBlockedBy(p, s) {
+				blockers = append(blockers, job.Advice{
+					Remedy: job.RemedyContinue, Host: n.Node, Job: p.Job,
+					Reason: "that job has not finished the action " + p.Action + " on " + n.Node,
+				})
+			}
+		}
+		n.Problems = slices.DeleteFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(p, s) })
+		if needsDisarm := b.spec.Op.Rebuilds() && n.Armed; needsDisarm || n.needsRepair(OpDisarm) {
+			disarms = append(disarms, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
+		}
+		if !hasAll {
+			continue
+		}
+		if host.State == job.HostRefused && b.spec.Op.Rebuilds() {
+			overrides = append(overrides, b.adviseOverrides(ctx, n)...)
+			continue
+		}
+		repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
+	}
+	if hasAll && len(blockers) == 0 {
+		repairs = append(repairs, b.adviseNewJob(s)...)
+	}
+	if b.spec.Op == OpUncordon && len(blockers) == len(s.Hosts) { // the other jobs uncordon the nodes
+		s.Advice = slices.DeleteFunc(s.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedyContinue })
+	}
+	return slices.Concat(disarms, blockers, overrides, s.Advice, problems, repairs)
+}
+
+// warnOfRepeatedActions returns the job's advice, with a warning in place of the default help of
+// each action whose outcome is unknown.
+func warnOfRepeatedActions(s job.Status) []job.Advice {
+	var warnings []job.Advice
+	rest := slices.Clone(s.Advice)
+	for _, h := range s.Hosts {
+		at := slices.IndexFunc(h.Steps, func(step lifecycle.StepStatus) bool {
+			return step.Begun || step.Outcome == lifecycle.OutcomeFailed
+		})
+		if h.State != job.HostUnknown || at < 0 || !strings.HasPrefix(h.Steps[at].ID, actionPrefix) {
+			continue
+		}
+		id := h.Steps[at].ID
+		warnings = append(warnings, job.Advice{
+			Remedy: job.RemedyCheck, Host: h.Name,
+			Reason: id + ": The action may have taken effect. Look at the node first: " +
+				"continuing the job runs the action again, unless its check passes.",
+		})
+		rest = slices.DeleteFunc(rest, func(a job.Advice) bool { return a.Reason == id+": "+defaultActionHelp })
+	}
+	return append(warnings, rest...)
+}
+
+// isBlockedBy reports whether the problem is another job's unfinished action, which this job
+// neither has nor waives.
+func (b batch) isBlockedBy(p Problem, s job.Status) bool {
+	return p.Job != "" && p.Job != s.ID && indexByName(b.selection.Actions, p.Action) < 0 &&
+		!b.spec.Waive.hasWaiver(p.Action)
+}
+
+func (n NodeState) needsRepair(op Op) bool {
+	return slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Repair == op })
+}
+
+// readStatesOfLeftNodes asks the first nodes that the job may have left out of service, or
+// may have found with another job's unfinished action. Nodes on which another job is working are
+// omitted.
+func (b batch) readStatesOfLeftNodes(ctx context.Context, s job.Status) []NodeState {
+	var hosts, suspects []string
+	for _, h := range s.Hosts {
+		isLeft := h.Attempts > 0 && h.State != job.HostWaiting
+		switch h.State {
+		case job.HostDone:
+			isLeft = b.spec.Op.isOneOf(OpDrain, OpWipe)
+		case job.HostRefused:
+			isLeft = b.spec.Op.Rebuilds() || h.Attempts > 1
+		case job.HostSkipped:
+			isLeft = isLeft && s.State != lifecycle.StateDone
+		}
+		switch {
+		case !slices.Contains(b.spec.Hosts, h.Name):
+		case isLeft:
+			hosts = append(hosts, h.Name)
+		case h.State == job.HostRefused && b.spec.Op.inheritsDebts(), h.State == job.HostDone && b.spec.Op == OpPowerOn:
+			suspects = append(suspects, h.Name)
+		}
+	}
+	asked := slices.Concat(hosts, suspects)
+	if len(asked) == 0 {
+		return nil
+	}
+	states, err := b.site.NodeStates(ctx, asked[:min(len(asked), maxAdvisedNodes)]...)
+	if err != nil { // after a timeout, healthy nodes look silent
+		return nil
+	}
+	return slices.DeleteFunc(states, func(n NodeState) bool {
+		isBlocked := slices.Contains(suspects, n.Node) &&
+			slices.ContainsFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(p, s) })
+		return n.LastRunState == lifecycle.StateOpen || !isBlocked && !slices.Contains(hosts, n.Node)
+	})
+}
+
+// adviseRepairs returns a job for each problem of the node, except for the disarming.
+func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStatus) (all []job.Advice) {
+	advised := []Op{"", OpDisarm}
+	for _, p := range n.Problems {
+		if slices.Contains(advised, p.Repair) {
+			continue
+		}
+		advised = append(advised, p.Repair)
+		spec := b.specForRepair(p.Repair, n)
+		if p.Repair == OpRebuild && b.spec.Op.Rebuilds() {
+			spec = b.specForNode(n)
+		}
+		spec.Unreachable = p.Unreachable
+		if host.State == job.HostDone {
+			spec.Actions = nil // they have run
+		}
+		mayOweAction := p.Repair == OpUncordon && host.State != job.HostDone && len(b.selection.Actions) > 0
+		if !mayOweAction || b.findRefusal(ctx, spec) == nil {
+			all = append(all, job.SubmitAdvice(spec, n.Node, ""))
+		}
+	}
+	return all
+}
+
+// adviseRollback offers the earlier image for a node that is set to boot the job's image.
+func (b batch) adviseRollback(n NodeState) []job.Advice {
+	image := b.spec.ImageFor(n.Role)
+	if !b.spec.Op.Rebuilds() || image == nil || !strings.Contains(n.NextImage, image.Version) {
+		return nil
+	}
+	spec := b.specForRepair(OpRollback, n)
+	spec.Unreachable = n.RunningImage == ""
+	return []job.Advice{job.SubmitAdvice(spec, n.Node, "or return to the earlier image")}
+}
+
+// adviseOverrides answers the refusal of a rebuild that needs a person's decision. The node is
+// planned again, because the journal has a refusal only as text.
+func (b batch) adviseOverrides(ctx context.Context, n NodeState) (all []job.Advice) {
+	spec := b.specForNode(n)
+	for _, entry := range slices.Concat(b.selection.Actions, b.selection.Checks) {
+		isOfNode := entry.fitsRole(n.Role) && !entry.Phase.isOfJob()
+		if isOfNode && !b.site.fitsOp(entry.Name, spec.Op) { // only for upgrades, so a rebuild would drop it
+			return nil
+		}
+	}
+	refusal := b.findRefusal(ctx, spec)
+	if silent, ok := errors.AsType[*UnreachableError](refusal); ok {
+		if silent.Alive {
+			return []job.Advice{
+				{Remedy: job.RemedyCheck, Host: n.Node, Reason: "the node seems to be alive; repair the access to it"},
+			}
+		}
+		spec.Unreachable = true
+		return []job.Advice{job.SubmitAdvice(spec, n.Node, "loses all changes since its last backup")}
+	}
+	if choice, ok := errors.AsType[*BackupChoiceError](refusal); ok {
+		for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
+			spec.Backup = from
+			all = append(all, job.SubmitAdvice(spec, n.Node, ""))
+		}
+	}
+	return all
+}
+
+// findRefusal returns the error with which the spec of one node would be refused now.
+func (b batch) findRefusal(ctx context.Context, spec Spec) error {
+	other, err := resolveBatch(ctx, b.site, spec)
+	if err != nil {
+		return err
+	}
+	other.inJob = true
+	return other.forecastNode(ctx, other.nodes()[0]).Err
+}
+
+// adviseNewJob offers a job for the remaining nodes, once continuing cannot help: the job is done,
+// or a node has failed twice.
+func (b batch) adviseNewJob(s job.Status) []job.Advice {
+	spec := b.spec
+	spec.Hosts = nil
+	spec.ExpectedDisks = nil // a person confirms the new plan
+	var roles []lifecycle.Role
+	isStuck := false
+	for _, m := range b.nodes() {
+		at := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == m.Host })
+		h := s.Hosts[at]
+		if h.State.IsFailure() && (h.Attempts > 1 || s.State == lifecycle.StateDone) {
+			isStuck = true
+		}
+		// An upgrade refuses an unused image, and only validates the nodes that are done.
+		isFinished := h.State == job.HostDone && spec.Op != OpUpgrade
+		if !isFinished && h.State != job.HostSkipped {
+			spec.Hosts = append(spec.Hosts, m.Host)
+			roles = append(roles, m.Role)
+		}
+	}
+	if !isStuck {
+		return nil
+	}
+	keep := func(entry selected) bool { return slices.ContainsFunc(roles, entry.fitsRole) }
+	spec.Actions = keepUses(spec.Actions, b.selection.Actions, keep)
+	spec.Checks = keepUses(spec.Checks, b.selection.Checks, keep)
+	return []job.Advice{job.SubmitAdvice(spec, "", "or plan anew")}
+}
+
+// specForNode returns the job's rebuild, upgrade or rollback for one node.
+func (b batch) specForNode(n NodeState) Spec {
+	spec := b.spec.narrowToNode(lifecycle.Node{Name: n.Node, Role: n.Role})
+	if b.spec.Op == OpRollback {
+		spec.Op = OpRollback
+	}
+	spec.ExpectedDisks = nil
+	own := b.specForRepair(spec.Op, n)
+	spec.Actions, spec.Checks, spec.Drain = own.Actions, own.Checks, own.Drain
+	return spec
+}
+
+// specForRepair returns another operation on one node, with all of the job's actions, checks and
+// waivers that fit. The actions of BeforeJob and AfterJob stay with the job.
+func (b batch) specForRepair(op Op, n NodeState) Spec {
+	keep := func(entry selected) bool {
+		return entry.fitsRole(n.Role) && !entry.Phase.isOfJob() && b.site.fitsOp(entry.Name, op)
+	}
+	spec := Spec{
+		Op: op, Hosts: []string{n.Node}, Role: Role(n.Role),
+		Actions: keepUses(b.spec.Actions, b.selection.Actions, keep),
+		Checks:  keepUses(b.spec.Checks, b.selection.Checks, keep),
+	}
+	if op.UsesField("waive") {
+		spec.Waive = b.spec.Waive
+	}
+	if op.UsesField("validate") {
+		spec.Validate = b.spec.Validate
+	}
+	if op.UsesField("drain") && n.Role != lifecycle.Storage {
+		spec.Drain = b.spec.Drain
+	}
+	return spec
+}
+
+func keepUses(uses []Use, recorded []selected, keep func(selected) bool) []Use {
+	return slices.DeleteFunc(slices.Clone(uses), func(use Use) bool {
+		at := indexByName(recorded, use.Name)
+		return at >= 0 && !keep(recorded[at])
+	})
+}
+
+// fitsOp reports whether the site has an action or a check of that name for the operation.
+func (s *Site) fitsOp(name string, op Op) bool {
+	return slices.ContainsFunc(slices.Concat(mapScopes(s.Actions), mapScopes(s.Checks)), func(entry scope) bool {
+		return entry.name == name && entry.fitsOp(op)
+	})
+}

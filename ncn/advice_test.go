@@ -1,0 +1,101 @@
+package ncn_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// listAdvisedSpecs returns the new jobs that the site's program advises for the job "j".
+func listAdvisedSpecs(t *testing.T, site *ncn.Site) (specs []ncn.Spec) {
+	status, err := job.New(site.Journal, ncn.Kind(site)).Describe(t.Context(), "j")
+	require.NoError(t, err)
+	for _, a := range status.Advice {
+		if a.Remedy == job.RemedySubmit {
+			spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
+			require.NoError(t, err)
+			require.NoError(t, spec.Check())
+			specs = append(specs, spec)
+		}
+	}
+	return specs
+}
+
+func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+		site := cluster.Site()
+		pass := func(context.Context, ncn.Task) error { return nil }
+		site.Actions = []ncn.Action{
+			{Name: "announce", Phase: ncn.BeforeJob, Applies: ncn.OnRequest, Do: ncn.Func(pass)},
+			{Name: "tune", Phase: ncn.Booted, Applies: ncn.OnRequest, Do: ncn.Func(pass)},
+		}
+		site.Checks = []ncn.Check{{Name: "fabric", Applies: ncn.OnRequest, Run: pass}}
+		spec := ncn.Spec{
+			Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w001"},
+			Image:   &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+			Actions: []ncn.Use{{Name: "announce"}, {Name: "tune", Params: map[string]any{"mode": "fast"}}},
+			Checks:  []ncn.Use{{Name: "fabric"}}, Waive: ncn.Waivers{"postgres": "broken"},
+		}
+		cluster.BreakBootImage("ncn-images/k8s/0.1.110")
+		require.Error(t, job.New(site.Journal, ncn.Kind(site)).Run(t.Context(), spec, job.WithID("j")))
+
+		var ops []ncn.Op
+		for _, advised := range listAdvisedSpecs(t, site) {
+			ops = append(ops, advised.Op)
+			require.Equal(t, spec.Actions[1:], advised.Actions)
+			require.Equal(t, spec.Checks, advised.Checks)
+			require.Equal(t, spec.Waive, advised.Waive)
+			require.True(t, advised.Unreachable)
+		}
+		require.Equal(t, []ncn.Op{ncn.OpRollback, ncn.OpRebuild}, ops)
+		require.Empty(t, listAdvisedSpecs(t, cluster.Site()), "a program without the actions")
+	})
+}
+
+func TestNoAdviceToUncordonANodeThatIsOwedAnAction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
+		fail := func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }
+		site.Actions = []ncn.Action{{Name: "flash", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Func(fail)}}
+		spec := ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{"ncn-w001"}}
+		require.Error(t, job.New(site.Journal, ncn.Kind(site)).Run(t.Context(), spec, job.WithID("j")))
+		require.Empty(t, listAdvisedSpecs(t, site))
+	})
+}
+
+// Without the finished storage node, the new upgrade would be refused for an unused image.
+func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cluster := t.Context(), fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4})
+		site := cluster.Site()
+		jobs := job.New(site.Journal, ncn.Kind(site))
+		spec := ncn.Spec{
+			Op: ncn.OpUpgrade, Role: ncn.AnyRole, Hosts: []string{"ncn-s001", "ncn-w001", "ncn-w002"},
+			WorkerImage:  &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+			StorageImage: &bss.Image{Path: "ncn-images/ceph", Version: "0.1.110"},
+		}
+		cluster.OnCall(func(c fakes.Call) error {
+			if c.By.Target == "ncn-w001" && c.By.Step == "drain" {
+				return lifecycle.Internal.Errorf("injected")
+			}
+			return nil
+		}, nil)
+		require.Error(t, jobs.Run(ctx, spec, job.WithID("j")))
+		require.Empty(t, listAdvisedSpecs(t, site), "continuing may help")
+
+		require.NoError(t, jobs.Skip(ctx, "j", "ncn-w002", "in use"))
+		require.NoError(t, jobs.Continue(ctx, "j"))
+		require.Error(t, jobs.Drive(ctx, "j"))
+		spec.Hosts = spec.Hosts[:2]
+		require.Equal(t, []ncn.Spec{spec}, listAdvisedSpecs(t, site))
+	})
+}

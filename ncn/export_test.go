@@ -1,0 +1,51 @@
+package ncn
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// These functions let tests change the cluster between the planning and the run of one node, which
+// a job does in one go.
+
+// Plan plans an operation for the node, with the options of its verb.
+func (h Host) Plan(ctx context.Context, op Op, opts ...Option) (*lifecycle.Plan, error) {
+	spec := newOptions(opts).spec
+	spec.Op, spec.Hosts = op, []string{h.Name}
+	plans, err := h.site.Plan(ctx, spec)
+	if err != nil {
+		return nil, err
+	}
+	return plans[0], nil
+}
+
+// Planner restores the plans of the site from the journal.
+func Planner(site *Site) lifecycle.Planner { return batch{site: site}.restorePlan }
+
+// Run runs a plan outside a job.
+func (s *Site) Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
+	return lifecycle.Run(ctx, p, append(opts, lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer))...)
+}
+
+// Resume continues an interrupted run. The run of a verb goes on with its job, and has the verb's
+// error.
+func (s *Site) Resume(ctx context.Context, run string) error {
+	jobs := s.newJobService(nil)
+	if id, _, err := jobs.Locate(ctx, run); err == nil {
+		return errorOfFailedHost(ctx, jobs, jobs.Drive(ctx, id))
+	}
+	return lifecycle.Resume(ctx, run, Planner(s), lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer))
+}
+
+// WithObserver returns the host in a copy of its site that has a further observer.
+func (h Host) WithObserver(observe lifecycle.Observer) Host {
+	site := *h.site
+	site.Observer = func(e lifecycle.Event) {
+		if h.site.Observer != nil {
+			h.site.Observer(e)
+		}
+		observe(e)
+	}
+	return site.Host(h.Name)
+}

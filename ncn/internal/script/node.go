@@ -1,0 +1,249 @@
+// Package script runs the scripts of a site's actions and checks, on a node or on the controller.
+package script
+
+import (
+	"context"
+	_ "embed" // for the scripts
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/shell"
+)
+
+var (
+	//go:embed run.sh
+	runScript string
+	//go:embed status.sh
+	statusScript string
+)
+
+const (
+	recordsDir   = "/var/lib/lifecycle/actions/"
+	pollInterval = 5 * time.Second
+	checkTimeout = 5 * time.Minute // after a restart, while services start
+)
+
+// OnNode is the script of an action, on a node that records each attempt.
+type OnNode struct {
+	Script
+	Exec        Runner
+	WaitUntilUp func(context.Context) error
+	// Key returns the name under which the node counts the attempts.
+	Key     func(context.Context) string
+	Timeout time.Duration
+}
+
+// scriptAttempt is the node's record of one execution of the script.
+type scriptAttempt struct {
+	number    int // from 1; 0 if the script has not run under this key
+	status    int
+	restarted bool // the node has booted since the script began
+	output    string
+}
+
+// Exit statuses. At a shutdown, systemd sends SIGTERM and SIGHUP to the processes of a login.
+const (
+	noStatus      = -1
+	statusSIGHUP  = 128 + 1
+	statusSIGTERM = 128 + 15
+)
+
+func (a scriptAttempt) wasSignaled() bool {
+	return a.status == statusSIGHUP || a.status == statusSIGTERM
+}
+
+// wasStepInterrupted reports whether an interrupted driver may have sent the script.
+func wasStepInterrupted(ctx context.Context) bool {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	return e.Begun
+}
+
+// IsDone is the Done function of the step.
+func (c OnNode) IsDone(ctx context.Context) (bool, error) {
+	last, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
+	switch {
+	case err != nil:
+		return false, err
+	case last.number > 0 && wasStepInterrupted(ctx):
+		err := c.verifyScriptSucceeded(ctx, last)
+		if lifecycle.KindOf(err) == lifecycle.Internal {
+			return false, nil // Do reports the failure; an error here would mean an unknown outcome
+		}
+		return err == nil, err
+	case c.Check == "":
+		return last.status == 0, nil
+	}
+	passed, _, err := c.RunCheck(ctx, c.Exec)
+	return passed, err
+}
+
+// Do runs the script, and verifies its result.
+func (c OnNode) Do(ctx context.Context) error {
+	before, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
+	if err != nil {
+		return err
+	}
+	if before.number > 0 && wasStepInterrupted(ctx) {
+		return c.verifyScriptSucceeded(ctx, before)
+	}
+	_, runErr := c.Exec(ctx, lifecycle.Command{
+		Name:   "action." + c.Name,
+		Script: readNode + "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(c.Run))) + "\n" + runScript,
+		Args:   c.Args, Stdin: strings.NewReader("\n" + c.attemptRecordDir(ctx, before.number+1) + "\n"),
+	})
+	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
+		return runErr // nothing was run
+	}
+	after, err := c.waitForScriptExit(ctx, true)
+	switch {
+	case err != nil:
+		return err
+	case after.number > before.number:
+		return c.verifyScriptSucceeded(ctx, after)
+	case runErr != nil:
+		return runErr
+	}
+	// status 0, but the record is lost
+	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
+}
+
+// waitForScriptExit waits until the script is not running on the node, and returns the last
+// attempt. A restarting node may refuse logins and kill commands.
+func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
+	err = lifecycle.Wait(ctx, "the result of "+c.Name, pollInterval, c.Timeout,
+		func(ctx context.Context) (bool, string, error) {
+			out, err := c.Exec(ctx, c.statusCommand(ctx))
+			switch {
+			case errors.Is(err, lifecycle.Unknown):
+				return false, "the connection was lost", nil
+			case err != nil && mayRestart:
+				return false, "", lifecycle.Unavailable.Errorf("the node may be restarting: %w", err)
+			case err != nil:
+				return false, "", err
+			}
+			var running bool
+			head, output, _ := strings.Cut(string(out.Stdout), "\n")
+			if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
+				return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head,
+					c.actionRecordsDir())
+			}
+			a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
+			return !running, "the script still runs", nil
+		})
+	return a, err
+}
+
+// verifyScriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's
+// message.
+func (c OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
+	if a.wasSignaled() || a.status == noStatus || a.status == 0 && c.Check != "" {
+		if err := c.WaitUntilUp(ctx); err != nil {
+			return fmt.Errorf("%w%s", err, c.formatOutputTail(ctx, a))
+		}
+		again, err := c.waitForScriptExit(ctx, true)
+		if err != nil {
+			return err
+		}
+		if again.number == a.number {
+			a = again
+		}
+	}
+	result := fmt.Sprintf("the script ended with status %d", a.status)
+	if a.status == noStatus {
+		result = "the script left no exit status"
+	} else if a.wasSignaled() && a.restarted {
+		a.status, result = noStatus, "a restart of the node ended the script"
+	}
+	fail := func(kind lifecycle.Kind, more string) error {
+		return kind.Errorf("%s%s%s", result, more, c.formatOutputTail(ctx, a))
+	}
+	switch {
+	case a.status == noStatus && c.Check == "":
+		return fail(lifecycle.Unknown,
+			", and has no check: look at the node before you continue, which runs the script again")
+	case a.status != noStatus && a.status != 0:
+		return fail(lifecycle.Internal, "")
+	case c.Check != "":
+		if err := c.waitUntilCheckPasses(ctx, a.restarted); err != nil {
+			return fail(lifecycle.KindOf(err), ", but "+err.Error())
+		}
+		result += ", and the check passed"
+	}
+	lifecycle.SetStepMessage(ctx, result+c.formatOutputTail(ctx, a))
+	return nil
+}
+
+// waitUntilCheckPasses returns an error unless the check passes. After a restart, the check is
+// retried.
+func (c OnNode) waitUntilCheckPasses(ctx context.Context, restarted bool) error {
+	began := time.Now()
+	return lifecycle.Wait(ctx, "the check of "+c.Name, pollInterval, c.Timeout,
+		func(ctx context.Context) (bool, string, error) {
+			passed, why, err := c.RunCheck(ctx, c.Exec)
+			if err == nil && !passed && (!restarted || time.Since(began) > checkTimeout) {
+				err = lifecycle.Internal.Errorf("%s", why)
+			}
+			return passed, why, err
+		})
+}
+
+// CheckReachable returns an error unless the node runs commands.
+func (c OnNode) CheckReachable(ctx context.Context) error {
+	_, err := c.Exec(ctx, c.statusCommand(ctx))
+	return err
+}
+
+func (c OnNode) statusCommand(ctx context.Context) lifecycle.Command {
+	return lifecycle.Command{
+		Name: "action-status", Script: statusScript,
+		Args: []string{c.actionRecordsDir(), url.PathEscape(c.Key(ctx))}, ReadOnly: true,
+	}
+}
+
+func (c OnNode) actionRecordsDir() string { return recordsDir + url.PathEscape(c.Name) }
+
+func (c OnNode) attemptRecordDir(ctx context.Context, number int) string {
+	return fmt.Sprintf("%s/%s.%d", c.actionRecordsDir(), url.PathEscape(c.Key(ctx)), number)
+}
+
+func (c OnNode) formatOutputTail(ctx context.Context, a scriptAttempt) string {
+	if a.output == "" {
+		return ""
+	}
+	return "; " + c.attemptRecordDir(ctx, a.number) + "/output ends with:\n" + a.output
+}
+
+// wrapForShebang returns shell text that obeys the script's "#!" line, or else ends at the first
+// failure. The script is no file, because many nodes mount /var and /tmp with noexec.
+func wrapForShebang(script string) string {
+	first, _, _ := strings.Cut(script, "\n")
+	interpreter, ok := strings.CutPrefix(first, "#!")
+	if !ok {
+		return "set -e; " + script
+	}
+	return "exec " + interpreter + " /dev/fd/3 3<<'END_OF_LIFECYCLE_SCRIPT'\n" + script + "\nEND_OF_LIFECYCLE_SCRIPT\n"
+}
+
+// restartTraps wraps the commands that restart a node. Once the script has called one, the signal
+// of the shutdown is its regular end. Before that, the signal means that somebody interrupted the
+// script.
+const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboot "$@"); }; ` +
+	`shutdown() { case " $* " in *" now "* | *" +0 "*) trap 'exit 0' HUP TERM ;; esac; ` +
+	`(unset -f shutdown; shutdown "$@"); }; ` +
+	`systemctl() { case " $* " in *" reboot "*) trap 'exit 0' HUP TERM ;; esac; (unset -f systemctl; systemctl "$@"); }; `
+
+var shellShebangPattern = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh( .*)?\n`)
+
+// injectRebootSignalTraps adds restartTraps to a shell script, and keeps its line numbers.
+func injectRebootSignalTraps(script string) string {
+	first := shellShebangPattern.FindString(script)
+	if first == "" && strings.HasPrefix(script, "#!") {
+		return script
+	}
+	return first + restartTraps + script[len(first):]
+}

@@ -1,0 +1,93 @@
+package script
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/process"
+)
+
+// StatusNotFound is the shell's exit status for a missing program.
+const StatusNotFound = 127
+
+// readNode begins every script. The first line of the input is the name of the run's node.
+const readNode = "IFS= read -r NODE\nexport NODE\n"
+
+// Runner runs a command on one machine.
+type Runner func(context.Context, lifecycle.Command) (lifecycle.Result, error)
+
+// RunLocally is the [Runner] of the controller.
+func RunLocally(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+	input := strings.Join(cmd.Args, "\n") + "\n"
+	return process.Run(ctx, cmd.Name, []string{"/bin/sh", "-c", cmd.Script}, []byte(input))
+}
+
+// Script is the work of one action.
+type Script struct {
+	Name  string
+	Run   string
+	Check string   // may be empty
+	Args  []string // from [FormatArgs]
+}
+
+// NewCommand returns the command that runs a text with the given input.
+func NewCommand(name, text string, args []string) lifecycle.Command {
+	return lifecycle.Command{Name: name, Script: readNode + wrapForShebang(text), Args: args}
+}
+
+// FormatArgs returns the input of a script: the node's name, and key=value for each parameter,
+// sorted by key.
+func FormatArgs(node string, params map[string]any) ([]string, error) {
+	args := []string{node}
+	for _, key := range slices.Sorted(maps.Keys(params)) {
+		value, isText := params[key].(string)
+		if !isText {
+			text, err := json.Marshal(params[key])
+			if err != nil {
+				return nil, lifecycle.Invalid.Errorf("the parameter %q cannot be written as JSON: %w", key, err)
+			}
+			value = string(text)
+		}
+		if strings.ContainsAny(key, "=\n\x00") || strings.ContainsAny(value, "\n\x00") {
+			return nil, lifecycle.Invalid.Errorf("the parameter %q cannot be one line key=value", key)
+		}
+		args = append(args, key+"="+value)
+	}
+	return args, nil
+}
+
+// RunCheck reports whether the script's effect is in place. A missing program counts as no, because
+// the script may install it.
+func (s Script) RunCheck(ctx context.Context, run Runner) (passed bool, why string, err error) {
+	cmd := NewCommand("action."+s.Name+".check", s.Check, s.Args)
+	cmd.ReadOnly = true
+	out, err := run(ctx, cmd)
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status <= StatusNotFound {
+		output := process.Tail(append(out.Stdout, out.Stderr...))
+		return false, fmt.Sprintf("the check ended with status %d: %q", exit.Status, output), nil
+	}
+	return err == nil, "", err
+}
+
+// DoLocally runs the script on the controller, and then its check.
+func (s Script) DoLocally(ctx context.Context) error {
+	out, err := RunLocally(ctx, NewCommand("action."+s.Name, s.Run, s.Args))
+	if err != nil {
+		return err
+	}
+	lifecycle.SetStepMessage(ctx, process.Tail(out.Stdout))
+	if s.Check == "" {
+		return nil
+	}
+	passed, why, err := s.RunCheck(ctx, RunLocally)
+	if err == nil && !passed {
+		return lifecycle.Internal.Errorf("the script ended with status 0, but %s", why)
+	}
+	return err
+}

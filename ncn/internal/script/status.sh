@@ -1,0 +1,22 @@
+# Reads the records of run.sh. Changes nothing. Input: the action's directory, the key.
+# Prints whether the action runs under any key; of this key's last attempt the number, the
+# exit status or -1, and whether the node has restarted since; then the end of the output.
+set -eu
+IFS= read -r dir
+IFS= read -r key
+now=$(cat /proc/sys/kernel/random/boot_id)
+running=false
+for record in "$dir"/*; do
+  if [ -s "$record/started" ] && [ ! -s "$record/status" ]; then
+    read -r boot pid <"$record/started"
+    if [ "$boot" = "$now" ] && kill -0 "$pid" 2>/dev/null; then running=true; fi
+  fi
+done
+number=0
+while [ -d "$dir/$key.$((number + 1))" ]; do number=$((number + 1)); done
+record=$dir/$key.$number status=-1 boot=$now restarted=false
+[ ! -s "$record/status" ] || read -r status <"$record/status" || status=-1
+[ ! -s "$record/started" ] || read -r boot pid <"$record/started"
+[ "$boot" = "$now" ] || restarted=true
+echo "$running $number $status $restarted"
+[ ! -e "$record/output" ] || tail -c 4096 "$record/output"

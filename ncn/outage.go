@@ -1,0 +1,131 @@
+package ncn
+
+import (
+	"context"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file has the parts of the procedure that all roles and operations share, in their order.
+
+// prepareOutage adds what comes before every outage, while the node serves.
+func (n nodeComponents) prepareOutage(r *runbook) {
+	if n.hasBSS {
+		r.addPlanningChecks(n.platform.CheckNoExclusionLabel, n.platform.CheckPrerequisites)
+	}
+	r.checkBefore(Outage)
+	r.addSteps(n.platform.BeforeOutageSteps()...)
+	r.phase(BeforeOutage, nil, nil)
+}
+
+// omitOutage is prepareOutage and waitUntilSpared for a node that is out of service already.
+func omitOutage(r *runbook) {
+	r.omitMoments(Outage)
+	r.omitPhases(BeforeOutage, Drained)
+}
+
+// takeOut drains a master or worker, waits until the cluster can spare it, and adds the phase
+// Drained. The checks in before precede the drain.
+func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
+	r.addDrain(n.drain.CordonAndEvictStep(before...))
+	n.waitUntilSpared(r, n.drain.Outage)
+	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Outage.RecheckMayGoDown)
+}
+
+// waitUntilSpared waits until an empty node may go down. The checks in before precede the wait.
+func (n nodeComponents) waitUntilSpared(r *runbook, outage gate.Outage, before ...step.Check) {
+	r.addSteps(n.platform.WaitForServingWorkersSteps()...)
+	r.addSteps(outage.WaitMayGoDownStep(before...))
+}
+
+// phaseDrained adds the actions on a node that is out of service. Each may restart the node, so the
+// gate is asked again before each, and the node must be up after each.
+func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
+	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
+	r.phase(Drained, gate, func(action string) []lifecycle.Step {
+		if n.machine.BootID == "" { // the node did not answer at planning
+			return nil
+		}
+		return []lifecycle.Step{n.outage.WaitStablyUpStep("up-after-" + action)}
+	})
+}
+
+// phaseOff adds the actions on a node that is off, and the configuration for its next boot.
+func (n nodeComponents) phaseOff(r *runbook) {
+	r.phase(Off, step.ChainChecks(step.SkipRestInDryRun, n.checkStillOff), nil)
+	r.addSteps(n.configuration...)
+}
+
+func (n nodeComponents) checkStillOff(ctx context.Context) error {
+	isOff, err := n.bmc.IsOff(ctx)
+	if err == nil && !isOff {
+		return lifecycle.Precondition.Errorf("somebody has turned the node on; continue the job to plan it again")
+	}
+	return err
+}
+
+// waitConfigured waits for CFS, if the site has it. CSM does not wait for a rebuilt storage node
+// of 1.2.
+func (n nodeComponents) waitConfigured(r *runbook) {
+	isStorage := n.machine.Node.Role == lifecycle.Storage
+	isOldStorage := isStorage && n.platform.Erases && strings.HasPrefix(n.platform.NextImage, boot.OldImages)
+	if n.services.UsesCFS && !isOldStorage {
+		r.addSteps(n.services.WaitCFSConfiguredStep())
+	}
+}
+
+// installDocs installs the package of the request, or else the one that another master has.
+func (n nodeComponents) installDocs(r *runbook) {
+	r.addSteps(n.docs.InstallPackageSteps()...)
+	if n.platform.Facts.DocsOnMaster && n.docs.File == nil {
+		r.addSteps(n.docs.InstallFromMasterStep(n.platform.Inventory))
+	}
+}
+
+// phaseBooted adds the actions on a node that is up again, and cordoned.
+func (n nodeComponents) phaseBooted(r *runbook) {
+	r.addSteps(n.platform.WaitForISCSITargetSteps()...)
+	r.phase(Booted, nil, nil)
+}
+
+// prove adds every check for the return to service.
+func (n nodeComponents) prove(r *runbook) {
+	n.addGossTests(r)
+	r.addProofs(n.outage.WaitBackInServiceStep())
+	r.checkBefore(Return)
+}
+
+func (n nodeComponents) addGossTests(r *runbook) {
+	if n.tests != nil {
+		r.addPlanningChecks(n.tests.CheckTransports)
+		r.addProofs(n.tests.RunSuitesStep())
+	}
+}
+
+// returnToService uncordons a master or worker, adds the steps in then, and waits until the next
+// node may go. No other function lets a node that a run has changed take pods again.
+func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
+	if n.machine.Node.Role != lifecycle.Storage {
+		r.addGuardedStep(n.newReturn(r).ProvenStep())
+	}
+	for _, s := range then {
+		r.addGuardedStep(s)
+	}
+	r.checkBefore(NextNode)
+}
+
+// finallyReturnIfUnchanged ends the drain of a run that fails or is canceled before any change.
+func (n nodeComponents) finallyReturnIfUnchanged(r *runbook) {
+	r.addFinally(n.newReturn(r).FinalStep())
+}
+
+func (n nodeComponents) newReturn(r *runbook) kubenode.Return {
+	return kubenode.Return{
+		Node: n.kube, NeedsProof: r.needsProof, IsDrain: n.isEndedDrain, Reinstalls: n.drain.RemovesNode,
+	}
+}

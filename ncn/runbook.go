@@ -1,0 +1,235 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// runbook collects the steps of a plan, in the order in which a function of worker.go, master.go,
+// storage.go or restart.go lists them. The site's own actions and checks go where that function
+// names their phase or moment.
+type runbook struct {
+	planner *planner
+
+	checks  []step.Check // run at planning, to refuse early what a step would refuse
+	steps   []lifecycle.Step
+	finally []lifecycle.Step
+
+	drains  bool
+	changes []change // since the drain
+	proofs  []string // IDs of the checks for the return
+	guards  []int    // indexes of the checks that wait for the step which they guard
+
+	placed, absent []string // phases and moments
+	returnsLater   bool     // see leaveReturnToLaterVerb
+	isOutline      bool     // only the phases and moments matter; the actions are not planned yet
+	deferredFrom   int      // index of the first step that a dry run cannot check; 0 means none
+}
+
+// change is a step that may change the node.
+type change struct {
+	id string
+	// hasHappened asks the node after the step has begun. nil means that every attempt counts.
+	hasHappened func(context.Context) bool
+}
+
+func (r *runbook) addPlanningChecks(checks ...step.Check) { r.checks = append(r.checks, checks...) }
+func (r *runbook) addFinally(steps ...lifecycle.Step)     { r.finally = append(r.finally, steps...) }
+
+// addSteps adds steps. Each that does not only read counts as a change of the node.
+func (r *runbook) addSteps(steps ...lifecycle.Step) {
+	for _, s := range steps {
+		if s.Effect != lifecycle.Read {
+			r.changes = append(r.changes, change{id: s.ID})
+		}
+	}
+	r.addHarmlessSteps(steps...)
+}
+
+// addHarmlessSteps adds steps that leave the node's system as it is, such as a backup.
+func (r *runbook) addHarmlessSteps(steps ...lifecycle.Step) { r.steps = append(r.steps, steps...) }
+
+// addWipe adds a wipe. The node tells whether a wipe that has failed has written anything.
+func (r *runbook) addWipe(wipe lifecycle.Step, mayHaveErased func(context.Context) bool) {
+	r.changes = append(r.changes, change{wipe.ID, mayHaveErased})
+	r.guardWithPendingChecks(wipe.ID)
+	r.addHarmlessSteps(wipe)
+}
+
+// addDrain adds the drain, which the checks before the outage guard.
+func (r *runbook) addDrain(drain lifecycle.Step) {
+	r.addGuardedStep(drain)
+	r.drains = true
+	r.changes = nil
+}
+
+// addGuards adds checks that a resumed run repeats, unless it has reached the next addGuardedStep.
+func (r *runbook) addGuards(checks ...lifecycle.Step) {
+	for _, s := range checks {
+		r.guards = append(r.guards, len(r.steps))
+		r.addSteps(s)
+	}
+}
+
+// addProofs adds checks for the return to service.
+func (r *runbook) addProofs(checks ...lifecycle.Step) {
+	for _, s := range checks {
+		r.proofs = append(r.proofs, s.ID)
+	}
+	r.addGuards(checks...)
+}
+
+func (r *runbook) addGuardedStep(s lifecycle.Step) {
+	r.guardWithPendingChecks(s.ID)
+	r.addSteps(s)
+}
+
+func (r *runbook) guardWithPendingChecks(id string) {
+	for _, i := range r.guards {
+		r.steps[i].Guards = id
+	}
+	r.guards = nil
+}
+
+// needsProof reports whether the run of ctx has done more to the node than to drain it, or has seen
+// it fail a check.
+func (r *runbook) needsProof(ctx context.Context) bool {
+	return step.AnyFailed(ctx, r.proofs...) || slices.ContainsFunc(r.changes, func(c change) bool {
+		if step.Succeeded(ctx, c.id) {
+			return true
+		}
+		return lifecycle.StepBegan(ctx, c.id) && (c.hasHappened == nil || c.hasHappened(ctx))
+	})
+}
+
+// changeIDs returns the steps after which the node needs proof.
+func (r *runbook) changeIDs() []string {
+	ids := slices.Clone(r.proofs)
+	for _, c := range r.changes {
+		ids = append(ids, c.id)
+	}
+	return ids
+}
+
+// checkBefore adds the site's checks for a moment.
+func (r *runbook) checkBefore(moment Moment) {
+	r.placed = append(r.placed, string(moment))
+	if moment == Return {
+		r.addProofs(r.planner.checkSteps(moment)...)
+	} else {
+		r.addGuards(r.planner.checkSteps(moment)...)
+	}
+}
+
+// phase adds the site's actions of a phase. The gate, which may be nil, is asked before each of
+// their changes. afterEach returns further steps for an action that has steps, and may be nil.
+func (r *runbook) phase(phase Phase, gate step.Check, afterEach func(action string) []lifecycle.Step) {
+	r.placed = append(r.placed, string(phase))
+	for _, a := range r.planner.facts.Actions {
+		if a.Phase != phase || r.isOutline {
+			continue
+		}
+		if a.LeftOut != "" {
+			r.addSteps(leftOutStep(a))
+			continue
+		}
+		steps, _ := r.planner.remainingSteps(a)
+		if gate != nil {
+			steps = withGate(steps, gate)
+		}
+		r.addSteps(steps...)
+		if len(steps) > 0 && afterEach != nil {
+			r.addSteps(afterEach(a.Name)...)
+		}
+	}
+}
+
+// leftOutStep shows an action that has no steps. Its ID differs from those of the action's steps,
+// so that no later plan takes the action for done.
+func leftOutStep(a plannedAction) lifecycle.Step {
+	return noOpStep("without-"+a.Name, "the action "+a.Name+" is "+a.LeftOut)
+}
+
+// omitPhases declares that the node does not pass through some phases, as when it is off already.
+// Actions that always apply then do not apply, and an action that the spec names refuses the plan.
+func (r *runbook) omitPhases(phases ...Phase) {
+	for _, phase := range phases {
+		r.absent = append(r.absent, string(phase))
+	}
+}
+
+// omitMoments declares that some moments do not come, so that their checks have nothing to guard.
+func (r *runbook) omitMoments(moments ...Moment) {
+	for _, moment := range moments {
+		r.absent = append(r.absent, string(moment))
+	}
+}
+
+// leaveReturnToLaterVerb declares that another verb of a rebuild has the phase Booted and the
+// checks for the return. A check that the spec names refuses the plan.
+func (r *runbook) leaveReturnToLaterVerb() {
+	r.omitPhases(Booted)
+	r.omitMoments(Return, NextNode)
+	r.returnsLater = true
+}
+
+// isOmitted reports whether an action or a check does not apply to this plan.
+func (r *runbook) isOmitted(s selected) bool {
+	isDemanded := s.Named && (s.Phase != "" || r.returnsLater && s.Before != Outage)
+	return slices.Contains(r.absent, s.place()) && !isDemanded
+}
+
+// dropOmitted removes from the facts the actions and checks that do not apply to this plan, and
+// refuses the plan if another one has no place in it (I19).
+func (r *runbook) dropOmitted(f *ownFacts, waivers Waivers) error {
+	f.Actions = slices.DeleteFunc(f.Actions, func(a plannedAction) bool {
+		return a.isPending() && !a.OwesFinal && r.isOmitted(a.selected)
+	})
+	f.Checks = slices.DeleteFunc(f.Checks, r.isOmitted)
+	due := slices.Clone(f.Checks)
+	for _, a := range f.Actions {
+		if a.isPending() {
+			due = append(due, a.selected)
+		}
+	}
+	for _, s := range due {
+		if !slices.Contains(r.placed, s.place()) && !waivers.hasWaiver(s.Name) {
+			return lifecycle.Precondition.Errorf("%s cannot run, because the plan for this node has no such part, "+
+				"as when the node is off, has no BMC, or needs no new system; leave it out (waiver: %s)", s, s.Name)
+		}
+	}
+	return nil
+}
+
+// deferDryRunChecks makes a dry run skip the checks of all further steps, because the node answers
+// only after the steps so far.
+func (r *runbook) deferDryRunChecks() { r.deferredFrom = len(r.steps) }
+
+func (r *runbook) applyDeferredDryRunChecks() {
+	if r.deferredFrom == 0 {
+		return
+	}
+	for _, steps := range [][]lifecycle.Step{r.steps[r.deferredFrom:], r.finally} {
+		for i, s := range steps {
+			steps[i].Precondition = step.ChainChecks(step.SkipRestInDryRun, s.Precondition)
+			if s.Done != nil {
+				steps[i].Done = func(ctx context.Context) (bool, error) {
+					if lifecycle.InDryRun(ctx) {
+						return false, nil
+					}
+					return s.Done(ctx)
+				}
+			}
+		}
+	}
+}
+
+// noOpStep returns a step that only shows why there is nothing to do.
+func noOpStep(id, why string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Read, Summary: "nothing: " + why, Do: func(context.Context) error { return nil },
+	}
+}

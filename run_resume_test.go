@@ -1,0 +1,165 @@
+package lifecycle_test
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func plannerOf(p *lifecycle.Plan) lifecycle.Planner {
+	return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+		return p, nil
+	}
+}
+
+func TestResumedRunRepeatsGuards(t *testing.T) {
+	for name, c := range map[string]struct {
+		interruptedIn string
+		failsLater    bool
+		want          []string
+	}{
+		"not interrupted":      {want: []string{"other", "guard", "between", "guarded", "last"}},
+		"before the guard":     {interruptedIn: "other", want: []string{"other", "guard", "between", "guarded", "last"}},
+		"between the steps":    {interruptedIn: "between", want: []string{"between", "guard", "guarded", "last"}},
+		"the guard now fails":  {interruptedIn: "between", failsLater: true, want: []string{"between", "guard"}},
+		"in the guarded step":  {interruptedIn: "guarded", want: []string{"guarded", "last"}},
+		"past the guarded one": {interruptedIn: "last", want: []string{"last"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, interrupt := context.WithCancel(t.Context())
+			defer interrupt()
+			var calls []string
+			isResumed := false
+			newStep := func(id string, effect lifecycle.Effect, guards string) lifecycle.Step {
+				return lifecycle.Step{ID: id, Effect: effect, Guards: guards, Do: func(ctx context.Context) error {
+					calls = append(calls, id)
+					if id == c.interruptedIn {
+						interrupt()
+					}
+					if id == "guard" && isResumed && c.failsLater {
+						return newTestError(lifecycle.Precondition)
+					}
+					return ctx.Err()
+				}}
+			}
+			p := &lifecycle.Plan{ID: "run", Kind: "toy", Target: "n1", Steps: []lifecycle.Step{
+				newStep("other", lifecycle.Read, ""),
+				newStep("guard", lifecycle.Read, "guarded"),
+				newStep("between", lifecycle.Idempotent, ""),
+				newStep("guarded", lifecycle.Idempotent, ""),
+				newStep("last", lifecycle.Idempotent, ""),
+			}}
+			j := lifecycle.WithJournal(journal.NewMemory())
+			err := lifecycle.Run(ctx, p, j)
+			if c.interruptedIn != "" {
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
+				calls = nil
+				isResumed = true
+				err = lifecycle.Resume(t.Context(), p.ID, plannerOf(p), j)
+			}
+			require.Equal(t, c.want, calls)
+			require.Equal(t, c.failsLater, err != nil, "%v", err)
+		})
+	}
+}
+
+func TestOnlyAReadStepGuardsALaterStep(t *testing.T) {
+	for name, c := range map[string]struct {
+		effect lifecycle.Effect
+		guards string
+	}{
+		"a change": {lifecycle.Idempotent, "c"}, "an earlier step": {lifecycle.Read, "a"},
+		"itself": {lifecycle.Read, "b"}, "an unknown step": {lifecycle.Read, "x"}, "a final step": {lifecycle.Read, "z"},
+	} {
+		s := newScriptedPlan()
+		p := s.newPlan()
+		p.Steps[1].Effect = c.effect
+		p.Steps[1].Guards = c.guards
+		require.ErrorIs(t, lifecycle.Run(t.Context(), p), lifecycle.Invalid, name)
+		require.Empty(t, s.calls, name)
+	}
+}
+
+func TestStepBegan(t *testing.T) {
+	for failing, want := range map[string]bool{"before c": false, "do c": true} {
+		s := newScriptedPlan()
+		s.fail[failing] = newTestError(lifecycle.Denied)
+		ctx, interrupt := context.WithCancel(t.Context())
+		var answers []bool
+		s.on["do z"] = func(ctx context.Context) {
+			require.False(t, lifecycle.StepBegan(ctx, "a"), "a read step has no intent")
+			require.True(t, lifecycle.StepBegan(ctx, "b"))
+			answers = append(answers, lifecycle.StepBegan(ctx, "c"))
+			interrupt()
+			s.fail["do z"] = ctx.Err()
+		}
+		j := lifecycle.WithJournal(journal.NewMemory())
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(ctx, s.newPlan(), j)))
+		require.ErrorIs(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), j), lifecycle.Denied)
+		require.Equal(t, []bool{want, want}, answers, "%s: before and after the resume", failing)
+	}
+	require.False(t, lifecycle.StepBegan(t.Context(), "b"), "outside a run")
+}
+
+// The second request may come while no process drives the run.
+func TestSecondCancelEndsTheWaitOfAnInterruptedFinalStep(t *testing.T) {
+	for cancels, wantWait := range map[int]time.Duration{1: time.Hour, 2: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			j := journal.NewMemory()
+			cancelRun := func() {
+				require.NoError(t, j.Signal(t.Context(), "run", lifecycle.Request{Action: lifecycle.ActionCancel}))
+			}
+			p := &lifecycle.Plan{ID: "run", Kind: "toy", Target: "n1"}
+			p.Steps = []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
+				cancelRun()
+				return lifecycle.SafePoint(ctx)
+			}}}
+			waitForever := func(ctx context.Context) error {
+				return lifecycle.Wait(
+					ctx,
+					"the node",
+					time.Second,
+					time.Hour,
+					func(ctx context.Context) (bool, string, error) { return false, "it is off", lifecycle.SafePoint(ctx) },
+				)
+			}
+			p.Finally = []lifecycle.Step{
+				{ID: "tidy", Effect: lifecycle.Idempotent, Timeout: 2 * time.Hour, Do: waitForever},
+			}
+			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+			defer stop()
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(ctx, p, lifecycle.WithJournal(j))))
+			if cancels == 2 {
+				cancelRun()
+			}
+
+			began := time.Now()
+			err := lifecycle.Resume(t.Context(), p.ID, plannerOf(p), lifecycle.WithJournal(j))
+			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
+			require.Equal(t, wantWait, time.Since(began).Truncate(time.Minute), "after %d requests", cancels)
+		})
+	}
+}
+
+// The deadline of a wait falls into a probe. The error must still name the blocker.
+func TestTimeoutNamesTheBlockerAndNotTheProbeThatItCut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		err := lifecycle.Wait(t.Context(), "the node", time.Second, 10*time.Second+time.Millisecond,
+			func(ctx context.Context) (bool, string, error) {
+				select { // as the gates do, which turn the error of a probe into a reason
+				case <-time.After(500 * time.Millisecond):
+					return false, "the health command fails", nil
+				case <-ctx.Done():
+					return false, ctx.Err().Error(), nil
+				}
+			})
+		require.ErrorContains(t, err, "the health command fails")
+	})
+}
