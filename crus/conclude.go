@@ -10,9 +10,13 @@ import (
 )
 
 // concludeNode is [rollout.Rollout.Conclude]: it reads a node's result from the records of its run.
-func (s Session) concludeNode(all *rollout.State, run lifecycle.Status) rollout.Conclusion {
+func (d *sessionDriver) concludeNode(all *rollout.State, run lifecycle.Status) rollout.Conclusion {
 	if left := stepResultOf[turn](run, stepDrain).Left; left != nil {
-		return rollout.Conclusion{Skipped: true, Note: left.String()}
+		c := rollout.Conclusion{Skipped: true, Note: left.String()}
+		if !d.hasCurrentNode && areOthersSkipped(all, run.Target) {
+			c.Failure = "no node was upgraded: repair or wake the nodes, and start a new upgrade"
+		}
+		return c
 	}
 	var notes []string
 	if stepResultOf[provenBoot](run, stepBoot).WasInService {
@@ -23,7 +27,13 @@ func (s Session) concludeNode(all *rollout.State, run lifecycle.Status) rollout.
 			notes = append(notes, "stays out of service: "+reason)
 		}
 	}
-	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: s.haltReason(all, run)}
+	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: d.haltReason(all, run)}
+}
+
+func areOthersSkipped(all *rollout.State, node string) bool {
+	return !slices.ContainsFunc(all.Hosts, func(h rollout.HostState) bool {
+		return h.Host != node && h.Outcome != lifecycle.OutcomeSkipped
+	})
 }
 
 // haltReason returns why a session gives up its proof after this run, or "". A node that went down

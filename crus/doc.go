@@ -28,6 +28,7 @@
 //   - A node that is dead before its turn, or runs the image already, is left alone. So is a
 //     sleeping node, unless the boot service can turn it on. Such a node is skipped, and uses
 //     neither a boot slot nor the failure budget. See [Preview].
+//   - A session succeeds only if at least one node is upgraded, or runs the image already.
 //   - A node that was drained or down, and answers, is upgraded last. It stays drained with its
 //     reason, unless the reason is exactly that of a failed upgrade. Its state at its turn counts.
 //   - A node that another session has drained fails, and is not touched.

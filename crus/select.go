@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -122,8 +123,32 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 		}
 	}
 	selection.Nodes = append(selection.Nodes, last...)
+	if len(selection.Nodes) == 0 && !selection.hasCurrentNode() {
+		return Selection{}, selection.nothingToUpgradeError()
+	}
 	selection.MaxUnavailable, selection.MaxEmpty = s.peaks(len(selection.Nodes))
 	return selection, ctx.Err()
+}
+
+func (s Selection) hasCurrentNode() bool {
+	return slices.ContainsFunc(s.Exceptions, func(e Exception) bool { return e.Condition == Current })
+}
+
+// nothingToUpgradeError refuses a selection that has only dead and sleeping nodes.
+func (s Selection) nothingToUpgradeError() error {
+	nodes := map[Condition][]string{}
+	for _, e := range s.Exceptions {
+		nodes[e.Condition] = append(nodes[e.Condition], e.Node)
+	}
+	var remedies []string
+	if dead := nodes[Dead]; len(dead) > 0 {
+		remedies = append(remedies, "repair "+abbreviateList(dead))
+	}
+	if asleep := nodes[Asleep]; len(asleep) > 0 {
+		remedies = append(remedies, "wake "+abbreviateList(asleep))
+	}
+	return lifecycle.Precondition.Errorf("no node can be upgraded, because all selected nodes are dead or asleep: %s",
+		strings.Join(remedies, ", or "))
 }
 
 // classify returns the condition of a node, which is empty for an ordinary node. An empty image is

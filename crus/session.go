@@ -94,7 +94,8 @@ func (e *NodesError) Unwrap() error { return e.Err }
 // [Check] and [job.Service.Run].
 //
 // A node that is left alone is no error, even if it is dead. [Preview] lists such nodes beforehand,
-// and observers get a result with [lifecycle.OutcomeSkipped] for each.
+// and observers get a result with [lifecycle.OutcomeSkipped] for each. But one node must be
+// upgraded, or run the image already: otherwise the session is refused, or its last node fails.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	const op = "crus.Run"
 	var config lifecycle.Config // without the defaults, so that Journal can be nil
@@ -120,7 +121,8 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 //
 // A job is refused as [lifecycle.Invalid] with [FieldErrors] unless the groups exist, the starting
 // group has nodes, the other two are empty, the workload manager knows all nodes, and the template
-// can boot them. [Check] must pass too.
+// can boot them. [Check] must pass too. A job whose nodes would all be left alone as dead or asleep
+// is refused as [lifecycle.Precondition].
 func Kind(template Session) job.Kind {
 	return job.Define(job.Definition[Spec, Selection]{
 		NewID: job.NewUUID,
@@ -178,6 +180,8 @@ type sessionDriver struct {
 	left      map[string]Exception // the nodes that the selection leaves alone
 	requestID string               // for Boot; new in each driver, so that a retried node gets a new reboot
 	firstBoot atomic.Int64         // duration of the first boot that this driver has seen
+
+	hasCurrentNode bool // a selected node runs the image already
 }
 
 // pollInterval returns Session.PollInterval, or its default. A node loses about one interval: half
@@ -201,7 +205,7 @@ func (s Session) newDriver(selection Selection) *sessionDriver {
 	s.SettleTime = cmp.Or(s.SettleTime, DefaultSettle)
 	d := &sessionDriver{
 		Session: s, scheduler: newScheduler(s, selection), left: map[string]Exception{},
-		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
+		requestID: "crus-" + strings.ToLower(rand.Text()[:12]), hasCurrentNode: selection.hasCurrentNode(),
 	}
 	d.batcher = newBatcher(d.linger)
 	for _, e := range selection.Exceptions {
@@ -224,7 +228,7 @@ func (s Session) buildRollout(selection Selection) *rollout.Rollout {
 	}
 	return &rollout.Rollout{
 		Hosts: selection.Hosts(), Policy: policy, PollInterval: s.PollInterval,
-		Admit: d.scheduler.admitNodes, Conclude: s.concludeNode,
+		Admit: d.scheduler.admitNodes, Conclude: d.concludeNode,
 		Plan: func(_ context.Context, name string) (*lifecycle.Plan, error) { return d.buildNodePlan(name), nil },
 		Planner: func(_ context.Context, kind string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 			var name string

@@ -12,6 +12,7 @@ import (
 type Conclusion struct {
 	Note    string // is added to the host's message
 	Skipped bool   // the run is done, but has left the host alone; ignored for a run that failed
+	Failure string // why the host fails although its run is done; overrides Skipped
 	Halt    string // why the rollout halts, whatever its budget
 }
 
@@ -37,6 +38,9 @@ func (d *driver) applyConclusion(ctx context.Context, run lifecycle.Status, rec 
 	if err := guard.Call("Conclude", func() error { c = d.rollout.Conclude(&d.state, run); return nil }); err != nil {
 		d.stopRollout(err)
 		return false
+	}
+	if c.Failure != "" && rec.Outcome == lifecycle.OutcomeDone {
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.Precondition, c.Failure
 	}
 	if c.Note != "" && rec.Message != "" {
 		rec.Message += "; "

@@ -14,9 +14,10 @@ import (
 func TestConclusionsAreRecorded(t *testing.T) {
 	conclusions := map[string]rollout.Conclusion{
 		"noted": {Note: "stays out"}, "left": {Skipped: true, Note: "asleep"},
+		"failed": {Skipped: true, Note: "dead", Failure: "none is left"},
 		"broken": {Skipped: true, Note: "stays out", Halt: "no proof"},
 	}
-	r := rollout.Rollout{Hosts: []string{"noted", "left", "broken", "last"}}
+	r := rollout.Rollout{Hosts: []string{"noted", "left", "failed", "broken", "last"}}
 	r.Policy.Budget.Total.Count = 3
 	r.Conclude = func(_ *rollout.State, run lifecycle.Status) rollout.Conclusion { return conclusions[run.Target] }
 	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
@@ -40,6 +41,7 @@ func TestConclusionsAreRecorded(t *testing.T) {
 		message string
 	}{
 		{lifecycle.OutcomeDone, "^stays out$"}, {lifecycle.OutcomeSkipped, "^asleep$"},
+		{lifecycle.OutcomeFailed, "^none is left; dead$"},
 		{lifecycle.OutcomeFailed, "no disk; stays out$"}, {"", "^$"},
 	} {
 		require.Equal(t, want.outcome, status.Hosts.Hosts[i].Outcome)
