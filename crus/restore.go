@@ -85,10 +85,10 @@ func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
 // earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if left, ok := n.left[n.name]; ok {
-		return n.addToFailedGroupIfDead(ctx, left)
+		return n.addToFailedGroupUnlessCurrent(ctx, left)
 	}
 	if left := loadStepResult[turn](ctx, stepDrain).Left; left != nil {
-		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupIfDead(ctx, *left))
+		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupUnlessCurrent(ctx, *left))
 	}
 	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
@@ -111,10 +111,10 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	return err
 }
 
-// addToFailedGroupIfDead tells clients of the CRUS API of a dead node: they take each node outside
-// the failed group for upgraded.
-func (n *nodeRun) addToFailedGroupIfDead(ctx context.Context, left Exception) error {
-	if left.Condition != Dead {
+// addToFailedGroupUnlessCurrent tells clients of the CRUS API of a node that keeps its old image:
+// they take each node outside the failed group for upgraded.
+func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, left Exception) error {
+	if left.Condition == Current {
 		return nil
 	}
 	return n.setGroupMembership(ctx, n.FailedLabel, true)

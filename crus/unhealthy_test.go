@@ -534,3 +534,15 @@ func TestPollingFollowsTheTimeOfABoot(t *testing.T) {
 		})
 	}
 }
+
+// Clients of the CRUS API take each node outside the failed group for upgraded.
+func TestSleepingNodeThatIsLeftJoinsTheFailedGroup(t *testing.T) {
+	runWithBMCs(t, 2, 2, func(t *testing.T, c *scenario) {
+		c.useScontrolReboot(slurmForReboots)
+		c.s.Spec, c.s.Groups = spec, c.w.Groups()
+		c.Suspend(c.nodes[1])
+		require.NoError(t, c.runSession())
+		c.requireBoots(0, c.nodes[1])
+		require.Equal(t, c.nodes[1:], c.GroupMembers("failed"))
+	})
+}
