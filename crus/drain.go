@@ -29,6 +29,8 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		saveStepResult(ctx, turn{Left: &left})
 		return nil
 	}
+	// An earlier attempt may have broken the node. Skipping it as dead would hide the failure.
+	isRetry := lifecycle.StepBegan(ctx, stepReboot)
 	var busyFrom, silentFrom time.Duration
 	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
 		isPaused, ending := n.scheduler.pauseAndStopState()
@@ -42,7 +44,8 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		if !state.isSilent() {
 			silentFrom = waited
 		}
-		if e := n.classifyAtTurn(state, waited-silentFrom); e.IsLeft && !isPaused {
+		e := n.classifyAtTurn(state, waited-silentFrom)
+		if e.IsLeft && !isPaused && (e.Condition != Dead || !isRetry) {
 			saveStepResult(ctx, turn{Left: &e})
 			return "", nil
 		}
@@ -54,7 +57,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		case !n.scheduler.mayKeepDrained(state, n.hasOurDrain(ctx, state)):
 			busyFrom = waited
 			return "in service until it can boot soon", n.returnToService(ctx, state)
-		case state.isSilent(): // the workload manager soon knows whether the node is dead
+		case state.isSilent() && !isRetry: // the workload manager soon knows whether the node is dead
 			return "no answer: " + state.State, nil
 		}
 		if why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom); why != "" || err != nil {

@@ -546,3 +546,19 @@ func TestSleepingNodeThatIsLeftJoinsTheFailedGroup(t *testing.T) {
 		require.Equal(t, c.nodes[1:], c.GroupMembers("failed"))
 	})
 }
+
+// The node keeps the administrator's reason, so Slurm has no mark of the failure.
+func TestContinueDoesNotSkipANodeThatTheUpgradeBroke(t *testing.T) {
+	runScenario(t, 2, 1, func(t *testing.T, c *scenario) {
+		x := c.nodes[1]
+		c.Drain(x, "ticket 4711")
+		c.SetBootFault(x, memcompute.NeverBoots)
+		jobs, id := c.submitToService()
+		for range 3 {
+			status, err := jobs.Wait(t.Context(), id)
+			require.NoError(t, err)
+			require.Error(t, status.Err(), "%+v", hostNamed(status, x))
+			require.NoError(t, jobs.Continue(t.Context(), id))
+		}
+	})
+}
