@@ -394,7 +394,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 					}
 					first.ExpireLeases()
 					if action == "cancel" {
-						assert.NoError(t, w.jobs().Cancel(t.Context(), ownJob, "a mistake"))
+						require.NoError(t, w.jobs().Cancel(t.Context(), ownJob, "a mistake"))
 					}
 					assert.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(w.drive()))
 					assert.Len(t, w.takeNotes(), wantRuns, "by the successor")
