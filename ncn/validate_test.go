@@ -601,12 +601,22 @@ func TestRebuildValidates(t *testing.T) {
 	}
 }
 
-// A rebuild whose node fails its tests is not done, and says why; the node is in service and
-// disarmed.
+// A rebuild whose node fails its tests is not done, says why, and disarms the node. The time for
+// the tests ends while Kubernetes is asked about the cordon, which must not count as a failure.
 func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.FailGossTest("ncn-w001", "static-routes")
+		reads := 0
+		w.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.KubeRead && c.By.Step == "validate" {
+				if reads++; reads == 2 {
+					time.Sleep(time.Hour)
+					return lifecycle.Timeout.Errorf("no answer")
+				}
+			}
+			return nil
+		}, nil)
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		var v *ncn.ValidationError

@@ -185,10 +185,14 @@ func (v *validation) runSuiteAndRecord(ctx context.Context, s *Suite) error {
 		}
 		return err
 	}
-	s.Err, s.Tests = v.checkNotStale(s.Name, answer), v.applyWaivers(ctx, answer.Tests)
+	tests := v.applyWaivers(ctx, answer.Tests)
 	if strings.HasPrefix(s.Name, upgradeSuites) {
-		v.excuseNodesReadyTest(ctx, s.Tests)
+		v.excuseNodesReadyTest(ctx, tests)
+		if ctx.Err() != nil && len(s.Tests) > 0 {
+			return ctx.Err() // Kubernetes had no time to answer; keep the earlier result
+		}
 	}
+	s.Err, s.Tests = v.checkNotStale(s.Name, answer), tests
 	return nil
 }
 
