@@ -91,7 +91,7 @@ func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
 		return u.s.client.UploadPart(ctx, &s3.UploadPartInput{
 			Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, PartNumber: &p.number,
 			Body: bytes.NewReader(p.data), ContentLength: aws.Int64(int64(len(p.data))), ContentMD5: md5,
-		})
+		}, s3client.RetryShortBody)
 	})
 	if err == nil && aws.ToString(out.ETag) == "" {
 		err = lifecycle.Unavailable.Errorf(

@@ -417,3 +417,18 @@ func TestSlowCompletion(t *testing.T) {
 		require.Len(t, srv.objects["k"].data, 9<<20)
 	})
 }
+
+// For a body that arrived short, MinIO answers IncompleteBody, and Backblaze B2 InvalidRequest
+// (wal-g, issue 1741).
+func TestPartThatArrivedShortIsSentAgain(t *testing.T) {
+	for op, size := range map[string]int64{"UploadPart": 5<<20 + 1000, "PutObject": 1000} {
+		for _, code := range []string{"IncompleteBody", "InvalidRequest"} {
+			t.Run(op+" "+code, func(t *testing.T) {
+				s, srv := newStoreAndServer(t, dialect{})
+				srv.injectFaults(op, errorResponseFault(400, code))
+				require.NoError(t, s.Put(t.Context(), "k", newZeroReader(size)))
+				require.Len(t, srv.objects["site/a/k"].data, int(size))
+			})
+		}
+	}
+}

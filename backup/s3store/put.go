@@ -104,7 +104,7 @@ func (s *Store) putIfAbsent(ctx context.Context, full string, data []byte, mark 
 				Bucket: &s.cfg.Bucket, Key: &full, Body: bytes.NewReader(data), ContentMD5: s.optionalContentMD5(data),
 				ContentLength: aws.Int64(int64(len(data))), ContentType: aws.String(contentType),
 				IfNoneMatch: none, Metadata: map[string]string{putIDMetadataKey: mark},
-			})
+			}, s3client.RetryShortBody)
 		})
 		return err
 	})

@@ -123,6 +123,10 @@ func (c *Client) newRetryer(attempts int) aws.Retryer {
 	})
 }
 
+// RetryShortBody is an option for a request that uploads data. Backblaze B2 answers InvalidRequest
+// if the body has arrived short (wal-g, issue 1741). For other requests that code is final.
+func RetryShortBody(o *s3.Options) { o.Retryer = retry.AddWithErrorCodes(o.Retryer, "InvalidRequest") }
+
 // CallWithKeyRefresh makes one request. If the store refuses the keys and there are other keys,
 // CallWithKeyRefresh repeats the request. The errors are those of [ClassifyError] and of the source
 // of the keys.
