@@ -202,7 +202,7 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 	if source := m.findDownBootDependency(); source != nil && c.clock.Now().Sub(source.downSince) > time.Minute {
 		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
 	}
-	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool {
+	if !m.isNetworkFirst && !slices.ContainsFunc(c.writeCalls, func(call Call) bool {
 		return call.Op == PowerSetBoot && call.Host == name
 	}) {
 		c.addViolation("I16", "%s is erased, and its BMC has never accepted a boot override", name)

@@ -47,10 +47,14 @@ func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 	}
 }
 
+// endsBoot reports whether a call is a script of package ncn that shuts the system down.
+func endsBoot(call Call) bool {
+	return call.Op == Exec && (call.Name == "ncn.reboot" || call.Name == "ncn.poweroff")
+}
+
 // recordRestartCommand records a command of a run after which the machine may go down.
 func (m *Machine) recordRestartCommand(call Call) {
-	mayRestart := call.Op == PowerSet ||
-		call.Op == Exec && (call.Name == "ncn.reboot" || !strings.HasPrefix(call.Name, "ncn."))
+	mayRestart := call.Op == PowerSet || endsBoot(call) || (call.Op == Exec && !strings.HasPrefix(call.Name, "ncn."))
 	if mayRestart && call.Writes && call.By.Run != "" {
 		m.outage.actor, m.outage.actedAt = call.By.Run, m.c.clock.Now()
 	}

@@ -24,7 +24,7 @@ func (c *Cluster) noteWriteOfRun(call Call) {
 	}
 	a.lastWrite = call.Time
 	c.activity[call.By.Run] = a
-	if call.Op == PowerSet || call.Op == Exec && call.Name == "ncn.reboot" {
+	if call.Op == PowerSet || endsBoot(call) {
 		c.noteChangeOfNode(call.By)
 	}
 }

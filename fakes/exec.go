@@ -168,6 +168,12 @@ func (c *Cluster) simulateScript(
 			c.checkNoEvictablePods(m, call.By.Run, "is rebooted")
 			m.scheduleReboot()
 		}
+	case "ncn.poweroff":
+		if cmd.Args[0] == m.bootID {
+			c.checkMasterMayStop(m, "is shut down")
+			c.checkNoEvictablePods(m, call.By.Run, "is shut down")
+			m.schedulePowerOff()
+		}
 	case "ncn.reload-network":
 	case "ncn.csm-script":
 		return m.runCSMScript(cmd.Args[1:], stderr)

@@ -46,6 +46,7 @@ type Machine struct {
 
 	outage                 outageTracker
 	ignoresShutdown        bool
+	isNetworkFirst         bool
 	servesDVS, servesISCSI bool
 	downSince              time.Time
 	neededKeys             string // of encryption: those that the master had before its reinstallation
@@ -60,6 +61,7 @@ type Machine struct {
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
 	m := &Machine{c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
+	m.boot = power.Boot{Device: power.DeviceNone}
 	m.devices = blockdev.Set{
 		Disks: blockdev.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) },
 	}

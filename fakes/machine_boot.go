@@ -53,6 +53,9 @@ func (m *Machine) powerOn() {
 // bootFromDiskOrNetwork simulates the firmware and iPXE.
 func (m *Machine) bootFromDiskOrNetwork(boot int) {
 	device := m.boot.Device
+	if m.isNetworkFirst && device == power.DeviceNone {
+		device = power.PXE
+	}
 	if !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone}
 	}

@@ -98,6 +98,32 @@ func (m *Machine) scheduleReboot() {
 	})
 }
 
+// PowerOff simulates "systemctl poweroff": the call returns at once, and the system ends after
+// [Layout.PowerDelay].
+func (m *Machine) PowerOff() {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.clock.RunDueTimers()
+	m.schedulePowerOff()
+}
+
+func (m *Machine) schedulePowerOff() {
+	boot := m.boots
+	m.c.clock.ScheduleAfter(m.c.layout.PowerDelay, func() {
+		if boot == m.boots {
+			m.applyPowerAction(power.ActionSoftOff)
+		}
+	})
+}
+
+// PutNetworkFirst changes the firmware's boot order: without a boot override, the machine boots
+// from the network. Default: the disks come first.
+func (m *Machine) PutNetworkFirst() {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.isNetworkFirst = true
+}
+
 // IgnoreShutdown makes the system ignore requests to shut down or reboot, like one that hangs.
 func (m *Machine) IgnoreShutdown() {
 	m.c.mu.Lock()
@@ -157,7 +183,7 @@ func (f powerController) BootOverride(ctx context.Context, b power.BMC) (power.B
 
 func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
 	switch boot.Device {
-	case power.DeviceNone, power.PXE, power.Disk:
+	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Power", b.Name, "there is no boot device %q", boot.Device)
 	}

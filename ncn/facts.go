@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // Facts are read from a node when a plan is made, and never again during its run, because the
@@ -66,6 +67,10 @@ type Facts struct {
 
 	LastFetch int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
 	Previous  *BootParams `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand
+
+	BootOverride power.Boot `json:"bootOverride,omitzero"` // of the BMC; the run restores it. Zero for none
+	// LeftOverride is the device of an override that the job's failed run may have left.
+	LeftOverride power.Device `json:"leftOverride,omitempty"`
 }
 
 type (

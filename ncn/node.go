@@ -63,7 +63,7 @@ func (p *planner) newNodeComponents() nodeComponents {
 		files:    p.newBackup(),
 		disks:    disk.Wiper{Machine: m, Selection: f.Selection},
 		params:   p.newBootParams(),
-		bmc:      boot.BMC{Power: s.Power, Machine: m},
+		bmc:      s.newBMC(p.spec.Op, &f),
 		docs:     docs.Installer{Machine: m, Path: p.spec.Docs, File: f.Docs, Reinstalls: reinstalls},
 		tests:    p.newGossValidator(),
 		platform: p.newPlatformNode(),

@@ -111,7 +111,7 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{
 		r.checkNotLocalNode, r.readDocsPackage, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootParams,
 		r.detectAlreadyInstalled,
-		r.skipIfAlreadyInstalled(r.selectDisksToWipe),
+		r.skipIfAlreadyInstalled(r.selectDisksToWipe), r.readBootOverride,
 	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost})
 }
 
@@ -121,6 +121,7 @@ func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
 	return slices.Concat(
 		[]step.Check{
 			r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams,
+			r.readBootOverride,
 		},
 		ofRole,
 		[]step.Check{r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost},
@@ -148,6 +149,7 @@ func (n nodeComponents) beginFinishing(r *runbook) {
 	omitOutage(r)
 	r.omitPhases(Off)
 	r.addSteps(n.machine.VerifyIdentityStep())
+	n.clearLeftOverride(r)
 	r.addSteps(n.configuration...)
 }
 

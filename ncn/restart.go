@@ -36,7 +36,7 @@ func (p *planner) restartProcedure() procedure {
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
 		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipedStorage,
-			r.planBackupBeforeErasingBoot, r.planHostKeyChange)
+			r.planBackupBeforeErasingBoot, r.planHostKeyChange, r.readBootOverride)
 	}
 	if isServing := !f.Off && !f.Wiped; isServing && !f.NoBSS && p.spec.Force == "" {
 		proc.reads = append(proc.reads, p.detectPlatformFeatures)
@@ -173,6 +173,9 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 		s.finallyPowerOn(r)
 	}
 	s.addCleanupSteps(r)
+	if !s.state.NoBMC && !s.state.NoBSS {
+		r.addFinally(n.bmc.ClearBootOverrideStep())
+	}
 }
 
 // planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new
@@ -226,6 +229,7 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	if s.mayResetOverlays {
 		r.addFinally(skipUnlessTurnedOn(n.params.ClearOverlayResetStep("final-overlay-keep")))
 	}
+	r.addFinally(n.bmc.ClearBootOverrideStep())
 	if isRunning {
 		s.addFinalUnlock(r)
 	}

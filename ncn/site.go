@@ -58,6 +58,14 @@ type Site struct {
 	// resumed run keeps the source of its plan.
 	HostKeys HostKeySource
 
+	// LegacyBoot makes boot overrides ask for a legacy boot. Also set it for BMCs that keep only
+	// the device of an override, such as VirtualBMC. Default: UEFI.
+	LegacyBoot bool
+	// NetworkFirst says that the boot order of every node begins with the network. A network boot
+	// then needs no boot override, so that Power may be a power strip. If a node boots from its
+	// disk instead, its rebuild fails after the wipe. Default: the BMC selects the network, once.
+	NetworkFirst bool
+
 	// CFS configures nodes, and CPS projects content from them. Leave a missing service nil: plans
 	// then have no steps for it.
 	CFS services.Configuration

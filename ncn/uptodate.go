@@ -76,7 +76,7 @@ func (p *planner) upToDateProcedure() procedure {
 	proc := procedure{
 		needs:    p.site.transportsNeededByGates(f.Node.Role),
 		optional: []string{viaGoss},
-		reads:    []step.Check{r.readDocsPackage, r.readRunningSystem},
+		reads:    []step.Check{r.readDocsPackage, r.readRunningSystem, r.readBootOverride},
 		runbook:  lazyRunbook(p.newRestartRunbooks, restartRunbooks.planUpToDate),
 	}
 	if f.Node.Role != lifecycle.Storage {
@@ -96,6 +96,7 @@ func (p *planner) upToDateProcedure() procedure {
 func (s restartRunbooks) planUpToDate(r *runbook) {
 	n, p := s.node, r.planner
 	r.addSteps(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
+	n.clearLeftOverride(r)
 	if len(p.spec.GlobalData) > 0 {
 		r.addSteps(n.params.SetImageAndGlobalsStep())
 	}

@@ -55,7 +55,7 @@ func driveToState(ctx context.Context, op string, ctl Controller, bmc BMC, targe
 					o.forceCheck = nil // only once accepted: after a refusal, the check must run again
 				}
 				switch {
-				case err != nil && rungs[0].action == ActionSoftOff && len(rungs) > 1 &&
+				case err != nil && rungs[0].action == ActionSoftOff && len(rungs) > 1 && o.shutdownFallback == nil &&
 					lifecycle.KindOf(err) == lifecycle.Invalid:
 					rungs = rungs[1:] // the BMC has no soft shutdown, and force is allowed
 				case err != nil:

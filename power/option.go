@@ -30,6 +30,8 @@ type options struct {
 	shutdown             shutdownMode
 	grace                time.Duration
 	forceCheck           func(context.Context) error
+	shutdownFallback     func(context.Context) error
+	allowsPersistence    bool
 	progress             func(waitingFor, why string)
 }
 
@@ -93,6 +95,18 @@ func WithNativeCycle() Option { return func(o *options) { o.native = true } }
 func WithSoftShutdownFirst(grace time.Duration) Option {
 	return func(o *options) { o.shutdown, o.grace = shutdownSoftFirst, grace }
 }
+
+// WithShutdownFallback gives a soft shutdown another way to ask the operating system, such as a
+// command over SSH. shutDown is called if the Controller has no [ActionSoftOff]. If it returns an
+// error, the operation fails with that error, and the power is not cut. A power strip reports a
+// halted machine as on, so the whole grace time of [WithSoftShutdownFirst] then passes.
+func WithShutdownFallback(shutDown func(context.Context) error) Option {
+	return func(o *options) { o.shutdownFallback = shutDown }
+}
+
+// WithPersistenceAllowed makes [SetBoot] accept a BMC that keeps a one-time override for all boots.
+// The caller must clear the override after the boot.
+func WithPersistenceAllowed() Option { return func(o *options) { o.allowsPersistence = true } }
 
 // WithCheckBeforeForceOff makes [WithSoftShutdownFirst] call check right before it forces the
 // machine off. If check returns an error, the operation fails with that error, and the machine

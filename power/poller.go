@@ -56,11 +56,17 @@ func (w *poller) pollState(ctx context.Context) (State, error) {
 // sendCommand sends one command, and reports whether the BMC may have received it. After false and
 // a nil error, the command can be sent again at the next poll.
 func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err = w.ctl.Do(ctx, w.bmc, a)
+	err = w.ctl.Do(call, w.bmc, a)
 	w.lastCommandErr = err
+	lacksSoftOff := a == ActionSoftOff && lifecycle.KindOf(err) == lifecycle.Invalid
 	switch {
+	case lacksSoftOff && w.o.shutdownFallback != nil:
+		w.lastCommandErr = nil
+		if err := w.o.shutdownFallback(ctx); err != nil {
+			return false, err
+		}
 	case err != nil && isPermanent(err):
 		return false, lifecycle.Wrap(err, w.op, w.bmc.String())
 	case isTemporaryRefusal(err):

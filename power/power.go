@@ -31,7 +31,7 @@ const (
 // Device is a boot device. For devices without a constant here, the transport returns its own name.
 type Device string
 
-// The devices that [SetBoot] accepts.
+// The devices of all transports. [SetBoot] also accepts a device that the transport has reported.
 const (
 	DeviceNone Device = "none" // no override: the firmware's boot order applies
 	PXE        Device = "pxe"
@@ -40,13 +40,13 @@ const (
 
 // Boot is the boot override of a BMC.
 type Boot struct {
-	Device     Device
-	EFI        bool // UEFI, not legacy
-	Persistent bool // for all boots, not only the next
+	Device     Device `json:"device"`
+	EFI        bool   `json:"efi,omitempty"`        // UEFI, not legacy
+	Persistent bool   `json:"persistent,omitempty"` // for all boots, not only the next
 	// FirmwareUnknown is set by [Controller.BootOverride] if the BMC does not tell the firmware.
 	// EFI is then meaningless: the machine boots with the firmware of its setup. Writes ignore the
 	// field.
-	FirmwareUnknown bool
+	FirmwareUnknown bool `json:"firmwareUnknown,omitempty"`
 }
 
 // String names the override in one line: "pxe, UEFI, next boot only".
@@ -92,6 +92,9 @@ func (b BMC) String() string {
 // [TurnOn], [TurnOff], [Cycle], [Reset] and [SetBoot] use a Controller, and verify that the machine
 // obeyed. Implementations are safe for concurrent use, keep at most one session per BMC, never
 // resend a command of Do, and honour the context.
+//
+// Only State, [ActionOn] and [ActionOff] are required. A device that lacks another action or the
+// boot override, such as a power strip, returns Invalid for it.
 //
 // Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and
 // Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary:

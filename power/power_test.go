@@ -700,3 +700,31 @@ type contextIgnoringController struct{ *powertest.Machine }
 func (s contextIgnoringController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	return s.Machine.Do(context.WithoutCancel(ctx), bmc, a)
 }
+
+// newPowerStrip returns a device that can only switch on and off.
+func newPowerStrip() *powertest.Machine {
+	return &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
+		if c.Op == powertest.State || c.Action == power.ActionOn || c.Action == power.ActionOff {
+			return true, nil
+		}
+		return false, lifecycle.Invalid.Errorf("an outlet can only switch on and off")
+	}}
+}
+
+func TestPowerStripCanConform(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		powertest.Run(t, powertest.Harness{
+			Controller: newPowerStrip(), BMC: node, NoCycle: true, NoSoftOff: true, ResetIgnored: true, LosesBoot: true,
+		})
+	})
+}
+
+func TestFailedShutdownFallbackCutsNoPower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		strip := newPowerStrip()
+		err := power.TurnOff(t.Context(), strip, node, power.WithSoftShutdownFirst(time.Minute),
+			power.WithShutdownFallback(func(context.Context) error { return lifecycle.Invalid }))
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.NotContains(t, strip.RecordedActions(), power.ActionOff)
+	})
+}

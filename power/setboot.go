@@ -17,20 +17,14 @@ import (
 // the deadline. If the BMC shows another override, SetBoot writes up to three times, one retry
 // interval apart. Then the error is Unavailable, and names the override that the BMC keeps. If the
 // BMC made a one-time override persistent, SetBoot clears it, so that the machine does not boot
-// from the network every time.
+// from the network every time; but see [WithPersistenceAllowed].
 //
-// Other errors: Invalid for a device other than DeviceNone, PXE and Disk; Timeout; Canceled; and
-// the refusals of the BMC.
+// Other errors: Invalid for a device that the transport does not know; Timeout; Canceled; and the
+// refusals of the BMC.
 func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Option) error {
 	const op = "power.SetBoot"
 	if err := validateArgs(op, ctl, bmc); err != nil {
 		return err
-	}
-	switch b.Device {
-	case DeviceNone, PXE, Disk:
-	default:
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "cannot boot from %q: want none, pxe or disk",
-			string(b.Device))
 	}
 	return runWithPoller(ctx, op, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {
 		for {
@@ -39,7 +33,7 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 			case err != nil:
 				w.clearUnwantedPersistentOverride(ctx, b, kept)
 				return err
-			case kept.Matches(b):
+			case w.o.acceptsOverride(kept, b):
 				return nil
 			case w.sends < maxSends:
 				continue
@@ -47,11 +41,25 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 				return lifecycle.Wrap(w.lastErr, op, bmc.String())
 			}
 			return lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(),
-				"asked the BMC for %q, it keeps %q after %d writes%s: set the boot device in the firmware's setup, "+
-					"or choose an override that the BMC supports",
-				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept))
+				"asked the BMC for %q, it keeps %q after %d writes%s: %s",
+				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept), adviceForLostOverride(b, kept))
 		}
 	})
+}
+
+// acceptsOverride reports whether the override that the BMC keeps serves as the requested one.
+func (o options) acceptsOverride(kept, asked Boot) bool {
+	if o.allowsPersistence && kept.Persistent {
+		asked.Persistent = true
+	}
+	return kept.Matches(asked)
+}
+
+func adviceForLostOverride(asked, kept Boot) string {
+	if kept.Device == asked.Device && !kept.FirmwareUnknown && kept.EFI != asked.EFI {
+		return "ask for the firmware that the BMC keeps, if the machine boots with that setting"
+	}
+	return "set the boot device in the firmware's setup, or choose an override that the BMC supports"
 }
 
 // clearUnwantedPersistentOverride removes a one-time override that the BMC made persistent, and
@@ -86,7 +94,7 @@ func (w *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept B
 	w.interval = w.o.initialPoll
 	for end := time.Now().Add(w.o.retryIntervalOr(bootRetryInterval)); ; {
 		kept, err = w.readBootOverride(ctx)
-		if err != nil || kept.Matches(b) || !time.Now().Before(end) {
+		if err != nil || w.o.acceptsOverride(kept, b) || !time.Now().Before(end) {
 			return kept, err
 		}
 		if err := w.waitForNextPoll(ctx, want); err != nil {

@@ -1,6 +1,7 @@
 package direct
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,9 +31,14 @@ type Config struct {
 	// that Slurm is configured for it.
 	CommandUsesWLM bool
 
-	// Power turns nodes off and on, with a network boot if their BMCs have a boot override. Power
-	// needs BMC and WLM.
+	// Power turns nodes off and on. Power needs BMC and WLM.
 	Power power.Controller
+	// BootDevice is the device from which Power boots a node, once: [power.PXE], [power.Disk], or
+	// [power.DeviceNone] for the node's own boot order. Default: DeviceNone; with BSS, PXE if the
+	// node's BMC has a boot override.
+	BootDevice power.Device
+	// LegacyBoot asks for a legacy boot from that device. Default: UEFI.
+	LegacyBoot bool
 	// BMC returns the BMC of a node. Each node needs one of its own.
 	BMC func(ctx context.Context, node string) (power.BMC, error)
 	// WLM is the workload manager of the sessions. Right before Command and the power-off, it must
@@ -95,6 +101,12 @@ func (c *Client) checkConfig(template string) error {
 		return lifecycle.Invalid.Errorf("no way to reboot a node is configured: set Command or Power")
 	case c.cfg.Power != nil && (c.cfg.BMC == nil || c.cfg.WLM == nil):
 		return lifecycle.Invalid.Errorf("Power needs BMC and WLM: set them")
+	case !slices.Contains([]power.Device{power.DeviceNone, power.PXE, power.Disk}, c.bootDevice()):
+		return lifecycle.Invalid.Errorf("BootDevice is %q: want none, pxe or disk", c.cfg.BootDevice)
+	case c.cfg.BootDevice != "" && c.cfg.Power == nil:
+		return lifecycle.Invalid.Errorf("BootDevice needs a BMC: set Power")
+	case c.cfg.BootDevice == power.Disk && c.cfg.BSS != nil:
+		return lifecycle.Invalid.Errorf("a node that boots from its disk gets no image from BSS: remove BootDevice")
 	case c.cfg.BSS == nil && len(c.cfg.Images) > 0:
 		return lifecycle.Invalid.Errorf("Images need a boot script service: set BSS")
 	case c.cfg.BSS == nil:
@@ -106,6 +118,14 @@ func (c *Client) checkConfig(template string) error {
 			template)
 	}
 	return nil
+}
+
+// bootDevice returns Config.BootDevice or its default.
+func (c *Client) bootDevice() power.Device {
+	if c.cfg.BSS != nil {
+		return cmp.Or(c.cfg.BootDevice, power.PXE)
+	}
+	return cmp.Or(c.cfg.BootDevice, power.DeviceNone)
 }
 
 func runID(id, node string) string { return id + "-" + node }

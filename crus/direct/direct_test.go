@@ -285,3 +285,49 @@ func TestReplacedReasonDoesNotDrainTheWholeMachine(t *testing.T) {
 		}
 	})
 }
+
+// recordedOverrides records the writes to the boot override.
+type recordedOverrides struct {
+	power.Controller
+	set []power.Boot
+}
+
+func (r *recordedOverrides) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
+	r.set = append(r.set, b)
+	return r.Controller.SetBoot(ctx, bmc, b)
+}
+
+// overridesOfReboot reboots one node, and returns the overrides that its BMC has got.
+func overridesOfReboot(t *testing.T, change func(*direct.Config)) (set []power.Boot) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newTestCluster(t, 1)
+		nodes, cfg := w.Compute().Nodes(), newTestConfig(w)
+		bmcs := &recordedOverrides{Controller: cfg.Power}
+		cfg.Power = bmcs
+		change(&cfg)
+		require.NoError(t, w.Slurm().Drain(t.Context(), nodes, "test"))
+		require.NoError(t, direct.New(cfg).Start(t.Context(), "r1", "cos", nodes))
+		time.Sleep(time.Hour)
+		require.Equal(t, 1, w.Compute().BootCount(nodes[0]))
+		set = bmcs.set
+	})
+	return set
+}
+
+// On a cluster whose nodes boot from their disks, a network boot may start the site's installer.
+func TestPowerAloneKeepsTheBootOrder(t *testing.T) {
+	require.Empty(t, overridesOfReboot(t, func(c *direct.Config) { c.BSS, c.Images = nil, nil }))
+}
+
+func TestBootDeviceAndFirmwareAreSettings(t *testing.T) {
+	require.Equal(t, []power.Boot{{Device: power.PXE, EFI: true}}, overridesOfReboot(t, func(*direct.Config) {}))
+	require.Empty(t, overridesOfReboot(t, func(c *direct.Config) { c.BootDevice = power.DeviceNone }))
+	require.Equal(t, []power.Boot{{Device: power.Disk}}, overridesOfReboot(t, func(c *direct.Config) {
+		c.BSS, c.Images, c.BootDevice, c.LegacyBoot = nil, nil, power.Disk, true
+	}))
+	for _, device := range []power.Device{power.Disk, "toaster"} {
+		cfg := newTestConfig(fakes.New(fakes.Layout{Compute: 1}))
+		cfg.BootDevice = device
+		require.ErrorIs(t, direct.New(cfg).CheckCanBoot(t.Context(), "cos", nil), lifecycle.Invalid)
+	}
+}

@@ -64,12 +64,12 @@ func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 		})
 	}
 	if c.cfg.Power != nil {
-		p.Steps = append(p.Steps, c.netbootPowerCycleSteps(a.Node)...)
+		p.Steps = append(p.Steps, c.powerCycleSteps(a.Node)...)
 	}
 	return p
 }
 
-func (c *Client) netbootPowerCycleSteps(node string) []lifecycle.Step {
+func (c *Client) powerCycleSteps(node string) []lifecycle.Step {
 	withBMC := func(f func(context.Context, power.BMC) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			bmc, err := c.cfg.BMC(ctx, node)
@@ -79,15 +79,14 @@ func (c *Client) netbootPowerCycleSteps(node string) []lifecycle.Step {
 			return f(ctx, bmc)
 		}
 	}
-	return []lifecycle.Step{
-		{ID: "boot-device", Summary: "boot from the network, once", Effect: lifecycle.Idempotent,
-			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
-				if _, err := c.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) {
-					lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so its boot order counts")
-					return nil
-				}
-				return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: power.PXE, EFI: true})
-			})},
+	var steps []lifecycle.Step
+	if device := c.bootDevice(); device != power.DeviceNone {
+		steps = append(steps, lifecycle.Step{
+			ID: "boot-device", Summary: "boot from " + string(device) + ", once", Effect: lifecycle.Idempotent,
+			Do: withBMC(c.setBootDevice),
+		})
+	}
+	return append(steps, []lifecycle.Step{
 		{ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
 				c.slots <- struct{}{}
@@ -100,7 +99,16 @@ func (c *Client) netbootPowerCycleSteps(node string) []lifecycle.Step {
 			})},
 		{ID: "power-on", Summary: "turn the node on", Effect: lifecycle.Idempotent,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error { return power.TurnOn(ctx, c.cfg.Power, bmc) })},
+	}...)
+}
+
+// setBootDevice accepts a BMC without a boot override, unless the site has named a device.
+func (c *Client) setBootDevice(ctx context.Context, bmc power.BMC) error {
+	if _, err := c.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) && c.cfg.BootDevice == "" {
+		lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so its boot order counts")
+		return nil
 	}
+	return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: c.bootDevice(), EFI: !c.cfg.LegacyBoot})
 }
 
 // runSiteRebootCommand fails if the command replaces the reason of the session's drain. The session

@@ -26,6 +26,8 @@ var (
 func replaceOptionNamesWithFlags(s string) string {
 	s = strings.ReplaceAll(s, "(allowErase)", "(reboot --erase)")
 	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
+	s = strings.ReplaceAll(s, "Site.NetworkFirst", "bmcs.networkFirst in the site file")
+	s = strings.ReplaceAll(s, "the firmware that the BMC keeps", "the firmware that the BMC keeps (bmcs.firmware)")
 	s = strings.ReplaceAll(s, "power.Allow", "the site file's bmcs.locks.allow")
 	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=REASON (drain: --delete)")
 	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {

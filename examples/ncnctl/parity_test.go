@@ -137,7 +137,7 @@ func listRequests() []request {
 			// installed gets an ordinary reboot.
 			detours: map[string]detour{
 				"power-on": {ncn.OpRebuild, "any", ready}, "boot-script": {ncn.OpRebuild, "any", ready},
-				"boot": {"", "any", cordoned}, "host-key": {"", "any", cordoned},
+				"boot": {"", "any", cordoned}, "host-key": {"", "any", cordoned}, "bmc-cleanup": {"", "any", cordoned},
 				"final-disarm": {ncn.OpDisarm, "any", cordoned},
 			},
 		}, {

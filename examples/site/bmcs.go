@@ -18,6 +18,9 @@ type BMCs struct {
 	Timeout   Duration   `json:"timeout,omitzero"`    // of one operation. Default: 10s for IPMI, 20s for Redfish
 	Locks     *Locks     `json:"locks,omitempty"`     // ask HSM before each command. Default: locks are ignored
 
+	Firmware     Firmware `json:"firmware,omitempty"`     // of boot overrides. Default: uefi
+	NetworkFirst bool     `json:"networkFirst,omitempty"` // see ncn.Site.NetworkFirst
+
 	CipherSuites []int          `json:"cipherSuites,omitempty"` // IPMI. Default: 17, 3
 	Privilege    ipmi.Privilege `json:"privilege,omitempty"`    // IPMI. Default: administrator
 
@@ -36,6 +39,15 @@ const (
 	Redfish Protocol = "redfish"
 )
 
+// Firmware is the kind of boot that a boot override asks for.
+type Firmware string
+
+// The kinds of boot.
+const (
+	UEFI   Firmware = "uefi"
+	Legacy Firmware = "legacy"
+)
+
 // Locks names the cases in which a BMC gets a command although HSM has locked the BMC, cannot be
 // asked, or does not know the BMC. Each case needs a reason, which [Site.OnOverride] gets.
 type Locks struct {
@@ -51,6 +63,9 @@ type Unlisted struct {
 }
 
 func (b BMCs) validate(wrong *fieldErrors) {
+	if b.Firmware != "" && b.Firmware != UEFI && b.Firmware != Legacy {
+		wrong.add("bmcs.firmware is %q: want %s or %s", b.Firmware, UEFI, Legacy)
+	}
 	hasRedfish := false
 	for _, p := range b.Protocols {
 		if p != IPMI && p != Redfish {

@@ -20,6 +20,8 @@ import (
 type Compute struct {
 	Reboot string `json:"reboot,omitempty"` // script that selects $IMAGE and, without Power, reboots
 	Power  bool   `json:"power,omitempty"`  // turn nodes off and on through nodes.<name>.bmc
+	// BootDevice is pxe, disk or none: see direct.Config. It needs Power.
+	BootDevice power.Device `json:"bootDevice,omitempty"`
 	// Images are written to BSS before Reboot and Power. They need the gateway.
 	Images map[string]direct.Image `json:"images,omitempty"`
 
@@ -54,6 +56,15 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	}
 	if c.Power && !f.hasBMCs() {
 		wrong.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
+	}
+	switch {
+	case c.BootDevice == "":
+	case !slices.Contains([]power.Device{power.PXE, power.Disk, power.DeviceNone}, c.BootDevice):
+		wrong.add("compute.bootDevice is %q: want pxe, disk or none", c.BootDevice)
+	case !c.Power:
+		wrong.add("compute.bootDevice needs the BMCs: set compute.power")
+	case c.BootDevice == power.Disk && len(c.Images) > 0:
+		wrong.add("compute.images needs a network boot: remove compute.bootDevice")
 	}
 	if c.HealthGrace.Duration != 0 && c.Image+c.Health == "" {
 		wrong.add("compute.healthGrace needs a check: set compute.health")
@@ -112,7 +123,10 @@ func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 		cfg.CommandUsesWLM = scontrolReboot.MatchString(c.Reboot)
 	}
 	if c.Power {
-		cfg.Power = s.NCN.Power
+		cfg.Power, cfg.BootDevice, cfg.LegacyBoot = s.NCN.Power, c.BootDevice, s.NCN.LegacyBoot
+		if c.BootDevice == "" && s.NCN.NetworkFirst {
+			cfg.BootDevice = power.DeviceNone
+		}
 	}
 	if len(c.Images) > 0 {
 		cfg.BSS = s.NCN.BSS

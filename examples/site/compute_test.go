@@ -33,6 +33,9 @@ func TestComputeNodesWithoutCrayServices(t *testing.T) {
 	require.Equal(t, "new-cn1", image)
 
 	for text, field := range map[string]string{
+		"compute: {reboot: x, bootDevice: pxe}\n":             "compute.bootDevice needs",
+		"compute: {reboot: x, bootDevice: usb}\n":             "compute.bootDevice is",
+		"compute: {reboot: x}\nbmcs: {firmware: bios}\n":      "bmcs.firmware",
 		"compute: {power: true}\n":                            "compute.power",
 		"compute: {reboot: x, images: {a: {kernel: k}}}\n":    "compute.images",
 		"compute: {reboot: x}\nhealth: nhc\n":                 "compute.health",
@@ -67,4 +70,12 @@ func TestScontrolRebootIsFoundInTheScript(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, s.Compute.Boot.Traits().UsesWLM, script)
 	}
+}
+
+func TestBootSettingsReachTheSite(t *testing.T) {
+	s, err := loadCompute(t, "credentials: bmcs.json\nnodes: {cn1: {bmc: a}}\n"+
+		"bmcs: {firmware: legacy, networkFirst: true}\ncompute: {power: true, bootDevice: disk}\n")
+	require.NoError(t, err)
+	require.True(t, s.NCN.LegacyBoot)
+	require.True(t, s.NCN.NetworkFirst)
 }

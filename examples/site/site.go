@@ -292,6 +292,7 @@ func (f File) buildSite() (*Site, error) {
 	}
 	if f.hasBMCs() {
 		s.NCN.Power = f.BMCs.newPowerController(secrets, bmcRoots)
+		s.NCN.LegacyBoot, s.NCN.NetworkFirst = f.BMCs.Firmware == Legacy, f.BMCs.NetworkFirst
 	}
 	if f.Gateway == "" {
 		s.NCN.Inventory = f.newInventory(s.NCN.Kube)

@@ -282,8 +282,8 @@ func TestBootFlags(t *testing.T) {
 	require.NoError(t, m.SetBoot(t.Context(), bmc, power.Boot{Device: power.DeviceNone}))
 	require.Equal(t, []byte{0, 0, 0, 0, 0}, getBootOption(t, cl, 5))
 
-	// too short, too long, a CD that Machine has not
-	for _, bad := range [][]byte{{0x80}, {0x80, 4, 0, 0, 0, 0}, {0x80, 0x14, 0, 0, 0}} {
+	// too short, too long, a floppy that Machine has not
+	for _, bad := range [][]byte{{0x80}, {0x80, 4, 0, 0, 0, 0}, {0x80, 0x3c, 0, 0, 0}} {
 		require.Error(t, setBootOption(t, cl, 5, bad...))
 	}
 	require.Empty(t, c.startedDurations())

@@ -125,7 +125,8 @@ func (s *RedfishServer) reportedPowerState(state power.State) any {
 // redfishBootTargets maps the values of BootSourceOverrideTarget. Devices without a constant in
 // package power have a name here.
 var redfishBootTargets = map[string]power.Device{
-	"None": power.DeviceNone, "Pxe": power.PXE, "Hdd": power.Disk, "Cd": "cd", "Usb": "usb", "BiosSetup": "biossetup",
+	"None": power.DeviceNone, "Pxe": power.PXE, "Hdd": power.Disk, "Cd": "cdrom", "Usb": "usb",
+	"BiosSetup": "bios-setup",
 }
 
 // bootOverrideJSON returns an override in the form of Redfish.
@@ -200,6 +201,8 @@ func (s *RedfishServer) handlePatchBootOverride(
 	case mode != nil && p.NoMode:
 		return errorReply(http.StatusBadRequest, "PropertyUnknown",
 			"The property BootSourceOverrideMode is not in the list of valid properties.")
+	case p.WantsAllProperties && (enabled == nil || target == nil || mode == nil):
+		return errorReply(http.StatusBadRequest, "PropertyMissing", "A required property of Boot is missing.")
 	case mode == nil && p.WantsMode && enabled != nil && *enabled != "Disabled":
 		return errorReply(http.StatusBadRequest, "PropertyMissing",
 			"The property BootSourceOverrideMode is a required property.")

@@ -371,6 +371,10 @@ func runSystemctl(c *invocation) int {
 		c.sh.m.Reboot()
 		return 0
 	}
+	if c.argsEqual("poweroff") {
+		c.sh.m.PowerOff()
+		return 0
+	}
 	if c.argsEqual("is-system-running") {
 		fmt.Fprintln(c.out, "running")
 		return 0

@@ -1,7 +1,7 @@
 // Package itest runs this module's transports against real programs: Debian's OpenSSH server,
-// OpenIPMI's simulated BMC, ipmitool, FreeIPMI, versitygw, kubectl, etcd, rpm, Slurm, Ceph with
-// radosgw, and the kernel's loop devices. It is a module of its own, so that nothing that only
-// these tests need reaches a user's build.
+// the simulated BMCs of OpenIPMI and pyghmi, ipmitool, FreeIPMI, versitygw, kubectl, etcd, rpm,
+// Slurm, Ceph with radosgw, and the kernel's loop devices. It is a module of its own, so that
+// nothing that only these tests need reaches a user's build.
 //
 //	bash internal/itest/install.sh
 //	cd internal/itest && go test -count=1 -v ./...

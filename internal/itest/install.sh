@@ -12,6 +12,7 @@ wanted='openssh-server sshd
 chromium chromium
 openipmi ipmi_sim
 ipmitool ipmitool
+python3-pyghmi fakebmc
 freeipmi-tools ipmipower
 fdisk sfdisk
 gdisk sgdisk

@@ -278,7 +278,7 @@ func TestIPMIToolReadsWhatWeWrote(t *testing.T) {
 		"a004000000": {Device: power.PXE, EFI: true},
 		"e008000000": {Device: power.Disk, EFI: true, Persistent: true},
 		"8004000000": {Device: power.PXE},
-		"8000000000": {Device: power.DeviceNone}, // valid flags that name no device
+		"0000000000": {Device: power.DeviceNone},
 	} {
 		require.NoError(t, power.SetBoot(testContext(t), ctl, bmc, boot))
 		got := commandOutput(t, tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword,

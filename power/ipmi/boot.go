@@ -28,6 +28,9 @@ const (
 // to drop the flags after 60 seconds (parameter 3), and that the firmware has not handled them yet
 // (parameter 4). BMCs without these parameters are accepted. Use power.SetBoot to verify that the
 // BMC keeps the flags. Kinds as for [Controller.Do].
+//
+// "No override" is written as flags that are not valid. Valid flags would select a firmware, also
+// without a device.
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	const op = "ipmi.SetBoot"
 	flags, err := encodeBootFlags(b)
@@ -46,6 +49,19 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 			}
 		}
 		sent, err := s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
+		code, refused := completionCodeOf(err)
+		mayKeepOldFlags := err == nil || refused && code.errorKind(true) == lifecycle.Invalid
+		if b.Device == power.DeviceNone && mayKeepOldFlags {
+			// A BMC may refuse or ignore flags that are not valid. Remove only the device then.
+			switch kept, readErr := s.readBootFlags(ctx); {
+			case readErr != nil: // the answer to the write stands
+			case kept.Device == power.DeviceNone:
+				return nil
+			default:
+				flags = validBootFlags(0, power.Boot{EFI: kept.EFI})
+				sent, err = s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
+			}
+		}
 		return wrapCommandError(op, bmc, "the boot override", sent, err)
 	})
 }
@@ -65,20 +81,23 @@ func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boo
 	const op = "ipmi.Boot"
 	var kept power.Boot
 	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {
-		err := s.queryWithRetry(within, func(ctx context.Context) error {
-			r, err := s.client.GetSystemBootOptionsParam(ctx, paramFlags, 0, 0)
-			if err != nil {
-				return err
-			}
-			kept = decodeBootFlags(r.ParamData, r.ParameterInValid)
-			return nil
-		})
+		var err error
+		kept, err = s.readBootFlags(within)
 		return wrapQueryError(op, bmc, "report its boot override", ctx.Err(), err)
 	})
 	return kept, err
 }
 
-var deviceSelectors = map[power.Device]byte{power.DeviceNone: 0x0, power.PXE: 0x1, power.Disk: 0x2}
+func (s *session) readBootFlags(ctx context.Context) (kept power.Boot, err error) {
+	err = s.queryWithRetry(ctx, func(ctx context.Context) error {
+		r, err := s.client.GetSystemBootOptionsParam(ctx, paramFlags, 0, 0)
+		if err == nil {
+			kept = decodeBootFlags(r.ParamData, r.ParameterInValid)
+		}
+		return err
+	})
+	return kept, err
+}
 
 // deviceNames are the boot device selectors of the standard's table 28-14.
 var deviceNames = map[byte]power.Device{
@@ -87,13 +106,20 @@ var deviceNames = map[byte]power.Device{
 	0x7: "remote-floppy", 0x8: "remote-cdrom", 0x9: "remote-media", 0xb: "remote-disk", 0xf: "floppy",
 }
 
-// encodeBootFlags returns the bytes of parameter 5. "No override" is encoded as valid flags without
-// a device, because a BMC may ignore invalid flags and keep the old ones.
+// encodeBootFlags returns the bytes of parameter 5.
 func encodeBootFlags(b power.Boot) ([]byte, error) {
-	selector, ok := deviceSelectors[b.Device]
-	if !ok {
-		return nil, fmt.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
+	if b.Device == power.DeviceNone {
+		return make([]byte, flagsLen), nil
 	}
+	for selector, device := range deviceNames {
+		if device == b.Device {
+			return validBootFlags(selector, b), nil
+		}
+	}
+	return nil, fmt.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
+}
+
+func validBootFlags(selector byte, b power.Boot) []byte {
 	flags := make([]byte, flagsLen)
 	flags[0], flags[1] = flagValid, selector<<2
 	if b.EFI {
@@ -102,7 +128,7 @@ func encodeBootFlags(b power.Boot) ([]byte, error) {
 	if b.Persistent {
 		flags[0] |= flagPersistent
 	}
-	return flags, nil
+	return flags
 }
 
 // decodeBootFlags reads the bytes of parameter 5. Too few bytes mean no override.

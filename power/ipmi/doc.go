@@ -13,6 +13,7 @@
 // functions of package power check the machine's state.
 //
 // Answers within a session are accepted only with the session's integrity code. Cipher suites 17
-// and 3 are supported, 17 first; the one that worked is remembered for each BMC. IPMI v1.5 and BMC
-// keys (K_G) are not supported. For a BMC on loopback see package fakes/fakebmc.
+// and 3 are supported, 17 first; the one that worked is remembered for each BMC. The next suite is
+// tried when a BMC refuses Open Session for any reason, or grants it with other algorithms. IPMI
+// v1.5 and BMC keys (K_G) are not supported. For a BMC on loopback see package fakes/fakebmc.
 package ipmi

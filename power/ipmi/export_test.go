@@ -1,6 +1,7 @@
 package ipmi
 
 import (
+	"errors"
 	"net"
 
 	"github.com/ncnkit/lifecycle"
@@ -48,7 +49,7 @@ func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {
 	}
 	for i, p := range received {
 		if i < len(sent) {
-			if _, err := s.conn.Write(sent[i]); err != nil {
+			if _, err := s.conn.Write(sent[i]); err != nil && !errors.Is(err, errOtherAlgorithms) {
 				return false, err
 			}
 		}

@@ -644,7 +644,8 @@ func TestSetBootBytes(t *testing.T) {
 		{power.Boot{Device: power.PXE, EFI: true}, []byte{0xa0, 0x04, 0, 0, 0}},
 		{power.Boot{Device: power.PXE, EFI: true, Persistent: true}, []byte{0xe0, 0x04, 0, 0, 0}},
 		{power.Boot{Device: power.Disk, Persistent: true}, []byte{0xc0, 0x08, 0, 0, 0}},
-		{power.Boot{Device: power.DeviceNone}, []byte{0x80, 0x00, 0, 0, 0}},
+		{power.Boot{Device: "cdrom", EFI: true}, []byte{0xa0, 0x14, 0, 0, 0}},
+		{power.Boot{Device: power.DeviceNone}, []byte{0, 0, 0, 0, 0}},
 	} {
 		t.Run(tt.boot.String(), func(t *testing.T) {
 			var timers atomic.Int32

@@ -83,19 +83,22 @@ func (c *Controller) openSession(
 	var last error
 	again := p.State.rakp4Failures == 0
 	for _, d := range retryTimeouts {
+		var refusal error
+		last = nil
 		for _, suite := range suites {
 			s, err := c.tryOpenSession(ctx, op, bmc, p.Addr, cred, suite, d)
 			if again && errors.Is(err, errStaleSession) && ctx.Err() == nil {
 				again = false // a BMC may count more attempts as wrong passwords, and lock the user out
 				s, err = c.tryOpenSession(ctx, op, bmc, p.Addr, cred, suite, d)
 			}
+			var refused suiteRefusedError
 			switch {
 			case err == nil:
 				p.State.suite, p.State.rakp4Failures = suite, 0
 				return s, nil
-			case errors.Is(err, errSuiteRefused):
-				last = err
-				continue // the BMC does not support this suite
+			case errors.As(err, &refused):
+				refusal = moreHopefulRefusal(refusal, refused.error)
+				continue
 			case errors.Is(err, errStaleSession):
 				// a repeated failure is not caused by the network, so the caller must not retry
 				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 {
@@ -109,16 +112,24 @@ func (c *Controller) openSession(
 			last = err
 			break
 		}
-		if errors.Is(last, errSuiteRefused) {
-			return nil, last
+		if last == nil { // the BMC has refused every suite
+			return nil, refusal
 		}
 	}
 	return nil, last
 }
 
+// moreHopefulRefusal returns the refusal of the suite that is closer to working. A BMC that has no
+// free session for one suite must not be given up because it lacks the other.
+func moreHopefulRefusal(earlier, later error) error {
+	if earlier == nil || lifecycle.KindOf(earlier) == lifecycle.Invalid || lifecycle.KindOf(later).Temporary() {
+		return later
+	}
+	return earlier
+}
+
 var (
 	errNoResponse   = errors.New("no answer")
-	errSuiteRefused = errors.New("cipher suite refused")
 	errStaleSession = errors.New("stale session")
 )
 
@@ -139,7 +150,12 @@ func (c *Controller) tryOpenSession(
 	s.client.WithTimeout(d)
 	if err := s.callWithRecover(ctx, s.client.Connect); err != nil {
 		s.close(ctx)
-		return nil, s.conn.sessionSetupError(op, bmc, addr, cred.Username, suite, err)
+		err = s.conn.sessionSetupError(op, bmc, addr, cred.Username, suite, err)
+		// Invalid: a BMC may also refuse the algorithms later than at Open Session.
+		if s.conn.wasSuiteRefused() || lifecycle.KindOf(err) == lifecycle.Invalid {
+			err = suiteRefusedError{err}
+		}
+		return nil, err
 	}
 	return s, nil
 }

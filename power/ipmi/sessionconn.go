@@ -24,7 +24,8 @@ const (
 	flagEncrypted  = 0x80
 	flagAuthentic  = 0x40
 	typeCommand    = 0x00
-	typeOpen       = 0x10 // and its answer, 0x11; likewise the RAKP messages
+	typeOpen       = 0x10
+	typeOpenAnswer = 0x11
 	typeRAKP1      = 0x12
 	typeRAKP2      = 0x13
 	typeRAKP3      = 0x14
@@ -32,7 +33,13 @@ const (
 	integrityBytes = 4 // offset of the first byte that the integrity code covers
 )
 
-var errRevoked = errors.New("the command was revoked before it was sent")
+// algorithmsInRequest is algorithmsOffset for an Open Session Request (§13.17).
+const algorithmsInRequest = 8
+
+var (
+	errRevoked         = errors.New("the command was revoked before it was sent")
+	errOtherAlgorithms = errors.New("the session was granted with other algorithms")
+)
 
 // sessionConn is the socket of one session. It works around three gaps in go-ipmi, which does not
 // check the integrity of received packets, does not report whether a packet was sent, and panics on
@@ -50,6 +57,8 @@ type sessionConn struct {
 	expectedType     byte // payload type of the answer that session setup waits for
 	setup            bool // session setup has begun, so IPMI v1.5 packets are no longer accepted
 	consoleSessionID uint32
+	algorithms       [3]byte // requested in Open Session
+	isOpenRefused    bool    // Open Session was refused, or granted with other algorithms
 	rand             []byte
 	role             byte
 	username         string
@@ -91,6 +100,9 @@ func (w *sessionConn) Write(p []byte) (int, error) {
 	case t == typeOpen && len(data) >= 8:
 		w.setup, w.expectedType = true, t+1
 		w.consoleSessionID = binary.LittleEndian.Uint32(data[4:])
+		w.algorithms = parseAlgorithms(data, algorithmsInRequest)
+	case w.isOpenRefused: // go-ipmi would go on with any algorithms, also with none
+		return 0, errOtherAlgorithms
 	case t == typeRAKP1 && len(data) >= 28:
 		w.expectedType = t + 1
 		w.rand, w.role, w.username = append([]byte(nil), data[8:24]...), data[24], string(data[28:])
@@ -142,11 +154,13 @@ func (w *sessionConn) validateIncomingPacket(p []byte) bool {
 // and derives the integrity key when message 4 confirms the session.
 func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	if data[1] != 0 {
-		w.status = data[1]
+		w.status, w.isOpenRefused = data[1], t == typeOpenAnswer
 		return
 	}
 	w.expectedType = 0
 	switch {
+	case t == typeOpenAnswer:
+		w.isOpenRefused = parseAlgorithms(data, algorithmsOffset) != w.algorithms
 	case t == typeRAKP2 && len(data) >= 24:
 		sik, err := crypto.DeriveSIK(w.auth, w.rand, data[8:24], w.role, w.username,
 			crypto.PadPassword20([]byte(w.password)))
@@ -158,6 +172,17 @@ func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 			w.k1 = k1
 		}
 	}
+}
+
+// parseAlgorithms returns the algorithms for authentication, integrity and confidentiality of an
+// Open Session message. Missing ones are 0, "none".
+func parseAlgorithms(data []byte, offset int) (algorithms [3]byte) {
+	for i := range algorithms {
+		if at := offset + 8*i + 4; at < len(data) {
+			algorithms[i] = data[at] & 0x3f
+		}
+	}
+	return algorithms
 }
 
 // isAuthenticPacket checks a packet within the session: session ID, encryption, and integrity code
@@ -190,6 +215,14 @@ func (w *sessionConn) isSessionOpen() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.k1 != nil
+}
+
+// wasSuiteRefused reports whether session setup has ended at Open Session. That message has the
+// cipher suite, and neither user nor password.
+func (w *sessionConn) wasSuiteRefused() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.isOpenRefused
 }
 
 // handshakeRefusalStatus returns the status with which the BMC refused the session (IPMI v2.0,

@@ -12,6 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
+const enableSuite = "enable suite 17 or 3 on it, and in Config.CipherSuites"
+
+// suiteRefusedError marks an error after which another cipher suite may work.
+type suiteRefusedError struct{ error }
+
+func (e suiteRefusedError) Unwrap() error { return e.error }
+
 // sessionSetupError returns the error for a session that could not be opened. The reason comes from
 // the packets, because go-ipmi drops the status code when a BMC sends nothing else.
 func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user string, suite int, err error) error {
@@ -29,14 +36,16 @@ func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user str
 	}
 	switch status {
 	case types.RmcpStatusCodeNoErrors:
+		if w.wasSuiteRefused() {
+			return fail(lifecycle.Invalid, "refuses cipher suite %d (%v): %s", suite, errOtherAlgorithms, enableSuite)
+		}
 		return w.setupErrorWithoutStatus(fail, bmc, user, err)
 	case types.RmcpStatusCodeInvalidAuthAlg, types.RmcpStatusCodeInvalidIntegrityAlg,
 		types.RmcpStatusCodeInvalidConfidentAlg,
 		types.RmcpStatusCodeNoMatchingAuthPayload, types.RmcpStatusCodeNoMatchingIntegrityPayload,
 		types.RmcpStatusCodeNoCipherSuiteMatch:
-		return fail(lifecycle.Invalid,
-			"refuses cipher suite %d (%s): enable suite 17 or 3 on it, and in Config.CipherSuites: %w",
-			suite, describeRMCPStatus(status), errSuiteRefused)
+		return fail(lifecycle.Invalid, "refuses cipher suite %d (%s): %s", suite, describeRMCPStatus(status),
+			enableSuite)
 	case types.RmcpStatusCodeUnauthorizedName, types.RmcpStatusCodeInvalidNameLength,
 		types.RmcpStatusCodeInvalidIntegrityCheckValue, types.RmcpStatusCodeUnauthorizedGUID:
 		return fail(lifecycle.Unauthenticated, "rejects user %q (%s): check the credential bmc/%s", user,

@@ -117,7 +117,7 @@ func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) erro
 		return err
 	}
 	switch b.Device {
-	case power.DeviceNone, power.PXE, power.Disk:
+	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "powertest.SetBoot", bmc.String(), "unknown device %q",
 			string(b.Device))

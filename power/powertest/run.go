@@ -15,7 +15,8 @@ import (
 type TB = conformance.TB
 
 // Harness is the subject of [Run]: a Controller, and a BMC whose machine may be turned off and on.
-// The other fields declare known differences of the BMC.
+// The other fields declare known differences of the BMC. A power strip has NoCycle, ResetIgnored,
+// NoSoftOff and LosesBoot.
 type Harness struct {
 	Controller power.Controller
 	BMC        power.BMC
@@ -27,9 +28,9 @@ type Harness struct {
 
 	NoCycle      bool // ActionCycle is refused (the BMC does not implement it)
 	CycleTurnsOn bool // ActionCycle turns on a machine that is off, instead of refusing
-	ResetIgnored bool // ActionReset of a machine that is off is accepted and ignored
+	ResetIgnored bool // ActionReset is refused (Invalid), or accepted and ignored while the machine is off
 	NoSoftOff    bool // ActionSoftOff is refused, or has no effect
-	LosesBoot    bool // the boot override is accepted and not kept, or never marked valid
+	LosesBoot    bool // the boot override is refused (Invalid), not kept, or never marked valid
 	LosesEFI     bool // the boot override does not keep UEFI
 	LosesPersist bool // the boot override does not keep persistence
 	OnlyPersist  bool // the boot override is always persistent
@@ -58,7 +59,8 @@ func Run(tb TB, h Harness) {
 	if h.UnreachableBMC.Host != "" {
 		s.testUnreachableBMC()
 	}
-	if err := s.Controller.SetBoot(tb.Context(), h.BMC, power.Boot{Device: power.DeviceNone}); err != nil {
+	err := s.Controller.SetBoot(tb.Context(), h.BMC, power.Boot{Device: power.DeviceNone})
+	if err != nil && !s.lacksBootOverride(err) {
 		tb.Errorf("clear the boot override at the end: %v", err)
 	}
 	s.driveToState(power.On)
@@ -67,6 +69,16 @@ func Run(tb TB, h Harness) {
 type suite struct {
 	TB
 	Harness
+}
+
+// lacksReset reports whether err is the declared refusal of a reset.
+func (s suite) lacksReset(err error) bool {
+	return s.ResetIgnored && lifecycle.KindOf(err) == lifecycle.Invalid
+}
+
+// lacksBootOverride reports whether err is the declared refusal of a boot override.
+func (s suite) lacksBootOverride(err error) bool {
+	return s.LosesBoot && lifecycle.KindOf(err) == lifecycle.Invalid
 }
 
 // mustReadState reads the state, and fails the test if there is no answer. While the machine is
@@ -184,7 +196,9 @@ func (s suite) testCycle() {
 func (s suite) testReset() {
 	s.Helper()
 	s.driveToState(power.On)
-	s.mustSendAction(power.ActionReset)
+	if err := s.Controller.Do(s.Context(), s.BMC, power.ActionReset); err != nil && !s.lacksReset(err) {
+		s.Fatalf("Do(%s): %v", power.ActionReset, err)
+	}
 	s.waitForState(power.On, "reset")
 	s.driveToState(power.Off)
 	err := s.Controller.Do(s.Context(), s.BMC, power.ActionReset)
@@ -225,7 +239,9 @@ func (s suite) testBootOverrides() {
 func (s suite) assertBootRoundTrip(want power.Boot) {
 	s.Helper()
 	if err := s.Controller.SetBoot(s.Context(), s.BMC, want); err != nil {
-		s.Errorf("SetBoot(%v): %v", want, err)
+		if !s.lacksBootOverride(err) {
+			s.Errorf("SetBoot(%v): %v", want, err)
+		}
 		return
 	}
 	want.EFI = want.EFI && !s.LosesEFI
@@ -301,7 +317,7 @@ func (s suite) testPowerFunctions() {
 		{"SetBoot", func() error { return s.checkSetBoot(boot, wait) }, power.Off},
 		{"TurnOn", func() error { return power.TurnOn(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
 		{"Cycle", func() error { return power.Cycle(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
-		{"Reset", func() error { return power.Reset(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
+		{"Reset", func() error { return s.checkReset(wait) }, power.On},
 	} {
 		if err := step.do(); err != nil {
 			s.Errorf("power.%s: %v", step.name, err)
@@ -311,11 +327,22 @@ func (s suite) testPowerFunctions() {
 	}
 }
 
+func (s suite) checkReset(wait []power.Option) error {
+	err := power.Reset(s.Context(), s.Controller, s.BMC, wait...)
+	if s.lacksReset(err) {
+		return nil
+	}
+	return err
+}
+
 // checkSetBoot runs power.SetBoot, which must notice a BMC that does not keep the override as
 // requested.
 func (s suite) checkSetBoot(b power.Boot, wait []power.Option) error {
 	s.Helper()
 	err := power.SetBoot(s.Context(), s.Controller, s.BMC, b, wait...)
+	if s.lacksBootOverride(err) {
+		return nil
+	}
 	if s.LosesBoot || s.OnlyPersist {
 		s.assertErrorKind("power.SetBoot on a BMC that keeps something else", err, lifecycle.Unavailable)
 		return nil

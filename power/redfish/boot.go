@@ -12,12 +12,18 @@ import (
 )
 
 // bootTargets are the values of BootSourceOverrideTarget (DSP0268, ComputerSystem.BootSource).
-var bootTargets = map[power.Device]string{power.DeviceNone: "None", power.PXE: "Pxe", power.Disk: "Hdd"}
+var bootTargets = map[power.Device]string{
+	power.DeviceNone: "None", power.PXE: "Pxe", power.Disk: "Hdd",
+	"cdrom": "Cd", "bios-setup": "BiosSetup", // named as in package ipmi
+	"floppy": "Floppy", "usb": "Usb", "utilities": "Utilities", "diags": "Diags", "uefishell": "UefiShell",
+	"uefitarget": "UefiTarget", "sdcard": "SDCard", "uefihttp": "UefiHttp", "remotedrive": "RemoteDrive",
+	"uefibootnext": "UefiBootNext", "recovery": "Recovery",
+}
 
 // BootOverride reads the boot override of the machine's ComputerSystem, or the one in its
 // @Redfish.Settings object that applies from the next reset. A disabled override means none.
-// Devices without a constant in package power have the BMC's name in lower case. Kinds as for
-// [Controller.State], and Invalid for a BMC without a boot override.
+// Devices without a constant in package power are "cdrom", "bios-setup", or the BMC's name in lower
+// case. Kinds as for [Controller.State], and Invalid for a BMC without a boot override.
 func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
 	err := c.withSession(ctx, "redfish.Boot", bmc, func(ctx context.Context, t *session) error {
@@ -110,15 +116,18 @@ func (o bootPatch) withoutField(name string) bootPatch {
 }
 
 // bootPatchVariants returns the forms in which BMCs accept an override, the standard's form first.
-func bootPatchVariants(b power.Boot) []bootPatch {
-	const mode = "BootSourceOverrideMode"
-	all := bootPatch{
-		"BootSourceOverrideEnabled": "Once", "BootSourceOverrideTarget": bootTargets[b.Device], mode: "Legacy",
-	}
+// shown is the BMC's property Boot.
+func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
+	const target, mode = "BootSourceOverrideTarget", "BootSourceOverrideMode"
+	all := bootPatch{"BootSourceOverrideEnabled": "Once", target: bootTargets[b.Device], mode: "Legacy"}
 	if b.Device == power.DeviceNone {
 		all["BootSourceOverrideEnabled"] = "Disabled"
-		all = all.withoutField(mode)
-		return []bootPatch{all, all.withoutField("BootSourceOverrideTarget")}
+		all[mode] = shown.getString(mode) // clearing must not change the firmware
+		variants := []bootPatch{all.withoutField(mode), all.withoutField(mode).withoutField(target)}
+		if all[mode] != "" {
+			variants = append(variants, all)
+		}
+		return variants
 	}
 	if b.Persistent {
 		all["BootSourceOverrideEnabled"] = "Continuous"
@@ -179,7 +188,7 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 	var refusals []string
 	accepted := false
 	for _, p := range t.bootPatchTargets(m) {
-		for _, o := range bootPatchVariants(b) {
+		for _, o := range bootPatchVariants(b, m.jsonObject.getObject("Boot")) {
 			err := t.patchBootOverride(ctx, p.path, o)
 			switch {
 			case err == nil:
@@ -198,7 +207,7 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 				t.usesSettingsObject = p.settings
 				return nil
 			}
-			break // the remaining forms have fewer fields, and would not help
+			break // the remaining forms are for BMCs that refuse this one
 		}
 	}
 	if accepted {

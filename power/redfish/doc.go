@@ -31,9 +31,10 @@
 //	refuses BootSourceOverrideMode (HPE)      without it; Boot shows the firmware that the BMC claims
 //	has no BootSourceOverrideMode             without it; Boot sets FirmwareUnknown
 //	refuses the target None (iLO)             clears the override by Disabled alone
+//	wants all three properties                clears the override with the mode that the BMC shows
 //	wants If-Match (428, 412)                 with the ETag, and without W/ where it takes that only
 //	keeps overrides in @Redfish.Settings      PATCH of that object, which Boot reads (ASRock)
-//	keeps Once as Continuous (sushy-emulator) nothing: power.SetBoot says what is kept, or power.Fallback goes on
+//	keeps Once as Continuous (sushy-emulator) nothing: see power.WithPersistenceAllowed, or power.Fallback goes on
 //	has no such target, or 501                nothing: Invalid, so that power.Fallback goes on
 //
 // A reset type that the BMC does not list is Invalid, and is not sent. An absent property or an

@@ -194,3 +194,32 @@ func TestAbsentPropertyIsUnknown(t *testing.T) {
 			"an empty list forbids nothing: the BMC decides")
 	})
 }
+
+// rebuildBehind rebuilds a worker whose BMC has the personality and the override earlier, and
+// returns the override afterwards.
+func rebuildBehind(t *testing.T, p fakebmc.Personality, earlier power.Boot) power.Boot {
+	w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+	m, site := w.Machine("ncn-w001"), w.Site()
+	bmc := power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}
+	require.NoError(t, w.Power().SetBoot(t.Context(), bmc, earlier))
+	site.Power = newVendorBMC(t, w.Power(), bmc, p).newController()
+	require.NoError(t, ncn.Rebuild(t.Context(), site.Host(m.Name()), ncn.Worker))
+	kept, err := w.Power().BootOverride(t.Context(), bmc)
+	require.NoError(t, err)
+	return kept
+}
+
+func TestBMCThatWantsAllThreeBootProperties(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		none := power.Boot{Device: power.DeviceNone}
+		require.Equal(t, none, rebuildBehind(t, fakebmc.Personality{WantsAllProperties: true}, none))
+	})
+}
+
+func TestOverrideThatBecomesContinuousIsUndoneAfterTheBoot(t *testing.T) {
+	for _, earlier := range []power.Boot{{Device: power.DeviceNone}, {Device: "cdrom", EFI: true, Persistent: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			require.Equal(t, earlier, rebuildBehind(t, fakebmc.Personality{OnceIsContinuous: true}, earlier))
+		})
+	}
+}

@@ -9,16 +9,25 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
 )
 
+const unusableBMC = "the BMC cannot be used, but is needed to restart the node: %w"
+
 // BMC is the management controller of a node.
 type BMC struct {
 	Power   power.Controller
 	Machine machine.Machine // its Exec may be nil
+
+	Device       power.Device // from which the plan boots the node
+	LegacyBoot   bool         // overrides ask for a legacy boot, not for UEFI
+	NetworkFirst bool         // a network boot needs no override
+	Earlier      power.Boot   // the override at planning; zero for none
+
+	// IsLeftByFailedRun means that an earlier run has booted the node from Device.
+	IsLeftByFailedRun bool
 }
 
 // Address returns the BMC's address, and its xname: x3000c0s7b0 for the node x3000c0s7b0n0.
@@ -68,7 +77,7 @@ func (b BMC) CheckNotLocked(ctx context.Context) error {
 func (b BMC) CheckLogin(ctx context.Context) error {
 	isOff, err := b.HasPowerState(ctx, power.Off)
 	if err != nil {
-		return fmt.Errorf("the BMC cannot be used, but is needed to restart the node: %w", err)
+		return fmt.Errorf(unusableBMC, err)
 	}
 	if isOff && b.Machine.BootID != "" && b.Machine.CheckIdentity(ctx) == nil {
 		return lifecycle.Precondition.Errorf(
@@ -78,61 +87,26 @@ func (b BMC) CheckLogin(ctx context.Context) error {
 	return nil
 }
 
+// checkUsable refuses a BMC that rejects the login, lacks a boot override that the node needs, or
+// reports a running machine as off. checkUsable only reads.
+func (b BMC) checkUsable(ctx context.Context, isRunning bool) error {
+	state, err := b.Power.State(ctx, b.Address())
+	if err != nil {
+		return fmt.Errorf(unusableBMC, err)
+	}
+	if _, err := b.ReadOverride(ctx); err != nil {
+		return err
+	}
+	if isRunning && state != power.On {
+		return lifecycle.Precondition.Errorf(
+			"the BMC at %s reports that the machine is off: correct the BMC address in the inventory, or check "+
+				"whether the node has just lost power", b.Machine.Node.BMC)
+	}
+	return nil
+}
+
 func (b BMC) turnOn(ctx context.Context) error {
 	return power.TurnOn(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
-}
-
-func (b BMC) setOneTimeBootDevice(ctx context.Context, device power.Device) error {
-	return power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: device, EFI: true}, b.powerOptions(ctx)...)
-}
-
-// TestBootOverrideStep sets a boot override as a test, and undoes it. Pass the checks of the
-// following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or
-// "bmc-recheck".
-func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
-	return lifecycle.Step{
-		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary:      "check that the BMC of " + b.Machine.Node.Name + " accepts a network boot, and undo that",
-		Help:         "If the reason names the BMC, check that its account may control the machine.",
-		Precondition: before,
-		Do: func(ctx context.Context) error {
-			return gate.TryBootOverride(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
-		},
-	}
-}
-
-// ClearBootOverrideStep clears the boot override of an interrupted TestBootOverrideStep.
-func (b BMC) ClearBootOverrideStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: "bmc-cleanup", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary: "if the check of the BMC was interrupted, clear its boot override",
-		Help:    "Clear the boot override of the node's BMC.",
-		Done: func(ctx context.Context) (bool, error) {
-			undone := func(id string) bool { return !step.WasAttempted(ctx, id) || step.Succeeded(ctx, id) }
-			return undone("bmc-check") && undone("bmc-recheck"), nil
-		},
-		Do: func(ctx context.Context) error {
-			if err := gate.ClearBootOverride(ctx, b.Power, b.Address()); err != nil {
-				lifecycle.SetStepMessage(ctx, "the node may boot from the network once: "+err.Error())
-			}
-			return nil
-		},
-	}
-}
-
-// SetNetworkBootOnceStep sets the node to boot from the network once.
-func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
-	return lifecycle.Step{
-		ID: "boot-device", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary: "boot " + b.Machine.Node.Name + " from the network, once",
-		Help:    "Check that the BMC answers, and that its account may control the machine.",
-		Done: func(ctx context.Context) (bool, error) {
-			got, err := b.Power.BootOverride(ctx, b.Address())
-			return err == nil && got.Matches(power.Boot{Device: power.PXE, EFI: true}), err
-		},
-		Precondition: before,
-		Do:           func(ctx context.Context) error { return b.setOneTimeBootDevice(ctx, power.PXE) },
-	}
 }
 
 // CheckOff refuses to arm a node that is on: only the boot of this run may erase the node.

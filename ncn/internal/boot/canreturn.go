@@ -52,7 +52,7 @@ func (r ReturnGate) CanReinstall(ctx context.Context) error {
 
 func (r ReturnGate) checkBMCAndNetworkBoot(ctx context.Context, next gate.NetworkBoot) error {
 	isRunning := r.Params.Machine.BootID != "" && !step.WasAttempted(ctx, "power-off")
-	if err := gate.CheckBMCUsable(ctx, r.BMC.Power, r.BMC.Address(), isRunning); err != nil {
+	if err := r.BMC.checkUsable(ctx, isRunning); err != nil {
 		return err
 	}
 	return gate.CheckCanNetworkBoot(ctx, next)

@@ -59,10 +59,42 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes"
 	s.Do = func(ctx context.Context) error {
 		timeout := shutdownTimeout + 3*machine.ProbeTimeout // for the check, and for the cut
-		return r.turnOff(ctx, power.WithSoftShutdownFirst(shutdownTimeout),
-			power.WithCheckBeforeForceOff(r.checkMayCutPower), power.WithTimeout(timeout))
+		return r.turnOff(
+			ctx,
+			power.WithSoftShutdownFirst(shutdownTimeout),
+			power.WithShutdownFallback(r.shutDownByCommand),
+			power.WithCheckBeforeForceOff(r.checkMayCutPower),
+			power.WithTimeout(timeout),
+		)
 	}
 	return s
+}
+
+// shutDownByCommand asks the system itself, for a power strip or a BMC that cannot. A system that
+// does not answer may be shutting down already, and gets the same time.
+func (r *Restart) shutDownByCommand(ctx context.Context) error {
+	id, err := r.Machine.ReadVerifiedIdentity(ctx)
+	if errors.Is(err, lifecycle.Unavailable) {
+		return ctx.Err()
+	}
+	if err == nil {
+		err = r.endBoot(ctx, "ncn.poweroff", id.Boot)
+	}
+	if err != nil {
+		return fmt.Errorf("neither the BMC nor a command can shut the node down, and its power is not cut: %w", err)
+	}
+	return nil
+}
+
+// endBoot runs a script that ends the given boot. The caller must verify the effect, because the
+// shutdown may end the session.
+func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
+	err := r.Machine.RunScript(ctx, script, boot)
+	var exit *lifecycle.ExitError
+	if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
+		return ctx.Err()
+	}
+	return err
 }
 
 // checkMayCutPower asks the gate again for a system that has ignored the request to shut down.
@@ -146,10 +178,17 @@ func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 }
 
 // PowerOnForNetbootStep is PowerOnStep for a boot from the network, which WaitBootScriptFetchStep
-// verifies.
+// verifies. The step sets the boot override again if it is gone, as after an earlier attempt.
 func (r *Restart) PowerOnForNetbootStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
-	s.Do = r.recordLastFetchAndTurnOn
+	s.Do = func(ctx context.Context) error {
+		if isSet, _ := r.BMC.isSetToBootFromNetwork(ctx); !isSet {
+			if err := r.BMC.setOneTimeBootDevice(ctx, power.PXE); err != nil {
+				return err
+			}
+		}
+		return r.recordLastFetchAndTurnOn(ctx)
+	}
 	return s
 }
 
@@ -223,14 +262,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 				return id.Boot != recordedBootID(ctx), nil
 			},
 			Precondition: before,
-			Do: func(ctx context.Context) error {
-				err := r.Machine.RunScript(ctx, "ncn.reboot", recordedBootID(ctx))
-				var exit *lifecycle.ExitError
-				if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
-					return ctx.Err() // the shutdown ends the session; the step "boot" verifies the effect
-				}
-				return err
-			},
+			Do:           func(ctx context.Context) error { return r.endBoot(ctx, "ncn.reboot", recordedBootID(ctx)) },
 		},
 	}
 }
@@ -254,7 +286,7 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 		Do: func(ctx context.Context) error {
 			err := keepsSystem(ctx)
 			if lifecycle.KindOf(err).Temporary() || err == nil && r.FromDisk {
-				err = r.BMC.setOneTimeBootDevice(ctx, power.Disk)
+				err = r.BMC.writeOverride(ctx, power.Disk) // no step sees this boot, and could clear it then
 			}
 			if err != nil {
 				return err

@@ -9,13 +9,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
-	"github.com/ncnkit/lifecycle/power"
 )
 
 // NetworkBoot describes the next network boot of a node, with the transports to check it.
@@ -40,8 +38,7 @@ type NetworkBoot struct {
 }
 
 // CheckCanNetworkBoot refuses a boot that cannot succeed (I16), and changes nothing. No check
-// depends on the health of the node itself. [CheckBMCUsable] and [TryBootOverride] check the node's
-// BMC.
+// depends on the health of the node itself, or of its BMC.
 //
 // Errors: Precondition, and Unavailable for a service that may come back by itself.
 func CheckCanNetworkBoot(ctx context.Context, b NetworkBoot) error {
@@ -306,55 +303,4 @@ func (b NetworkBoot) checkBootServicePodsReady(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-const unusableBMC = "the BMC cannot be used, but is needed to restart the node after the erasing: %w"
-
-// CheckBMCUsable refuses a BMC that rejects the login, has no boot override, or reports a running
-// machine as off. CheckBMCUsable only reads.
-func CheckBMCUsable(ctx context.Context, ctl power.Controller, bmc power.BMC, running bool) error {
-	state, err := ctl.State(ctx, bmc)
-	if err == nil {
-		_, err = ctl.BootOverride(ctx, bmc)
-	}
-	switch {
-	case err != nil:
-		return fmt.Errorf(unusableBMC, err)
-	case running && state != power.On:
-		return newCanReturnError(lifecycle.Precondition,
-			"the BMC at %s reports that the machine is off: correct the BMC address in the inventory, or check "+
-				"whether the node has just lost power", bmc.Host)
-	}
-	return nil
-}
-
-// TryBootOverride sets the override of a network boot, reads it back, and restores the earlier one.
-// Power commands need the same privilege: Operator in IPMI, ConfigureComponents in Redfish.
-func TryBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC, opts ...power.Option) error {
-	pxe := power.Boot{Device: power.PXE, EFI: true}
-	earlier, err := ctl.BootOverride(ctx, bmc)
-	if err != nil {
-		return fmt.Errorf(unusableBMC, err)
-	}
-	// An interrupted try may have left pxe, and other devices cannot be written.
-	earlier.EFI, earlier.FirmwareUnknown = earlier.EFI || earlier.FirmwareUnknown, false
-	if earlier == pxe || earlier.Device != power.PXE && earlier.Device != power.Disk {
-		earlier = power.Boot{Device: power.DeviceNone}
-	}
-	err = power.SetBoot(ctx, ctl, bmc, pxe, opts...)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
-	defer cancel()
-	if err = cmp.Or(err, power.SetBoot(ctx, ctl, bmc, earlier, opts...)); err != nil {
-		return fmt.Errorf(unusableBMC, err)
-	}
-	return nil
-}
-
-// ClearBootOverride removes the override that an interrupted [TryBootOverride] has left.
-func ClearBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC) error {
-	left, err := ctl.BootOverride(ctx, bmc)
-	if err != nil || left.Device != power.PXE || left.Persistent {
-		return err
-	}
-	return power.SetBoot(ctx, ctl, bmc, power.Boot{Device: power.DeviceNone})
 }

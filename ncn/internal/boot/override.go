@@ -1,0 +1,217 @@
+package boot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// restoreTimeout limits the restoring of an override, which a cancellation does not end.
+const restoreTimeout = 2 * time.Minute
+
+// needsOverride reports whether a boot from device needs a boot override.
+func (b BMC) needsOverride(device power.Device) bool { return device != power.PXE || !b.NetworkFirst }
+
+// ReadOverride returns the BMC's boot override, or the zero Boot for none. ReadOverride refuses a
+// BMC with which the node could not boot from b.Device.
+func (b BMC) ReadOverride(ctx context.Context) (power.Boot, error) {
+	device := b.Device
+	kept, err := b.Power.BootOverride(ctx, b.Address())
+	lacksOverride := lifecycle.KindOf(err) == lifecycle.Invalid
+	switch {
+	case lacksOverride && !b.needsOverride(device):
+		return power.Boot{}, nil
+	case lacksOverride && device == power.PXE:
+		return power.Boot{}, fmt.Errorf(unusableBMC+"; if the nodes try the network first, set Site.NetworkFirst", err)
+	case err != nil:
+		return power.Boot{}, fmt.Errorf(unusableBMC, err)
+	case kept.Device == power.DeviceNone:
+		return power.Boot{}, nil
+	case kept.Device != device && !b.needsOverride(device):
+		return power.Boot{}, lifecycle.Precondition.Errorf(
+			"the BMC has the boot override %q, so the node would not try the network first; clear the override", kept)
+	}
+	return kept, nil
+}
+
+// setOneTimeBootDevice accepts a BMC that keeps the override for all boots. A plan that calls
+// setOneTimeBootDevice must therefore end with ClearBootOverrideStep.
+func (b BMC) setOneTimeBootDevice(ctx context.Context, device power.Device) error {
+	if !b.needsOverride(device) {
+		return nil
+	}
+	return b.writeOverride(ctx, device, power.WithPersistenceAllowed())
+}
+
+func (b BMC) writeOverride(ctx context.Context, device power.Device, opts ...power.Option) error {
+	once := power.Boot{Device: device, EFI: !b.LegacyBoot}
+	return power.SetBoot(ctx, b.Power, b.Address(), once, append(b.powerOptions(ctx), opts...)...)
+}
+
+// isSetToBootFromNetwork reports whether the next boot needs no further override to use the
+// network.
+func (b BMC) isSetToBootFromNetwork(ctx context.Context) (bool, error) {
+	if b.NetworkFirst {
+		return true, nil
+	}
+	kept, err := b.Power.BootOverride(ctx, b.Address())
+	want := power.Boot{Device: power.PXE, EFI: !b.LegacyBoot, Persistent: kept.Persistent}
+	return err == nil && kept.Matches(want), err
+}
+
+// restoreOverride writes an override that was read earlier, even if ctx has ended. If the BMC
+// refuses that override, restoreOverride still removes ours.
+func (b BMC) restoreOverride(ctx context.Context, earlier power.Boot) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreTimeout)
+	defer cancel()
+	earlier.Device = cmp.Or(earlier.Device, power.DeviceNone)
+	if earlier.FirmwareUnknown {
+		earlier.EFI, earlier.FirmwareUnknown = !b.LegacyBoot, false
+	}
+	err := power.SetBoot(ctx, b.Power, b.Address(), earlier, b.powerOptions(ctx)...)
+	if err == nil {
+		return nil
+	}
+	if earlier.Device != power.DeviceNone && errors.Is(err, lifecycle.Invalid) {
+		err = errors.Join(err, power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: power.DeviceNone}))
+	}
+	return fmt.Errorf("the earlier boot setting, %q, is not restored: %w", earlier, err)
+}
+
+// TestBootOverrideStep sets a boot override as a test, and undoes it. Pass the checks of the
+// following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or
+// "bmc-recheck".
+func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary:      "check that the BMC of " + b.Machine.Node.Name + " accepts a network boot, and undo that",
+		Help:         "If the reason names the BMC, check that its account may control the machine.",
+		Precondition: before,
+		Do:           b.tryBootOverride,
+	}
+}
+
+// tryBootOverride sets the override of a network boot, reads it back, and restores the earlier one.
+// Power commands need the same privilege: Operator in IPMI, ConfigureComponents in Redfish.
+func (b BMC) tryBootOverride(ctx context.Context) error {
+	if b.NetworkFirst {
+		lifecycle.SetStepMessage(ctx, "not tried: the node tries the network first")
+		return nil
+	}
+	earlier, err := b.ReadOverride(ctx)
+	if err != nil {
+		return err
+	}
+	if earlier.Device == power.PXE { // an interrupted try may have left it
+		earlier = b.Earlier
+	}
+	err = b.setOneTimeBootDevice(ctx, power.PXE)
+	if err = cmp.Or(err, b.restoreOverride(ctx, earlier)); err != nil {
+		return fmt.Errorf(unusableBMC, err)
+	}
+	return nil
+}
+
+// SetNetworkBootOnceStep sets the node to boot from the network once.
+func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "boot-device", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		Summary:      "boot " + b.Machine.Node.Name + " from the network, once",
+		Help:         "Check that the BMC answers, and that its account may control the machine.",
+		Done:         b.isSetToBootFromNetwork,
+		Precondition: before,
+		Do:           func(ctx context.Context) error { return b.setOneTimeBootDevice(ctx, power.PXE) },
+	}
+}
+
+// ClearBootOverrideStep is the final step that undoes the run's overrides. Some BMCs keep a
+// one-time override after the boot (pyghmi, sushy-emulator), and every BMC loses a persistent
+// override to it.
+func (b BMC) ClearBootOverrideStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "bmc-cleanup", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		Summary: "if this run has left a boot override on the BMC, restore the earlier setting",
+		Help:    "Check the boot override of the node's BMC, and restore it by hand.",
+		Done: func(ctx context.Context) (bool, error) {
+			if !b.mayHaveLeftOverride(ctx) {
+				return true, nil
+			}
+			kept, err := b.Power.BootOverride(ctx, b.Address())
+			return err == nil && !b.needsRestore(ctx, kept), nil // Do reports the error
+		},
+		Do: b.undoOverrides,
+	}
+}
+
+// undoOverrides fails if the node has booted, and the BMC may still keep the run's override. A run
+// without that boot has failed already, and keeps its own error.
+func (b BMC) undoOverrides(ctx context.Context) error {
+	hasBooted := b.hasBooted(ctx)
+	kept, err := b.Power.BootOverride(ctx, b.Address())
+	if hasBooted && lifecycle.KindOf(err).Temporary() {
+		err = lifecycle.Wait(ctx, "the BMC to report its boot override", b.Machine.PollInterval(), restoreTimeout,
+			func(ctx context.Context) (_ bool, _ string, err error) {
+				kept, err = b.Power.BootOverride(ctx, b.Address())
+				return err == nil, "", err
+			})
+	}
+	if err != nil {
+		if hasBooted {
+			return fmt.Errorf("the BMC may keep the boot override of this run: %w", err)
+		}
+		lifecycle.SetStepMessage(ctx, "the node may boot from the network once: "+err.Error())
+		return nil
+	}
+	if !b.needsRestore(ctx, kept) {
+		return nil
+	}
+	isDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveActed(ctx, "power-off")
+	alwaysBootsFromNetwork := kept.Persistent && kept.Device == power.PXE
+	if isDown && !hasBooted && kept.Device != power.DeviceNone && !alwaysBootsFromNetwork {
+		lifecycle.SetStepMessage(ctx, fmt.Sprintf("the BMC keeps %q, because the node has not booted yet", kept))
+		return nil
+	}
+	err = b.restoreOverride(ctx, b.Earlier)
+	if err != nil && !kept.Persistent && !hasBooted { // the run has failed anyway
+		lifecycle.SetStepMessage(ctx, "the node may boot from the network once: "+err.Error())
+		return nil
+	}
+	return err
+}
+
+func (b BMC) mayHaveLeftOverride(ctx context.Context) bool {
+	began := func(id string) bool { return lifecycle.StepBegan(ctx, id) }
+	isUnfinished := func(id string) bool { return began(id) && !step.Succeeded(ctx, id) }
+	isTestUnfinished := isUnfinished("bmc-check") || isUnfinished("bmc-recheck")
+	hasSelectedDevice := b.IsLeftByFailedRun || began("boot-device") || began("power-on")
+	return b.needsOverride(b.Device) && (isTestUnfinished || hasSelectedDevice)
+}
+
+// needsRestore reports whether the BMC's override differs from the earlier one through this run.
+func (b BMC) needsRestore(ctx context.Context, kept power.Boot) bool {
+	if kept.Device != power.DeviceNone {
+		return kept.Device == b.Device && !kept.Matches(b.Earlier)
+	}
+	if b.Earlier.Device == "" {
+		return false
+	}
+	return b.Earlier.Persistent || !b.hasBooted(ctx) // a boot uses up a one-time override
+}
+
+// hasBooted reports whether the firmware has read the run's override.
+func (b BMC) hasBooted(ctx context.Context) bool {
+	if b.IsLeftByFailedRun || step.Succeeded(ctx, "boot-script") || step.Succeeded(ctx, "boot") {
+		return true
+	}
+	if !lifecycle.StepBegan(ctx, "power-on") {
+		return false
+	}
+	id, err := b.Machine.Inspect(ctx)
+	return err == nil && id.Boot != b.Machine.BootID
+}

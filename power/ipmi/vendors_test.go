@@ -1,0 +1,118 @@
+package ipmi_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/ipmi"
+	"github.com/ncnkit/lifecycle/power/powertest"
+)
+
+// Valid boot flags without the EFI bit ask the firmware for a legacy boot, also when they name no
+// device (IPMI v2.0, table 28-14, parameter 5, byte 1).
+func TestClearedOverrideDoesNotAskForALegacyBoot(t *testing.T) {
+	const valid, efi = 0x80, 0x20
+	for name, c := range map[string]struct {
+		effect bool // of the first attempt to clear
+		err    error
+		want   byte
+	}{
+		"standard":                         {true, nil, 0},
+		"ignores flags that are not valid": {false, nil, valid | efi},
+		"refuses flags that are not valid": {false, lifecycle.Invalid, valid | efi},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := &powertest.Machine{Hook: func(_ context.Context, call powertest.Call) (bool, error) {
+				if call.Op == powertest.SetBoot && call.N == 2 {
+					return c.effect, c.err
+				}
+				return true, nil
+			}}
+			r := newBMCFixture(t, m, ipmi.Config{})
+			synctest.Test(t, func(t *testing.T) {
+				require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.PXE, EFI: true}))
+				require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.DeviceNone}))
+			})
+			writes := r.eventsOfKind(fakebmc.BootWritten)
+			require.Equal(t, []byte{c.want, 0, 0, 0, 0}, writes[len(writes)-1].Data)
+		})
+	}
+}
+
+// editOpenSession changes the payloads of Open Session. nil leaves a direction as it is.
+func (r *bmcFixture) editOpenSession(request, answer func(payload []byte)) {
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		switch {
+		case p.Type == openSession && request != nil:
+			request(p.Data[16:])
+		case p.Type == openSession+1 && answer != nil:
+			answer(p.Data[16:])
+		}
+		return fakebmc.Verdict{}
+	}
+}
+
+func replaceRefusal(status byte) func([]byte) {
+	return func(answer []byte) {
+		if answer[1] != 0 {
+			answer[1] = status
+		}
+	}
+}
+
+// The default suites are 17, then 3. Not every BMC declines 17 with "no matching cipher suite".
+func TestDefaultSuitesReachABMCWithSuite3(t *testing.T) {
+	for name, c := range map[string]struct{ request, answer func([]byte) }{
+		"control": {},
+		// pyghmi grants every session, with the algorithms of suite 3 (serversession.py).
+		"answers with other algorithms": {request: func(p []byte) { p[12], p[20], p[28] = 1, 1, 1 }},
+		"answers invalid role":          {answer: replaceRefusal(0x09)},
+		"answers no resources":          {answer: replaceRefusal(0x01)},
+		"answers illegal parameter":     {answer: replaceRefusal(0x12)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
+			r.editOpenSession(c.request, c.answer)
+			synctest.Test(t, func(t *testing.T) {
+				_, err := r.ctl.State(t.Context(), r.bmc)
+				require.NoError(t, err)
+			})
+		})
+	}
+}
+
+func TestSessionWithOtherAlgorithmsGetsNoLogin(t *testing.T) {
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		if p.Type == openSession+1 {
+			p.Data[16+32] = 0 // no encryption
+		}
+		if p.Type > openSession+1 {
+			t.Errorf("the setup goes on with a packet of type %#x", p.Type)
+		}
+		return fakebmc.Verdict{}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+	})
+}
+
+func TestBusyBMCWithOnlySuite17IsTriedAgain(t *testing.T) {
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{17} })
+	r.editOpenSession(nil, func(answer []byte) {
+		if answer[1] == 0 {
+			answer[1] = 0x01 // no free session
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+	})
+}
