@@ -186,7 +186,8 @@ func (e nodeIdentifier) identifyNode(ctx context.Context, from netip.Addr, h htt
 		return named, nil
 	case named != nil:
 		return nil, lifecycle.NotFound.Errorf(
-			"no node has the address %s; identity headers are used only with TrustHeaders", addr)
+			"no node has the address %s; identity headers are used only with TrustHeaders "+
+				"(ncnctl bootsrv serve --trust-headers)", addr)
 	}
 	return nil, lifecycle.NotFound.Errorf("no node has the address %s: add it to the list of nodes", addr)
 }

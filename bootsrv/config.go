@@ -132,7 +132,7 @@ type FetchRecord struct {
 	Status   int
 	ETag     string // of the answer
 	Bytes    int64
-	Note     string // the note of the [Gate], or the reason of a refusal
+	Note     string // the note of the [Gate], a warning, or the reason of a refusal
 }
 
 // Endpoint names an endpoint.

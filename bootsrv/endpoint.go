@@ -42,6 +42,8 @@ type cachedBody struct {
 	digest digest
 	etag   string
 	length string
+
+	ignitionVersion specVersion // of a compiled Ignition config
 }
 
 // notConfiguredError returns the error for an endpoint that is not configured.

@@ -8,6 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
+const ignitionMediaType = "application/vnd.coreos.ignition+json"
+
 // handleIgnition answers GET /ignition/{uid} with the config of the node with that UID. The node's
 // attribute _ignition names a file of kickstarts/ or a URL. An invalid config is not served; the
 // node retries until the config is corrected.
@@ -27,10 +29,12 @@ func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error)
 	if err != nil {
 		return nil, err
 	}
-	if old != "" {
-		note = strings.TrimPrefix(note+"; "+old, "; ")
+	for _, more := range []string{old, describeVersionMismatch(r.Header.Get("Accept"), b.ignitionVersion)} {
+		if more != "" {
+			note = strings.TrimPrefix(note+"; "+more, "; ")
+		}
 	}
-	return &reply{contentType: "application/vnd.coreos.ignition+json", body: b, node: node.Name, note: note}, nil
+	return &reply{contentType: ignitionMediaType, body: b, node: node.Name, note: note}, nil
 }
 
 // buildIgnitionConfig returns the Ignition config of node, and a note if the config is outdated

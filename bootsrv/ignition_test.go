@@ -127,3 +127,28 @@ func TestIgnitionBin(t *testing.T) {
 	c.requireResponse(c.get("10.9.9.9", "/ignition/bin?arch=aarm64"), 200, "for aarch64")
 	require.Equal(t, 400, c.get("10.9.9.9", "/ignition/bin?arch=../etc").Code)
 }
+
+func TestAuditNamesAConfigThatIsTooNewForTheNode(t *testing.T) {
+	const ignition = "application/vnd.coreos.ignition+json"
+	for accept, asked := range map[string]string{
+		ignition + ";version=3.3.0, */*;q=0.1":                           "3.3.0", // Ignition 2.14
+		ignition + "; version=2.2.0, " + ignition + "; version=1; q=0.5": "2.2.0",
+		ignition + ";version=3.4.0, */*;q=0.1":                           "",
+		ignition + ";version=3.10.0, " + ignition + ";version=3.0.0":     "",
+		"text/plain;version=0.4.0":                                       "",
+		"*/*":                                                            "",
+	} {
+		var heard auditLog
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.recordFetch })
+		c.files.setFile("kickstarts/node.ign.tmpl", `{"ignition":{"version":"3.4.0"}}`)
+		require.Equal(t, 200, c.get("10.0.0.1", "/ignition/u1", "Accept", accept).Code)
+		require.NoError(t, c.Close(t.Context()))
+		note := heard.recordedFetches()[0].Note
+		if asked == "" {
+			require.Empty(t, note, accept)
+			continue
+		}
+		require.Contains(t, note, asked)
+		require.Contains(t, note, "3.4.0")
+	}
+}

@@ -88,6 +88,9 @@ func (s *Server) renderAndCache(key *cacheKey, f *cachedFile, node *Node) *rende
 		return m
 	}
 	m := &renderResult{cachedBody: *b}
+	if key.kind == compiledKind {
+		m.ignitionVersion = specVersionOf(b.data)
+	}
 	s.cache.Put(*key, m, int64(len(b.data)))
 	return m
 }

@@ -8,9 +8,9 @@
 // config is served unchanged. Errors name the line and field, and are found before a node fails to
 // boot. [Compiler.Warnings] and `ncnctl bootsrv lint` return the warnings of Ignition.
 //
-// A node's Ignition may be newer than this package. A config of a later version than 3.5.0 is
-// checked by the rules of 3.5.0, and served; its version, unknown keys and unknown values are
-// warnings. Butane of an unknown version must be translated first.
+// A node's Ignition may be newer than this package. A config of a later version than 3.6.0 is
+// checked by the rules of 3.6.0, and served; its version, unknown keys and unknown values are
+// warnings. Butane is translated up to fcos 1.7.0; a later version must be translated first.
 //
 // The package reads no files and fetches no URLs. Butane configs that include local files
 // ("local:", "contents_local:", "trees:") are refused. The node fetches the URLs in a config.

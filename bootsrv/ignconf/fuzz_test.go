@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	ignerrors "github.com/coreos/ignition/v2/config/shared/errors"
-	ignition "github.com/coreos/ignition/v2/config/v3_6_experimental"
+	ignition "github.com/coreos/ignition/v2/config/v3_7_experimental"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"

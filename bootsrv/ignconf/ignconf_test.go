@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	ignition "github.com/coreos/ignition/v2/config/v3_5"
+	ignition "github.com/coreos/ignition/v2/config/v3_6"
 	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
 
@@ -64,7 +64,9 @@ const files = `{"ignition":{"version":"%s"},"storage":{"files":[{"path":"/etc/a"
 // Every 3.x version is accepted, and served unchanged.
 func TestIgnition(t *testing.T) {
 	c := ignconf.New(ignconf.Config{})
-	for _, version := range []string{"3.0.0", "3.1.0", "3.2.0", "3.3.0", "3.4.0", "3.5.0", "3.6.0-experimental"} {
+	for _, version := range []string{
+		"3.0.0", "3.1.0", "3.2.0", "3.3.0", "3.4.0", "3.5.0", "3.6.0", "3.7.0-experimental",
+	} {
 		for _, name := range []string{"a.ign", "a.json", "a", "https://example.com/a?b=c.d"} {
 			written := "\n\t " + fmt.Sprintf(files, version) + "\n"
 			compiled, err := c.Compile(name, []byte(written))
@@ -78,9 +80,10 @@ func TestIgnition(t *testing.T) {
 func TestIgnitionOfTheLatestStableVersion(t *testing.T) {
 	c := ignconf.New(ignconf.Config{})
 	for config, warnings := range map[string]int{
-		`{"ignition":{"version":"3.6.0"}}`:                                      1,
+		`{"ignition":{"version":"3.6.0"}}`:                                      0,
+		`{"ignition":{"version":"3.7.0"}}`:                                      1,
 		`{"ignition":{"version":"3.10.0"},"future":1}`:                          2,
-		fmt.Sprintf(files, "3.7.0-experimental"):                                2,
+		fmt.Sprintf(files, "3.8.0-experimental"):                                2,
 		strings.ReplaceAll(fmt.Sprintf(files, "3.7.0"), "data:,a", "oci://a/b"): 2,
 	} {
 		compiled, err := c.Compile("node.ign", []byte(config))
@@ -90,6 +93,13 @@ func TestIgnitionOfTheLatestStableVersion(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, found, warnings, config)
 	}
+}
+
+// The documents of Fedora CoreOS use this version.
+func TestCurrentButaneIsTranslated(t *testing.T) {
+	compiled, err := ignconf.New(ignconf.Config{}).Compile("node.bu", []byte("variant: fcos\nversion: 1.7.0\n"))
+	require.NoError(t, err)
+	require.JSONEq(t, `{"ignition":{"version":"3.6.0"}}`, string(compiled))
 }
 
 func TestButaneIsDetectedByContent(t *testing.T) {
@@ -118,7 +128,7 @@ func TestCompileRefusesInvalidConfigs(t *testing.T) {
 		"an unknown scheme": {
 			"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.5.0"), "data:,a", "oci://a/b"), "contents.source",
 		},
-		"newer Butane": {"a.bu", "variant: fcos\nversion: 1.7.0\n", "translate it first"},
+		"newer Butane": {"a.bu", "variant: fcos\nversion: 1.8.0\n", "translate it first"},
 		"a relative path": {
 			"dir/a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.4.0"), "/etc/a", "etc/a"),
 			"a.ign is refused: line 1, column 61, storage.files.0.path: path not absolute",
@@ -244,7 +254,7 @@ func TestWarnings(t *testing.T) {
 			}},
 		"an unused Butane key": {"a.bu", "variant: fcos\nversion: 1.5.0\nstorage:\n  flies: []\n",
 			[]string{"line 4, column 3, storage.flies: unused key flies"}},
-		"an experiment": {"a.ign", fmt.Sprintf(files, "3.6.0-experimental"),
+		"an experiment": {"a.ign", fmt.Sprintf(files, "3.7.0-experimental"),
 			[]string{"ignition.version: only an Ignition built with this experimental version accepts the config"}},
 	} {
 		t.Run(name, func(t *testing.T) {

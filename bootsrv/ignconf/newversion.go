@@ -13,10 +13,10 @@ import (
 )
 
 // latestVersion is the latest stable version that the parser knows.
-const latestVersion = "3.5.0"
+const latestVersion = "3.6.0"
 
 // newerVersion matches the versions 3.x after latestVersion.
-var newerVersion = regexp.MustCompile(`^3\.([6-9]|[1-9][0-9]{1,2})\.0(-experimental)?$`)
+var newerVersion = regexp.MustCompile(`^3\.([7-9]|[1-9][0-9]{1,2})\.0(-experimental)?$`)
 
 // unknownValues are the parser's errors for values that a later version may have added.
 var unknownValues = []error{

@@ -145,6 +145,8 @@ type bootServeCmd struct {
 	Allow []netip.Prefix `placeholder:"CIDR" help:"Network whose clients are served. May be repeated. Default: all."`
 	Proxy []netip.Prefix `placeholder:"CIDR" help:"Network of proxies whose X-Forwarded-For header is trusted."`
 
+	TrustHeaders bool `help:"Identify an unknown address by the MAC or serial in its headers, which can be forged."`
+
 	PasswordHash string `type:"existingfile" placeholder:"FILE" help:"From ncnctl bootsrv hash, for /install/password."`
 	Concurrent   int    `placeholder:"N" help:"Maximum number of requests at a time. Further requests get 503."`
 	Audit        string `type:"path" placeholder:"FILE" help:"File that receives each request as a line of JSON."`
@@ -173,6 +175,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 		return err
 	}
 	cfg.Allow, cfg.Proxies, cfg.Limits.Concurrent = c.Allow, c.Proxy, c.Concurrent
+	cfg.TrustHeaders = c.TrustHeaders
 	if err := cfg.Check(); err != nil {
 		return err
 	}

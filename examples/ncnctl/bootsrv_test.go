@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -62,4 +64,36 @@ func TestBootsrvServesABucket(t *testing.T) {
 			strings.NewReader(""), &out, &said, func(name string) string { return environment[name] }),
 		"the keys are tried before nodes ask")
 	require.Contains(t, said.String(), "check the credentials")
+}
+
+func TestBootsrvFindsANodeByItsMACOnlyOnRequest(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.CopyFS(dir, fstest.MapFS{
+		"nodes/nodes.yaml":        {Data: []byte("nodes: [{name: n1, macs: ['52:54:00:00:00:01']}]")},
+		"root/kickstarts/ks.tmpl": {Data: []byte("I am {{.name}}")},
+	}))
+	for flag, want := range map[string]string{"--trust-headers": "I am n1", "--warm": "--trust-headers"} {
+		ready := filepath.Join(t.TempDir(), "url")
+		var out syncBuffer
+		code := make(chan int, 1)
+		go func() {
+			code <- run(context.Background(), []string{
+				"bootsrv", "serve", "--root", dir + "/root", "--nodes", dir + "/nodes", "--listen", "127.0.0.1:0",
+				"--ready-file", ready, flag,
+			}, strings.NewReader(""), &out, &out, func(string) string { return "" })
+		}()
+		require.Eventually(t, func() bool { _, err := os.Stat(ready); return err == nil }, patience, time.Millisecond)
+		url, err := os.ReadFile(ready)
+		require.NoError(t, err)
+		req, err := http.NewRequest(http.MethodGet, strings.TrimSpace(string(url))+"/kickstart/ks", nil)
+		require.NoError(t, err)
+		req.Header.Set("X-RHN-Provisioning-MAC-0", "eth0 52:54:00:00:00:01")
+		resp, err := http.DefaultClient.Do(req)
+		require.NoError(t, err)
+		text, err := io.ReadAll(resp.Body)
+		require.NoError(t, errors.Join(err, resp.Body.Close()))
+		sendInterrupt(t)
+		require.Equal(t, exitOK, <-code, out.String())
+		require.Contains(t, string(text), want)
+	}
 }

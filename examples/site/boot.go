@@ -29,6 +29,8 @@ type Boot struct {
 	Sources  []string       `json:"sources,omitempty"`
 	Private  []netip.Prefix `json:"private,omitempty"`  // addresses of such hosts that are not public
 	Password string         `json:"password,omitempty"` // file with the hash that /install/password compares with
+
+	TrustHeaders bool `json:"trustHeaders,omitempty"` // see bootsrv.Config
 }
 
 // BuildServerConfig returns the configuration for [bootsrv.New], and the nodes. Load the nodes
@@ -38,7 +40,7 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 	egress := bootsrv.Egress{Hosts: b.Sources, Private: b.Private}
 	cfg := bootsrv.Config{
 		Content: bootsrv.NewDir(b.Root), Nodes: nodes, Ignition: ignconf.New(ignconf.Config{}),
-		Converter: rpmtar.New(rpmtar.Config{}), Log: log,
+		Converter: rpmtar.New(rpmtar.Config{}), Log: log, TrustHeaders: b.TrustHeaders,
 		Sources: map[string]bootsrv.Source{
 			"https":     bootsrv.NewURLSource(bootsrv.URLConfig{Egress: egress}),
 			"git+https": gitsource.New(gitsource.Config{Egress: egress}),
