@@ -116,7 +116,7 @@ func isWriteCommand(name string) bool {
 	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "ncn.docs-status",
 		"ncn.validate", "ncn.ceph-status", "ncn.ceph-key",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.has-resource", "ncn.admin-conf",
-		"ncn.public-keys",
+		"ncn.public-keys", "ncn.reboot-required",
 		"ncn.changed-files", "ncn.features", "ncn.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
 		return false
 	}
@@ -173,6 +173,10 @@ func (c *Cluster) simulateScript(
 			c.checkMasterMayStop(m, "is shut down")
 			c.checkNoEvictablePods(m, call.By.Run, "is shut down")
 			m.schedulePowerOff()
+		}
+	case "ncn.reboot-required":
+		if m.files["/run/reboot-required"] == nil {
+			return &exitError{1}
 		}
 	case "ncn.reload-network":
 	case "ncn.csm-script":

@@ -28,7 +28,7 @@ func (b Budget) toStatus() BudgetStatus {
 // String returns the budget's numbers in words.
 func (b BudgetStatus) String() string {
 	if b.NeverAllows {
-		return fmt.Sprintf("budget %s never allows a disruption: it needs %d healthy of %d pods", b.Name,
+		return fmt.Sprintf("budget %s allows no disruption as it stands: it needs %d healthy of %d pods", b.Name,
 			b.Desired, b.Expected)
 	}
 	return fmt.Sprintf("budget %s allows %d now: it needs %d healthy of %d pods and has %d", b.Name, b.Allowed,
@@ -76,11 +76,11 @@ func describeOverlappingBudgets(budgets []BudgetStatus) string {
 		strings.Join(names, " and "))
 }
 
-// describeWithAdvice describes the budget. For a budget that never allows a disruption, the text
-// includes the remedy.
+// describeWithAdvice describes the budget. The advice is never to override it: Rook, for example,
+// holds the other hosts with such a budget while Ceph recovers.
 func (b BudgetStatus) describeWithAdvice() string {
 	if b.NeverAllows {
-		return b.String() + "; change the budget, add replicas, or give the namespace the rule delete with a reason"
+		return b.String() + "; wait until its owner lifts it, or ask the owner"
 	}
 	return b.String()
 }

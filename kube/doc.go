@@ -26,7 +26,7 @@
 //	already being deleted                waited for; no eviction is sent (*)
 //	finished                             evicted, even with local data
 //	with emptyDir volumes                refused, unless Policy.EmptyDir is set
-//	without a controller                 refused, unless its namespace has the rule delete
+//	without a controller                 refused, unless its namespace has the rule unmanaged
 //	any other                            evicted
 //
 // Some pods tolerate a cordon. When a controller has started such a pod on the node since the

@@ -83,6 +83,7 @@ func TestDrainEmptiesTheNode(t *testing.T) {
 func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 	const evict, skip, wait, refuse = kube.BehaviorEvict, kube.BehaviorSkip, kube.BehaviorWait, kube.BehaviorRefuse
 	local := kube.WithPolicy(kube.Policy{EmptyDir: true})
+	unmanaged := withNamespaceRules(map[string]kube.Rule{"shop": {Unmanaged: true}})
 	rule := func(a kube.Action) kube.Option {
 		return withNamespaceRules(map[string]kube.Rule{"shop": {Action: a, Reason: "ops says so"}})
 	}
@@ -106,8 +107,9 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 		"unmanaged":                  {newTestPod("shop/a", ""), nil, refuse},
 		"unmanaged, local allowed":   {newTestPod("shop/a", "", addEmptyDirs), local, refuse},
 		"unmanaged finished":         {newTestPod("shop/a", "", markSucceeded), nil, evict},
-		"unmanaged, acknowledged":    {newTestPod("shop/a", ""), rule(kube.Delete), evict},
-		"unmanaged, other namespace": {newTestPod("db/a", ""), rule(kube.Delete), refuse},
+		"unmanaged, acknowledged":    {newTestPod("shop/a", ""), unmanaged, evict},
+		"unmanaged, delete rule":     {newTestPod("shop/a", ""), rule(kube.Delete), refuse},
+		"unmanaged, other namespace": {newTestPod("db/a", ""), unmanaged, refuse},
 		"skipped namespace":          {newTestPod("shop/a", ""), rule(kube.Skip), skip},
 		"other than the skipped":     {newTestPod("db/a", "ReplicaSet/a"), rule(kube.Skip), evict},
 		"default rule": {
@@ -153,7 +155,7 @@ func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
 	err := kube.Drain(t.Context(), c, here)
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	for _, want := range []string{
-		"ncn-w001", "nothing was changed", "shop/lone: it has no controller", "the rule delete",
+		"ncn-w001", "nothing was changed", "shop/lone: it has no controller", "the rule unmanaged",
 		"shop/cache (ReplicaSet/cache): the data of its emptyDir volumes (cache, tmp) would be lost",
 		"policy's emptyDir",
 		"shop/both: the data of its emptyDir volumes (cache, tmp) would be lost: allow that with the policy's " +
@@ -209,13 +211,13 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 		want := []kube.Blocker{{
 			Pod:   kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"},
 			Owner: "StatefulSet/db", Since: began,
-			Reason: "budget db never allows a disruption: it needs 2 healthy of 2 pods; change the budget, add " +
-				"replicas, or give the namespace the rule delete with a reason",
+			Reason: "budget db allows no disruption as it stands: it needs 2 healthy of 2 pods; " +
+				"wait until its owner lifts it, or ask the owner",
 			Budgets: []kube.BudgetStatus{{Name: "db", Healthy: 2, Desired: 2, Expected: 2, NeverAllows: true}},
 		}}
 		require.Empty(t, cmp.Diff(want, s.Blockers))
 		require.ErrorContains(t, err,
-			"shop/db-0 (StatefulSet/db): budget db never allows a disruption: it needs 2 healthy of 2 pods")
+			"shop/db-0 (StatefulSet/db): budget db allows no disruption as it stands: it needs 2 healthy of 2 pods")
 		require.ErrorContains(t, err, "for 5m0s")
 		require.Equal(t, 5*time.Minute, time.Since(began))
 		assertCordoned(t, c, false)

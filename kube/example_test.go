@@ -51,7 +51,7 @@ func ExampleStuckError() {
 	}
 	fmt.Println("cordoned:", api.getNode("ncn-w001").Unschedulable)
 	// Output:
-	// shop/db-0 of StatefulSet/db waits for budget db never allows a disruption: it needs 1 healthy of 1 pods
+	// shop/db-0 of StatefulSet/db waits for budget db allows no disruption as it stands: it needs 1 healthy of 1 pods
 	// cordoned: false
 }
 
@@ -60,7 +60,7 @@ func ExampleWithPolicy() {
 	api.addPods(newTestPod("ci/job-7", "", addEmptyDirs))
 	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithPolicy(kube.Policy{
 		EmptyDir:   true,
-		Namespaces: map[string]kube.Rule{"ci": {Action: kube.Delete, Reason: "jobs are started again (CHG-4711)"}},
+		Namespaces: map[string]kube.Rule{"ci": {Unmanaged: true}},
 	}))
 	fmt.Println(err, api.remainingPodNames())
 	// Output: <nil> [kube-system/agent]

@@ -51,9 +51,9 @@ func (p Policy) evictionRefusalReason(pod Pod) string {
 		why = append(why, fmt.Sprintf("the data of its emptyDir volumes (%s) would be lost: allow that with the "+
 			"policy's emptyDir", strings.Join(pod.EmptyDirs, ", ")))
 	}
-	if pod.ControlledBy() == nil && p.ruleForNamespace(pod.Namespace).Action != Delete {
+	if pod.ControlledBy() == nil && !p.ruleForNamespace(pod.Namespace).Unmanaged {
 		why = append(why, fmt.Sprintf("it has no controller that would make it again: delete it yourself, or give "+
-			"namespace %s the rule delete with a reason", pod.Namespace))
+			"namespace %s the rule unmanaged", pod.Namespace))
 	}
 	return strings.Join(why, "; and ")
 }

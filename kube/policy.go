@@ -22,6 +22,9 @@ type Policy struct {
 // Rule is the part of a [Policy] for one namespace.
 type Rule struct {
 	Action Action `json:"action,omitempty"`
+	// Unmanaged permits the eviction of pods without a controller, which are not started again.
+	// Their disruption budgets still hold. Default: such pods are refused.
+	Unmanaged bool `json:"unmanaged,omitempty"`
 	// Reason records who permits the action, and why. The action Delete requires a Reason.
 	Reason string `json:"reason,omitempty"`
 }
@@ -31,13 +34,11 @@ type Action string
 
 // The actions of a [Rule].
 const (
-	// Wait evicts the pods, and waits while an eviction is blocked. Pods without a controller are
-	// refused.
+	// Wait evicts the pods, and waits while an eviction is blocked.
 	Wait Action = ""
 	// Skip leaves the pods where they are.
 	Skip Action = "skip"
-	// Delete evicts the pods, and deletes those that a disruption budget blocks. Pods without a
-	// controller, which are not started again, are evicted too.
+	// Delete evicts the pods, and deletes those that a disruption budget blocks.
 	Delete Action = "delete"
 )
 
@@ -83,6 +84,8 @@ func (r Rule) validate(whose string) error {
 	case r.Action == Delete && r.Reason == "":
 		return fmt.Errorf("%s deletes pods in spite of their disruption budgets: set reason: %w", whose,
 			lifecycle.Invalid)
+	case r.Action == Skip && r.Unmanaged:
+		return fmt.Errorf("%s both skips pods and evicts them: choose one: %w", whose, lifecycle.Invalid)
 	case r.Action != Wait && r.Action != Skip && r.Action != Delete:
 		return fmt.Errorf("%s has the action %q: want none, skip or delete: %w", whose, r.Action, lifecycle.Invalid)
 	}

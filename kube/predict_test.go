@@ -52,7 +52,7 @@ func TestPredict(t *testing.T) {
 			{
 				Pod: ref("shop/lone"), Action: kube.BehaviorRefuse,
 				Reason: "it has no controller that would make it again: delete it yourself, or give namespace shop " +
-					"the rule delete with a reason",
+					"the rule unmanaged",
 			},
 		},
 	}, got))

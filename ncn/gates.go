@@ -146,7 +146,7 @@ func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(),
-		MinUptime: 6 * s.settleTime(),
+		MinUptime: 6 * s.settleTime(), ExternalEtcd: s.ExternalEtcd, NamesMembers: !isNil(s.BSS),
 		Drain: []kube.Option{
 			kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods(),
 		},

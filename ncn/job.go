@@ -26,7 +26,8 @@ import (
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
 // validates. Only one master or storage node can be out of service, so these nodes run one at a
-// time. A rebuild of several roles takes them in the order of [Upgrade].
+// time. A rebuild of several roles takes them in the order of [Upgrade]. At a site without BSS, a
+// reboot or a maintenance finishes the masters first, and MaxConcurrent is for the workers.
 //
 // When a job is continued, a node that failed or was canceled gets a new plan and a new run. If the
 // node was rebuilt or rebooted meanwhile, runs the right image and has no [Problem], that plan only
@@ -53,7 +54,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 				return JobFacts{}, wrapRefusal(err, "ncn.Kind", "")
 			}
 			*spec = b.spec
-			return JobFacts{b.members, b.selection}, nil
+			return JobFacts{b.members, b.isIdle, b.selection}, nil
 		},
 		Rollout: func(id string, spec Spec, facts JobFacts) (*rollout.Rollout, error) {
 			if err := site.requireTransports(viaInventory); err != nil {
@@ -61,7 +62,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 			}
 			return batch{
 				site: site, spec: spec, members: facts.Members, selection: facts.selection, report: report, job: id,
-				inJob: true,
+				inJob: true, isIdle: facts.Idle,
 			}.newRollout(), nil
 		},
 		Claims: func(spec Spec, facts JobFacts) []string {
@@ -76,7 +77,9 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 	if site == nil {
 		return d
 	}
-	d.CheckDriver = func(spec Spec, facts JobFacts) error { return site.checkHasAll(facts.selection, spec.Waive) }
+	d.CheckDriver = func(spec Spec, facts JobFacts) error {
+		return cmp.Or(site.checkHasAll(facts.selection, spec.Waive), site.checkHasCondition(spec))
+	}
 	d.Advise = func(ctx context.Context, s job.Status, spec Spec, facts JobFacts) []job.Advice {
 		return batch{site: site, spec: spec, members: facts.Members, selection: facts.selection}.advise(ctx, s)
 	}
@@ -99,6 +102,9 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if err == nil && spec.Op == OpDisarm {
 		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
 	}
+	if err == nil {
+		b.members, b.isIdle = b.withoutIdleNodes(ctx)
+	}
 	return b, err
 }
 
@@ -106,6 +112,7 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 // part of the API.
 type JobFacts struct {
 	Members []batchMember `json:"members"`
+	Idle    bool          `json:"idle,omitempty"`
 	selection
 }
 
@@ -135,6 +142,7 @@ type batch struct {
 	report    []func(*Report)
 	job       string // ID; empty outside a job
 	inJob     bool   // the plans are for a job, which may not exist yet
+	isIdle    bool   // no node needed anything when the job was submitted
 }
 
 // resolveBatch looks up the hosts of a spec, and refuses a spec that could never run.
@@ -160,6 +168,9 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if b.selection.hasPhase(AfterJob) {
 		b.members = append(b.members, batchMember{Host: rollout.AfterJob})
 	}
+	if err := site.checkHasCondition(spec); err != nil {
+		return b, lifecycle.Invalid.Errorf("%s", err.Error())
+	}
 	return b, b.checkWaivedNames(ctx)
 }
 
@@ -179,6 +190,9 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if err != nil {
 		return batch{}, err
 	}
+	if err := site.checkSiteFitsOp(spec.Op); err != nil {
+		return batch{}, err
+	}
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
 		return batch{}, err
 	}
@@ -186,8 +200,9 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 		return batch{}, err
 	}
 	b := batch{site: site, spec: spec}
+	isOrdered := putsControlPlaneFirst(site, spec.Op, nodes)
 	for _, node := range nodes {
-		if err := b.checkNodeFitsJob(node, nodes[0]); err != nil {
+		if err := b.checkNodeFitsJob(node, nodes[0], isOrdered); err != nil {
 			return batch{}, lifecycle.WrapHost(err, node.Name)
 		}
 		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
@@ -205,6 +220,12 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	// The local node goes last: as a canary, it would block all other nodes.
 	if i := slices.IndexFunc(b.members, func(m batchMember) bool { return b.checkNotLocal(m.Host) != nil }); i >= 0 {
 		b.members = slices.Concat(b.members[:i], b.members[i+1:], b.members[i:i+1])
+	}
+	if err := b.groupByZone(ctx); err != nil {
+		return batch{}, err
+	}
+	if isOrdered {
+		b.orderControlPlaneFirst()
 	}
 	return b, nil
 }
@@ -238,7 +259,8 @@ func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 	return spec, nil
 }
 
-func (b batch) checkNodeFitsJob(node, first lifecycle.Node) error {
+// checkNodeFitsJob refuses a node. isOrdered means that the job takes its masters one at a time.
+func (b batch) checkNodeFitsJob(node, first lifecycle.Node, isOrdered bool) error {
 	op, isStorage := b.spec.Op, node.Role == lifecycle.Storage
 	if err := checkSiteSupportsOp(b.site, b.spec, node); err != nil {
 		return err
@@ -246,7 +268,7 @@ func (b batch) checkNodeFitsJob(node, first lifecycle.Node) error {
 	switch {
 	case rollout.IsJobPhase(node.Name):
 		return lifecycle.Invalid.Errorf("the name is reserved; rename the node")
-	case op == OpUpgrade:
+	case op == OpUpgrade, isOrdered && !isStorage:
 	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" &&
 		node.Role != lifecycle.Worker:
 		return lifecycle.Invalid.Errorf(
@@ -293,6 +315,7 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []stri
 	case !m.isNode():
 		plan, err = b.planJobPhase(ctx, Phase(m.Host), id, earlier)
 	default:
+		p.facts.NotNeeded = b.isIdle
 		if len(earlierRuns) > 0 {
 			p.facts.ReplacesRun = earlierRuns[len(earlierRuns)-1]
 		}
@@ -345,8 +368,8 @@ func (b batch) newRollout() *rollout.Rollout {
 	if op == OpUpgrade {
 		r.Policy = policyWithUpgradeOrder(r.Policy)
 	}
-	// Other operations expect their nodes to be cordoned or off, and would wait for them forever.
-	if (op.takesOutAndReturnsNode() || op == OpDrain) && (len(b.spec.Hosts) > 1 || b.spec.hasPolicy()) {
+	r.Policy = b.policyWithControlPlaneFirst(r.Policy)
+	if b.countsOutages() {
 		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
 			return b.site.UnavailableNodesFor(ctx, op)
 		}
@@ -354,7 +377,15 @@ func (b batch) newRollout() *rollout.Rollout {
 	if b.checksHealthBetweenWaves() {
 		r.Health = b.newWaveHealthCheck(byHost)
 	}
+	b.liftLimitsIfIdle(r)
 	return r
+}
+
+// countsOutages reports whether the job waits for nodes that are out of service. Other operations
+// expect their nodes to be cordoned or off, and would wait for them forever.
+func (b batch) countsOutages() bool {
+	op := b.spec.Op
+	return (op.takesOutAndReturnsNode() || op == OpDrain) && (len(b.spec.Hosts) > 1 || b.spec.hasPolicy())
 }
 
 // checkInService returns an error if a node that the job has not finished is out of service or half

@@ -47,11 +47,11 @@ func opTable() []opInfo {
 	const prove = "validate bootTimeoutSeconds"
 	return []opInfo{
 		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
-		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain " + prove},
+		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain if " + prove},
 		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order",
 			rebuild + " workerImage storageImage storageConfiguration"},
 		{OpRollback, "rebuild nodes with the images that they ran before", rollback},
-		{OpMaintain, "take nodes out of service, run actions, and return them", "drain " + prove},
+		{OpMaintain, "take nodes out of service, run actions, and return them", "drain if " + prove},
 		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},
 		{OpRestore, "put the files of a backup back", "backup"},
 		{

@@ -24,6 +24,10 @@ type ownFacts struct {
 	Changes []string `json:"changes,omitempty"`
 	// LaterBoots counts the job's boots of the node after its first run, with that of this plan.
 	LaterBoots int `json:"laterBoots,omitempty"`
+	// NotNeeded means that the plan leaves the node alone: see [If].
+	NotNeeded bool `json:"notNeeded,omitempty"`
+
+	workloadFacts
 }
 
 // plannedAction is an action in one run.

@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Prefixes of the steps of a site's own actions and checks. No built-in step has them.
+// Prefixes of the steps of actions and checks. Of the built-in steps, only those of workloads.go
+// have them.
 const (
 	actionPrefix = "action-"
 	checkPrefix  = "check-"
@@ -153,17 +154,22 @@ func withGate(steps []lifecycle.Step, gate step.Check) []lifecycle.Step {
 	return steps
 }
 
-// checkSteps returns the steps of the site's checks before a moment.
+func checkStepID(name string, moment Moment) string {
+	if moment == NextNode {
+		return settlePrefix + name
+	}
+	return checkPrefix + name
+}
+
+// checkSteps returns the checks of the node's workloads, and the site's checks before a moment.
 func (p *planner) checkSteps(moment Moment) (steps []lifecycle.Step) {
 	node := p.facts.Node.Name
+	steps = p.workloadSteps(moment)
 	for _, c := range p.facts.Checks {
 		if c.Before != moment {
 			continue
 		}
-		id := checkPrefix + c.Name
-		if moment == NextNode {
-			id = settlePrefix + c.Name
-		}
+		id := checkStepID(c.Name, moment)
 		if p.spec.Waive.hasWaiver(c.Name) {
 			steps = append(steps, p.spec.Waive.waivedStep(id, c.Name))
 			continue

@@ -109,11 +109,17 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := p.findAndSetNode(ctx, host); err != nil {
 		return nil, err
 	}
+	if err := p.askCondition(ctx); err != nil {
+		return nil, err
+	}
+	if p.facts.NotNeeded {
+		return p.buildNotNeededPlan(id)
+	}
 	if err := p.site.checkNotJournalEtcdHost(ctx, p.spec.Op, p.facts.Node); err != nil {
 		return nil, err
 	}
 	if p.spec.Op.isRestartOrPowerOp() {
-		if err := p.reader.readRestartState(ctx); err != nil {
+		if err := cmp.Or(p.reader.readRestartState(ctx), p.checkConditionalBootKeepsSystem()); err != nil {
 			return nil, err
 		}
 	}
@@ -139,6 +145,9 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 		return nil, err
 	}
 	if err := p.inheritDebts(ctx); err != nil {
+		return nil, err
+	}
+	if err := p.readWorkloads(ctx, r.drains); err != nil {
 		return nil, err
 	}
 	r = p.writeRunbook(proc.runbook) // as a resumed run will, from the final facts

@@ -52,13 +52,16 @@ type NodeForecast struct {
 	Armed bool `json:"armed,omitempty"`
 	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
 	UpToDate bool `json:"upToDate,omitempty"`
-	// Idle reports that a maintenance has nothing to do on the node.
+	// Idle reports that a maintenance, or a reboot with a condition, has nothing to do on the node.
 	Idle bool `json:"idle,omitempty"`
 	// Actions and Checks are the names of the site's own that would run for the node.
 	Actions []string `json:"actions,omitempty"`
 	Checks  []string `json:"checks,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
+	// PodsCannotMove reports that a reboot or a maintenance finds no other node that takes ordinary
+	// pods. Evicted pods then wait for this node. See [NoDrain].
+	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
 	// Unreachable reports that the node does not answer, so its disks are erased without being
 	// listed.
 	Unreachable bool `json:"unreachable,omitempty"`
@@ -145,7 +148,8 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		Node: m.Host, Role: m.Role, XName: facts.Node.XName, RunningImage: facts.RunningImage, Armed: facts.Armed,
 		NextImage: facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.narrowToNode(facts.Node).Image)),
 		Erases:    facts.WipeTargets, ErasesAtBoot: facts.disksErasedAtBoot(), KeptDisks: facts.Kept,
-		UpToDate: facts.UpToDate, Drains: drains, Idle: facts.Idle,
+		UpToDate: facts.UpToDate, Drains: drains, Idle: facts.Idle || facts.NotNeeded,
+		PodsCannotMove: facts.PodsCannotMove,
 	}
 	for _, a := range facts.Actions {
 		if a.isPending() {

@@ -29,6 +29,9 @@ func allRoles() []lifecycle.Role {
 
 // selectProcedure returns the procedure of the spec's operation for the node.
 func (p *planner) selectProcedure() (procedure, error) {
+	if p.facts.NotNeeded {
+		return p.notNeededProcedure(), nil
+	}
 	if p.facts.UpToDate {
 		return p.withConfigurationNeeds(p.upToDateProcedure()), nil
 	}

@@ -66,8 +66,8 @@ func (s scope) selected() selected {
 	return selected{Use: Use{Name: s.name}, Phase: s.phase, Before: s.before, Roles: s.roles}
 }
 
-// CheckActionsAndChecks refuses a malformed entry of [Site.Actions] or [Site.Checks] as Invalid,
-// without I/O. Every operation that can have actions or checks does so too.
+// CheckActionsAndChecks refuses a malformed entry of [Site.Actions], [Site.Checks] or
+// [Site.Conditions] as Invalid, without I/O. Every operation that can have them does so too.
 func (s *Site) CheckActionsAndChecks() error {
 	var names []string
 	checkEntry := func(what string, entry scope, malformed error) error {
@@ -95,7 +95,7 @@ func (s *Site) CheckActionsAndChecks() error {
 			return err
 		}
 	}
-	return nil
+	return s.checkConditions()
 }
 
 // selected is an action or a check of a job. Only one of Phase and Before is set.

@@ -84,6 +84,14 @@ type Site struct {
 	// job must have those of the job. Default: none.
 	Actions []Action
 	Checks  []Check
+	// Conditions tell which nodes need work: see [If]. Default: only [RebootRequired].
+	Conditions []Condition
+
+	// ExternalEtcd says that the datastore of Kubernetes is on other machines than the masters: an
+	// etcd, or the SQL database of k3s. A master may then go down while the other masters are in
+	// service, and Etcd, if set, has a quorum. Default: the masters run etcd, and each of several
+	// masters must show that.
+	ExternalEtcd bool
 
 	// Timeouts limit the waits of runs.
 	Timeouts Timeouts

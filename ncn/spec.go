@@ -68,6 +68,8 @@ type Spec struct {
 	// need to be named only to get parameters.
 	Actions []Use `json:"actions,omitempty"`
 	Checks  []Use `json:"checks,omitempty"`
+	// If names the [Condition] without which a node is left alone. Default: all hosts get the work.
+	If string `json:"if,omitempty"`
 	// Waive lists the checks to skip, each with a reason.
 	Waive Waivers `json:"waive,omitempty"`
 
@@ -76,7 +78,8 @@ type Spec struct {
 	// other disks, or if it has no entry.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
 	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as
-	// x3000; an upgrade sets its own groups. Default: one host at a time, and halt at a failure.
+	// x3000, or for nodes without an xname their zones (topology.kubernetes.io/zone). An upgrade
+	// sets its own groups. Default: one host at a time, and halt at a failure.
 	Policy rollout.Policy `json:"policy,omitzero"`
 }
 
@@ -129,6 +132,8 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
 	case s.Force != "" && len(s.Actions)+len(s.Checks)+len(s.Waive) > 0:
 		return lifecycle.Invalid.Errorf("force runs no actions and no checks; leave them out")
+	case s.If != "" && s.AllowErase:
+		return lifecycle.Invalid.Errorf("a reboot with a condition never erases; leave if or allowErase out")
 	case s.BootTimeoutSeconds < 0:
 		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)
 	case s.Drain != nil && s.Drain.Seconds < 0:

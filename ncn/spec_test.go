@@ -55,6 +55,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"backup":               {`"current"`, rebuilds + "wipe restore"},
 		"unreachable":          {`true`, rebuilds},
 		"allowErase":           {`true`, "reboot"},
+		"if":                   {`"reboot-required"`, "reboot maintain"},
 		"force":                {`"fire"`, "power-off power-cycle"},
 		"drain":                {`{"seconds":60}`, rebuilds + "reboot maintain wipe drain power-off power-cycle"},
 		"docs":                 {`"docs.rpm"`, rebuilds + "post-rebuild"},

@@ -17,8 +17,8 @@ type Timeouts struct {
 	Drain time.Duration
 	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
 	Capacity time.Duration
-	// Services limits each wait for Postgres, etcd pods, key pods, projection and Ceph. Default: 15
-	// minutes, and 20 for Ceph.
+	// Services limits each wait for Postgres, etcd pods, key pods, projection, Ceph, DaemonSets and
+	// workloads. Default: 15 minutes, and 20 for the last three.
 	Services time.Duration
 	// Configuration limits each wait for CFS. Default: 4 hours.
 	Configuration time.Duration

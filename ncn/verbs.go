@@ -50,6 +50,8 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // [Site.Goss] and the site's checks, and is uncordoned. Otherwise the node stays cordoned. Source:
 // docs-csm, operations/node_management/Reboot_NCNs.md.
 //
+// The node's work must be back too: see [Maintain]. [If] limits the reboot to a node that needs it.
+//
 // With Site.BSS and a BMC, the node boots once from the network, or from disk if it did so last
 // time. Otherwise it boots by its own boot order.
 // Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that
@@ -94,6 +96,10 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the
 // node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is
 // not back stays cordoned. The node that this program runs on is refused.
+//
+// The pods of DaemonSets that were ready at planning must be ready again before the uncordon.
+// After it, the node's other workloads must have as many ready pods as before: see
+// [kube.CheckWorkloads]. Each wait has [Timeouts.Services], and a name in [Waivers].
 //
 // If all named actions say [NotNeeded], the node is not touched. Without a named action, the
 // actions of the phase Drained decide. Without any, the node is only taken out and returned.

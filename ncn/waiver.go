@@ -17,6 +17,7 @@ import (
 //
 //	ceph-health       Ceph may have warnings; it must still be able to do without the node
 //	configuration     the state of the node in CFS, before and after the boot
+//	daemonsets        after a reboot or a maintenance, the node's pods of DaemonSets are ready again
 //	dvs               two other workers serve DVS
 //	hooks             the site has no Hook objects of its own
 //	image-role        the name of a new image does not show that it is for another role
@@ -28,6 +29,7 @@ import (
 //	release-upgrade   CSM's scripts have prepared the cluster for the image's release
 //	validate          the node passes its tests: see Site.Goss
 //	worker-prechecks  prechecks_for_worker_reboots passes
+//	workloads         after a reboot or a maintenance, the node's other pods are replaced and ready
 //	test:TITLE        the test of a validation with that title
 //
 // The checks of identity, disks, backups and quorum cannot be waived.
@@ -45,6 +47,7 @@ func waivableChecks() []string {
 		waiveCephHealth, waiveConfiguration, platform.CheckDVS, platform.CheckHooks,
 		platform.CheckISCSISessions, platform.CheckISCSITargets, "key-pods", "nexus-images", waivePostgres,
 		platform.CheckImageRole, platform.CheckReleaseUpgrade, "validate", "worker-prechecks",
+		checkDaemonSets, checkWorkloads,
 	}
 }
 

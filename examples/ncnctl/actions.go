@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -41,7 +42,34 @@ func usesOf(names []string) (uses []ncn.Use) {
 	return uses
 }
 
-type maintainCmd struct{ rollingJob }
+// restartFlags has the flags that only a reboot and a maintenance have.
+type restartFlags struct {
+	If      *string `placeholder:"CONDITION" help:"Only nodes that need it: reboot-required, or a condition of the site."`
+	NoDrain bool    `help:"Cordon, and evict nothing. The pods go down with the node."`
+}
+
+// addToSpec must follow the flags of the drain.
+func (f restartFlags) addToSpec(spec *ncn.Spec) error {
+	if f.If != nil {
+		if *f.If == "" {
+			return lifecycle.Invalid.Errorf("--if is empty; name a condition")
+		}
+		spec.If = *f.If
+	}
+	if !f.NoDrain {
+		return nil
+	}
+	if spec.Drain != nil {
+		return lifecycle.Invalid.Errorf("--no-drain evicts nothing; leave the flags of the drain out")
+	}
+	spec.Drain = &ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}}}
+	return nil
+}
+
+type maintainCmd struct {
+	rollingJob
+	restartFlags
+}
 
 // Help shows examples.
 func (*maintainCmd) Help() string {
@@ -54,5 +82,5 @@ func (*maintainCmd) Help() string {
 
 // Run maintains the nodes.
 func (c *maintainCmd) Run(ctx context.Context, a *app) error {
-	return c.submitRollingSpec(ctx, a, ncn.Spec{Op: ncn.OpMaintain})
+	return c.submitRestartSpec(ctx, a, ncn.Spec{Op: ncn.OpMaintain}, c.restartFlags)
 }

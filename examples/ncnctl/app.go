@@ -120,6 +120,7 @@ func (a *app) openSite() (*site.Site, error) {
 		return nil, errorWithAdvice("read the site file", err, next...)
 	}
 	s.NCN.Actor = a.Actor
+	s.OnNotifyError = func(err error) { a.printToStderr("%v", err) }
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
 		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC,

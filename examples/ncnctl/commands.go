@@ -35,6 +35,8 @@ type commands struct {
 	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run actions, and return them to service."`
 	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
 
+	Unattended unattendedCmd `cmd:"" group:"Start a job:" help:"For a timer: reboot or maintain nodes that need it."`
+
 	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
 	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a host, and what to do next."`
 	Logs     logsCmd     `cmd:"" group:"Follow and control jobs:" help:"Show times, outcomes and output of steps."`

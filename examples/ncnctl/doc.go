@@ -7,15 +7,17 @@
 //	ncnctl reboot HOST…             drain, shut down, boot, return to service
 //	ncnctl upgrade HOST…            rebuild nodes of all roles with new images, in the right order
 //	ncnctl maintain HOST… --action NAME    drain, run the site's actions, return to service
+//	ncnctl unattended reboot|maintain HOST…    for a timer: only where needed, never erases
 //	ncnctl crus --partition NAME …         upgrade compute nodes a few at a time
 //	ncnctl drain|uncordon HOST…
 //	ncnctl power on|off|cycle HOST…
 //	ncnctl step NAME HOST…          one part of a rebuild, such as backup, restore or disarm
 //
-// HOST may be a range such as ncn-w[001-003]. --all selects all nodes, or all of one --role; an
-// empty selection is an error. --dry-run shows what would happen. --detach only records the job,
-// for "ncnctl serve" or examples/server to run. --action and --check name actions and checks of the
-// site file, besides those that always apply. --set gives parameters to all the named ones.
+// HOST may be a range such as ncn-w[001-003]. --all selects all nodes, or all of one --role, and -l
+// selects by labels; an empty selection is an error. --if leaves out the nodes that need nothing.
+// --dry-run shows what would happen. --detach only records the job, for "ncnctl serve" or
+// examples/server to run. --action and --check name actions and checks of the site file, besides
+// those that always apply. --set gives parameters to all the named ones.
 //
 // These commands work for jobs of every kind, also for those that other programs made in the same
 // journal. JOB is an ID, or a host, which stands for its open job, or else its newest:
@@ -63,8 +65,9 @@
 // # Draining
 //
 // A drain waits for disruption budgets, except in the namespaces of --delete. After the time of
-// --time-limit, the drain fails and undoes its cordon. Pods without a controller are refused. An
-// administrator's cordon is always kept. Other commands have these flags with the prefix "drain-".
+// --time-limit, the drain fails and undoes its cordon. Pods without a controller are refused,
+// except in the namespaces of --unmanaged. An administrator's cordon is always kept. Other commands
+// have these flags with the prefix "drain-".
 //
 // # Ctrl-C
 //
@@ -74,8 +77,8 @@
 // that runs in this process. No process goes on with the job before "ncnctl continue" or "ncnctl
 // cancel". If the journal does not take the pause, the command says so.
 //
-// The commands serve, show and cancel pause nothing. Neither does a crash or the end of --timeout:
-// a server then goes on with the job.
+// The commands serve, unattended, show and cancel pause nothing. Neither does a crash or the end of
+// --timeout: a server then goes on with the job.
 //
 // # Exit codes
 //

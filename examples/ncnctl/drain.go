@@ -23,12 +23,13 @@ type drainFlags struct {
 	GracePeriod  *int64            `placeholder:"SECONDS" help:"Grace period for all pods. Default: each pod's own."`
 	KeepEmptyDir bool              `help:"Refuse pods with data in emptyDir volumes. Default: that data is lost."`
 	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict the pods of this namespace."`
+	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Evict pods without a controller, which are lost."`
 	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete pods that budgets keep."`
 }
 
 // toDrainArgs returns the flags in the form of package ncn, or nil if none was given.
 func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
-	if len(d.Skip) == 0 && len(d.Delete) == 0 && d.TimeLimit == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {
+	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged) == 0 && d.TimeLimit == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {
 		return nil, nil
 	}
 	if d.TimeLimit%time.Second != 0 {
@@ -43,6 +44,11 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 			return nil, lifecycle.Invalid.Errorf("namespace %s is named for skip and for delete: choose one", namespace)
 		}
 		rules[namespace] = kube.Rule{Action: kube.Skip}
+	}
+	for _, namespace := range d.Unmanaged {
+		rule := rules[namespace]
+		rule.Unmanaged = true
+		rules[namespace] = rule
 	}
 	policy := kube.Policy{GraceSeconds: d.GracePeriod, EmptyDir: !d.KeepEmptyDir, Namespaces: rules}
 	return &ncn.DrainArgs{Policy: policy, Seconds: int(d.TimeLimit.Seconds())}, nil
@@ -127,9 +133,6 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 		pods = append(pods, podForecastRow(f))
 		for _, b := range f.Budgets {
 			name, allowed := f.Pod.Namespace+"/"+b.Name, strconv.Itoa(b.Allowed)
-			if b.NeverAllows {
-				allowed = "never"
-			}
 			if !slices.ContainsFunc(budgets, func(row []string) bool { return row[0] == name }) {
 				budgets = append(budgets,
 					[]string{name, allowed, strconv.Itoa(b.Healthy), strconv.Itoa(b.Desired), strconv.Itoa(b.Expected)})
@@ -160,6 +163,10 @@ func podForecastRow(f kube.PodForecast) []string {
 
 // printEvictionPolicy tells the user what a drain does to pods. args may be nil.
 func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
+	if args != nil && args.Default.Action == kube.Skip {
+		printSanitizedLine(w, "WARNING: nothing is evicted. The pods go down with their node, whatever their budgets.")
+		return
+	}
 	data := "the data of their emptyDir volumes is lost"
 	if args != nil && !args.EmptyDir {
 		data = "a pod with data in emptyDir volumes is refused"
@@ -169,7 +176,11 @@ func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
 		return
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(args.Namespaces)) {
-		switch rule := args.Namespaces[namespace]; rule.Action {
+		rule := args.Namespaces[namespace]
+		if rule.Unmanaged {
+			printSanitizedLine(w, "Evicted, and not started again: the pods without a controller in %s", namespace)
+		}
+		switch rule.Action {
 		case kube.Skip:
 			printSanitizedLine(w, "Not evicted: the pods of namespace %s", namespace)
 		case kube.Delete:

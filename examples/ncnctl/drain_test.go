@@ -52,13 +52,13 @@ func TestDrainOfRefusedPods(t *testing.T) {
 	require.Equal(t, exitRefused, code, said)
 	require.Contains(t, said, "default/bare")
 
-	code, out, _ = drain("--dry-run", "--keep-empty-dir", "--delete", "default=nobody misses it", "--json")
+	code, out, _ = drain("--dry-run", "--keep-empty-dir", "--unmanaged", "default", "--json")
 	require.Equal(t, exitRefused, code)
 	var answer struct{ Predictions []kube.Prediction }
 	require.NoError(t, json.Unmarshal([]byte(out), &answer))
 	require.Len(t, answer.Predictions[0].RefusedPods(), 1)
 	require.Contains(t, answer.Predictions[0].RefusedPods()[0].Reason, "cache")
-	code, out, _ = drain("--dry-run", "--delete", "default=nobody misses it")
+	code, out, _ = drain("--dry-run", "--unmanaged", "default")
 	require.Equal(t, exitOK, code)
 	require.Regexp(t, `default/bare +- +evict +loses the data of cache`, out)
 	require.Empty(t, l.Cluster().Calls(), "nothing was changed")

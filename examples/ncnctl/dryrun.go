@@ -35,9 +35,25 @@ func (a *app) runAndPrintDryRun(
 		if len(schedule.Hosts) > 1 || len(schedule.NotStarted) > 0 {
 			a.printSchedule(schedule)
 		}
-		a.printDryRunVerdicts(status)
+		if len(schedule.NotStarted) == 0 || status.Err() != nil {
+			a.printDryRunVerdicts(status)
+		}
 	})
-	return cmp.Or(err, r.refusal, dryRunRefusalError(status))
+	return cmp.Or(err, r.refusal, dryRunRefusalError(status), a.blockedScheduleError(schedule))
+}
+
+// blockedScheduleError refuses a job that would wait for nodes that are out of service.
+func (a *app) blockedScheduleError(s rollout.Schedule) error {
+	if len(s.NotStarted) == 0 {
+		return nil
+	}
+	err := lifecycle.Precondition.Errorf("the job would not start %s: %s", joinFirstNames(s.NotStarted), s.Reason)
+	if a.name == "crus" {
+		return err
+	}
+	return &commandError{err: err, next: []string{a.formatNcnctlCommand("nodes")}, hints: []string{
+		"return the nodes that are out of service; or leave them out of the job, and count them in --max-unavailable",
+	}}
 }
 
 // previewRolloutSchedule assumes that the hosts that are out of service now stay so.
@@ -62,7 +78,7 @@ func (a *app) printSchedule(s rollout.Schedule) {
 		rows = append(rows, []string{h.Host, h.Group, strconv.Itoa(h.Wave), formatTime(h.Start), formatTime(h.End)})
 	}
 	fmt.Fprintln(a.stdout)
-	a.printTable(rows)
+	a.printTable(withoutEmptyColumns(rows, "GROUP"))
 	if len(s.NotStarted) > 0 {
 		printSanitizedLine(a.stdout, "Not started: %s: %s", joinFirstNames(s.NotStarted), s.Reason)
 		return

@@ -140,6 +140,8 @@ func (a *app) suggestCommandForError(err error) string {
 	switch {
 	case errors.As(err, new(*ncn.SelfTargetError)):
 		return a.formatNcnctlCommand("move", "NODE")
+	case errors.Is(err, ncn.ErrPodsCannotMove):
+		return a.formatOriginalCommand("--no-drain")
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.formatNcnctlCommand("show", locked.Run)
 	case errors.Is(err, lifecycle.Precondition) && hostOfError(err) != "":

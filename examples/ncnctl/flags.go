@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -18,11 +19,16 @@ type hostSelector struct {
 	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Nodes, or ranges such as ncn-w[001-003]."`
 	All   bool     `help:"Select all nodes, or all of one --role."`
 	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
+
+	Selector *string `short:"l" placeholder:"LABELS" help:"Select nodes by their labels in Kubernetes: pool=gpu,!spare."`
 }
 
 // Validate refuses an empty selection, as an unset shell variable makes one. Package kong calls it.
 func (sel *hostSelector) Validate() error {
 	switch {
+	case sel.Selector != nil && (sel.All || len(sel.Hosts) > 0):
+		return errors.New("--selector selects the nodes by itself; leave out --all and the names")
+	case sel.Selector != nil:
 	case sel.All && len(sel.Hosts) > 0:
 		return errors.New("name the nodes, or give --all, but not both")
 	case !sel.All && len(sel.Hosts) == 0:
@@ -33,8 +39,16 @@ func (sel *hostSelector) Validate() error {
 
 // resolveHosts returns the names of the selected nodes.
 func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]string, error) {
-	if !sel.All {
+	if !sel.All && sel.Selector == nil {
 		return lifecycle.ExpandHosts(sel.Hosts...)
+	}
+	isSelected := func(string) bool { return true }
+	if sel.Selector != nil {
+		matches, err := s.NCN.SelectHosts(ctx, *sel.Selector)
+		if err != nil {
+			return nil, err
+		}
+		isSelected = func(name string) bool { return slices.Contains(matches, name) }
 	}
 	nodes, err := s.NCN.Inventory.Nodes(ctx)
 	if err != nil {
@@ -42,12 +56,12 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 	}
 	var hosts []string
 	for _, n := range nodes {
-		if sel.Role == "" || string(n.Role) == sel.Role {
+		if hasRole := sel.Role == "" || string(n.Role) == sel.Role; hasRole && isSelected(n.Name) {
 			hosts = append(hosts, n.Name)
 		}
 	}
 	if len(hosts) == 0 {
-		return nil, lifecycle.NotFound.Errorf("--all selects no node of the inventory")
+		return nil, lifecycle.NotFound.Errorf("the selection has no node of the inventory")
 	}
 	return hosts, nil
 }

@@ -24,7 +24,12 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 			printSanitizedLine(w, "  Runs that image already, and is only validated.")
 		}
 		if n.Idle {
-			printSanitizedLine(w, "  Needs none of the actions, and stays in service.")
+			printSanitizedLine(w, "  Needs nothing, and is left alone.")
+		}
+		isDrained := spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
+		if n.PodsCannotMove && isDrained {
+			printSanitizedLine(w, "  WARNING: no pod can move, unless it tolerates another node's taints. "+
+				"Evicted pods wait for %s; --no-drain leaves them in place.", n.Node)
 		}
 		printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
 		printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
@@ -86,7 +91,7 @@ func printFaultTolerance(w io.Writer, what string, t *ncn.Tolerance) {
 	}
 }
 
-// warnOfUnevictablePods warns of the pods whose disruption budgets never allow an eviction.
+// warnOfUnevictablePods warns of the pods whose disruption budgets need all their pods.
 func warnOfUnevictablePods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
 	for _, n := range f.Nodes {
 		if !n.Drains {
@@ -98,7 +103,7 @@ func warnOfUnevictablePods(ctx context.Context, w io.Writer, s *ncn.Site, spec n
 		}
 		for _, pod := range prediction.BlockedPods() {
 			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
-				printSanitizedLine(w, "WARNING: the drain of %s could never evict %s: %s", n.Node, pod.Pod, pod.Reason)
+				printSanitizedLine(w, "WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
 			}
 		}
 	}

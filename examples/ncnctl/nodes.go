@@ -57,6 +57,9 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 			describeNodeProblems(n),
 		})
 	}
+	if s.File.Gateway == "" {
+		rows = withoutEmptyColumns(rows, "XNAME", "POWER", "IMAGE")
+	}
 	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views},
 		func() { a.printTable(rows) })
 }

@@ -42,17 +42,21 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 			return jobReview{}, err
 		}
 		spec.ExpectedDisks = forecast.ExpectedDisks()
-		r := jobReview{spec: spec, forecast: forecast, describe: func(w io.Writer) {
-			printForecast(w, spec, forecast)
-			if c.DryRun {
-				warnOfUnevictablePods(ctx, w, s.NCN, spec, forecast)
-			}
-		}}
-		for _, n := range forecast.Nodes {
-			r.hosts, r.refusal = append(r.hosts, n.Node), cmp.Or(r.refusal, n.Err)
-		}
-		return r, nil
+		return reviewForecast(ctx, s.NCN, spec, forecast, c.DryRun), nil
 	})
+}
+
+func reviewForecast(ctx context.Context, s *ncn.Site, spec ncn.Spec, forecast *ncn.Forecast, isDryRun bool) jobReview {
+	r := jobReview{spec: spec, forecast: forecast, describe: func(w io.Writer) {
+		printForecast(w, spec, forecast)
+		if isDryRun {
+			warnOfUnevictablePods(ctx, w, s, spec, forecast)
+		}
+	}}
+	for _, n := range forecast.Nodes {
+		r.hosts, r.refusal = append(r.hosts, n.Node), cmp.Or(r.refusal, n.Err)
+	}
+	return r
 }
 
 // rollingJob adds the flags of the commands that drain many nodes under a policy.
@@ -63,8 +67,15 @@ type rollingJob struct {
 	Policy policyFlags `embed:"" group:"Policy:"`
 }
 
-func (c *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spec) (err error) {
+func (c *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spec) error {
+	return c.submitRestartSpec(ctx, a, spec, restartFlags{})
+}
+
+func (c *rollingJob) submitRestartSpec(ctx context.Context, a *app, spec ncn.Spec, more restartFlags) (err error) {
 	if spec.Drain, err = c.Drain.toDrainArgs(); err != nil {
+		return err
+	}
+	if err := more.addToSpec(&spec); err != nil {
 		return err
 	}
 	spec.Policy = c.Policy.toPolicy()
@@ -134,6 +145,7 @@ func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 
 type rebootCmd struct {
 	rollingJob
+	restartFlags
 	Erase bool `help:"Boot an armed node without a recorded wipe. The node erases its disks."`
 }
 
@@ -141,13 +153,14 @@ type rebootCmd struct {
 func (*rebootCmd) Help() string {
 	return "A node that is off or wiped is only booted.\n\n" + formatExamples(
 		"reboot 'ncn-w[001-003]'",
+		"reboot -l pool=gpu --if reboot-required --soak 10m",
 		"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
 	) + stopHelp
 }
 
 // Run reboots the nodes.
 func (c *rebootCmd) Run(ctx context.Context, a *app) error {
-	return c.submitRollingSpec(ctx, a, ncn.Spec{Op: ncn.OpReboot, AllowErase: c.Erase})
+	return c.submitRestartSpec(ctx, a, ncn.Spec{Op: ncn.OpReboot, AllowErase: c.Erase}, c.restartFlags)
 }
 
 type uncordonCmd struct{ nodeJob }

@@ -17,7 +17,7 @@ import (
 
 // The library's advice names its own options. These patterns find such advice.
 var (
-	ruleDelete        = regexp.MustCompile(`give (the namespace|namespace \S+) the rule delete with a reason`)
+	ruleUnmanaged     = regexp.MustCompile(`give namespace (\S+) the rule unmanaged`)
 	missingTransports = regexp.MustCompile(`Site\.\w+( and Site\.\w+)* is nil; set it`)
 )
 
@@ -29,7 +29,10 @@ func replaceOptionNamesWithFlags(s string) string {
 	s = strings.ReplaceAll(s, "Site.NetworkFirst", "bmcs.networkFirst in the site file")
 	s = strings.ReplaceAll(s, "the firmware that the BMC keeps", "the firmware that the BMC keeps (bmcs.firmware)")
 	s = strings.ReplaceAll(s, "power.Allow", "the site file's bmcs.locks.allow")
-	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=REASON (drain: --delete)")
+	s = strings.ReplaceAll(s, "(NoDrain)", "(--no-drain)")
+	s = strings.ReplaceAll(s, "(Site.ExternalEtcd)", "(datastore: external)")
+	s = strings.ReplaceAll(s, "(Config.KeyFile: FILE.pub)", "(ssh.key: FILE.pub)")
+	s = ruleUnmanaged.ReplaceAllString(s, "give --drain-unmanaged $1 (drain: --unmanaged)")
 	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
 		return "this needs " + strings.NewReplacer(
 			"Site.BSS", "gateway", "Site.Goss", "gateway", "Site.Power", "nodes.NAME.bmc",
@@ -126,6 +129,20 @@ func (a *app) printTable(rows [][]string) {
 		}
 	}
 	writeTable(a.stdout, rows, a.colorizeState)
+}
+
+// withoutEmptyColumns removes those of the named columns that no row fills.
+func withoutEmptyColumns(rows [][]string, names ...string) [][]string {
+	for _, name := range names {
+		at := slices.Index(rows[0], name)
+		if slices.ContainsFunc(rows[1:], func(row []string) bool { return row[at] != "" }) {
+			continue
+		}
+		for i := range rows {
+			rows[i] = slices.Delete(rows[i], at, at+1)
+		}
+	}
+	return rows
 }
 
 // printSanitizedLine writes one cleaned line.

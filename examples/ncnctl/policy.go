@@ -16,7 +16,9 @@ type policyFlags struct {
 	Canary         int                  `placeholder:"N" help:"Nodes that must succeed before the others start."`
 	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
 	WaveGrowth     float64              `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
-	Soak           time.Duration        `placeholder:"TIME" help:"Pause after canaries and between waves, such as 10m."`
+	Soak           time.Duration        `placeholder:"TIME" help:"Pause after canaries and waves; without them, nodes."`
+	MaxPerZone     int                  `placeholder:"N" help:"Nodes of one zone or cabinet that run at once."`
+	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
 	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail without a halt. Default: 0."`
 	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
 	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
@@ -26,7 +28,7 @@ func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
 		MaxConcurrent: f.MaxConcurrent, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary, NotBefore: f.NotBefore,
 		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: f.Soak},
-		Budget: rollout.Budget{Total: f.FailureBudget},
+		Budget: rollout.Budget{Total: f.FailureBudget}, MaxPerGroup: f.MaxPerZone, Serial: f.ZoneByZone,
 	}
 	for _, w := range f.Window {
 		p.Windows = append(p.Windows, w.Window)
@@ -110,10 +112,24 @@ func describePolicy(p rollout.Policy, hosts int) string {
 	add(p.Budget.Total != unset, "%s may fail", p.Budget.Total)
 	add(p.Canary > 0, "canaries: %d", p.Canary)
 	add(p.Waves.First != unset, "first wave: %s", p.Waves.First)
-	add(p.Waves.Soak > 0, "%v between waves", p.Waves.Soak)
+	hasWaves := p.Canary > 0 || p.Waves.First != unset
+	add(p.Waves.Soak > 0 && hasWaves, "%v between waves", p.Waves.Soak)
+	add(p.Waves.Soak > 0 && !hasWaves, "%v between nodes", p.Waves.Soak)
 	for _, w := range p.Windows {
 		add(true, "starts only %s", formatWindow(w))
 	}
 	add(!p.NotBefore.IsZero(), "not before %s", formatTime(p.NotBefore))
+	return strings.Join(parts, "; ")
+}
+
+// describeZoneLimits describes the user's own limits, without those that a job adds for its order.
+func describeZoneLimits(p rollout.Policy) string {
+	var parts []string
+	if p.Serial {
+		parts = append(parts, "one after the other")
+	}
+	if p.MaxPerGroup > 0 {
+		parts = append(parts, fmt.Sprintf("%d at once in each", p.MaxPerGroup))
+	}
 	return strings.Join(parts, "; ")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // jobFlags has the flags of every command that makes a job.
@@ -92,6 +93,9 @@ func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview
 	}
 	if len(hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
 		printFieldIfSet(w, "Policy", describePolicy(preview.Policy, len(hosts)))
+	}
+	if spec, ok := r.spec.(ncn.Spec); ok {
+		printFieldIfSet(w, "Zones or cabinets", describeZoneLimits(spec.Policy))
 	}
 }
 

@@ -47,9 +47,9 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 		require.Regexp(o.t, `(?m)^ncn-w001 +failed `, out)
 		const pod = `services/cray-bss-\S+ \(ReplicaSet/\S+\)`
 		require.Regexp(o.t, `drain: waits for ncn-w001 to be empty: 2 of 3 pods are gone, .*`+pod+
-			`, since [0-9:]+ \S+: budget never never allows`, said)
+			`, since [0-9:]+ \S+: budget never allows no`, said)
 		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: the node was not empty in time: .*`+pod+
-			`.*: budget never never allows `, said)
+			`.*: budget never allows no `, said)
 		require.Contains(o.t, said, "\nnext: ncnctl drain ncn-w001 --dry-run\n")
 		require.NotContains(o.t, said, "nothing was changed")
 		out, _ = o.expect(exitOK, "drain ncn-w001 --dry-run")

@@ -82,6 +82,7 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 		logs.Info("bmcs.locks permits a command", "bmc", o.BMC.String(), "command", o.Write,
 			"objection", o.Refusal, "reason", o.Reason)
 	}
+	place.OnNotifyError = func(err error) { logs.Error("notify", "error", err) }
 	tell := lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Step == "" { // clients see the steps
 			logs.Info("job", "job", e.Job, "run", e.Run, "event", e.String())

@@ -72,3 +72,22 @@ func (f *File) hasBMCs() bool {
 	}
 	return f.Gateway != ""
 }
+
+// Datastore tells where Kubernetes keeps its data: see [ncn.Site.ExternalEtcd].
+type Datastore string
+
+// The places of the datastore.
+const (
+	OnControlPlane Datastore = "control-plane"
+	External       Datastore = "external"
+)
+
+func (f *File) validateDatastore(wrong *fieldErrors) {
+	switch {
+	case f.Datastore == "":
+	case f.Datastore != OnControlPlane && f.Datastore != External:
+		wrong.add("datastore is %q: want %s or %s", f.Datastore, OnControlPlane, External)
+	case f.Gateway != "" || !f.HasKubernetes():
+		wrong.add("datastore is only for Kubernetes without a gateway: remove datastore")
+	}
+}

@@ -67,6 +67,19 @@ type Check struct {
 	Timeout Duration `json:"timeout,omitzero"` // Default: 10m
 }
 
+// Condition tells whether a node needs a reboot or a maintenance: see [ncn.Condition].
+type Condition struct {
+	Name string `json:"name"`
+	Run  string `json:"run"` // script on the node; status 0 means yes, and 1 means no
+}
+
+func (f *File) ncnConditions() (all []ncn.Condition) {
+	for _, c := range f.Conditions {
+		all = append(all, ncn.Condition{Name: c.Name, Script: c.Run})
+	}
+	return all
+}
+
 // Limits restrict an action or a check.
 type Limits struct {
 	Operations []ncn.Op         `json:"operations,omitempty"` // Default: all
@@ -127,7 +140,7 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 	if max(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) > maxTimeout {
 		wrong.add("timeouts has a time above a year: want at most 8760h")
 	}
-	if f.isComputeOnly() && (len(f.Actions)+len(f.Checks) > 0 || f.Timeouts != Timeouts{}) {
+	if f.isComputeOnly() && (len(f.Actions)+len(f.Checks)+len(f.Conditions) > 0 || f.Timeouts != Timeouts{}) {
 		wrong.add("timeouts, actions and checks are only for management nodes: use the keys of compute")
 	}
 	for _, a := range f.Actions {
@@ -136,7 +149,8 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 			wrong.add("the action %q has a program: leave run, check, host and timeout out", a.Name)
 		}
 	}
-	if err := (&ncn.Site{Actions: f.ncnActions(), Checks: f.ncnChecks()}).CheckActionsAndChecks(); err != nil {
+	own := &ncn.Site{Actions: f.ncnActions(), Checks: f.ncnChecks(), Conditions: f.ncnConditions()}
+	if err := own.CheckActionsAndChecks(); err != nil {
 		wrong.add("%s", lifecycle.CauseText(err))
 	}
 }

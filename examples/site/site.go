@@ -52,6 +52,8 @@ type File struct {
 	InCluster   bool   `json:"inCluster,omitempty"`   // use the pod's service account instead of kubeconfig
 	// client URLs of the masters' etcd; needed for masters with a gateway
 	Etcd []string `json:"etcd,omitempty"`
+	// where the datastore of Kubernetes is; not with gateway. Default: control-plane
+	Datastore Datastore `json:"datastore,omitempty"`
 	// node that runs scontrol; needed for BOS. Default: this machine
 	Slurm       string          `json:"slurm,omitempty"`
 	SSH         SSH             `json:"ssh"`
@@ -73,6 +75,9 @@ type File struct {
 	Timeouts Timeouts `json:"timeouts,omitzero"`
 	Actions  []Action `json:"actions,omitempty"`
 	Checks   []Check  `json:"checks,omitempty"`
+
+	Conditions []Condition `json:"conditions,omitempty"`
+	Notify     *Notify     `json:"notify,omitempty"`
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
 	// source is asked only if one lacks the name. The names are "token" (client and secret for the
@@ -122,6 +127,8 @@ type Site struct {
 	// OnOverride is called for each command that a BMC gets by one of the exceptions in [Locks].
 	// Set OnOverride before the first command to a BMC. OnOverride may be nil.
 	OnOverride func(o power.Override)
+	// OnNotifyError is called when the command of [Notify] fails. Default: the standard logger.
+	OnNotifyError func(error)
 
 	exec   *sshrun.Runner
 	tokens lifecycle.TokenSource // for the gateway
@@ -175,6 +182,7 @@ func (f *File) LocalPathFields() map[string]*string {
 		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal,
 		"downloads": &f.Maintenance.Folder,
 		"ca.pem":    &f.CA, "bmc_ca.pem": &f.BMCs.CA, "ssh_key-cert.pub": &f.SSH.Certificate,
+		"ssh_config": &f.SSH.Config,
 	}
 	if f.Vault != nil {
 		paths["vault_token"], paths["vault_jwt"] = &f.Vault.Token, &f.Vault.JWT
@@ -250,6 +258,8 @@ func (f *File) validate() error {
 	f.BMCs.validate(&wrong)
 	f.validateSSHSettings(&wrong)
 	f.validateProcedure(&wrong)
+	f.validateDatastore(&wrong)
+	f.Notify.validate(&wrong)
 	if f.Keep.Duration < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
@@ -285,6 +295,11 @@ func (f File) buildSite() (*Site, error) {
 		Timeouts:     f.Timeouts.toNCNTimeouts(),
 		SettleTime:   f.Settle.Duration,
 		PollInterval: f.Poll.Duration,
+	}
+	s.NCN.Conditions = f.ncnConditions()
+	s.NCN.ExternalEtcd = f.Datastore == External
+	if f.Notify != nil {
+		s.NCN.Observer = s.notifyOfEvent
 	}
 	s.configureBackupStore(secrets)
 	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential

@@ -8,8 +8,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// SSH says how programs log in on nodes. Set at least one of Key, Agent and Credential.
+// SSH says how programs log in on nodes. Set at least one of Key, Agent, Credential and
+// Config.
 type SSH struct {
+	Config      string   `json:"config,omitempty"`      // such as ~/.ssh/config: see sshrun.Config.ConfigFile
 	User        string   `json:"user"`                  // Default: the user name of Credential, or root
 	Sudo        bool     `json:"sudo,omitempty"`        // run all commands under sudo -n
 	Key         string   `json:"key"`                   // private key file
@@ -32,13 +34,13 @@ func (f *File) validateSSHSettings(wrong *fieldErrors) {
 	if f.isComputeOnly() && f.Slurm == "" {
 		return
 	}
-	if f.SSH.Key+f.SSH.Credential == "" && !f.SSH.Agent {
-		wrong.add("ssh.key is missing: want a private key file, or ssh.agent, or ssh.credential")
+	if f.SSH.Key+f.SSH.Credential+f.SSH.Config == "" && !f.SSH.Agent {
+		wrong.add("ssh.key is missing: want a private key file, or ssh.agent, ssh.credential or ssh.config")
 	}
 	if f.SSH.KnownHosts == "" {
 		wrong.add("ssh.knownHosts is missing: want a known_hosts file")
 	}
-	if f.SSH.Agent && f.SSH.Key+f.SSH.Credential+os.Getenv("SSH_AUTH_SOCK") == "" {
+	if f.SSH.Agent && f.SSH.Key+f.SSH.Credential+f.SSH.Config+os.Getenv("SSH_AUTH_SOCK") == "" {
 		wrong.add("ssh.agent is set, but SSH_AUTH_SOCK is not: start ssh-agent, or set ssh.key")
 	}
 }
@@ -46,7 +48,7 @@ func (f *File) validateSSHSettings(wrong *fieldErrors) {
 func (s SSH) newRunner(secrets lifecycle.Credentials, hostKeys sshrun.HostKeyStore) *sshrun.Runner {
 	cfg := sshrun.Config{
 		User: s.User, Sudo: s.Sudo, KeyFile: s.Key, CertificateFile: s.Certificate, KnownHosts: s.KnownHosts,
-		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: s.Timeout.Duration, SharedKeys: hostKeys,
+		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: s.Timeout.Duration, SharedKeys: hostKeys, ConfigFile: s.Config,
 	}
 	if s.Agent {
 		cfg.AgentSocket = os.Getenv("SSH_AUTH_SOCK")

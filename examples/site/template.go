@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strconv"
 
@@ -33,12 +34,15 @@ func Template(kind, cluster string) ([]byte, error) {
 	return bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1), nil
 }
 
-// WriteTemplateFile writes a [Template] to a new file. An existing file is a Conflict, and stays
-// unchanged.
+// WriteTemplateFile writes a [Template] to a new file, and creates its directory. An existing file
+// is a Conflict, and stays unchanged.
 func WriteTemplateFile(path, kind, cluster string) error {
 	text, err := Template(kind, cluster)
 	if err != nil {
 		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return lifecycle.Invalid.Errorf("%w", err)
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {

@@ -41,7 +41,7 @@ func TestTemplatesLoad(t *testing.T) {
 }
 
 func TestCreateNeverReplacesAFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "site.yaml")
+	path := filepath.Join(t.TempDir(), "new", "site.yaml")
 	require.ErrorIs(t, site.WriteTemplateFile(path, "pbs", "a"), lifecycle.Invalid)
 	require.ErrorIs(t, site.WriteTemplateFile(path, "slurm", "a\nb: c"), lifecycle.Invalid)
 	require.NoFileExists(t, path)

@@ -344,6 +344,9 @@ func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 // ...
 func (w *rolloutModel) assignWaves() {
 	n, p := len(w.hosts), w.policy
+	if p.Waves.First == (rollout.IntOrPercent{}) && p.Canary == 0 && p.Waves.Soak > 0 {
+		p.Waves.First.Count = max(1, p.MaxConcurrent)
+	}
 	wave := 0
 	take := func(k int) {
 		for ; k > 0 && len(w.waves) < n; k-- {

@@ -69,7 +69,8 @@ const (
 // time is over, and [Rollout.Health] returns nil. Hosts that are held or were taken out of service
 // do not delay the next wave, and start once they are released.
 type Waves struct {
-	// size of the first wave; percentages are of all hosts; zero means no waves
+	// size of the first wave; percentages are of all hosts. Zero means no waves; but with Soak and
+	// without canaries, it means MaxConcurrent.
 	First IntOrPercent `json:"first,omitzero"`
 	// size of each further wave relative to the wave before, at least 1; default: 1
 	Growth float64       `json:"growth,omitempty"`
@@ -92,6 +93,14 @@ type Budget struct {
 func (p Policy) Check() error {
 	_, err := p.validateAndParseWindows()
 	return err
+}
+
+// MayStartAt reports whether NotBefore and the windows let a host start at that time. An invalid
+// policy lets no host start.
+func (p Policy) MayStartAt(t time.Time) bool {
+	windows, err := p.validateAndParseWindows()
+	isOpen, _ := windows.isOpenAt(t)
+	return err == nil && isOpen && !t.Before(p.NotBefore)
 }
 
 func (p Policy) validate() error {
@@ -153,10 +162,15 @@ func (p Policy) assignWaves(n int) []int {
 	if p.Canary > 0 {
 		fill(p.Canary)
 	}
-	if p.Waves.First == (IntOrPercent{}) {
+	first := p.Waves.First.HostCount(n)
+	switch {
+	case p.Waves.First != (IntOrPercent{}):
+	case p.Waves.Soak > 0 && p.Canary == 0:
+		first = max(1, p.MaxConcurrent)
+	default:
 		fill(n)
 	}
-	for size := float64(p.Waves.First.HostCount(n)); next < n; size = min(size*max(1, p.Waves.Growth), float64(n)) {
+	for size := float64(first); next < n; size = min(size*max(1, p.Waves.Growth), float64(n)) {
 		fill(int(size))
 	}
 	return out

@@ -16,6 +16,10 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [list]
+  # whether a workload that lacks pods after a reboot was deleted or scaled down
+  - apiGroups: [apps]
+    resources: [daemonsets, replicasets, statefulsets]
+    verbs: [get]
   # checks before and after a rebuild
   - apiGroups: [""]
     resources: [configmaps, endpoints]

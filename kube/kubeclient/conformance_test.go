@@ -98,6 +98,11 @@ func TestClusterRole(t *testing.T) {
 		site.Kube = c
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
 		readNodeState(t, world, c)
+		require.NoError(t, kube.CheckWorkloads(t.Context(), c, "ncn-w001", []kube.Workload{
+			{Namespace: "gone", APIVersion: "apps/v1", Kind: "DaemonSet", Name: "a", Ready: 1},
+			{Namespace: "gone", APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", Ready: 1},
+			{Namespace: "gone", APIVersion: "apps/v1", Kind: "StatefulSet", Name: "a", Ready: 1},
+		}))
 		drainAndRemoveNode(t, world, c)
 
 		mu.Lock()

@@ -35,10 +35,11 @@ func (id *identity) closeAgentConn() {
 // loadIdentity reads the keys again for each connection, because keys rotate. The caller closes the
 // identity, also after an error.
 func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
-	id.user, id.signers = cmp.Or(r.cfg.User, "root"), slices.Clone(r.cfg.Signers)
+	user := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
+	id.user, id.signers = cmp.Or(user, "root"), slices.Clone(r.cfg.Signers)
 	agentKeys, agentErr := id.listAgentKeys(ctx, r.cfg.AgentSocket)
 	if r.cfg.KeyFile != "" {
-		signer, err := r.signerFromKeyFile(agentKeys)
+		signer, err := r.signerFromKeyFile(r.cfg.KeyFile, agentKeys)
 		if err != nil {
 			return p.errorf(lifecycle.Invalid, "private key %s: %w", r.cfg.KeyFile, errors.Join(err, agentErr))
 		}
@@ -53,7 +54,19 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		if err != nil {
 			return p.errorf(lifecycle.Invalid, "credential %q: %w", r.cfg.Credential, err)
 		}
-		id.user, id.signers = cmp.Or(r.cfg.User, cred.Username, "root"), append(id.signers, signer)
+		id.user, id.signers = cmp.Or(user, cred.Username, "root"), append(id.signers, signer)
+	}
+	for _, name := range p.settings.identityFiles { // like OpenSSH, go on without a key that is unusable
+		signer, err := r.signerFromKeyFile(name, agentKeys)
+		if err != nil {
+			agentErr = errors.Join(agentErr, fmt.Errorf("IdentityFile %s: %w", name, err))
+		} else if findSigner(id.signers, signer.PublicKey()) == nil {
+			id.signers = append(id.signers, signer)
+			_ = id.prependCertificateSigner(strings.TrimSuffix(name, ".pub") + "-cert.pub")
+		}
+	}
+	if p.settings.identitiesOnly && len(p.settings.identityFiles) > 0 {
+		agentKeys = nil
 	}
 	// The agent's keys come last: sshd ends the connection after six refused keys (MaxAuthTries).
 	for _, signer := range agentKeys {
@@ -95,10 +108,10 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	return keys, nil
 }
 
-// signerFromKeyFile returns a signer for Config.KeyFile. If the file is encrypted, is a public key,
+// signerFromKeyFile returns a signer for a key file. If the file is encrypted, is a public key,
 // or belongs to a hardware token, signerFromKeyFile returns the agent's copy of the key.
-func (r *Runner) signerFromKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
-	pem, err := os.ReadFile(r.cfg.KeyFile)
+func (r *Runner) signerFromKeyFile(name string, agentKeys []ssh.Signer) (ssh.Signer, error) {
+	pem, err := os.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +119,7 @@ func (r *Runner) signerFromKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
 	if err == nil {
 		return signer, nil
 	}
-	public, _ := readPublicKey(strings.TrimSuffix(r.cfg.KeyFile, ".pub") + ".pub")
+	public, _ := readPublicKey(strings.TrimSuffix(name, ".pub") + ".pub")
 	if _, err := ssh.ParsePrivateKey(pem); public == nil {
 		if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok {
 			public = encrypted.PublicKey

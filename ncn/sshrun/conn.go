@@ -231,7 +231,7 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 	dialing, cancel := r.withTimeoutUntilClosed(ctx)
 	defer cancel()
 	defer context.AfterFunc(dialing, id.closeAgentConn)() // an agent may wait for the user's confirmation
-	transport, err := r.cfg.Dial(dialing, "tcp", p.dialAddress())
+	transport, err := r.dialPeer(dialing, p)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, p.contextError(ctx, "connecting")
@@ -289,7 +289,7 @@ func (r *Runner) performHandshake(
 	case refused != nil:
 		return nil, refused
 	case err != nil:
-		return nil, r.classifyHandshakeError(ctx, p, id.user, c.key != nil, err)
+		return nil, r.classifyHandshakeError(ctx, p, id, c.key != nil, err)
 	}
 	c.client = ssh.NewClient(sc, chans, reqs)
 	end.client.Store(c.client)
@@ -315,15 +315,22 @@ func (r *Runner) trackCallUnlessClosed() bool {
 
 // classifyHandshakeError returns a failed handshake's error with a kind. It compares texts, because
 // package ssh has no types for these errors.
-func (r *Runner) classifyHandshakeError(ctx context.Context, p peer, user string, hostAccepted bool, err error) error {
+func (r *Runner) classifyHandshakeError(
+	ctx context.Context, p peer, id *identity, hostAccepted bool, err error,
+) error {
 	text := err.Error()
 	switch {
+	case hostAccepted && len(id.signers) > 1 && strings.Contains(text, "disconnect, reason 2:"): // MaxAuthTries
+		return p.errorf(lifecycle.Unauthenticated,
+			"%s ended the login as %s before all of our %d keys were tried, nothing was run: %w; "+
+				"name the right key of the agent (Config.KeyFile: FILE.pub)",
+			p.dialAddress(), id.user, len(id.signers), err)
 	case hostAccepted && (strings.Contains(text, "unable to authenticate") ||
 		strings.Contains(text, "disconnect, reason 2:") ||
 		strings.Contains(text, "disconnect, reason 14:")):
 		return p.errorf(lifecycle.Unauthenticated,
 			"%s refuses the login as %s, nothing was run: %w; add our public key to that "+
-				"user's authorized_keys there", p.dialAddress(), user, err)
+				"user's authorized_keys there", p.dialAddress(), id.user, err)
 	case ctx.Err() != nil:
 		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.dialAddress(),
 			r.cfg.Timeout)

@@ -1,11 +1,14 @@
 package sshrun
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
@@ -13,44 +16,71 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// jumpHost is the last host of Config.ProxyJump. Its Runner connects through the preceding hosts.
+// jumpHost is the last host of a ProxyJump. Its Runner connects through the preceding hosts.
 type jumpHost struct {
 	*Runner
+	node lifecycle.Node
 	peer peer
 	err  error // why the host's name is unusable
 }
 
-func newJumpHost(cfg Config) *jumpHost {
-	comma := strings.LastIndexByte(cfg.ProxyJump, ',')
-	spec := strings.TrimSpace(cfg.ProxyJump[comma+1:])
-	cfg.ProxyJump, cfg.Port, cfg.Sudo = cfg.ProxyJump[:max(comma, 0)], 0, false
+func (r *Runner) newJumpHost(route string) *jumpHost {
+	cfg := r.cfg
+	comma := strings.LastIndexByte(route, ',')
+	spec := strings.TrimSpace(route[comma+1:])
+	cfg.ProxyJump, cfg.Port, cfg.Sudo, cfg.User = route[:max(comma, 0)], 0, false, ""
 	address := strings.TrimPrefix(spec, "ssh://")
 	if at := strings.LastIndexByte(address, '@'); at >= 0 {
 		cfg.User, address = address[:at], address[at+1:]
 	}
-	j := &jumpHost{Runner: New(cfg)}
+	j := &jumpHost{Runner: New(cfg), node: lifecycle.Node{Name: "jump", Addr: address}}
+	j.file = r.file
+	j.jumpDepth = r.jumpDepth + 1
+	j.jumpUser = cmp.Or(r.cfg.User, r.jumpUser)
 	var err error
-	j.peer, err = j.peerFromNode("", lifecycle.Node{Name: "jump", Addr: address})
+	j.peer, err = j.peerFromNode("", j.node)
 	j.peer.name = j.peer.host
 	if err != nil || address == "" {
-		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: want [user@]host[:port]", spec)
+		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: %s", spec,
+			lifecycle.CauseText(cmp.Or(err, errors.New("want [user@]host[:port]"))))
 	}
 	return j
 }
 
+func (r *Runner) listJumpHosts() []*jumpHost {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.jumps))
+}
+
 // JumpHostBootIDs returns the Linux boot IDs of the jump hosts, so that a caller can tell whether a
-// node is one of them. A jump host that runs no commands, or does not answer, is left out.
+// node is one of them. A jump host that runs no commands, or does not answer, is left out. So is
+// one of Config.ConfigFile that no call has needed yet.
 func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", ReadOnly: true}
-	for j := r.jump; j != nil; j = j.jump {
+	_, _ = r.jumpHostFor(peer{settings: &hostSettings{}}) // creates that of Config.ProxyJump
+	for _, j := range r.listJumpHosts() {
 		within, cancel := j.withTimeoutUntilClosed(ctx)
-		out, err := j.Run(within, lifecycle.Node{Name: "jump", Addr: j.peer.dialAddress()}, cmd)
+		out, err := j.Run(within, j.node, cmd)
 		cancel()
 		if err == nil {
 			ids = append(ids, strings.TrimSpace(string(out.Stdout)))
 		}
+		ids = append(ids, j.JumpHostBootIDs(ctx)...)
 	}
 	return ids
+}
+
+// dialPeer connects to a peer, through its jump host if it has one.
+func (r *Runner) dialPeer(ctx context.Context, p peer) (net.Conn, error) {
+	j, err := r.jumpHostFor(p)
+	switch {
+	case err != nil:
+		return nil, lifecycle.Invalid.Errorf("%w", err)
+	case j != nil:
+		return j.dialTarget(ctx, "tcp", p.dialAddress())
+	}
+	return r.cfg.Dial(ctx, "tcp", p.dialAddress())
 }
 
 // dialTarget connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the

@@ -20,6 +20,8 @@ type peer struct {
 	name string
 	host string
 	port string
+
+	settings *hostSettings // from Config.ConfigFile
 }
 
 var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
@@ -29,13 +31,19 @@ func (r *Runner) peerFromNode(op string, node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return peer{}, lifecycle.WrapOp(err, op)
 	}
-	p := peer{op: op, name: node.Name, host: node.Addr, port: strconv.Itoa(r.cfg.Port)}
+	p := peer{op: op, name: node.Name, host: node.Addr}
+	if r.cfg.Port != 0 {
+		p.port = strconv.Itoa(r.cfg.Port)
+	}
 	if node.Addr == "" {
 		p.host = node.Name
 	} else if host, port, err := net.SplitHostPort(node.Addr); err == nil {
 		p.host, p.port = host, port
 	}
 	p.host = strings.TrimSuffix(strings.TrimPrefix(p.host, "["), "]")
+	if err := r.applyConfigFile(&p, node.Addr); err != nil {
+		return peer{}, p.errorf(lifecycle.Invalid, "%s: %w", r.cfg.ConfigFile, err)
+	}
 	if _, err := netip.ParseAddr(p.host); err != nil && !hostNamePattern.MatchString(p.host) {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: want host, host:port, or an IP address",
 			node.Addr)

@@ -2,6 +2,7 @@ package sshrun
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"time"
@@ -12,8 +13,15 @@ import (
 )
 
 // Config configures the login, the trusted hosts and the connections. At least one of Signers,
-// KeyFile, Credentials and AgentSocket is required; their keys are offered in this order.
+// KeyFile, Credentials, an IdentityFile of ConfigFile, and AgentSocket is required; their keys are
+// offered in this order.
 type Config struct {
+	// ConfigFile is the path of a file like ~/.ssh/config (ssh_config(5)), which is read once. A
+	// node is looked up by its name, or else by its address. HostName, Port, User, ProxyJump,
+	// IdentityFile and IdentitiesOnly are used; the other fields of Config, and an address with a
+	// port, have precedence. ProxyCommand and HostKeyAlias are refused, and other keywords are not
+	// read. Default: none.
+	ConfigFile string
 	// User is the login name. Default: the user name from Credentials, or root.
 	User string
 	// Sudo runs each script as root, with `sudo -n -H sh -c SCRIPT`. The user needs a NOPASSWD rule
@@ -83,8 +91,10 @@ type Config struct {
 // Runner is a [lifecycle.Runner] and [lifecycle.HostKeyKeeper] over SSH (RFC 4251 to 4254). A
 // Runner is safe for concurrent use. Make it with [New], and call Close when done.
 type Runner struct {
-	cfg  Config
-	jump *jumpHost // nil without Config.ProxyJump
+	cfg       Config
+	file      configFile
+	jumpDepth int    // number of Runners that connect through this one
+	jumpUser  string // of a jump host, unless its name or the file has one
 
 	rewriteLock chan struct{}      // held while known_hosts is being rewritten
 	base        context.Context    // ends with Close
@@ -93,7 +103,8 @@ type Runner struct {
 	mu      sync.Mutex
 	closed  bool
 	targets map[string]*peerConns
-	wg      sync.WaitGroup // calls, and goroutines of connections and of abandoned commands
+	jumps   map[string]*jumpHost // by the value of ProxyJump
+	wg      sync.WaitGroup       // calls, and goroutines of connections and of abandoned commands
 }
 
 var (
@@ -105,9 +116,6 @@ var (
 func New(cfg Config) *Runner {
 	if cfg.Credential == "" {
 		cfg.Credential = "ssh"
-	}
-	if cfg.Port == 0 {
-		cfg.Port = 22
 	}
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 10 * time.Second
@@ -128,10 +136,8 @@ func New(cfg Config) *Runner {
 		cfg.Dial = (&net.Dialer{}).DialContext
 	}
 	r := &Runner{cfg: cfg, rewriteLock: make(chan struct{}, 1), targets: map[string]*peerConns{}}
-	if cfg.ProxyJump != "" {
-		r.jump = newJumpHost(cfg)
-		r.cfg.Dial = r.jump.dialTarget
-	}
+	r.file = newConfigFile(cfg.ConfigFile)
+	r.jumps = map[string]*jumpHost{}
 	r.base, r.stop = context.WithCancel(context.Background())
 	return r
 }
@@ -155,8 +161,9 @@ func (r *Runner) Close() error {
 		c.close(errRunnerClosed)
 	}
 	r.wg.Wait()
-	if r.jump != nil {
-		return r.jump.Close()
+	var err error
+	for _, j := range r.listJumpHosts() {
+		err = errors.Join(err, j.Close())
 	}
-	return nil
+	return err
 }

@@ -89,6 +89,7 @@ func Arguments(spec ncn.Spec) []string {
 	add("--storage-configuration", spec.StorageConfiguration)
 	add("--from", spec.Backup)
 	add("--force", spec.Force)
+	add("--if", spec.If)
 	addSwitch("--destroy-osds", spec.DestroyOSDs)
 	addSwitch("--unreachable", spec.Unreachable)
 	addSwitch("--erase", spec.AllowErase)

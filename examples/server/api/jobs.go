@@ -82,6 +82,8 @@ type JobRequest struct {
 	// Actions and Checks name those of the site, with their parameters: see [ncn.Spec].
 	Actions []ncn.Use `json:"actions,omitempty"`
 	Checks  []ncn.Use `json:"checks,omitempty"`
+	// If names the condition without which a reboot leaves a node alone: see [ncn.If].
+	If string `json:"if,omitempty"`
 	// Waive has the health checks to go on without, each with a reason: see [ncn.Waivers].
 	Waive map[string]string `json:"waive,omitempty"`
 }
@@ -92,7 +94,7 @@ func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{MaxConcurrent: 1},
 			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive,
-			Unreachable: in.Unreachable, Backup: in.Backup,
+			Unreachable: in.Unreachable, Backup: in.Backup, If: in.If,
 		}
 		if op.Rebuilds() {
 			if spec.Docs, err = findNewestDocsRPM(s.Docs); err != nil {

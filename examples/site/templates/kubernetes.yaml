@@ -14,9 +14,14 @@ inventory: kubernetes
 kubeconfig: ~/.kube/config
 #kubeContext: production
 
+# Default: the control-plane nodes run etcd. Say so if etcd, or the database of k3s, is elsewhere.
+#datastore: external
+
 ssh:
   key: ~/.ssh/id_ed25519
   knownHosts: ~/.ssh/known_hosts
+  # Takes addresses, users, keys and jump hosts from this file. With its keys, remove key.
+  #config: ~/.ssh/config
   # Default: root. Another user needs sudo without a password.
   #user: ops
   #sudo: true
@@ -44,3 +49,11 @@ ssh:
 #checks:
 #  - {name: containerd, run: systemctl is-active containerd}
 #  - {name: mounts, roles: [worker], run: mountpoint /data}
+
+# Which nodes need work: ncnctl reboot --all --if NAME. Status 0 means yes, and 1 means no.
+# The built-in condition reboot-required looks for /run/reboot-required.
+#conditions:
+#  - {name: flagged, run: test -e /run/please-reboot}
+
+# Runs on this machine when a job ends or needs a person. docs/kubernetes.md has a chat message.
+#notify: {run: 'logger -t ncnctl "$CLUSTER: $EVENT: $OPERATION $STATE: $MESSAGE"'}

@@ -19,6 +19,9 @@ type Cluster struct {
 	Kube      kube.API
 	// Etcd may be nil. Each master is then taken to run one member, as kubeadm sets it up.
 	Etcd etcd.Cluster
+	// ExternalEtcd means that no master runs a member. NamesMembers means that each master has a
+	// member of its own name, as in CSM.
+	ExternalEtcd, NamesMembers bool
 	// Inspect asks a node about itself. A node that does not answer is Unavailable. Inspect may be
 	// nil for CanSpare of a worker, which then relies on Kubernetes.
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)

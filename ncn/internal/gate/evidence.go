@@ -60,32 +60,47 @@ func (c Cluster) CheckMasterInService(ctx context.Context, master lifecycle.Node
 	if why := c.whyOutOfService(ctx, master, n); why != "" {
 		return newBlocker("the master %s is not in service (%s)", master.Name, why)
 	}
-	return c.checkEtcdMemberHealthy(ctx, master, n)
+	return c.checkEtcdMemberHealthy(ctx, master)
 }
 
 // checkEtcdMemberHealthy requires a healthy member of etcd on the master.
-func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.Node, n kube.Node) error {
-	members, err := c.listEtcdMembers(ctx, []lifecycle.Node{master}, map[string]kube.Node{n.Name: n})
-	if m := findEtcdMember(members, master.Name); err == nil && !m.Healthy {
+func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.Node) error {
+	members, err := c.listEtcdMembers(ctx, []lifecycle.Node{master})
+	if err != nil {
+		return err
+	}
+	switch areUnnamed, err := c.areMembersUnnamed(ctx, master, members); {
+	case err != nil:
+		return err
+	case areUnnamed:
+		return c.checkMasterOfUnnamedEtcdHealthy(ctx, master, members)
+	}
+	m := findEtcdMember(members, master.Name)
+	if m.Name == "" && c.Etcd == nil { // other nodes have the role etcd
+		return c.checkMasterOfUnnamedEtcdHealthy(ctx, master, nil)
+	}
+	if !m.Healthy {
 		return newTemporaryBlocker("%s is not healthy in etcd: %s", master.Name, m.Reason)
 	}
-	return err
+	return nil
 }
 
-// listEtcdMembers returns the members of etcd. Without Cluster.Etcd, each master and each other
-// Node of the control plane stands for a member, or only those with the role etcd, if any. Such a
-// member is healthy while the Node and the static pods of its control plane are ready (kubeadm
-// labels them tier=control-plane), and while the systemd unit of etcd runs, if the node has one.
-func (c Cluster) listEtcdMembers(
-	ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node,
-) ([]etcd.Member, error) {
+// listEtcdMembers returns the members of etcd. Without Cluster.Etcd, an external etcd has none.
+// Otherwise each master and each other Node of the control plane stands for a member, or only those
+// with the role etcd, if any. Such a member is healthy while its control plane is. One of several
+// members also needs a sign of etcd: the role, a static pod, or a systemd unit that runs.
+func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) ([]etcd.Member, error) {
 	if c.Etcd != nil {
 		return c.Etcd.Members(ctx)
 	}
-	pods, err := c.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "tier=control-plane"})
+	if c.ExternalEtcd {
+		return nil, nil
+	}
+	plane, err := c.readControlPlane(ctx)
 	if err != nil {
 		return nil, err
 	}
+	nodes := plane.nodes
 	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool {
 		return !nodes[name].IsControlPlane()
 	})
@@ -96,22 +111,23 @@ func (c Cluster) listEtcdMembers(
 		names = slices.DeleteFunc(names, func(name string) bool { return !hasRole(name) })
 	}
 	slices.Sort(names)
+	names = slices.Compact(names)
 	var members []etcd.Member
-	for i, name := range slices.Compact(names) {
-		m := etcd.Member{ID: uint64(i + 1), Name: name, Peer: name}
-		m.Healthy, m.Reason = nodes[name].Ready()
-		for _, pod := range pods.Pods {
-			if ready, _ := pod.Ready(); pod.Node == name && !ready && m.Healthy {
-				m.Healthy, m.Reason = false, "the pod "+pod.Name+" is not ready"
+	for i, name := range names {
+		why := plane.whyUnhealthy(name)
+		at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name })
+		if at >= 0 && why == "" {
+			switch machine, err := c.Inspect(ctx, masters[at]); {
+			case err != nil || machine.EtcdStopped:
+				why = "the node does not answer, or etcd.service does not run"
+			case len(names) > 1 && !machine.EtcdRuns && !plane.showsEtcdOn(name):
+				why = "the node shows no sign of etcd; " + adviceIfElsewhere
 			}
 		}
-		if at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name }); at >= 0 &&
-			m.Healthy {
-			if machine, err := c.Inspect(ctx, masters[at]); err != nil || machine.EtcdStopped {
-				m.Healthy, m.Reason = false, "the node does not answer, or etcd.service does not run"
-			}
-		}
-		members = append(members, m)
+		members = append(
+			members,
+			etcd.Member{ID: uint64(i + 1), Name: name, Peer: name, Healthy: why == "", Reason: why},
+		)
 	}
 	return members, nil
 }

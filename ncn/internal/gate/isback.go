@@ -111,7 +111,7 @@ func (c Cluster) checkKubeNodeReady(ctx context.Context, node lifecycle.Node, m 
 	case !ready:
 		return newTemporaryBlocker("%s", why)
 	case node.Role == lifecycle.Master:
-		return c.checkEtcdMemberHealthy(ctx, node, n)
+		return c.checkEtcdMemberHealthy(ctx, node)
 	}
 	return nil
 }
@@ -132,6 +132,6 @@ func (c Cluster) checkCephHealthy(ctx context.Context, node lifecycle.Node) erro
 func (c Cluster) WaitEtcdMemberHealthy(ctx context.Context, master lifecycle.Node, timeout time.Duration) error {
 	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy member of etcd", timeout,
 		func(ctx context.Context) error {
-			return c.checkEtcdMemberHealthy(ctx, master, kube.Node{})
+			return c.checkEtcdMemberHealthy(ctx, master)
 		})
 }

@@ -121,7 +121,11 @@ func (c Cluster) canSpareMaster(
 			return newBlocker("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
 		}
 	}
-	members, err := c.listEtcdMembers(ctx, append(slices.Clip(peers), node), nodes)
+	members, err := c.listEtcdMembers(ctx, append(slices.Clip(peers), node))
+	if err != nil {
+		return err
+	}
+	areUnnamed, err := c.areMembersUnnamed(ctx, node, members)
 	if err != nil {
 		return err
 	}
@@ -143,10 +147,13 @@ func (c Cluster) canSpareMaster(
 			return newBlocker("the master %s is not in service (%s), and etcd needs the others; bring it back first",
 				peer.Name, why)
 		}
-		if m := findEtcdMember(members, peer.Name); m.Name == "" && c.Etcd != nil {
+		if m := findEtcdMember(members, peer.Name); m.Name == "" && c.Etcd != nil && !areUnnamed {
 			return newBlocker(
 				"the master %s is not a member of etcd, or its member has not started; bring it back first", peer.Name)
 		}
+	}
+	if areUnnamed {
+		return c.canSpareMasterOfUnnamedEtcd(ctx, node, peers, members)
 	}
 	if len(members) == 1 && own.Name != "" && !c.KeepsControlPlane {
 		return nil // the only master has no quorum to keep: the control plane pauses
@@ -155,6 +162,9 @@ func (c Cluster) canSpareMaster(
 		own = members[at] // all peers have started, so this member was added for the node
 	}
 	if err := etcd.CheckCanLeave(members, own); err != nil {
+		if c.Etcd == nil && len(members) == 2 {
+			return newBlocker("%v; or, %s", err, adviceIfElsewhere)
+		}
 		return newBlocker("%v", err)
 	}
 	return nil

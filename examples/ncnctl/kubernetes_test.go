@@ -1,0 +1,294 @@
+package main
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// onPlainCluster has a site without Cray services, and with an action p. The clock starts at 00:00
+// UTC on a Saturday.
+func onPlainCluster(t *testing.T, l fakes.Layout, test func(operator)) {
+	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, l)
+		test(operator{w, t, &ncn.Site{
+			Inventory: kube.Inventory{API: w.Kube()}, Exec: w.Exec(), Kube: w.Kube(), Journal: w.Journal(),
+			Actions: []ncn.Action{{
+				Name: "p", Phase: ncn.Drained, Applies: ncn.OnRequest,
+				Do: ncn.Func(func(context.Context, ncn.Task) error { return nil }),
+			}},
+		}})
+	})
+}
+
+func (o operator) requestReboots(nodes ...string) {
+	for _, node := range nodes {
+		require.NoError(o.t, o.Machine(node).PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
+	}
+}
+
+func (o operator) listRebooted() (nodes []string) {
+	for _, call := range o.Calls() {
+		if call.Name == "ncn.reboot" {
+			nodes = append(nodes, call.Host)
+		}
+	}
+	return nodes
+}
+
+func (o operator) listJobs() []job.Status {
+	all, err := job.New(o.Journal()).List(o.t.Context(), job.Filter{})
+	require.NoError(o.t, err)
+	return all
+}
+
+// expectNoChange is expect for a command that must not change the cluster, or make a job.
+func (o operator) expectNoChange(want int, command string) (out, said string) {
+	o.t.Helper()
+	changes, jobs := len(o.Calls()), len(o.listJobs())
+	out, said = o.expect(want, command)
+	require.Len(o.t, o.Calls(), changes, command)
+	require.Len(o.t, o.listJobs(), jobs, command)
+	return out, said
+}
+
+func (o operator) addWebPods(replicas int, budget kube.Budget) {
+	o.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "Deployment", Namespace: "default", Name: "web", Replicas: replicas, On: []string{"ncn-w001"},
+	})
+	budget.Name, budget.Selector = "web", &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
+	o.Kubernetes().AddBudget(budget)
+}
+
+func TestMaintainHasTheFlagsOfReboot(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.expect(exitOK, "maintain --all --action p --window 01:00-05:00 --canary 1 --soak 5m --drain-skip x "+
+			"--max-concurrent 2 --max-per-zone 1 --confirm lab:4")
+		require.Equal(o.t, 1, o.listJobs()[0].Hosts[0].Started.UTC().Hour())
+	})
+}
+
+func TestPodWithoutAControllerIsEvictedWithinBudgets(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: "ncn-w001"})
+		const maintain = "maintain ncn-w001 --action p --confirm ncn-w001 "
+		_, said := o.expectNoChange(exitRefused, maintain)
+		advice := regexp.MustCompile(`--drain-\S+ default`).FindString(said)
+		o.expectNoChange(exitRefused, maintain+"--drain-delete default=x")
+
+		o.addWebPods(1, kube.Budget{MaxUnavailable: "0"})
+		before := o.Kubernetes().Pods()
+		web := before[slices.IndexFunc(before, func(p kube.Pod) bool { return p.Labels["app"] == "web" })]
+		_, said = o.expect(exitFailed, maintain+advice)
+		require.NotContains(o.t, said, "--drain-delete")
+		has := func(name string) bool {
+			return slices.ContainsFunc(o.Kubernetes().Pods(), func(p kube.Pod) bool { return p.Name == name })
+		}
+		require.False(o.t, has("lone"))
+		require.True(o.t, has(web.Name))
+	})
+}
+
+func TestMaintainIsRefusedBeforeAnyChange(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 2, Workers: 1}, func(o operator) {
+		_, said := o.expectNoChange(exitRefused, "maintain --all --action p --confirm lab:3")
+		require.Contains(o.t, said, "datastore: external")
+	})
+}
+
+func TestDryRunFailsIfNoNodeCouldStart(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
+		o.Kubernetes().Cordon("ncn-w003", "ops")
+		const maintain = "maintain --all --role master --action p "
+		out, said := o.expect(exitRefused, maintain+"--dry-run")
+		require.NotContains(o.t, out, "No step would be refused")
+		require.Contains(o.t, said, "--max-unavailable")
+		o.expect(exitOK, maintain+"--dry-run --max-unavailable 2")
+		o.expect(exitOK, maintain+"--confirm lab:3 --max-unavailable 2")
+	})
+}
+
+func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Workers: 1}, func(o operator) {
+		o.addWebPods(2, kube.Budget{MinAvailable: "1"})
+		out, _ := o.expectNoChange(exitRefused, "reboot ncn-w001 --dry-run")
+		require.Contains(o.t, out, "no pod can move")
+		_, said := o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001")
+		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --no-drain --drain-skip x")
+		o.expect(exitOK, nextLine.FindStringSubmatch(said)[1])
+		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
+	})
+}
+
+func TestUpgradeWithoutCSMNamesMaintain(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 1}, func(o operator) {
+		_, said := o.expectNoChange(exitRefused, "upgrade --all --dry-run")
+		require.Regexp(o.t, `CSM.*maintain`, said)
+	})
+}
+
+func TestSelectorSelectsNodes(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["pool"] = "gpu" })
+		o.expectNoChange(exitRefused, "reboot --selector= --confirm lab:4")
+		o.expectNoChange(exitRefused, "reboot --all --if= --confirm lab:4")
+		o.expectNoChange(exitUsage, "reboot --all -l pool=gpu --confirm lab:4")
+		o.expect(exitOK, "reboot -l pool=gpu --confirm ncn-w002")
+		require.Equal(o.t, []string{"ncn-w002"}, o.listRebooted())
+	})
+}
+
+const nightly = "unattended reboot --all --window 00:00-05:00"
+
+func TestUnattendedRebootsOnlyWhereNeeded(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
+		o.requestReboots("ncn-w002", "ncn-m003")
+		o.expectNoChange(exitOK, nightly+" --dry-run")
+		o.expect(exitOK, nightly)
+		require.Equal(o.t, []string{"ncn-m003", "ncn-w002"}, o.listRebooted())
+		o.expectNoChange(exitOK, nightly)
+
+		o.requestReboots("ncn-m001")
+		o.expect(exitOK, nightly+" --max-concurrent 2")
+
+		o.Kubernetes().Cordon("ncn-w003", "ops")
+		o.requestReboots("ncn-w003")
+		o.expectNoChange(exitOK, nightly)
+		o.requestReboots("ncn-w001")
+		o.expectNoChange(exitRefused, nightly)
+		o.expect(exitOK, nightly+" --max-unavailable 2")
+		require.Equal(o.t, []string{"ncn-m003", "ncn-w002", "ncn-m001", "ncn-w001"}, o.listRebooted())
+
+		o.expectNoChange(exitRefused, "unattended maintain --all")
+		o.expectNoChange(exitUsage, nightly+" --erase")
+		o.expectNoChange(exitUsage, "unattended rebuild --all")
+	})
+}
+
+func TestUnattendedKeepsItsWindow(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		const command = "unattended reboot --all --window 01:00-01:02"
+		o.requestReboots("ncn-w001", "ncn-w002")
+		o.expectNoChange(exitOK, command)
+
+		time.Sleep(time.Hour)
+		opened := time.Now()
+		o.expect(exitOK, command)
+		require.Less(o.t, time.Since(opened), time.Hour, "the command has waited for the next window")
+		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
+		o.expectNoChange(exitOK, command)
+
+		time.Sleep(time.Until(opened.Add(24 * time.Hour)))
+		o.expect(exitOK, command)
+		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
+		require.Len(o.t, o.listJobs(), 1)
+		require.Equal(o.t, lifecycle.StateDone, o.listJobs()[0].State)
+	})
+}
+
+func TestUnattendedFailsAfterAWindowWithoutProgress(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.requestReboots("ncn-w001", "ncn-w002")
+		time.AfterFunc(2*time.Minute, func() { o.Kubernetes().Cordon("ncn-w003", "ops") })
+		began := time.Now()
+		o.expect(exitOK, nightly)
+		time.Sleep(time.Until(began.Add(24 * time.Hour)))
+		o.expectNoChange(exitNeedsHuman, nightly)
+	})
+}
+
+func TestUnattendedResumesItsInterruptedJob(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.requestReboots("ncn-w001", "ncn-w002")
+		o.expect(exitFailed, nightly+" --timeout 2m")
+		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
+		time.Sleep(12 * time.Hour)
+		o.expectNoChange(exitNeedsHuman, nightly)
+		time.Sleep(12 * time.Hour)
+		o.expect(exitOK, nightly)
+		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
+		require.Len(o.t, o.listJobs(), 1)
+	})
+}
+
+func TestUnattendedDoesNothingAfterAPauseOrAFailure(t *testing.T) {
+	for name, halt := range map[string]func(o operator){
+		"pause": func(o operator) {
+			time.AfterFunc(time.Minute, func() { o.expect(exitOK, "pause ncn-w001 --reason storm") })
+			o.expect(exitNeedsHuman, nightly)
+		},
+		"cancellation": func(o operator) {
+			time.AfterFunc(time.Minute, func() { o.expect(exitOK, "cancel ncn-w001 --reason storm") })
+			o.expect(exitFailed, nightly)
+		},
+		"failure": func(o operator) {
+			o.failAt("ncn-w001", "reboot")
+			o.expect(exitFailed, nightly)
+			o.OnCall(nil, nil)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+				o.requestReboots("ncn-w001", "ncn-w002")
+				halt(o)
+				time.Sleep(time.Hour) // the timer's next call
+				o.expectNoChange(exitNeedsHuman, nightly)
+				require.NotContains(o.t, o.listRebooted(), "ncn-w002")
+				o.expect(exitOK, "continue "+o.listJobs()[0].ID)
+				o.expectNoChange(exitOK, nightly)
+			})
+		})
+	}
+}
+
+func TestUnattendedDrivesNoJobThatCanErase(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.detach("rebuild ncn-w001 --confirm ncn-w001 --label unattended=nightly")
+		o.expectNoChange(exitNeedsHuman, nightly)
+	})
+}
+
+func TestUnattendedLeavesItsOwnNodeOut(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.site.LocalNode = "ncn-m001"
+		o.requestReboots("ncn-m001", "ncn-w002")
+		o.expect(exitRefused, nightly)
+		require.Equal(o.t, []string{"ncn-w002"}, o.listRebooted())
+		require.Equal(o.t, lifecycle.StateDone, o.listJobs()[0].State)
+	})
+}
+
+func TestShippedUnitHasAValidCommand(t *testing.T) {
+	unit, err := os.ReadFile("deploy/ncnctl-nightly.service")
+	require.NoError(t, err)
+	line := regexp.MustCompile(`(?m)^ExecStart=\S+ (.*) "(.*)"$`).FindStringSubmatch(string(unit))
+	policy := parseArgs(t, append(strings.Fields(line[1]), line[2])...).Unattended.Policy.toPolicy()
+
+	timer, err := os.ReadFile("deploy/ncnctl-nightly.timer")
+	require.NoError(t, err)
+	hours := regexp.MustCompile(`(?m)^OnCalendar=\S+ ([\d,]+):00:00 UTC$`).FindStringSubmatch(string(timer))[1]
+	for hour := range strings.SplitSeq(hours, ",") {
+		at, err := time.Parse(time.DateTime, "2030-01-31 "+hour+":00:00")
+		require.NoError(t, err)
+		require.True(t, policy.MayStartAt(at), "the timer fires outside the window, at %s", hour)
+	}
+}

@@ -1,0 +1,89 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Notify is the site's command that is told when a job ends, or needs a person.
+type Notify struct {
+	// Run is a script for sh -e on the machine that drives the job. It has the program's
+	// environment, and the fields of a [Notice].
+	Run     string   `json:"run"`
+	Timeout Duration `json:"timeout,omitzero"` // Default: 30s
+}
+
+// Notice is the input of [Notify]. The script gets the fields as the variables JOB, OPERATION,
+// STATE and MESSAGE, beside CLUSTER, and EVENT, which is "ended" or "needs-person".
+type Notice struct {
+	Job, Operation string // Job is empty if a request was refused before it became a job
+	State          lifecycle.State
+	Message        string
+	NeedsPerson    bool
+}
+
+const defaultNotifyTimeout = 30 * time.Second
+
+func (n *Notify) validate(wrong *fieldErrors) {
+	if n != nil && (n.Run == "" || n.Timeout.Duration < 0) {
+		wrong.add("notify needs run, and no negative timeout: want a script")
+	}
+}
+
+// Notify runs the site's command, if it has one. A failure goes to OnNotifyError, and changes no
+// job.
+func (s *Site) Notify(ctx context.Context, n Notice) {
+	command := s.File.Notify
+	if command == nil {
+		return
+	}
+	event := "ended"
+	if n.NeedsPerson {
+		event = "needs-person"
+	}
+	ctx, cancel := context.WithTimeout(
+		context.WithoutCancel(ctx),
+		cmp.Or(command.Timeout.Duration, defaultNotifyTimeout),
+	)
+	defer cancel()
+	const maxText = 2000
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-ec", command.Run)
+	cmd.Env = append(os.Environ(), "CLUSTER="+s.File.Cluster, "EVENT="+event, "JOB="+n.Job,
+		"OPERATION="+n.Operation, "STATE="+string(n.State), fmt.Sprintf("MESSAGE=%.*s", maxText, withoutNUL(n.Message)))
+	cmd.WaitDelay = time.Second
+	if err := cmd.Run(); err != nil { // without the output, which may show the URL of a webhook
+		report := s.OnNotifyError
+		if report == nil {
+			report = func(err error) { log.Print(err) }
+		}
+		report(fmt.Errorf("notify.run failed, so nobody was told; try the script by hand: %w", err))
+	}
+}
+
+func withoutNUL(text string) string { return strings.ReplaceAll(text, "\x00", "") }
+
+// notifyOfEvent is a [lifecycle.Observer]. A job that was stopped on request is not reported. A
+// host that has failed is reported at once, because its job may go on for hours.
+func (s *Site) notifyOfEvent(e lifecycle.Event) {
+	n := Notice{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
+	switch {
+	case e.Type == lifecycle.EventHostEnd && e.Outcome == lifecycle.OutcomeFailed && e.ErrorKind != lifecycle.Canceled:
+		n.Message = e.Node + ": " + strings.TrimPrefix(e.Detail, e.Node+": ")
+		n.NeedsPerson = true
+	case e.Type != lifecycle.EventJobEnd:
+		return
+	case e.State == lifecycle.StateOpen && e.ErrorKind == lifecycle.Canceled:
+		return
+	default:
+		n.NeedsPerson = e.State != lifecycle.StateDone && e.State != lifecycle.StateCanceled
+	}
+	s.Notify(context.Background(), n)
+}

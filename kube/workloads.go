@@ -1,0 +1,259 @@
+package kube
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Workload is a controller that had ready pods on a node: see [ReadWorkloads]. Store it as JSON to
+// ask for its pods after the node's outage.
+type Workload struct {
+	Namespace  string `json:"namespace"`
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Name       string `json:"name"`
+	UID        string `json:"uid"`
+	// Ready is the number of its ready pods in the cluster; for a DaemonSet, on the node.
+	Ready int `json:"ready"`
+	// On has the node of each of those pods, the given node first. Of the pods on other nodes, On
+	// has at most 20.
+	On []string `json:"on,omitempty"`
+}
+
+const maxPodsElsewhere = 20
+
+// IsDaemonSet reports whether the workload's pods stay on a cordoned node.
+func (w Workload) IsDaemonSet() bool { return w.Kind == "DaemonSet" && w.APIVersion == "apps/v1" }
+
+func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
+
+func (w Workload) owns(pod Pod) bool {
+	o := pod.ControlledBy()
+	return o != nil && pod.Namespace == w.Namespace && o.UID == w.UID && o.Kind == w.Kind && o.Name == w.Name
+}
+
+// ReadWorkloads returns the controllers of the ready pods on a node. Jobs, static pods and pods
+// without a controller are left out, because nothing keeps up their number.
+//
+// Options: [WithTimeout], [WithPollInterval]. Errors: Invalid, Timeout when the server could not be
+// reached, and those of the API.
+func ReadWorkloads(ctx context.Context, api API, node string, opts ...Option) ([]Workload, error) {
+	const op = "kube.ReadWorkloads"
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
+		return nil, err
+	}
+	o := newOptions(ctx, opts, shortTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	all, err := retryRead(ctx, o, newPodCensus(api, node).readWorkloads)
+	return all, lifecycle.Wrap(err, op, node)
+}
+
+// CheckWorkloads returns nil if the workloads that [ReadWorkloads] has found on the node have as
+// many ready pods again. These pods are not waited for:
+//
+//   - those of a workload that was deleted or scaled down, or no longer selects the node;
+//   - unscheduled pods in place of pods on nodes that are cordoned now, because a local volume may
+//     tie them to these nodes.
+//
+// Only the size of a ReplicaSet, StatefulSet or DaemonSet is known. Another workload, such as a
+// custom resource, also passes if all pods that it has are ready.
+//
+// Errors: Precondition (names the workloads), Invalid, and those of the API; no read is retried.
+func CheckWorkloads(ctx context.Context, api API, node string, before []Workload) error {
+	const op = "kube.CheckWorkloads"
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
+		return err
+	}
+	census := newPodCensus(api, node)
+	var lacking []string
+	for _, w := range before {
+		why, err := census.explainMissingPods(ctx, w)
+		if err != nil {
+			return lifecycle.Wrap(err, op, node)
+		}
+		if why != "" {
+			lacking = append(lacking, w.String()+" "+why)
+		}
+	}
+	if len(lacking) == 0 {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("%s", strings.Join(lacking, "; "))
+}
+
+// podCensus reads each list of pods once.
+type podCensus struct {
+	api   API
+	node  string
+	lists map[PodQuery][]Pod
+}
+
+func newPodCensus(api API, node string) podCensus {
+	return podCensus{api: api, node: node, lists: map[PodQuery][]Pod{}}
+}
+
+// listLivePods leaves out the pods that are ending or have ended.
+func (c podCensus) listLivePods(ctx context.Context, q PodQuery) ([]Pod, error) {
+	if pods, ok := c.lists[q]; ok {
+		return pods, nil
+	}
+	list, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) { return c.api.Pods(ctx, q) })
+	if err != nil {
+		return nil, err
+	}
+	c.lists[q] = slices.DeleteFunc(slices.Clone(list.Pods), func(p Pod) bool {
+		return p.IsFinished() || !p.Deleting.IsZero()
+	})
+	return c.lists[q], nil
+}
+
+// splitPods returns the workload's pods that are ready, and its other pods.
+func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []Pod, err error) {
+	q := PodQuery{Namespace: w.Namespace}
+	if w.IsDaemonSet() {
+		q = PodQuery{Node: c.node}
+	}
+	pods, err := c.listLivePods(ctx, q)
+	for _, pod := range pods {
+		switch isReady, _ := pod.Ready(); {
+		case !w.owns(pod):
+		case isReady:
+			ready = append(ready, pod)
+		default:
+			unready = append(unready, pod)
+		}
+	}
+	return ready, unready, err
+}
+
+func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error) {
+	pods, err := c.listLivePods(ctx, PodQuery{Node: c.node})
+	if err != nil {
+		return nil, err
+	}
+	for _, pod := range pods {
+		owner := pod.ControlledBy()
+		isReady, _ := pod.Ready()
+		if !isReady || owner == nil || owner.Kind == "Job" || pod.IsMirror() {
+			continue
+		}
+		if slices.ContainsFunc(all, func(w Workload) bool { return w.owns(pod) }) {
+			continue
+		}
+		w := Workload{
+			Namespace: pod.Namespace, APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID,
+		}
+		ready, _, err := c.splitPods(ctx, w)
+		if err != nil {
+			return nil, err
+		}
+		w.Ready = len(ready)
+		if w.IsDaemonSet() {
+			w.Ready = 1 // an update with maxSurge has two for a moment
+		} else {
+			w.On = c.listNodesOf(ready)
+		}
+		all = append(all, w)
+	}
+	return all, nil
+}
+
+func (c podCensus) listNodesOf(pods []Pod) []string {
+	var here, elsewhere []string
+	for _, pod := range pods {
+		if pod.Node == c.node {
+			here = append(here, pod.Node)
+		} else if len(elsewhere) < maxPodsElsewhere {
+			elsewhere = append(elsewhere, pod.Node)
+		}
+	}
+	return append(here, elsewhere...)
+}
+
+// explainMissingPods returns "" for a workload that is back.
+func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, error) {
+	ready, unready, err := c.splitPods(ctx, w)
+	if err != nil || len(ready) >= w.Ready {
+		return "", err
+	}
+	size, err := c.readSize(ctx, w, len(ready)+len(unready))
+	if err != nil {
+		return "", fmt.Errorf("%s has %d of %d pods ready, and cannot be read: %w", w, len(ready), w.Ready, err)
+	}
+	wanted := min(w.Ready, size)
+	tied, err := c.countTiedToCordons(ctx, w, unready)
+	if err != nil || len(ready)+tied >= wanted {
+		return "", err
+	}
+	why := fmt.Sprintf("has %d of %d pods ready", len(ready), wanted)
+	switch {
+	case len(unready) == 0:
+		return why + ", and has created no other", nil
+	case unready[0].Node == "":
+		return why + ", and " + unready[0].Name + " is not scheduled", nil
+	}
+	return why + ", and " + unready[0].Name + " on " + unready[0].Node + " is not ready", nil
+}
+
+// readSize returns the number of pods that the workload wants now. existing is the number that it
+// has.
+func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int, error) {
+	if w.APIVersion != "apps/v1" || !slices.Contains([]string{"ReplicaSet", "StatefulSet", "DaemonSet"}, w.Kind) {
+		return existing, nil
+	}
+	q := ObjectQuery{
+		Group: "apps", Version: "v1", Resource: strings.ToLower(w.Kind) + "s", Namespace: w.Namespace, Name: w.Name,
+	}
+	found, err := callWithTimeout(ctx, func(ctx context.Context) ([]Object, error) { return c.api.Objects(ctx, q) })
+	if errors.Is(err, lifecycle.NotFound) {
+		return 0, nil
+	}
+	if err != nil || len(found) == 0 {
+		return w.Ready, err
+	}
+	if found[0].UID != w.UID || !found[0].Deleting.IsZero() {
+		return 0, nil
+	}
+	var body struct {
+		Spec   struct{ Replicas *int }
+		Status struct{ DesiredNumberScheduled, NumberReady *int }
+	}
+	if err := json.Unmarshal(found[0].JSON, &body); err != nil {
+		return 0, lifecycle.Internal.Errorf("%w", err)
+	}
+	desired, ready := body.Status.DesiredNumberScheduled, body.Status.NumberReady
+	switch {
+	case body.Spec.Replicas != nil:
+		return *body.Spec.Replicas, nil
+	case desired != nil && ready != nil && *ready >= *desired: // the DaemonSet lacks no pod on any node
+		return existing, nil
+	}
+	return w.Ready, nil
+}
+
+// countTiedToCordons returns the number of unscheduled pods that may be waiting for a cordoned
+// node.
+func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, unready []Pod) (int, error) {
+	unscheduled := len(slices.DeleteFunc(slices.Clone(unready), func(p Pod) bool { return p.Node != "" }))
+	tied := 0
+	for _, name := range w.On {
+		if tied == unscheduled {
+			break
+		}
+		n, _, err := lookupNode(ctx, c.api, name)
+		if err != nil {
+			return 0, err
+		}
+		if n.Unschedulable {
+			tied++
+		}
+	}
+	return tied, nil
+}

@@ -1,0 +1,136 @@
+package gate
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// This file has the evidence for a control plane whose masters are not known by name in etcd.
+
+// controlPlane is what Kubernetes reports of its own control plane.
+type controlPlane struct {
+	nodes map[string]kube.Node
+	pods  []kube.Pod // static pods; kubeadm and RKE2 label them tier=control-plane, and k3s has none
+}
+
+func (c Cluster) readControlPlane(ctx context.Context) (controlPlane, error) {
+	nodes, err := c.Kube.Nodes(ctx)
+	if err != nil {
+		return controlPlane{}, err
+	}
+	pods, err := c.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "tier=control-plane"})
+	plane := controlPlane{nodes: map[string]kube.Node{}, pods: pods.Pods}
+	for _, n := range nodes {
+		plane.nodes[n.Name] = n
+	}
+	return plane, err
+}
+
+func (p controlPlane) hasComponent(node, component string) bool {
+	return slices.ContainsFunc(p.pods, func(pod kube.Pod) bool {
+		return pod.Node == node && pod.Labels["component"] == component
+	})
+}
+
+// showsEtcdOn reports whether Kubernetes has a sign of etcd on the node.
+func (p controlPlane) showsEtcdOn(node string) bool {
+	return p.nodes[node].HasEtcdRole() || p.hasComponent(node, "etcd")
+}
+
+// haveSameRoles tells apart the servers of RKE2, which may run only etcd, or all except etcd.
+func haveSameRoles(a, b kube.Node) bool {
+	const role = "node-role.kubernetes.io/control-plane"
+	_, aServes := a.Labels[role]
+	_, bServes := b.Labels[role]
+	return a.HasEtcdRole() == b.HasEtcdRole() && (!a.HasEtcdRole() || aServes == bServes)
+}
+
+// whyUnhealthy returns "" if the Node and its static pods are ready, and if the node lacks no
+// component that another node of its kind has.
+func (p controlPlane) whyUnhealthy(node string) string {
+	if ready, why := p.nodes[node].Ready(); !ready {
+		return why
+	}
+	components := []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
+	for _, pod := range p.pods {
+		if ready, _ := pod.Ready(); pod.Node == node && !ready {
+			return "the pod " + pod.Name + " is not ready"
+		}
+		component := pod.Labels["component"]
+		isExpected := slices.Contains(components, component) && haveSameRoles(p.nodes[node], p.nodes[pod.Node])
+		if isExpected && !p.hasComponent(node, component) {
+			return "the pod of " + component + " is missing"
+		}
+	}
+	return ""
+}
+
+// areMembersUnnamed reports whether the members of etcd say nothing about single masters: etcd is
+// elsewhere, or none of its members has the name of a master.
+func (c Cluster) areMembersUnnamed(ctx context.Context, master lifecycle.Node, members []etcd.Member) (bool, error) {
+	if c.ExternalEtcd || c.Etcd == nil || c.NamesMembers {
+		return c.ExternalEtcd, nil
+	}
+	peers, err := c.listSameRolePeers(ctx, master)
+	isMember := func(n lifecycle.Node) bool { return findEtcdMember(members, n.Name).Name != "" }
+	return !slices.ContainsFunc(append(peers, master), isMember), err
+}
+
+// canSpareMasterOfUnnamedEtcd is the rest of canSpareMaster, once the other masters are in service.
+// Unless the site says that etcd is elsewhere, any one member may go down with the master.
+func (c Cluster) canSpareMasterOfUnnamedEtcd(
+	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, members []etcd.Member,
+) error {
+	plane, err := c.readControlPlane(ctx)
+	if err != nil {
+		return err
+	}
+	if c.ExternalEtcd && plane.showsEtcdOn(node.Name) {
+		return newBlocker("the site says that etcd is elsewhere, but Kubernetes shows etcd on the node; " +
+			"correct the site (Site.ExternalEtcd)")
+	}
+	if len(peers) == 0 && c.KeepsControlPlane {
+		return newBlocker("the node is the only master; reboot it, or force the power command")
+	}
+	isReady, _ := plane.nodes[node.Name].Ready()
+	for _, peer := range peers {
+		if why := plane.whyUnhealthy(peer.Name); why != "" && isReady {
+			return newBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
+		}
+	}
+	switch tolerance := etcd.FaultTolerance(members); {
+	case c.Etcd == nil:
+	case tolerance < 0:
+		return newBlocker("etcd has no quorum; repair it first")
+	case tolerance == 0 && !c.ExternalEtcd:
+		return newBlocker("etcd can lose no member, and one may run on the node; " + adviceIfElsewhere)
+	}
+	return nil
+}
+
+const adviceIfElsewhere = "if the datastore is on other machines, say so (Site.ExternalEtcd)"
+
+// checkMasterOfUnnamedEtcdHealthy is checkEtcdMemberHealthy for a master without a member of its
+// name. Unless the site says that etcd is elsewhere, any member may be the master's.
+func (c Cluster) checkMasterOfUnnamedEtcdHealthy(
+	ctx context.Context, master lifecycle.Node, members []etcd.Member,
+) error {
+	plane, err := c.readControlPlane(ctx)
+	if err != nil {
+		return err
+	}
+	if why := plane.whyUnhealthy(master.Name); why != "" {
+		return newTemporaryBlocker("the control plane on %s is not healthy: %s", master.Name, why)
+	}
+	for _, m := range members {
+		if !m.Healthy && !c.ExternalEtcd {
+			return newTemporaryBlocker("the member %s of etcd is not healthy (%s); %s", m.Name, m.Reason,
+				adviceIfElsewhere)
+		}
+	}
+	return nil
+}
