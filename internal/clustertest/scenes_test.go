@@ -39,6 +39,7 @@ func TestCluster(t *testing.T) {
 	scene("script", c.runScriptThatReboots)
 	scene("killed", c.rebootKilledAndResumed)
 	scene("reboot", c.rebootWithControlPlaneLabel)
+	require.True(t, t.Run("nightly", func(t *testing.T) { c.rebootNightly(t, pods) }))
 
 	t.Run("the probe notices a power cut", func(t *testing.T) {
 		began := c.waitForPods(t, pods)
@@ -60,7 +61,7 @@ func (c *cluster) rebootWithControlPlaneLabel(t *testing.T) {
 	}
 	setLabel(new(""))
 	defer setLabel(nil)
-	require.Regexp(t, `n1 +master .* ready .*\nn2 +worker .* ready`, c.runNcnctl(t, "nodes"))
+	require.Regexp(t, `n1 +master +ready .*\nn2 +worker +ready`, c.runNcnctl(t, "nodes"))
 	c.runNcnctl(t, "doctor")
 	c.runNcnctl(t, "reboot n1 n2"+confirm)
 }
