@@ -25,6 +25,9 @@ type Command struct {
 	// ReadOnly declares that the script changes nothing. Package fakes then accepts the command
 	// outside a step's Do.
 	ReadOnly bool
+	// Fenced asks the runner to call [CheckLease] after it has connected, right before it sends the
+	// command. Set it for a change that must not come from a driver that has lost its run.
+	Fenced bool
 	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys
 	// form.
 	HostKeys []string

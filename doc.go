@@ -51,7 +51,7 @@
 //	    direct/            boots through BMCs, for sites without BOS
 //	ncn/        operations on management nodes (wipe, reboot, rebuild): one procedure, with a site's actions and checks
 //	    services/   checks of the cluster's services around the rebuild of a worker
-//	    internal/   the gates, and the steps by subject: disk, boot, ceph, controlplane, files, …
+//	    internal/   the gates, and the steps by subject: disk, boot, ceph, controlplane, files, permit, …
 //	    sshrun/     runs commands on nodes
 //	    csm/        the site's HTTP services: SLS inventory, CFS, CPS, goss, HSM locks, tokens; credentials in a file, in SCSD,
 //	                in Vault

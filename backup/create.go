@@ -29,6 +29,12 @@ type Info struct {
 	// Meta is the caller's own JSON, stored in the manifest. It must contain no secrets. Default:
 	// none.
 	Meta json.RawMessage
+	// Partial marks a backup that lacks some of the host's files, for example because the host was
+	// installed and not restored yet. [ApplyRetentionPolicy] never lets it replace another backup.
+	Partial bool
+	// Base is the prefix of the backup that has the files which a partial one lacks. That backup is
+	// kept until a good one is newer than the partial one. Default: none.
+	Base string
 }
 
 // Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax,
@@ -81,7 +87,10 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 	if err != nil {
 		return Manifest{}, err
 	}
-	m.Archive, m.Meta = name, info.Meta
+	m.Archive = name
+	m.Meta = info.Meta
+	m.Partial = info.Partial
+	m.Base = info.Base
 	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersionFor(m.Sealed), info.Host, info.XName, info.Run,
 		info.Created.UTC()
 	if info.Created.IsZero() {

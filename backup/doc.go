@@ -27,6 +27,7 @@
 // [Extract] unpacks a backup into a directory for inspection, and [PredictRestoreChanges] lists
 // what a restore changed. [List] and [Latest] find backups. [Remove] removes one backup, and
 // [ApplyRetentionPolicy] all that a policy does not keep, but never the last good one.
+// [InitStore] gives a store an identity, by which [StoreID] tells it from an empty or foreign one.
 //
 // [ValidateTar] checks the content of an archive when it is made and whenever it is read. Limits
 // apply to its size, entries, depth and compression ([WithLimits]). Devices, links that lead out of

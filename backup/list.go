@@ -40,7 +40,7 @@ func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 // listHostObjects returns the objects of all backups of host.
 func listHostObjects(ctx context.Context, store Store, host string) ([]Object, error) {
 	if store == nil {
-		return nil, lifecycle.Invalid.Errorf("the backup.Store is nil: set one, such as dirstore.New(…)")
+		return nil, errNilStore()
 	}
 	if err := lifecycle.CheckName(host); err != nil {
 		return nil, err

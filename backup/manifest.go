@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -49,9 +50,23 @@ type Manifest struct {
 	Absent        []string `json:"absent,omitempty"`  // requested paths that did not exist
 	Entries       []Entry  `json:"entries,omitempty"` // for a sealed backup, set only after decryption
 	// Meta is [Info.Meta]. It is not encrypted.
-	Meta json.RawMessage `json:"meta,omitempty"`
+	Meta    json.RawMessage `json:"meta,omitempty"`
+	Partial bool            `json:"partial,omitempty"` // see [Info]
+	Base    string          `json:"base,omitempty"`
 
 	Sum string `json:"sum"` // SHA-256 of the manifest with an empty sum, in hex
+}
+
+// emptyTarBytes is the size of the end marker, which is all that a tar without entries has.
+const emptyTarBytes = 1024
+
+// IsEmpty reports whether the backup is known to have no file or link. Of a sealed backup that was
+// not decrypted, only the size is known.
+func (m Manifest) IsEmpty() bool {
+	if m.Sealed != nil && len(m.Entries) == 0 {
+		return m.Bytes <= emptyTarBytes
+	}
+	return !slices.ContainsFunc(m.Entries, func(e Entry) bool { return e.Type != Dir })
 }
 
 // Type is the type of an [Entry].

@@ -57,7 +57,7 @@ func parsePrefix(prefix string) (parsedPrefix, error) {
 // checkStoreAndParsePrefix checks the arguments that all functions have, and parses the prefix.
 func checkStoreAndParsePrefix(store Store, prefix string) (parsedPrefix, error) {
 	if store == nil {
-		return parsedPrefix{}, lifecycle.Invalid.Errorf("the backup.Store is nil: set one, such as dirstore.New(…)")
+		return parsedPrefix{}, errNilStore()
 	}
 	return parsePrefix(prefix)
 }

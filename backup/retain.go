@@ -34,6 +34,7 @@ type Condition string
 // The conditions.
 const (
 	Good    Condition = "good"    // verified in this call
+	Partial Condition = "partial" // verified, but without files, or marked by [Info].Partial
 	Damaged Condition = "damaged" // the archive differs from the manifest, or the manifest is damaged
 	// may be good: written by a newer version, encrypted for other keys, or refused by the options
 	Unverified Condition = "unread"
@@ -58,18 +59,17 @@ type RetentionResult struct {
 // always kept. A good backup with a time in the future is kept, and does not count. If no backup is
 // good, none is removed, because a damaged backup may be all that is left.
 //
-// ApplyRetentionPolicy does not inspect the content: a backup of an erased node whose files were
-// not restored yet is good too. Until the restore, list the backup that has the files in
-// RetentionPolicy.Prefixes.
+// A partial backup never counts. It is removed once a good backup in its place would be, but only
+// if a good backup is newer.
 //
 // Like [Remove], ApplyRetentionPolicy removes the manifest before the archive. A crash in between
 // leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished
 // removes it later.
 //
 // Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with
-// the results, when no backup is good; and those of the store. After an error during verification,
-// nothing was removed. After an error during removal, Removed tells which backups are gone.
-// ApplyRetentionPolicy can be called again after any error.
+// the results, when no backup is good and the newest is not partial; and those of the store. After
+// an error during verification, nothing was removed. After an error during removal, Removed tells
+// which backups are gone. ApplyRetentionPolicy can be called again after any error.
 func ApplyRetentionPolicy(
 	ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option,
 ) ([]RetentionResult, error) {
@@ -87,7 +87,10 @@ func applyRetention(
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
-	if !slices.ContainsFunc(all, func(f storedBackup) bool { return f.Condition == Good }) {
+	if !hasCondition(all, Good) {
+		if all[0].Condition == Partial { // the host may have no files
+			return toRetentionResults(all), nil
+		}
 		return toRetentionResults(all), preconditionErrorf(
 			"no backup of the host is good, so none was removed: make one now; the newest, %s, is %s: %s",
 			all[0].Prefix, all[0].Condition, all[0].Reason)
@@ -100,6 +103,10 @@ func applyRetention(
 		return markRemovalFailed(all, all), err
 	}
 	return removeMarked(ctx, store, all)
+}
+
+func hasCondition(all []storedBackup, c Condition) bool {
+	return slices.ContainsFunc(all, func(f storedBackup) bool { return f.Condition == c })
 }
 
 func (k RetentionPolicy) validate(host string) error {
@@ -127,6 +134,7 @@ type storedBackup struct {
 	RetentionResult
 	parsedPrefix
 	hasManifest bool
+	base        string // see [Info]
 	archives    []Object
 }
 
@@ -207,9 +215,12 @@ func (f *storedBackup) verifyAndSetCondition(ctx context.Context, store Store, o
 		key := f.Prefix + "/" + m.archiveName()
 		strays = slices.DeleteFunc(f.archives, func(a Object) bool { return a.Key == key })
 		f.archives = []Object{{Key: key}} // the listing may be older than the archive
-		_, err = verifyArchive(ctx, store, f.Prefix, m, o)
+		m, err = verifyArchive(ctx, store, f.Prefix, m, o)
 	}
 	switch {
+	case err == nil && (m.Partial || m.IsEmpty()):
+		f.Condition, f.Reason = Partial, "it lacks files of the host"
+		f.base = m.Base
 	case err == nil:
 		f.Condition = Good
 	case errors.As(err, new(corruptionError)):
@@ -234,7 +245,14 @@ func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
 			}
 			good++
 		}
-		f.Removed, f.Reason = keep.shouldRemove(*f, good, newest.Sub(f.Time), now)
+		rank := good
+		if f.Condition == Partial {
+			rank++
+		}
+		if f.base != "" && good == 0 {
+			keep.Prefixes = append(slices.Clip(keep.Prefixes), f.base)
+		}
+		f.Removed, f.Reason = keep.shouldRemove(*f, rank, newest.Sub(f.Time), now)
 	}
 }
 
@@ -257,6 +275,8 @@ func (k RetentionPolicy) shouldRemove(
 		return k.DropUnfinished, f.Reason
 	case f.Time.After(now):
 		return false, "the time is in the future, because a clock is or was wrong: remove the backup by hand"
+	case good == 1 && f.Condition == Partial:
+		return false, joinReasons(f.Reason, "no good backup is newer")
 	case good == 1:
 		return false, "newest good backup"
 	case k.KeepLast == 0 && k.KeepWithin == 0:

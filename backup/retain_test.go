@@ -29,8 +29,8 @@ type retentionFixture struct {
 }
 
 // newRetentionFixture makes one backup per letter: g is good, d damaged, l without its archive, m
-// with a manifest that is not whole, v of a newer version, x refused by the options, and u
-// unfinished.
+// with a manifest that is not whole, v of a newer version, x refused by the options, u
+// unfinished, e empty, and p partial.
 func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 	t.Helper()
 	s := &retentionFixture{memoryStore: newMemoryStore(), now: created.Add(100 * day)}
@@ -43,7 +43,10 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 			items, opts = []tarEntry{fileEntry("f", "x"), symlinkEntry("l", "/dev/x")},
 				[]backup.Option{backup.AllowLinksTo("/dev")}
 		}
-		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run},
+		if letter == 'e' {
+			items, opts = nil, []backup.Option{backup.AllowEmpty()}
+		}
+		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run, Partial: letter == 'p'},
 			newWriteFunc(buildTar(t, items...)), opts...)
 		require.NoError(t, err)
 		switch letter {
@@ -89,6 +92,7 @@ func formatRetentionResults(all []backup.RetentionResult) string {
 	for _, r := range all {
 		letter := map[backup.Condition]string{
 			backup.Good: "g", backup.Damaged: "d", backup.Unverified: "n", backup.Unfinished: "u",
+			backup.Partial: "p",
 		}[r.Condition]
 		if r.Removed {
 			letter = strings.ToUpper(letter)
@@ -111,6 +115,8 @@ func TestRetain(t *testing.T) {
 		"the newest good one always stays": {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
 		"also when it is the only one":     {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},
 		"damaged ones do not count":        {"dgdgg", backup.RetentionPolicy{KeepLast: 2}, "dgdgG"},
+		"partial ones do not count":        {"ppgpgpg", backup.RetentionPolicy{KeepLast: 2}, "ppgpgPG"},
+		"partial ones are not the newest":  {"ppg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ppg"},
 		"damaged ones on request":          {"dgdgl", backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, "DgDgD"},
 		"damaged ones only":                {"dggg", backup.RetentionPolicy{DropDamaged: true}, "Dggg"},
 		"a manifest that is not whole":     {"mg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "Dg"},
@@ -493,4 +499,18 @@ func TestRestoreChanges(t *testing.T) {
 		return c.Effect == backup.Added
 	})
 	require.Equal(t, 1, added)
+}
+
+func TestBackupWithoutFilesReplacesNoOther(t *testing.T) {
+	s := newRetentionFixture(t, "eegg")
+	results, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1},
+		backup.AsOf(s.now), backup.AllowEmpty())
+	require.NoError(t, err)
+	require.Equal(t, "ppgG", formatRetentionResults(results))
+
+	s = newRetentionFixture(t, "pe") // a host without files
+	results, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1},
+		backup.AsOf(s.now), backup.AllowEmpty())
+	require.NoError(t, err)
+	require.Equal(t, "pp", formatRetentionResults(results))
 }

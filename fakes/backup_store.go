@@ -18,7 +18,13 @@ type storedObject struct {
 	modified time.Time
 }
 
-// Backups returns the cluster's object store.
+// The identity of the cluster's store, as [backup.InitStore] writes one.
+const (
+	storeIDKey = "store-id"
+	storeID    = "fake-store"
+)
+
+// Backups returns the cluster's object store, which has an ID already: see [backup.StoreID].
 func (c *Cluster) Backups() backup.Store { return objectStore{c} }
 
 type objectStore struct{ c *Cluster }

@@ -75,7 +75,8 @@ func (c *Cluster) Check() []Violation {
 // SetStoresForChecks sets the journal and the backup store that the checks read. Call
 // SetStoresForChecks if other processes change the cluster over the network, because these do not
 // use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10,
-// I14 and I20 are not checked for them. Wipes are identified by their tokens.
+// I14 and I20 are not checked for them, and I21 only for wipes, which are identified by their
+// tokens.
 func (c *Cluster) SetStoresForChecks(journal lifecycle.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

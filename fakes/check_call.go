@@ -25,6 +25,7 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	}
 	if m != nil {
 		m.recordRestartCommand(call)
+		m.checkPermitBeforeWrite(call)
 	}
 	if m != nil && call.Op == PowerSet {
 		c.checkAndTrackPowerCommand(m, call)

@@ -67,6 +67,7 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 		return
 	}
 	p.erasing = true
+	m.checkHasPermit(p.by.Run, "erases")
 	c.checkMasterMayStop(m, "is erased")
 	c.checkNoEvictablePods(m, p.by.Run, "is erased")
 	c.checkCanBootAgain(m, plan)

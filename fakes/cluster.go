@@ -132,7 +132,7 @@ func New(layout Layout) *Cluster {
 		byXName:       map[string]*Machine{},
 		byBMC:         map[string]*Machine{},
 		routes:        map[string]string{},
-		objects:       map[string]storedObject{},
+		objects:       map[string]storedObject{storeIDKey: {data: []byte(storeID + "\n")}},
 		outages:       map[string]lifecycle.Outage{},
 		mayStayArmed:  map[string]bool{},
 		refusedImages: map[string]bool{},

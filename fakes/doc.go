@@ -64,6 +64,10 @@
 //   - I20, proven before it serves: after a run has erased, restarted or powered a node, or has
 //     begun an action on it, no run uncordons the node until each action has succeeded, and each
 //     check for the return has passed since. A rebuild cordons the Node of the new installation.
+//   - I21, permit: a run of package ncn wipes a node, arms it, or starts a boot that erases it only
+//     under the newest permit in the store. That permit is the run's, is not spent, and names the
+//     node's installation, or has consent for a silent node that was not installed since. A run
+//     that has stored a permit changes the node's power only under that permit.
 //
 // [Machine.ConnectHardware] replaces a simulated machine by a virtual machine, or by a node of a
 // hardware lab.

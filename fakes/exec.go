@@ -2,6 +2,7 @@ package fakes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -233,8 +234,9 @@ func (c *Cluster) simulateScript(
 
 func (m *Machine) printIdentityAndState(w io.Writer) {
 	if f := m.files["/etc/cray/xname"]; f != nil {
-		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(),
-			f.ModTime.Nanosecond())
+		installed := cmp.Or(f.BirthTime, f.ModTime)
+		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), installed.Unix(),
+			installed.Nanosecond())
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
 	if !m.isCloudInitRunning() {

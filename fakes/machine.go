@@ -54,6 +54,8 @@ type Machine struct {
 
 	hardware *RealHardware // real hardware that replaces this machine, or nil
 
+	unpermittedBoot string // the breach of I21, if the boot that a run has started erases the machine
+
 	pendingPower   power.State         // target state of a power command, until a client reads this state
 	pendingPowerBy lifecycle.Execution // the step of that command
 	powerReplyLost bool                // the answer to a cycle or reset was lost, and the state was not read since

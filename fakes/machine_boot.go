@@ -77,7 +77,7 @@ func (m *Machine) bootFromDiskOrNetwork(boot int) {
 // runInitramfs simulates a network boot from the start of the kernel.
 func (m *Machine) runInitramfs(boot int) {
 	params, _ := m.c.bss.KernelCommandLine(m.node.XName)
-	armed := cmdline.NoWipeValue(params) != "1"
+	armed := isArmedByParams(params)
 	if armed {
 		m.c.checkArmedBootHasRun(m)
 		for _, d := range m.devices.Disks {
@@ -102,7 +102,8 @@ func (m *Machine) runInitramfs(boot int) {
 		strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
 		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
 	}
-	if armed || !m.devices.HasInstalledOS() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
+	if armed || !m.devices.HasInstalledOS() || resetsOverlay(params) {
+		m.checkErasingBootHasPermit()
 		m.installOS(params)
 	}
 	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
@@ -167,7 +168,7 @@ func (m *Machine) clearSystemState() {
 
 // startOS simulates the start of the operating system.
 func (m *Machine) startOS(params string) {
-	m.up = true
+	m.up, m.unpermittedBoot = true, ""
 	m.bootFinished = false
 	m.down = make(chan struct{})
 	m.cmdline = params
@@ -188,6 +189,9 @@ func (m *Machine) startOS(params string) {
 			m.putFile("/root/.ssh/id_rsa.pub", "ssh-rsa AAAA root@"+m.node.Name+"\n", 0o644)
 			m.putFile("/root/.ssh/authorized_keys", "ssh-ed25519 AAAA-of-the-operators ops\n", 0o600)
 		}
+	}
+	if xname := m.files["/etc/cray/xname"]; xname != nil { // csm-node-identity.sh writes it at each boot
+		xname.ModTime = m.c.clock.EventTime()
 	}
 	for name := range m.files { // files in memory are lost
 		if isPathUnder("/run", name) {
@@ -284,7 +288,7 @@ func (m *Machine) finishCloudInit() {
 	}
 	m.putFile(cloudInitDisabled, "", 0o644)
 	// a fake clock may stand still until the next change
-	m.files[cloudInitDisabled].ModTime = m.c.clock.Now().Add(-time.Nanosecond)
+	m.files[cloudInitDisabled].ModTime = m.c.clock.EventTime().Add(-time.Nanosecond)
 	m.putFile("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
 	m.putFile(cloudInitResult, "{}\n", 0o644)
 	if m.c.layout.PhoneHome {

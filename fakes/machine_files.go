@@ -21,6 +21,8 @@ type File struct {
 	Link     string // of a symbolic link
 	UID, GID int
 	ModTime  time.Time
+	// BirthTime is known only for the files that the system itself has created.
+	BirthTime time.Time
 }
 
 func (m *Machine) mkdirAll(name string, mode fs.FileMode) {
@@ -33,7 +35,8 @@ func (m *Machine) mkdirAll(name string, mode fs.FileMode) {
 
 func (m *Machine) putFile(name, data string, mode fs.FileMode) {
 	m.mkdirAll(path.Dir(name), 0o755)
-	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: m.c.clock.Now()}
+	now := m.c.clock.EventTime()
+	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: now, BirthTime: now}
 }
 
 // ReadFile returns the content of a file, also in /proc and /sys. Symbolic links are followed.

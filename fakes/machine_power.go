@@ -69,6 +69,9 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Power", b.Name, "there is no action %q", a)
 	}
+	if err := lifecycle.CheckLease(ctx); err != nil { // as packages ipmi and redfish do
+		return err
+	}
 	return f.withMachine(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
 		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
 			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name,

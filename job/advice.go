@@ -18,7 +18,8 @@ type Advice struct {
 	Reason string `json:"reason,omitempty"` // what to check, or when the remedy fits
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
 	Job    string `json:"job,omitempty"`    // for RemedyContinue of another job
-	// Kind and Spec describe the new job of RemedySubmit. Spec may have parameters of this job.
+	// Kind and Spec are the request of RemedySubmit and RemedyUpdate. Spec may have parameters of
+	// this job.
 	Kind string          `json:"kind,omitempty"`
 	Spec json.RawMessage `json:"spec,omitempty"`
 }
@@ -36,6 +37,7 @@ const (
 	RemedyHandOver     Remedy = "hand-over"     // continue on another node: see [Status].NeedsHandover
 	RemedyOtherProgram Remedy = "other-program" // continue with a program that has what Reason names
 	RemedySubmit       Remedy = "submit"        // submit Spec as a new job
+	RemedyUpdate       Remedy = "update"        // give Spec to [Service.Update], and drive the job
 )
 
 // SubmitAdvice returns the advice to submit a spec. host and reason may be empty.

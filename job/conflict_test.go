@@ -287,7 +287,7 @@ func TestUpdateOfABegunJobNeedsTheConsentOfItsKind(t *testing.T) {
 		s.broken["a"] = true
 		require.Error(t, p.Run(ctx, newFlashSpec("a"), job.WithID("j")))
 		definition := s.jobDefinition()
-		definition.CheckUpdate = nil
+		definition.Update = nil
 		err := job.New(s.store, job.Define(definition)).Update(ctx, "j", flashSpec{Hosts: []string{"a"}, Version: "2"})
 		require.ErrorIs(t, err, lifecycle.Precondition)
 	})

@@ -127,7 +127,7 @@ func (s *Service) reopenUnchanged(ctx context.Context, id string) error {
 
 // Update replaces the spec of a job that failed or was canceled, and reopens the job as
 // [Service.Continue] does. The new spec must have the same kind, and must keep the hosts that have
-// begun; see also [Definition].CheckUpdate.
+// begun; see also [Definition].Update.
 //
 // Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
 // that has begun is missing), NotFound, and those of [Service.Submit].
@@ -147,12 +147,8 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 		if _, err := s.restoreRunnableRollout(old); err != nil { // the new spec would lose what is missing
 			return nil, err
 		}
-		r, err := s.buildRolloutForRequest(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		kind, _ := s.findKind(req.kind) // resolve has found it
-		return r, kind.checkUpdate(statusFromRollout(old), r.Job.Args)
+		req.replaces = new(statusFromRollout(old))
+		return s.buildRolloutForRequest(ctx, req)
 	}), "job.Update")
 }
 

@@ -98,7 +98,7 @@ func (s *testSite) jobKind() job.Kind { return job.Define(s.jobDefinition()) }
 
 func (s *testSite) jobDefinition() job.Definition[flashSpec, struct{}] {
 	return job.Definition[flashSpec, struct{}]{
-		CheckUpdate: func(job.Status, flashSpec) error { return nil },
+		Update: func(context.Context, job.Status, *flashSpec, struct{}) (struct{}, error) { return struct{}{}, nil },
 		Claims: func(spec flashSpec, _ struct{}) []string {
 			if spec.NoClaims {
 				return nil

@@ -34,10 +34,10 @@ type Definition[S Spec, F any] struct {
 	// Claims returns the names that the job needs exclusively. A name that is not a host of the
 	// rollout stays claimed until the job ends. Default: the hosts.
 	Claims func(spec S, facts F) []string
-	// CheckUpdate returns an error if [Service.Update] must not give the job the new spec. Runs
-	// that have begun continue with their old steps and arguments. Default: refuse once a host has
-	// begun.
-	CheckUpdate func(old Status, spec S) error
+	// Update is Resolve for [Service.Update]: it refuses the new spec, or returns the job's new
+	// facts. Runs that have begun continue with their old steps and arguments. Default: refuse once
+	// a host has begun, and otherwise call Resolve.
+	Update func(ctx context.Context, old Status, spec *S, facts F) (F, error)
 	// CleanUp removes files and other resources of jobs that no longer exist. The service calls
 	// CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.
 	CleanUp func(context.Context, *Service) error
@@ -69,9 +69,8 @@ type Definition[S Spec, F any] struct {
 // [New].
 type Kind struct {
 	name        string
-	resolve     func(ctx context.Context, spec json.RawMessage) (rollout.Job, error)
+	resolve     func(ctx context.Context, spec json.RawMessage, old *Status) (rollout.Job, error)
 	build       func(id string, j rollout.Job) (*rollout.Rollout, error)
-	checkUpdate func(old Status, spec json.RawMessage) error
 	cleanUp     func(context.Context, *Service) error
 	newID       func() string
 	checkDriver func(j rollout.Job) error
@@ -85,9 +84,9 @@ type Kind struct {
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, options: d.Options, journal: d.Journal}
-	k.resolve = func(ctx context.Context, spec json.RawMessage) (j rollout.Job, err error) {
+	k.resolve = func(ctx context.Context, spec json.RawMessage, old *Status) (j rollout.Job, err error) {
 		err = guard.Call("Resolve", func() error {
-			j, err = d.resolveSpec(ctx, spec)
+			j, err = d.resolveSpec(ctx, spec, old)
 			return err
 		})
 		return j, err
@@ -116,30 +115,34 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		}
 		return s.Advice
 	}
-	k.checkUpdate = func(old Status, text json.RawMessage) error {
-		spec, err := decodeStrictJSON[S](text)
-		hasBegun := slices.ContainsFunc(old.Hosts, func(h HostStatus) bool { return h.Attempts > 0 })
-		if err == nil && d.CheckUpdate == nil && hasBegun {
-			err = lifecycle.Precondition.Errorf("job %s has begun, and cannot be changed; submit a new one", old.ID)
-		}
-		if err != nil || d.CheckUpdate == nil {
-			return err
-		}
-		return guard.Call("CheckUpdate", func() error { return d.CheckUpdate(old, spec) })
-	}
 	return k
 }
 
-func (d Definition[S, F]) resolveSpec(ctx context.Context, text json.RawMessage) (j rollout.Job, err error) {
+// readFacts returns the facts of a new job, or of the job old.
+func (d Definition[S, F]) readFacts(ctx context.Context, spec *S, old *Status) (facts F, err error) {
+	hasBegun := func(h HostStatus) bool { return h.Attempts > 0 }
+	switch {
+	case old != nil && d.Update != nil:
+		if facts, err = decodeStrictJSON[F](old.Facts); err != nil {
+			return facts, err
+		}
+		return d.Update(ctx, *old, spec, facts)
+	case old != nil && slices.ContainsFunc(old.Hosts, hasBegun):
+		return facts, lifecycle.Precondition.Errorf("job %s has begun, and cannot be changed; submit a new one", old.ID)
+	case d.Resolve != nil:
+		return d.Resolve(ctx, spec)
+	}
+	return facts, nil
+}
+
+func (d Definition[S, F]) resolveSpec(ctx context.Context, text json.RawMessage, old *Status) (j rollout.Job, err error) {
 	spec, err := decodeStrictJSON[S](text)
 	if err != nil {
 		return j, err
 	}
-	var facts F
-	if d.Resolve != nil {
-		if facts, err = d.Resolve(ctx, &spec); err != nil {
-			return j, err
-		}
+	facts, err := d.readFacts(ctx, &spec, old)
+	if err != nil {
+		return j, err
 	}
 	j.Kind = spec.JobKind()
 	if d.Operation != nil {

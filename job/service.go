@@ -104,10 +104,11 @@ func WithLabels(labels map[string]string) Option { return func(r *submitRequest)
 func WithID(id string) Option { return func(r *submitRequest) { r.id = id } }
 
 type submitRequest struct {
-	id     string
-	kind   string
-	spec   json.RawMessage
-	labels map[string]string
+	id       string
+	kind     string
+	spec     json.RawMessage
+	labels   map[string]string
+	replaces *Status // the job that [Service.Update] changes
 }
 
 func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
@@ -128,7 +129,7 @@ func (s *Service) buildRolloutForRequest(ctx context.Context, req submitRequest)
 	if err != nil {
 		return nil, err
 	}
-	j, err := kind.resolve(ctx, req.spec)
+	j, err := kind.resolve(ctx, req.spec, req.replaces)
 	if err != nil {
 		return nil, err
 	}

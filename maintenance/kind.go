@@ -63,8 +63,8 @@ func Kind(c Config) job.Kind {
 			}
 			return ncn.Definition(c.siteForSession("", m)).CheckDriver(f.Spec, f.Facts)
 		},
-		Advise:      c.advise,
-		CheckUpdate: checkSessionUpdateAllowed, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
+		Advise: c.advise,
+		Update: c.updateSession, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
 		Journal: nodes.Journal, Options: nodes.Options,
 	})
 }
@@ -90,6 +90,16 @@ func errNoSite() error {
 
 // JobKind returns "maintenance".
 func (Session) JobKind() string { return "maintenance" }
+
+func (c Config) updateSession(
+	ctx context.Context, old job.Status, session *Session, _ sessionFacts,
+) (sessionFacts, error) {
+	facts, err := c.resolveSession(ctx, session)
+	if err != nil {
+		return facts, err
+	}
+	return facts, checkSessionUpdateAllowed(old, *session)
+}
 
 func checkSessionUpdateAllowed(old job.Status, session Session) error {
 	was, err := job.SpecOf[Session](old)

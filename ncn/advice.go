@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // maxAdvisedNodes is the number of nodes that are asked for the advice on one job.
@@ -41,7 +42,7 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 			continue
 		}
 		if host.State == job.HostRefused && b.spec.Op.Rebuilds() {
-			overrides = append(overrides, b.adviseOverrides(ctx, n)...)
+			overrides = append(overrides, b.adviseDecisions(ctx, s, n)...)
 			continue
 		}
 		repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
@@ -139,17 +140,22 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		if p.Repair == OpRebuild && b.spec.Op.Rebuilds() {
 			spec = b.specForNode(n)
 		}
-		spec.Unreachable = p.Unreachable
+		reason := ""
+		if p.Unreachable {
+			spec.Unreachable, reason = spec.Hosts, lossReason
+		}
 		if host.State == job.HostDone {
 			spec.Actions = nil // they have run
 		}
 		mayOweAction := p.Repair == OpUncordon && host.State != job.HostDone && len(b.selection.Actions) > 0
 		if !mayOweAction || b.findRefusal(ctx, spec) == nil {
-			all = append(all, job.SubmitAdvice(spec, n.Node, ""))
+			all = append(all, job.SubmitAdvice(spec, n.Node, reason))
 		}
 	}
 	return all
 }
+
+const lossReason = "loses all changes since its last backup"
 
 // adviseRollback offers the earlier image for a node that is set to boot the job's image.
 func (b batch) adviseRollback(n NodeState) []job.Advice {
@@ -158,37 +164,89 @@ func (b batch) adviseRollback(n NodeState) []job.Advice {
 		return nil
 	}
 	spec := b.specForRepair(OpRollback, n)
-	spec.Unreachable = n.RunningImage == ""
-	return []job.Advice{job.SubmitAdvice(spec, n.Node, "or return to the earlier image")}
+	reason := "or return to the earlier image"
+	if slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable }) {
+		spec.Unreachable = spec.Hosts
+		reason += "; " + lossReason
+	}
+	return []job.Advice{job.SubmitAdvice(spec, n.Node, reason)}
 }
 
-// adviseOverrides answers the refusal of a rebuild that needs a person's decision. The node is
+// adviseDecisions answers the refusal of a rebuild that needs a person's decision. The node is
 // planned again, because the journal has a refusal only as text.
-func (b batch) adviseOverrides(ctx context.Context, n NodeState) (all []job.Advice) {
-	spec := b.specForNode(n)
-	for _, entry := range slices.Concat(b.selection.Actions, b.selection.Checks) {
-		isOfNode := entry.fitsRole(n.Role) && !entry.Phase.isOfJob()
-		if isOfNode && !b.site.fitsOp(entry.Name, spec.Op) { // only for upgrades, so a rebuild would drop it
-			return nil
+func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState) (all []job.Advice) {
+	node := n.Node
+	advise := func(spec Spec, reason string) job.Advice {
+		if s.State == lifecycle.StateDone { // within its failure budget, so it cannot be continued
+			own, decided := b.specForNode(n), spec.withDecisionsFor(node)
+			own.Unreachable, own.DestroyOSDs, own.Backup = decided.Unreachable, decided.DestroyOSDs, decided.Backup
+			return job.SubmitAdvice(own, node, reason)
 		}
+		advice := job.SubmitAdvice(spec, node, reason)
+		advice.Remedy = job.RemedyUpdate
+		return advice
 	}
-	refusal := b.findRefusal(ctx, spec)
+	if s.State == lifecycle.StateDone && b.hasEntryOnlyForUpgrades(n.Role) { // a rebuild would drop it
+		return nil
+	}
+	spec := b.spec.WithoutConsent()
+	refusal := b.findRefusalOfNextRun(ctx, node)
 	if silent, ok := errors.AsType[*UnreachableError](refusal); ok {
-		if silent.Alive {
+		switch {
+		case silent.MayBeInstalled:
+			all = append(all, job.Advice{
+				Remedy: job.RemedyCheck, Host: node, Reason: "if its console shows a boot under way, wait, then continue",
+			})
+		case silent.Alive:
 			return []job.Advice{
-				{Remedy: job.RemedyCheck, Host: n.Node, Reason: "the node seems to be alive; repair the access to it"},
+				{Remedy: job.RemedyCheck, Host: node, Reason: "the node seems to be alive; repair the access to it"},
 			}
 		}
-		spec.Unreachable = true
-		return []job.Advice{job.SubmitAdvice(spec, n.Node, "loses all changes since its last backup")}
+		spec.Unreachable = []string{node}
+		return append(all, advise(spec, lossReason))
+	}
+	if slices.Contains(b.spec.Unreachable, node) { // that consent still holds, or was not needed
+		spec.Unreachable = []string{node}
+	}
+	if risk, ok := errors.AsType[*OSDRiskError](refusal); ok {
+		spec.DestroyOSDs = append(slices.Clone(spec.DestroyOSDs), node)
+		if risk.Destroyed {
+			return []job.Advice{advise(spec, "removes the destroyed OSDs from Ceph")}
+		}
+		spec.Unreachable = []string{node}
+		return []job.Advice{
+			{Remedy: job.RemedyCheck, Host: node, Reason: "if both system disks are present, turn the node on"},
+			advise(spec, "destroys its OSDs, once Ceph has moved their data"),
+		}
 	}
 	if choice, ok := errors.AsType[*BackupChoiceError](refusal); ok {
 		for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
-			spec.Backup = from
-			all = append(all, job.SubmitAdvice(spec, n.Node, ""))
+			spec.Backup = mergeMaps(spec.Backup, map[string]string{node: from})
+			all = append(all, advise(spec, ""))
 		}
 	}
 	return all
+}
+
+func (b batch) hasEntryOnlyForUpgrades(role lifecycle.Role) bool {
+	return slices.ContainsFunc(slices.Concat(b.selection.Actions, b.selection.Checks), func(entry selected) bool {
+		isOfNode := entry.fitsRole(role) && !entry.Phase.isOfJob()
+		return b.spec.Op == OpUpgrade && isOfNode && !b.site.fitsOp(entry.Name, OpRebuild)
+	})
+}
+
+// findRefusalOfNextRun returns the error with which the continued job would refuse a node now.
+func (b batch) findRefusalOfNextRun(ctx context.Context, node string) error {
+	if isNil(b.site.Journal) {
+		return nil
+	}
+	status, err := rollout.Load(ctx, b.site.Journal, b.job)
+	for _, h := range status.Hosts.Hosts {
+		if at := slices.Index(hostsOf(b.members), node); h.Host == node && at >= 0 {
+			_, _, err = b.planMember(ctx, b.members[at], append(slices.Clone(h.EarlierRuns), h.Run))
+		}
+	}
+	return err
 }
 
 // findRefusal returns the error with which the spec of one node would be refused now.
@@ -204,9 +262,7 @@ func (b batch) findRefusal(ctx context.Context, spec Spec) error {
 // adviseNewJob offers a job for the remaining nodes, once continuing cannot help: the job is done,
 // or a node has failed twice.
 func (b batch) adviseNewJob(s job.Status) []job.Advice {
-	spec := b.spec
-	spec.Hosts = nil
-	spec.ExpectedDisks = nil // a person confirms the new plan
+	var hosts []string
 	var roles []lifecycle.Role
 	isStuck := false
 	for _, m := range b.nodes() {
@@ -216,24 +272,32 @@ func (b batch) adviseNewJob(s job.Status) []job.Advice {
 			isStuck = true
 		}
 		// An upgrade refuses an unused image, and only validates the nodes that are done.
-		isFinished := h.State == job.HostDone && spec.Op != OpUpgrade
+		isFinished := h.State == job.HostDone && b.spec.Op != OpUpgrade
 		if !isFinished && h.State != job.HostSkipped {
-			spec.Hosts = append(spec.Hosts, m.Host)
+			hosts = append(hosts, m.Host)
 			roles = append(roles, m.Role)
 		}
 	}
 	if !isStuck {
 		return nil
 	}
+	spec := b.spec.WithoutConsent().withOnlyHosts(hosts...)
 	keep := func(entry selected) bool { return slices.ContainsFunc(roles, entry.fitsRole) }
 	spec.Actions = keepUses(spec.Actions, b.selection.Actions, keep)
 	spec.Checks = keepUses(spec.Checks, b.selection.Checks, keep)
 	return []job.Advice{job.SubmitAdvice(spec, "", "or plan anew")}
 }
 
+// withOnlyHosts returns the spec of a new job for some hosts. A person confirms its disks anew.
+func (s Spec) withOnlyHosts(hosts ...string) Spec {
+	s.Hosts = hosts
+	s.ExpectedDisks = nil
+	return s.withDecisionsFor(hosts...)
+}
+
 // specForNode returns the job's rebuild, upgrade or rollback for one node.
 func (b batch) specForNode(n NodeState) Spec {
-	spec := b.spec.narrowToNode(lifecycle.Node{Name: n.Node, Role: n.Role})
+	spec := b.spec.WithoutConsent().narrowToNode(lifecycle.Node{Name: n.Node, Role: n.Role})
 	if b.spec.Op == OpRollback {
 		spec.Op = OpRollback
 	}

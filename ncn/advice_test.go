@@ -54,7 +54,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 			require.Equal(t, spec.Actions[1:], advised.Actions)
 			require.Equal(t, spec.Checks, advised.Checks)
 			require.Equal(t, spec.Waive, advised.Waive)
-			require.True(t, advised.Unreachable)
+			require.Equal(t, spec.Hosts, advised.Unreachable)
 		}
 		require.Equal(t, []ncn.Op{ncn.OpRollback, ncn.OpRebuild}, ops)
 		require.Empty(t, listAdvisedSpecs(t, cluster.Site()), "a program without the actions")

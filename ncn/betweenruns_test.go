@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -113,7 +114,7 @@ func TestLateResumeRestoresNothingOverAnEdit(t *testing.T) {
 }
 
 func TestDeadStorageNodeKeepsCephFilesThatAreNewerThanItsBackup(t *testing.T) {
-	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
 		p.writeFile("old")
 		p.mustRunVerbs(ncn.Backup)
 		p.writeFile("new")
@@ -121,5 +122,5 @@ func TestDeadStorageNodeKeepsCephFilesThatAreNewerThanItsBackup(t *testing.T) {
 		p.crashNode()
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		p.requireInService("new")
-	}, "ncn-s002")
+	})
 }

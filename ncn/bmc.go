@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
@@ -14,7 +15,7 @@ func (s *Site) newBMC(op Op, f *Facts) boot.BMC {
 		Power: s.Power, Machine: f.newMachine(s),
 		Device: power.PXE, LegacyBoot: s.LegacyBoot, NetworkFirst: s.NetworkFirst, Earlier: f.BootOverride,
 	}
-	if op == OpReboot && f.FromDisk && f.isInService() {
+	if f.bootsFromDisk(op) {
 		bmc.Device = power.Disk
 	}
 	if f.LeftOverride != "" {
@@ -23,8 +24,8 @@ func (s *Site) newBMC(op Op, f *Facts) boot.BMC {
 	return bmc
 }
 
-// readBootOverride records the override that the run restores. A run that continues a job takes
-// over what the failed run has not restored.
+// readBootOverride records the override that the run restores. The run takes over what a failed
+// run has not restored.
 func (r *factReader) readBootOverride(ctx context.Context) (err error) {
 	f := r.facts
 	boots := !f.Finishes && !f.UpToDate
@@ -34,15 +35,21 @@ func (r *factReader) readBootOverride(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if f.ReplacesRun == "" || r.site.Power == nil {
+	last := f.ReplacesRun
+	if boots && last == "" {
+		if last, err = r.site.findFailedBoot(ctx, f.Node.Name); err != nil {
+			return err
+		}
+	}
+	if last == "" || r.site.Power == nil {
 		return nil
 	}
-	failed, err := r.site.loadRuns(ctx, f.ReplacesRun)
-	if err != nil || !mayHaveLeftOverride(failed) {
+	failed, err := r.site.loadRuns(ctx, last)
+	if err != nil || !mayOweRestore(failed) {
 		return err
 	}
 	earlier := failed[0].facts
-	switch left := r.site.newBMC(r.spec.Op, &earlier).Device; {
+	switch left := r.site.newBMC(opOfKind(failed[0].Kind), &earlier).Device; {
 	case !boots:
 		f.BootOverride, f.LeftOverride = earlier.BootOverride, left
 	case f.BootOverride.Device == left:
@@ -51,17 +58,28 @@ func (r *factReader) readBootOverride(ctx context.Context) (err error) {
 	return nil
 }
 
-// mayHaveLeftOverride reports whether a failed run has not restored the boot override for certain.
-func mayHaveLeftOverride(failed history) bool {
-	succeeded := func(id string) bool {
-		outcome := failed.lastAttempt(id).Outcome
-		return outcome == lifecycle.OutcomeDone || outcome == lifecycle.OutcomeFound
+// findFailedBoot returns the node's newest rebuild or reboot, if that has begun and is not done.
+func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) {
+	if isNil(s.Journal) {
+		return "", nil
 	}
+	heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node})
+	at := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool {
+		return opOfKind(h.Kind).isOneOf(OpRebuild, OpReboot) && h.State != lifecycle.StateRefused
+	})
+	if at < 0 || heads[at].State == lifecycle.StateDone {
+		return "", err
+	}
+	return heads[at].Run, err
+}
+
+// mayOweRestore reports whether a failed run has not restored the boot override for certain.
+func mayOweRestore(failed history) bool {
 	if len(failed) > 0 && failed[0].facts.LeftOverride != "" {
-		return !succeeded("bmc-cleanup")
+		return !failed.hasSucceeded("bmc-cleanup")
 	}
-	hasBooted := succeeded("boot-script") || succeeded("boot")
-	return failed.wasAttempted("bmc-cleanup") && (!hasBooted || !succeeded("bmc-cleanup"))
+	hasBooted := failed.hasSucceeded("boot-script") || failed.hasSucceeded("boot")
+	return failed.wasAttempted("bmc-cleanup") && (!hasBooted || !failed.hasSucceeded("bmc-cleanup"))
 }
 
 // clearLeftOverride lets a plan without a boot restore the override for the job's failed run.

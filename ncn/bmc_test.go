@@ -226,3 +226,33 @@ func TestNetworkFirstIsRefusedAgainstAnOverride(t *testing.T) {
 		requireNotErased(t, w, m.Name())
 	})
 }
+
+func TestNewJobRestoresTheOverrideThatAFailedOneHasLeft(t *testing.T) {
+	runOnWorker(t, "sticky BMC", func(t *testing.T, p *nodeFixture) {
+		p.site.Power, p.site.LegacyBoot = deviceOnlyBMC{p.site.Power}, true
+		heal := p.failStep("remove")
+		require.Error(t, p.runVerb(ncn.Rebuild))
+		heal()
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
+		require.Equal(t, power.DeviceNone, overrideOf(t, p.Cluster, p.machine).Device)
+	})
+	runOnWorker(t, "persistent disk", func(t *testing.T, p *nodeFixture) {
+		earlier := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
+		require.NoError(t, p.Power().SetBoot(t.Context(), bmcOfNode(p.Cluster, p.name), earlier))
+		heal := p.failStep("remove")
+		require.Error(t, p.runVerb(ncn.Rebuild))
+		heal()
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
+		require.Equal(t, earlier, overrideOf(t, p.Cluster, p.machine))
+	})
+	runOnWorker(t, "persistent disk, continued twice", func(t *testing.T, p *nodeFixture) {
+		earlier := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
+		require.NoError(t, p.Power().SetBoot(t.Context(), bmcOfNode(p.Cluster, p.name), earlier))
+		jobs, id := p.failJobAt("remove", ncn.Spec{Op: ncn.OpRebuild})
+		repairBMC := p.breakBMC()
+		require.Error(t, p.continueJob(jobs, id))
+		repairBMC()
+		require.NoError(t, p.continueJob(jobs, id))
+		require.Equal(t, earlier, overrideOf(t, p.Cluster, p.machine))
+	})
+}

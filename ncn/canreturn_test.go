@@ -180,20 +180,6 @@ func TestRebootWithoutS3(t *testing.T) {
 	})
 }
 
-func TestRebootWithErasingNeedsTheSources(t *testing.T) {
-	const node = "ncn-w002"
-	withAllRoles(t, "of a node that is off", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		w.AllowArmed(node)
-		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, node)))
-		require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()))
-		p, err := s.Host(node).Plan(t.Context(), ncn.OpReboot, ncn.AllowErase())
-		require.NoError(t, err)
-		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, "ncn-s001")))
-		require.ErrorIs(t, s.Run(t.Context(), p), lifecycle.Precondition)
-		require.Equal(t, 1, w.Machine(node).Generation())
-	})
-}
-
 func TestKilledDuringTheBMCCheck(t *testing.T) {
 	const node = "ncn-w002"
 	for _, then := range []string{"cancel", "resume without the image"} {

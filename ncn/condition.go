@@ -123,7 +123,7 @@ func (p *planner) buildNotNeededPlan(id string) (*lifecycle.Plan, error) {
 
 func (p *planner) notNeededProcedure() procedure {
 	return procedure{runbook: func(r *runbook) {
-		r.addSteps(noOpStep("idle", p.facts.Node.Name+" needs no "+string(p.spec.Op)+" job"))
+		r.addSteps(noOpStep("idle", p.facts.Node.Name+" needs no "+string(p.facts.JobOp)+" job"))
 	}}
 }
 

@@ -120,8 +120,9 @@
 // # Recovery
 //
 // [Rebuild] begins at any state of a node, with any journal. A mark on the node and the manifest of
-// its newest backup tell where its files are, and the manifest has its labels, taints and earlier
-// image. See [Unreachable], [Rollback], [BackupChoiceError], and docs/recovery.md.
+// its newest backup tell where its files are, and the manifest has its labels and taints. The
+// backup store also has the node's permits, which name its earlier image.
+// See [Unreachable], [Rollback], [BackupChoiceError], and docs/recovery.md.
 //
 // # Safety
 //
@@ -130,7 +131,7 @@
 // made. Right before the erasing, they are selected again, and both selections must be equal. The
 // node itself erases only if its list of disks is then still byte for byte the checked one. Busy,
 // foreign and unknown disks refuse the wipe, and so do mounts that are not of the node's own
-// installation; there is no way to force it. Only [Unreachable] and [AllowErase] let an armed boot
+// installation; there is no way to force it. Only [Unreachable] lets an armed boot
 // erase disks that nobody has listed. Each wipe leaves a token on the node, so that a second
 // execution on the same boot does nothing.
 //

@@ -45,7 +45,9 @@ func ExampleRebuild() {
 	// safe-to-stop
 	// backup
 	// bmc-recheck
+	// permit
 	// wipe
+	// record-erased
 	// boot-parameters
 	// arm
 	// boot-device
@@ -55,6 +57,7 @@ func ExampleRebuild() {
 	// boot-script
 	// boot
 	// host-key
+	// spend-permit
 	// disarm
 	// rejoin
 	// restore
@@ -79,11 +82,11 @@ func ExampleKind() {
 		Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{MaxConcurrent: 2},
 	}
 	fmt.Println(jobs.Run(ctx, spec))
-	spec.DestroyOSDs = true
+	spec.Unreachable = []string{"ncn-w002"}
 	fmt.Println(jobs.Run(ctx, spec))
 	// Output:
 	// <nil>
-	// refused, nothing was changed: the operation backup does not use destroyOSDs; leave it out
+	// refused, nothing was changed: the operation backup does not use unreachable; leave it out
 }
 
 // A stopped run resumes at the step where it stopped, in this process or another one.

@@ -11,9 +11,9 @@ import (
 
 // Plan plans an operation for the node, with the options of its verb.
 func (h Host) Plan(ctx context.Context, op Op, opts ...Option) (*lifecycle.Plan, error) {
-	spec := newOptions(opts).spec
-	spec.Op, spec.Hosts = op, []string{h.Name}
-	plans, err := h.site.Plan(ctx, spec)
+	o := newOptions(opts)
+	o.setRequest(op, h.Name)
+	plans, err := h.site.Plan(ctx, o.spec)
 	if err != nil {
 		return nil, err
 	}

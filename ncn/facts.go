@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/docs"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
@@ -39,6 +40,7 @@ type Facts struct {
 	restartState
 
 	recoveryState
+	Permits *permit.Facts `json:"permits,omitempty"` // nil if the plan does not use the backup store
 
 	// the node in Kubernetes; zero if it is not there
 	Kube          kube.NodeSnapshot `json:"kube,omitzero"`
@@ -115,6 +117,8 @@ type recoveryState struct {
 	Finishes  bool `json:"finishes,omitempty"`
 	HalfBuilt bool `json:"halfBuilt,omitempty"` // an earlier rebuild has wiped the node, and is not complete
 
+	RisksOSDs bool `json:"risksOSDs,omitempty"` // the next image of a storage node: see [OSDRiskError]
+
 	RollsBack     bool       `json:"rollsBack,omitempty"`
 	RollbackImage *bss.Image `json:"rollbackImage,omitempty"`
 }
@@ -166,6 +170,13 @@ func (f Facts) nextImage(wanted *bss.Image) string {
 // would install a system is refused.
 func (f Facts) installsSystem(op Op) bool {
 	return op.Erases() || f.Armed || f.AwaitsInstall
+}
+
+// bootsFromDisk reports whether a reboot avoids the network: the node did so last time, or a
+// network boot could partition an OSD (see [OSDRiskError]).
+func (f Facts) bootsFromDisk(op Op) bool {
+	risksOSDs := f.RisksOSDs && f.Silent && !f.installsSystem(op)
+	return op == OpReboot && (risksOSDs || f.FromDisk && f.isInService())
 }
 
 // usesOptionalTransport reports whether the plan uses an optional transport, which the site had at

@@ -363,7 +363,7 @@ func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
 			other := w.Site()
 			other.Journal = journal.NewMemory()
 			require.Equal(t, lifecycle.StateRefused,
-				lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.AllowErase())))
+				lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node))))
 			require.NoError(t, s.Resume(t.Context(), run))
 		}, aMaster)
 	}

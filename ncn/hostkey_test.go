@@ -148,15 +148,13 @@ func TestRebuildWithoutPhoneHome(t *testing.T) {
 }
 
 func TestRebootRefusesAChangedHostKey(t *testing.T) {
-	for name, opts := range map[string][]ncn.Option{"plain": nil, "Erasing, but not armed": {ncn.AllowErase()}} {
-		runHostKeyTest(t, name, "ncn-w002", false, func(t *testing.T, s *hostKeyFixture) {
-			s.beforeStep("boot", s.mismatchKey)
-			began := time.Now()
-			require.ErrorIs(t, ncn.Reboot(t.Context(), s.host, opts...), lifecycle.Denied)
-			require.Less(t, time.Since(began), 10*time.Minute)
-			require.Empty(t, s.stored)
-		})
-	}
+	runHostKeyTest(t, "plain", "ncn-w002", false, func(t *testing.T, s *hostKeyFixture) {
+		s.beforeStep("boot", s.mismatchKey)
+		began := time.Now()
+		require.ErrorIs(t, ncn.Reboot(t.Context(), s.host), lifecycle.Denied)
+		require.Less(t, time.Since(began), 10*time.Minute)
+		require.Empty(t, s.stored)
+	})
 }
 
 func TestImpostorGetsOnlyTheInspection(t *testing.T) {
@@ -252,17 +250,15 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 			old := s.hostKeyFingerprint()
 			require.NoError(t, ncn.Drain(t.Context(), s.host))
 			require.NoError(t, ncn.Wipe(t.Context(), s.host, ncn.Worker))
-			var opts []ncn.Option
 			if state != "on" {
 				require.NoError(t, power.TurnOff(t.Context(), s.Power(), power.BMC{Host: s.machine.BMC()}))
-				opts = append(opts, ncn.AllowErase())
 			}
 			if state == "off, another UUID" {
 				s.forgeInspectLine("uuid 1")
-				require.ErrorIs(t, ncn.Reboot(t.Context(), s.host, opts...), lifecycle.Precondition)
+				require.ErrorIs(t, ncn.Reboot(t.Context(), s.host), lifecycle.Precondition)
 				require.Empty(t, s.stored)
 			} else {
-				require.NoError(t, ncn.Reboot(t.Context(), s.host, opts...))
+				require.NoError(t, ncn.Reboot(t.Context(), s.host))
 				s.requireNewKey(old)
 			}
 			require.NoError(t, kube.Uncordon(t.Context(), s.Kube(), s.host.Name, kube.UncordonAnyOwner()))

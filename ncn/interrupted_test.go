@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -60,25 +59,21 @@ func requireFileSurvivesReinstall(t *testing.T, m *fakes.Machine, name string, r
 
 // I4: a node that was disarmed in time still has its files, so the next rebuild makes a new backup.
 func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
-	for name, off := range map[string]bool{"worker": false, "worker that was off": true} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-				h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
-				require.NoError(t, ncn.Backup(t.Context(), drainByHand(t, w, h)))
-				if off {
-					turnOff(t, w, h.Name)
-				}
-				w.AllowArmed(h.Name)
-				require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), m.XName()))
-				_, err := cancelVerbAfter(t, w, "power-on", ncn.OpReboot, h, ncn.AllowErase())
-				require.Error(t, err)
-				requireFileSurvivesReinstall(t, m, "/root/.ssh/id_rsa", func() {
-					require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker))
-				})
+	t.Run("worker that was off", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+			h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
+			require.NoError(t, ncn.Backup(t.Context(), drainByHand(t, w, h)))
+			turnOff(t, w, h.Name)
+			_, err := cancelVerbAfter(t, w, "arm", ncn.OpRebuild, h, ncn.Worker, ncn.Unreachable())
+			require.Error(t, err)
+			turnOn(t, w, h.Name)
+			time.Sleep(time.Hour)
+			requireFileSurvivesReinstall(t, m, "/root/.ssh/id_rsa", func() {
+				require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker))
 			})
 		})
-	}
+	})
 	runOnStorageNode(t, "storage", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 		_, err := cancelVerbAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, ncn.DestroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
@@ -150,7 +145,6 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 		w.OnCall(nil, nil)
 		require.ErrorContains(t, lifecycle.Retry(t.Context(), rollout.RunID(run.Run, h.Name), ncn.Planner(w.Site()),
 			lifecycle.WithJournal(w.Journal())), "booted its old system")
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()), "booted its old system")
 	})
 }
 
@@ -179,7 +173,7 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 	runOnStorageNode(t, "the node is on again", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 		run := stopStorageRebuildAfter(t, w, "power-off", ncn.DestroyOSDs())
 		turnOn(t, w, h.Name)
-		require.ErrorContains(t, w.Site().Resume(t.Context(), run), "is on again")
+		require.ErrorIs(t, w.Site().Resume(t.Context(), run), lifecycle.Precondition)
 		for _, c := range w.Calls() {
 			require.NotContains(t, c.Detail, "metal.no-wipe=0")
 		}

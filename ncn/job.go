@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // Kind returns the kind of job that runs a [Spec] on the site:
@@ -54,16 +55,19 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 				return JobFacts{}, wrapRefusal(err, "ncn.Kind", "")
 			}
 			*spec = b.spec
-			return JobFacts{b.members, b.isIdle, b.selection}, nil
+			return JobFacts{b.members, b.store, b.isIdle, b.selection}, nil
+		},
+		Update: func(ctx context.Context, old job.Status, spec *Spec, facts JobFacts) (JobFacts, error) {
+			facts, err := updateConsent(ctx, site, old, spec, facts)
+			return facts, wrapRefusal(err, "ncn.Kind", "")
 		},
 		Rollout: func(id string, spec Spec, facts JobFacts) (*rollout.Rollout, error) {
 			if err := site.requireTransports(viaInventory); err != nil {
 				return nil, err
 			}
-			return batch{
-				site: site, spec: spec, members: facts.Members, selection: facts.selection, report: report, job: id,
-				inJob: true, isIdle: facts.Idle,
-			}.newRollout(), nil
+			b := facts.newBatch(site, id, spec)
+			b.report = report
+			return b.newRollout(), nil
 		},
 		Claims: func(spec Spec, facts JobFacts) []string {
 			if spec.Op.isDisarmOrUncordon() {
@@ -81,7 +85,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 		return cmp.Or(site.checkHasAll(facts.selection, spec.Waive), site.checkHasCondition(spec))
 	}
 	d.Advise = func(ctx context.Context, s job.Status, spec Spec, facts JobFacts) []job.Advice {
-		return batch{site: site, spec: spec, members: facts.Members, selection: facts.selection}.advise(ctx, s)
+		return facts.newBatch(site, s.ID, spec).advise(ctx, s)
 	}
 	d.Options = func() []lifecycle.Option {
 		return []lifecycle.Option{lifecycle.WithObserver(site.Observer), lifecycle.WithActor(site.Actor)}
@@ -112,8 +116,13 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 // part of the API.
 type JobFacts struct {
 	Members []batchMember `json:"members"`
+	Store   string        `json:"store,omitempty"` // ID of the backup store, if the operation needs one
 	Idle    bool          `json:"idle,omitempty"`
 	selection
+}
+
+func (f JobFacts) newBatch(site *Site, job string, spec Spec) batch {
+	return batch{site: site, spec: spec, members: f.Members, selection: f.selection, store: f.Store, job: job, inJob: true, isIdle: f.Idle}
 }
 
 // batchMember is one host of a job: a node, a post-upgrade, or a phase of the job.
@@ -123,6 +132,10 @@ type batchMember struct {
 	Group string         `json:"group"`
 	// Post marks the post-upgrade for the nodes of the role.
 	Post bool `json:"post,omitempty"`
+
+	consentBasis
+	// Untouched means that the change which a rollback undoes has not reached the node.
+	Untouched bool `json:"untouched,omitempty"`
 }
 
 func hostsOf(members []batchMember) []string {
@@ -139,6 +152,7 @@ type batch struct {
 	spec      Spec          // with the inventory's names
 	members   []batchMember // in the order of their runs
 	selection selection
+	store     string // ID of the backup store, or ""
 	report    []func(*Report)
 	job       string // ID; empty outside a job
 	inJob     bool   // the plans are for a job, which may not exist yet
@@ -147,12 +161,18 @@ type batch struct {
 
 // resolveBatch looks up the hosts of a spec, and refuses a spec that could never run.
 func resolveBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
+	return resolveBatchInStore(ctx, site, spec, "")
+}
+
+// resolveBatchInStore is resolveBatch for a job that may have recorded its backup store.
+func resolveBatchInStore(ctx context.Context, site *Site, spec Spec, store string) (batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	b, err := resolveNodes(ctx, site, spec)
 	if err != nil {
 		return b, err
 	}
+	b.store = store
 	var roles []lifecycle.Role
 	for _, m := range b.nodes() {
 		roles = append(roles, m.Role)
@@ -171,7 +191,8 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if err := site.checkHasCondition(spec); err != nil {
 		return b, lifecycle.Invalid.Errorf("%s", err.Error())
 	}
-	return b, b.checkWaivedNames(ctx)
+	err = step.ChainChecks(b.checkWaivedNames, b.recordBackupStore, b.recordSilentNodes, b.markUntouchedNodes)(ctx)
+	return b, err
 }
 
 // nodes returns the members that are nodes.
@@ -256,7 +277,23 @@ func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 	if len(spec.ExpectedDisks) != len(expected) {
 		return spec, lifecycle.Invalid.Errorf("expectedDisks names a node that is not in hosts, or names a node twice")
 	}
-	return spec, nil
+	nameOf := func(host string) string {
+		if i := max(slices.Index(given, host), slices.Index(spec.Hosts, host)); i >= 0 {
+			return spec.Hosts[i]
+		}
+		return ""
+	}
+	for _, host := range spec.hostsWithDecisions() {
+		if nameOf(host) == "" {
+			return spec, lifecycle.Invalid.Errorf(
+				"unreachable, destroyOSDs or backup names %.100q, which is not in hosts; correct the name", host)
+		}
+	}
+	renamed := spec.withDecisionsRenamed(nameOf)
+	if len(renamed.Backup) != len(spec.Backup) {
+		return spec, lifecycle.Invalid.Errorf("backup names a node twice; name it once")
+	}
+	return renamed, nil
 }
 
 // checkNodeFitsJob refuses a node. isOrdered means that the job takes its masters one at a time.
@@ -293,6 +330,8 @@ func (b batch) newPlanner(earlier history) *planner {
 	p.selection, p.earlier, p.report = b.selection, earlier, b.report
 	p.facts.Job = b.job
 	p.reader.inJob = b.inJob
+	p.reader.store = b.store
+	p.reader.earlier = earlier
 	return p
 }
 
@@ -315,7 +354,7 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []stri
 	case !m.isNode():
 		plan, err = b.planJobPhase(ctx, Phase(m.Host), id, earlier)
 	default:
-		p.facts.NotNeeded = b.isIdle
+		p.facts.NotNeeded = b.isIdle || m.Untouched
 		if len(earlierRuns) > 0 {
 			p.facts.ReplacesRun = earlierRuns[len(earlierRuns)-1]
 		}
@@ -325,7 +364,8 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []stri
 }
 
 func (b batch) planNode(ctx context.Context, p *planner, m batchMember, id string) (_ *lifecycle.Plan, err error) {
-	if p.facts.UpToDate, err = b.isNodeWorkDone(ctx, m.Host, p.earlier); err != nil {
+	p.reader.member = m
+	if p.facts.UpToDate, err = b.isNodeWorkDone(ctx, m, p.earlier); err != nil {
 		return nil, err
 	}
 	if p.facts.UpToDate {

@@ -376,11 +376,6 @@ func TestRebootWithAConditionNeverInstalls(t *testing.T) {
 		w.AllowArmed("ncn-w001")
 		require.NoError(t, w.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
 		require.ErrorIs(t, ncn.Reboot(t.Context(), node, ncn.If(ncn.RebootRequired)), lifecycle.Precondition)
-		require.ErrorIs(
-			t,
-			ncn.Reboot(t.Context(), node, ncn.If(ncn.RebootRequired), ncn.AllowErase()),
-			lifecycle.Invalid,
-		)
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 	})
 }

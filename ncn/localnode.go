@@ -56,7 +56,7 @@ type jumpRunner interface {
 // IDs are compared, because a jump host has another name and address on the site's network.
 func (r *factReader) checkNotJumpHost(ctx context.Context) error {
 	bootID := r.facts.Boot
-	runner, jumps := r.site.Exec.(jumpRunner)
+	runner, jumps := r.runner.(jumpRunner)
 	if jumps && bootID != "" && slices.Contains(runner.JumpHostBootIDs(ctx), bootID) {
 		return lifecycle.Precondition.Errorf("the node is the SSH jump host, so its rebuild could not be finished; " +
 			"use another jump host")

@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -124,8 +125,10 @@ func (m masterRunbooks) planRebuild(r *runbook) {
 	n.takeOut(r, n.returnGate.CanReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayLeave))
+	r.grantPermit()
 	r.addSteps(m.etcd.LeaveStep(mayLeave))
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
+	r.recordPermitStage(permit.Erased)
 
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
@@ -136,8 +139,7 @@ func (m masterRunbooks) planRebuild(r *runbook) {
 	n.phaseOff(r)
 	r.addSteps(m.etcd.JoinStep())
 	r.addSteps(n.restart.PowerOnForNetbootStep(mayBoot))
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	n.awaitNetworkBoot(r)
 	m.restoreAndReturn(r)
 	m.addCleanupSteps(r)
 }
@@ -160,6 +162,7 @@ func (m masterRunbooks) planRebuildUnreachable(r *runbook) {
 	n.prepareOutage(r)
 	n.takeOut(r, n.returnGate.CanReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.grantPermit()
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
 		outage.RecheckMayGoDown))
 	r.addSteps(m.etcd.LeaveStep(step.ChainChecks(mayErase, n.bmc.CheckOff)))
@@ -169,12 +172,12 @@ func (m masterRunbooks) planRebuildUnreachable(r *runbook) {
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.recordPermitStage(permit.Armed)
 	r.addSteps(n.armWhileOffStep(mayErase))
 	r.addSteps(m.etcd.JoinStep())
 	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.params.CheckDiskWipeArmed)))
 	r.deferDryRunChecks()
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	n.awaitNetworkBoot(r)
 	m.restoreAndReturn(r)
 	m.addCleanupSteps(r)
 }
@@ -202,12 +205,12 @@ func (m masterRunbooks) restoreAndReturn(r *runbook) {
 
 func (m masterRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	r.addFinally(n.params.DisarmDiskWipeStep("final-disarm"))
+	r.addFinalDisarming(n.params.DisarmDiskWipeStep("final-disarm"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	r.addFinally(m.etcd.RejoinUnlessErasedStep(outage.Cluster, n.disks.MayHaveErased))
-	r.addFinally(outage.ReleaseRoleLockStep())
+	r.addFinalRelease(outage.ReleaseRoleLockStep())
 }
 
 func (m masterRunbooks) planPreRebuild(r *runbook) {
@@ -216,7 +219,7 @@ func (m masterRunbooks) planPreRebuild(r *runbook) {
 	r.addSteps(lock)
 	r.addSteps(promote)
 	r.phase(BeforeOutage, nil, nil)
-	r.addFinally(m.node.outage.ReleaseRoleLockStep())
+	r.addFinalRelease(m.node.outage.ReleaseRoleLockStep())
 }
 
 func (m masterRunbooks) planPrepareEtcd(r *runbook) {
@@ -232,7 +235,7 @@ func (m masterRunbooks) planPrepareEtcd(r *runbook) {
 	r.addSteps(m.etcd.StopStep())
 	r.addSteps(m.etcd.JoinStep())
 
-	r.addFinally(n.outage.ReleaseRoleLockStep())
+	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }
 
 func (m masterRunbooks) planWipe(r *runbook) {
@@ -251,11 +254,13 @@ func (m masterRunbooks) planWipe(r *runbook) {
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", mayErase))
+	r.grantPermit()
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
+	r.recordPermitStage(permit.Erased)
 	r.addSteps(n.params.ArmDiskWipeStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	r.addFinally(n.outage.ReleaseRoleLockStep())
+	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }
 
 func (m masterRunbooks) planPostRebuildKube(r *runbook) {

@@ -139,10 +139,9 @@ func TestRequiredMastersAreNotTakenDown(t *testing.T) {
 		before func(t *testing.T, w *fakes.Cluster)
 		says   string
 	}{
-		"reboot the armed first master": {"ncn-m001", func(ctx context.Context, h ncn.Host) error {
-			return ncn.Reboot(ctx, h, ncn.AllowErase())
+		"reboot the armed first master": {
+			"ncn-m001", reboot, func(t *testing.T, w *fakes.Cluster) { armByHand(t, w, "ncn-m001") }, "disarm",
 		},
-			func(t *testing.T, w *fakes.Cluster) { armByHand(t, w, "ncn-m001") }, "the node is the first master"},
 		"reboot while one is off": {
 			"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003",
 		},

@@ -93,7 +93,7 @@ func (p *planner) newNodeComponents() nodeComponents {
 	n.restart = &boot.Restart{
 		Machine: m, BMC: n.bmc, BSS: s.BSS, SettleTime: s.settleTime(), Timeout: bootTimeout,
 		LastFetch: f.LastFetch, Image: f.nextImage(p.spec.Image), HostKey: f.HostKey,
-		Installs: f.Previous != nil && (installs || p.spec.AllowErase), MustErase: f.Unreachable,
+		Installs: f.Previous != nil && installs, MustErase: f.Unreachable,
 	}
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
 		n.restart.MayCutPower = n.drain.Outage.CanSpare
@@ -101,12 +101,12 @@ func (p *planner) newNodeComponents() nodeComponents {
 	if reinstalls && f.Node.Role != lifecycle.Storage {
 		n.restart.WhileBooting = n.kube.NewEarlyCordon()
 	}
-	if f.FromDisk && f.isInService() && p.spec.Op == OpReboot {
+	if f.bootsFromDisk(p.spec.Op) {
 		n.restart.Image, n.restart.FromDisk = "", true
 	}
 	n.returnGate = boot.ReturnGate{
 		Params: n.params, BMC: n.bmc, Inventory: s.Inventory, Kube: s.Kube,
-		Installs: installs, AllowErase: p.spec.AllowErase && !f.NoBMC, Unreachable: f.Unreachable,
+		Installs: installs, Unreachable: f.Unreachable,
 	}
 	if s.IMS != nil {
 		n.returnGate.ImageName = s.IMS.ImageName

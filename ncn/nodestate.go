@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -12,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -84,8 +86,14 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 			return err
 		})
 	}
+	checkStore := sync.OnceValue(func() error {
+		return callWithTimeout(ctx, func(ctx context.Context) error {
+			_, err := s.checkBackupStore(ctx, "")
+			return err
+		})
+	})
 	states := mapParallel(nodes, func(node lifecycle.Node) NodeState {
-		o := s.observeNode(ctx, node)
+		o := s.observeNode(ctx, node, checkStore)
 		outage, isOut := outages[node.Name]
 		switch {
 		case !hasKube || node.Role == lifecycle.Storage:
@@ -126,9 +134,10 @@ type nodeObservation struct {
 	owedAction    debt // unfinished under that cordon
 	isMissing     bool // not in Kubernetes
 	files         files.State
+	permit        permit.State
 }
 
-func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObservation {
+func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore func() error) nodeObservation {
 	o := nodeObservation{files: files.State{OnNode: true}, state: NodeState{
 		Node: node.Name, Role: node.Role, XName: node.XName, BMC: node.BMC, Errors: map[string]string{},
 	}}
@@ -159,7 +168,14 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObserva
 		}
 		return err
 	})
-	ask("backups", s.requireTransports(viaBackups) == nil, func(ctx context.Context) error {
+	ask("backups", s.requireTransports(viaBackups) == nil && node.XName != "", func(ctx context.Context) error {
+		err := checkStore()
+		if err != nil {
+			return err
+		}
+		if o.permit, err = s.newPermitLog(node).Read(ctx); err != nil {
+			return err
+		}
 		state, err := files.Backup{
 			Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node),
 		}.LocateNodeFiles(ctx, o.id)
@@ -187,9 +203,8 @@ func (o nodeObservation) listProblems() []Problem {
 		rebuild.Backup = o.files.Source
 	}
 	wasAsked := o.state.Errors["node"] != "" || o.state.Power == power.Off
-	isHalfBuilt := o.isMissing && len(o.files.Last.Runs) > 0 ||
-		slices.Contains(o.files.Last.Runs, o.state.CordonedBy) ||
-		o.state.Armed || o.resetsOverlay
+	isUnderCordonOfRebuild := o.isMissing || slices.Contains(o.files.Last.Runs, o.state.CordonedBy)
+	isHalfBuilt := o.permit.MayHaveErased(o.id) && (o.permit.Stage != permit.Spent || isUnderCordonOfRebuild)
 	switch isWiped := o.id.Wiped != "" && o.id.Ceph == ""; {
 	case isWiped && (isStorage || o.state.Armed):
 		return []Problem{
@@ -203,6 +218,9 @@ func (o nodeObservation) listProblems() []Problem {
 		return []Problem{rebuild}
 	case !answers && isHalfBuilt && wasAsked:
 		rebuild.Description = "its disks may be erased, and it does not answer"
+		if o.permit.Stage == permit.Erased && !o.permit.HasBooted {
+			rebuild.Description = "its disks are erased, and it does not answer"
+		}
 		if o.state.Armed {
 			return []Problem{{Description: "it is armed: its next boot erases its disks", Repair: OpDisarm}, rebuild}
 		}

@@ -47,7 +47,7 @@ func opTable() []opInfo {
 	const prove = "validate bootTimeoutSeconds"
 	return []opInfo{
 		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
-		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain if " + prove},
+		{OpReboot, "drain and restart nodes, and return them to service", "drain if " + prove},
 		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order",
 			rebuild + " workerImage storageImage storageConfiguration"},
 		{OpRollback, "rebuild nodes with the images that they ran before", rollback},
@@ -174,6 +174,9 @@ func (o Op) UsesField(field string) bool {
 // Erases reports whether the operation erases disks, and so requires [Spec.Role]. A reboot erases
 // only an armed node: see [NodeForecast.Armed].
 func (o Op) Erases() bool { return o.Rebuilds() || o == OpWipe }
+
+// needsBackupStore reports whether the operation needs the backup store on a node of any role.
+func (o Op) needsBackupStore() bool { return o.Erases() || o.isOneOf(OpBackup, OpRestore) }
 
 // Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a
 // member of etcd or cuts power. Interactive programs should ask a person first.

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"reflect"
 	"strings"
 	"time"
@@ -95,22 +96,51 @@ func Paths(paths ...string) Option {
 // with all copies. Only then is the node armed, right before it is turned on. Until then the OSDs
 // return to service when the run fails. At the end Ceph must have made new OSDs on the node: a
 // service of its orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
-func DestroyOSDs() Option { return optionFunc(func(o *options) { o.spec.DestroyOSDs = true }) }
+//
+// An [Upgrade] of several nodes must name the hosts. Default: the verb's node.
+func DestroyOSDs(hosts ...string) Option {
+	return optionFunc(func(o *options) { o.spec.DestroyOSDs = append(o.spec.DestroyOSDs, orOnlyHost(hosts)...) })
+}
+
+// onlyHost stands for the host of a call that has one.
+const onlyHost = ""
+
+func orOnlyHost(hosts []string) []string {
+	if len(hosts) == 0 {
+		return []string{onlyHost}
+	}
+	return hosts
+}
+
+// setRequest sets the operation and the hosts of the spec.
+func (o *options) setRequest(op Op, hosts ...string) {
+	o.spec.Op = op
+	o.spec.Hosts = hosts
+	if len(hosts) == 1 {
+		o.spec = o.spec.withDecisionsRenamed(func(host string) string { return cmp.Or(host, hosts[0]) })
+	}
+}
 
 // Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase a node that does not answer, or
 // whose host key is unknown. The node gets the files of its last backup, and loses later changes.
 // Its disks cannot be listed, so the armed boot of a master or worker erases all disks except USB
 // disks. A node that does answer is backed up as usual.
-func Unreachable() Option { return optionFunc(func(o *options) { o.spec.Unreachable = true }) }
+//
+// An [Upgrade] of several nodes must name the hosts. Default: the verb's node.
+func Unreachable(hosts ...string) Option {
+	return optionFunc(func(o *options) { o.spec.Unreachable = append(o.spec.Unreachable, orOnlyHost(hosts)...) })
+}
 
 // FromBackup names the files that a node gets: the prefix of a backup in the store, [CurrentFiles]
 // or [NoFiles]. Default: the node's newest files; see [Restore].
-func FromBackup(prefix string) Option { return optionFunc(func(o *options) { o.spec.Backup = prefix }) }
-
-// AllowErase permits [Reboot] to boot an armed master or worker that shows no recorded wipe, and so
-// to erase it. A node that crashed or was turned off after its wipe cannot show the record. The
-// option also permits the first boot of a wiped storage node that is off.
-func AllowErase() Option { return optionFunc(func(o *options) { o.spec.AllowErase = true }) }
+// For several nodes, use [Spec.Backup].
+func FromBackup(prefix string) Option {
+	return optionFunc(func(o *options) {
+		if prefix != "" {
+			o.spec.Backup = map[string]string{onlyHost: prefix}
+		}
+	})
+}
 
 // Force makes [PowerOff] and [PowerCycle] cut the power at once, without asking Kubernetes, etcd or
 // Ceph: pods end uncleanly, and a quorum may be lost. The journal keeps the reason. An empty reason

@@ -24,7 +24,7 @@ type ownFacts struct {
 	Changes []string `json:"changes,omitempty"`
 	// LaterBoots counts the job's boots of the node after its first run, with that of this plan.
 	LaterBoots int `json:"laterBoots,omitempty"`
-	// NotNeeded means that the plan leaves the node alone: see [If].
+	// NotNeeded means that the plan leaves the node alone: see [If] and [Rollback].
 	NotNeeded bool `json:"notNeeded,omitempty"`
 
 	workloadFacts
@@ -117,7 +117,8 @@ func (p *planner) withoutOmittedActions(actions []selected, proc procedure) []se
 		return nil
 	}
 	p.facts.Actions = []plannedAction{{}} // as if there were work
-	outline := &runbook{planner: p, isOutline: true}
+	outline := p.newRunbook()
+	outline.isOutline = true
 	proc.runbook(outline)
 	p.facts.Actions = nil
 	return slices.DeleteFunc(actions, func(a selected) bool {

@@ -97,7 +97,7 @@ func (r *runbook) addFinalStepsOfActions() {
 		}
 		_, final := p.remainingSteps(a)
 		for _, s := range final {
-			r.addFinally(skipUnless(s, func(ctx context.Context) bool {
+			r.addFinalRelease(skipUnless(s, func(ctx context.Context) bool {
 				hasBegun := func(r lifecycle.StepRecord) bool { return step.MayHaveActed(ctx, r.ID) }
 				return a.OwesFinal || lifecycle.InDryRun(ctx) || slices.ContainsFunc(a.Steps, hasBegun)
 			}))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -54,13 +55,15 @@ type planner struct {
 
 	selection selection // the job's actions and checks
 	earlier   history   // the job's failed runs on the node
+
+	guard *permit.Guard // of the newest runbook
 }
 
 func newPlanner(site *Site, spec Spec) *planner {
 	p := &planner{site: newFencedSite(site), spec: spec}
 	p.site.waivers, p.width = &p.spec.Waive, spec.Policy.MaxConcurrent
 	p.facts.JobOp = spec.Op
-	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts}
+	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts, runner: p.site.Exec}
 	return p
 }
 
@@ -131,8 +134,14 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	p.facts.OptionalTransports = slices.DeleteFunc(proc.optional, func(field string) bool {
 		return p.site.requireTransports(field) != nil
 	})
+	if p.usesBackupStore(proc) {
+		proc.reads = slices.Insert(proc.reads, 0, p.reader.readPermit)
+	}
 	if err := step.ChainChecks(proc.reads...)(ctx); err != nil {
 		return nil, err
+	}
+	if p.reader.member.HasLaterConsent && (p.facts.Unreachable || p.spec.destroysOSDs()) {
+		p.spec.ExpectedDisks = nil
 	}
 	if err := p.spec.checkExpectedDisks(p.facts); err != nil {
 		return nil, err
@@ -158,9 +167,17 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	return p.assemblePlan(r)
 }
 
+func (p *planner) newRunbook() *runbook {
+	p.guard = p.newPermitGuard()
+	return &runbook{planner: p, guard: p.guard}
+}
+
 // writeRunbook makes the steps from the facts, without I/O.
 func (p *planner) writeRunbook(write func(*runbook)) *runbook {
-	r := &runbook{planner: p}
+	r := p.newRunbook()
+	if r.guard != nil {
+		r.addHarmlessSteps(r.guard.AdoptSteps()...)
+	}
 	write(r)
 	r.addFinalStepsOfActions()
 	p.spec.Waive.skipWaivedSteps(r)
@@ -187,9 +204,8 @@ func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 	return plan, nil
 }
 
-// restorePlan is the [lifecycle.Planner] of the job's runs. It reads nothing from the node or the
-// site's services. A run with an action or a check that the site lacks is restored only in order to
-// be canceled.
+// restorePlan is the [lifecycle.Planner] of the job's runs. It reads no facts. If the site lacks
+// a run's actions, checks or backup store, the run is restored only in order to be canceled.
 func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 	if err := b.site.requireTransports(); err != nil {
 		return nil, err
@@ -204,7 +220,7 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
 	}
-	if err := p.site.checkHasAll(p.facts.selection(), p.spec.Waive); err != nil && !b.isCanceled(ctx) {
+	if err := p.checkMayResume(ctx); err != nil && !b.isCanceled(ctx) {
 		return nil, err
 	}
 	if isJobPhase {
@@ -216,4 +232,20 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 		return nil, err
 	}
 	return p.assemblePlan(p.writeRunbook(proc.runbook))
+}
+
+// checkMayResume refuses a site at which the run could only fail. The steps deal with a store that
+// does not answer.
+func (p *planner) checkMayResume(ctx context.Context) error {
+	if err := p.site.checkHasAll(p.facts.selection(), p.spec.Waive); err != nil || p.facts.Permits == nil {
+		return err
+	}
+	err := callWithTimeout(ctx, func(ctx context.Context) error {
+		_, err := p.site.checkBackupStore(ctx, p.facts.Permits.Store)
+		return err
+	})
+	if kind := lifecycle.KindOf(err); kind == lifecycle.Precondition || kind == lifecycle.Invalid {
+		return err
+	}
+	return nil
 }

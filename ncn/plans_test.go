@@ -83,7 +83,7 @@ func planVariants() []planVariant {
 	}
 	noBMC := without(func(s *ncn.Site) { s.Power = nil })
 	noBSS := without(func(s *ncn.Site) { s.BSS, s.Etcd = nil, nil })
-	newImage, allowErase := with(ncn.Image("boot-images", unnamedImage)), with(ncn.AllowErase())
+	newImage := with(ncn.Image("boot-images", unnamedImage))
 	const restarts = "reboot maintain power-on power-off power-cycle"
 	return []planVariant{
 		{"in service",
@@ -101,10 +101,9 @@ func planVariants() []planVariant {
 		{"forced", "power-off power-cycle", with(ncn.Force("fire"))},
 		{"off", "rebuild validate " + restarts, all(drain, turnOff)},
 		{"armed", restarts, all(drain, arm)},
-		{"armed, erasing allowed", "reboot", all(drain, arm, allowErase)},
 		{"wiped", "rebuild " + restarts, all(drain, leaveEtcd, wipe)},
 		{"wiped for boot-images", "reboot", all(drain, leaveEtcd, setNewImage, wipe)},
-		{"wiped and off", "reboot", all(drain, leaveEtcd, wipe, turnOff, allowErase)},
+		{"wiped and off", "reboot", all(drain, leaveEtcd, wipe, turnOff)},
 		{"no BMC", "rebuild " + restarts, all(drain, noBMC)},
 		{"no BSS", "rebuild drain " + restarts, all(drain, noBSS)},
 		{"no BMC, no BSS", "reboot maintain", all(noBMC, noBSS)},

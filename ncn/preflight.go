@@ -52,7 +52,7 @@ type NodeForecast struct {
 	Armed bool `json:"armed,omitempty"`
 	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
 	UpToDate bool `json:"upToDate,omitempty"`
-	// Idle reports that a maintenance, or a reboot with a condition, has nothing to do on the node.
+	// Idle reports that a maintenance, a rollback or a conditional reboot has nothing to do here.
 	Idle bool `json:"idle,omitempty"`
 	// Actions and Checks are the names of the site's own that would run for the node.
 	Actions []string `json:"actions,omitempty"`
@@ -139,9 +139,6 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 	err := guard.Call("the planning", func() error {
 		_, p, err := b.planMember(ctx, m, nil)
 		facts, drains = p.facts, p.drains
-		if err == nil && facts.Backup != "" { // a run would find an unusable store only at its backup
-			_, err = b.site.Backups.List(ctx, facts.Backup+"/")
-		}
 		return err
 	})
 	f := NodeForecast{

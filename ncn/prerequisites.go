@@ -23,7 +23,8 @@ func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	o := newOptions(opts)
-	o.spec.Op, o.spec.Hosts, o.spec.Role = OpRebuild, []string{h.Name}, cmp.Or(o.spec.Role, AnyRole)
+	o.setRequest(OpRebuild, h.Name)
+	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
 	err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaBSS, viaKube), o.spec.Check())
 	if len(o.report) > 0 {
 		err = lifecycle.Invalid.Errorf("this call starts no run; leave out WithReport")
@@ -64,7 +65,7 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 // checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a
 // later role. A half-rebuilt node is exempt.
 func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f Facts) error {
-	if b.spec.Op != OpUpgrade || b.job == "" || first != b.nodes()[0] || f.Platform.IsOutOfService {
+	if b.spec.Op != OpUpgrade || b.job == "" || first.Host != b.nodes()[0].Host || f.Platform.IsOutOfService {
 		return nil
 	}
 	checked := []lifecycle.Role{first.Role}
@@ -77,7 +78,7 @@ func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMemb
 		if !errors.Is(err, lifecycle.Precondition) { // other failures may be over before that node's turn
 			continue
 		}
-		if isUpToDate, _ := b.isNodeWorkDone(ctx, m.Host, nil); !isUpToDate {
+		if isUpToDate, _ := b.isNodeWorkDone(ctx, m, nil); !isUpToDate {
 			return lifecycle.Precondition.Errorf("the upgrade would halt at %s: %s", m.Host, err.Error())
 		}
 	}

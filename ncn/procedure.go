@@ -113,9 +113,16 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	r := p.reader
 	return slices.Concat([]step.Check{
 		r.checkNotLocalNode, r.readDocsPackage, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootParams,
-		r.detectAlreadyInstalled,
+		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions,
 		r.skipIfAlreadyInstalled(r.selectDisksToWipe), r.readBootOverride,
-	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost})
+	}, ofRole, p.lastReadsBeforeErasing())
+}
+
+func (p *planner) lastReadsBeforeErasing() []step.Check {
+	r := p.reader
+	return []step.Check{
+		r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost, r.planPermit,
+	}
 }
 
 // factReadsForWipe is factReadsForRebuild for a wipe.
@@ -124,10 +131,10 @@ func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
 	return slices.Concat(
 		[]step.Check{
 			r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams,
-			r.readBootOverride,
+			r.checkNotRebuiltByOtherJob, r.readBootOverride,
 		},
 		ofRole,
-		[]step.Check{r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost},
+		p.lastReadsBeforeErasing(),
 	)
 }
 
@@ -166,6 +173,17 @@ func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	arm := n.params.ArmDiskWipeStep()
 	arm.Precondition = step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(before...), n.bmc.CheckOff)
 	return arm
+}
+
+// awaitNetworkBoot waits for the boot after a power-on. A new installation spends the permit.
+func (n nodeComponents) awaitNetworkBoot(r *runbook) {
+	installs := r.isUnderPermit
+	r.isUnderPermit = false
+	r.addSteps(n.restart.WaitBootScriptFetchStep())
+	r.addSteps(n.restart.WaitForBootSteps()...)
+	if installs {
+		r.addHarmlessSteps(r.guard.SpendStep())
+	}
 }
 
 func (n nodeComponents) planBackup(r *runbook) {

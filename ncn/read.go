@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/docs"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -27,8 +28,14 @@ type factReader struct {
 	facts *Facts
 	inJob bool // the plan is for a job, which leaves the local node to another driver
 
+	member  batchMember
+	store   string           // ID of the job's backup store, or ""
+	earlier history          // the job's failed runs on the node
+	runner  lifecycle.Runner // Site.Exec as the caller has set it
+
+	permit    permit.State     // set by readPermit
 	inspected machine.Identity // the node's answer; zero without one
-	files     files.State      // set by readFiles
+	files     files.State      // set by readBackupState
 
 	hasReadKube, isKubeLost, hasReadCPS bool
 	isServingUnreachable                bool // the node does not answer, and may be in service
@@ -132,7 +139,11 @@ func (r *factReader) selectDisksToWipe(ctx context.Context) error {
 }
 
 func (r *factReader) readOSDsToDestroy(ctx context.Context) (err error) {
-	if r.spec.DestroyOSDs {
+	isUnrestored := r.facts.Boot != "" && r.facts.Installed == r.permit.Newest.ID && !r.files.OnNode
+	if isUnrestored && r.permit.Stage == permit.Spent && len(r.permit.OSDs) > 0 && !r.spec.destroysOSDs() {
+		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: r.facts.Node.Name, Destroyed: true})
+	}
+	if r.spec.destroysOSDs() {
 		host := ceph.Host{Client: r.site.newCephClient(), Machine: r.newMachine()}
 		r.facts.OSDs, err = host.FindOSDsToDestroy(ctx, r.facts.Kept)
 	}
@@ -229,21 +240,12 @@ func (r *factReader) readBootParams(ctx context.Context) error {
 	return err
 }
 
-// checkMayBootArmed refuses to reboot an armed node without a recorded wipe or AllowErase (I7).
-func (r *factReader) checkMayBootArmed(ctx context.Context) error {
-	if r.facts.Node.Role == lifecycle.Storage {
-		if err := (ceph.FirstBoot{BSS: r.site.BSS, Node: r.facts.Node}).CheckDiskWipeNotArmed(ctx); err != nil {
-			return err
-		}
+// checkStorageNotArmed refuses the reboot of an armed storage node, which would destroy its OSDs.
+func (r *factReader) checkStorageNotArmed(ctx context.Context) error {
+	if r.facts.Node.Role != lifecycle.Storage {
+		return nil
 	}
-	if bss.IsDiskWipeArmed(bss.Entry{Params: r.facts.Previous.Params}) && r.inspected.Wiped == "" &&
-		!r.spec.AllowErase {
-		return lifecycle.Precondition.Errorf(
-			"metal.no-wipe is not 1, so that this boot would erase the node's disks, " +
-				"and the node shows no wipe; to keep them, disarm it (operation disarm); " +
-				"if it was wiped and does not answer since, allow the erasing (allowErase)")
-	}
-	return nil
+	return ceph.FirstBoot{BSS: r.site.BSS, Node: r.facts.Node}.CheckDiskWipeNotArmed(ctx)
 }
 
 // checkImageFitsWipedStorage refuses an image that a wiped storage node could not install.
@@ -257,7 +259,7 @@ func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
 		id, silent = r.newMachine().Inspect(ctx)
 	}
 	if r.spec.Op == OpReboot {
-		f.AwaitsInstall = f.Wiped || f.Off && r.spec.AllowErase
+		f.AwaitsInstall = f.Wiped || f.Off && r.permit.HasNothingToLose()
 	}
 	if silent != nil || id.Wiped == "" {
 		return ctx.Err()

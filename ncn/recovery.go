@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
@@ -18,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
 // This file reads the state of a node from the node, the cluster and the backup store, so that a
@@ -32,28 +31,6 @@ const (
 	// unless it does not answer and keeps its OSDs: intact system disks then keep these files too.
 	NoFiles = files.None
 )
-
-// UnreachableError refuses the rebuild of a node that does not answer, without [Unreachable].
-type UnreachableError struct {
-	Node string
-	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or
-	// that the node may be in service. The fault may then be this program's: repair the access
-	// instead.
-	Alive bool
-	Err   error // error of the attempt to inspect the node
-}
-
-func (e *UnreachableError) Error() string {
-	advice := "repair the node"
-	if e.Alive {
-		advice = "the node seems to be alive: repair the access to it"
-	}
-	return fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes",
-		e.Err, advice)
-}
-
-// Unwrap returns Err.
-func (e *UnreachableError) Unwrap() error { return e.Err }
 
 // BackupChoiceError refuses a plan because it is unclear which files the node must get. Its kind is
 // Precondition. Give one of the candidates to [FromBackup].
@@ -121,7 +98,8 @@ func (r *factReader) readBackupState(ctx context.Context) (err error) {
 	if err := checkBackupPaths(r.spec.extraBackupPaths(r.site, r.facts.Node)); err != nil {
 		return err
 	}
-	if r.files.OnNode = true; r.site.Backups != nil {
+	r.files = files.State{OnNode: true}
+	if r.site.Backups != nil {
 		r.files, err = r.newBackup().LocateNodeFiles(ctx, r.inspected)
 	}
 	return err
@@ -135,24 +113,27 @@ func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 			return err
 		}
 	}
-	err := cmp.Or(ctx.Err(), r.readBackupState(ctx))
-	if r.facts.HalfBuilt = r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""; err != nil || silent == nil {
+	if err := cmp.Or(ctx.Err(), r.readBackupState(ctx)); err != nil {
 		return err
 	}
+	f := r.facts
+	f.HalfBuilt = r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""
+	if silent == nil {
+		return nil
+	}
+	f.Alive = r.seemsAlive(ctx, silent)
+	if err := cmp.Or(r.checkNotRebuiltByOtherJob(ctx), r.checkMayEraseSilentNode(ctx, silent)); err != nil {
+		return err
+	}
+	f.Unreachable = true
+	return nil
+}
+
+// seemsAlive reports whether a node shows signs of life, although silent kept it from answering.
+func (r *factReader) seemsAlive(ctx context.Context, silent error) bool {
 	hasSSH := errors.Is(silent, lifecycle.Denied) || errors.Is(silent, lifecycle.Unauthenticated)
 	r.isServingUnreachable = r.isNodeInService(ctx)
-	r.facts.Alive = hasSSH || r.isServingUnreachable || r.hasReadyKubelet(ctx)
-	hasConsent := r.spec.Unreachable
-	if !hasConsent && !r.isServingUnreachable {
-		if hasConsent, err = r.isLeftDownByLastAttempt(ctx, hasSSH); err != nil {
-			return err
-		}
-	}
-	if !hasConsent {
-		return lifecycle.KindOf(silent).Errorf("%w", &UnreachableError{r.facts.Node.Name, r.facts.Alive, silent})
-	}
-	r.facts.Unreachable = true
-	return nil
+	return hasSSH || r.isServingUnreachable || r.hasReadyKubelet(ctx)
 }
 
 // isNodeInService reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
@@ -180,62 +161,13 @@ func (r *factReader) hasReadyKubelet(ctx context.Context) bool {
 		!kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
 }
 
-// isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new
-// installation, and the node was neither restored nor backed up since. The job's permission to
-// erase the node then still applies. An SSH server that refuses the login must belong to the new
-// installation.
-func (r *factReader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (bool, error) {
-	if r.facts.ReplacesRun == "" {
-		return false, nil
-	}
-	runs, err := r.site.loadRuns(ctx, r.facts.ReplacesRun)
-	if errors.As(err, new(*lifecycle.JournalOutageError)) {
-		return false, err
-	}
-	if len(runs) == 0 {
-		return false, nil
-	}
-	last, status := runs[0].facts, runs[0].Status
-	tried := func(ids ...string) bool {
-		return slices.ContainsFunc(status.Steps, func(s lifecycle.StepStatus) bool {
-			return slices.Contains(ids, s.ID) && (s.Begun || s.Outcome != "")
-		})
-	}
-	isLastWord := r.files.NewestBackupPrefix() == last.Backup || r.files.NewestBackupPrefix() == last.Newest
-	isWiped := slices.ContainsFunc(status.Steps, func(s lifecycle.StepStatus) bool {
-		return s.ID == "wipe" && (s.Outcome == lifecycle.OutcomeDone || s.Outcome == lifecycle.OutcomeFound)
-	})
-	isDown := tried("power-on") || !hasSSH && (last.Unreachable || isWiped || tried("power-off"))
-	return isLastWord && isDown && !tried("restore"), nil
-}
-
-// selectRollbackImage selects the image that the node ran before its image was last changed.
-func (r *factReader) selectRollbackImage(context.Context) error {
-	if !r.facts.RollsBack {
-		return nil
-	}
-	to := r.files.Last.Rollback
-	if to == nil {
-		return lifecycle.Precondition.Errorf(
-			"no backup of the node names an earlier image; rebuild it with the image that you want")
-	}
-	if r.facts.RunningImage == boot.ImagePathFromURL(to.MetalServerURL("")) && !r.facts.HalfBuilt &&
-		r.facts.ReplacesRun == "" {
-		return lifecycle.Precondition.Errorf(
-			"the node runs its earlier image %s:%s already; to install it again, rebuild the node",
-			to.Path, to.Version)
-	}
-	r.spec.Image, r.facts.RollbackImage = to, to
-	return to.Check()
-}
-
 // detectAlreadyInstalled sets Facts.Finishes if the job's earlier attempt has installed the node,
 // so that this plan only needs to finish the rebuild.
 func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
 	if f.ReplacesRun == "" || !isInstalled || f.RunningImage != f.nextImage(r.spec.Image) ||
-		f.RunningImage != f.nextImage(nil) || r.spec.DestroyOSDs != (last.OSDs != nil) {
+		f.RunningImage != f.nextImage(nil) || r.spec.destroysOSDs() != (last.OSDs != nil) {
 		return nil
 	}
 	if f.Node.Role == lifecycle.Master {
@@ -281,7 +213,15 @@ func (r *factReader) planBackup(ctx context.Context) (err error) {
 
 // planBackupBeforeErasing plans the backup before a wipe, and selects the files for the new system.
 func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
-	return r.planBackupAndRestoreSource(ctx, r.spec.Backup)
+	choice := r.spec.backupChoice()
+	hasRecovered := r.member.ChoseForSilentNode && r.facts.Boot != "" && r.files.OnNode
+	if hasRecovered && choice != "" && choice != CurrentFiles {
+		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{
+			r.facts.Node.Name, "the node did not answer when its files were chosen, and has its own now",
+			r.newBackupSelector().listCandidates(ctx, true),
+		})
+	}
+	return r.planBackupAndRestoreSource(ctx, choice)
 }
 
 func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice string) error {
@@ -302,10 +242,6 @@ func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice stri
 	if f.CordonedByRun != "" {
 		f.Record.Runs = append(f.Record.Runs, f.CordonedByRun)
 	}
-	if next := parseImage(f.nextImage(r.spec.Image)); !f.RollsBack && next != nil && f.Record.Image != nil &&
-		*next != *f.Record.Image {
-		f.Record.Rollback = f.Record.Image
-	}
 	return nil
 }
 
@@ -314,7 +250,7 @@ func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice stri
 // so only new files count there.
 func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 	f := r.facts
-	if !f.installsSystem(OpReboot) || r.site.Backups == nil {
+	if !f.installsSystem(OpReboot) {
 		return nil
 	}
 	if err := r.readBackupState(ctx); err != nil || f.Boot == "" {
@@ -342,7 +278,7 @@ func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 
 // selectBackupToRestore selects the backup to restore.
 func (r *factReader) selectBackupToRestore(ctx context.Context) error {
-	if len(r.files.Backups) == 0 && r.spec.Backup == "" {
+	if len(r.files.Backups) == 0 && r.spec.backupChoice() == "" {
 		return lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", r.facts.Node.Name)
 	}
 	if r.facts.Node.Role == lifecycle.Storage && r.inspected.Wiped != "" {
@@ -350,14 +286,14 @@ func (r *factReader) selectBackupToRestore(ctx context.Context) error {
 			"reboot it first, or rebuild it")
 	}
 	r.facts.LacksFiles, r.facts.Record = !r.files.OnNode, r.files.Last
-	if r.files.OnNode && r.spec.Backup == CurrentFiles {
+	if r.files.OnNode && r.spec.backupChoice() == CurrentFiles {
 		r.facts.Source = CurrentFiles
 		return nil
 	}
-	if r.spec.Backup == "" && r.files.Source == NoFiles {
+	if r.spec.backupChoice() == "" && r.files.Source == NoFiles {
 		r.files.Ambiguity = "the node was rebuilt without a backup"
 	}
-	return r.newBackupSelector().selectRestoreSource(ctx, r.spec.Backup, false)
+	return r.newBackupSelector().selectRestoreSource(ctx, r.spec.backupChoice(), false)
 }
 
 func (r *factReader) setBackupFacts() {
@@ -381,12 +317,17 @@ func (r *factReader) updateBackupRecord(source string) {
 	}
 	var inBSS *bss.Image
 	if f.Previous != nil {
-		inBSS = parseImage(boot.ImageFromCmdline(f.Previous.Params))
+		inBSS = boot.ParseImage(boot.ImageFromCmdline(f.Previous.Params))
 	}
-	if runs := parseImage(f.RunningImage); !r.files.IsRebuildUnfinished() && runs != nil {
+	if runs := boot.ParseImage(f.RunningImage); !r.files.IsRebuildUnfinished() && runs != nil {
 		record.Image = runs
 	} else if record.Image == nil || !r.files.IsRebuildUnfinished() && r.spec.Image != nil && id.Wiped == "" {
 		record.Image = cmp.Or(inBSS, record.Image) // a boot from disk names no image
+	}
+	// The newest record of a silent node may be from before its last rebuild.
+	hasUnrecordedImage := id.Boot == "" && r.permit.Stage == permit.Spent && r.permit.Newest.ID != record.Installation
+	if hasServed := f.CordonedByRun == "" && !r.isKubeLost; hasUnrecordedImage && hasServed {
+		record.Image = cmp.Or(r.permit.After, record.Image)
 	}
 	if r.hasReadKube {
 		record.Kube = f.Kube
@@ -398,16 +339,6 @@ func (r *factReader) updateBackupRecord(source string) {
 		record.WasProjector = f.Projections.WasProjector
 	}
 	f.Record = record
-}
-
-// parseImage parses a path that [boot.ImageFromCmdline] returns. The result is nil if the path
-// names no image.
-func parseImage(root string) *bss.Image {
-	dir, version := path.Split(strings.TrimSuffix(strings.TrimSuffix(root, "/"), "/rootfs"))
-	if image := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); image.Check() == nil {
-		return &image
-	}
-	return nil
 }
 
 // mergeLostLabelsAndTaints adds the labels and taints of the last record, if a rebuild has removed

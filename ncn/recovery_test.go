@@ -45,6 +45,12 @@ func runOnKubeRoles(t *testing.T, test func(*testing.T, *nodeFixture)) {
 	runOnNodes(t, test, "ncn-w002", "ncn-m002")
 }
 
+// runWhereDeadNodesCanBeRebuilt leaves out the storage nodes of CSM 1.2: see [ncn.OSDRiskError].
+func runWhereDeadNodesCanBeRebuilt(t *testing.T, test func(*testing.T, *nodeFixture)) {
+	runOnKubeRoles(t, test)
+	t.Run("1.6/ncn-s002", func(t *testing.T) { runOnNode(t, fakes.CSM16, "ncn-s002", test) })
+}
+
 func runOnNodes(t *testing.T, test func(*testing.T, *nodeFixture), names ...string) {
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM16} {
 		for _, name := range names {
@@ -184,7 +190,7 @@ func TestRebuildOfADeadNode(t *testing.T) {
 		opts := []ncn.Option{ncn.Unreachable()}
 		if p.isStorage() { // only an armed boot partitions blank disks
 			before := listOSDs(p.Cluster)
-			require.ErrorIs(t, p.runVerb(ncn.Rebuild, opts...), lifecycle.Timeout)
+			require.Error(t, p.runVerb(ncn.Rebuild, opts...))
 			require.Equal(t, before, listOSDs(p.Cluster))
 			require.Empty(t, p.Check())
 			opts = append(opts, ncn.DestroyOSDs())
@@ -227,7 +233,7 @@ func TestDeadNodeIsArmedOnlyWhileItIsOff(t *testing.T) {
 }
 
 func TestDeadNodeWithoutABackup(t *testing.T) {
-	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+	runWhereDeadNodesCanBeRebuilt(t, func(t *testing.T, p *nodeFixture) {
 		p.crashNode()
 		require.Equal(t, []string{ncn.NoFiles}, p.requireBackupChoice(ncn.Rebuild, ncn.Unreachable()))
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles)))
@@ -255,7 +261,7 @@ func TestDeadNodeWithTheBMCOfAnotherNode(t *testing.T) {
 }
 
 func TestNodeThatAnswersAgainIsNotErasedUnsaved(t *testing.T) {
-	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+	runWhereDeadNodesCanBeRebuilt(t, func(t *testing.T, p *nodeFixture) {
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
 		run := stopVerbAfter(t, "backup", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name), ncn.Unreachable())
@@ -537,7 +543,10 @@ func TestContinueDoesNotEraseAnInstalledNodeAgain(t *testing.T) {
 	for _, step := range []string{"restore", "wait-healthy"} {
 		runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 			p.writeFile("mine")
-			spec := ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: p.isStorage()}
+			spec := ncn.Spec{Op: ncn.OpRebuild}
+			if p.isStorage() {
+				spec.DestroyOSDs = []string{p.name}
+			}
 			require.NoError(t, p.continueJob(p.failJobAt(step, spec)))
 			p.requireInService("mine")
 			require.Equal(t, 2, p.machine.Generation())
@@ -590,10 +599,10 @@ func TestContinueAsksBeforeItErasesALiveNodeUnseen(t *testing.T) {
 }
 
 func TestContinueAcceptsADeadNodeThatAnotherJobHasRebuilt(t *testing.T) {
-	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+	runWhereDeadNodesCanBeRebuilt(t, func(t *testing.T, p *nodeFixture) {
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
-		jobs, id := p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Unreachable: true})
+		jobs, id := p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Unreachable: []string{p.name}})
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		require.NoError(t, p.continueJob(jobs, id))
 		require.Equal(t, 2, p.machine.Generation())

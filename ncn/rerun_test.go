@@ -9,7 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -167,7 +166,7 @@ func TestRestoreIgnoresABackupFromTheFuture(t *testing.T) {
 	})
 }
 
-// A reboot that [ncn.AllowErase] permitted has erased the files too: neither a rebuild nor a
+// A person has armed and booted the node, which has erased the files too: neither a rebuild nor a
 // restore takes a later backup for theirs.
 func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 	for name, verb := range map[string]verb{"rebuild": ncn.Rebuild, "restore": ncn.Restore} {
@@ -177,9 +176,7 @@ func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 				before := readFile(t, w, "/root/.ssh/id_rsa")
 				host := w.Site().Host("ncn-w001")
 				require.NoError(t, ncn.Backup(t.Context(), host))
-				w.AllowArmed("ncn-w001")
-				require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
-				require.NoError(t, ncn.Reboot(t.Context(), drainByHand(t, w, host), ncn.AllowErase()))
+				installByHand(t, w, "ncn-w001")
 				require.NoError(t, ncn.Backup(t.Context(), host))
 
 				require.NoError(t, verb(t.Context(), host, ncn.Worker))

@@ -3,11 +3,13 @@ package ncn
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -35,8 +37,12 @@ func (p *planner) restartProcedure() procedure {
 		proc.reads = append(proc.reads, r.tryReadKubeNode)
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
-		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipedStorage,
-			r.planBackupBeforeErasingBoot, r.planHostKeyChange, r.readBootOverride)
+		if f.Off && f.Node.Role == lifecycle.Storage && p.spec.If == "" {
+			proc.reads = append(proc.reads, r.tryReadPermit)
+		}
+		proc.reads = append(proc.reads, r.readBootParams, r.checkStorageNotArmed, r.checkImageFitsWipedStorage,
+			p.readRiskToOSDs, r.checkRebootHasPermit, r.planBackupBeforeErasingBoot, r.planHostKeyChange,
+			r.readBootOverride, r.planPermit)
 	}
 	if isServing := !f.Off && !f.Wiped; isServing && !f.NoBSS && p.spec.Force == "" {
 		proc.reads = append(proc.reads, p.detectPlatformFeatures)
@@ -92,13 +98,25 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 	s.installs, s.isIdle = installs, f.Idle
 	switch wasArmed := f.Previous != nil && bss.IsDiskWipeArmed(bss.Entry{Params: f.Previous.Params}); {
 	case installs && s.role == lifecycle.Storage:
-		s.mayBoot = s.storage.checkInstallKeepsOSDs
+		s.mayBoot = s.storage.checkMayBoot
 	case installs && s.role == lifecycle.Master:
 		s.mayBoot = p.newMasterRunbooks().first.CheckNotFirstMaster
 	case !installs || !wasArmed: // else a worker is meant to erase itself
-		s.mayBoot = s.node.params.CheckBootKeepsSystem
+		s.mayBoot = s.checkBootErasesNothing
 	}
 	return s
+}
+
+// checkBootErasesNothing also refuses a storage node that an interrupted run has left off for
+// hours: see [OSDRiskError].
+func (s restartRunbooks) checkBootErasesNothing(ctx context.Context) error {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	offSince := lifecycle.LastRecord(ctx, "power-off").Time
+	isOutOfSight := e.Resumed && !offSince.IsZero() && time.Since(offSince) > permit.SightLifetime
+	if isOutOfSight && s.node.state.RisksOSDs {
+		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: s.node.machine.Node.Name})
+	}
+	return s.node.params.CheckBootKeepsSystem(ctx)
 }
 
 // planMaintain leaves out the stop and the start. A node that needs nothing is not touched, unless
@@ -153,7 +171,7 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 		r.addSteps(n.restart.ShutdownStep(mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
-	case s.state.FromDisk: // BSS may name the kernel of another image than the installed one
+	case n.restart.FromDisk: // BSS may name the kernel of another image than the installed one
 		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
@@ -204,30 +222,42 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 		return
 	}
 
-	if s.runsWipedSystem { // a canceled rebuild has undone the overlay reset
-		r.addSteps(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
+	if n.restart.FromDisk {
+		r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
+		n.phaseOff(r)
+		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
+		r.addSteps(n.restart.WaitForBootSteps()...)
+		s.returnUnlessInstalled(r)
+		r.addFinally(n.bmc.ClearBootOverrideStep())
+		return
 	}
+
 	if n.state.Backup != "" {
 		r.addHarmlessSteps(n.backupBeforeErasing)
 		mayTurnOff = step.ChainChecks(mayTurnOff, step.SkipRestInDryRun, n.files.CheckReadableAndCurrent)
+	}
+	if s.installs {
+		r.grantPermit()
+	}
+	if s.runsWipedSystem { // a canceled rebuild has undone the overlay reset
+		r.addSteps(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
 	}
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
 	r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
 	n.phaseOff(r)
 	r.addSteps(n.restart.PowerOnForNetbootStep(s.mayBoot))
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	n.awaitNetworkBoot(r)
 	if s.role == lifecycle.Master {
 		r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
 	}
 	s.returnUnlessInstalled(r)
 
 	if s.state.Armed {
-		r.addFinally(skipUnlessTurnedOn(n.params.DisarmDiskWipeStep("final-disarm")))
+		r.addFinalDisarming(skipUnlessTurnedOn(n.params.DisarmDiskWipeStep("final-disarm")))
 	}
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	if s.mayResetOverlays {
-		r.addFinally(skipUnlessTurnedOn(n.params.ClearOverlayResetStep("final-overlay-keep")))
+		r.addFinalDisarming(skipUnlessTurnedOn(n.params.ClearOverlayResetStep("final-overlay-keep")))
 	}
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	if isRunning {
@@ -305,7 +335,7 @@ func (s restartRunbooks) phaseOffUnlessForced(r *runbook) {
 // finallyPowerOn turns on a node that the run would leave off, unless an action of the phase Off is
 // half done.
 func (s restartRunbooks) finallyPowerOn(r *runbook) {
-	powerOn := s.node.restart.PowerOnIfLeftOffStep(s.node.params.CheckBootKeepsSystem)
+	powerOn := s.node.restart.PowerOnIfLeftOffStep(s.checkBootErasesNothing)
 	r.addFinally(skipUnless(powerOn, func(ctx context.Context) bool {
 		return !r.planner.facts.hasHalfDoneAction(ctx, Off)
 	}))
@@ -367,7 +397,7 @@ func (s restartRunbooks) addCleanupSteps(r *runbook) {
 
 func (s restartRunbooks) addFinalUnlock(r *runbook) {
 	if s.role != lifecycle.Worker {
-		r.addFinally(s.node.outage.ReleaseRoleLockStep())
+		r.addFinalRelease(s.node.outage.ReleaseRoleLockStep())
 	}
 }
 

@@ -378,13 +378,12 @@ func TestContinueAfterAFailureInAnyBuiltInStep(t *testing.T) {
 				heal := w.failStep(step)
 				require.Error(t, w.run(ownSpec(op, ownWorker)))
 				heal()
+				time.Sleep(time.Hour) // a boot that is under way ends
 				require.NoError(t, w.continueJob())
 				require.Equal(t, want, slices.Compact(w.notes))
 				require.Equal(t, 1, strings.Count(strings.Join(w.notes, " "), "drained"))
 				require.False(t, w.isCordoned(ownWorker))
-				if step != "boot" { // a node whose new host key was never stored is installed again
-					require.Equal(t, op.Rebuilds(), w.Machine(ownWorker).Generation() == 2)
-				}
+				require.Equal(t, op.Rebuilds(), w.Machine(ownWorker).Generation() == 2)
 			})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // errors.
 func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) error {
 	o := newOptions(opts)
-	o.spec.Op, o.spec.Hosts = op, []string{h.Name}
+	o.setRequest(op, h.Name)
 	if err := cmp.Or(h.checkSiteHasInventory(), o.checkReportApplies(), o.spec.Check()); err != nil {
 		return wrapRefusal(err, verb, h.Name)
 	}

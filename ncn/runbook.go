@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -13,10 +14,13 @@ import (
 // names their phase or moment.
 type runbook struct {
 	planner *planner
+	guard   *permit.Guard // nil if the plan does not use the backup store
 
 	checks  []step.Check // run at planning, to refuse early what a step would refuse
 	steps   []lifecycle.Step
 	finally []lifecycle.Step
+
+	isUnderPermit bool // further steps need the run's permit
 
 	drains  bool
 	changes []change // since the drain
@@ -37,7 +41,35 @@ type change struct {
 }
 
 func (r *runbook) addPlanningChecks(checks ...step.Check) { r.checks = append(r.checks, checks...) }
-func (r *runbook) addFinally(steps ...lifecycle.Step)     { r.finally = append(r.finally, steps...) }
+
+// addFinally adds final steps. They leave a node alone that a later permit or installation has.
+func (r *runbook) addFinally(steps ...lifecycle.Step) {
+	for _, s := range steps {
+		if r.guard != nil {
+			s = skipUnless(s, func(ctx context.Context) bool { return !r.guard.IsOvertaken(ctx) })
+		}
+		r.addFinalRelease(s)
+	}
+}
+
+// addFinalDisarming adds a final step that needs neither a permit nor the store. Only a later run
+// that is about to install the node keeps the step from running.
+func (r *runbook) addFinalDisarming(s lifecycle.Step) {
+	r.addFinalRelease(skipUnless(s, func(ctx context.Context) bool { return !r.guard.IsSuperseded(ctx) }))
+}
+
+// addFinalRelease adds a final step that gives back what the run itself holds, and so always runs.
+func (r *runbook) addFinalRelease(s lifecycle.Step) { r.finally = append(r.finally, s) }
+
+// grantPermit stores the run's permit. Each further step checks the permit, up to awaitNetworkBoot.
+func (r *runbook) grantPermit() {
+	r.addHarmlessSteps(r.guard.GrantStep())
+	r.isUnderPermit = true
+}
+
+func (r *runbook) recordPermitStage(stage permit.Stage) {
+	r.addHarmlessSteps(r.guard.RecordStep(stage))
+}
 
 // addSteps adds steps. Each that does not only read counts as a change of the node.
 func (r *runbook) addSteps(steps ...lifecycle.Step) {
@@ -50,7 +82,17 @@ func (r *runbook) addSteps(steps ...lifecycle.Step) {
 }
 
 // addHarmlessSteps adds steps that leave the node's system as it is, such as a backup.
-func (r *runbook) addHarmlessSteps(steps ...lifecycle.Step) { r.steps = append(r.steps, steps...) }
+func (r *runbook) addHarmlessSteps(steps ...lifecycle.Step) {
+	for _, s := range steps {
+		switch {
+		case r.isUnderPermit:
+			s = r.guard.UnderPermit(s)
+		case r.guard != nil:
+			s = r.guard.BeforeChange(s)
+		}
+		r.steps = append(r.steps, s)
+	}
+}
 
 // addWipe adds a wipe. The node tells whether a wipe that has failed has written anything.
 func (r *runbook) addWipe(wipe lifecycle.Step, mayHaveErased func(context.Context) bool) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -95,8 +96,8 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		{"the source of the BMC's password", hasBMC && s.Credentials != nil, func(ctx context.Context) (any, error) {
 			return s.Credentials.Credential(ctx, "bmc/"+bmc.Address().String())
 		}},
-		{"the backup store", w.facts.Backup != "", func(ctx context.Context) (any, error) {
-			return s.Backups.List(ctx, w.facts.Backup)
+		{"the backup store", w.facts.Permits != nil, func(ctx context.Context) (any, error) {
+			return backup.StoreID(ctx, s.Backups)
 		}},
 	} {
 		if !probe.isUsed {

@@ -34,7 +34,12 @@ type Site struct {
 	BSS       bss.API             // stores the nodes' boot parameters
 	Kube      kube.API            // the Kubernetes cluster of the masters and workers
 	Etcd      etcd.Cluster        // the bare-metal etcd cluster of the masters
-	Backups   backup.Store        // stores the files of nodes
+	Backups   backup.Store        // stores the files of nodes, and the permits to erase them
+
+	// BackupStoreID is the ID that Backups must have: see [backup.InitStore]. Set it if the cluster
+	// has several controllers, or to change to another store. Default: the ID of the store that the
+	// runs in Journal have used last; without such a run, any store that has an ID.
+	BackupStoreID string
 
 	// BackupPaths lists, by role, additional files and directories for every backup of a node, like
 	// [Paths]. A resumed run keeps the paths of its plan, and a backup keeps the paths of the
@@ -141,7 +146,8 @@ func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
 }
 
 // Scripts returns all programs that this package runs on nodes, by the names of their commands, for
-// audits, and for servers that permit only known commands.
+// audits, and for servers that permit only known commands. The commands of the site's own actions
+// and checks are not included, because they contain the site's text.
 func Scripts() map[string]string {
 	all := machine.Scripts()
 	all["ncn.pull-image"] = services.PullImageScript()
@@ -164,6 +170,7 @@ func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result
 	const op = "ncn.Exec"
 	node, err := h.resolveNode(ctx)
 	if err == nil && !cmd.ReadOnly {
+		cmd.Fenced = true
 		err = lifecycle.CheckLease(ctx)
 	}
 	if err != nil {

@@ -44,15 +44,16 @@ type Spec struct {
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	// Paths are further files and directories to back up, relative to /.
 	Paths []string `json:"paths,omitempty"`
-	// DestroyOSDs permits the rebuild of a storage node to destroy its OSDs.
-	DestroyOSDs bool `json:"destroyOSDs,omitempty"`
-	// Backup names the files that the node gets: the prefix of a backup, [CurrentFiles] or
-	// [NoFiles]. Default: the node's newest files.
-	Backup string `json:"backup,omitempty"`
-	// Unreachable permits the rebuild of nodes that do not answer, from their last backups.
-	Unreachable bool `json:"unreachable,omitempty"`
-	// AllowErase permits the reboot of an armed node that shows no recorded wipe.
-	AllowErase bool `json:"allowErase,omitempty"`
+	// DestroyOSDs lists the storage nodes whose OSDs are destroyed.
+	DestroyOSDs []string `json:"destroyOSDs,omitempty"`
+	// Backup names, by host, the files that the node gets: the prefix of a backup, [CurrentFiles]
+	// or [NoFiles]. Like DestroyOSDs, the choice holds for one installation. Default: the node's
+	// newest files.
+	Backup map[string]string `json:"backup,omitempty"`
+	// Unreachable lists the hosts that may be rebuilt from their last backups if they do not
+	// answer. The consent ends once the node answers a run of the job, shows signs of life, or
+	// boots from the network. [job.Service.Update] gives it anew: see [Spec.WithoutConsent].
+	Unreachable []string `json:"unreachable,omitempty"`
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph.
 	Force string `json:"force,omitempty"`
 	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
@@ -132,14 +133,14 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
 	case s.Force != "" && len(s.Actions)+len(s.Checks)+len(s.Waive) > 0:
 		return lifecycle.Invalid.Errorf("force runs no actions and no checks; leave them out")
-	case s.If != "" && s.AllowErase:
-		return lifecycle.Invalid.Errorf("a reboot with a condition never erases; leave if or allowErase out")
 	case s.BootTimeoutSeconds < 0:
 		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)
 	case s.Drain != nil && s.Drain.Seconds < 0:
 		return lifecycle.Invalid.Errorf("the drain has %d seconds; give a positive number", s.Drain.Seconds)
-	case s.Backup != "" && len(s.Hosts) > 1:
-		return lifecycle.Invalid.Errorf("a backup belongs to one node; name one host, or no backup")
+	case slices.Contains(s.hostsWithDecisions(), ""):
+		return lifecycle.Invalid.Errorf("unreachable, destroyOSDs and backup are for single nodes; name each node")
+	case slices.Contains(slices.Collect(maps.Values(s.Backup)), ""):
+		return lifecycle.Invalid.Errorf("backup has an empty value; name a backup, %s or %s", CurrentFiles, NoFiles)
 	}
 	var global bss.Entry
 	for _, key := range slices.Sorted(maps.Keys(s.GlobalData)) {
@@ -188,8 +189,8 @@ func (s Spec) checkNodeRole(node lifecycle.Node) error {
 		return lifecycle.Precondition.Errorf(
 			"the node has the role %s in the inventory, not %s: use that role, or another node",
 			node.Role, s.Role)
-	case s.DestroyOSDs && node.Role != lifecycle.Storage:
-		return lifecycle.Invalid.Errorf("only the rebuild of a storage node destroys OSDs; leave destroyOSDs out")
+	case slices.Contains(s.DestroyOSDs, node.Name) && node.Role != lifecycle.Storage:
+		return lifecycle.Invalid.Errorf("only the rebuild of a storage node destroys OSDs; leave the node out of destroyOSDs")
 	}
 	return nil
 }
@@ -216,6 +217,7 @@ func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 // narrowToNode returns the spec of one node's run.
 func (s Spec) narrowToNode(node lifecycle.Node) Spec {
 	s.Hosts, s.Role, s.Policy = []string{node.Name}, Role(node.Role), rollout.Policy{}
+	s = s.withDecisionsFor(node.Name)
 	if len(s.ExpectedDisks) > 0 {
 		s.ExpectedDisks = map[string][]string{node.Name: s.ExpectedDisks[node.Name]}
 	}
@@ -228,6 +230,48 @@ func (s Spec) narrowToNode(node lifecycle.Node) Spec {
 	}
 	return s
 }
+
+// hostsWithDecisions returns the hosts that Unreachable, DestroyOSDs and Backup name.
+func (s Spec) hostsWithDecisions() []string {
+	return slices.Concat(s.Unreachable, s.DestroyOSDs, slices.Sorted(maps.Keys(s.Backup)))
+}
+
+// withDecisionsFor drops the other hosts from Unreachable, DestroyOSDs and Backup.
+func (s Spec) withDecisionsFor(hosts ...string) Spec {
+	return s.withDecisionsRenamed(func(host string) string {
+		if slices.Contains(hosts, host) {
+			return host
+		}
+		return ""
+	})
+}
+
+// withDecisionsRenamed renames the hosts in Unreachable, DestroyOSDs and Backup, and drops those
+// whose new name is empty.
+func (s Spec) withDecisionsRenamed(rename func(string) string) Spec {
+	renameAll := func(hosts []string) (names []string) {
+		for _, host := range hosts {
+			if name := rename(host); name != "" && !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+		return names
+	}
+	s.Unreachable = renameAll(s.Unreachable)
+	s.DestroyOSDs = renameAll(s.DestroyOSDs)
+	choices := s.Backup
+	s.Backup = nil
+	for host, choice := range choices {
+		if name := rename(host); name != "" {
+			s.Backup = mergeMaps(s.Backup, map[string]string{name: choice})
+		}
+	}
+	return s
+}
+
+// destroysOSDs and backupChoice are for the spec of one node.
+func (s Spec) destroysOSDs() bool   { return len(s.DestroyOSDs) > 0 }
+func (s Spec) backupChoice() string { return s.Backup[s.Hosts[0]] }
 
 // checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
 func (s Spec) checkExpectedDisks(f Facts) error {

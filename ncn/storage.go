@@ -7,6 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -19,7 +20,7 @@ func (p *planner) storageProcedure() procedure {
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaCFS, viaGoss},
 			reads: p.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy),
-				r.checkImageFitsWipedStorage),
+				r.checkImageFitsWipedStorage, p.readRiskToOSDs),
 			runbook: selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild,
 				storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
 		}
@@ -51,12 +52,26 @@ func (p *planner) storageProcedure() procedure {
 	return procedure{}
 }
 
+// readRiskToOSDs finds out whether a network boot of the next image could partition an OSD. A
+// reboot must work without IMS, and then assumes so.
+func (p *planner) readRiskToOSDs(ctx context.Context) (err error) {
+	if p.facts.Node.Role != lifecycle.Storage {
+		return nil
+	}
+	p.facts.RisksOSDs, err = p.newPlatformNode().MayPartitionUnarmed(ctx)
+	if p.spec.Op == OpReboot {
+		return ctx.Err()
+	}
+	return err
+}
+
 // storageRunbooks lists the steps of each operation on a storage node.
 type storageRunbooks struct {
 	node      nodeComponents
 	ceph      ceph.Host
 	firstBoot ceph.FirstBoot
 	class     postUpgradeSteps
+	guard     *permit.Guard
 	liveDir   string // rd.live.dir of the new system
 }
 
@@ -74,6 +89,7 @@ func (p *planner) newStorageRunbooks() storageRunbooks {
 			CorrectsBSS: f.InUpgrade,
 		},
 		class:   p.newPostUpgradeSteps(),
+		guard:   p.guard,
 		liveDir: f.Plan,
 	}
 }
@@ -81,6 +97,29 @@ func (p *planner) newStorageRunbooks() storageRunbooks {
 // checkInstallKeepsOSDs refuses to reinstall a node whose next boot might destroy its OSDs.
 func (s storageRunbooks) checkInstallKeepsOSDs(ctx context.Context) error {
 	return step.ChainChecks(s.firstBoot.CheckKeepsOSDs, s.node.restart.CheckKnownImageGeneration)(ctx)
+}
+
+// checkDisksWereListed refuses the network boot of an image that could partition an OSD, unless the
+// node has just listed its system disks, or its OSDs were given up.
+func (s storageRunbooks) checkDisksWereListed(ctx context.Context) error {
+	n := s.node
+	if s.ceph.Destroyed != nil || !n.state.RisksOSDs {
+		return nil
+	}
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	isWatched := n.machine.BootID != "" && !e.Resumed
+	if isWatched || s.guard.Current().WasSeenRecently() {
+		return nil
+	}
+	if n.machine.BootID != "" && n.machine.CheckIdentity(ctx) == nil { // the power-off lists the disks first
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: n.machine.Node.Name})
+}
+
+// checkMayBoot makes the last checks before a boot that installs the node.
+func (s storageRunbooks) checkMayBoot(ctx context.Context) error {
+	return step.ChainChecks(s.checkInstallKeepsOSDs, s.checkDisksWereListed)(ctx)
 }
 
 // checkSafeToErase makes the last checks before the node's own installation is erased.
@@ -161,16 +200,20 @@ func (s storageRunbooks) planRebuild(r *runbook) {
 		powerOff := n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs,
 			osds.CheckNoUnplannedOSDs, osds.CheckSafeToDestroy, s.checkSafeToErase)
 		powerOff.Done = osds.WasTurnedOffByRun
+		r.grantPermit()
 		r.addSteps(n.params.SetImageAndGlobalsStep())
 		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
 		r.addSteps(powerOff)
 		n.phaseOff(r)
+		r.recordPermitStage(permit.Armed)
 		r.addSteps(s.armToDestroyOSDsStep())
 	} else {
 		// Only the node's own installation is erased. The node is never armed.
 		mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)
 		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
+		r.grantPermit()
 		r.addSteps(s.wipeStep(mayErase))
+		r.recordPermitStage(permit.Erased)
 		r.addSteps(n.params.SetImageAndGlobalsStep())
 		r.addSteps(s.resetOverlaySteps()...)
 		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
@@ -181,9 +224,8 @@ func (s storageRunbooks) planRebuild(r *runbook) {
 	}
 
 	// Install the new system.
-	r.addSteps(n.restart.PowerOnForNetbootStep(s.checkInstallKeepsOSDs))
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	r.addSteps(n.restart.PowerOnForNetbootStep(s.checkMayBoot))
+	n.awaitNetworkBoot(r)
 	s.restoreAndReturn(r)
 	s.addCleanupSteps(r)
 }
@@ -192,9 +234,9 @@ func (s storageRunbooks) planRebuild(r *runbook) {
 // that destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
 func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.SkipRestInDryRun,
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkMayBoot, step.SkipRestInDryRun,
 		n.files.CheckReadableAndCurrent)
-	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(s.checkDisksWereListed, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out of Ceph.
 	r.addSteps(n.identifyByBMCStep())
@@ -211,12 +253,14 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	r.addGuardedStep(s.ceph.SetNooutStep())
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.grantPermit()
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.outage.RecheckMayGoDown))
 	n.phaseOff(r)
 
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.recordPermitStage(permit.Armed)
 	if destroysOSDs {
 		r.addSteps(s.armToDestroyOSDsStep())
 	} else {
@@ -224,13 +268,10 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	}
 	r.addSteps(n.restart.PowerOnForNetbootStep(mayErase))
 	r.deferDryRunChecks()
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	waits := n.restart.WaitForBootSteps()
 	if !destroysOSDs {
-		waits[0].Help += " If its system disks are new, rebuild it with destroyOSDs: only an armed boot " +
-			"partitions them."
+		n.restart.BootHelp = "If its system disks are new, rebuild it with destroyOSDs: only an armed boot partitions them."
 	}
-	r.addSteps(waits...)
+	n.awaitNetworkBoot(r)
 	s.restoreAndReturn(r)
 	s.addCleanupSteps(r)
 }
@@ -266,16 +307,16 @@ func (s storageRunbooks) restoreAndReturn(r *runbook) {
 func (s storageRunbooks) addCleanupSteps(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
-		r.addFinally(n.params.DisarmDiskWipeStep("final-disarm"))
+		r.addFinalDisarming(n.params.DisarmDiskWipeStep("final-disarm"))
 	}
-	r.addFinally(n.params.ClearOverlayResetStep("final-overlay-keep"))
+	r.addFinalDisarming(n.params.ClearOverlayResetStep("final-overlay-keep"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	if destroysOSDs {
 		r.addFinally(s.osdDestroyer().MarkSurvivingOSDsInStep())
 	}
 	r.addFinally(s.ceph.RestartAndClearNooutStep())
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	r.addFinally(n.outage.ReleaseRoleLockStep())
+	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }
 
 func (s storageRunbooks) planWipe(r *runbook) {
@@ -290,12 +331,14 @@ func (s storageRunbooks) planWipe(r *runbook) {
 	s.stopCeph(r)
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.grantPermit()
 	r.addSteps(s.wipeStep(step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)))
+	r.recordPermitStage(permit.Erased)
 	r.addSteps(s.resetOverlaySteps()...)
 
 	r.addFinally(s.ceph.RestartUnlessWipedStep())
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	r.addFinally(n.outage.ReleaseRoleLockStep())
+	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }
 
 func (s storageRunbooks) planPostRebuild(r *runbook) {

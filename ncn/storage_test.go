@@ -206,8 +206,7 @@ func requireNoCall(t *testing.T, w *fakes.Cluster, name string) {
 	require.Zero(t, countCalls(w, fakes.Exec, name), name)
 }
 
-// I7: neither a wipe before nor ncn.AllowErase permits the boot of a storage node that would erase
-// its OSDs.
+// I7: not even a wipe permits the boot of a storage node that would erase its OSDs.
 func TestRebootOfAnArmedStorageNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
@@ -215,7 +214,7 @@ func TestRebootOfAnArmedStorageNode(t *testing.T) {
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		w.AllowArmed("ncn-s001")
 		require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()), "destroy its OSDs")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "destroy its OSDs")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 	})
 }
@@ -422,7 +421,7 @@ func TestImageMustFitTheWipe(t *testing.T) {
 		turnOff(t, w, "ncn-s001")
 
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
-		require.NoError(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()))
+		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
 	})
 	synctest.Test(t, func(t *testing.T) {

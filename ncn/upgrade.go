@@ -49,7 +49,8 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 		return wrapRefusal(err, "ncn.Upgrade", "")
 	}
 	o := newOptions(opts)
-	o.spec.Op, o.spec.Hosts, o.spec.Role = OpUpgrade, hosts, cmp.Or(o.spec.Role, AnyRole)
+	o.setRequest(OpUpgrade, hosts...)
+	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
 	return lifecycle.WrapOp(site.newJobService(o.report).Run(ctx, o.spec), "ncn.Upgrade")
 }
 
@@ -85,7 +86,8 @@ func orderUpgradeHosts(ctx context.Context, site *Site, spec Spec, nodes []lifec
 		return nil, err
 	}
 	for _, post := range []batchMember{
-		{PostStorage, lifecycle.Storage, PostStorage, true}, {PostKubernetes, lifecycle.Master, PostKubernetes, true},
+		{Host: PostStorage, Role: lifecycle.Storage, Group: PostStorage, Post: true},
+		{Host: PostKubernetes, Role: lifecycle.Master, Group: PostKubernetes, Post: true},
 	} {
 		completes, err := leavesClassOnOneImage(ctx, site, spec, post.Role)
 		if err != nil {

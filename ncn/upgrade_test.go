@@ -207,8 +207,8 @@ func TestUpgradeRefused(t *testing.T) {
 			"ncn-m002: the node has the role master",
 		},
 		"OSDs of a master": {
-			[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.DestroyOSDs()}, newImages...), lifecycle.Invalid,
-			"only the rebuild of a storage node",
+			[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.DestroyOSDs("ncn-m002")}, newImages...),
+			lifecycle.Invalid, "only the rebuild of a storage node",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -13,14 +13,26 @@ import (
 // isNodeWorkDone reports whether the job's operation is already done on a node, by this job or by
 // other means. earlier has the job's failed runs on the node. The plan of such a node neither boots
 // nor erases it, so that an upgraded node is not erased again because it is briefly not ready.
-func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier history) (bool, error) {
-	op := b.spec.Op
-	if op != OpUpgrade && (len(earlier) == 0 || !op.isOneOf(OpRebuild, OpReboot)) {
+func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier history) (bool, error) {
+	op, host := b.spec.Op, m.Host
+	if !op.isOneOf(OpUpgrade, OpRebuild) && (op != OpReboot || len(earlier) == 0) {
 		return false, nil
 	}
 	node, err := b.site.findNode(ctx, host)
 	if err != nil {
 		return false, err
+	}
+	isInstalled := false
+	if op == OpRebuild {
+		state, err := b.site.newPermitLog(node).Read(ctx)
+		isInstalled = m.wasRebuiltByOtherJob(b.job, state) || len(earlier) > 0 && state.Newest.Job == b.job
+		hasOwnWishes := b.spec.Backup[host] != "" || slices.Contains(b.spec.DestroyOSDs, host)
+		if hasOwnWishes && state.Newest.Job != b.job { // another installation does not fulfill them
+			return false, err
+		}
+		if err != nil || !isInstalled && len(earlier) == 0 {
+			return false, err
+		}
 	}
 	now, err := b.site.newMachine(node).ReadVerifiedIdentity(ctx)
 	if err != nil {
@@ -34,7 +46,7 @@ func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier history)
 	if op != OpReboot && now.Mark.Image != boot.ImageFromCmdline(now.CmdLine) {
 		return false, nil
 	}
-	if op != OpUpgrade && !hasBootedOrInstalledSince(op, earlier, now) {
+	if op != OpUpgrade && !isInstalled && !hasBootedOrInstalledSince(op, earlier, now) {
 		return false, nil
 	}
 	states, err := b.site.NodeStates(ctx, host)
@@ -57,8 +69,6 @@ func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier history)
 func hasBootedOrInstalledSince(op Op, earlier history, now machine.Identity) bool {
 	first := earlier[0].facts
 	switch {
-	case op != OpReboot && first.Unreachable:
-		return now.InstalledAt().After(first.Planned)
 	case op != OpReboot:
 		return first.Installed != "" && first.Installed != now.Installed
 	case earlier.wasAttempted("boot"), earlier.wasAttempted("boot-script"):

@@ -25,7 +25,9 @@ import (
 //
 // A storage node gets a new system and keeps its OSDs (see [Wipe]), unless [DestroyOSDs] is given.
 //
-// Nothing is erased unless the node passes [CanReturn].
+// Nothing is erased unless the node passes [CanReturn], and the run has stored a permit for this
+// installation in Site.Backups. A run that a later permit or installation overtakes ends without
+// further changes. The store must have an identity: see [Site.CheckBackupStore].
 //
 // The option [Role] is required.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
@@ -33,8 +35,12 @@ func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Rollback is [Rebuild] with the image that the node ran before a rebuild last changed its image.
-// The node's backups name that image. If the new system never came up, add [Unreachable]. A second
-// Rollback does not return to the new image: it is refused once the node runs the earlier one.
+// The node's permits name that image; an attempt that has erased nothing does not count. If the new
+// system never came up, add [Unreachable]. A second Rollback does not return to the new image: it
+// is refused once the node runs the earlier one.
+//
+// A job that rolls back several nodes undoes the newest change among them. The job leaves alone
+// each node whose last change was made by another job, to another image.
 //
 // The option [Role] is required. Errors: Precondition (no earlier image is known), and those of
 // Rebuild.
@@ -57,23 +63,25 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that
 // hangs.
 //
-// A node that is off is cordoned, turned on, proven and returned in the same way. A boot that
-// installs the node, as after [Wipe], is only one part of a rebuild: Reboot then waits until the
-// node is up, and changes no cordon. An armed node is not drained, and is refused while it has
-// evictable pods.
+// A node that is off is cordoned, turned on, proven and returned in the same way. A storage node
+// that does not answer boots from disk if its image is older than CSM 1.5: see [OSDRiskError].
+//
+// A boot that installs the node, as after [Wipe], is only one part of a rebuild: Reboot then waits
+// until the node is up, and changes no cordon. An armed node is not drained, and is refused while
+// it has evictable pods.
 //
 // The cordon of a person or of [Drain] is kept. So is that of an unfinished rebuild, and Reboot
 // then fails.
 //
 // An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an
-// armed node without a recorded [Wipe], unless [AllowErase] permits the reboot. An armed storage
+// armed node unless a [Wipe] has left a permit for that boot in Site.Backups. An armed storage
 // node is always refused, because its boot would destroy its OSDs. So is a node that was armed
 // after the reboot was planned.
 //
 // A node that is set to boot another image is refused, unless this boot installs the image:
 // otherwise the new kernel would start with the old system. Call [Rebuild] instead.
 //
-// An armed node that answers is backed up first, if the site has Backups.
+// An armed node that answers is backed up first.
 //
 // The first reboot of a storage node after a [Wipe] installs the new system. Any other node with
 // rd.live.overlay.reset is refused, because it would lose its files: [PostRebuild] removes the
@@ -190,7 +198,8 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 
 // Wipe makes a [Backup], erases a node's disks and arms the node (metal.no-wipe=0), so that the
 // node erases itself at its next boot: the disks of the running system cannot be erased while it
-// runs. Wipe leaves the node armed: whoever boots the node then erases it.
+// runs. Wipe leaves the node armed: whoever boots the node then erases it. Wipe also stores the
+// permit under which [Reboot] installs the node.
 //
 // A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot
 // spare. Nothing is erased unless the node passes [CanReturn].

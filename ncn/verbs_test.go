@@ -79,7 +79,7 @@ func TestVerbs(t *testing.T) {
 	})
 }
 
-// A node that went off after its wipe cannot show it: its reboot has to be permitted.
+// A node that went off after its wipe cannot show it, but its permit does.
 func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -89,11 +89,7 @@ func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 		n, err := w.Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: n.BMC}))
-		err = ncn.Reboot(t.Context(), host)
-		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, "allowErase")
-		require.Equal(t, 1, m.Generation())
-		require.NoError(t, ncn.Reboot(t.Context(), host, ncn.AllowErase()))
+		require.NoError(t, ncn.Reboot(t.Context(), host))
 		require.Equal(t, 2, m.Generation())
 	})
 }

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -71,7 +72,9 @@ func (w workerRunbooks) planRebuild(r *runbook) {
 	n.takeOut(r, n.returnGate.CanReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
+	r.grantPermit()
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
+	r.recordPermitStage(permit.Erased)
 
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
@@ -81,8 +84,7 @@ func (w workerRunbooks) planRebuild(r *runbook) {
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 	n.phaseOff(r)
 	r.addSteps(n.restart.PowerOnForNetbootStep(nil))
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	n.awaitNetworkBoot(r)
 	w.restoreAndReturn(r)
 	w.addCleanupSteps(r)
 }
@@ -100,6 +102,7 @@ func (w workerRunbooks) planRebuildUnreachable(r *runbook) {
 	n.prepareOutage(r)
 	n.takeOut(r, n.returnGate.CanReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.grantPermit()
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
 		outage.RecheckMayGoDown))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
@@ -108,11 +111,11 @@ func (w workerRunbooks) planRebuildUnreachable(r *runbook) {
 	// Install the new system.
 	r.addSteps(n.params.SetImageAndGlobalsStep())
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.recordPermitStage(permit.Armed)
 	r.addSteps(n.armWhileOffStep(mayErase))
 	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.params.CheckDiskWipeArmed)))
 	r.deferDryRunChecks()
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	n.awaitNetworkBoot(r)
 	w.restoreAndReturn(r)
 	w.addCleanupSteps(r)
 }
@@ -137,7 +140,7 @@ func (w workerRunbooks) restoreAndReturn(r *runbook) {
 
 func (w workerRunbooks) addCleanupSteps(r *runbook) {
 	n := w.node
-	r.addFinally(n.params.DisarmDiskWipeStep("final-disarm"))
+	r.addFinalDisarming(n.params.DisarmDiskWipeStep("final-disarm"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
@@ -166,7 +169,9 @@ func (w workerRunbooks) planWipe(r *runbook) {
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", mayErase))
+	r.grantPermit()
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
+	r.recordPermitStage(permit.Erased)
 	r.addSteps(n.params.ArmDiskWipeStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())

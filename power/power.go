@@ -103,7 +103,8 @@ func (b BMC) String() string {
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)
-	// Do sends one command, once.
+	// Do sends one command, once. A controller that must log in first should call
+	// [lifecycle.CheckLease] right before it sends the command.
 	Do(ctx context.Context, bmc BMC, a Action) error
 	// BootOverride reads the boot override that the BMC keeps.
 	BootOverride(ctx context.Context, bmc BMC) (Boot, error)

@@ -76,7 +76,7 @@ func (s Shell) runScript(ctx context.Context, name, script, node, image string) 
 	const preamble = "IFS= read -r NODE\nIFS= read -r IMAGE\nexport NODE IMAGE\nset -e\n"
 	var out bytes.Buffer
 	_, err := s.Runner.Run(ctx, s.Host, lifecycle.Command{
-		Name: name, Script: preamble + script, Args: []string{node, image}, Stdout: &out,
+		Name: name, Script: preamble + script, Args: []string{node, image}, Stdout: &out, Fenced: true,
 	})
 	return strings.TrimSpace(out.String()), err
 }

@@ -48,6 +48,7 @@ type accessInfo struct {
 	handler        http.Handler   // of the gateway
 	stock          *stockServices // nil unless Config.Stock
 	issuer         *tokenIssuer
+	storeID        string // of the backup store
 	kubeconfig     []byte
 	etcd           []string // client URLs
 	kubeToken      lifecycle.Secret
@@ -188,6 +189,8 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 		Nodes:       l.nodeAddresses(),
 		Settle:      site.Duration{Duration: l.cfg.scaleAndClampInterval(10 * time.Second)},
 		Poll:        site.Duration{Duration: l.cfg.scaleAndClampInterval(20 * time.Second)},
+
+		BackupStoreID: f.storeID,
 	}
 }
 

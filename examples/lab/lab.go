@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -110,13 +111,19 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 	l.journal = openJournal(ctx, filepath.Join(l.dir, journalDir))
-	l.cluster.SetStoresForChecks(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
+	store := dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)})
+	storeID, err := backup.InitStore(ctx, store)
+	if err != nil {
+		return err
+	}
+	l.cluster.SetStoresForChecks(l.journal, store)
 	if l.wire, err = newEventRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log); err != nil {
 		return err
 	}
 	l.closers = append(l.closers, l.wire.close, func() error { l.handlers.Wait(); l.work.Wait(); return nil })
 	l.access = accessInfo{
 		key: signer.PublicKey(), secrets: map[string]credential{}, serviceAccount: lifecycle.NewSecret(randomHex(16)),
+		storeID: storeID,
 	}
 	f := &l.access
 	l.cluster.RegisterSecret(f.serviceAccount.Reveal())

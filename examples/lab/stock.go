@@ -134,7 +134,7 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.RewriteSiteFile(text)
+	return l.RewriteSiteFile(append(text, "backupStoreID: "+l.access.storeID+"\n"...))
 }
 
 // RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which

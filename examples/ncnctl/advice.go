@@ -75,7 +75,10 @@ func (a *app) formatRepairCommands(n ncn.NodeState) (commands []string) {
 			commands = append(commands, a.formatNcnctlCommand("continue", p.Job))
 			continue
 		}
-		spec := ncn.Spec{Op: p.Repair, Hosts: []string{n.Node}, Unreachable: p.Unreachable}
+		spec := ncn.Spec{Op: p.Repair, Hosts: []string{n.Node}}
+		if p.Unreachable {
+			spec.Unreachable = spec.Hosts
+		}
 		commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...))
 	}
 	return slices.Compact(commands)

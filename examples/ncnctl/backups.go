@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -22,7 +23,9 @@ type backupsCmd struct {
 
 // Help shows examples.
 func (*backupsCmd) Help() string {
-	return formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
+	return "The column FILES marks a backup that lacks some of the node's files (partial), and a record without " +
+		"files (none). Retention counts neither.\n\n" +
+		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }
 
 // backupEntry is a backup, with its verdict if it was verified.
@@ -32,14 +35,29 @@ type backupEntry struct {
 	Time    time.Time `json:"time"`
 	Bytes   int64     `json:"bytes"`             // of the archive
 	Default bool      `json:"default,omitempty"` // has the node's files; newer backups lack them
+	Partial bool      `json:"partial,omitempty"` // lacks some of the node's files
+	Empty   bool      `json:"empty,omitempty"`   // only a record, without files
 	Verdict string    `json:"verdict,omitempty"`
 	Why     string    `json:"why,omitempty"`
+}
+
+func (e backupEntry) describeFiles() string {
+	switch {
+	case e.Empty:
+		return "none"
+	case e.Partial:
+		return "partial"
+	}
+	return ""
 }
 
 // Run lists the backups, newest first. With --verify, an unusable backup is an error.
 func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if s.NCN.Backups == nil {
-		return lifecycle.Invalid.Errorf("the site keeps no backups: set backups or s3 in the site file")
+		return errNoStore()
+	}
+	if _, err := s.NCN.CheckBackupStore(ctx); errors.Is(err, lifecycle.Precondition) { // a copy can still be read
+		printSanitizedLine(a.stderr, "WARNING: %s", formatCause(err, ""))
 	}
 	if c.Unpack != "" {
 		return c.unpackBackup(ctx, a, s)
@@ -48,20 +66,22 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	rows := [][]string{{"TIME", "SIZE", "BACKUP", "VERDICT", "WHY", "DEFAULT"}}
+	rows := [][]string{{"TIME", "SIZE", "BACKUP", "FILES", "VERDICT", "WHY", "DEFAULT"}}
 	var damage error
 	for _, e := range entries {
 		isDefault := map[bool]string{true: "yes"}[e.Default]
-		rows = append(rows, []string{formatTime(e.Time), formatBytes(e.Bytes), e.Prefix, e.Verdict, e.Why, isDefault})
+		rows = append(rows, []string{
+			formatTime(e.Time), formatBytes(e.Bytes), e.Prefix, e.describeFiles(), e.Verdict, e.Why, isDefault,
+		})
 		if e.Why != "" && damage == nil {
 			damage = lifecycle.Internal.Errorf("backup %s cannot be used: %s", e.Prefix, e.Why)
 		}
 	}
 	if len(entries) == 0 {
 		a.printToStderr("%s has no such backup", translateAndSanitizeLine(c.Host))
-		if c.Verify {
-			damage = lifecycle.NotFound.Errorf("there is no backup of %s to verify", c.Host)
-		}
+	}
+	if c.Verify && damage == nil && !slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty }) {
+		damage = lifecycle.NotFound.Errorf("there is no backup with files of %s to verify", c.Host)
 	}
 	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.printTable(rows) })
 	return cmp.Or(err, errorWithAdvice("", damage, a.formatNcnctlCommand("step", "backup", c.Host)))
@@ -84,6 +104,10 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEnt
 		}
 		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes}
 		e.Default = b.Prefix == withFiles
+		if m, err := backup.LoadManifest(ctx, s.NCN.Backups, b.Prefix); err == nil { // --verify tells of damage
+			e.Partial = m.Partial
+			e.Empty = m.IsEmpty()
+		}
 		if c.Verify {
 			switch _, err := backup.Verify(ctx, s.NCN.Backups, b.Prefix, opts...); {
 			case err == nil:

@@ -53,6 +53,7 @@ type commands struct {
 	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or disarm."`
 
 	Init       initCmd       `cmd:"" help:"Write a commented site file for CSM, Kubernetes or Slurm."`
+	InitStore  initStoreCmd  `cmd:"" help:"Give the backup store of a new site its ID."`
 	Doctor     doctorCmd     `cmd:"" help:"Check services, credentials, host keys, BMCs and gates."`
 	Nodes      nodesCmd      `cmd:"" help:"List role, power, image and state of the nodes."`
 	Backups    backupsCmd    `cmd:"" help:"List, verify or unpack the backups of a node."`

@@ -6,7 +6,9 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // jobArg is the argument of every command about one job.
@@ -63,6 +65,9 @@ type continueCmd struct {
 	hostArgs
 	confirmFlag
 	Detach bool `help:"Return at once. The job runs in ncnctl serve."`
+
+	Recovery recoveryFlags     `embed:"" group:"Recovery:"`
+	Waive    map[string]string `group:"Recovery:" placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check by name."`
 }
 
 // Help says what the command does in each state.
@@ -70,8 +75,9 @@ func (*continueCmd) Help() string {
 	return "A failed or canceled job is reopened, a pause ends, and held hosts are released. With hosts, only " +
 		"these are released. A failed node is planned again; one that somebody has repaired is only validated. " +
 		"The job then runs here, unless another process runs it. A job is refused if the site file lacks one of " +
-		"its actions or checks.\n\n" +
-		formatExamples("continue ncn-w001", "continue ID --detach") + stopHelp
+		"its actions or checks. The flags for recovery are for a job that has failed or was canceled. They replace " +
+		"its earlier --unreachable and --from NODE=current, and need a confirmation.\n\n" +
+		formatExamples("continue ncn-w001", "continue ID --detach", "continue ID --unreachable ncn-w001") + stopHelp
 }
 
 // Run continues the job. The user confirmed the job when it began.
@@ -84,10 +90,20 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
-	if err := c.prepare(ctx, a, jobs, before); err != nil {
+	var updated *ncn.Spec
+	if c.decisions().IsEmpty() {
+		err = c.prepare(ctx, a, jobs, before)
+	} else {
+		updated, err = c.confirmDecisions(ctx, a, jobs, before)
+	}
+	if err != nil {
 		return err
 	}
 	unblock := func() (string, error) {
+		if updated != nil {
+			err := advice.Continue(ctx, jobs, before, *updated)
+			return id, errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+		}
 		if len(c.Hosts) > 0 {
 			unhold := func(h string) error { return jobs.Unhold(ctx, id, h) }
 			return id, a.sendRequestPerHost(id, c.prependHost(host), unhold)

@@ -35,6 +35,7 @@
 // These commands change no node:
 //
 //	ncnctl init csm|kubernetes|slurm    write a commented site file
+//	ncnctl init-store               give the backup store of a new site its ID
 //	ncnctl doctor                   check services, credentials, host keys, BMCs and gates
 //	ncnctl nodes                    list role, power, image and state of the nodes
 //	ncnctl backups HOST             list, verify or unpack backups

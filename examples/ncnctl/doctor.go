@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
@@ -63,6 +62,7 @@ type doctorCheck struct {
 	Found string `json:"found"`           // good, down, absent, warning, or an error's kind; of a gate: yes, no or unknown
 	Why   string `json:"why,omitempty"`
 	run   func(context.Context) error
+	err   error // of run
 }
 
 // Help says what the exit code means.
@@ -124,7 +124,11 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	if failures > 0 {
 		err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
-		return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
+		next := []string{a.formatOriginalCommand() + "   # once the cause is corrected"}
+		if slices.ContainsFunc(checks, func(c doctorCheck) bool { return errors.Is(c.err, ncn.ErrNewBackupStore) }) {
+			next = slices.Insert(next, 0, a.suggestInitStore())
+		}
+		return errorWithAdvice("", err, next...)
 	}
 	var notBack, next []string
 	for _, c := range slices.Concat(checks, gates) {
@@ -214,6 +218,7 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 			defer cancel()
 			err := checks[i].run(ctx)
+			checks[i].err = err
 			if checks[i].Found = verdict(lifecycle.KindOf(err)); errors.Is(err, errAbsent) {
 				checks[i].Found = "absent"
 			} else if w, ok := errors.AsType[doctorWarning](err); ok {
@@ -255,11 +260,8 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(n.Etcd != nil, "etcd", "etcd, secrets", func(ctx context.Context) error {
 		return discardValue(n.Etcd.Members(ctx))
 	})
-	add(n.Backups != nil, "backups", "backups, s3, secrets", func(ctx context.Context) error {
-		if c.Write {
-			return backup.CheckStoreRoundTrip(ctx, n.Backups)
-		}
-		return discardValue(n.Backups.List(ctx, "ncn-backups/doctor/"))
+	add(n.Backups != nil, "backups", "backups, s3, backupStoreID, secrets", func(ctx context.Context) error {
+		return checkBackupStore(ctx, n, c.Write)
 	})
 	add(s.File.Encrypt != nil, "backup key", "encrypt, secrets", func(ctx context.Context) error {
 		return discardValue(n.Credentials.Credential(ctx, "age"))

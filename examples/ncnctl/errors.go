@@ -55,7 +55,7 @@ func (a *app) printErrorReturnExitCode(err error) int {
 	a.printToStderr("%s: %s", translateAndSanitizeLine(cmp.Or(f.what, a.name)),
 		cmp.Or(f.result, describeErrorOutcome(f.err)))
 	if len(f.next) == 0 {
-		f.next = a.suggestRefusalOverrides(f.err, a.formatOriginalCommand)
+		f.next = a.suggestRefusalOverrides(f.err)
 	}
 	if len(f.next) == 0 {
 		f.next = []string{a.suggestCommandForError(f.err)}

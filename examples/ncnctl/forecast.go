@@ -18,6 +18,10 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
 	for _, n := range f.Nodes {
 		printSanitizedLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
+		if n.Idle && spec.Op == ncn.OpRollback && n.Err == nil {
+			printSanitizedLine(w, "  Was not reached by the change that is rolled back, and is left alone.")
+			continue
+		}
 		printFieldIfSet(w, "  Runs", n.RunningImage)
 		printFieldIfSet(w, "  Boots", n.NextImage)
 		if n.UpToDate {
@@ -40,18 +44,7 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 			printSanitizedLine(w, "  Destroyed: the OSDs %v", n.OSDs)
 		}
 		printFieldIfSet(w, "  Gets the files of", n.Backup)
-		switch {
-		case n.Unreachable && n.Role == lifecycle.Storage && len(n.OSDs) == 0:
-			printSanitizedLine(w,
-				"  WARNING: %s does not answer. Check that both system disks are present, and are its "+
-					"smallest disks: images before CSM 1.5 may otherwise install onto an OSD.", n.Node)
-		case n.Unreachable:
-			printSanitizedLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
-		}
-		if n.Alive {
-			printSanitizedLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.",
-				n.Node)
-		}
+		warnOfUnreachableNode(w, n)
 		if n.Armed && !spec.Op.Erases() {
 			printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.",
 				n.Node)
@@ -71,6 +64,18 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 	}
 	printFaultTolerance(w, "etcd tolerates failures of masters", f.Etcd)
 	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
+}
+
+func warnOfUnreachableNode(w io.Writer, n ncn.NodeForecast) {
+	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {
+	case n.Unreachable && keepsOSDs:
+		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot replaces its system unseen.", n.Node)
+	case n.Unreachable:
+		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
+	}
+	if n.Alive {
+		printSanitizedLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)
+	}
 }
 
 func printDisks(w io.Writer, heading string, disks []ncn.Disk) {

@@ -182,7 +182,8 @@ func TestDayOneOnPlainKubernetes(t *testing.T) {
 		addresses += fmt.Sprintf("  %s: {addr: %q}\n", name, n.Addr)
 	}
 	editSiteFile(t, l, "\n#nodes:\n", addresses)
-	requireExit(t, l, exitOK, "doctor")
+	require.NotContains(t, requireExit(t, l, exitOK, "doctor"), "backups")
+	requireExit(t, l, exitRefused, "init-store") // the site needs no store
 	requireExit(t, l, exitOK, "reboot", "ncn-w001", "--confirm", "ncn-w001")
 }
 

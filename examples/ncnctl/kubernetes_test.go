@@ -179,7 +179,6 @@ func TestUnattendedRebootsOnlyWhereNeeded(t *testing.T) {
 		require.Equal(o.t, []string{"ncn-m003", "ncn-w002", "ncn-m001", "ncn-w001"}, o.listRebooted())
 
 		o.expectNoChange(exitRefused, "unattended maintain --all")
-		o.expectNoChange(exitUsage, nightly+" --erase")
 		o.expectNoChange(exitUsage, "unattended rebuild --all")
 	})
 }

@@ -20,8 +20,9 @@ type moveCmd struct {
 
 // Help says what is moved.
 func (*moveCmd) Help() string {
-	return "The journal with its jobs, the known hosts, local backups, credentials and keys are copied and verified. " +
-		"The copy on this node then refuses to run. The other node needs ncnctl.\n\n" + formatExamples("move ncn-m002")
+	return "The journal with its jobs, the known hosts, a local backup store, credentials and keys are copied and " +
+		"verified. The copy on this node then refuses to run. The other node needs ncnctl.\n\n" +
+		formatExamples("move ncn-m002")
 }
 
 // Run moves the controller, and prints how to go on with the open jobs.

@@ -27,6 +27,9 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Hosts, err = c.resolveHosts(ctx, s); err != nil {
 		return err
 	}
+	if err := assignBareBackup(spec.Backup, spec.Hosts); err != nil {
+		return err
+	}
 	if err := c.checkFlags.addToSpec(&spec); err != nil {
 		return err
 	}
@@ -103,7 +106,7 @@ func (*rebuildCmd) Help() string {
 	return formatExamples(
 		"rebuild ncn-w001 --dry-run",
 		"rebuild ncn-w001 --image ncn-images/k8s:0.1.110",
-		"rebuild ncn-m002 --unreachable",
+		"rebuild ncn-m002 --unreachable ncn-m002",
 		"rebuild --all --role worker --max-concurrent 2 --canary 1",
 	) + stopHelp
 }
@@ -146,7 +149,6 @@ func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 type rebootCmd struct {
 	rollingJob
 	restartFlags
-	Erase bool `help:"Boot an armed node without a recorded wipe. The node erases its disks."`
 }
 
 // Help shows examples.
@@ -160,7 +162,7 @@ func (*rebootCmd) Help() string {
 
 // Run reboots the nodes.
 func (c *rebootCmd) Run(ctx context.Context, a *app) error {
-	return c.submitRestartSpec(ctx, a, ncn.Spec{Op: ncn.OpReboot, AllowErase: c.Erase}, c.restartFlags)
+	return c.submitRestartSpec(ctx, a, ncn.Spec{Op: ncn.OpReboot}, c.restartFlags)
 }
 
 type uncordonCmd struct{ nodeJob }
@@ -197,7 +199,7 @@ type stepCmd struct {
 	nodeJob
 	actionFlag
 	Path      []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
-	From      string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: newest."`
+	From      backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: a backup, current or none."`
 	Image     imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
 	Global    map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: global BSS meta-data."`
 	Suite     []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`

@@ -24,7 +24,10 @@ var (
 // replaceOptionNamesWithFlags replaces the names of the library's options with flags and keys of
 // the site file.
 func replaceOptionNamesWithFlags(s string) string {
-	s = strings.ReplaceAll(s, "(allowErase)", "(reboot --erase)")
+	s = strings.NewReplacer(
+		"(option unreachable)", "(--unreachable NODE)", "(option destroyOSDs)", "(--destroy-osds NODE)",
+		"the node (backup)", "the node (--from NODE=BACKUP)",
+	).Replace(s)
 	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
 	s = strings.ReplaceAll(s, "Site.NetworkFirst", "bmcs.networkFirst in the site file")
 	s = strings.ReplaceAll(s, "the firmware that the BMC keeps", "the firmware that the BMC keeps (bmcs.firmware)")

@@ -336,7 +336,8 @@ func (t *trial) perform(e entry, r request, faultyStep string) (got effects, ste
 	t.OnCall(func(c fakes.Call) error {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if c.By.Step != "" && !slices.Contains(steps, c.By.Step) {
+		readsStore := c.Op == fakes.StoreGet || c.Op == fakes.StoreList // a final step does without the permit
+		if c.By.Step != "" && !readsStore && !slices.Contains(steps, c.By.Step) {
 			steps = append(steps, c.By.Step)
 		}
 		if c.By.Step != "" && c.By.Step == faultyStep {

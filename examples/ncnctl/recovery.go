@@ -3,19 +3,81 @@ package main
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
+	"github.com/alecthomas/kong"
+
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// recoveryFlags has the flags that bring a broken node back.
+// recoveryFlags has the flags that bring a broken node back. Each flag names its nodes.
 type recoveryFlags struct {
-	Unreachable bool   `help:"Erase a node that does not answer. It gets the files of its last backup."`
-	From        string `placeholder:"BACKUP" help:"Files for the node: a backup, current or none. Default: its newest."`
-	DestroyOSDs bool   `name:"destroy-osds" help:"Destroy the OSDs of a storage node, after Ceph has moved their data."`
+	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it does not answer. It gets its last backup."`
+	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Its files: a backup, current or none. Default: newest."`
+	DestroyOSDs nodesFlag   `name:"destroy-osds" placeholder:"NODE" help:"Destroy its OSDs, once Ceph can spare them."`
 }
 
 func (f recoveryFlags) toSpec(op ncn.Op) ncn.Spec {
 	return ncn.Spec{Op: op, Unreachable: f.Unreachable, Backup: f.From, DestroyOSDs: f.DestroyOSDs}
+}
+
+// nodesFlag is the value of a repeatable flag that takes a node or a range.
+type nodesFlag []string
+
+// Decode adds the nodes of one flag. Package kong calls it.
+func (f *nodesFlag) Decode(ctx *kong.DecodeContext) error {
+	var list string
+	if err := ctx.Scan.PopValueInto("node", &list); err != nil {
+		return errors.New("name the node")
+	}
+	nodes, err := lifecycle.ExpandHosts(list)
+	if err == nil && len(nodes) == 0 {
+		return errors.New("name the node")
+	}
+	*f = append(*f, nodes...)
+	return err
+}
+
+// backupsFlag is the value of --from, by node. A bare BACKUP has the key "" until the command's
+// nodes are known: see assignBareBackup.
+type backupsFlag map[string]string
+
+// Decode adds the choice of one flag. Package kong calls it.
+func (f *backupsFlag) Decode(ctx *kong.DecodeContext) error {
+	var text string
+	if err := ctx.Scan.PopValueInto("backup", &text); err != nil {
+		return err
+	}
+	node, choice, hasNode := strings.Cut(text, "=")
+	if !hasNode {
+		node, choice = "", text
+	}
+	switch {
+	case choice == "", hasNode && node == "":
+		return errors.New("give NODE=BACKUP")
+	case (*f)[node] != "":
+		return errors.New("give each node one backup")
+	case *f == nil:
+		*f = backupsFlag{}
+	}
+	(*f)[node] = choice
+	return nil
+}
+
+// assignBareBackup gives a --from without a node to the command's only node.
+func assignBareBackup(choices map[string]string, hosts []string) error {
+	choice, isBare := choices[""]
+	if !isBare {
+		return nil
+	}
+	if len(hosts) != 1 || len(choices) != 1 {
+		return lifecycle.Invalid.Errorf("--from %s does not say which node gets the files; give NODE=BACKUP", choice)
+	}
+	delete(choices, "")
+	choices[hosts[0]] = choice
+	return nil
 }
 
 type rollbackCmd struct {
@@ -27,9 +89,10 @@ type rollbackCmd struct {
 
 // Help shows examples.
 func (*rollbackCmd) Help() string {
-	return "A node's backups name the image that it ran before its last change of image.\n\n" + formatExamples(
+	return "A node gets the image that it ran before its last change of image. Of several nodes, those that the " +
+		"newest change has not reached are left alone.\n\n" + formatExamples(
 		"rollback ncn-w001 --dry-run",
-		"rollback ncn-w001 --unreachable",
+		"rollback ncn-w001 --unreachable ncn-w001",
 	) + stopHelp
 }
 
@@ -41,20 +104,47 @@ func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
 }
 
 // suggestRefusalOverrides returns the commands that answer a refusal which needs a person's
-// decision. command adds flags to the refused command.
-func (a *app) suggestRefusalOverrides(err error, command func(flags ...string) string) (next []string) {
+// decision.
+func (a *app) suggestRefusalOverrides(err error) (next []string) {
+	if errors.Is(err, ncn.ErrNewBackupStore) {
+		return []string{a.suggestInitStore()}
+	}
 	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
 		if silent.Alive {
 			next = append(next, a.formatNcnctlCommand("doctor"))
 		}
-		return append(next, command("--unreachable")+"   # loses all changes since its last backup")
+		command := a.formatOriginalCommand("--unreachable", silent.Node)
+		return append(next, command+"   # loses all changes since its last backup")
+	}
+	if risk, ok := errors.AsType[*ncn.OSDRiskError](err); ok {
+		return []string{
+			a.formatNcnctlCommand("reboot", risk.Node) + "   # if both system disks are present: boots from them",
+			a.formatOriginalCommand("--destroy-osds", risk.Node) + "   # destroys its OSDs, once Ceph can spare them",
+		}
 	}
 	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
 	if !ok {
 		return nil
 	}
+	command := append([]string{"ncnctl"}, withoutBackupChoice(a.args, choice.Node)...)
 	for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
-		next = append(next, command("--from", from))
+		next = append(next, shellJoin(slices.Concat(command, []string{"--from", choice.Node + "=" + from})))
 	}
 	return next
+}
+
+// withoutBackupChoice returns the arguments without the --from that applies to a node.
+func withoutBackupChoice(args []string, node string) (rest []string) {
+	isForNode := func(value string) bool { return !strings.Contains(value, "=") || strings.HasPrefix(value, node+"=") }
+	for i := 0; i < len(args); i++ {
+		value, isJoined := strings.CutPrefix(args[i], "--from=")
+		switch {
+		case isJoined && isForNode(value):
+		case args[i] == "--from" && i+1 < len(args) && isForNode(args[i+1]):
+			i++
+		default:
+			rest = append(rest, args[i])
+		}
+	}
+	return rest
 }

@@ -106,7 +106,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 		host, flags string
 	}{
 		{fakes.CSM16, "ncn-w002", ""}, {fakes.CSM16, "ncn-m001", ""}, {fakes.CSM12, "ncn-s002", ""},
-		{fakes.CSM16, "ncn-s002", "--image " + image}, {fakes.CSM12, "ncn-s002", "--destroy-osds"},
+		{fakes.CSM16, "ncn-s002", "--image " + image}, {fakes.CSM12, "ncn-s002", "--destroy-osds ncn-s002"},
 	} {
 		command := "rebuild " + c.host + " " + c.flags
 		var steps []string // that call anything
@@ -171,9 +171,8 @@ func TestRecoveryGuide(t *testing.T) {
 	const workers, badImage = "rebuild ncn-w001 ncn-w002 ncn-w003", "ncn-images/k8s/0.1.110"
 	// By the commands of each block: the symptom, and the host that must be in service afterwards.
 	scenes := map[string]func(o operator) (host string){
-		"show logs":     func(o operator) string { failJob(o, "drain", workers); return "ncn-w002" },
-		"continue":      func(o operator) string { failJob(o, "power-on", workers); return "ncn-w002" },
-		"skip continue": func(o operator) string { failJob(o, "drain", workers); return "ncn-w003" },
+		"show logs continue": func(o operator) string { failJob(o, "power-on", workers); return "ncn-w002" },
+		"skip continue":      func(o operator) string { failJob(o, "drain", workers); return "ncn-w003" },
 		"show rebuild": func(o operator) string {
 			failJob(o, "restore", "rebuild ncn-w002")
 			return "ncn-w002"
@@ -183,7 +182,7 @@ func TestRecoveryGuide(t *testing.T) {
 		"rollback": func(o operator) string {
 			o.BreakBootImage(badImage)
 			_, next := o.runCommand("rebuild ncn-w002 --image ncn-images/k8s:0.1.110")
-			require.Contains(o.t, next, "rollback ncn-w002 --unreachable")
+			require.Contains(o.t, next, "rollback ncn-w002 --unreachable ncn-w002")
 			return "ncn-w002"
 		},
 		"backups rebuild": func(o operator) string {
@@ -191,7 +190,7 @@ func TestRecoveryGuide(t *testing.T) {
 			failJob(o, "restore", "rebuild ncn-w002")
 			o.writeKeptFile("ncn-w002", "mine")
 			_, next := o.runCommand("continue ncn-w002")
-			require.Equal(o.t, "rebuild ncn-w002 --from current", next[0])
+			require.Regexp(o.t, `^continue \S+ --from ncn-w002=current$`, next[0])
 			return "ncn-w002"
 		},
 		"move": nil, // needs SSH: testdata has a script for it

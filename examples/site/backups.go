@@ -46,6 +46,8 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	switch hasStore := f.Backups != "" || f.S3 != nil; {
 	case f.Backups != "" && f.S3 != nil, !hasStore && (f.Gateway != "" || f.Retain != nil || f.Encrypt != nil):
 		wrong.add("give either backups, a directory, or s3, a bucket")
+	case !hasStore && f.BackupStoreID != "":
+		wrong.add("backupStoreID is used only with backups or s3: remove it")
 	case f.S3 != nil && f.S3.Bucket == "":
 		wrong.add("s3.bucket is missing: want the bucket's name")
 	case f.S3 != nil && f.S3.RoleARN != "" && f.Gateway == "":
@@ -75,6 +77,7 @@ func validateRoleName(wrong *fieldErrors, key string, role lifecycle.Role) {
 // configureBackupStore makes the store of backups, if the file names one.
 func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	f, a := s.File, s.File.Archive
+	s.NCN.BackupStoreID = f.BackupStoreID
 	s.NCN.BackupPaths = a.Paths
 	s.NCN.BackupOptions = []backup.Option{
 		backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),

@@ -32,9 +32,9 @@ var moveScript string
 const MovedSiteFile = "site.yaml"
 
 // MoveStateToNode hands the controller's state over to another node, over SSH: the journal with its
-// jobs, the known hosts, local backups, downloads, credentials and keys. They arrive in the new
-// directory dir, an absolute path, with a site file that names them. Only the SSH user can read
-// that directory.
+// jobs, the known hosts, a local backup store with its ID and permits, downloads, credentials and
+// keys. They arrive in the new directory dir, an absolute path, with a site file that names them.
+// Only the SSH user can read that directory.
 //
 // The local files stay, but their journal refuses all work: see [journal.Dir.Move], also for the
 // errors. A move that was interrupted can be repeated. A journal in etcd is refused as Invalid.
@@ -47,6 +47,11 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	if !path.IsAbs(dir) || path.Clean(dir) != dir || dir == "/" {
 		return lifecycle.Invalid.Errorf("%q is no absolute path of a new directory; give one such as /var/lib/ncnctl",
 			dir)
+	}
+	if s.File.Backups != "" { // the copy of an unmounted store would be empty
+		if _, err := s.NCN.CheckBackupStore(ctx); err != nil && !errors.Is(err, ncn.ErrNewBackupStore) {
+			return err
+		}
 	}
 	hosts, err := s.NCN.Hosts(ctx, node)
 	if err != nil {

@@ -87,6 +87,9 @@ type File struct {
 	Vault   *Vault            `json:"vault,omitempty"`   // for BMCs
 	SCSD    bool              `json:"scsd,omitempty"`    // ask SCSD at the gateway for BMCs
 
+	// BackupStoreID pins the store that "ncnctl init-store" has initialized: see ncn.Site.
+	BackupStoreID string `json:"backupStoreID,omitempty"`
+
 	Archive Archive  `json:"archive,omitzero"`
 	Retain  *Retain  `json:"retain,omitempty"`  // Default: all backups stay
 	Encrypt *Encrypt `json:"encrypt,omitempty"` // Default: backups are not encrypted

@@ -8,6 +8,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/sim"
 	"github.com/ncnkit/lifecycle/internal/mutant"
 )
@@ -130,4 +133,34 @@ func TestMutantEditUnnoticed(t *testing.T) {
 		}
 	}
 	t.Error("edit-unnoticed survived")
+}
+
+// A sequence of TestRecovery breaks I21 if any one step that erases, arms or powers does not check
+// the permit. The wipe and the power-off of masters and storage nodes have no row: these steps also
+// refuse while a later run holds the lock of the role, or has changed the node.
+func TestMutantPermitUnchecked(t *testing.T) {
+	for _, row := range []struct {
+		step string
+		role lifecycle.Role
+		seed uint64
+	}{
+		{"wipe", lifecycle.Worker, 45},
+		{"arm", lifecycle.Worker, 24},
+		{"arm", lifecycle.Master, 52},
+		{"overlay-reset", lifecycle.Storage, 59},
+		{"power-off", lifecycle.Worker, 129},
+		{"power-on", lifecycle.Worker, 3},
+		{"power-on", lifecycle.Master, 136},
+		{"power-on", lifecycle.Storage, 38},
+	} {
+		t.Run(row.step+" of a "+string(row.role), func(t *testing.T) {
+			s := newSequence(row.seed)
+			require.Equal(t, row.role, s.role)
+			require.Empty(t, s.playActions(t).rule, "without the bug")
+			mutant.Set("permit-unchecked in " + row.step)
+			defer mutant.Set("")
+			o := s.playActions(t)
+			require.Equal(t, "I21", o.rule, "%s", o)
+		})
+	}
 }

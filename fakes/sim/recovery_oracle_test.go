@@ -12,6 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -25,6 +27,8 @@ import (
 //   - A rebuild, rollback or restore that succeeds leaves the newest texts, or those that the
 //     operator asked for. A refusal that asks for a backup offers the right one.
 //   - A rebuild or rollback that succeeds leaves the node in service, with its label and taint.
+//   - A job leaves a healthy node alone that another job has rebuilt since.
+//   - With another store than the site's, no node is erased or restored, and nothing is stored.
 //   - etcd and Ceph never lose their quorum, and the last rebuild succeeds.
 //
 // No program can save a text that has no backup in these cases, and the newest saved text then
@@ -32,7 +36,8 @@ import (
 //
 //   - A person replaces the disks.
 //   - A person writes to a node that is already wiped or armed, and the node goes down without us.
-//   - The node is down, or has an unknown host key, and the operator consents to its rebuild.
+//   - The node does not answer, and the operator has given the job consent for this node, while the
+//     node had this installation.
 //
 // A text that the operator gives up by a choice must outlive that command. Later, retention may
 // remove it.
@@ -41,6 +46,8 @@ type oracle struct {
 	label string                       // value of the label and of the taint; "" for none
 	ran   []string                     // the images that the node has run
 	sums  map[string]map[string]string // checksums by backup and path
+
+	rebuiltBy []string // the jobs that have rebuilt the node, and have returned it to service
 }
 
 type trackedFile struct {
@@ -83,13 +90,13 @@ func (w *recoveryModel) recordViolation(rule, format string, args ...any) {
 	}
 }
 
-func (w *recoveryModel) readNodeFile(path string) string {
+func (w *nodeModel) readNodeFile(path string) string {
 	text, _ := w.machine.ReadFile(path)
 	return string(text)
 }
 
 // listBackups returns the prefixes of the node's backups, and fills in w.sums.
-func (w *recoveryModel) listBackups() (prefixes []string) {
+func (w *nodeModel) listBackups() (prefixes []string) {
 	objects, err := w.cluster.Backups().List(w.ctx, "ncn-backups/"+w.node+"/")
 	require.NoError(w.t, err)
 	for _, o := range objects {
@@ -114,27 +121,27 @@ func (w *recoveryModel) listBackups() (prefixes []string) {
 }
 
 // usableBackups leaves out the backups with which Ceph could not start.
-func (w *recoveryModel) usableBackups() []string {
+func (w *nodeModel) usableBackups() []string {
 	return slices.DeleteFunc(w.listBackups(), func(prefix string) bool {
 		return w.role == lifecycle.Storage && w.sums[prefix]["/etc/ceph/ceph.conf"] == ""
 	})
 }
 
-func (w *recoveryModel) isSaved(f *trackedFile, v fileVersion) bool {
+func (w *nodeModel) isSaved(f *trackedFile, v fileVersion) bool {
 	sum := sha256Hex(v.text)
 	return sum == "" || slices.ContainsFunc(w.listBackups(), func(prefix string) bool {
 		return w.sums[prefix][f.path] == sum
 	})
 }
 
-func (w *recoveryModel) bootParams() bss.Entry {
+func (w *nodeModel) bootParams() bss.Entry {
 	e, err := w.cluster.BSS().Get(w.ctx, w.machine.XName())
 	require.NoError(w.t, err)
 	return e
 }
 
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
-func (w *recoveryModel) isBeingErased() bool {
+func (w *nodeModel) isBeingErased() bool {
 	e := w.bootParams()
 	return bss.IsDiskWipeArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") ||
 		w.readNodeFile(wipedMark) != ""
@@ -142,7 +149,7 @@ func (w *recoveryModel) isBeingErased() bool {
 
 const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh
 
-func (w *recoveryModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) {
+func (w *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) {
 	for _, f := range w.files {
 		v := f.newestVersion()
 		isOnNode := w.readNodeFile(f.path) == v.text && (v.onErasedNode || !w.isBeingErased())
@@ -150,8 +157,8 @@ func (w *recoveryModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bo
 			continue
 		}
 		if !isUnavoidable(v) {
-			w.recordViolation("file destroyed", "%s of %s is in no backup, and the node has lost it or will",
-				v.text, f.path)
+			w.recordViolation("file destroyed", "%s of %s is in no backup, and %s has lost it or will",
+				v.text, f.path, w.node)
 			return
 		}
 		w.counts["texts without a backup that a person destroyed or gave up"]++
@@ -167,13 +174,19 @@ func (w *recoveryModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bo
 type nodeView struct {
 	isUp, answers bool      // a node with an unknown host key is up, and does not answer
 	saved         [2]string // checksum of the newest saved text of each file
+	isHealthy     bool      // in service, with its newest files
+	generation    int
 }
 
-func (w *recoveryModel) observeNode() nodeView {
+func (w *nodeModel) observeNode() nodeView {
 	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node},
 		lifecycle.Command{Name: "ncn.inspect", Script: "true"})
-	view := nodeView{isUp: w.machine.IsUp(), answers: err == nil}
+	view := nodeView{
+		isUp: w.machine.IsUp(), answers: err == nil && !w.refusesLogin(), isHealthy: w.isServing(),
+		generation: w.machine.Generation(),
+	}
 	for i, f := range w.files {
+		view.isHealthy = view.isHealthy && w.readNodeFile(f.path) == f.newestVersion().text
 		for _, v := range slices.Backward(f.versions) {
 			if w.isSaved(f, v) {
 				view.saved[i] = sha256Hex(v.text)
@@ -187,13 +200,108 @@ func (w *recoveryModel) observeNode() nodeView {
 	return view
 }
 
-func (w *recoveryModel) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
+// isServing reports whether the node is in service, and is not about to be erased.
+func (w *nodeModel) isServing() bool {
+	if !w.machine.IsUp() || w.isBeingErased() {
+		return false
+	}
+	if w.role == lifecycle.Storage {
+		return w.machine.RunsCeph()
+	}
+	n, _ := w.cluster.Kubernetes().Node(w.node)
+	isReady, _ := n.Ready()
+	return isReady && !n.Unschedulable && (w.role != lifecycle.Master || w.isEtcdMemberHealthy())
+}
+
+func (w *nodeModel) isEtcdMemberHealthy() bool {
+	members, _ := w.cluster.Etcd().Members(w.ctx)
+	return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == w.node && m.Healthy })
+}
+
+// checkClusterInvariants reports the breaches of one invariant, or of all for "". Most invariants
+// hold only once the nodes are back.
+func (w *recoveryModel) checkClusterInvariants(invariant string) {
+	for _, b := range w.cluster.Check() {
+		switch {
+		case invariant != "" && b.Invariant != invariant:
+		case b.Invariant == "I8" && w.isTakeoverFromOtherJournal(b.Detail):
+			w.counts["cordons that post-rebuild-kube took over from an open run of the other controller"]++
+		default:
+			w.recordViolation(b.Invariant, "%s", b.Detail)
+		}
+	}
+}
+
+// isTakeoverFromOtherJournal reports whether a breach of I8 is that of a post-rebuild-kube. That
+// verb ends the cordon of the node's last rebuild, and cannot tell a lost journal from one that it
+// does not see. Its own journal would keep it from running beside an open rebuild.
+func (w *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
+	for id, r := range w.sent {
+		if r.op == ncn.OpPostRebuildKube && strings.HasPrefix(detail, "the run "+id+"-") {
+			return r.hasRebuildOpenElsewhere
+		}
+	}
+	return false
+}
+
+// hasOpenRebuildAt reports whether the journal of a controller has an open rebuild.
+func (w *recoveryModel) hasOpenRebuildAt(at int) bool {
+	for id, r := range w.sent {
+		if r.at == at && r.isReinstall() {
+			s, err := lifecycle.StatusOf(w.ctx, w.audit.journals[at], id)
+			if err == nil && s.State == lifecycle.StateOpen {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (w *nodeModel) checkOtherStoreUnused(before nodeView) {
+	if w.otherStore == nil {
+		return
+	}
+	objects, err := w.otherStore.List(w.ctx, "ncn-")
+	require.NoError(w.t, err)
+	isErased := before.isHealthy && (w.isBeingErased() || w.machine.Generation() != before.generation)
+	if len(objects) > 0 || isErased {
+		w.recordViolation("other store used", "it has %d objects; %s is erased: %v", len(objects), w.node, isErased)
+	}
+}
+
+func (w *nodeModel) wasRebuiltByOtherJob(r request) bool {
+	since := w.rebuiltBy[r.decisions[w.index].rebuilds:]
+	return len(since) > 0 && since[len(since)-1] != r.id
+}
+
+// checkLeftAloneByOldJob checks a job that erases, and the resumed run of a later verb of a
+// rebuild. Other jobs, such as a drain or a reboot, are meant for any installation.
+func (w *nodeModel) checkLeftAloneByOldJob(r request, was job.Status, before nodeView, takenDownBy string) {
+	isLaterVerb := r.op == ncn.OpReboot && r.decisions[w.index].wasErased ||
+		r.op == ncn.OpRestore || r.op == ncn.OpPostRebuild || r.op == ncn.OpPostRebuildKube
+	isOfRebuild := r.op.Erases() || isLaterVerb && w.stateIn(was) == job.HostRunning
+	isOld := w.wasRebuiltByOtherJob(r) && r.decisions[w.index].generation != before.generation
+	if !isOfRebuild || !isOld || !before.isHealthy || !slices.Contains(r.hosts, w.node) {
+		return
+	}
+	w.counts["commands of an old job on a healthy node that another job has rebuilt"]++
+	if takenDownBy != "" || !w.isServing() {
+		w.recordViolation("healthy node taken down", "%s, in step %q", w.node, takenDownBy)
+	}
+}
+
+func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
+	d := r.decisions[w.index]
+	hasConsent := d.unreachable && d.generation == before.generation
 	w.checkNothingDestroyed(func(v fileVersion) bool {
-		return !before.answers && r.unreachable || !before.isUp && v.onErasedNode || v.isGivenUp && r.backup == ""
+		return !before.answers && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
 	})
 	returnsFiles := succeeded && (r.isReinstall() || r.op == ncn.OpRestore)
 	for i, f := range w.files {
-		if r.op == ncn.OpRestore && r.backup == "" {
+		isRestore := r.op == ncn.OpRestore && d.backup == "" && slices.Contains(r.hosts, w.node)
+		// The volumes of a storage node outlast an installation. A second attempt may erase them.
+		hasUsedConsent := hasConsent && !before.answers && w.machine.Generation() != before.generation
+		if isRestore || hasUsedConsent && w.role == lifecycle.Storage && !succeeded {
 			f.asked = append(f.asked, before.saved[i])
 		}
 		switch got, want := w.readNodeFile(f.path), f.newestVersion().text; {
@@ -201,10 +309,10 @@ func (w *recoveryModel) checkCommand(r request, before nodeView, succeeded, wasR
 		case (want == "" || slices.Contains(f.asked, sha256Hex(got))) && (got != "" || returnsFiles):
 			f.versions = append(f.versions, fileVersion{text: got})
 		case returnsFiles:
-			w.recordViolation("wrong files", "%s has %q, want %q", f.path, got, want)
+			w.recordViolation("wrong files", "%s of %s has %q, want %q", f.path, w.node, got, want)
 		}
-		if last := len(f.versions) - 1; r.backup != "" && !wasRefused &&
-			r.chosen[i] != sha256Hex(f.newestVersion().text) {
+		if last := len(f.versions) - 1; d.backup != "" && !wasRefused &&
+			d.chosen[i] != sha256Hex(f.newestVersion().text) {
 			f.versions[last].isGivenUp = true
 		}
 		if returnsFiles {
@@ -212,14 +320,15 @@ func (w *recoveryModel) checkCommand(r request, before nodeView, succeeded, wasR
 		}
 	}
 	if succeeded && r.isReinstall() {
-		w.counts["rebuilds and rollbacks that succeeded"]++
+		w.counts[string(r.op)+"s that succeeded"]++
+		w.rebuiltBy = append(w.rebuiltBy, r.id)
 		w.checkInService(r)
 	}
 }
 
-func (w *recoveryModel) checkInService(r request) {
+func (w *nodeModel) checkInService(r request) {
 	masters, storage := w.cluster.FailureTolerance()
-	if !w.machine.IsUp() || w.isBeingErased() || masters != 1 || storage != 1 {
+	if !w.isServing() || w.peer().isServing() && (masters != 1 || storage != 1) {
 		w.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
 			w.machine.IsUp(), w.isBeingErased(), masters, storage)
 	}
@@ -248,7 +357,7 @@ func (w *recoveryModel) checkInService(r request) {
 
 // chooseBackup is an operator who looks into the candidates, and takes the first with the most of
 // the newest texts. With a guess, the operator takes any.
-func (w *recoveryModel) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
+func (w *nodeModel) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
 	sumIn := func(choice string, f *trackedFile) string {
 		if choice == ncn.CurrentFiles {
 			return sha256Hex(w.readNodeFile(f.path))

@@ -28,9 +28,9 @@ var (
 	recoverySeed = flag.Uint64("sim.recovery", 0, "the one seed that TestRecovery plays and prints")
 )
 
-// Whatever verbs, faults and people have done to a node, one rebuild returns it to service with its
-// newest files, labels and taints. The operator answers only typed refusals. See oracle for the
-// rules.
+// Whatever verbs, faults and people have done to a node and its peer, one rebuild returns each to
+// service with its newest files, labels and taints. The operator answers refusals as they advise.
+// See oracle for the rules. The counts that begin with "stuck" are the nodes that do not come back.
 func TestRecovery(t *testing.T) {
 	if *recoverySeed != 0 {
 		s := newSequence(*recoverySeed)
@@ -54,6 +54,25 @@ func TestRecovery(t *testing.T) {
 	})
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%6d %s", counts[name], name)
+	}
+}
+
+// These sequences have found bugs. A change of newSequence gives their seeds another meaning.
+func TestRecoveryOfEarlierBugs(t *testing.T) {
+	for bug, seed := range map[string]uint64{
+		"consent outlasts an installation by hand":                         37,
+		"OSDs that an unfinished rebuild has destroyed stay in Ceph":       1538,
+		"a wiped storage node is offered a rebuild without files":          1793,
+		"a new job refuses a node whose boot came late":                    82,
+		"an old job finishes the node of a later job that is still open":   211,
+		"a wiped node that runs and refuses the login is erased unasked":   271,
+		"an old job erases a node that was finished after its new consent": 853,
+		"a resumed rebuild restores a label that a person has removed":     1021,
+	} {
+		t.Run(bug, func(t *testing.T) {
+			s := newSequence(seed)
+			requireRecovered(t, s, s.playActions(t))
+		})
 	}
 }
 
@@ -96,18 +115,19 @@ func requireRecovered(t *testing.T, s sequence, o outcome) {
 	t.Fatalf("%s\nreplay: go test ./fakes/sim -v -run 'TestRecovery$' -sim.recovery=%d", o, s.seed)
 }
 
-// sequence is what happens to one node. All random choices are made before it is played.
+// sequence is what happens to a node and its peer. All random choices are made before it is played.
 type sequence struct {
-	seed    uint64
-	node    string
-	role    lifecycle.Role
-	images  [3]bss.Image // the last one does not boot
-	retain  *backup.RetentionPolicy
-	actions []action
-	last    request // the rebuild at the end
+	seed      uint64
+	hosts     [2]string // the node, and a peer of its role
+	role      lifecycle.Role
+	images    [3]bss.Image // the last one does not boot
+	retain    *backup.RetentionPolicy
+	pinsStore bool
+	actions   []action
+	last      request // the rebuild at the end
 }
 
-type action func(*recoveryModel)
+type action func(*nodeModel)
 
 // outcome is the result of a sequence.
 type outcome struct {
@@ -122,12 +142,12 @@ func (s sequence) playActions(t *testing.T) (o outcome) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newRecoveryModel(t, s)
 		for _, act := range s.actions {
-			if act(w); w.rule != "" {
+			if act(w.nodes[0]); w.rule != "" {
 				break
 			}
 		}
 		if w.rule == "" {
-			w.recoverNode(s.last)
+			w.recoverNodes(s.last)
 		}
 		o = w.outcome
 	})
@@ -139,7 +159,10 @@ func pickOne[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from
 func newSequence(seed uint64) sequence {
 	rng := rand.New(rand.NewPCG(seed, 29))
 	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
-	s.node = fmt.Sprintf("ncn-%c00%d", s.role[0], pickOne(rng, 1, 2)) // the first of a role has duties of its own
+	for i, number := range []int{pickOne(rng, 1, 2), 3} { // the first of a role has duties of its own
+		s.hosts[i] = fmt.Sprintf("ncn-%c00%d", s.role[0], number)
+	}
+	s.pinsStore = rng.IntN(3) > 0
 	s.retain = pickOne(rng, nil, &backup.RetentionPolicy{KeepLast: 1},
 		&backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true})
 	path := "ncn-images/k8s"
@@ -159,23 +182,53 @@ func newSequence(seed uint64) sequence {
 			s.actions = append(s.actions, request{op: ncn.OpRebuild, image: &s.images[0]}.sendTo)
 		}
 	}
-	for range 2 + rng.IntN(7) {
-		s.actions = append(s.actions, s.drawActions(rng)...)
+	switch seed % 7 { // chance would make these too rare
+	case 2:
+		s.actions = append(s.actions, s.drawInstallationAfterConsent(rng)...)
+	case 3:
+		s.actions = append(s.actions, s.drawRace(rng)...)
 	}
-	s.last = request{op: ncn.OpRebuild, image: &s.images[rng.IntN(2)], consents: true, cancelsOpen: rng.IntN(2) == 0}
+	for range 2 + rng.IntN(6) {
+		for _, act := range s.drawActions(rng) {
+			if s.actions = append(s.actions, act); rng.IntN(8) == 0 {
+				s.actions = append(s.actions, (*nodeModel).serveMonth)
+			}
+		}
+	}
+	s.last = request{
+		op: ncn.OpRebuild, image: &s.images[rng.IntN(2)], asJob: rng.IntN(2) == 0, isLast: true,
+		consents: true, repairs: rng.IntN(2) == 0, cancelsOpen: rng.IntN(2) == 0,
+	}
 	return s
 }
 
 // drawActions returns one action, or several that people do in a row.
 func (s sequence) drawActions(rng *rand.Rand) []action {
-	switch n := rng.IntN(100); {
+	switch n := rng.IntN(130); {
+	case n >= 116:
+		return s.drawOvertaking(rng)
+	case n >= 110: // a boot that ends after its timeout
+		r := s.drawRequest(rng, pickOne(rng, ncn.OpRebuild, ncn.OpRebuild, ncn.OpRollback))
+		r.fault, r.bootTimeout = fault{}, pickOne(rng, 30*time.Second, 70*time.Second, 130*time.Second)
+		return []action{r.sendTo, (*nodeModel).serveMonth, drawManualAction(rng), (*nodeModel).continueLast}
+	case n >= 103: // consent for a silent node, which the job uses much later
+		r := s.drawRequest(rng, ncn.OpRebuild)
+		r.fault, r.asJob, r.consents, r.repairs = drawFault(rng), true, true, false
+		return []action{
+			request{op: ncn.OpBackup}.sendTo, editFile(1), drawSilence(rng), r.sendTo,
+			drawManualAction(rng), (*nodeModel).serveMonth, drawSilence(rng), (*nodeModel).continueLast,
+		}
+	case n >= 100: // a change of image that may stop halfway, and its rollback
+		r, back := s.drawRequest(rng, ncn.OpRebuild), s.drawRequest(rng, ncn.OpRollback)
+		r.withPeer, back.withPeer = true, true
+		return []action{r.sendTo, back.sendTo}
 	case n < 14:
 		return []action{s.drawRequest(rng, ncn.OpRebuild).sendTo}
 	case n < 26: // an interruption, and its continuation much later
 		r := s.drawRequest(rng, pickOne(rng, ncn.OpRebuild, ncn.OpRebuild, ncn.OpRebuild, ncn.OpWipe, ncn.OpRollback))
 		r.fault = drawFault(rng)
 		r.asJob = r.asJob || r.fault.kind != killBefore && r.fault.kind != killWithin
-		return []action{r.sendTo, passTime(7 * day), drawManualAction(rng), (*recoveryModel).continueLast}
+		return []action{r.sendTo, passTime(7 * day), drawManualAction(rng), (*nodeModel).continueLast}
 	case n < 30:
 		return []action{s.drawRequest(rng, ncn.OpRollback).sendTo}
 	case n < 40: // the first verbs of a rebuild by hand
@@ -200,20 +253,82 @@ func (s sequence) drawActions(rng *rand.Rand) []action {
 				ncn.OpPrepareEtcd, ncn.OpWipe, ncn.OpReboot, ncn.OpReboot, ncn.OpPostRebuild, ncn.OpPostRebuildKube,
 				ncn.OpDisarm, ncn.OpUncordon, ncn.OpPowerOn, ncn.OpPowerOff, ncn.OpPowerCycle)).sendTo}
 	case n < 65:
-		return []action{(*recoveryModel).continueLast}
+		return []action{(*nodeModel).continueLast}
 	case n < 67:
-		return []action{(*recoveryModel).rebootPeer}
+		return []action{onPeer(request{op: ncn.OpReboot}.sendTo)} // the cluster may not be able to spare it
 	}
 	return []action{drawManualAction(rng)}
 }
 
+// drawOvertaking returns a controller that dies, another one that works on its node, and the return
+// of the first one.
+func (s sequence) drawOvertaking(rng *rand.Rand) []action {
+	var all []action
+	old, later := s.drawRequest(rng, ncn.OpRebuild), s.drawRequest(rng, ncn.OpRebuild)
+	if rng.IntN(4) == 0 {
+		all = append(all, request{op: ncn.OpBackup}.sendTo, drawSilence(rng))
+	}
+	steps := append([]string{"", ""}, s.stepsThatDestroy()...)
+	old.fault = fault{
+		kind: pickOne(rng, killBefore, killBefore, killWithin), at: rng.Float64(), step: pickOne(rng, steps...),
+	}
+	later.fault = pickOne(rng, fault{}, fault{}, old.fault, drawFault(rng))
+	old.consents, later.consents, later.cancelsOpen = true, true, true
+	all = append(all, old.sendTo, (*nodeModel).switchJournal, later.sendTo)
+	if rng.IntN(2) == 0 {
+		all = append(all, (*nodeModel).serveMonth, pickOne(rng, drawSilence(rng), drawManualAction(rng)))
+	}
+	return append(all, (*nodeModel).switchJournal, (*nodeModel).continueLast)
+}
+
+// stepsThatDestroy returns the steps of a rebuild that erase, arm or power.
+func (s sequence) stepsThatDestroy() []string {
+	if s.role == lifecycle.Storage {
+		return []string{"wipe", "overlay-reset", "power-off", "power-on"}
+	}
+	return []string{"wipe", "arm", "power-off", "power-on"}
+}
+
+// drawRace returns two controllers that die before the same step, and the return of the first one.
+// The node is then as the first one has left it, so only the permit tells that it is overtaken.
+func (s sequence) drawRace(rng *rand.Rand) []action {
+	r := request{
+		op: ncn.OpRebuild, consents: true, cancelsOpen: true,
+		fault: fault{kind: killBefore, step: pickOne(rng, s.stepsThatDestroy()...)},
+	}
+	return []action{
+		request{op: ncn.OpBackup}.sendTo, pickOne(rng, editFile(0), editFile(0), drawSilence(rng)),
+		r.sendTo, (*nodeModel).switchJournal, r.sendTo, (*nodeModel).switchJournal, (*nodeModel).continueLast,
+	}
+}
+
+// drawInstallationAfterConsent returns a job with consent for a dead node, which stops early. A
+// person then installs the node on new disks, and the job is continued.
+func (s sequence) drawInstallationAfterConsent(rng *rand.Rand) []action {
+	r := request{op: ncn.OpRebuild, asJob: true, consents: true, fault: drawFault(rng)}
+	r.fault.at /= 2
+	return []action{
+		request{op: ncn.OpBackup}.sendTo, powerAction(power.ActionOff), r.sendTo,
+		(*nodeModel).replaceDisks, powerAction(power.ActionOn), (*nodeModel).serveMonth,
+		pickOne(rng, powerAction(power.ActionOff), powerAction(power.ActionOff), editFile(1)),
+		(*nodeModel).continueLast,
+	}
+}
+
+func drawSilence(rng *rand.Rand) action {
+	return pickOne(rng, powerAction(power.ActionOff), (*nodeModel).breakLogin)
+}
+
 func (s sequence) drawRequest(rng *rand.Rand, op ncn.Op) request {
 	r := request{op: op, asJob: rng.IntN(4) == 0, consents: rng.IntN(4) > 0, cancelsOpen: rng.IntN(2) == 0}
+	r.repairs, r.hesitates = rng.IntN(2) == 0, rng.IntN(8) == 0
+	r.withPeer, r.peerIsFirst = (r.isReinstall() || op == ncn.OpBackup) && rng.IntN(4) == 0, rng.IntN(2) == 0
 	if op == ncn.OpRebuild {
 		r.image = pickOne(rng, nil, &s.images[0], &s.images[0], &s.images[1], &s.images[1], &s.images[2])
 	}
 	if rng.IntN(2) == 0 {
 		r.fault = drawFault(rng)
+		r.fault.isOfSecondNode = r.withPeer && rng.IntN(2) == 0
 	}
 	if rng.IntN(5) == 0 {
 		r.guess = 1 + rng.IntN(6)
@@ -223,7 +338,8 @@ func (s sequence) drawRequest(rng *rand.Rand, op ncn.Op) request {
 
 func drawFault(rng *rand.Rand) fault {
 	return fault{
-		pickOne(rng, cancelAfter, cancelAfter, refuse, refuse, loseReply, killBefore, killWithin), rng.Float64(),
+		kind: pickOne(rng, cancelAfter, cancelAfter, refuse, refuse, loseReply, killBefore, killWithin),
+		at:   rng.Float64(),
 	}
 }
 
@@ -235,8 +351,10 @@ func drawManualAction(rng *rand.Rand) action {
 		editNode(true), editNode(true), editNode(false),
 		powerAction(power.ActionOff), powerAction(power.ActionOff, power.ActionOn),
 		powerAction(power.ActionOff, power.ActionOn),
-		(*recoveryModel).replaceDisks, (*recoveryModel).replaceDisks, (*recoveryModel).replaceBoard,
+		(*nodeModel).replaceDisks, (*nodeModel).replaceDisks, (*nodeModel).replaceBoard,
 		passTime(time.Hour), passTime(180*day),
-		(*recoveryModel).pruneJournal, (*recoveryModel).switchJournal, (*recoveryModel).switchJournal,
+		(*nodeModel).pruneJournal, (*nodeModel).switchJournal, (*nodeModel).switchJournal,
+		(*nodeModel).breakLogin, onPeer((*nodeModel).breakLogin), onPeer(editFile(1)), (*nodeModel).repairAccess,
+		mountOtherStore(false), mountOtherStore(true), (*nodeModel).applyRetention, (*nodeModel).applyRetention,
 	)
 }

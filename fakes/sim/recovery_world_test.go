@@ -4,53 +4,60 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 // recoveryModel plays a sequence: the cluster, the operator at one of two controllers, and people
-// at the node.
+// at the nodes.
 type recoveryModel struct {
 	sequence
 	outcome
-	oracle
 
 	t       *testing.T
 	ctx     context.Context
 	cluster *fakes.Cluster
-	machine *fakes.Machine
+	nodes   [2]*nodeModel // the node of the sequence, and a peer of its role
 	audit   *auditJournal
 	at      int                // the controller in use
-	sent    map[string]request // by job or run
-	failed  [2]string          // the last job or run of each controller that can be continued
+	sent    map[string]request // by job
+	failed  [2]string          // the last job of each controller that can be continued
 	serial  int
 
-	hasNewDisks bool
-	finished    map[string]bool // runs that were killed in their final steps
+	storeID    string
+	otherStore backup.Store // that is mounted instead of the site's store, or nil
+}
+
+// nodeModel is the model as seen from one node.
+type nodeModel struct {
+	*recoveryModel
+	oracle
+
+	index   int // in recoveryModel.nodes
+	node    string
+	machine *fakes.Machine
+
+	hasNewDisks  bool
+	lockedOutOf  int             // the generation that refuses the login, or 0
+	finishedJobs map[string]bool // whose runs were killed in their final steps
 }
 
 func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 	c := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4})
 	w := &recoveryModel{
 		sequence: s, outcome: outcome{counts: map[string]int{}}, t: t, ctx: t.Context(), cluster: c,
-		machine: c.Machine(s.node), sent: map[string]request{}, finished: map[string]bool{},
+		sent: map[string]request{},
 		audit: &auditJournal{
 			Journal: c.Journal(), journals: [2]*journal.Memory{c.Journal(), journal.NewMemory()},
 			records: map[string][]lifecycle.Record{},
@@ -58,12 +65,23 @@ func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 	}
 	c.SetStoresForChecks(w.audit, nil)
 	c.BreakBootImage(s.images[2].Path + "/" + s.images[2].Version)
-	w.oracle = newOracle(s.role)
-	w.logf("seed %d: %s, retention %+v", s.seed, s.node, s.retain)
-	editFile(0)(w)
-	editFile(1)(w)
-	editNode(true)(w)
-	w.log, w.ran = w.log[:1], []string{w.readNodeFile("/proc/cmdline")}
+	var err error
+	w.storeID, err = backup.StoreID(w.ctx, c.Backups())
+	require.NoError(t, err)
+	for i, name := range s.hosts {
+		w.nodes[i] = &nodeModel{
+			recoveryModel: w, oracle: newOracle(s.role), index: i, node: name, machine: c.Machine(name),
+			finishedJobs: map[string]bool{},
+		}
+	}
+	for _, n := range w.nodes {
+		editFile(0)(n)
+		editFile(1)(n)
+		editNode(true)(n)
+		n.ran = []string{n.readNodeFile("/proc/cmdline")}
+	}
+	w.log = nil
+	w.logf("seed %d: %s, retention %+v", s.seed, s.hosts, s.retain)
 	return w
 }
 
@@ -76,17 +94,30 @@ func (w *recoveryModel) newName(prefix string) string {
 	return fmt.Sprint(prefix, "-", w.serial)
 }
 
+func (w *nodeModel) peer() *nodeModel { return w.nodes[1-w.index] }
+
+func onPeer(act action) action { return func(w *nodeModel) { act(w.peer()) } }
+
 // actManually does what a person does without this module.
-func (w *recoveryModel) actManually(what string, destroysDisks bool, do func()) {
-	w.logf("%s", what)
+func (w *nodeModel) actManually(what string, destroysDisks bool, do func()) {
+	w.logf("%s: %s", w.node, what)
 	do()
 	time.Sleep(time.Minute)
 	w.cluster.RunDueTimers()
-	w.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks || v.onErasedNode })
+	for _, n := range w.nodes {
+		n.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks && n == w || v.onErasedNode })
+	}
+}
+
+// takeDownManually is actManually for a person who takes no second node out of service.
+func (w *nodeModel) takeDownManually(what string, destroysDisks bool, do func()) {
+	if w.peer().isServing() {
+		w.actManually(what, destroysDisks, do)
+	}
 }
 
 func editFile(i int) action {
-	return func(w *recoveryModel) {
+	return func(w *nodeModel) {
 		if !w.machine.IsUp() {
 			return
 		}
@@ -101,10 +132,12 @@ func editFile(i int) action {
 
 const siteKey = "example.com/pool"
 
-// editNode sets or removes a label and a taint.
+// editNode sets or removes a label and a taint. Nobody removes them from a Node that is not ready:
+// a new Node has no mark of their restore until then, so a rebuild would restore them again.
 func editNode(sets bool) action {
-	return func(w *recoveryModel) {
-		if n, ok := w.cluster.Kubernetes().Node(w.node); !ok || !sets && n.Labels[siteKey] == "" {
+	return func(w *nodeModel) {
+		n, ok := w.cluster.Kubernetes().Node(w.node)
+		if isReady, _ := n.Ready(); !ok || !sets && (n.Labels[siteKey] == "" || !isReady) {
 			return
 		}
 		if w.label = ""; sets {
@@ -123,7 +156,7 @@ func editNode(sets bool) action {
 	}
 }
 
-func (w *recoveryModel) pressPower(actions ...power.Action) {
+func (w *nodeModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
 		require.NoError(w.t, w.cluster.Power().Do(w.ctx, power.BMC{Host: w.machine.BMC()}, a))
 		time.Sleep(10 * time.Minute)
@@ -132,37 +165,93 @@ func (w *recoveryModel) pressPower(actions ...power.Action) {
 }
 
 func powerAction(actions ...power.Action) action {
-	return func(w *recoveryModel) {
-		w.actManually(fmt.Sprint("press ", actions), false, func() { w.pressPower(actions...) })
+	return func(w *nodeModel) {
+		w.takeDownManually(fmt.Sprint("press ", actions), false, func() { w.pressPower(actions...) })
 	}
 }
 
 func passTime(d time.Duration) action {
-	return func(w *recoveryModel) { w.actManually(fmt.Sprint("wait ", d), false, func() { time.Sleep(d) }) }
+	return func(w *nodeModel) { w.actManually(fmt.Sprint("wait ", d), false, func() { time.Sleep(d) }) }
 }
 
-func (w *recoveryModel) replaceDisks() {
-	w.actManually("replace the disks", true, func() {
+// serveMonth lets a month pass, in which people change a file on each node.
+func (w *nodeModel) serveMonth() {
+	passTime(30 * day)(w)
+	editFile(0)(w)
+	editFile(0)(w.peer())
+	w.counts["months of service"]++
+}
+
+func (w *nodeModel) replaceDisks() {
+	w.takeDownManually("replace the disks", true, func() {
 		w.pressPower(power.ActionOff)
 		require.NoError(w.t, w.machine.ReplaceDisks())
 		w.hasNewDisks = true
 	})
 }
 
-func (w *recoveryModel) replaceBoard() {
-	w.actManually("replace the board", false, func() {
+func (w *nodeModel) replaceBoard() {
+	w.takeDownManually("replace the board", false, func() {
 		w.pressPower(power.ActionOff)
 		w.machine.ReplaceBoard()
 		w.pressPower(power.ActionOn)
 	})
 }
 
-func (w *recoveryModel) switchJournal() {
+// breakLogin makes the node's present installation refuse the login.
+func (w *nodeModel) breakLogin() {
+	if w.machine.IsUp() {
+		w.actManually("break the login", false, func() { w.lockedOutOf = w.machine.Generation() })
+	}
+}
+
+func (w *nodeModel) refusesLogin() bool {
+	return w.lockedOutOf != 0 && w.machine.Generation() == w.lockedOutOf && w.machine.IsUp()
+}
+
+// repairAccess repairs the login, and copies the host key from the node's console.
+func (w *nodeModel) repairAccess() {
+	w.actManually("repair the access", false, func() {
+		w.lockedOutOf = 0
+		require.NoError(w.t, w.cluster.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(w.ctx,
+			lifecycle.Node{Name: w.node}, []string{w.machine.PublicHostKey()}))
+	})
+}
+
+func (w *nodeModel) switchJournal() {
 	w.actManually("go to the other controller", false, func() { w.at = 1 - w.at })
 }
 
-func (w *recoveryModel) pruneJournal() {
+func (w *nodeModel) pruneJournal() {
 	w.actManually("prune the journal", false, func() { require.NoError(w.t, w.audit.pruneRuns(w.ctx, w.at)) })
+}
+
+// mountOtherStore replaces the store by an empty one. Only a site that pins its store can tell a
+// foreign one on a controller without runs.
+func mountOtherStore(isForeign bool) action {
+	return func(w *nodeModel) {
+		w.otherStore = fakes.New(fakes.Layout{}).Backups()
+		require.NoError(w.t, w.otherStore.Delete(w.ctx, storeIDKey))
+		if !isForeign || !w.pinsStore {
+			w.logf("mount an empty store")
+			return
+		}
+		w.logf("mount a foreign store")
+		require.NoError(w.t, w.otherStore.Put(w.ctx, storeIDKey, strings.NewReader("foreign\n")))
+	}
+}
+
+const storeIDKey = "store-id" // as backup.InitStore writes it, which would draw a random ID
+
+// applyRetention is a program that knows only package backup.
+func (w *nodeModel) applyRetention() {
+	w.logf("%s: keep only the last backup", w.node)
+	_, err := backup.ApplyRetentionPolicy(w.ctx, w.cluster.Backups(), w.node, backup.RetentionPolicy{KeepLast: 1})
+	if !errors.Is(err, lifecycle.Precondition) { // no backup is good
+		require.NoError(w.t, err)
+	}
+	w.counts["direct calls of the retention"]++
+	w.checkNothingDestroyed(func(v fileVersion) bool { return v.isGivenUp })
 }
 
 // auditJournal shows the cluster's checks all runs: those of both controllers, and pruned ones.
@@ -207,347 +296,4 @@ func (a *auditJournal) Records(ctx context.Context, run string) ([]lifecycle.Rec
 		return records, nil
 	}
 	return a.journals[1].Records(ctx, run)
-}
-
-type faultKind string
-
-const (
-	cancelAfter faultKind = "canceled after"
-	refuse      faultKind = "every call fails in"
-	loseReply   faultKind = "a reply is lost in"
-	killBefore  faultKind = "killed before"
-	killWithin  faultKind = "killed after the first effect of"
-)
-
-// fault hits one step of a run.
-type fault struct {
-	kind faultKind
-	at   float64 // position in the plan, from 0 to 1
-}
-
-// operatorProcess is one command of the operator.
-type operatorProcess struct {
-	ctx  context.Context
-	site *ncn.Site
-	jobs *job.Service
-	kill func()
-
-	mu     sync.Mutex
-	fault  fault
-	step   string // that the fault hits
-	fired  bool
-	dead   bool
-	isBack bool // the run has seen the node back in service, or has completed a restore
-	lowest int  // tolerance of etcd and Ceph
-}
-
-var errInjected = lifecycle.Denied.Errorf("injected fault")
-
-func (p *operatorProcess) handleEvent(e lifecycle.Event) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.fault.kind != "" && p.step == "" && e.Step != "" && e.Index > int(p.fault.at*float64(e.Total)) {
-		p.step = e.Step
-	}
-	hasEnded := e.Type == lifecycle.EventResult
-	p.isBack = p.isBack || hasEnded && e.Step == "wait-healthy" && e.Outcome == lifecycle.OutcomeDone
-	isRestored := e.Operation == string(ncn.OpRestore) && e.Index == e.Total && e.Outcome != lifecycle.OutcomeFailed
-	p.isBack = p.isBack || hasEnded && isRestored
-	switch {
-	case p.step == "" || e.Step != p.step || p.fired:
-	case p.fault.kind == killBefore, p.fault.kind == killWithin && hasEnded:
-		p.fired, p.dead = true, true
-		p.kill()
-	case p.fault.kind == cancelAfter && hasEnded:
-		p.fired = true
-		_ = p.site.Journal.Signal(p.ctx, e.Run, // fails after the last step
-			lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "operator", Reason: "test", Time: time.Now()})
-	}
-}
-
-func (p *operatorProcess) beforeCall(c fakes.Call) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.dead || p.fault.kind == refuse && p.step != "" && c.By.Step == p.step {
-		p.fired = true
-		return errInjected
-	}
-	return nil
-}
-
-func (p *operatorProcess) afterCall(c fakes.Call, tolerance func() (int, int)) error {
-	if !c.Writes && c.Op != fakes.PowerState {
-		return nil
-	}
-	masters, storage := tolerance()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.lowest = min(p.lowest, masters, storage)
-	switch {
-	case !c.Writes || p.step == "" || c.By.Step != p.step || p.fired:
-	case p.fault.kind == killWithin:
-		p.fired, p.dead = true, true
-		p.kill()
-		return errInjected
-	case p.fault.kind == loseReply:
-		p.fired = true
-		return lifecycle.Unknown.Errorf("injected fault")
-	}
-	return nil
-}
-
-// runOperatorCommand runs one process, and then applies the oracle. r is the request that the
-// process works on.
-func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*operatorProcess) error) error {
-	ctx, cancel := context.WithTimeout(w.ctx, day)
-	defer cancel()
-	controller := w.audit.journals[w.at].Controller(w.newName("process"))
-	p := &operatorProcess{
-		ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); cancel() },
-	}
-	p.site.Journal, p.site.Observer, p.site.Retention, p.site.PollInterval = controller, p.handleEvent,
-		w.retain, time.Minute
-	p.site.NewID = func() string { return r.id }
-	p.jobs = job.New(controller, ncn.Kind(p.site)).With(lifecycle.WithObserver(p.handleEvent))
-
-	before := w.observeNode()
-	w.cluster.OnCall(p.beforeCall, func(c fakes.Call) error { return p.afterCall(c, w.cluster.FailureTolerance) })
-	err := do(p)
-	w.cluster.OnCall(nil, nil)
-
-	if p.fired {
-		what += fmt.Sprintf(", %s %s", p.fault.kind, p.step)
-		w.counts["faults: "+string(p.fault.kind)+" a step"]++
-	}
-	w.logf("%s: %v", what, strings.ReplaceAll(fmt.Sprint(err), "<nil>", "ok"))
-	w.counts["commands"]++
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		w.recordViolation("stuck", "the command did not end within a day")
-	}
-	if p.lowest < 0 {
-		w.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
-	}
-	w.checkCommand(r, before, err == nil && !w.finished[r.id], lifecycle.StateOf(err) == lifecycle.StateRefused)
-	w.finished[r.id] = w.finished[r.id] || p.isBack && p.dead // its resume tells of an earlier success
-	time.Sleep(time.Minute)
-	return err
-}
-
-// request is an operation that the operator wants, and the operator's answers to refusals.
-type request struct {
-	op    ncn.Op
-	image *bss.Image
-	asJob bool
-	fault fault
-
-	consents    bool // to the rebuild of an unreachable node
-	cancelsOpen bool // cancels an open run that is in the way, instead of continuing it
-	guess       int  // if not 0, selects a candidate without looking at its files
-
-	id           string
-	at           int // the controller
-	unreachable  bool
-	destroysOSDs bool
-	chosen       [2]string // checksums of the files in backup
-	backup       string
-	docs         string
-}
-
-var verbOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
-	ncn.OpRebuild: ncn.Rebuild, ncn.OpRollback: ncn.Rollback, ncn.OpBackup: ncn.Backup, ncn.OpRestore: ncn.Restore,
-	ncn.OpPreRebuild: ncn.PreRebuild, ncn.OpDrain: ncn.Drain, ncn.OpPrepareEtcd: ncn.PrepareEtcd, ncn.OpWipe: ncn.Wipe,
-	ncn.OpReboot: ncn.Reboot, ncn.OpPostRebuild: ncn.PostRebuild, ncn.OpPostRebuildKube: ncn.PostRebuildKube,
-	ncn.OpDisarm: ncn.Disarm, ncn.OpUncordon: ncn.Uncordon,
-	ncn.OpPowerOn: ncn.PowerOn, ncn.OpPowerOff: ncn.PowerOff, ncn.OpPowerCycle: ncn.PowerCycle,
-}
-
-func (r request) isReinstall() bool { return r.op == ncn.OpRebuild || r.op == ncn.OpRollback }
-
-func (r request) String() string {
-	words := []string{string(r.op)}
-	if r.image != nil {
-		words = append(words, "--image="+r.image.Path+"/"+r.image.Version)
-	}
-	if r.unreachable {
-		words = append(words, "--unreachable")
-	}
-	if r.destroysOSDs {
-		words = append(words, "--destroy-osds")
-	}
-	if r.backup != "" {
-		words = append(words, "--backup="+r.backup)
-	}
-	if r.docs != "" {
-		words = append(words, "--docs=docs-csm.rpm")
-	}
-	return strings.Join(words, " ") + " (" + r.id + ")"
-}
-
-func (r request) sendTo(w *recoveryModel) { _, _ = w.sendUntilAnswered(r) }
-
-// sendUntilAnswered sends a request, and sends it again with the answer to each typed refusal.
-func (w *recoveryModel) sendUntilAnswered(r request) (answered request, err error) {
-	hasEndedOpen := false
-	for {
-		r.id = w.newName(map[bool]string{false: "run", true: "job"}[r.asJob])
-		r.at = w.at
-		w.sent[r.id] = r
-		err = w.runOperatorCommand(r.String(), r, func(p *operatorProcess) error { return w.runRequest(p, r) })
-		_, isUnreachable := errors.AsType[*ncn.UnreachableError](err)
-		choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
-		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
-		switch {
-		case w.rule != "":
-			return r, err
-		case isUnreachable && r.isReinstall() && r.consents && !r.unreachable:
-			r.unreachable = true
-			w.counts["refusals that ask for consent"]++
-		case needsChoice && len(choice.Candidates) == 0: // a storage node without a backup
-			return r, err
-		case needsChoice && r.backup == "" && r.op != ncn.OpReboot:
-			r.backup, r.chosen = w.chooseBackup(choice.Candidates, r.guess)
-			w.counts["refusals that ask for a backup"]++
-		case errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == lifecycle.StateRefused &&
-			w.node == "ncn-m001" && r.backup == "none" && r.docs == "": // its only copy of docs-csm is lost
-			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
-			require.NoError(w.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
-			w.counts["refusals that ask for docs-csm"]++
-		case isLocked && r.consents && !hasEndedOpen && locked.Run != "":
-			hasEndedOpen = true
-			w.clearLock(locked, r.cancelsOpen)
-		default:
-			if err != nil && (r.asJob || lifecycle.StateOf(err) != lifecycle.StateRefused) {
-				w.failed[w.at] = r.id
-			}
-			return r, err
-		}
-	}
-}
-
-func (w *recoveryModel) runRequest(p *operatorProcess, r request) error {
-	if r.asJob {
-		return p.jobs.Run(p.ctx, ncn.Spec{
-			Op: r.op, Hosts: []string{w.node}, Role: ncn.Role(w.role), Image: r.image,
-			Unreachable: r.unreachable, DestroyOSDs: r.destroysOSDs, Backup: r.backup, Docs: r.docs,
-		}, job.WithID(r.id))
-	}
-	opts := []ncn.Option{ncn.Role(w.role)}
-	if r.image != nil {
-		opts = append(opts, ncn.Image(r.image.Path, r.image.Version))
-	}
-	if r.unreachable {
-		opts = append(opts, ncn.Unreachable())
-	}
-	if r.destroysOSDs {
-		opts = append(opts, ncn.DestroyOSDs())
-	}
-	if r.backup != "" {
-		opts = append(opts, ncn.FromBackup(r.backup))
-	}
-	if r.docs != "" {
-		opts = append(opts, ncn.DocsPackage(r.docs))
-	}
-	return verbOf[r.op](p.ctx, p.site.Host(w.node), opts...)
-}
-
-func (w *recoveryModel) continueLast() {
-	if id := w.failed[w.at]; id != "" {
-		w.finishOpenRun(id, false)
-	}
-}
-
-// clearLock ends the run that is in the way, at its controller. An operator who cancels takes the
-// journal of the other controller for lost, and deletes the run's Lease as the refusal says.
-func (w *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
-	id, _, _ := strings.Cut(locked.Run, "-ncn-") // the job of a host's run
-	switch {
-	case w.sent[id].at == w.at:
-		w.finishOpenRun(id, cancels)
-	case cancels:
-		w.actManually("delete the Lease", false, func() {
-			require.NoError(w.t, kube.Unlock(w.ctx, w.cluster.Kube(), locked.Resource, locked.Run))
-		})
-	default:
-		w.switchJournal()
-		w.finishOpenRun(id, false)
-		w.switchJournal()
-	}
-}
-
-// finishOpenRun continues or cancels a job, hours after its interruption.
-func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
-	time.Sleep(2 * time.Hour)
-	r, what := w.sent[id], "continue "+id
-	if r.fault = (fault{}); cancels {
-		r, what = request{}, "cancel "+id
-	}
-	err := w.runOperatorCommand(what, r, func(p *operatorProcess) (err error) {
-		if cancels {
-			err = p.jobs.Cancel(p.ctx, id, "test")
-		} else {
-			err = p.jobs.Continue(p.ctx, id)
-		}
-		if err != nil {
-			return err
-		}
-		return p.jobs.Drive(p.ctx, id)
-	})
-	if err == nil && !cancels {
-		w.counts["continued to the end"]++
-	}
-}
-
-// rebootPeer asks for the reboot of another node of the role, which the cluster may not be able to
-// spare.
-func (w *recoveryModel) rebootPeer() {
-	peer := w.node[:len(w.node)-1] + "3"
-	_ = w.runOperatorCommand("reboot "+peer, request{id: w.newName("run")}, func(p *operatorProcess) error {
-		return ncn.Reboot(p.ctx, p.site.Host(peer))
-	})
-}
-
-// recoverNode sends the last rebuild, which must succeed.
-func (w *recoveryModel) recoverNode(r request) {
-	time.Sleep(time.Hour)
-	w.actManually("-- the last rebuild --", false, func() {})
-	if w.role == lifecycle.Storage && !w.prepareStorage(&r) {
-		w.counts["storage nodes that a person left without files and without a backup"]++
-		return
-	}
-	answered, err := w.sendUntilAnswered(r)
-	if err != nil {
-		w.recordViolation("stuck", "the last rebuild failed")
-	}
-	w.counts["sequences"]++
-	if answered.backup != "" {
-		w.counts["sequences whose last rebuild asks for a backup"]++
-	}
-	if answered.unreachable {
-		w.counts["sequences whose last rebuild asks for consent"]++
-	}
-	for _, b := range w.cluster.Check() {
-		w.recordViolation(b.Invariant, "%s", b.Detail)
-	}
-}
-
-// prepareStorage does what docs/recovery.md asks of the operator for a storage node, and reports
-// whether the node can be rebuilt. Ceph needs the node's files, from its disks or from a backup.
-// An image in boot-images partitions disks only if it may destroy the OSDs too.
-func (w *recoveryModel) prepareStorage(r *request) bool {
-	hasTables := false
-	w.machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-		hasTables = disks[0].Signature != ""
-		return disks
-	})
-	if w.hasNewDisks && len(w.usableBackups()) == 0 {
-		return false
-	}
-	switch {
-	case hasTables || r.image.Path != "boot-images":
-	case w.machine.IsUp():
-		r.image = &bss.Image{Path: "ncn-images/ceph", Version: "0.1.110"}
-	default:
-		r.destroysOSDs = true
-	}
-	return true
 }

@@ -61,8 +61,12 @@ func TestAllowedImports(t *testing.T) {
 			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/controlplane", "ncn/internal/disk",
 			"ncn/internal/docs", "ncn/internal/fence", "ncn/internal/files", "ncn/internal/gate",
 			"ncn/internal/goss", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
-			"ncn/internal/platform",
+			"ncn/internal/platform", "ncn/internal/permit",
 		},
+		"ncn/internal/permit": {
+			"", "backup", "bss", "ncn/internal/boot", "ncn/internal/files", "ncn/internal/machine", "ncn/internal/step",
+		},
+		"internal/leasetest": {"", "journal"},
 		"ncn/internal/boot": {
 			"", "bss", "kube", "power",
 			"ncn/internal/gate", "ncn/internal/machine", "ncn/internal/step",

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -16,6 +17,8 @@ func TestBackupAndRestoreOfANode(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
 	n.site.Exec, n.site.Backups = n.exec, startGateway(t).newStore(t) // this node gets a /root of its own
+	_, initErr := backup.InitStore(t.Context(), n.site.Backups)
+	require.NoError(t, initErr)
 	var told []string
 	n.site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {

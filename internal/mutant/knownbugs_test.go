@@ -325,6 +325,7 @@ var bugsTestedElsewhere = map[string]string{
 	"window-end-starts":       "rollout.TestMutantsOfDecide",
 	"resume-loses-width":      "rollout.TestMutantResumeLosesWidth",
 	"edit-unnoticed":          "sim.TestMutantEditUnnoticed",
+	"permit-unchecked":        "sim.TestMutantPermitUnchecked",
 	"host-left-disabled":      "mutant.TestMutantsOfSessions",
 	"plug-in-run-twice":       "mutant.TestMutantsOfSessions",
 	"mount-unknown":           "vmtest.TestMutants",

@@ -26,6 +26,7 @@ import (
 //   - [lifecycle.Unavailable]: the node was not reached, or its SSH server did not start the
 //     command. Nothing was run.
 //   - [lifecycle.Canceled] or [lifecycle.Timeout]: ctx ended first. Nothing was run.
+//   - The errors of [lifecycle.CheckLease], for a command that is Fenced. Nothing was run.
 //   - [lifecycle.Internal] with [lifecycle.ExitError]: the command ran and ended with another
 //     status than 0.
 //   - [lifecycle.Unknown]: the command was sent, but its outcome is unknown: the connection was
@@ -55,6 +56,12 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	s, err := r.openSession(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
 	if err != nil {
 		return lifecycle.Result{}, err
+	}
+	if cmd.Fenced {
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			s.closeUnused()
+			return lifecycle.Result{}, err
+		}
 	}
 	if r.cfg.Sudo {
 		cmd.Script = "sudo -n -H sh -c " + shell.Quote(cmd.Script)

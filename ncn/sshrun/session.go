@@ -49,8 +49,7 @@ type commandOutcome struct {
 func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	stdout, stderr := newOutputWriter(cmd.Stdout), &tailBuffer{max: maxStderr}
 	if ctx.Err() != nil {
-		_ = s.ch.Close()
-		s.releaseSlot()
+		s.closeUnused()
 		return lifecycle.Result{}, s.p.contextError(ctx, "before sending the command")
 	}
 	done := make(chan commandOutcome, 1)
@@ -74,6 +73,12 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 				"%s: %w; it was sent and may still be running: look at the node before doing it again", cmd.Name,
 				context.Cause(ctx))
 	}
+}
+
+// closeUnused ends a session that has sent no command.
+func (s *session) closeUnused() {
+	_ = s.ch.Close()
+	s.releaseSlot()
 }
 
 // releaseSlot frees the session's slot.

@@ -28,6 +28,9 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "unknown action %q", string(a))
 	}
 	return c.withSession(ctx, op, bmc, func(ctx context.Context, s *session) error {
+		if err := lifecycle.CheckLease(ctx); err != nil { // the login may have taken long
+			return err
+		}
 		sent, err := s.sendCommandOnce(ctx, func(ctx context.Context) error {
 			_, err := s.client.ChassisControl(ctx, control)
 			return err

@@ -52,6 +52,9 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 		if err != nil {
 			return err
 		}
+		if err := lifecycle.CheckLease(ctx); err != nil { // the login and the reads may have taken long
+			return err
+		}
 		answer, err := t.sendCommand(ctx, "the command "+string(a)+" (ResetType "+word+")",
 			request{method: http.MethodPost, path: target, body: map[string]string{"ResetType": word}})
 		switch {

@@ -1,4 +1,5 @@
 // Package advice prints the advice of a job as commands of ncnctl, for ncnctl and the server.
+// Decisions takes a person's answer back to the job.
 package advice
 
 import (
@@ -36,6 +37,12 @@ func Render(s job.Status, moveTo string, format func(args ...string) string) (hi
 			args = []string{"move", moveTo}
 			if moveTo == "" {
 				args, remark = []string{"continue", s.ID}, "on another node"
+			}
+		case job.RemedyUpdate:
+			old, oldErr := job.SpecOf[ncn.Spec](s)
+			spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
+			if oldErr == nil && err == nil {
+				args = append([]string{"continue", s.ID}, decisionsAdded(old, spec).flags()...)
 			}
 		case job.RemedySubmit:
 			if spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec}); err == nil {
@@ -77,22 +84,13 @@ func Arguments(spec ncn.Spec) []string {
 			args = append(args, flag, value)
 		}
 	}
-	addSwitch := func(flag string, isSet bool) {
-		if isSet {
-			args = append(args, flag)
-		}
-	}
 	add("--image", formatImage(spec.Image))
 	add("--worker-image", formatImage(spec.WorkerImage))
 	add("--storage-image", formatImage(spec.StorageImage))
 	add("--configuration", spec.Configuration)
 	add("--storage-configuration", spec.StorageConfiguration)
-	add("--from", spec.Backup)
 	add("--force", spec.Force)
 	add("--if", spec.If)
-	addSwitch("--destroy-osds", spec.DestroyOSDs)
-	addSwitch("--unreachable", spec.Unreachable)
-	addSwitch("--erase", spec.AllowErase)
 	for _, use := range spec.Actions {
 		add("--action", use.Name)
 	}
@@ -108,10 +106,7 @@ func Arguments(spec ncn.Spec) []string {
 			add("--set", key+"="+formatValue(params[key]))
 		}
 	}
-	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
-		add("--waive", check+"="+spec.Waive[check])
-	}
-	return args
+	return append(args, Decisions{spec.Unreachable, spec.DestroyOSDs, spec.Backup, spec.Waive}.flags()...)
 }
 
 // describeOmissions names the settings of a spec for which [Arguments] has no flags.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -71,11 +72,13 @@ type JobRequest struct {
 	Image string `json:"imageId,omitempty"`
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
-	DestroyOSDs bool   `json:"destroyOSDs,omitempty"`          // of storage nodes, when Ceph has moved their data
-	// rebuild nodes that do not answer from their last backups
-	Unreachable bool `json:"unreachable,omitempty"`
-	// the node's files: a backup's prefix, "current" or "none"
-	Backup string `json:"backup,omitempty"`
+
+	// Unreachable lists the hosts that are rebuilt from their last backups if they do not answer.
+	Unreachable []string `json:"unreachable,omitempty"`
+	// DestroyOSDs lists the storage nodes whose OSDs are destroyed, once Ceph can spare them.
+	DestroyOSDs HostsOrFlag `json:"destroyOSDs,omitzero"`
+	// Backup names, by host, the node's files: a backup's prefix, "current" or "none".
+	Backup map[string]string `json:"backup,omitempty"`
 
 	// Configuration is set in CFS together with the image. Default: each node keeps its own.
 	Configuration string `json:"desiredCfsConfig,omitempty"`
@@ -88,13 +91,51 @@ type JobRequest struct {
 	Waive map[string]string `json:"waive,omitempty"`
 }
 
+// HostsOrFlag is a list of hosts, or the specification's boolean. The value true stands for the
+// only host of a request.
+type HostsOrFlag struct {
+	hosts []string
+	isSet bool
+}
+
+// UnmarshalJSON reads a list or a boolean.
+func (h *HostsOrFlag) UnmarshalJSON(text []byte) error {
+	if json.Unmarshal(text, &h.isSet) == nil {
+		return nil
+	}
+	return json.Unmarshal(text, &h.hosts)
+}
+
+func (h HostsOrFlag) selectFrom(hosts []string) ([]string, error) {
+	switch {
+	case !h.isSet:
+		return h.hosts, nil
+	case len(hosts) != 1:
+		return nil, lifecycle.Invalid.Errorf("destroyOSDs is true for several hosts; list each storage node instead")
+	}
+	return hosts, nil
+}
+
+// JobDecisions is the optional body of the action continue, for a job that has failed or was
+// canceled. The fields are those of [JobRequest]. A body with decisions ends the job's earlier
+// unreachable, and its choices of "current".
+type JobDecisions struct {
+	Unreachable []string          `json:"unreachable,omitempty"`
+	DestroyOSDs []string          `json:"destroyOSDs,omitempty"`
+	Backup      map[string]string `json:"backup,omitempty"`
+	Waive       map[string]string `json:"waive,omitempty"`
+}
+
 func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 	return Handle(func(c *Call, in JobRequest) (_ job.Status, err error) {
 		spec := ncn.Spec{
-			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
+			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image),
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{MaxConcurrent: 1},
 			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive,
 			Unreachable: in.Unreachable, Backup: in.Backup, If: in.If,
+		}
+		if spec.DestroyOSDs, err = in.DestroyOSDs.selectFrom(in.Hosts); err != nil {
+			return job.Status{}, err
 		}
 		if op.Rebuilds() {
 			if spec.Docs, err = findNewestDocsRPM(s.Docs); err != nil {
@@ -226,16 +267,20 @@ func (s *Server) newDeleteJobHandler(op ncn.Op) Handler {
 }
 
 func (s *Server) newJobActionHandler(op ncn.Op) Handler {
-	return Handle(func(c *Call, _ None) (string, error) {
+	return newOptionalBodyHandler(func(c *Call, in JobDecisions) (string, error) {
 		id, err := s.jobIDFromPath(c, op)
 		if err != nil {
 			return "", err
+		}
+		decisions := advice.Decisions(in)
+		if !decisions.IsEmpty() && c.PathValue("action") != "continue" {
+			return "", lifecycle.Invalid.Errorf("only the action continue takes consent and waivers; send no body")
 		}
 		switch ctx, jobs, action := c.Context(), s.jobServiceAsCaller(c), c.PathValue("action"); action {
 		case "retry":
 			err = retryJob(ctx, jobs, id)
 		case "continue":
-			err = jobs.Continue(ctx, id)
+			err = continueJob(ctx, jobs, id, decisions)
 		case "skip":
 			err = jobs.Skip(ctx, id, c.Request.URL.Query().Get("host"), "asked over HTTP")
 		case "rerun":
@@ -253,9 +298,24 @@ func (s *Server) newJobActionHandler(op ncn.Op) Handler {
 		}
 		return "ok", err
 	}).withExtraSuccessCode(http.StatusAccepted).withParameters(parameter{
-		"action", "Only rerun makes a new job, and answers 202.",
+		"action", "Only rerun makes a new job, and answers 202. Only continue takes a body.",
 		stringSchema("continue", "retry", "rerun", "pause", "resume", "skip"),
 	}, parameter{"host", "The host that skip leaves out.", stringSchema()})
+}
+
+func continueJob(ctx context.Context, jobs *job.Service, id string, decisions advice.Decisions) error {
+	if decisions.IsEmpty() {
+		return jobs.Continue(ctx, id)
+	}
+	status, err := jobs.Get(ctx, id)
+	if err != nil {
+		return err
+	}
+	spec, err := decisions.AddTo(status)
+	if err != nil {
+		return err
+	}
+	return advice.Continue(ctx, jobs, status, spec)
 }
 
 // retryJob continues a job that has failed or was canceled. Unlike the action continue, retry is

@@ -46,7 +46,7 @@ var enums = map[reflect.Type][]any{
 	},
 	reflect.TypeFor[job.Remedy](): {
 		job.RemedyCheck, job.RemedyDescribe, job.RemedyReadRun, job.RemedyContinue, job.RemedyCancel,
-		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit,
+		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit, job.RemedyUpdate,
 	},
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
 }
@@ -109,6 +109,11 @@ func (s schemaRegistry) schemaForType(t reflect.Type) object {
 		return object{"type": "string", "description": "2018-02-28 06:06:03, which is UTC, or RFC 3339."}
 	case reflect.TypeFor[rollout.IntOrPercent]():
 		return object{"type": "string", "description": "A number of hosts, a percentage, or both: 3,25%."}
+	case reflect.TypeFor[HostsOrFlag]():
+		return object{
+			"oneOf":       []object{s.schemaForValue([]string{}), s.schemaForValue(false)},
+			"description": "Names of hosts. true stands for the only host of the request.",
+		}
 	case reflect.TypeFor[json.RawMessage]():
 		return object{"type": "object", "additionalProperties": true}
 	}

@@ -54,6 +54,9 @@ bmcs:
 # itself uses HTTP. Backups contain keys: set encrypt to protect them on the network and in the bucket.
 s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: config-data}
 
+# Run ncnctl init-store once, and put its line here. No other store is then accepted.
+#backupStoreID: ID
+
 # A key from age-keygen. The private key is secrets.age; keep a copy outside the cluster.
 #encrypt: {recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}
 #retain: {last: 5, within: 720h}

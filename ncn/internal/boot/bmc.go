@@ -26,7 +26,7 @@ type BMC struct {
 	NetworkFirst bool         // a network boot needs no override
 	Earlier      power.Boot   // the override at planning; zero for none
 
-	// IsLeftByFailedRun means that an earlier run has booted the node from Device.
+	// IsLeftByFailedRun means that an earlier run may have left an override for Device.
 	IsLeftByFailedRun bool
 }
 

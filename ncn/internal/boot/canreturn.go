@@ -22,9 +22,8 @@ type ReturnGate struct {
 	Kube      kube.API // may be nil
 	// ImageName returns the name of an image in IMS. nil means that the site has no IMS.
 	ImageName func(ctx context.Context, id string) (string, error)
-	// Installs means that the boot installs a system. AllowErase permits the installation without a
-	// wipe.
-	Installs, AllowErase bool
+	// Installs means that the boot installs a system.
+	Installs bool
 	// Unreachable means that the node did not answer at planning.
 	Unreachable bool
 	// ChecksPods checks the pods of the boot services outside a run too. A plan is not refused for
@@ -60,7 +59,7 @@ func (r ReturnGate) checkBMCAndNetworkBoot(ctx context.Context, next gate.Networ
 
 // CanBoot refuses to restart a node that could not boot: at a site with BSS, a node tries the
 // network first, however it is restarted. A node that is erased or off is refused only for a wrong
-// image, unless the caller asks to erase it.
+// image.
 func (r ReturnGate) CanBoot(ctx context.Context) error {
 	if r.Params.BSS == nil || step.Succeeded(ctx, "wipe") {
 		return nil
@@ -71,10 +70,7 @@ func (r ReturnGate) CanBoot(ctx context.Context) error {
 	}
 	id, unreachable := r.Params.Machine.Inspect(ctx)
 	next.Down = unreachable != nil
-	switch {
-	case r.AllowErase && bss.IsDiskWipeArmed(next.Entry) && id.Wiped == "":
-		return r.checkBMCAndNetworkBoot(ctx, next)
-	case !next.Down && id.Wiped == "":
+	if !next.Down && id.Wiped == "" {
 		return gate.CheckCanNetworkBoot(ctx, next)
 	}
 	if err := next.CheckImage(ctx); errors.Is(err, lifecycle.Precondition) {

@@ -118,20 +118,36 @@ func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 		remark += "; the DMI UUID was not compared, because the board is new, or no backup names it"
 	}
 	if id.NewKey {
-		keeper, ok := r.Machine.Exec.(lifecycle.HostKeyKeeper)
-		if !ok || id.HostKey == "" {
-			return lifecycle.Invalid.Errorf(
-				"Site.Exec does not report or does not store host keys; %s", verifyKeyAdvice)
-		}
-		if err := lifecycle.CheckLease(ctx); err != nil {
-			return err
-		}
-		if err := keeper.KeepHostKeys(ctx, r.Machine.Node, []string{id.HostKey}); err != nil {
+		if err := KeepHostKey(ctx, r.Machine, id.HostKey); err != nil {
 			return err
 		}
 	}
 	lifecycle.SetStepMessage(ctx, remark)
 	return nil
+}
+
+// KeepHostKey makes the runner trust a new key of the node.
+func KeepHostKey(ctx context.Context, m machine.Machine, key string) error {
+	keeper, ok := m.Exec.(lifecycle.HostKeyKeeper)
+	if !ok || key == "" {
+		return lifecycle.Invalid.Errorf("Site.Exec does not report or does not store host keys; %s", verifyKeyAdvice)
+	}
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return keeper.KeepHostKeys(ctx, m.Node, []string{key})
+}
+
+// InspectNewSystem identifies a node that has booted since LastFetch, and may show a new host key.
+func (r *Restart) InspectNewSystem(ctx context.Context) (machine.Identity, error) {
+	id, why, err := r.inspectNewBoot(ctx)
+	switch {
+	case err != nil:
+		return id, err
+	case why != "":
+		return id, lifecycle.Unavailable.Errorf("%s", why)
+	}
+	return id, r.checkMachineIdentity(id)
 }
 
 // SSHKeyFingerprint returns what ssh-keygen -l prints for a key in authorized_keys form, or "" for

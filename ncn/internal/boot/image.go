@@ -4,6 +4,7 @@ package boot
 
 import (
 	"cmp"
+	"path"
 	"strings"
 
 	"github.com/ncnkit/lifecycle/bss"
@@ -57,3 +58,13 @@ func LiveDirFromCmdline(params string) string {
 
 // HasOverlayResetParam reports whether rd.live.overlay.reset is present, with any value.
 func HasOverlayResetParam(params string) bool { return bss.ParseParams(params).Has(resetOverlay) }
+
+// ParseImage parses a path that [ImageFromCmdline] returns. The result is nil if the path
+// names no image.
+func ParseImage(root string) *bss.Image {
+	dir, version := path.Split(strings.TrimSuffix(strings.TrimSuffix(root, "/"), "/rootfs"))
+	if image := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); image.Check() == nil {
+		return &image
+	}
+	return nil
+}

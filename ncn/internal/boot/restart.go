@@ -42,6 +42,8 @@ type Restart struct {
 	MustErase bool           // no wipe has marked the old system, so the boot's parameters must show that it is gone
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
+	BootHelp string // further help for the step "boot"
+
 	seen preShutdownState
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -63,7 +64,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	boot := lifecycle.Step{
 		ID: "boot", Effect: lifecycle.Read, Timeout: r.Timeout,
 		Summary: "wait until " + node + " is up on a new boot",
-		Help:    "Check the node's console.",
+		Help:    strings.TrimSpace("Check the node's console. " + r.BootHelp),
 		Do: func(ctx context.Context) error {
 			return r.waitForNewBoot(ctx, r.Timeout, r.checkBootedPlannedSystem)
 		},

@@ -217,6 +217,7 @@ func (f fencedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycl
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return lifecycle.Result{}, err
 	}
+	cmd.Fenced = true
 	return f.Runner.Run(ctx, node, cmd)
 }
 

@@ -190,7 +190,11 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 		return err
 	}
 	opts := f.Options
-	if f.Record.Source != f.Prefix {
+	f.Info.Partial = f.Record.Source != f.Prefix
+	if f.Info.Partial {
+		if f.Record.Source != None {
+			f.Info.Base = f.Record.Source
+		}
 		opts = append(slices.Clip(opts), backup.AllowMissing())
 	}
 	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamTarFromNode(ctx, paths, w) }
@@ -231,6 +235,13 @@ func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 				return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
 			})
 		})
+}
+
+// IsRecordOnly reports whether a backup is known to have none of the node's files, as that of a
+// node which did not answer.
+func (f Backup) IsRecordOnly(ctx context.Context, prefix string) bool {
+	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+	return err == nil && m.Partial && m.IsEmpty()
 }
 
 // streamTarFromNode writes a tar archive of the node's files, and returns the paths that the node

@@ -45,8 +45,7 @@ type Record struct {
 	HostKey   string `json:"hostKey,omitempty"`   // fingerprint
 	Certified bool   `json:"certified,omitempty"` // a host CA had signed the host key
 
-	Image    *bss.Image `json:"image,omitempty"`    // the image that the node last ran in service
-	Rollback *bss.Image `json:"rollback,omitempty"` // the image before the last image change
+	Image *bss.Image `json:"image,omitempty"` // the image that the node last ran in service
 
 	Kube         kube.NodeSnapshot `json:"kube,omitzero"`
 	WasProjector bool              `json:"projects,omitempty"` // the node projected content (CPS)

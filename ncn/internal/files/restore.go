@@ -79,14 +79,11 @@ func (f Backup) restoreStep() lifecycle.Step {
 			if err == nil && id.Mark.Stage == "" {
 				var isKept bool
 				if isKept, err = f.hasSurvivingCephFiles(ctx); isKept {
-					lifecycle.SetStepMessage(ctx, "Ceph's files have survived the installation, and are kept")
-					kept := f
-					kept.Source = Current
-					return kept.markRestoreStageOnNode(ctx, id, Returning)
+					return f.restoreBesideCephFiles(ctx, id)
 				}
 			}
 			if err == nil && f.restoresFromArchive() {
-				err = f.restoreArchive(ctx, func(ctx context.Context, m backup.Manifest) error {
+				err = f.restoreArchive(ctx, nil, func(ctx context.Context, m backup.Manifest) error {
 					if err := f.backUpFilesToOverwrite(ctx, m); err != nil {
 						return err
 					}
@@ -102,6 +99,26 @@ func (f Backup) restoreStep() lifecycle.Step {
 			return f.markRestoreStageOnNode(ctx, id, Restored)
 		},
 	}
+}
+
+// restoreBesideCephFiles restores the paths that were not on Ceph's volumes. The node gets its mark
+// only at the end, so that a repeated restore keeps Ceph's files too.
+func (f Backup) restoreBesideCephFiles(ctx context.Context, id machine.Identity) error {
+	volumes := backupContentsForRole(f.Machine.Node).required
+	if err := f.restoreArchive(ctx, volumes, f.backUpFilesToOverwrite); err != nil {
+		return err
+	}
+	lifecycle.SetStepMessage(ctx, "Ceph's files have survived the installation, and are kept")
+	f.Source = Current
+	return f.markRestoreStageOnNode(ctx, id, Returning)
+}
+
+// withoutPaths returns the manifest without the entries at or beneath the roots.
+func withoutPaths(m backup.Manifest, roots []string) backup.Manifest {
+	m.Entries = slices.DeleteFunc(slices.Clone(m.Entries), func(e backup.Entry) bool {
+		return slices.ContainsFunc(roots, func(root string) bool { return strings.HasPrefix(e.Path+"/", root+"/") })
+	})
+	return m
 }
 
 // prefersSurvivingCephFiles reports whether files that a storage node has kept take precedence over
@@ -154,10 +171,17 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
 }
 
-// restoreArchive restores the source backup. It calls before once the archive is verified and no
-// directory conflicts with it.
-func (f Backup) restoreArchive(ctx context.Context, before func(context.Context, backup.Manifest) error) error {
+// restoreArchive restores the source backup, except for the paths in keep. It calls before once the
+// archive is verified and no directory conflicts with it.
+func (f Backup) restoreArchive(
+	ctx context.Context, keep []string, before func(context.Context, backup.Manifest) error,
+) error {
 	m, err := backup.Restore(ctx, f.Store, f.Source, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
+		m = withoutPaths(m, keep)
+		if len(keep) > 0 && len(m.Entries) == 0 {
+			_, err := io.Copy(io.Discard, tar)
+			return err
+		}
 		had, err := f.statPaths(ctx, manifestPaths(m))
 		if err := cmp.Or(err, lifecycle.CheckLease(ctx), f.checkNoDirectoryConflict(m, had)); err != nil {
 			return err
@@ -177,6 +201,7 @@ func (f Backup) restoreArchive(ctx context.Context, before func(context.Context,
 	if err != nil {
 		return err
 	}
+	m = withoutPaths(m, keep)
 	now, err := f.statPaths(ctx, manifestPaths(m))
 	if path := firstPathDifferingFromManifest(m, now); err == nil && path != "" {
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",

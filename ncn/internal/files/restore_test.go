@@ -285,7 +285,7 @@ func (r *restoreFixture) runRestore(ctx context.Context, runner lifecycle.Runner
 	b := r.backup
 	b.Machine.Exec = runner
 	b.Source = b.Prefix
-	return b.restoreArchive(ctx, func(context.Context, backup.Manifest) error { return nil })
+	return b.restoreArchive(ctx, nil, func(context.Context, backup.Manifest) error { return nil })
 }
 
 // requireOldOrNew fails when something is neither as it was before the restore nor as it is after

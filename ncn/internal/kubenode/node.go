@@ -45,9 +45,13 @@ func HasLostLabels(now, had kube.NodeSnapshot) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
 
-// stateToRestore returns Snapshot, always with the node's name and rejoinedKey.
-func (n Node) stateToRestore() kube.NodeSnapshot {
+// stateToRestore returns Snapshot, always with the node's name and rejoinedKey. A Node gets its
+// labels and taints back only once, because a person may have removed some since.
+func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	m := n.Snapshot
+	if now, err := n.API.Node(ctx, n.Machine.Node.Name); err == nil && now.Annotations[rejoinedKey] != "" {
+		m.Labels, m.Taints = nil, nil
+	}
 	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
 	maps.Copy(m.Annotations, n.Snapshot.Annotations)
 	return m
@@ -97,7 +101,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 			if lifecycle.InDryRun(ctx) {
 				return false, nil
 			}
-			ok, _, err := kube.HasRejoined(ctx, n.API, n.stateToRestore())
+			ok, _, err := kube.HasRejoined(ctx, n.API, n.stateToRestore(ctx))
 			if !ok || !cordons {
 				return ok, err
 			}
@@ -110,7 +114,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 					return err
 				}
 			}
-			return kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(),
+			return kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(ctx),
 				n.kubeOptions(kube.WithTimeout(step.BootTimeout))...)
 		},
 	}
@@ -119,7 +123,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 // cordonNewNode cordons the Node of a new installation, which registers without a cordon. The
 // Snapshot comes first, because it may have an administrator's cordon.
 func (n Node) cordonNewNode(ctx context.Context) error {
-	if err := kube.RestoreNode(ctx, n.API, n.stateToRestore(), n.kubeOptions()...); err != nil {
+	if err := kube.RestoreNode(ctx, n.API, n.stateToRestore(ctx), n.kubeOptions()...); err != nil {
 		return err
 	}
 	return kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...)

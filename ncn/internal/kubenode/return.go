@@ -124,7 +124,7 @@ func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 			"the node is half installed, and could not be cordoned; keep it out of service, or rebuild it: %w", err)
 	}
 	// Annotations need a ready node. The next plan restores what is still missing.
-	err = kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(time.Minute))...)
+	err = kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(ctx), n.kubeOptions(kube.WithTimeout(time.Minute))...)
 	if errors.Is(err, lifecycle.Canceled) {
 		return err
 	}

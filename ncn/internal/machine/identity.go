@@ -17,7 +17,7 @@ type Identity struct {
 	UUID      string // DMI product UUID; empty on a machine without DMI
 	Boot      string // the kernel's boot ID
 	CmdLine   string
-	Installed string // modification time of /etc/cray/xname, which differs for each installation
+	Installed string // birth time of /etc/cray/xname, which differs for each installation
 	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Mark      Mark
@@ -60,10 +60,14 @@ func (m Machine) CheckReachable(ctx context.Context) error {
 // CheckUnreachable refuses a node that answers, for a plan that has not backed up the node's files.
 func (m Machine) CheckUnreachable(ctx context.Context) error {
 	if m.CheckReachable(ctx) == nil {
-		return lifecycle.Precondition.Errorf(
-			"the node answers now, and may have newer files than its backup; make a new plan")
+		return ErrAnswersNow()
 	}
 	return ctx.Err()
+}
+
+// ErrAnswersNow returns the refusal of CheckUnreachable.
+func ErrAnswersNow() error {
+	return lifecycle.Precondition.Errorf("the node answers now, and may have newer files than its backup; make a new plan")
 }
 
 // Inspect asks whichever machine answers for its identity.

@@ -54,6 +54,7 @@ func (m Machine) RunWithLeaseCheck(ctx context.Context, cmd lifecycle.Command) (
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return lifecycle.Result{}, err
 	}
+	cmd.Fenced = true
 	return m.Run(ctx, cmd)
 }
 

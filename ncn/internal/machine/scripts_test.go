@@ -53,6 +53,7 @@ func TestFenceScript(t *testing.T) {
 func TestInspectScript(t *testing.T) {
 	const enabled, status, result = "/run/cloud-init/enabled", "/run/cloud-init/status.json",
 		"/run/cloud-init/result.json"
+	const withoutBirthTime = "#!/bin/sh\n[ $2 = %.9W ] && echo 0.000000000 || exec /usr/bin/stat \"$@\"\n"
 	type files = map[string]string
 	finished, running := Identity{CloudInit: "finished"}, Identity{CloudInit: "running"}
 	stopping := Identity{CloudInit: "finished", Stopping: true}
@@ -62,7 +63,7 @@ func TestInspectScript(t *testing.T) {
 		want  Identity
 	}{
 		{"stock Linux", nil, finished},
-		{"CSM", files{"/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u"},
+		{"CSM", files{"/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u", "/bin/stat": withoutBirthTime},
 			Identity{XName: "x", UUID: "u", Installed: "7.000000000", CloudInit: "finished"}},
 		{"cloud-init has not started", files{enabled: ""}, running},
 		{
@@ -178,4 +179,22 @@ func TestInspectReportsTheMarkOfTheFiles(t *testing.T) {
 	id, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "")))
 	require.NoError(t, err)
 	require.Equal(t, Mark{Stage: "restored", Source: "a/prefix", Image: "an/image"}, id.Mark)
+}
+
+func TestRewrittenXNameIsTheSameInstallation(t *testing.T) {
+	root := t.TempDir()
+	files := map[string]string{"/etc/cray/xname": "x", "/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": ""}
+	readInstalled := func(modified int64) string {
+		writeFilesUnderRoot(t, root, files)
+		require.NoError(t, os.Chtimes(root+"/etc/cray/xname", time.Time{}, time.Unix(modified, 0)))
+		id, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "")))
+		require.NoError(t, err)
+		return id.Installed
+	}
+	first := readInstalled(7)
+	birth, err := exec.CommandContext(t.Context(), "stat", "-c", "%W", root+"/etc/cray/xname").Output()
+	if err != nil || birth[0] < '1' || birth[0] > '9' {
+		t.Skip("this file system has no birth times")
+	}
+	require.Equal(t, first, readInstalled(8))
 }

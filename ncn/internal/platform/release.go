@@ -39,6 +39,14 @@ func (n Node) csmReleaseOfImage(ctx context.Context, image string) (int, error) 
 	return 0, err
 }
 
+// MayPartitionUnarmed reports whether the next image may partition the two smallest disks when it
+// finds no system, although the node is not armed. Images before CSM 1.5 do
+// (dracut-metal-mdsquash), and an image that does not tell its release may.
+func (n Node) MayPartitionUnarmed(ctx context.Context) (bool, error) {
+	release, err := n.csmReleaseOfImage(ctx, n.NextImage)
+	return release < 5, err
+}
+
 // NameLookup returns the name of an image in IMS, or NotFound.
 type NameLookup func(ctx context.Context, id string) (string, error)
 

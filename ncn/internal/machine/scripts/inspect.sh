@@ -2,8 +2,14 @@
 set -eu
 if [ -e /etc/cray/xname ]; then
   printf 'xname %s\n' "$(cat /etc/cray/xname)"
-  # The first boot of each installation writes this file.
-  printf 'installed %s\n' "$(stat -c %.9Y /etc/cray/xname)"
+  # The first boot of each installation creates this file, and each later boot rewrites it in place
+  # (csm-node-identity.sh). Without a birth time, each boot counts as a new installation.
+  installed=$(stat -c %.9W /etc/cray/xname)
+  case $installed in
+    [1-9]*) ;;
+    *) installed=$(stat -c %.9Y /etc/cray/xname) ;;
+  esac
+  printf 'installed %s\n' "$installed"
 fi
 if [ -e /sys/class/dmi/id/product_uuid ]; then
   printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"

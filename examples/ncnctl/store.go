@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+type initStoreCmd struct{}
+
+// Help says when to run the command.
+func (*initStoreCmd) Help() string {
+	return "Run this once for a new site, with the store mounted. No node is erased or restored with an empty or " +
+		"a foreign store. A store that has an ID keeps it. An empty store is refused if the site file or the " +
+		"journal names another store.\n\n" + formatExamples("init-store")
+}
+
+// Run gives the store its ID, unless the site is known to have another store.
+func (*initStoreCmd) Run(ctx context.Context, a *app, s *site.Site) error {
+	if s.NCN.Backups == nil {
+		return errNoStore()
+	}
+	id, err := s.NCN.CheckBackupStore(ctx)
+	if errors.Is(err, ncn.ErrNewBackupStore) {
+		id, err = backup.InitStore(ctx, s.NCN.Backups)
+	}
+	if err != nil {
+		return err
+	}
+	err = a.printInOutputFormat(map[string]string{"backupStoreID": id}, func() {
+		printSanitizedLine(a.stdout, "%s", formatStorePin(id))
+	})
+	if s.NCN.BackupStoreID == "" {
+		a.printToStderr("the backup store has the ID %s; add the printed line to the site file of each controller", id)
+	}
+	a.printToStderr("next: %s", a.formatNcnctlCommand("doctor"))
+	return err
+}
+
+func errNoStore() error {
+	return lifecycle.Invalid.Errorf("the site keeps no backups: set backups or s3 in the site file")
+}
+
+// formatStorePin returns the line of the site file that pins a store.
+func formatStorePin(id string) string { return "backupStoreID: " + id }
+
+// suggestInitStore returns the answer to [ncn.ErrNewBackupStore].
+func (a *app) suggestInitStore() string {
+	return a.formatNcnctlCommand("init-store") + "   # only for a new site; otherwise mount the site's store"
+}
+
+// checkBackupStore is the doctor's check. It writes only to the site's own store.
+func checkBackupStore(ctx context.Context, s *ncn.Site, writes bool) error {
+	id, err := s.CheckBackupStore(ctx)
+	if err != nil {
+		return err
+	}
+	if writes {
+		err = backup.CheckStoreRoundTrip(ctx, s.Backups)
+	} else {
+		_, err = s.Backups.List(ctx, "ncn-backups/doctor/")
+	}
+	if err == nil && s.BackupStoreID == "" {
+		return doctorWarning("a new journal would accept any store; add this to the site file: " + formatStorePin(id))
+	}
+	return err
+}

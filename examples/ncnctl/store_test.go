@@ -1,0 +1,79 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes"
+)
+
+func TestNewSiteInitializesAndPinsItsStore(t *testing.T) {
+	l := initStockLab(t, lab.Config{Masters: 1, Workers: 2})
+	require.NoError(t, os.RemoveAll(filepath.Join(filepath.Dir(l.SiteFile()), "backups")))
+	const initStore = `next: ncnctl --site \S+ init-store `
+	require.Regexp(t, initStore, requireExit(t, l, exitFailed, "doctor"))
+	require.Regexp(t, initStore, requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001"))
+
+	pin := regexp.MustCompile(`(?m)^backupStoreID: \S+$`).FindString(requireExit(t, l, exitOK, "init-store"))
+	require.NotEmpty(t, pin)
+	require.Contains(t, requireExit(t, l, exitOK, "init-store"), pin, "the ID stays")
+	require.Regexp(t, `backups +- +warning .*`+pin, requireExit(t, l, exitOK, "doctor"))
+	editSiteFile(t, l, "\ncluster:", "\n"+pin+"\ncluster:")
+	require.Regexp(t, `backups +- +good`, requireExit(t, l, exitOK, "doctor"))
+}
+
+func TestUnmountedOrForeignStoreIsRefused(t *testing.T) {
+	for _, knownFrom := range []string{"pin", "journal"} {
+		t.Run(knownFrom, func(t *testing.T) {
+			l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+			dir := loadSite(t, l).File.Backups
+			if knownFrom == "journal" {
+				editSiteFile(t, l, "\nbackupStoreID:", "\n#")
+				requireExit(t, l, exitOK, "step", "backup", "ncn-w001")
+			}
+			requireRefusals := func() {
+				require.NotContains(t, requireExit(t, l, exitFailed, "doctor", "--write"), "init-store")
+				requireExit(t, l, exitRefused, "init-store")
+				requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
+				requireExit(t, l, exitRefused, "move", "ncn-m001")
+				require.Contains(t, requireExit(t, l, exitOK, "backups", "ncn-w001"), "WARNING")
+			}
+			require.NoError(t, os.Rename(dir, dir+".away"))
+			requireRefusals()
+			require.NoDirExists(t, dir)
+
+			_, err := backup.InitStore(t.Context(), dirstore.New(dirstore.Config{Dir: dir}))
+			require.NoError(t, err)
+			requireRefusals()
+
+			require.NoError(t, os.RemoveAll(dir))
+			require.NoError(t, os.Rename(dir+".away", dir))
+			requireExit(t, l, exitOK, "doctor")
+		})
+	}
+}
+
+func TestBackupsMarksThoseThatLackFiles(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.backUp("ncn-w002")
+		o.kill("ncn-w002")
+		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002 --unreachable ncn-w002")
+		o.requireCode(exitOK, "step backup ncn-w002") // of a node that was not restored
+		code, out, _ := o.run("backups", "ncn-w002", "--verify")
+		require.Equal(o.t, exitOK, code)
+		require.Regexp(o.t, `\n.* partial .*\n.* none .*\n.* - +good .*yes\n$`, out)
+
+		all, err := backup.List(o.t.Context(), o.Backups(), "ncn-w002")
+		require.NoError(o.t, err)
+		code, _, _ = o.run("backups", "ncn-w002", "--verify", "--from", all[1].Prefix)
+		require.Equal(o.t, exitCodeForError(lifecycle.NotFound), code, "a record without files is no backup")
+	})
+}

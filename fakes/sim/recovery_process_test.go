@@ -1,0 +1,220 @@
+package sim_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+type faultKind string
+
+const (
+	cancelAfter faultKind = "canceled after"
+	refuse      faultKind = "every call fails in"
+	loseReply   faultKind = "a reply is lost in"
+	killBefore  faultKind = "killed before"
+	killWithin  faultKind = "killed after the first effect of"
+)
+
+// fault hits one step of a run.
+type fault struct {
+	kind           faultKind
+	at             float64 // position in the plan, from 0 to 1
+	step           string  // replaces the position
+	isOfSecondNode bool
+}
+
+// operatorProcess is one command of the operator.
+type operatorProcess struct {
+	w    *recoveryModel
+	ctx  context.Context
+	site *ncn.Site
+	jobs *job.Service
+	kill func()
+
+	mu     sync.Mutex
+	fault  fault
+	job    string // that the process has driven
+	first  string // the first node that has run a step
+	step   string // that the fault hits
+	fired  bool
+	dead   bool
+	lowest int // tolerance of etcd and Ceph
+
+	isBack    map[string]bool   // by node: the run has seen the node back in service, or has completed a restore
+	isIdle    map[string]bool   // by node: the plan leaves the node alone
+	takenDown map[string]string // by node: the first step that has cordoned the node, or has changed its power
+}
+
+var errInjected = lifecycle.Denied.Errorf("injected fault")
+
+func (p *operatorProcess) isFaultDue(e lifecycle.Event) bool {
+	switch f := p.fault; {
+	case f.kind == "", f.isOfSecondNode && e.Node == p.first:
+		return false
+	case f.step != "":
+		return e.Step == f.step
+	}
+	return e.Index > int(p.fault.at*float64(e.Total))
+}
+
+func (p *operatorProcess) handleEvent(e lifecycle.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if e.Step == "" {
+		return
+	}
+	if p.first == "" {
+		p.job, p.first = e.Job, e.Node
+	}
+	if p.step == "" && p.isFaultDue(e) {
+		p.step = e.Step
+	}
+	hasEnded := e.Type == lifecycle.EventResult
+	isHealthy := e.Step == "wait-healthy" && e.Outcome == lifecycle.OutcomeDone
+	isRestored := e.Operation == string(ncn.OpRestore) && e.Index == e.Total && e.Outcome != lifecycle.OutcomeFailed
+	p.isBack[e.Node] = p.isBack[e.Node] || hasEnded && (isHealthy || isRestored)
+	p.isIdle[e.Node] = p.isIdle[e.Node] || e.Step == "idle"
+	switch {
+	case e.Step != p.step || p.fired:
+	case p.fault.kind == killBefore, p.fault.kind == killWithin && hasEnded:
+		p.fired, p.dead = true, true
+		p.kill()
+	case p.fault.kind == cancelAfter && hasEnded:
+		p.fired = true
+		_ = p.site.Journal.Signal(p.ctx, e.Run, // fails after the last step
+			lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "operator", Reason: "test", Time: time.Now()})
+	}
+}
+
+func (p *operatorProcess) beforeCall(c fakes.Call) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.dead || p.fault.kind == refuse && p.step != "" && c.By.Step == p.step {
+		p.fired = true
+		return errInjected
+	}
+	for _, n := range p.w.nodes {
+		if c.Op == fakes.Exec && c.Host == n.node && n.refusesLogin() {
+			return lifecycle.Unauthenticated.Errorf("%s refuses the login", n.node)
+		}
+	}
+	return nil
+}
+
+func (p *operatorProcess) afterCall(c fakes.Call) error {
+	if !c.Writes && c.Op != fakes.PowerState {
+		return nil
+	}
+	masters, storage := p.w.cluster.FailureTolerance()
+	n, _ := p.w.cluster.Kubernetes().Node(c.By.Target)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lowest = min(p.lowest, masters, storage)
+	if takesDown := n.Unschedulable || c.Op == fakes.PowerSet; takesDown && p.takenDown[c.By.Target] == "" {
+		p.takenDown[c.By.Target] = c.By.Step
+	}
+	switch {
+	case !c.Writes || p.step == "" || c.By.Step != p.step || p.fired:
+	case p.fault.kind == killWithin:
+		p.fired, p.dead = true, true
+		p.kill()
+		return errInjected
+	case p.fault.kind == loseReply:
+		p.fired = true
+		return lifecycle.Unknown.Errorf("injected fault")
+	}
+	return nil
+}
+
+func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) *operatorProcess {
+	controller := w.audit.journals[w.at].Controller(w.newName("process"))
+	p := &operatorProcess{
+		w: w, ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
+		isBack: map[string]bool{}, isIdle: map[string]bool{}, takenDown: map[string]string{},
+	}
+	site := p.site
+	site.Journal, site.Observer, site.Retention, site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
+	site.NewID = func() string { return r.id }
+	site.Timeouts.Boot = r.bootTimeout
+	if w.pinsStore {
+		site.BackupStoreID = w.storeID
+	}
+	if w.otherStore != nil {
+		site.Backups = w.otherStore
+	}
+	p.jobs = job.New(controller, ncn.Kind(site)).With(lifecycle.WithObserver(p.handleEvent))
+	return p
+}
+
+// readJob returns the zero Status for a job that the controller in use does not have.
+func (w *recoveryModel) readJob(id string) job.Status {
+	status, _ := job.New(w.audit.journals[w.at]).Get(w.ctx, id)
+	return status
+}
+
+func (w *nodeModel) stateIn(status job.Status) job.HostState {
+	for _, h := range status.Hosts {
+		if h.Name == w.node {
+			return h.State
+		}
+	}
+	return job.HostRefused
+}
+
+// runOperatorCommand runs one process, and then applies the oracle. r is the request that the
+// process works on.
+func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*operatorProcess) error) error {
+	ctx, cancel := context.WithTimeout(w.ctx, 3*day) // a job waits a day for nodes that are out
+	defer cancel()
+	p := w.newProcess(ctx, cancel, r)
+	was := w.readJob(r.id)
+	before := [2]nodeView{w.nodes[0].observeNode(), w.nodes[1].observeNode()}
+	w.cluster.OnCall(p.beforeCall, p.afterCall)
+	err := do(p)
+	w.cluster.OnCall(nil, nil)
+	time.Sleep(time.Second)           // BSS completes the write of a killed process
+	if p.job != "" && p.job != r.id { // a verb goes on with an equal job that is open
+		r.id, what = p.job, what+", as "+p.job
+		r.decisions = w.sent[r.id].decisions
+	}
+
+	if p.fired {
+		what += fmt.Sprintf(", %s %s", p.fault.kind, p.step)
+		w.counts["faults: "+string(p.fault.kind)+" a step"]++
+	}
+	w.logf("%s: %v", what, strings.ReplaceAll(fmt.Sprint(err), "<nil>", "ok"))
+	w.counts["commands"]++
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		w.recordViolation("stuck", "the command did not end within three days")
+	}
+	if p.lowest < 0 {
+		w.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
+	}
+	w.checkClusterInvariants("I21")
+	now := w.readJob(r.id)
+	for i, n := range w.nodes {
+		state := n.stateIn(now)
+		isDoneNow := state == job.HostDone && n.stateIn(was) != job.HostDone
+		n.checkOtherStoreUnused(before[i])
+		n.checkLeftAloneByOldJob(r, was, before[i], p.takenDown[n.node])
+		succeeded := isDoneNow && !n.finishedJobs[r.id] && !p.isIdle[n.node]
+		n.checkCommand(r, before[i], succeeded, state == job.HostRefused || state == job.HostWaiting)
+		if p.isBack[n.node] && p.dead { // its resume tells of an earlier success
+			n.finishedJobs[r.id] = true
+		}
+		if p.isIdle[n.node] {
+			w.counts["nodes that a rollback left alone"]++
+		}
+	}
+	time.Sleep(time.Minute)
+	return err
+}

@@ -1,0 +1,22 @@
+// Package leasetest plays a controller that is paused until another one has its run.
+package leasetest
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// RunPaused calls do in a step whose driver has just lost its lease, and returns the error of do.
+func RunPaused(ctx context.Context, do func(context.Context) error) (err error) {
+	old := journal.NewMemory().Controller("old")
+	step := lifecycle.Step{ID: "send", Effect: lifecycle.OneShot, Do: func(ctx context.Context) error {
+		old.ExpireLeases()
+		err = do(ctx)
+		return err
+	}}
+	plan := &lifecycle.Plan{ID: "paused", Kind: "test", Target: "n1", Steps: []lifecycle.Step{step}}
+	_ = lifecycle.Run(ctx, plan, lifecycle.WithJournal(old)) // the run cannot record its end
+	return err
+}

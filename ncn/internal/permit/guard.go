@@ -1,0 +1,234 @@
+package permit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Facts are the part of a plan that concerns permits. The journal keeps them as JSON.
+type Facts struct {
+	Store  string `json:"store"`            // ID of the backup store
+	Serial int    `json:"serial,omitempty"` // of the node's newest entry
+	// Spends is the run of a permit whose new installation planning was the first to see. NewKey is
+	// the host key of that installation, if the runner does not trust it yet.
+	Spends string `json:"spends,omitempty"`
+	NewKey string `json:"newKey,omitempty"`
+	// Grant is the permit that the run stores. It is nil if the plan erases nothing.
+	Grant *Permit `json:"grant,omitempty"`
+}
+
+// Guard keeps a run from changing a node that another permit or installation has taken over. A
+// Guard serves one driver of one run.
+type Guard struct {
+	Facts
+	Job     string
+	Log     Log
+	Machine machine.Machine
+	// Installation is the one that answered at planning, or "".
+	Installation string
+	// IsHalfBuilt means that the plan finishes the rebuild of that installation.
+	IsHalfBuilt bool
+
+	newest                       Permit
+	hasCheckedStore, hasSeenNode bool
+	seenAt                       time.Time // when the installation answered this driver after a resume
+	isOutOfSight                 bool      // at the resume, the node was silent, and had not been seen for hours
+}
+
+var (
+	errLaterPermit       = errors.New("a later permit")
+	errLaterInstallation = errors.New("a later installation")
+)
+
+func overtakenBy(cause error) error {
+	return lifecycle.Precondition.Errorf("the node is left alone, because %w has overtaken this run; "+
+		"continue the job to look at the node again", cause)
+}
+
+// CheckStore refuses another store than the plan's.
+func (g *Guard) CheckStore(ctx context.Context) error {
+	_, err := CheckStore(ctx, g.Log.Store, g.Store)
+	g.hasCheckedStore = err == nil
+	return err
+}
+
+// checkLog reads the newest entry, and refuses one that the run does not expect.
+func (g *Guard) checkLog(ctx context.Context) (err error) {
+	if !g.hasCheckedStore {
+		if err := g.CheckStore(ctx); err != nil {
+			return err
+		}
+	}
+	if g.newest, err = g.Log.readNewest(ctx, g.newest); err != nil {
+		return fmt.Errorf("the backup store cannot be read: %w", err)
+	}
+	p := g.newest
+	isAsPlanned := p.Serial == g.Serial || g.Spends != "" && p.Run == g.Spends && p.Stage == Spent
+	switch {
+	case g.holdsPermit() && p.Stage == Spent && !step.MayHaveActed(ctx, "power-on"):
+		return overtakenBy(errLaterInstallation)
+	case g.holdsPermit() && !step.MayHaveActed(ctx, stepGrant): // the journal was restored from a snapshot
+		return overtakenBy(errLaterPermit)
+	case g.holdsPermit(), isAsPlanned && !step.Succeeded(ctx, stepGrant):
+		return nil
+	case isAsPlanned, p.Serial < g.Serial, p.Stage == Damaged:
+		if err := g.CheckStore(ctx); err != nil {
+			return err
+		}
+		return lifecycle.Precondition.Errorf(
+			"the backup store has lost or damaged the node's newest permit; check the store, then continue the job")
+	}
+	return overtakenBy(fmt.Errorf("%w, of run %s,", errLaterPermit, p.Run))
+}
+
+func (g *Guard) holdsPermit() bool { return g.Grant != nil && g.newest.Run == g.Grant.Run }
+
+// checkNodeAfterResume asks the node once when a run is resumed, because months may have passed,
+// and people install and repair nodes without a permit.
+func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
+	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || g.hasSeenNode {
+		return nil
+	}
+	id, silent := g.Machine.ReadVerifiedIdentity(ctx)
+	answers, isOld := silent == nil, id.Installed == g.Installation
+	hasTurnedOn := step.MayHaveActed(ctx, "power-on")
+	isFinished := id.Mark.Stage == files.Restored && !step.WasAttempted(ctx, "finish")
+	hasOtherKey := errors.Is(silent, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""
+	isTakenDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveActed(ctx, "power-off")
+	isInstalled := g.holdsPermit() && g.newest.Stage == Spent
+	shouldAnswer := isInstalled || g.Installation != "" && g.NewKey == "" && !isTakenDown
+	switch {
+	case isFinished && (g.IsHalfBuilt || hasTurnedOn && !isOld),
+		answers && !hasTurnedOn && g.Installation != "" && !isOld,
+		answers && isInstalled && id.Installed != g.newest.Newest.ID:
+		return overtakenBy(errLaterInstallation)
+	case !answers && shouldAnswer, !hasTurnedOn && hasOtherKey:
+		return silent
+	case !hasTurnedOn && answers && g.Grant != nil && g.Grant.Silent:
+		return machine.ErrAnswersNow()
+	}
+	if answers && isOld {
+		g.seenAt = time.Now()
+	}
+	g.isOutOfSight = !answers && g.Grant != nil && !g.Current().WasSeenRecently()
+	g.hasSeenNode = ctx.Err() == nil
+	return ctx.Err()
+}
+
+func (g *Guard) checkNotOvertaken(ctx context.Context) error {
+	if lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	return step.ChainChecks(g.checkLog, g.checkNodeAfterResume)(ctx)
+}
+
+// checkPermit refuses unless the run's permit still names what is on the node's disks.
+func (g *Guard) checkPermit(ctx context.Context) error {
+	if err := g.checkNotOvertaken(ctx); err != nil || lifecycle.InDryRun(ctx) {
+		return err
+	}
+	if !g.holdsPermit() || g.newest.Stage == Spent {
+		return overtakenBy(errLaterInstallation)
+	}
+	return g.checkNodeUnchanged(ctx, g.newest)
+}
+
+// checkConsentHolds refuses to store the permit of a silent node that may have changed since
+// planning. A node that answered at planning is asked instead.
+func (g *Guard) checkConsentHolds(ctx context.Context) error {
+	if !g.Grant.Silent || lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	return g.checkNodeUnchanged(ctx, *g.Grant)
+}
+
+// checkNodeUnchanged refuses a node that may have got a new installation or new files since p. A
+// broken node may fetch its boot script again and again until the run has turned it off.
+func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
+	const advice = "; continue the job to look at the node again"
+	if g.isOutOfSight && p.AcceptedBy == "" {
+		return lifecycle.Precondition.Errorf("the node has not been seen for hours, and may have served since" + advice)
+	}
+	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
+		return nil
+	}
+	hasBooted, err := g.Log.HasBootedSince(ctx, p.LastFetch)
+	if err == nil && hasBooted {
+		err = lifecycle.Precondition.Errorf(
+			"the node's boot script was fetched meanwhile, so it may have a new installation" + advice)
+	}
+	return err
+}
+
+// BeforeChange returns a step that changes nothing once the run is overtaken.
+func (g *Guard) BeforeChange(s lifecycle.Step) lifecycle.Step {
+	if s.Effect != lifecycle.Read {
+		s.Precondition = step.ChainChecks(g.checkNotOvertaken, s.Precondition)
+	}
+	return s
+}
+
+// UnderPermit returns a step that needs the run's permit, also if its effect seems to be in place.
+// The permit is checked again after the step's own checks, which may take minutes.
+func (g *Guard) UnderPermit(s lifecycle.Step) lifecycle.Step {
+	if s.Effect == lifecycle.Read {
+		return s
+	}
+	if done := s.Done; done != nil {
+		s.Done = func(ctx context.Context) (bool, error) {
+			if !lifecycle.InDryRun(ctx) {
+				if err := g.checkLog(ctx); err != nil {
+					return false, err
+				}
+			}
+			return done(ctx)
+		}
+	}
+	s.Precondition = step.ChainChecks(s.Precondition, g.checkPermit)
+	return s
+}
+
+// IsOvertaken reports whether a later permit or installation is known to have taken the node over.
+// A run that cannot tell still cleans up after itself.
+func (g *Guard) IsOvertaken(ctx context.Context) bool {
+	if lifecycle.InDryRun(ctx) {
+		return false
+	}
+	for _, check := range []step.Check{g.checkLog, g.checkNodeAfterResume} {
+		if err := check(ctx); errors.Is(err, errLaterPermit) || errors.Is(err, errLaterInstallation) {
+			return true
+		}
+	}
+	return false
+}
+
+// IsSuperseded reports whether another run is known to hold a permit that is not spent, and so to
+// answer for the arming of the node.
+func (g *Guard) IsSuperseded(ctx context.Context) bool {
+	if lifecycle.InDryRun(ctx) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, machine.ProbeTimeout) // a store that hangs must not keep a node armed
+	defer cancel()
+	return errors.Is(g.checkLog(ctx), errLaterPermit) && !g.holdsPermit() && g.newest.AwaitsInstallation()
+}
+
+// Current returns the run's permit as it was last read, or as it was planned.
+func (g *Guard) Current() Permit {
+	p := *cmp.Or(g.Grant, &Permit{})
+	if g.holdsPermit() {
+		p = g.newest
+	}
+	if g.seenAt.After(p.LastSeen) {
+		p.LastSeen = g.seenAt
+	}
+	return p
+}

@@ -1,0 +1,130 @@
+package permit
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/bss"
+)
+
+const (
+	rootPrefix    = "ncn-permits/"
+	maxEntryBytes = 1 << 20
+)
+
+// Log is the log of one node's permits.
+type Log struct {
+	Store backup.Store
+	BSS   bss.API // nil is allowed for reading
+	Node  lifecycle.Node
+}
+
+// entry is the content of an object. The sum reveals a damaged store.
+type entry struct {
+	Permit json.RawMessage `json:"permit"`
+	SHA256 string          `json:"sha256"`
+}
+
+func checksum(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
+
+func (l Log) keyOf(serial int) string {
+	return fmt.Sprintf("%s%s/%08d.json", rootPrefix, l.Node.Name, serial)
+}
+
+// NewestSerials returns the serial of the newest entry, for each node that has one.
+func NewestSerials(ctx context.Context, store backup.Store) (map[string]int, error) {
+	return listNewestSerials(ctx, store, rootPrefix)
+}
+
+func listNewestSerials(ctx context.Context, store backup.Store, prefix string) (map[string]int, error) {
+	objects, err := store.List(ctx, prefix)
+	serials := map[string]int{}
+	for _, o := range objects {
+		node := path.Base(path.Dir(o.Key))
+		if serial, err := strconv.Atoi(strings.TrimSuffix(path.Base(o.Key), ".json")); err == nil {
+			serials[node] = max(serials[node], serial)
+		}
+	}
+	return serials, err
+}
+
+// Read returns the newest permit, and asks BSS whether the node has booted under it.
+func (l Log) Read(ctx context.Context) (State, error) {
+	p, err := l.readNewest(ctx, Permit{})
+	if err != nil || p.Serial == 0 || p.Stage == Spent {
+		return State{Permit: p}, err
+	}
+	hasBooted, err := l.HasBootedSince(ctx, p.LastFetch)
+	return State{p, hasBooted}, err
+}
+
+// HasBootedSince reports whether the node has booted from the network since an earlier fetch of its
+// boot script, or may have.
+func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) {
+	if l.BSS == nil {
+		return true, nil
+	}
+	last, err := l.BSS.LastFetchTime(ctx, l.Node.XName, bss.BootScript)
+	return err != nil || last != lastFetch, err
+}
+
+// readNewest returns the newest entry. Entries never change, so known is not read again.
+func (l Log) readNewest(ctx context.Context, known Permit) (Permit, error) {
+	serials, err := listNewestSerials(ctx, l.Store, rootPrefix+l.Node.Name+"/")
+	serial := serials[l.Node.Name]
+	switch {
+	case err != nil, serial == 0:
+		return Permit{}, err
+	case serial == known.Serial && known.Stage != Damaged:
+		return known, nil
+	}
+	body, err := l.Store.Get(ctx, l.keyOf(serial))
+	if err != nil {
+		return Permit{}, err
+	}
+	defer body.Close()
+	data, err := io.ReadAll(io.LimitReader(body, maxEntryBytes))
+	if err != nil {
+		return Permit{}, err
+	}
+	return decodeEntry(data, serial), nil
+}
+
+func decodeEntry(data []byte, serial int) Permit {
+	var e entry
+	var p Permit
+	isIntact := json.Unmarshal(data, &e) == nil && e.SHA256 == checksum(e.Permit)
+	if !isIntact || json.Unmarshal(e.Permit, &p) != nil || p.Serial != serial {
+		return Permit{Serial: serial, Stage: Damaged}
+	}
+	return p
+}
+
+// append stores p under its serial, unless another run has done so first.
+func (l Log) append(ctx context.Context, p Permit) error {
+	text, err := json.Marshal(p)
+	if err != nil {
+		return err
+	}
+	data, err := json.Marshal(entry{text, checksum(text)})
+	if err != nil {
+		return err
+	}
+	err = l.Store.Put(ctx, l.keyOf(p.Serial), bytes.NewReader(append(data, '\n')))
+	if errors.Is(err, lifecycle.Conflict) { // a store may have repeated the request
+		if stored, unread := l.readNewest(ctx, Permit{}); unread == nil && stored.Run == p.Run && stored.Stage == p.Stage {
+			return nil
+		}
+	}
+	return err
+}

@@ -1,0 +1,112 @@
+package permit
+
+import (
+	"context"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+const (
+	stepGrant = "permit"
+	storeHelp = "Check the backup store, then continue the job."
+)
+
+// GrantStep stores the run's permit.
+func (g *Guard) GrantStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepGrant, Effect: lifecycle.Idempotent, Help: storeHelp,
+		Summary:      "store the permit to replace this installation of " + g.Machine.Node.Name,
+		Done:         g.newestIs(g.holdsPermit),
+		Precondition: step.ChainChecks(g.CheckStore, g.checkConsentHolds),
+		Do: func(ctx context.Context) error {
+			p := *g.Grant
+			p.Time = time.Now().UTC()
+			p.Grant = g.newest.Serial + 1
+			return g.appendWithEvidence(ctx, p)
+		},
+	}
+}
+
+// RecordStep records that the run's permit has reached the stage Erased or Armed.
+func (g *Guard) RecordStep(stage Stage) lifecycle.Step {
+	summary := "record that the installation of " + g.Machine.Node.Name + " is erased"
+	if stage == Armed {
+		summary = "record that the next boot of " + g.Machine.Node.Name + " replaces its installation"
+	}
+	return lifecycle.Step{
+		ID: "record-" + string(stage), Effect: lifecycle.Idempotent, Summary: summary, Help: storeHelp,
+		Done: g.newestIs(func() bool { return g.holdsPermit() && g.newest.Stage != Granted }),
+		Do: func(ctx context.Context) error {
+			p := g.newest
+			p.Stage = stage
+			return g.appendWithEvidence(ctx, p)
+		},
+	}
+}
+
+// appendWithEvidence appends p after the entry that the step's guard has just read.
+func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
+	p.Serial = g.newest.Serial + 1
+	if !p.Silent && g.Machine.CheckSameBoot(ctx) == nil {
+		p.LastSeen = time.Now().UTC()
+	}
+	if p.LastFetch, err = g.Log.BSS.LastFetchTime(ctx, g.Log.Node.XName, bss.BootScript); err != nil {
+		return err
+	}
+	return g.Log.append(ctx, p)
+}
+
+// SpendStep records the installation that the run has made.
+func (g *Guard) SpendStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "spend-permit", Effect: lifecycle.Idempotent, Help: storeHelp,
+		Summary: "record the new installation of " + g.Machine.Node.Name + ", which spends the permit",
+		Done:    g.newestIs(func() bool { return g.newest.Stage == Spent }),
+		Do: func(ctx context.Context) error {
+			id, err := g.Machine.ReadVerifiedIdentity(ctx)
+			if err != nil {
+				return err
+			}
+			if id.Installed == g.newest.Installation {
+				return lifecycle.Precondition.Errorf(
+					"the node booted its old system instead of a new installation; rebuild it again")
+			}
+			return g.Log.append(ctx, g.newest.SpentBy(id, g.Job))
+		},
+	}
+}
+
+// AdoptSteps record an installation that has come up after its run had ended.
+func (g *Guard) AdoptSteps() []lifecycle.Step {
+	if g.Spends == "" {
+		return nil
+	}
+	spend := g.SpendStep()
+	spend.ID = "spend-earlier-permit"
+	spend.Done = g.newestIs(func() bool { return g.newest.Serial > g.Serial })
+	if g.NewKey == "" {
+		return []lifecycle.Step{spend}
+	}
+	return []lifecycle.Step{{
+		ID: "earlier-host-key", Effect: lifecycle.Idempotent,
+		Summary: "store the host key " + boot.SSHKeyFingerprint(g.NewKey) + " of the system that run " + g.Spends +
+			" has installed",
+		Help: "Compare the host key with the node's console.",
+		Do:   func(ctx context.Context) error { return boot.KeepHostKey(ctx, g.Machine, g.NewKey) },
+	}, spend}
+}
+
+// newestIs returns a Done function that reads the log, and then asks holds.
+func (g *Guard) newestIs(holds func() bool) func(context.Context) (bool, error) {
+	return func(ctx context.Context) (bool, error) {
+		if lifecycle.InDryRun(ctx) {
+			return false, nil
+		}
+		err := g.checkLog(ctx)
+		return err == nil && holds(), err
+	}
+}

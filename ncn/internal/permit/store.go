@@ -1,0 +1,38 @@
+package permit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+)
+
+// CheckStore returns the ID of a store. A store without an ID is refused, and so is a store whose
+// ID differs from one of the wanted ones. Empty wanted IDs are ignored.
+func CheckStore(ctx context.Context, store backup.Store, wanted ...string) (string, error) {
+	id, err := backup.StoreID(ctx, store)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return "", fmt.Errorf("the backup store cannot be read: %w", err)
+	}
+	for _, want := range wanted {
+		switch {
+		case want == "" || want == id:
+		case id == "":
+			return "", lifecycle.Precondition.Errorf(
+				"the backup store is empty, and should be the store %s; mount that store, or correct its address", want)
+		default:
+			return "", lifecycle.Precondition.Errorf(
+				"the backup store has the ID %s, and should be the store %s; correct its address", id, want)
+		}
+	}
+	if id == "" {
+		return "", lifecycle.Precondition.Errorf("%w", ErrNewStore)
+	}
+	return id, nil
+}
+
+// ErrNewStore refuses a store without an ID, if no other store is known.
+var ErrNewStore = errors.New(
+	"the backup store has no ID; mount the store, or initialize it if the site is new and has none")

@@ -1,0 +1,263 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+)
+
+// This file connects plans to the permits in the backup store (I21). docs/recovery.md describes the
+// rules.
+
+// ErrNewBackupStore is in the chain of the Precondition error for a backup store that has no ID,
+// at a site that is not known to have another store. See [backup.InitStore].
+var ErrNewBackupStore = permit.ErrNewStore
+
+// CheckBackupStore returns the ID of Site.Backups, if plans would accept that store. The ID must be
+// [Site.BackupStoreID]. If that is empty, the ID must be that of the store which the runs in
+// Site.Journal have used last.
+//
+// Errors: Precondition (the store is empty or foreign; see also [ErrNewBackupStore]), Invalid (the
+// site has no store), and those of the store and the journal.
+func (s *Site) CheckBackupStore(ctx context.Context) (string, error) {
+	id, err := s.checkBackupStore(ctx, "")
+	return id, lifecycle.WrapOp(err, "ncn.CheckBackupStore")
+}
+
+// checkBackupStore is CheckBackupStore. recorded is the store of the caller's job, or "".
+func (s *Site) checkBackupStore(ctx context.Context, recorded string) (_ string, err error) {
+	if err := s.requireTransports(viaBackups); err != nil {
+		return "", err
+	}
+	if recorded == "" && s.BackupStoreID == "" {
+		if recorded, err = s.findLastUsedStore(ctx); err != nil {
+			return "", err
+		}
+	}
+	return permit.CheckStore(ctx, s.Backups, s.BackupStoreID, recorded)
+}
+
+// findLastUsedStore returns the store of the newest run that has needed one, or "".
+func (s *Site) findLastUsedStore(ctx context.Context) (string, error) {
+	if isNil(s.Journal) {
+		return "", nil
+	}
+	heads, err := s.Journal.Find(ctx, lifecycle.Query{})
+	for _, h := range heads {
+		if h.Err != nil || !opOfKind(h.Kind).needsBackupStore() {
+			continue
+		}
+		runs, err := s.loadRuns(ctx, h.Run)
+		if err != nil {
+			return "", err
+		}
+		if len(runs) > 0 && runs[0].facts.Permits != nil {
+			return runs[0].facts.Permits.Store, nil
+		}
+	}
+	return "", err
+}
+
+func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {
+	return permit.Log{Store: s.Backups, BSS: wrapTransportIfSet(s.BSS, nil), Node: node}
+}
+
+// recordBackupStore records the store of a new job, and the newest permit of each of its nodes.
+func (b *batch) recordBackupStore(ctx context.Context) (err error) {
+	if !b.spec.Op.needsBackupStore() {
+		return nil
+	}
+	if b.store, err = b.site.checkBackupStore(ctx, b.store); err != nil || !b.spec.Op.Erases() {
+		return err
+	}
+	serials, err := permit.NewestSerials(ctx, b.site.Backups)
+	for i, m := range b.members {
+		serial := serials[m.Host]
+		b.members[i].consentBasis = consentBasis{SerialAtConsent: serial, SerialAtChoice: serial, SerialAtOSDs: serial}
+	}
+	return err
+}
+
+// readLastFetch returns the time at which a node last fetched its boot script. No installation
+// begins without a further fetch.
+func (s *Site) readLastFetch(ctx context.Context, host string) (int64, error) {
+	node, err := s.findNode(ctx, host)
+	if err != nil {
+		return 0, err
+	}
+	return s.BSS.LastFetchTime(ctx, node.XName, bss.BootScript)
+}
+
+// readPermit checks the store, and reads the node's newest permit. A node that has come up under
+// that permit is recognized, even if no run has seen its new host key: the plan's Exec
+// then accepts that key.
+func (r *factReader) readPermit(ctx context.Context) error {
+	store, err := r.site.checkBackupStore(ctx, r.store)
+	if err != nil {
+		return err
+	}
+	if r.permit, err = r.site.newPermitLog(r.facts.Node).Read(ctx); err != nil {
+		return err
+	}
+	facts := &permit.Facts{Store: store, Serial: r.permit.Serial}
+	r.facts.Permits = facts
+	if !r.permit.AwaitsInstallation() || !r.permit.HasBooted {
+		return nil
+	}
+	id, err := r.inspectUnderPermit(ctx)
+	if err != nil || !r.permit.IsReplacedBy(id) {
+		return ctx.Err()
+	}
+	facts.Spends = r.permit.Run
+	r.permit = permit.State{Permit: r.permit.SpentBy(id, r.facts.Job)}
+	if id.NewKey {
+		facts.NewKey = id.HostKey
+		r.site.Exec = newKeyRunner{r.runner, r.runner.(lifecycle.HostKeyKeeper), r.facts.Node.Name, id.HostKey}
+	}
+	return nil
+}
+
+// inspectUnderPermit asks the node, and accepts a new host key as the permit's own run would have.
+func (r *factReader) inspectUnderPermit(ctx context.Context) (machine.Identity, error) {
+	id, err := r.newMachine().ReadVerifiedIdentity(ctx)
+	_, keepsKeys := r.runner.(lifecycle.HostKeyKeeper)
+	source := string(cmp.Or(r.site.HostKeys, HostKeyFirstBoot))
+	hasSameSource := r.permit.HostKey != nil && r.permit.HostKey.Source == source // a permit cannot lower the bar
+	if !errors.Is(err, lifecycle.Denied) || !keepsKeys || !hasSameSource || r.site.BSS == nil {
+		return id, err
+	}
+	restart := boot.Restart{
+		Machine: r.newMachine(), BSS: r.site.BSS, LastFetch: r.permit.LastFetch, HostKey: r.permit.HostKey,
+	}
+	return restart.InspectNewSystem(ctx)
+}
+
+// newKeyRunner lets planning and dry runs reach a node whose host key the run has yet to store.
+type newKeyRunner struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+	node, key string
+}
+
+func (r newKeyRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	_, isInRun := lifecycle.ExecutionFrom(ctx)
+	if node.Name == r.node && len(cmd.HostKeys) == 0 && (!isInRun || lifecycle.InDryRun(ctx)) {
+		cmd.HostKeys = []string{r.key}
+	}
+	return r.Runner.Run(ctx, node, cmd)
+}
+
+// planPermit makes the permit of a plan that erases the node. It follows all other reads.
+func (r *factReader) planPermit(ctx context.Context) (err error) {
+	f, earlier := r.facts, r.permit
+	if !f.installsSystem(r.spec.Op) || f.Finishes {
+		return nil
+	}
+	record := r.files.Last
+	if f.Backup != "" {
+		record = f.Record
+	}
+	p := &permit.Permit{
+		Stage: permit.Granted, Run: f.Plan, Job: f.Job, Installation: f.Installed, Backup: record.Source,
+		Disks: diskIDs(f.WipeTargets, f.disksErasedAtBoot()), Silent: f.Boot == "", HostKey: f.HostKey,
+		Before: record.Image, After: boot.ParseImage(f.nextImage(r.spec.Image)), RollsBack: f.RollsBack,
+		Newest: earlier.Newest, EarlierChange: earlier.LastImageChange(r.inspected),
+	}
+	if f.OSDs != nil {
+		p.OSDs = f.OSDs.All
+	}
+	if earlier.AwaitsInstallation() {
+		p.LastSeen = earlier.LastSeen
+	}
+	switch {
+	case p.Silent && r.isWipedAndDown(ctx):
+		p.Stage, p.Installation, p.Disks = permit.Erased, earlier.Installation, earlier.Disks
+	case p.Silent && earlier.AwaitsInstallation() && earlier.HasBooted:
+		p.Installation, p.AcceptedBy = permit.Unknown, r.findConsentingActor(ctx)
+	case p.Silent:
+		p.Installation, p.AcceptedBy = cmp.Or(record.Installation, permit.Unknown), r.findConsentingActor(ctx)
+	case r.spec.Op == OpReboot:
+		p.Stage, p.Disks = permit.Erased, earlier.Disks
+	}
+	f.Permits.Grant = p
+	if p.Silent {
+		p.LastFetch, err = r.site.readLastFetch(ctx, f.Node.Name)
+	}
+	return err
+}
+
+// findConsentingActor returns the person who has given the job its present spec, for the records.
+func (r *factReader) findConsentingActor(ctx context.Context) string {
+	actor := r.site.Actor
+	if r.facts.Job != "" && !isNil(r.site.Journal) {
+		records, _ := r.site.Journal.Records(ctx, r.facts.Job) // the permit also names the job
+		for _, record := range records {
+			if record.Plan != nil {
+				actor = record.Actor
+			}
+		}
+	}
+	return cmp.Or(actor, "the caller")
+}
+
+// checkRebootHasPermit refuses a boot that would install the node, unless a wipe has left a permit
+// for that boot.
+func (r *factReader) checkRebootHasPermit(context.Context) error {
+	f, p := r.facts, r.permit
+	if !f.installsSystem(OpReboot) {
+		return nil
+	}
+	isWipedUnderPermit := r.inspected.Wiped != "" && p.Installation == f.Installed && p.Stage != permit.Spent
+	if isWipedUnderPermit || f.Boot == "" && p.HasNothingToLose() {
+		return nil
+	}
+	keep := "; to keep them, disarm it (operation disarm)"
+	if !f.Armed || r.inspected.Wiped != "" {
+		keep = ""
+	}
+	return lifecycle.Precondition.Errorf("no wipe has left a permit for this boot, which would erase the disks of "+
+		"the node%s; to install it, rebuild it", keep)
+}
+
+// newPermitGuard returns nil for a plan that does not use the backup store.
+func (p *planner) newPermitGuard() *permit.Guard {
+	f := p.facts
+	if f.Permits == nil {
+		return nil
+	}
+	return &permit.Guard{
+		Facts: *f.Permits, Log: p.site.newPermitLog(f.Node), Machine: f.newMachine(p.site),
+		Job: f.Job, Installation: f.Installed, IsHalfBuilt: f.Finishes && f.HalfBuilt,
+	}
+}
+
+// usesBackupStore reports whether the plan depends on the store, and so reads the node's permit.
+func (p *planner) usesBackupStore(proc procedure) bool {
+	f, op := p.facts, p.spec.Op
+	switch {
+	case slices.Contains(proc.needs, viaBackups):
+		return true
+	case p.site.Backups == nil:
+		return false
+	}
+	isPartOfRebuild := op == OpPostRebuildKube || op == OpPostRebuild && f.Node.Role == lifecycle.Storage
+	return isPartOfRebuild || op == OpRebuild || op == OpReboot && (f.Armed || f.Wiped)
+}
+
+// tryReadPermit is readPermit for the reboot of a storage node that is off. Such a node is never
+// armed, so only its permit shows a wipe. Any other reboot must work without the store.
+func (r *factReader) tryReadPermit(ctx context.Context) error {
+	if r.site.Backups != nil && r.facts.Permits == nil {
+		if err := callWithTimeout(ctx, r.readPermit); err != nil || !r.permit.HasNothingToLose() {
+			r.facts.Permits, r.permit = nil, permit.State{}
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,27 @@
+package ipmi_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/leasetest"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/ipmi"
+	"github.com/ncnkit/lifecycle/power/powertest"
+)
+
+func TestPausedControllerSendsNoPowerCommand(t *testing.T) {
+	machine := &powertest.Machine{}
+	r := newBMCFixture(t, machine, ipmi.Config{})
+	synctest.Test(t, func(t *testing.T) {
+		err := leasetest.RunPaused(t.Context(), func(ctx context.Context) error {
+			return r.ctl.Do(ctx, r.bmc, power.ActionOn)
+		})
+		require.ErrorIs(t, err, lifecycle.Conflict)
+		require.Empty(t, machine.RecordedActions())
+	})
+}

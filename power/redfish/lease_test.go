@@ -1,0 +1,26 @@
+package redfish_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/leasetest"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/powertest"
+)
+
+func TestPausedControllerSendsNoPowerCommand(t *testing.T) {
+	runInBubble(t, "on", func(t *testing.T) {
+		machine := &powertest.Machine{}
+		r := newBMCFixture(t, machine, fakebmc.Personality{})
+		err := leasetest.RunPaused(t.Context(), func(ctx context.Context) error {
+			return r.ctl.Do(ctx, r.bmc, power.ActionOn)
+		})
+		require.ErrorIs(t, err, lifecycle.Conflict)
+		require.Empty(t, machine.RecordedActions())
+	})
+}
