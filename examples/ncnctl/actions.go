@@ -48,7 +48,7 @@ type restartFlags struct {
 	NoDrain bool    `help:"Cordon, and evict nothing. The pods go down with the node."`
 }
 
-// addToSpec must follow the flags of the drain.
+// addToSpec sets the condition and --no-drain. Call it after spec.Drain is set from the flags.
 func (f restartFlags) addToSpec(spec *ncn.Spec) error {
 	if f.If != nil {
 		if *f.If == "" {

@@ -27,6 +27,21 @@ type drainFlags struct {
 	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete pods that budgets keep."`
 }
 
+// suggestNoDrain returns the user's command with --no-drain in place of the flags of the drain,
+// which --no-drain refuses.
+func (a *app) suggestNoDrain() string {
+	command := []string{"ncnctl"}
+	for i := 0; i < len(a.args); i++ {
+		switch arg := a.args[i]; {
+		case !strings.HasPrefix(arg, "--drain-"):
+			command = append(command, arg)
+		case !strings.Contains(arg, "=") && arg != "--drain-keep-empty-dir":
+			i++ // the flag's value
+		}
+	}
+	return shellJoin(append(command, "--no-drain"))
+}
+
 // toDrainArgs returns the flags in the form of package ncn, or nil if none was given.
 func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged) == 0 && d.TimeLimit == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {

@@ -141,7 +141,7 @@ func (a *app) suggestCommandForError(err error) string {
 	case errors.As(err, new(*ncn.SelfTargetError)):
 		return a.formatNcnctlCommand("move", "NODE")
 	case errors.Is(err, ncn.ErrPodsCannotMove):
-		return a.formatOriginalCommand("--no-drain")
+		return a.suggestNoDrain()
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.formatNcnctlCommand("show", locked.Run)
 	case errors.Is(err, lifecycle.Precondition) && hostOfError(err) != "":

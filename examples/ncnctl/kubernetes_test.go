@@ -134,7 +134,11 @@ func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
 		require.Contains(o.t, out, "no pod can move")
 		_, said := o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001")
 		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --no-drain --drain-skip x")
-		o.expect(exitOK, nextLine.FindStringSubmatch(said)[1])
+		next := nextLine.FindStringSubmatch(said)[1]
+		_, said = o.expectNoChange(exitRefused,
+			"reboot --drain-keep-empty-dir ncn-w001 --drain-time-limit 1m --drain-skip=x --confirm ncn-w001")
+		require.Equal(o.t, next, nextLine.FindStringSubmatch(said)[1])
+		o.expect(exitOK, next)
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
 	})
 }
@@ -143,6 +147,15 @@ func TestUpgradeWithoutCSMNamesMaintain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 1}, func(o operator) {
 		_, said := o.expectNoChange(exitRefused, "upgrade --all --dry-run")
 		require.Regexp(o.t, `CSM.*maintain`, said)
+		require.Equal(o.t, "maintain --help", nextLine.FindStringSubmatch(said)[1])
+	})
+}
+
+func TestPreviewCountsOnlyNodesThatNeedTheReboot(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.requestReboots("ncn-w001", "ncn-w002")
+		out, _ := o.expectNoChange(exitOK, "reboot --all --if reboot-required --dry-run")
+		require.Contains(o.t, out, "2 of 4 nodes")
 	})
 }
 

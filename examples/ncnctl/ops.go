@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -143,7 +144,11 @@ func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 	spec.Image, spec.StorageImage, spec.Docs = c.Image.value, c.StorageImage.value, c.Docs
 	spec.WorkerImage = c.WorkerImage.value
 	spec.Configuration, spec.StorageConfiguration = c.Configuration, c.StorageConfiguration
-	return c.submitRollingSpec(ctx, a, spec)
+	err := c.submitRollingSpec(ctx, a, spec)
+	if lacksCSM := a.site != nil && a.site.NCN.BSS == nil; lacksCSM && lifecycle.KindOf(err) == lifecycle.Invalid {
+		return errorWithAdvice("", err, "ncnctl maintain --help")
+	}
+	return err
 }
 
 type rebootCmd struct {

@@ -134,7 +134,7 @@ func (a *app) printTable(rows [][]string) {
 	writeTable(a.stdout, rows, a.colorizeState)
 }
 
-// withoutEmptyColumns removes those of the named columns that no row fills.
+// withoutEmptyColumns removes those of the named columns that no row fills. It changes rows.
 func withoutEmptyColumns(rows [][]string, names ...string) [][]string {
 	for _, name := range names {
 		at := slices.Index(rows[0], name)

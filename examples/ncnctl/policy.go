@@ -16,7 +16,7 @@ type policyFlags struct {
 	Canary         int                  `placeholder:"N" help:"Nodes that must succeed before the others start."`
 	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
 	WaveGrowth     float64              `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
-	Soak           time.Duration        `placeholder:"TIME" help:"Pause after canaries and waves; without them, nodes."`
+	Soak           time.Duration        `placeholder:"TIME" help:"Pause between nodes, or between canaries and waves."`
 	MaxPerZone     int                  `placeholder:"N" help:"Nodes of one zone or cabinet that run at once."`
 	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
 	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail without a halt. Default: 0."`

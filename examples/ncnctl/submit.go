@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -89,7 +90,12 @@ func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview
 	}
 	hosts := slices.DeleteFunc(slices.Clone(preview.Hosts), rollout.IsJobPhase)
 	if len(hosts) > 1 {
-		printSanitizedLine(w, "%d nodes; order: %s", len(r.hosts), joinFirstNames(hosts))
+		count := strconv.Itoa(len(r.hosts))
+		isLeftOut := func(node string) bool { return !slices.Contains(hosts, node) }
+		if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isLeftOut); len(inJob) < len(r.hosts) {
+			count = fmt.Sprintf("%d of %d", len(inJob), len(r.hosts))
+		}
+		printSanitizedLine(w, "%s nodes; order: %s", count, joinFirstNames(hosts))
 	}
 	if len(hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
 		printFieldIfSet(w, "Policy", describePolicy(preview.Policy, len(hosts)))

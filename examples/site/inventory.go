@@ -78,15 +78,15 @@ type Datastore string
 
 // The places of the datastore.
 const (
-	OnControlPlane Datastore = "control-plane"
-	External       Datastore = "external"
+	DatastoreOnControlPlane Datastore = "control-plane"
+	DatastoreExternal       Datastore = "external"
 )
 
 func (f *File) validateDatastore(wrong *fieldErrors) {
 	switch {
 	case f.Datastore == "":
-	case f.Datastore != OnControlPlane && f.Datastore != External:
-		wrong.add("datastore is %q: want %s or %s", f.Datastore, OnControlPlane, External)
+	case f.Datastore != DatastoreOnControlPlane && f.Datastore != DatastoreExternal:
+		wrong.add("datastore is %q: want %s or %s", f.Datastore, DatastoreOnControlPlane, DatastoreExternal)
 	case f.Gateway != "" || !f.HasKubernetes():
 		wrong.add("datastore is only for Kubernetes without a gateway: remove datastore")
 	}

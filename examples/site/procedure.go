@@ -141,7 +141,7 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 		wrong.add("timeouts has a time above a year: want at most 8760h")
 	}
 	if f.isComputeOnly() && (len(f.Actions)+len(f.Checks)+len(f.Conditions) > 0 || f.Timeouts != Timeouts{}) {
-		wrong.add("timeouts, actions and checks are only for management nodes: use the keys of compute")
+		wrong.add("timeouts, actions, checks and conditions are only for management nodes: use the keys of compute")
 	}
 	for _, a := range f.Actions {
 		hasScriptKeys := a.Run != "" || a.Check != "" || a.Host != "" || a.Timeout.Duration != 0

@@ -300,7 +300,7 @@ func (f File) buildSite() (*Site, error) {
 		PollInterval: f.Poll.Duration,
 	}
 	s.NCN.Conditions = f.ncnConditions()
-	s.NCN.ExternalEtcd = f.Datastore == External
+	s.NCN.ExternalEtcd = f.Datastore == DatastoreExternal
 	if f.Notify != nil {
 		s.NCN.Observer = s.notifyOfEvent
 	}

@@ -8,8 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// SSH says how programs log in on nodes. Set at least one of Key, Agent, Credential and
-// Config.
+// SSH says how programs log in on nodes. Set at least one of Key, Agent, Credential and Config.
 type SSH struct {
 	Config      string   `json:"config,omitempty"`      // such as ~/.ssh/config: see sshrun.Config.ConfigFile
 	User        string   `json:"user"`                  // Default: the user name of Credential, or root

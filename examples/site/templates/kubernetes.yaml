@@ -25,7 +25,7 @@ ssh:
   # Default: root. Another user needs sudo without a password.
   #user: ops
   #sudo: true
-  # For a key with a passphrase, use the agent, and remove key.
+  # For a key with a passphrase, use the agent, and remove key. A systemd timer has no agent.
   #agent: true
   #proxyJump: ops@bastion.example.org
 
