@@ -19,6 +19,9 @@ type Workload struct {
 	Kind       string `json:"kind"`
 	Name       string `json:"name"`
 	UID        string `json:"uid"`
+	// Deployment is the name of a ReplicaSet's Deployment. The pods of all its ReplicaSets count,
+	// because an update moves them from one to another.
+	Deployment string `json:"deployment,omitempty"`
 	// Ready is the number of its ready pods in the cluster; for a DaemonSet, on the node.
 	Ready int `json:"ready"`
 	// On has the node of each of those pods, the given node first. Of the pods on other nodes, On
@@ -32,6 +35,24 @@ const maxPodsElsewhere = 20
 func (w Workload) IsDaemonSet() bool { return w.Kind == "DaemonSet" && w.APIVersion == "apps/v1" }
 
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
+
+// includes reports whether the pod is of the workload, or of the same Deployment.
+func (w Workload) includes(pod Pod) bool {
+	return w.owns(pod) || w.Deployment != "" && pod.Namespace == w.Namespace && deploymentOf(pod) == w.Deployment
+}
+
+// deploymentOf returns the name of the pod's Deployment, or "". A Deployment names its ReplicaSets
+// NAME-HASH, and gives their pods the hash as a label (Kubernetes, "Deployments").
+func deploymentOf(pod Pod) string {
+	owner := pod.ControlledBy()
+	if owner == nil || owner.Kind != "ReplicaSet" {
+		return ""
+	}
+	if name, hasHash := strings.CutSuffix(owner.Name, "-"+pod.Labels["pod-template-hash"]); hasHash {
+		return name
+	}
+	return ""
+}
 
 func (w Workload) owns(pod Pod) bool {
 	o := pod.ControlledBy()
@@ -59,8 +80,8 @@ func ReadWorkloads(ctx context.Context, api API, node string, opts ...Option) ([
 // many ready pods again. These pods are not waited for:
 //
 //   - those of a workload that was deleted or scaled down, or no longer selects the node;
-//   - unscheduled pods in place of pods on nodes that are cordoned now, because a local volume may
-//     tie them to these nodes.
+//   - unscheduled pods in place of pods that have left nodes that are cordoned now, because a local
+//     volume may tie them to these nodes.
 //
 // Only the size of a ReplicaSet, StatefulSet or DaemonSet is known. Another workload, such as a
 // custom resource, also passes if all pods that it has are ready.
@@ -123,7 +144,7 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 	pods, err := c.listLivePods(ctx, q)
 	for _, pod := range pods {
 		switch isReady, _ := pod.Ready(); {
-		case !w.owns(pod):
+		case !w.includes(pod):
 		case isReady:
 			ready = append(ready, pod)
 		default:
@@ -149,6 +170,7 @@ func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error
 		}
 		w := Workload{
 			Namespace: pod.Namespace, APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID,
+			Deployment: deploymentOf(pod),
 		}
 		ready, _, err := c.splitPods(ctx, w)
 		if err != nil {
@@ -183,12 +205,14 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	if err != nil || len(ready) >= w.Ready {
 		return "", err
 	}
-	size, err := c.readSize(ctx, w, len(ready)+len(unready))
+	pods := slices.Concat(ready, unready)
+	ofOtherRevisions := countPods(pods, func(p Pod) bool { return !w.owns(p) })
+	size, err := c.readSize(ctx, w, len(pods)-ofOtherRevisions)
 	if err != nil {
 		return "", fmt.Errorf("%s has %d of %d pods ready, and cannot be read: %w", w, len(ready), w.Ready, err)
 	}
-	wanted := min(w.Ready, size)
-	tied, err := c.countTiedToCordons(ctx, w, unready)
+	wanted := min(w.Ready, size+ofOtherRevisions)
+	tied, err := c.countTiedToCordons(ctx, w, pods)
 	if err != nil || len(ready)+tied >= wanted {
 		return "", err
 	}
@@ -223,29 +247,59 @@ func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int,
 	}
 	var body struct {
 		Spec   struct{ Replicas *int }
-		Status struct{ DesiredNumberScheduled, NumberReady *int }
+		Status struct{ DesiredNumberScheduled, CurrentNumberScheduled, NumberReady *int }
 	}
 	if err := json.Unmarshal(found[0].JSON, &body); err != nil {
 		return 0, lifecycle.Internal.Errorf("%w", err)
 	}
-	desired, ready := body.Status.DesiredNumberScheduled, body.Status.NumberReady
+	desired := body.Status.DesiredNumberScheduled
+	isAll := func(count *int) bool { return desired != nil && count != nil && *count >= *desired }
 	switch {
 	case body.Spec.Replicas != nil:
 		return *body.Spec.Replicas, nil
-	case desired != nil && ready != nil && *ready >= *desired: // the DaemonSet lacks no pod on any node
+	case isAll(body.Status.NumberReady): // the DaemonSet lacks no pod on any node
 		return existing, nil
+	case isAll(body.Status.CurrentNumberScheduled) && existing == 0:
+		if hasLeft, err := c.areAllPodsElsewhere(ctx, w, *desired); err != nil || hasLeft {
+			return 0, err
+		}
 	}
 	return w.Ready, nil
 }
 
+// areAllPodsElsewhere reports whether a DaemonSet has the desired number of pods on other nodes,
+// ready or not. A pod that is not scheduled may be meant for this node.
+func (c podCensus) areAllPodsElsewhere(ctx context.Context, w Workload, desired int) (bool, error) {
+	pods, err := c.listLivePods(ctx, PodQuery{Namespace: w.Namespace})
+	mayBeHere := func(p Pod) bool { return w.owns(p) && (p.Node == "" || p.Node == c.node) }
+	return countPods(pods, w.owns) >= desired && !slices.ContainsFunc(pods, mayBeHere), err
+}
+
+func countPods(pods []Pod, matches func(Pod) bool) (count int) {
+	for _, pod := range pods {
+		if matches(pod) {
+			count++
+		}
+	}
+	return count
+}
+
 // countTiedToCordons returns the number of unscheduled pods that may be waiting for a cordoned
-// node.
-func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, unready []Pod) (int, error) {
-	unscheduled := len(slices.DeleteFunc(slices.Clone(unready), func(p Pod) bool { return p.Node != "" }))
+// node. Such a node excuses only the pods that it has lost.
+func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []Pod) (int, error) {
+	podsOn := map[string]int{}
+	for _, pod := range pods {
+		podsOn[pod.Node]++
+	}
+	unscheduled := podsOn[""]
 	tied := 0
 	for _, name := range w.On {
 		if tied == unscheduled {
 			break
+		}
+		if podsOn[name] > 0 {
+			podsOn[name]--
+			continue
 		}
 		n, _, err := lookupNode(ctx, c.api, name)
 		if err != nil {

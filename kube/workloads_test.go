@@ -1,0 +1,132 @@
+package kube_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// stillCluster is a cluster at one moment. Its controllers have their names as UIDs.
+type stillCluster struct {
+	kube.API
+	pods     []kube.Pod
+	owners   map[string]string // JSON by name
+	cordoned string
+}
+
+func (c stillCluster) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
+	isElsewhere := func(p kube.Pod) bool { return q.Node != "" && p.Node != q.Node }
+	return kube.PodList{Pods: slices.DeleteFunc(slices.Clone(c.pods), isElsewhere)}, nil
+}
+
+func (c stillCluster) Node(_ context.Context, name string) (kube.Node, error) {
+	return kube.Node{Meta: kube.Meta{Name: name}, Unschedulable: name == c.cordoned}, nil
+}
+
+func (c stillCluster) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	if c.owners[q.Name] == "" {
+		return nil, lifecycle.NotFound
+	}
+	return []kube.Object{{Meta: kube.Meta{Name: q.Name, UID: q.Name}, JSON: []byte(c.owners[q.Name])}}, nil
+}
+
+// podsOf makes pods from words like "ReplicaSet/web-1@a". A word that ends in "!" is not ready. A
+// Deployment names its ReplicaSets after itself and the label pod-template-hash (Kubernetes,
+// "Deployments").
+func podsOf(words string) (pods []kube.Pod) {
+	for word := range strings.FieldsSeq(words) {
+		word, isUnready := strings.CutSuffix(word, "!")
+		kind, rest, _ := strings.Cut(word, "/")
+		name, node, _ := strings.Cut(rest, "@")
+		owner := kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: name, Controller: true}
+		pod := kube.Pod{Meta: kube.Meta{Namespace: "shop", Name: word, Owners: []kube.Owner{owner}}, Node: node}
+		if kind == "ReplicaSet" {
+			pod.Labels = map[string]string{"pod-template-hash": name[strings.LastIndex(name, "-")+1:]}
+		}
+		if !isUnready {
+			pod.Conditions = []kube.Condition{{Type: "Ready", Status: "True"}}
+		}
+		pods = append(pods, pod)
+	}
+	return pods
+}
+
+func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
+	const (
+		none = `{"spec":{"replicas":0}}`
+		one  = `{"spec":{"replicas":1}}`
+		two  = `{"spec":{"replicas":2}}`
+		// currentNumberScheduled also counts a pod that is still pending for its node.
+		oneUnready = `{"status":{"desiredNumberScheduled":2,"currentNumberScheduled":2,"numberReady":1}}`
+		oneMissing = `{"status":{"desiredNumberScheduled":2,"currentNumberScheduled":1,"numberReady":1}}`
+	)
+	for name, tt := range map[string]struct {
+		before, after, owner, size, cordoned string
+		isBack                               bool
+	}{
+		"a cordoned node that has kept its pod excuses no other": {
+			before: "StatefulSet/db@a StatefulSet/db@b", after: "StatefulSet/db@! StatefulSet/db@b",
+			owner: "db", size: two, cordoned: "b",
+		},
+		"a cordoned node has lost its pod": {
+			before: "StatefulSet/db@a StatefulSet/db@b", after: "StatefulSet/db@a StatefulSet/db@!",
+			owner: "db", size: two, cordoned: "b", isBack: true,
+		},
+		"an update has replaced the pod with one that is not ready": {
+			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@a!", owner: "web-1", size: none,
+		},
+		"an update has ended": {
+			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@b ReplicaSet/web-api-1@b!",
+			owner: "web-1", size: none, isBack: true,
+		},
+		"an update has a pod more": {
+			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-1@b ReplicaSet/web-2@a!",
+			owner: "web-1", size: one, isBack: true,
+		},
+		"an update had a pod more": {
+			before: "ReplicaSet/web-1@a ReplicaSet/web-2@b", after: "ReplicaSet/web-2@b",
+			owner: "web-1", size: none, isBack: true,
+		},
+		"a paused update lacks the old pod": {
+			before: "ReplicaSet/web-1@a ReplicaSet/web-2@b", after: "ReplicaSet/web-1@a! ReplicaSet/web-2@b",
+			owner: "web-1", size: one,
+		},
+		"an autoscaler has added a pod": {
+			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-1@b ReplicaSet/web-1@!",
+			owner: "web-1", size: two, isBack: true,
+		},
+		"an autoscaler has removed a pod": {
+			before: "ReplicaSet/web-1@a ReplicaSet/web-1@b", after: "ReplicaSet/web-1@b",
+			owner: "web-1", size: one, isBack: true,
+		},
+		"a DaemonSet has left the node, and another node is dead": {
+			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b DaemonSet/csi@c!",
+			owner: "csi", size: oneUnready, isBack: true,
+		},
+		"the pod of a DaemonSet is pending": {
+			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b DaemonSet/csi@!", owner: "csi", size: oneUnready,
+		},
+		"the pod of a DaemonSet is not created": {
+			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b", owner: "csi", size: oneMissing,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			before, err := kube.ReadWorkloads(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
+			require.NoError(t, err)
+			now := stillCluster{
+				pods: podsOf(tt.after), owners: map[string]string{tt.owner: tt.size}, cordoned: tt.cordoned,
+			}
+			if err := kube.CheckWorkloads(t.Context(), now, "a", before); tt.isBack {
+				require.NoError(t, err)
+			} else {
+				require.ErrorIs(t, err, lifecycle.Precondition)
+			}
+		})
+	}
+}
