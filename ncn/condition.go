@@ -31,7 +31,8 @@ type Condition struct {
 }
 
 // If limits [Reboot] or [Maintain] to the nodes on which a [Condition] holds. Other nodes are not
-// touched, and a job with nothing to do succeeds. Such a reboot never installs a node.
+// touched, and a job with nothing to do succeeds. Such a reboot never installs a node, and
+// fails if the condition still holds afterwards: see [Waivers].
 //
 // The condition is asked when the node's turn comes. A job that may start at once, and has no
 // action of the phase [BeforeJob], also asks when it is submitted. It then leaves out the nodes
@@ -81,23 +82,51 @@ func (p *planner) askCondition(ctx context.Context) error {
 	if p.spec.If == "" || p.facts.NotNeeded || hasBegun {
 		return nil
 	}
+	holds, err := p.runCondition(ctx)
+	if err != nil || holds {
+		return err
+	}
+	p.facts.NotNeeded = true
+	return p.reader.readIdentity(ctx)
+}
+
+func (p *planner) runCondition(ctx context.Context) (holds bool, err error) {
 	node := p.facts.Node
 	cmd, err := p.site.conditionCommand(p.spec.If, node.Name)
 	if err := cmp.Or(err, p.site.requireTransports(viaExec)); err != nil {
-		return err
+		return false, err
 	}
 	cmd.ReadOnly = true
 	_, err = machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 		return p.site.Exec.Run(ctx, node, cmd)
 	})
+	holds = err == nil
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == 1 {
-		p.facts.NotNeeded = true
-		err = p.reader.readIdentity(ctx) // sudo refuses with status 1 too
+		_, err = p.site.newMachine(node).ReadVerifiedIdentity(ctx) // sudo refuses with status 1 too
 	}
 	if err != nil {
-		return fmt.Errorf("the condition %s has no answer: %w", p.spec.If, err)
+		return false, fmt.Errorf("the condition %s has no answer: %w", p.spec.If, err)
 	}
-	return nil
+	return holds, nil
+}
+
+// checkCondition is the built-in check that a reboot has ended the need for it.
+const checkCondition = "condition"
+
+// conditionSteps returns that check. Without it, a timer would reboot the node at every call.
+func (p *planner) conditionSteps(moment Moment) []lifecycle.Step {
+	if moment != NextNode || p.spec.Op != OpReboot || p.spec.If == "" {
+		return nil
+	}
+	check := Check{Name: checkCondition, Before: moment, Run: func(ctx context.Context, _ Task) error {
+		holds, err := p.runCondition(ctx)
+		if holds {
+			return lifecycle.Precondition.Errorf("the condition %s still holds after the reboot", p.spec.If)
+		}
+		return err
+	}}
+	return p.builtInCheckSteps(check, "wait until "+p.facts.Node.Name+" needs no further reboot",
+		"Remove what makes the condition hold, or correct its script, then continue the job.")
 }
 
 // checkConditionalBootKeepsSystem refuses a reboot with a condition that would install the node.

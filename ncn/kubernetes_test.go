@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -435,6 +436,9 @@ func TestNodesAreSelectedByLabelsAndLimitedByZone(t *testing.T) {
 // have no quorum.
 func TestOneOfTwoServersWithAnExternalDatabaseMayGoDown(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 2, Workers: 2}, func(t *testing.T, c plainCluster) {
+		for _, name := range []string{"ncn-m001", "ncn-m002"} {
+			c.k.ChangeNode(name, func(n *kube.Node) { n.Labels["node.kubernetes.io/instance-type"] = "k3s" })
+		}
 		server := c.site.Host("ncn-m001")
 		require.ErrorIs(t, ncn.MayGoDown(t.Context(), server), lifecycle.Precondition)
 
@@ -504,6 +508,7 @@ func (e etcdWithOwnNames) Members(context.Context) (members []etcd.Member, _ err
 
 func TestMembersOfEtcdNeedNotHaveTheNamesOfNodes(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 3, Workers: 1}, func(t *testing.T, c plainCluster) {
+		c.site.Exec = withoutEtcdUnit{c.Exec()}
 		for _, tt := range []struct {
 			isExternal bool
 			down       int
@@ -514,5 +519,102 @@ func TestMembersOfEtcdNeedNotHaveTheNamesOfNodes(t *testing.T) {
 			require.Equal(t, tt.mayGoDown, ncn.MayGoDown(t.Context(), master) == nil, "%+v", tt)
 			require.Equal(t, tt.isExternal || tt.down == 0, ncn.IsBack(t.Context(), master) == nil, "%+v", tt)
 		}
+	})
+}
+
+// etcdOnMasters has a member on each of three masters. The last member is down.
+type etcdOnMasters struct{ etcd.Cluster }
+
+func (etcdOnMasters) Members(context.Context) (members []etcd.Member, _ error) {
+	for i, name := range []string{"ncn-m001", "ncn-m002", "ncn-m003"} {
+		members = append(members, etcd.Member{ID: uint64(i + 1), Name: name, Peer: name, Healthy: i < 2})
+	}
+	return members, nil
+}
+
+// withStoppedEtcdUnit plays a master whose etcd.service has failed.
+type withStoppedEtcdUnit struct {
+	lifecycle.Runner
+	node string
+}
+
+func (r withStoppedEtcdUnit) Run(
+	ctx context.Context, n lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
+	out, err := r.Runner.Run(ctx, n, cmd)
+	if n.Name == r.node {
+		out.Stdout = []byte(strings.ReplaceAll(string(out.Stdout), "etcd running\n", "etcd stopped\n"))
+	}
+	return out, err
+}
+
+// Kubespray runs etcd.service on the masters, and tells kubeadm that etcd is external.
+func TestQuorumIsKeptAlthoughTheSiteSaysThatEtcdIsElsewhere(t *testing.T) {
+	for name, tt := range map[string]struct {
+		masters int
+		change  func(plainCluster)
+	}{
+		"two units": {2, func(plainCluster) {}},
+		"a stopped unit": {3, func(c plainCluster) {
+			c.site.Exec = withStoppedEtcdUnit{c.Exec(), "ncn-m003"}
+		}},
+		"a unit, and a member that is down": {3, func(c plainCluster) { c.site.Etcd = etcdWithOwnNames{down: 1} }},
+		"members with the names of masters": {3, func(c plainCluster) {
+			c.site.Exec, c.site.Etcd = withoutEtcdUnit{c.Exec()}, etcdOnMasters{}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onPlainKubernetes(t, fakes.Layout{Masters: tt.masters, Workers: 1}, func(t *testing.T, c plainCluster) {
+				c.site.ExternalEtcd = true
+				tt.change(c)
+				require.ErrorIs(t, ncn.MayGoDown(t.Context(), c.site.Host("ncn-m001")), lifecycle.Precondition)
+			})
+		})
+	}
+}
+
+// Otherwise a timer reboots the node at every call, and reports a success each time.
+func TestRebootFailsIfItsConditionStillHolds(t *testing.T) {
+	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
+		c.site.Conditions = []ncn.Condition{{Name: "kernel", Script: "test -e /var/lib/new-kernel"}}
+		var isRepaired atomic.Bool
+		c.HandleCommand("condition.kernel", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+			if isRepaired.Load() {
+				return &lifecycle.ExitError{Status: 1}
+			}
+			return nil
+		})
+		require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(2), If: "kernel"}))
+		require.False(t, c.isCordoned("ncn-w001"))
+
+		id := c.lastJob().ID
+		require.NoError(t, c.jobs.Continue(t.Context(), id))
+		require.Error(t, c.jobs.Drive(t.Context(), id))
+
+		isRepaired.Store(true)
+		require.NoError(t, c.jobs.Continue(t.Context(), id))
+		require.NoError(t, c.jobs.Drive(t.Context(), id))
+		require.Equal(t, workersUpTo(1), c.listRebooted())
+	})
+}
+
+func TestContinuedRebootStillOwesItsWorkloads(t *testing.T) {
+	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
+		c.k.AddWorkload(memkube.Workload{
+			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 1, On: []string{"ncn-w001"},
+		})
+		c.requestReboot("ncn-w001")
+		time.AfterFunc(time.Minute, func() { c.setReady("shop", "", "False") })
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(1), If: ncn.RebootRequired}
+		require.ErrorContains(t, c.jobs.Run(t.Context(), spec), "shop/web")
+
+		id := c.lastJob().ID
+		require.NoError(t, c.jobs.Continue(t.Context(), id))
+		require.ErrorContains(t, c.jobs.Drive(t.Context(), id), "shop/web")
+
+		c.setReady("shop", "", "True")
+		require.NoError(t, c.jobs.Continue(t.Context(), id))
+		require.NoError(t, c.jobs.Drive(t.Context(), id))
+		require.Equal(t, workersUpTo(1), c.listRebooted())
 	})
 }

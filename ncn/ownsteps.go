@@ -12,7 +12,7 @@ import (
 )
 
 // Prefixes of the steps of actions and checks. Of the built-in steps, only those of workloads.go
-// have them.
+// and condition.go have them.
 const (
 	actionPrefix = "action-"
 	checkPrefix  = "check-"
@@ -164,7 +164,7 @@ func checkStepID(name string, moment Moment) string {
 // checkSteps returns the checks of the node's workloads, and the site's checks before a moment.
 func (p *planner) checkSteps(moment Moment) (steps []lifecycle.Step) {
 	node := p.facts.Node.Name
-	steps = p.workloadSteps(moment)
+	steps = slices.Concat(p.workloadSteps(moment), p.conditionSteps(moment))
 	for _, c := range p.facts.Checks {
 		if c.Before != moment {
 			continue

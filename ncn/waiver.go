@@ -16,6 +16,7 @@ import (
 // site, of one that an earlier job still owes a node (see [Uncordon]), or one of these:
 //
 //	ceph-health       Ceph may have warnings; it must still be able to do without the node
+//	condition         after a reboot with a condition, the condition no longer holds
 //	configuration     the state of the node in CFS, before and after the boot
 //	daemonsets        after a reboot or a maintenance, the node's pods of DaemonSets are ready again
 //	dvs               two other workers serve DVS
@@ -47,7 +48,7 @@ func waivableChecks() []string {
 		waiveCephHealth, waiveConfiguration, platform.CheckDVS, platform.CheckHooks,
 		platform.CheckISCSISessions, platform.CheckISCSITargets, "key-pods", "nexus-images", waivePostgres,
 		platform.CheckImageRole, platform.CheckReleaseUpgrade, "validate", "worker-prechecks",
-		checkDaemonSets, checkWorkloads,
+		checkCondition, checkDaemonSets, checkWorkloads,
 	}
 }
 

@@ -144,18 +144,24 @@ func (p *planner) waitForWorkloadsSteps(name string, moment Moment, summary stri
 	if len(before) == 0 {
 		return nil
 	}
-	id := checkStepID(name, moment)
-	if p.spec.Waive.hasWaiver(name) {
-		return []lifecycle.Step{p.spec.Waive.waivedStep(id, name)}
-	}
 	api, node := p.site.Kube, p.facts.Node.Name
 	check := Check{
 		Name: name, Before: moment, Timeout: p.site.Timeouts.stepTimeouts().ForServices(),
 		Run: func(ctx context.Context, _ Task) error { return kube.CheckWorkloads(ctx, api, node, before) },
 	}
+	return p.builtInCheckSteps(check, summary,
+		"Look at the pods that the reason names with kubectl describe. Repair them, then continue the job.")
+}
+
+// builtInCheckSteps returns the step that waits for a check, or that records its waiver.
+func (p *planner) builtInCheckSteps(check Check, summary, help string) []lifecycle.Step {
+	id := checkStepID(check.Name, check.Before)
+	if p.spec.Waive.hasWaiver(check.Name) {
+		return []lifecycle.Step{p.spec.Waive.waivedStep(id, check.Name)}
+	}
 	s := check.waitStep(Task{}, p.site.pollInterval())
 	s.ID = id
 	s.Summary = summary
-	s.Help = "Look at the pods that the reason names with kubectl describe. Repair them, then continue the job."
+	s.Help = help
 	return []lifecycle.Step{s}
 }

@@ -102,12 +102,48 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 			return newBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
 		}
 	}
+	runsUnit := c.ExternalEtcd && c.runsEtcdUnit(ctx, node, plane)
+	hasOwnMember := runsUnit || findEtcdMember(members, node.Name).Name != ""
 	switch tolerance := etcd.FaultTolerance(members); {
+	case c.Etcd == nil && runsUnit:
+		return c.canSpareEtcdUnit(ctx, peers)
 	case c.Etcd == nil:
 	case tolerance < 0:
 		return newBlocker("etcd has no quorum; repair it first")
 	case tolerance == 0 && !c.ExternalEtcd:
 		return newBlocker("etcd can lose no member, and one may run on the node; " + adviceIfElsewhere)
+	case tolerance == 0 && hasOwnMember:
+		return newBlocker("etcd can lose no member, and one runs on the node; repair etcd, or add members")
+	}
+	return nil
+}
+
+// runsEtcdUnit reports whether the master runs the etcd of Kubernetes by etcd.service. Kubespray
+// does so, and calls that etcd external. k3s installs no such unit, so there the site is believed.
+func (c Cluster) runsEtcdUnit(ctx context.Context, master lifecycle.Node, plane controlPlane) bool {
+	isK3s := plane.nodes[master.Name].Labels["node.kubernetes.io/instance-type"] == "k3s"
+	if c.Inspect == nil || isK3s {
+		return false
+	}
+	machine, err := c.Inspect(ctx, master)
+	return err == nil && machine.EtcdRuns
+}
+
+// canSpareEtcdUnit requires that the units of the other masters keep a quorum. The only master has
+// none to keep.
+func (c Cluster) canSpareEtcdUnit(ctx context.Context, peers []lifecycle.Node) error {
+	running := 0
+	for _, peer := range peers {
+		switch machine, err := c.Inspect(ctx, peer); {
+		case err != nil || machine.EtcdStopped:
+			return newBlocker("etcd.service runs on the node, but not on %s; repair it first", peer.Name)
+		case machine.EtcdRuns:
+			running++
+		}
+	}
+	if len(peers) > 0 && running < 2 {
+		return newBlocker("the site says that etcd is elsewhere, but etcd.service runs on the node, and on too " +
+			"few other masters for a quorum; add members, or give the site the endpoints of etcd (Site.Etcd)")
 	}
 	return nil
 }
