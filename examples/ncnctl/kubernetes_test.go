@@ -304,3 +304,31 @@ func TestShippedUnitHasAValidCommand(t *testing.T) {
 		require.True(t, policy.MayStartAt(at), "the timer fires outside the window, at %s", hour)
 	}
 }
+
+func TestUnattendedReportsAHaltOutsideItsWindow(t *testing.T) {
+	for _, halt := range []string{"pause", "cancel"} {
+		t.Run(halt, func(t *testing.T) {
+			onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+				const command = "unattended reboot --all --window 00:00-00:02"
+				o.requestReboots("ncn-w001", "ncn-w002")
+				began := time.Now()
+				o.expect(exitOK, command)
+				o.expect(exitOK, halt+" "+o.listJobs()[0].ID+" --reason storm")
+				o.expectNoChange(exitNeedsHuman, command)
+				time.Sleep(time.Until(began.Add(24 * time.Hour)))
+				o.expectNoChange(exitNeedsHuman, command)
+			})
+		})
+	}
+}
+
+// A person may be looking for the cause on that node.
+func TestUnattendedLeavesTheCordonOfAFailedJobAlone(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
+		o.failAt("ncn-w001", "uncordon")
+		o.expect(exitFailed, "reboot ncn-w001 --confirm ncn-w001")
+		o.OnCall(nil, nil)
+		o.requestReboots("ncn-w001")
+		o.expectNoChange(exitOK, nightly)
+	})
+}

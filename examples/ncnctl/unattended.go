@@ -34,7 +34,7 @@ type unattendedCmd struct {
 // Help says what each call does.
 func (*unattendedCmd) Help() string {
 	return "For a timer. The command asks for no confirmation, and never erases. A reboot always has a condition; " +
-		"default: reboot-required. Nodes that a person has cordoned are left out.\n\n" +
+		"default: reboot-required. Cordoned nodes are left out.\n\n" +
 		"Each call resumes the last job of this --name if it was interrupted, or else starts a job for the nodes " +
 		"that need one. Outside --window it does nothing, and when the window closes it ends after the running " +
 		"nodes. After a pause, a failure or a cancellation it does nothing, and fails, until you continue the " +
@@ -216,7 +216,7 @@ func (c *unattendedCall) narrowToNeedyNodes(ctx context.Context) (f *ncn.Forecas
 	if err != nil {
 		return nil, nil, err
 	}
-	if c.spec.Hosts, err = c.withoutCordonsOfPeople(ctx, hosts); err != nil || len(c.spec.Hosts) == 0 {
+	if c.spec.Hosts, err = c.withoutCordonedNodes(ctx, hosts); err != nil || len(c.spec.Hosts) == 0 {
 		return &ncn.Forecast{}, nil, err
 	}
 	c.spec.Role = ncn.Role(c.Role)
@@ -250,8 +250,9 @@ func (c *unattendedCall) narrowPolicyToOneNode() {
 	}
 }
 
-// withoutCordonsOfPeople leaves out the nodes that kubectl or the command drain has cordoned.
-func (c *unattendedCall) withoutCordonsOfPeople(ctx context.Context, hosts []string) ([]string, error) {
+// withoutCordonedNodes leaves out the nodes that a person or a job has cordoned. A node that a job
+// has failed on, or has skipped, waits for a person.
+func (c *unattendedCall) withoutCordonedNodes(ctx context.Context, hosts []string) ([]string, error) {
 	s := c.app.site
 	named, err := s.NCN.Hosts(ctx, hosts...)
 	if err != nil {
@@ -264,22 +265,13 @@ func (c *unattendedCall) withoutCordonsOfPeople(ctx context.Context, hosts []str
 	var rest []string
 	for _, h := range named {
 		at := slices.IndexFunc(outages, func(o lifecycle.Outage) bool { return o.Host == h.Name && o.By != "" })
-		if at >= 0 && c.isCordonOfPerson(ctx, outages[at]) {
+		if at >= 0 {
 			printSanitizedLine(c.app.stderr, "left out: %s", outages[at])
 			continue
 		}
 		rest = append(rest, h.Name)
 	}
 	return rest, nil
-}
-
-func (c *unattendedCall) isCordonOfPerson(ctx context.Context, o lifecycle.Outage) bool {
-	id, isOfJob := lifecycle.JobOfRun(o.By, o.Host)
-	if !isOfJob {
-		return true
-	}
-	status, err := c.jobs.Get(ctx, id)
-	return err == nil && status.Operation == string(ncn.OpDrain)
 }
 
 // drive runs the job until it ends, or until no node runs and none may start before the next call.
