@@ -56,7 +56,9 @@ func TestRebuildJobIsLinear(t *testing.T) {
 	assert.LessOrEqual(t, many.Records, few.Records*1.25+10, "records read per host, of 60 and of 15 hosts")
 	assert.LessOrEqual(t, many.Commands, few.Commands*1.25, "SSH commands per host")
 	assert.LessOrEqual(t, many.Calls, few.Calls*1.25, "calls per host")
-	assert.LessOrEqual(t, many.NodeLists, 3.0, "lists of all Nodes per host")
+	// The scheduler, Nexus and the validation list once each. The gate lists only if the worker
+	// that it asks first is out, which depends on the order of simultaneous runs.
+	assert.Less(t, many.NodeLists, 4.0, "lists of all Nodes per host")
 }
 
 func TestRebuildOfAThousandWorkers(t *testing.T) {
