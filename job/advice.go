@@ -33,6 +33,7 @@ const (
 	RemedyDescribe     Remedy = "describe"      // [Service.Describe] has more advice for the host
 	RemedyReadRun      Remedy = "read-run"      // read the records of Run
 	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
+	RemedySkip         Remedy = "skip"          // call [Service.Skip] with Host and Reason, then continue
 	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel]
 	RemedyHandOver     Remedy = "hand-over"     // continue on another node: see [Status].NeedsHandover
 	RemedyOtherProgram Remedy = "other-program" // continue with a program that has what Reason names

@@ -135,7 +135,11 @@ func (d Definition[S, F]) readFacts(ctx context.Context, spec *S, old *Status) (
 	return facts, nil
 }
 
-func (d Definition[S, F]) resolveSpec(ctx context.Context, text json.RawMessage, old *Status) (j rollout.Job, err error) {
+func (d Definition[S, F]) resolveSpec(
+	ctx context.Context,
+	text json.RawMessage,
+	old *Status,
+) (j rollout.Job, err error) {
 	spec, err := decodeStrictJSON[S](text)
 	if err != nil {
 		return j, err

@@ -125,8 +125,9 @@ func (s *Service) jobExists(ctx context.Context, id string) bool {
 
 // Locate resolves a name that a user typed to a job. The name is the ID of a job, the ID of
 // one host's run, or a host name. For a host, Locate prefers the job that is running on
-// it, then an open job that includes it, then the last job that ran on it. The host result is empty
-// if name is the ID of a job. An unknown name is [lifecycle.NotFound].
+// it, then an open job that includes it, then the newest job that includes it, even if that job has
+// not begun on the host. The host result is empty if name is the ID of a job. An unknown name is
+// [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
 	id, host, err = s.findJobByIDOrHost(ctx, name)
 	return id, host, lifecycle.WrapOp(err, "job.Locate")
@@ -147,7 +148,7 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 	}
 	jobs, err := s.List(ctx, Filter{Host: name, Open: true})
 	if len(jobs) == 0 && jobs != nil {
-		jobs, err = s.List(ctx, Filter{Host: name, Limit: 1})
+		jobs, err = s.findNewestJobWithHost(ctx, name)
 	}
 	if len(jobs) == 0 {
 		if err == nil {
@@ -159,4 +160,16 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 		return slices.ContainsFunc(j.Hosts, func(h HostStatus) bool { return h.Name == name && h.State == HostRunning })
 	}
 	return jobs[max(0, slices.IndexFunc(jobs, isAtWork))].ID, name, nil
+}
+
+// findNewestJobWithHost returns at most one job. A host that was refused has no run, so the jobs
+// themselves are read.
+func (s *Service) findNewestJobWithHost(ctx context.Context, host string) ([]Status, error) {
+	const pageSize = 50
+	l := jobLister{Service: s, filter: Filter{Host: host, Limit: 1}, seen: map[string]bool{}}
+	err := l.addQueryResults(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Limit: pageSize})
+	if err == nil && len(l.jobs) == 0 && l.readErr != nil { // report only damage that concerns the host
+		return s.List(ctx, l.filter)
+	}
+	return l.jobs, err
 }

@@ -485,3 +485,19 @@ func TestListAndLocate(t *testing.T) {
 		}
 	})
 }
+
+func TestLocatePrefersTheNewestJobEvenWithoutARunOnTheHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, ctx := newTestSite().startClient(t), t.Context()
+		require.NoError(t, p.Run(ctx, newFlashSpec("w1"), job.WithID("a")))
+		p.mustSubmit(t, newFlashSpec("w1", "w2"), job.WithID("b"))
+		require.NoError(t, p.Cancel(ctx, "b", "wrong rack"))
+		require.Error(t, p.Drive(ctx, "b"))
+		require.NoError(t, p.Run(ctx, newFlashSpec("w3"), job.WithID("c")))
+		for _, host := range []string{"w1", "w2"} {
+			id, _, err := p.Locate(ctx, host)
+			require.NoError(t, err)
+			require.Equal(t, "b", id)
+		}
+	})
+}

@@ -23,6 +23,7 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	// A new job of this program would run without the missing actions and checks.
 	hasAll := b.site.checkHasAll(b.selection, b.spec.Waive) == nil
 	var disarms, blockers, problems, overrides, repairs []job.Advice
+	isOvertaken := false
 	for _, n := range b.readStatesOfLeftNodes(ctx, s) {
 		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
 		for _, p := range n.Problems {
@@ -38,22 +39,44 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 		if needsDisarm := b.spec.Op.Rebuilds() && n.Armed; needsDisarm || n.needsRepair(OpDisarm) {
 			disarms = append(disarms, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
 		}
+		if why := n.Errors["backups"]; why != "" { // only the store tells whether the node has its files
+			problems = append(problems, job.Advice{Remedy: job.RemedyCheck, Host: n.Node, Reason: why})
+			continue
+		}
 		if !hasAll {
 			continue
 		}
-		if host.State == job.HostRefused && b.spec.Op.Rebuilds() {
-			overrides = append(overrides, b.adviseDecisions(ctx, s, n)...)
-			continue
+		var refusal error
+		if host.State == job.HostRefused && b.spec.Op.Erases() {
+			refusal = b.findRefusalOfNextRun(ctx, n.Node)
 		}
-		repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
+		switch rebuilt, isRebuilt := errors.AsType[*rebuiltMeanwhileError](refusal); {
+		case isRebuilt:
+			isOvertaken = true
+			if s.State != lifecycle.StateDone {
+				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: rebuilt.Error()})
+			}
+		case host.State == job.HostRefused && b.spec.Op.Rebuilds():
+			overrides = append(overrides, b.adviseDecisions(s, n, refusal)...)
+		default:
+			repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
+		}
 	}
-	if hasAll && len(blockers) == 0 {
+	if hasAll && len(blockers) == 0 && !isOvertaken {
 		repairs = append(repairs, b.adviseNewJob(s)...)
 	}
-	if b.spec.Op == OpUncordon && len(blockers) == len(s.Hosts) { // the other jobs uncordon the nodes
+	isLeftToOtherJobs := b.spec.Op == OpUncordon && len(blockers) == len(s.Hosts)
+	if isLeftToOtherJobs || isOvertaken {
 		s.Advice = slices.DeleteFunc(s.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedyContinue })
 	}
 	return slices.Concat(disarms, blockers, overrides, s.Advice, problems, repairs)
+}
+
+// rebuiltMeanwhileError refuses a node that a later job has installed. Continuing cannot help.
+type rebuiltMeanwhileError struct{ job string }
+
+func (e *rebuiltMeanwhileError) Error() string {
+	return "job " + e.job + " has rebuilt the node meanwhile"
 }
 
 // warnOfRepeatedActions returns the job's advice, with a warning in place of the default help of
@@ -82,7 +105,7 @@ func warnOfRepeatedActions(s job.Status) []job.Advice {
 // isBlockedBy reports whether the problem is another job's unfinished action, which this job
 // neither has nor waives.
 func (b batch) isBlockedBy(p Problem, s job.Status) bool {
-	return p.Job != "" && p.Job != s.ID && indexByName(b.selection.Actions, p.Action) < 0 &&
+	return p.Job != "" && p.Action != "" && p.Job != s.ID && indexByName(b.selection.Actions, p.Action) < 0 &&
 		!b.spec.Waive.hasWaiver(p.Action)
 }
 
@@ -135,6 +158,12 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		if slices.Contains(advised, p.Repair) {
 			continue
 		}
+		if p.Job != "" && p.Action == "" { // the node came up late, and that job does all repairs
+			if p.Job != b.job {
+				all = append(all, job.Advice{Remedy: job.RemedyContinue, Host: n.Node, Job: p.Job})
+			}
+			return all
+		}
 		advised = append(advised, p.Repair)
 		spec := b.specForRepair(p.Repair, n)
 		if p.Repair == OpRebuild && b.spec.Op.Rebuilds() {
@@ -172,9 +201,8 @@ func (b batch) adviseRollback(n NodeState) []job.Advice {
 	return []job.Advice{job.SubmitAdvice(spec, n.Node, reason)}
 }
 
-// adviseDecisions answers the refusal of a rebuild that needs a person's decision. The node is
-// planned again, because the journal has a refusal only as text.
-func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState) (all []job.Advice) {
+// adviseDecisions answers the refusal of a rebuild that needs a person's decision.
+func (b batch) adviseDecisions(s job.Status, n NodeState, refusal error) (all []job.Advice) {
 	node := n.Node
 	advise := func(spec Spec, reason string) job.Advice {
 		if s.State == lifecycle.StateDone { // within its failure budget, so it cannot be continued
@@ -190,17 +218,21 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState) (
 		return nil
 	}
 	spec := b.spec.WithoutConsent()
-	refusal := b.findRefusalOfNextRun(ctx, node)
 	if silent, ok := errors.AsType[*UnreachableError](refusal); ok {
 		switch {
 		case silent.MayBeInstalled:
 			all = append(all, job.Advice{
-				Remedy: job.RemedyCheck, Host: node, Reason: "if its console shows a boot under way, wait, then continue",
+				Remedy: job.RemedyCheck,
+				Host:   node,
+				Reason: "if its console shows a boot under way, wait, then continue",
 			})
 		case silent.Alive:
 			return []job.Advice{
 				{Remedy: job.RemedyCheck, Host: node, Reason: "the node seems to be alive; repair the access to it"},
 			}
+		default:
+			all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Role(n.Role)}, node,
+				"try this first: a node that answers loses nothing"))
 		}
 		spec.Unreachable = []string{node}
 		return append(all, advise(spec, lossReason))
@@ -222,7 +254,11 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState) (
 	if choice, ok := errors.AsType[*BackupChoiceError](refusal); ok {
 		for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
 			spec.Backup = mergeMaps(spec.Backup, map[string]string{node: from})
-			all = append(all, advise(spec, ""))
+			loss := ""
+			if from == NoFiles {
+				loss = "the node gets none of its files back"
+			}
+			all = append(all, advise(spec, loss))
 		}
 	}
 	return all
@@ -236,6 +272,7 @@ func (b batch) hasEntryOnlyForUpgrades(role lifecycle.Role) bool {
 }
 
 // findRefusalOfNextRun returns the error with which the continued job would refuse a node now.
+// The node is planned again, because the journal has a refusal only as text.
 func (b batch) findRefusalOfNextRun(ctx context.Context, node string) error {
 	if isNil(b.site.Journal) {
 		return nil

@@ -204,8 +204,8 @@ func (r *factReader) checkNotRebuiltByOtherJob(context.Context) error {
 	if !r.member.wasRebuiltByOtherJob(r.facts.Job, r.permit) {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("job %s has rebuilt the node meanwhile, so this job leaves it alone; "+
-		"skip the node, or submit a new job for it", r.permit.Newest.Job)
+	return lifecycle.Precondition.Errorf("%w, so this job leaves it alone; skip the node, or submit a new job for it",
+		&rebuiltMeanwhileError{job: r.permit.Newest.Job})
 }
 
 // updateConsent is the [job.Definition].Update of a Spec. The job keeps its nodes, their order, and

@@ -122,7 +122,16 @@ type JobFacts struct {
 }
 
 func (f JobFacts) newBatch(site *Site, job string, spec Spec) batch {
-	return batch{site: site, spec: spec, members: f.Members, selection: f.selection, store: f.Store, job: job, inJob: true, isIdle: f.Idle}
+	return batch{
+		site:      site,
+		spec:      spec,
+		members:   f.Members,
+		selection: f.selection,
+		store:     f.Store,
+		job:       job,
+		inJob:     true,
+		isIdle:    f.Idle,
+	}
 }
 
 // batchMember is one host of a job: a node, a post-upgrade, or a phase of the job.

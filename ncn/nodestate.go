@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -51,7 +52,8 @@ type Problem struct {
 	// Unreachable reports that the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Job has left Action unfinished on the cordoned node. Continue that job: Repair is refused
-	// unless it has the action, or waives it.
+	// unless it has the action, or waives it. Without Action, the node came up after Job had
+	// stopped waiting for it; continuing that job does the repair.
 	Job    string `json:"job,omitempty"`
 	Action string `json:"action,omitempty"`
 }
@@ -135,6 +137,7 @@ type nodeObservation struct {
 	isMissing     bool // not in Kubernetes
 	files         files.State
 	permit        permit.State
+	lateForJob    string // can be continued, and has not seen the installation that it began
 }
 
 func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore func() error) nodeObservation {
@@ -176,6 +179,9 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		if o.permit, err = s.newPermitLog(node).Read(ctx); err != nil {
 			return err
 		}
+		if o.state.Errors["node"] != "" {
+			s.recognizeLateNode(ctx, node, &o)
+		}
 		state, err := files.Backup{
 			Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node),
 		}.LocateNodeFiles(ctx, o.id)
@@ -194,6 +200,36 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		return err
 	})
 	return o
+}
+
+// recognizeLateNode asks a node whose new host key no run has stored, as the next plan would.
+func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *nodeObservation) {
+	if !o.permit.AwaitsInstallation() || !o.permit.HasBooted {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // a silent node must leave time for the store
+	defer cancel()
+	r := newPlanner(s, Spec{}).reader
+	r.facts.Node, r.permit = node, o.permit
+	id, err := r.inspectUnderPermit(ctx)
+	if err != nil || !o.permit.IsReplacedBy(id) {
+		return
+	}
+	o.id, o.state.RunningImage = id, boot.ImageFromCmdline(id.CmdLine)
+	delete(o.state.Errors, "node")
+	if s.canContinueOnHost(ctx, o.permit.Job, node.Name) {
+		o.lateForJob = o.permit.Job
+	}
+}
+
+// canContinueOnHost reports whether the journal has the job, and the job would return to the host.
+func (s *Site) canContinueOnHost(ctx context.Context, id, host string) bool {
+	if isNil(s.Journal) {
+		return false
+	}
+	status, err := job.New(s.Journal).Get(ctx, id)
+	isPending := func(h job.HostStatus) bool { return h.Name == host && h.State != job.HostSkipped }
+	return err == nil && status.State != lifecycle.StateDone && slices.ContainsFunc(status.Hosts, isPending)
 }
 
 func (o nodeObservation) listProblems() []Problem {
@@ -249,6 +285,11 @@ func (o nodeObservation) listProblems() []Problem {
 			Description: "a run that has ended left it cordoned", Repair: OpUncordon,
 			Job: o.owedAction.job, Action: o.owedAction.Name,
 		})
+	}
+	for i, p := range all {
+		if p.Job == "" && p.Repair != OpDisarm {
+			all[i].Job = o.lateForJob
+		}
 	}
 	return all
 }

@@ -49,20 +49,40 @@ func (s *Site) findLastUsedStore(ctx context.Context) (string, error) {
 	if isNil(s.Journal) {
 		return "", nil
 	}
-	heads, err := s.Journal.Find(ctx, lifecycle.Query{})
+	var newest Facts
+	for _, op := range []Op{OpRebuild, OpWipe, OpBackup, OpRestore} {
+		f, err := s.findRunWithStore(ctx, op)
+		if err != nil {
+			return "", err
+		}
+		if f.Planned.After(newest.Planned) {
+			newest = f
+		}
+	}
+	if newest.Permits == nil {
+		return "", nil
+	}
+	return newest.Permits.Store, nil
+}
+
+// findRunWithStore returns the facts of an operation's newest run that names a store, or zero. The
+// run of a node that a rollback has left alone names none.
+func (s *Site) findRunWithStore(ctx context.Context, op Op) (Facts, error) {
+	const maxRuns = 3 // a journal may have thousands
+	heads, err := s.Journal.Find(ctx, lifecycle.Query{Kind: op.Kind(), Limit: maxRuns})
 	for _, h := range heads {
-		if h.Err != nil || !opOfKind(h.Kind).needsBackupStore() {
+		if h.Err != nil {
 			continue
 		}
 		runs, err := s.loadRuns(ctx, h.Run)
 		if err != nil {
-			return "", err
+			return Facts{}, err
 		}
 		if len(runs) > 0 && runs[0].facts.Permits != nil {
-			return runs[0].facts.Permits.Store, nil
+			return runs[0].facts, nil
 		}
 	}
-	return "", err
+	return Facts{}, err
 }
 
 func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {

@@ -326,7 +326,11 @@ func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
 			p.mustRunVerbs(ncn.Backup)
 			p.crashNode()
 			p.removeSystemDisks()
-			require.ErrorAs(t, p.requireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...), new(*ncn.OSDRiskError))
+			require.ErrorAs(
+				t,
+				p.requireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...),
+				new(*ncn.OSDRiskError),
+			)
 		})
 	}
 }
@@ -516,14 +520,18 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 	})
 	for _, step := range []string{"power-on", "boot-script", "boot"} {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unauthenticated} {
-			runOnWorker(t, fmt.Sprint("rebuilt by another controller/", step, "/", kind), func(t *testing.T, p *nodeFixture) {
-				id := p.killJobAfter(step, rebuildOf(p.name))
-				time.Sleep(time.Hour)
-				require.NoError(t, p.withOtherJournal().runVerb(ncn.Rebuild, ncn.Unreachable()))
-				p.serveForAMonth()
-				p.Fail(fakes.Exec.On(p.name).Times(3), kind)
-				requireNoWritesBy(p, func() { require.Error(t, p.newJobs().Drive(t.Context(), id)) })
-			})
+			runOnWorker(
+				t,
+				fmt.Sprint("rebuilt by another controller/", step, "/", kind),
+				func(t *testing.T, p *nodeFixture) {
+					id := p.killJobAfter(step, rebuildOf(p.name))
+					time.Sleep(time.Hour)
+					require.NoError(t, p.withOtherJournal().runVerb(ncn.Rebuild, ncn.Unreachable()))
+					p.serveForAMonth()
+					p.Fail(fakes.Exec.On(p.name).Times(3), kind)
+					requireNoWritesBy(p, func() { require.Error(t, p.newJobs().Drive(t.Context(), id)) })
+				},
+			)
 		}
 	}
 }

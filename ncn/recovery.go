@@ -214,11 +214,14 @@ func (r *factReader) planBackup(ctx context.Context) (err error) {
 // planBackupBeforeErasing plans the backup before a wipe, and selects the files for the new system.
 func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
 	choice := r.spec.backupChoice()
-	hasRecovered := r.member.ChoseForSilentNode && r.facts.Boot != "" && r.files.OnNode
-	if hasRecovered && choice != "" && choice != CurrentFiles {
+	isForSilentNode := r.member.ChoseForSilentNode || choice == NoFiles && len(r.spec.Unreachable) > 0
+	hasRecovered := r.facts.Boot != "" && r.files.OnNode
+	if isForSilentNode && hasRecovered && choice != "" && choice != CurrentFiles {
+		candidates := r.newBackupSelector().listCandidates(ctx, true)
 		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{
-			r.facts.Node.Name, "the node did not answer when its files were chosen, and has its own now",
-			r.newBackupSelector().listCandidates(ctx, true),
+			Node:       r.facts.Node.Name,
+			Reason:     "the files were chosen for a node that does not answer, but the node has its own",
+			Candidates: slices.DeleteFunc(candidates, func(c string) bool { return c == NoFiles }),
 		})
 	}
 	return r.planBackupAndRestoreSource(ctx, choice)

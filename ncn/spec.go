@@ -190,7 +190,9 @@ func (s Spec) checkNodeRole(node lifecycle.Node) error {
 			"the node has the role %s in the inventory, not %s: use that role, or another node",
 			node.Role, s.Role)
 	case slices.Contains(s.DestroyOSDs, node.Name) && node.Role != lifecycle.Storage:
-		return lifecycle.Invalid.Errorf("only the rebuild of a storage node destroys OSDs; leave the node out of destroyOSDs")
+		return lifecycle.Invalid.Errorf(
+			"only the rebuild of a storage node destroys OSDs; leave the node out of destroyOSDs",
+		)
 	}
 	return nil
 }

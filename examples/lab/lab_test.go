@@ -685,8 +685,8 @@ func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	}, time.Minute, 10*time.Millisecond)
 
 	found := fetchViolations(t, s)
-	require.Len(t, found, 3, "also I15 and I16")
-	require.Contains(t, found[2], "I4: erasing began on ncn-w001 without a backup")
+	require.Len(t, found, 4, "also I21, I15 and I16")
+	require.Contains(t, found[3], "I4: erasing began on ncn-w001 without a backup")
 }
 
 // A damaged journal cannot acquit anybody.

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // jobErrorWithAdvice returns the error of a command that leaves a job in this state, with advice
@@ -71,15 +72,21 @@ func (a *app) renderAdvice(ctx context.Context, s job.Status) (hints, commands [
 // formatRepairCommands returns the commands for the problems of a node.
 func (a *app) formatRepairCommands(n ncn.NodeState) (commands []string) {
 	for _, p := range n.Problems {
-		if p.Job != "" {
-			commands = append(commands, a.formatNcnctlCommand("continue", p.Job))
-			continue
-		}
 		spec := ncn.Spec{Op: p.Repair, Hosts: []string{n.Node}}
-		if p.Unreachable {
+		switch {
+		case n.Errors["backups"] != "" && p.Repair != ncn.OpDisarm: // the node may lack its files
+			commands = append(commands, a.formatNcnctlCommand("doctor")+"   # repair the backup store first")
+		case p.Job != "":
+			commands = append(commands, a.formatNcnctlCommand("continue", p.Job))
+		case p.Unreachable:
+			if n.Power == power.Off {
+				commands = append(commands, a.suggestPowerOn(n.Node))
+			}
 			spec.Unreachable = spec.Hosts
+			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...)+lossRemark)
+		default:
+			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...))
 		}
-		commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...))
 	}
 	return slices.Compact(commands)
 }

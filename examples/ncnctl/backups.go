@@ -56,8 +56,8 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if s.NCN.Backups == nil {
 		return errNoStore()
 	}
-	if _, err := s.NCN.CheckBackupStore(ctx); errors.Is(err, lifecycle.Precondition) { // a copy can still be read
-		printSanitizedLine(a.stderr, "WARNING: %s", formatCause(err, ""))
+	if _, err := s.NCN.CheckBackupStore(ctx); errors.Is(err, lifecycle.Precondition) {
+		return err // other errors may be the journal's, and must not keep a person from the backups
 	}
 	if c.Unpack != "" {
 		return c.unpackBackup(ctx, a, s)

@@ -37,9 +37,7 @@ func (c *continueCmd) confirmDecisions(
 	if err != nil {
 		return nil, err
 	}
-	printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
-	printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", s.ID,
-		s.Operation, joinFirstNames(nodes), s.State, formatTime(s.Updated))
+	a.printReopening(s)
 	printDecisions(a.stderr, spec)
 	for _, n := range forecast.Nodes {
 		if slices.Contains(spec.Unreachable, n.Node) || slices.Contains(spec.Unreachable, n.XName) {

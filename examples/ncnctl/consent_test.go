@@ -78,8 +78,9 @@ func TestRefusalOfADeadNodeNamesOnlyThatNode(t *testing.T) {
 		o.backUp("ncn-w002")
 		o.kill("ncn-w002")
 		next := o.requireCode(exitRefused, "rebuild ncn-w002 ncn-w001")
-		require.Equal(o.t, []string{"rebuild ncn-w002 ncn-w001 --quiet --unreachable ncn-w002"}, next)
-		o.requireCode(exitOK, next[0])
+		require.Equal(o.t, []string{"power on ncn-w002", "rebuild ncn-w002 ncn-w001 --quiet --unreachable ncn-w002"},
+			next)
+		o.requireCode(exitOK, next[1])
 		o.requireInService("ncn-w002", "mine")
 	})
 }
@@ -111,6 +112,7 @@ func TestContinueTakesConsentAfterAConfirmation(t *testing.T) {
 		o.failJobAt("ncn-w001", "backup", "rebuild ncn-w001")
 		o.kill("ncn-w001")
 		_, next := o.runCommand("continue ncn-w001")
+		require.Equal(o.t, "power on ncn-w001", next[0])
 		command := o.findLine(next, "--unreachable")
 		require.Regexp(o.t, `^continue \S+ --unreachable ncn-w001$`, command)
 

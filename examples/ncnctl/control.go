@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -76,11 +79,12 @@ func (*continueCmd) Help() string {
 		"these are released. A failed node is planned again; one that somebody has repaired is only validated. " +
 		"The job then runs here, unless another process runs it. A job is refused if the site file lacks one of " +
 		"its actions or checks. The flags for recovery are for a job that has failed or was canceled. They replace " +
-		"its earlier --unreachable and --from NODE=current, and need a confirmation.\n\n" +
+		"its earlier --unreachable and --from NODE=current, and need a confirmation. So does reopening a job that " +
+		"erases nodes, or that a host stands for.\n\n" +
 		formatExamples("continue ncn-w001", "continue ID --detach", "continue ID --unreachable ncn-w001") + stopHelp
 }
 
-// Run continues the job. The user confirmed the job when it began.
+// Run continues the job.
 func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
@@ -143,14 +147,48 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 		}
 		return jobs.WaitStopped(ctx, s.ID) // a driver that is stopping would not go on
 	}
-	if s.ID == c.Job {
+	spec, err := job.SpecOf[ncn.Spec](s)
+	erases := err == nil && spec.Op.Erases()
+	if s.ID == c.Job && !erases { // a host's newest job may be weeks old
 		return nil
 	}
-	// a host's newest job may be weeks old
+	a.printReopening(s)
+	return a.askConfirmation(ctx, c.confirmFlag, jobNodeNames(s))
+}
+
+// printReopening says which job is reopened, and which nodes it may still erase.
+func (a *app) printReopening(s job.Status) {
 	printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
 	printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", s.ID,
 		s.Operation, joinFirstNames(jobNodeNames(s)), s.State, formatTime(s.Updated))
-	return a.askConfirmation(ctx, c.confirmFlag, jobNodeNames(s))
+	spec, err := job.SpecOf[ncn.Spec](s)
+	if err != nil || !spec.Op.Erases() {
+		return
+	}
+	s.Hosts = slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool {
+		return h.State == job.HostDone || h.State == job.HostSkipped
+	})
+	printFieldIfSet(a.stderr, "Not done, and may be erased", strings.Join(jobNodeNames(s), ", "))
+	printFieldIfSet(a.stderr, "Image", describeImages(spec))
+}
+
+// describeImages returns the images that a spec installs.
+func describeImages(spec ncn.Spec) string {
+	describe := func(image *bss.Image, use string) string {
+		if image == nil {
+			return ""
+		}
+		return image.Path + ":" + image.Version + use
+	}
+	named := joinNonEmpty(", ", describe(spec.Image, ""), describe(spec.WorkerImage, " for workers"),
+		describe(spec.StorageImage, " for storage nodes"))
+	switch spec.Op {
+	case ncn.OpWipe:
+		return ""
+	case ncn.OpRollback:
+		return "the one that each node ran before its last change of image"
+	}
+	return cmp.Or(named, "the one that each node is set to boot now")
 }
 
 // reportContinuedJob is reportJobResult, unless another process drives the job.

@@ -55,7 +55,8 @@
 // A command that erases, overwrites, drains or turns off nodes shows what will be lost, and asks
 // for the node's name. For several nodes the command asks for CLUSTER:COUNT, such as prod:12.
 // Without a terminal, pass that answer, or the names of all nodes, as --confirm. The job keeps the
-// IDs of the disks that were shown, and refuses a node whose disks have changed since.
+// IDs of the disks that were shown, and refuses a node whose disks have changed since. "continue"
+// asks again before it reopens a job that erases nodes.
 //
 // # The node on which ncnctl runs
 //

@@ -178,12 +178,18 @@ func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 func verdictForErrorKind(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
 // markChecksOfDownNodes finds the unanswered logins that are no fault of the site file: the node is
-// down.
+// down, or its rebuild is not finished.
 func markChecksOfDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []doctorCheck) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for i, c := range checks {
 		kind := lifecycle.Kind(c.Found)
+		if c.What == "ssh" && kind == lifecycle.Denied { // a node that came up late has an unknown key
+			states, err := s.NCN.NodeStates(ctx, c.Node)
+			if err == nil && states[0].Errors["node"] == "" && len(states[0].Problems) > 0 {
+				checks[i].Found, checks[i].Field, checks[i].Why = "down", "", describeNodeProblems(states[0])
+			}
+		}
 		if c.What != "ssh" || kind != lifecycle.Unavailable && kind != lifecycle.Timeout {
 			continue
 		}

@@ -207,7 +207,9 @@ func listEntries() []entry {
 		}},
 		{"CLI", always, func(t *trial, r request) bool {
 			return t.typeCommand(r.command + " " + r.host + " --confirm " + r.host)
-		}, func(t *trial, _ request, id string) bool { return t.typeCommand("continue " + id) }},
+		}, func(t *trial, r request, id string) bool {
+			return t.typeCommand("continue " + id + " --confirm " + r.host)
+		}},
 	}
 }
 

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -110,27 +109,55 @@ func (a *app) suggestRefusalOverrides(err error) (next []string) {
 		return []string{a.suggestInitStore()}
 	}
 	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
-		if silent.Alive {
-			next = append(next, a.formatNcnctlCommand("doctor"))
+		harmless := a.suggestPowerOn(silent.Node)
+		switch {
+		case silent.MayBeInstalled:
+			harmless = a.formatNcnctlCommand("show", silent.Node) + "   # wait until it is up, then continue its job"
+		case silent.Alive:
+			harmless = a.formatNcnctlCommand("doctor")
 		}
-		command := a.formatOriginalCommand("--unreachable", silent.Node)
-		return append(next, command+"   # loses all changes since its last backup")
+		return []string{harmless, formatWithConsent(a.args, "--unreachable", silent.Node) + lossRemark}
 	}
 	if risk, ok := errors.AsType[*ncn.OSDRiskError](err); ok {
 		return []string{
 			a.formatNcnctlCommand("reboot", risk.Node) + "   # if both system disks are present: boots from them",
-			a.formatOriginalCommand("--destroy-osds", risk.Node) + "   # destroys its OSDs, once Ceph can spare them",
+			formatWithConsent(a.args, "--destroy-osds", risk.Node) + "   # destroys its OSDs, once Ceph can spare them",
 		}
 	}
 	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
 	if !ok {
 		return nil
 	}
-	command := append([]string{"ncnctl"}, withoutBackupChoice(a.args, choice.Node)...)
+	args := withoutBackupChoice(a.args, choice.Node)
 	for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
-		next = append(next, shellJoin(slices.Concat(command, []string{"--from", choice.Node + "=" + from})))
+		command := formatWithConsent(args, "--from", choice.Node+"="+from)
+		if from == ncn.NoFiles {
+			command += "   # the node gets none of its files back"
+		}
+		next = append(next, command)
 	}
 	return next
+}
+
+const lossRemark = "   # loses all changes since its last backup"
+
+func (a *app) suggestPowerOn(node string) string {
+	return a.formatNcnctlCommand("power", "on", node) + "   # try this first: a node that answers loses nothing"
+}
+
+// formatWithConsent returns a command line with further consent. The line has no --confirm, because
+// the user has confirmed less.
+func formatWithConsent(args []string, consent ...string) string {
+	words := []string{"ncnctl"}
+	for i := 0; i < len(args); i++ {
+		switch {
+		case args[i] == "--confirm":
+			i++
+		case !strings.HasPrefix(args[i], "--confirm="):
+			words = append(words, args[i])
+		}
+	}
+	return shellJoin(append(words, consent...))
 }
 
 // withoutBackupChoice returns the arguments without the --from that applies to a node.

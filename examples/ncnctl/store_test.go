@@ -44,7 +44,7 @@ func TestUnmountedOrForeignStoreIsRefused(t *testing.T) {
 				requireExit(t, l, exitRefused, "init-store")
 				requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
 				requireExit(t, l, exitRefused, "move", "ncn-m001")
-				require.Contains(t, requireExit(t, l, exitOK, "backups", "ncn-w001"), "WARNING")
+				require.Contains(t, requireExit(t, l, exitRefused, "backups", "ncn-w001"), "should be the store")
 			}
 			require.NoError(t, os.Rename(dir, dir+".away"))
 			requireRefusals()

@@ -191,7 +191,11 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 		what += fmt.Sprintf(", %s %s", p.fault.kind, p.step)
 		w.counts["faults: "+string(p.fault.kind)+" a step"]++
 	}
-	w.logf("%s: %v", what, strings.ReplaceAll(fmt.Sprint(err), "<nil>", "ok"))
+	result := strings.ReplaceAll(fmt.Sprint(err), "<nil>", "ok")
+	if p.dead && err != nil { // the text depends on which goroutine notices the kill first
+		result = "no result"
+	}
+	w.logf("%s: %s", what, result)
 	w.counts["commands"]++
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		w.recordViolation("stuck", "the command did not end within three days")

@@ -68,6 +68,8 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"a wiped node that runs and refuses the login is erased unasked":   271,
 		"an old job erases a node that was finished after its new consent": 853,
 		"a resumed rebuild restores a label that a person has removed":     1021,
+		"a resumed run waits for a dead node until its step times out":     900,
+		"a healthy node gets no files, as was chosen for a dead one":       1747,
 	} {
 		t.Run(bug, func(t *testing.T) {
 			s := newSequence(seed)

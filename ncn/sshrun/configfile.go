@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +24,10 @@ type hostSettings struct {
 	unsupported                     string // a keyword that would change the route or the trust
 }
 
+// lateMatchPattern finds a "Match host" after a HostName. OpenSSH then compares the HostName, and
+// package ssh_config the alias.
+var lateMatchPattern = regexp.MustCompile(`(?ims)^\s*HostName\b.*^\s*Match\b[^\n]*\shost\b`)
+
 // configFile returns the parsed Config.ConfigFile, or nil without one.
 type configFile func() (*sshconfig.Config, error)
 
@@ -34,6 +39,9 @@ func newConfigFile(path string) configFile {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err
+		}
+		if lateMatchPattern.Match(text) {
+			return nil, errors.New("a Match host after a HostName is not supported; write Host instead")
 		}
 		return sshconfig.DecodeBytes(text)
 	})

@@ -46,6 +46,7 @@ func TestConfigFile(t *testing.T) {
 		},
 		"loop of jump hosts": {file: gate + common + "  ProxyJump gate\n", kind: lifecycle.Invalid},
 		"proxy command":      {file: "Host n1\n  ProxyCommand nc %h %p\n" + route + common, kind: lifecycle.Invalid},
+		"late match":         {file: "Host n1\n" + route + common + "Match host 127.0.0.1\n  User ops\n", kind: lifecycle.Invalid},
 		"match exec":         {file: "Match exec true\n" + route + common, kind: lifecycle.Invalid},
 		"no usable key":      {file: "Host n1\n  IdentityFile ~/missing\n" + route, kind: lifecycle.Invalid},
 	} {

@@ -31,6 +31,8 @@ func Render(s job.Status, moveTo string, format func(args ...string) string) (hi
 			args = []string{"logs", a.Run}
 		case job.RemedyContinue:
 			args = []string{"continue", cmp.Or(a.Job, s.ID)}
+		case job.RemedySkip:
+			args, remark = []string{"skip", s.ID, a.Host, "--reason", a.Reason}, ""
 		case job.RemedyCancel:
 			args = []string{"cancel", s.ID, "--reason", "TEXT"}
 		case job.RemedyHandOver:

@@ -67,7 +67,9 @@ func (m Machine) CheckUnreachable(ctx context.Context) error {
 
 // ErrAnswersNow returns the refusal of CheckUnreachable.
 func ErrAnswersNow() error {
-	return lifecycle.Precondition.Errorf("the node answers now, and may have newer files than its backup; make a new plan")
+	return lifecycle.Precondition.Errorf(
+		"the node answers now, and may have newer files than its backup; make a new plan",
+	)
 }
 
 // Inspect asks whichever machine answers for its identity.

@@ -40,7 +40,8 @@ type Guard struct {
 	newest                       Permit
 	hasCheckedStore, hasSeenNode bool
 	seenAt                       time.Time // when the installation answered this driver after a resume
-	isOutOfSight                 bool      // at the resume, the node was silent, and had not been seen for hours
+	silentSince                  time.Time
+	isOutOfSight                 bool // at the resume, the node was silent, and had not been seen for hours
 }
 
 var (
@@ -110,8 +111,10 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 		answers && !hasTurnedOn && g.Installation != "" && !isOld,
 		answers && isInstalled && id.Installed != g.newest.Newest.ID:
 		return overtakenBy(errLaterInstallation)
+	case !answers && shouldAnswer && lifecycle.KindOf(silent).Temporary() && g.isPatient():
+		return silent // the engine asks again
 	case !answers && shouldAnswer, !hasTurnedOn && hasOtherKey:
-		return silent
+		return lifecycle.Precondition.Errorf("%w; continue the job to look at the node again", silent)
 	case !hasTurnedOn && answers && g.Grant != nil && g.Grant.Silent:
 		return machine.ErrAnswersNow()
 	}
@@ -121,6 +124,14 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	g.isOutOfSight = !answers && g.Grant != nil && !g.Current().WasSeenRecently()
 	g.hasSeenNode = ctx.Err() == nil
 	return ctx.Err()
+}
+
+// isPatient reports whether a silent node may still get time to answer.
+func (g *Guard) isPatient() bool {
+	if g.silentSince.IsZero() {
+		g.silentSince = time.Now()
+	}
+	return time.Since(g.silentSince) < machine.ProbeTimeout
 }
 
 func (g *Guard) checkNotOvertaken(ctx context.Context) error {

@@ -122,7 +122,11 @@ func (l Log) append(ctx context.Context, p Permit) error {
 	}
 	err = l.Store.Put(ctx, l.keyOf(p.Serial), bytes.NewReader(append(data, '\n')))
 	if errors.Is(err, lifecycle.Conflict) { // a store may have repeated the request
-		if stored, unread := l.readNewest(ctx, Permit{}); unread == nil && stored.Run == p.Run && stored.Stage == p.Stage {
+		if stored, unread := l.readNewest(
+			ctx,
+			Permit{},
+		); unread == nil && stored.Run == p.Run &&
+			stored.Stage == p.Stage {
 			return nil
 		}
 	}

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestContinueOfAJobThatErasesAsksAgain(t *testing.T) {
+	asOperator(t, fakes.CSM12, func(o operator) {
+		o.failJobAt("ncn-w002", "backup", "rebuild ncn-w001 ncn-w002 ncn-w003 --image ncn-images/k8s:0.1.110")
+		id, changes := o.newestJob().ID, len(o.Calls())
+		_, said := o.expect(exitRefused, "continue "+id)
+		require.Contains(o.t, said, "erased: ncn-w002, ncn-w003\n")
+		require.Contains(o.t, said, "ncn-images/k8s:0.1.110")
+		require.Len(o.t, o.Calls(), changes)
+		o.requireCode(exitOK, "continue "+id)
+	})
+}
+
+func TestNodeThatCameUpLateIsLeftToItsJob(t *testing.T) {
+	for _, host := range []string{"ncn-w002", "ncn-s002"} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			o.writeKeptFile(host, "mine")
+			spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole, Hosts: []string{host}, BootTimeoutSeconds: 100}
+			require.Error(o.t, job.New(o.site.Journal, ncn.Kind(o.site)).Run(o.t.Context(), spec, job.WithID("j")))
+			time.Sleep(24 * time.Hour)
+			o.RunDueTimers()
+
+			changes := len(o.Calls())
+			out, _ := o.expect(exitOK, "show "+host)
+			require.NotContains(o.t, out, "may be erased")
+			require.NotRegexp(o.t, `next: ncnctl (rebuild|step)|--unreachable`, out)
+			require.Contains(o.t, out, "next: ncnctl continue j ")
+			states, err := o.site.NodeStates(o.t.Context(), host)
+			require.NoError(o.t, err)
+			require.Equal(o.t, "j", states[0].Problems[0].Job)
+			_, _, said := o.run("doctor")
+			require.Contains(o.t, said, "next: ncnctl show "+host)
+			require.Len(o.t, o.Calls(), changes)
+
+			o.requireCode(exitOK, "continue j")
+			o.requireInService(host, "mine")
+			require.Equal(o.t, 2, o.Machine(host).Generation())
+		})
+	}
+}
+
+func TestLinesThatAddConsentAskAgain(t *testing.T) {
+	asOperator(t, fakes.CSM12, func(o operator) {
+		o.backUp("ncn-s002")
+		o.kill("ncn-s002")
+		o.kill("ncn-w002")
+		for command, want := range map[string]string{
+			"rebuild ncn-w002 --confirm ncn-w002":                        "--unreachable ncn-w002   # loses",
+			"rebuild ncn-w002 --confirm=ncn-w002 --unreachable ncn-w002": "--from ncn-w002=none   # ",
+			"rebuild ncn-s002 --confirm ncn-s002 --unreachable ncn-s002": "--destroy-osds ncn-s002   # destroys",
+		} {
+			_, said := o.expect(exitRefused, command)
+			require.Contains(o.t, said, want)
+			require.NotContains(o.t, said, "--confirm")
+		}
+	})
+}
+
+func TestJobThatAnotherHasOvertakenAdvisesToSkip(t *testing.T) {
+	asOperator(t, fakes.CSM12, func(o operator) {
+		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002 ncn-w003 --image ncn-images/k8s:0.1.110")
+		id := o.newestJob().ID
+		time.Sleep(time.Minute)
+		o.requireCode(exitOK, "rollback ncn-w002")
+		next := o.requireCode(exitRefused, "continue "+id)
+		require.Len(o.t, next, 1)
+		require.True(o.t, strings.HasPrefix(next[0], "skip "+id+" ncn-w002 --reason "), next)
+		next = o.requireCode(exitOK, next[0])
+		o.requireCode(exitOK, next[0])
+		require.Equal(o.t, 3, o.Machine("ncn-w002").Generation())
+	})
+}
+
+func TestNoRepairIsAdvisedWithoutTheBackupStore(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002")
+		o.requireCode(exitOK, "drain ncn-w001")
+		o.site.BackupStoreID = "another"
+		for _, host := range []string{"ncn-w001", "ncn-w002"} {
+			out, _ := o.expect(exitOK, "show "+host)
+			require.NotRegexp(o.t, `next: ncnctl (uncordon|step|rebuild)`, out)
+			require.Regexp(o.t, `hint: .*should be the store`, out)
+		}
+		states, err := o.site.NodeStates(o.t.Context(), "ncn-w001")
+		require.NoError(o.t, err)
+		require.Regexp(o.t, `^ncnctl doctor [^\n]*$`, strings.Join(new(app).formatRepairCommands(states[0]), "\n"))
+	})
+}
