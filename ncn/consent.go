@@ -117,8 +117,11 @@ func (r *factReader) checkMayEraseSilentNode(ctx context.Context, silent error) 
 // isWipedAndDown reports whether a silent node has no files that its backup lacks. Kubernetes and
 // Ceph take a while to notice a power-off, so the BMC overrules their signs of life.
 func (r *factReader) isWipedAndDown(ctx context.Context) bool {
-	if !r.permit.HasNothingToLose() || !r.facts.Alive {
-		return r.permit.HasNothingToLose()
+	if !r.permit.HasNothingToLose() {
+		return false
+	}
+	if !r.facts.Alive {
+		return true
 	}
 	isOff, _ := boot.BMC{Power: r.site.Power, Machine: r.newMachine()}.IsOff(ctx)
 	return isOff

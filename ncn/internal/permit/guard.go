@@ -72,9 +72,10 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 		return fmt.Errorf("the backup store cannot be read: %w", err)
 	}
 	p := g.newest
-	isAsPlanned := p.Serial == g.Serial || g.Spends != "" && p.Run == g.Spends && p.Stage == Spent
+	isAdopted := g.Spends != "" && p.Run == g.Spends && p.Stage == Spent
+	isAsPlanned := p.Serial == g.Serial || isAdopted
 	switch {
-	case g.holdsPermit() && p.Stage == Spent && !step.MayHaveActed(ctx, "power-on"):
+	case g.hasSpentPermit() && !step.MayHaveActed(ctx, "power-on"):
 		return overtakenBy(errLaterInstallation)
 	case g.holdsPermit() && !step.MayHaveActed(ctx, stepGrant): // the journal was restored from a snapshot
 		return overtakenBy(errLaterPermit)
@@ -99,17 +100,12 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 		return nil
 	}
 	id, silent := g.Machine.ReadVerifiedIdentity(ctx)
-	answers, isOld := silent == nil, id.Installed == g.Installation
+	answers := silent == nil
 	hasTurnedOn := step.MayHaveActed(ctx, "power-on")
-	isFinished := id.Mark.Stage == files.Restored && !step.WasAttempted(ctx, "finish")
 	hasOtherKey := errors.Is(silent, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""
-	isTakenDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveActed(ctx, "power-off")
-	isInstalled := g.holdsPermit() && g.newest.Stage == Spent
-	shouldAnswer := isInstalled || g.Installation != "" && g.NewKey == "" && !isTakenDown
+	shouldAnswer := g.shouldAnswer(ctx)
 	switch {
-	case isFinished && (g.IsHalfBuilt || hasTurnedOn && !isOld),
-		answers && !hasTurnedOn && g.Installation != "" && !isOld,
-		answers && isInstalled && id.Installed != g.newest.Newest.ID:
+	case answers && g.isLaterInstallation(ctx, id):
 		return overtakenBy(errLaterInstallation)
 	case !answers && shouldAnswer && lifecycle.KindOf(silent).Temporary() && g.isPatient():
 		return silent // the engine asks again
@@ -118,12 +114,39 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	case !hasTurnedOn && answers && g.Grant != nil && g.Grant.Silent:
 		return machine.ErrAnswersNow()
 	}
-	if answers && isOld {
+	if answers && id.Installed == g.Installation {
 		g.seenAt = time.Now()
 	}
 	g.isOutOfSight = !answers && g.Grant != nil && !g.Current().WasSeenRecently()
 	g.hasSeenNode = ctx.Err() == nil
 	return ctx.Err()
+}
+
+func (g *Guard) hasSpentPermit() bool { return g.holdsPermit() && g.newest.Stage == Spent }
+
+// shouldAnswer reports whether the node was up when the run last saw it.
+func (g *Guard) shouldAnswer(ctx context.Context) bool {
+	if g.hasSpentPermit() {
+		return true
+	}
+	isTakenDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveActed(ctx, "power-off")
+	return g.Installation != "" && g.NewKey == "" && !isTakenDown
+}
+
+// isLaterInstallation reports whether id is of an installation that somebody else has made or
+// finished.
+func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bool {
+	isOld := id.Installed == g.Installation
+	isFinishedByOther := id.Mark.Stage == files.Restored && !step.WasAttempted(ctx, "finish")
+	switch {
+	case g.IsHalfBuilt && isFinishedByOther:
+		return true
+	case g.hasSpentPermit() && id.Installed != g.newest.Newest.ID:
+		return true
+	case step.MayHaveActed(ctx, "power-on"):
+		return !isOld && isFinishedByOther
+	}
+	return !isOld && g.Installation != ""
 }
 
 // isPatient reports whether a silent node may still get time to answer.
