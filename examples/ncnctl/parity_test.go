@@ -138,7 +138,7 @@ func listRequests() []request {
 			detours: map[string]detour{
 				"power-on": {ncn.OpRebuild, "any", ready}, "boot-script": {ncn.OpRebuild, "any", ready},
 				"boot": {"", "any", cordoned}, "host-key": {"", "any", cordoned}, "bmc-cleanup": {"", "any", cordoned},
-				"final-disarm": {ncn.OpDisarm, "any", cordoned},
+				"spend-permit": {"", "any", cordoned}, "final-disarm": {ncn.OpDisarm, "any", cordoned},
 			},
 		}, {
 			host: worker, before: installed, verb: ncn.Restore, spec: step(ncn.OpRestore),
