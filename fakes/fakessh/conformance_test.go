@@ -162,6 +162,7 @@ func snapshotFiles(t *testing.T, m *fakes.Machine, dir string) map[string]fakes.
 		f, err := m.Lstat(name)
 		require.NoError(t, err)
 		f.ModTime = time.Time{}
+		f.BirthTime = time.Time{}
 		all[name] = f
 	}
 	return all
