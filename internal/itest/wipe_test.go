@@ -493,6 +493,13 @@ func TestWipeOnce(t *testing.T) {
 	sums := n.imageChecksums(t)
 
 	n.runs--
+	require.ErrorIs(t, n.runWipe(t), lifecycle.Precondition, "the store knows that this run has been granted before")
+	permits, err := n.site.Backups.List(t.Context(), "ncn-permits/")
+	require.NoError(t, err)
+	for _, p := range permits { // leaves only the mark on the node
+		require.NoError(t, n.site.Backups.Delete(t.Context(), p.Key))
+	}
+	n.runs--
 	require.NoError(t, n.runWipe(t))
 	require.Empty(t, n.readGuardLog(t))
 	require.Empty(t, cmp.Diff(sums, n.imageChecksums(t)))
