@@ -198,13 +198,18 @@ func (r *factReader) planPermit(ctx context.Context) (err error) {
 	}
 	switch {
 	case p.Silent && r.isWipedAndDown(ctx):
-		p.Stage, p.Installation, p.Disks = permit.Erased, earlier.Installation, earlier.Disks
+		p.Stage = permit.Erased
+		p.Installation = earlier.Installation
+		p.Disks = earlier.Disks
 	case p.Silent && earlier.AwaitsInstallation() && earlier.HasBooted:
-		p.Installation, p.AcceptedBy = permit.Unknown, r.findConsentingActor(ctx)
+		p.Installation = permit.Unknown
+		p.AcceptedBy = r.findConsentingActor(ctx)
 	case p.Silent:
-		p.Installation, p.AcceptedBy = cmp.Or(record.Installation, permit.Unknown), r.findConsentingActor(ctx)
+		p.Installation = cmp.Or(record.Installation, permit.Unknown)
+		p.AcceptedBy = r.findConsentingActor(ctx)
 	case r.spec.Op == OpReboot:
-		p.Stage, p.Disks = permit.Erased, earlier.Disks
+		p.Stage = permit.Erased
+		p.Disks = earlier.Disks
 	}
 	f.Permits.Grant = p
 	if p.Silent {
@@ -276,7 +281,8 @@ func (p *planner) usesBackupStore(proc procedure) bool {
 func (r *factReader) tryReadPermit(ctx context.Context) error {
 	if r.site.Backups != nil && r.facts.Permits == nil {
 		if err := callWithTimeout(ctx, r.readPermit); err != nil || !r.permit.HasNothingToLose() {
-			r.facts.Permits, r.permit = nil, permit.State{}
+			r.facts.Permits = nil
+			r.permit = permit.State{}
 		}
 	}
 	return ctx.Err()

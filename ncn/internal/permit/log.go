@@ -122,11 +122,8 @@ func (l Log) append(ctx context.Context, p Permit) error {
 	}
 	err = l.Store.Put(ctx, l.keyOf(p.Serial), bytes.NewReader(append(data, '\n')))
 	if errors.Is(err, lifecycle.Conflict) { // a store may have repeated the request
-		if stored, unread := l.readNewest(
-			ctx,
-			Permit{},
-		); unread == nil && stored.Run == p.Run &&
-			stored.Stage == p.Stage {
+		stored, unread := l.readNewest(ctx, Permit{})
+		if unread == nil && stored.Run == p.Run && stored.Stage == p.Stage {
 			return nil
 		}
 	}
