@@ -71,6 +71,7 @@ type Cluster struct {
 	routes             map[string]string // node name -> name of the machine that answers there
 	bss                *membss.Store
 	kube               *memkube.Cluster
+	kubeadmVersion     string // kubernetesVersion in the ConfigMap kubeadm-config
 	etcd               *memetcd.Cluster
 	initialEtcdMembers []etcd.Member // of the masters, in the beginning
 	ceph               *memceph.Cluster
@@ -136,7 +137,7 @@ func New(layout Layout) *Cluster {
 		outages:       map[string]lifecycle.Outage{},
 		mayStayArmed:  map[string]bool{},
 		refusedImages: map[string]bool{},
-		cps:           cpsState{pods: map[string]*services.Projector{}},
+		cps:           cpsState{removed: layout.Release >= CSM17, pods: map[string]*services.Projector{}},
 		goss: gossState{
 			failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{},
 		},
@@ -155,6 +156,7 @@ func New(layout Layout) *Cluster {
 		runCache:          map[string]runRecords{},
 	}
 	c.watchedJournal = c.journal
+	c.kubeadmVersion = layout.Release.kubernetesVersion()
 	c.addReleaseImages()
 	c.ceph = memceph.New(cephHosts{c}, &c.clock, layout.Boot)
 	c.bss = membss.New(c.clock.Now)

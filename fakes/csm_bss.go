@@ -135,9 +135,13 @@ func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
 	if len(nodes) == 0 {
 		return
 	}
-	c.bss.PutInitialEntry(bss.Global, membss.BootParams{Params: "metal.no-wipe=1", CloudInit: membss.CloudInit{
+	global := membss.BootParams{Params: "metal.no-wipe=1", CloudInit: membss.CloudInit{
 		MetaData: map[string]any{"first-master-hostname": first, "host_records": records, "wipe-ceph-osds": "no"},
-	}})
+	}}
+	if c.Release() >= CSM17 {
+		global.CloudInit.MetaData["k8s-primary-cni"] = "cilium"
+	}
+	c.bss.PutInitialEntry(bss.Global, global)
 }
 
 // Further operations, which only the boot script service's HTTP server uses.

@@ -36,6 +36,9 @@ type cpsState struct {
 
 // addInitialCPSPod adds a projector on the first worker of a new cluster.
 func (c *Cluster) addInitialCPSPod() {
+	if c.cps.removed {
+		return
+	}
 	for _, m := range c.sortedMachines() {
 		if m.node.Role == lifecycle.Worker {
 			c.cps.addPod(m.node.Name, projectorRunning)
@@ -55,7 +58,8 @@ func (p *cpsState) addPod(node, state string) *services.Projector {
 //
 // At the start, the first worker has a projector. A projector ends when its machine goes down, and
 // is not restarted automatically. A new projector is running after 10 s, or 10 s after the end of
-// cloud-init if the node is not up yet.
+// cloud-init if the node is not up yet. From [CSM17] on, the service is not installed, and every
+// call is NotFound.
 func (c *Cluster) CPS() services.Projection { return cpsClient{c} }
 
 type cpsClient struct{ c *Cluster }

@@ -10,6 +10,8 @@ import (
 //
 //	                     1.2                 1.4          1.6          source
 //	images               ncn-images/k8s/V    ID in IMS    ID in IMS    docs-csm, prerequisites.sh
+//	version of images    0.1.x               0.4.x        6.2.x        csm, assets.sh
+//	Kubernetes           1.20.13             1.21.12      1.24.17      csm, docker/index.yaml
 //	ports of the health  8994, 9000, 9001    8997         8997         csm-testing, start-goss-servers.sh
 //	checks                                                             and goss-servers.cfg
 //	API of CFS           v2                  v2           v2, v3       docs-csm, api/cfs.md
@@ -19,6 +21,37 @@ import (
 //	containerd's disk    below an overlay    the same     mounted      dracut-metal-dmk8s
 //
 // In all releases, a reinstalled master lacks the package docs-csm (docs-csm, pull 2662).
+//
+// # CSM 1.7
+//
+// The cluster plays a fresh installation. The sources are single files of docs-csm, mainly the
+// release notes. 1.7 differs from 1.6 as follows:
+//
+//   - The images have the versions 7.2.x, and Kubernetes is 1.32.5.
+//   - Cilium replaces Weave, and the global meta-data in BSS have k8s-primary-cni=cilium. An
+//     upgraded site keeps Weave until cilium_migration.sh has run.
+//   - CPS is not installed, and the Hook cos-prechecks-for-worker-reboots is gone (USS-4483).
+//
+// No source shows the following for 1.7, so the cluster behaves like 1.6: the ports and suites of
+// the health checks, the kernel's parameters, the disks, the first boot (kubernetes-cloudinit.sh),
+// the promotion of a master, the other Hook objects, and the scripts after an upgrade. It is also
+// unknown whether workers still have the module dvs, and whether 7.2.x has a later patch of
+// Kubernetes than CSM 1.7.0.
+//
+// The cluster does not simulate rack resiliency, Fabric Manager nodes, Kyverno's check of
+// signatures, and the interim versions of Kubernetes during the upgrade from 1.6.
+//
+// # Versions of Kubernetes
+//
+// A kubelet has the version of its node's image. If neither the image's path nor its name in IMS
+// tells the release, the version stays.
+//
+// A reinstalled master's API server has the version in the ConfigMap kubeadm-config, whatever the
+// image is (kubeadm join). upgrade_control_plane.sh gives the ConfigMap and all API servers the
+// version of the image on which the script runs. prerequisites.sh of CSM 1.6 sets the ConfigMap to
+// 1.24.17 beforehand (its state PREPARE_KUBEADM), so each master changes with its rebuild. The
+// cluster takes /etc/cray/upgrade/csm/csm-1.6.N/prereqs.done on a master as that script's run. It
+// does not enforce the version skew policy.
 type Release string
 
 // The releases. A newer release compares as greater.
@@ -26,6 +59,7 @@ const (
 	CSM12 Release = "1.2"
 	CSM14 Release = "1.4"
 	CSM16 Release = "1.6"
+	CSM17 Release = "1.7"
 )
 
 // Images returns the images that the nodes of a new cluster run: that of masters and workers, and
@@ -59,7 +93,7 @@ func (r Release) initialImageForRole(role lifecycle.Role) bss.Image {
 // gives them.
 func (c *Cluster) addReleaseImages() {
 	for patch, version := range map[Release][]string{
-		CSM14: {"0.4.41", "0.4.42"}, CSM16: {"6.1.94", "6.1.95"},
+		CSM14: {"0.4.41", "0.4.42"}, CSM16: {"6.2.29", "6.2.30"}, CSM17: {"7.2.12", "7.2.18"},
 	}[c.Release()] {
 		kubernetes, storage := c.Release().imagesAtPatch(patch)
 		c.bootImages["boot-images/"+kubernetes.Version] = "secure-kubernetes-" + version + "-x86_64.squashfs"
@@ -87,11 +121,13 @@ func (r Release) workflowHookLabels() map[string]string {
 	}
 	hooks := map[string]string{
 		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
-		"wait-for-cfs-after-rebuild": "after-each", "cos-prechecks-for-worker-reboots": "before-each",
+		"wait-for-cfs-after-rebuild": "after-each",
 	}
-	if r == CSM14 {
-		delete(hooks, "cos-prechecks-for-worker-reboots")
+	switch r {
+	case CSM14:
 		hooks["check-dvs-services"] = "before-each"
+	case CSM16:
+		hooks["cos-prechecks-for-worker-reboots"] = "before-each"
 	}
 	return hooks
 }

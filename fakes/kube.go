@@ -38,6 +38,9 @@ func (c *Cluster) initKubernetes() {
 	cfg := memkube.Config{
 		EvictTime:          c.layout.EvictTime,
 		EtcdClusterObjects: c.Release() < CSM16,
+		Version:            c.kubeadmVersion,
+		Cilium:             c.Release() >= CSM17,
+		CPS:                !c.cps.removed,
 		Hooks:              c.Release().workflowHookLabels(),
 		OnUncordon:         c.checkRunMayUncordon,
 	}
@@ -51,7 +54,10 @@ func (c *Cluster) initKubernetes() {
 }
 
 func (m *Machine) stateForKubernetes() memkube.MachineState {
-	return memkube.MachineState{PoweredOn: m.power == power.On, Up: m.up, Boots: m.boots, BootID: m.bootID}
+	return memkube.MachineState{
+		PoweredOn: m.power == power.On, Up: m.up, Boots: m.boots, BootID: m.bootID,
+		KubeletVersion: m.kubeletVersion, APIServerVersion: m.apiServerVersion,
+	}
 }
 
 // isKubernetesNode reports whether the machine is a node of Kubernetes.

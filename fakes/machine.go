@@ -59,6 +59,9 @@ type Machine struct {
 	pendingPower   power.State         // target state of a power command, until a client reads this state
 	pendingPowerBy lifecycle.Execution // the step of that command
 	powerReplyLost bool                // the answer to a cycle or reset was lost, and the state was not read since
+
+	kubeletVersion   string // also that of kubeadm
+	apiServerVersion string // in the manifests of a master's static pods
 }
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
@@ -71,6 +74,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	image := c.Release().initialImageForRole(n.Role)
 	m.image = image.MetalServerURL("")
 	m.generation = 1
+	m.kubeletVersion, m.apiServerVersion = c.kubeadmVersion, c.kubeadmVersion
 	m.knownHostKeys = []string{m.cachedPublicHostKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
 	params := fmt.Sprintf(

@@ -131,9 +131,11 @@ func (m *Machine) runInitramfs(boot int) {
 // installOS simulates the installation by dracut-metal-mdsquash on empty disks.
 func (m *Machine) installOS(params string) {
 	m.generation++
+	m.c.applyKubeadmPreparation()
 	kept := m.survivingCephFiles()
 	m.clearSystemState()
 	m.image, m.cephFiles = cmdline.Value(params, "metal.server"), kept
+	m.installKubernetes()
 	m.disableCFSComponent()
 	m.layOutDisks()
 	m.devices.CreateMissingLogicalVolumes(m.node.Role)

@@ -17,6 +17,8 @@ const (
 	tokenFile     = "/etc/cray/kubernetes/join-command"
 	apiManifest   = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 	promoteScript = "/usr/share/doc/csm/upgrade/scripts/k8s/promote-initial-master.sh"
+
+	controlPlaneScript = "/usr/share/doc/csm/upgrade/scripts/k8s/upgrade_control_plane.sh"
 )
 
 // writeMasterFiles writes the files of a newly installed master.
@@ -55,7 +57,11 @@ printf 'kubeadm join --token %s --control-plane\n' "$token" >"$dir/join-command-
 }
 
 func (m *Machine) writeCSMScript(script string) {
-	m.putFile(script, "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/"+path.Base(script)+"\n", 0o755)
+	text := "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/" + path.Base(script) + "\n"
+	if script == controlPlaneScript {
+		text += "fake-upgrade-control-plane\n"
+	}
+	m.putFile(script, text, 0o755)
 }
 
 // csmScripts are the scripts that run after an upgrade. Each writes a file of its name in
@@ -63,7 +69,7 @@ func (m *Machine) writeCSMScript(script string) {
 var csmScripts = []string{
 	"/srv/cray/scripts/common/apply-networking-manifests.sh",
 	"/usr/share/doc/csm/upgrade/scripts/k8s/apply-coredns-pod-affinity.sh",
-	"/usr/share/doc/csm/upgrade/scripts/k8s/upgrade_control_plane.sh",
+	controlPlaneScript,
 }
 
 // runCSMScript simulates csm-script.sh.
@@ -71,6 +77,9 @@ func (m *Machine) runCSMScript(places []string, stderr io.Writer) error {
 	for _, script := range places {
 		if _, err := m.statFile(script); err == nil {
 			m.putFile("/var/log/csm/"+path.Base(script), "ran\n", 0o644)
+			if path.Base(script) == path.Base(controlPlaneScript) {
+				m.upgradeControlPlane()
+			}
 			return nil
 		}
 	}

@@ -138,7 +138,7 @@ func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 	for _, by := range []string{"name", "use"} {
 		withAllRoles(t, by, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			if by == "name" {
-				w.AddBootImage("boot-images/"+unnamedImage, "secure-storage-ceph-6.1.94-x86_64.squashfs")
+				w.AddBootImage("boot-images/"+unnamedImage, "secure-storage-ceph-6.2.29-x86_64.squashfs")
 			} else {
 				require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host("ncn-s003"), image))
 			}

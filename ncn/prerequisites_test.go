@@ -37,7 +37,7 @@ const (
 
 func addLaterImages(w *fakes.Cluster) {
 	w.AddBootImage("boot-images/"+imageOfCSM15, "site-secure-kubernetes-5.2.54-x86_64.squashfs")
-	w.AddBootImage("boot-images/"+imageOfCSM16, "secure-kubernetes-6.1.94-x86_64.squashfs")
+	w.AddBootImage("boot-images/"+imageOfCSM16, "secure-kubernetes-6.2.29-x86_64.squashfs")
 }
 
 func alwaysAction(name string, phase ncn.Phase, work ncn.Work) ncn.Action {

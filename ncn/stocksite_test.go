@@ -19,8 +19,8 @@ const (
 
 // addRoleImages adds images as sat bootprep makes them (docs-csm 1.4 to 1.6, prepare_images.md).
 func addRoleImages(w *fakes.Cluster) {
-	w.AddBootImage("boot-images/"+masterImageID, "master-secure-kubernetes-6.1.95-x86_64.squashfs")
-	w.AddBootImage("boot-images/"+workerImageID, "worker-secure-kubernetes-6.1.95-x86_64.squashfs")
+	w.AddBootImage("boot-images/"+masterImageID, "master-secure-kubernetes-6.2.30-x86_64.squashfs")
+	w.AddBootImage("boot-images/"+workerImageID, "worker-secure-kubernetes-6.2.30-x86_64.squashfs")
 }
 
 func hasUpgradedControlPlane(w *fakes.Cluster) bool {

@@ -245,8 +245,8 @@ func TestPreflight(t *testing.T) {
 		require.Len(t, storage.ErasesAtBoot, 2)
 		require.NotEmpty(t, storage.KeptDisks)
 		require.Equal(t, ncn.NodeForecast{
-			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.32.9",
-			APIServer:    "v1.32.9",
+			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.20.13",
+			APIServer:    "v1.20.13",
 			RunningImage: bootedImage(t, w, "ncn-m002"), NextImage: "ncn-images/k8s/0.1.110", Erases: master.Erases,
 			ErasesAtBoot: master.ErasesAtBoot,
 			Drains:       true,

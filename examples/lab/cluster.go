@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,7 +22,7 @@ func (c *Config) setDefaultsAndValidate() error {
 	if c.Speed == 0 {
 		c.Speed = 100
 	}
-	c.Release = cmp.Or(c.Release, fakes.CSM12)
+	c.Release = cmp.Or(c.Release, fakes.CSM16)
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Invalid.Errorf(format, args...)
 	}
@@ -31,8 +32,8 @@ func (c *Config) setDefaultsAndValidate() error {
 		return invalid("Config.Dir is empty: name a directory for the lab's files")
 	case c.Speed < 0 || math.IsNaN(c.Speed) || math.IsInf(c.Speed, 0):
 		return invalid("invalid speed %v: want a factor relative to real machines, such as 100", c.Speed)
-	case c.Release != fakes.CSM12 && c.Release != fakes.CSM14 && c.Release != fakes.CSM16:
-		return invalid("the release is %q: want 1.2, 1.4 or 1.6", c.Release)
+	case !slices.Contains([]fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17}, c.Release):
+		return invalid("the release is %q: want 1.2, 1.4, 1.6 or 1.7", c.Release)
 	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0:
 		return invalid("the number of nodes must not be negative")
 	case c.BSS != "" && c.SLS == "":

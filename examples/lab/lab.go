@@ -43,8 +43,7 @@ type Config struct {
 	// Nodes are further nodes with names of their own. Each needs a name, a role and an xname.
 	Nodes []lifecycle.Node
 
-	// Release is the release of CSM that the lab plays. Default: 1.2, whose images have short
-	// names.
+	// Release is the release of CSM that the lab plays. Default: 1.6.
 	Release fakes.Release
 	// Stock keeps access as a CSM site does after its installation: see the package's
 	// documentation.

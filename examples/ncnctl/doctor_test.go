@@ -75,7 +75,7 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 				"metadata": {"namespace": "argo", "name": "unmount-lustre", "labels": {"before-each": "true"}}}`)}))
 		}},
 		"prerequisites.sh": {node: "ncn-w002", flags: image, takeAway: prepare("5.2.54", "1.4.4")},
-		"csm-upgrade.sh":   {node: "ncn-w002", flags: image, takeAway: prepare("6.1.94", "1.6.0")},
+		"csm-upgrade.sh":   {node: "ncn-w002", flags: image, takeAway: prepare("6.2.29", "1.6.0")},
 		"EtcdCluster":      {node: "ncn-m002", flags: image, takeAway: prepare("5.2.54", "1.5.2")},
 		"cleanup.sh": {node: "ncn-w002", takeAway: func(o operator) {
 			require.NoError(o.t, bss.Update(o.t.Context(), o.BSS(), o.Machine("ncn-w002").XName(),

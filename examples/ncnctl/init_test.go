@@ -53,7 +53,7 @@ func TestDayOneAtACSMSite(t *testing.T) {
 	if !*runsUpgrades {
 		t.Skip("needs -upgrades")
 	}
-	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16} {
+	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()
 			l := initStockLab(t, lab.Config{Release: release, Masters: 3, Workers: 3, Storage: 3})

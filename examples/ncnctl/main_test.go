@@ -73,6 +73,7 @@ func TestScripts(t *testing.T) {
 		Setup: func(env *testscript.Env) error {
 			env.Vars = append(env.Vars, "TZ=UTC", hurry)
 			cfg := lab.Config{Dir: filepath.Join(env.WorkDir, "lab"), Masters: 1, Workers: 4, Storage: 1, Speed: 1000}
+			cfg.Release = fakes.CSM12 // the scripts name its images
 			if text, err := os.ReadFile(filepath.Join(env.WorkDir, "speed")); err == nil {
 				if _, err := fmt.Sscan(string(text), &cfg.Speed); err != nil {
 					return err

@@ -21,8 +21,10 @@ func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool 
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte("ok"))
 	case "/version", "/version/":
+		server := h.store.ServerVersion()
+		minor, _, _ := strings.Cut(strings.TrimPrefix(server, "v1."), ".")
 		respondJSON(w, http.StatusOK, version.Info{
-			Major: "1", Minor: "32", GitVersion: "v1.32.9", GitTreeState: "clean",
+			Major: "1", Minor: minor, GitVersion: server, GitTreeState: "clean",
 			GitCommit: "c7a8b5c4c7e5a5a8e4d0e0b6b0e6d9f4a1d2c3b4",
 			BuildDate: "2025-09-09T00:00:00Z", GoVersion: runtime.Version(), Compiler: "gc", Platform: "linux/amd64",
 		})
@@ -139,11 +141,11 @@ func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) b
 	if path == "/openapi/v2" {
 		if strings.Contains(q.http.Header.Get("Accept"), "application/com.github.proto-openapi.spec.v2@v1.0+protobuf") {
 			w.Header().Set("Content-Type", "application/com.github.proto-openapi.spec.v2.v1.0+protobuf")
-			_, _ = w.Write(openAPIv2Proto())
+			_, _ = w.Write(h.openAPIv2Proto())
 			return true
 		}
 		respondJSON(w, http.StatusOK, map[string]any{
-			"swagger": "2.0", "info": openAPIInfo(), "paths": map[string]any{},
+			"swagger": "2.0", "info": h.openAPIInfo(), "paths": map[string]any{},
 		})
 		return true
 	}
@@ -165,21 +167,21 @@ func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) b
 	if len(paths) == 0 {
 		return false
 	}
-	respondJSON(w, http.StatusOK, map[string]any{"openapi": "3.0.0", "info": openAPIInfo(), "paths": paths})
+	respondJSON(w, http.StatusOK, map[string]any{"openapi": "3.0.0", "info": h.openAPIInfo(), "paths": paths})
 	return true
 }
 
-const openAPITitle, openAPIVersion = "Kubernetes", "v1.32.9"
+const openAPITitle = "Kubernetes"
 
-func openAPIInfo() map[string]string {
-	return map[string]string{"title": openAPITitle, "version": openAPIVersion}
+func (h *Handler) openAPIInfo() map[string]string {
+	return map[string]string{"title": openAPITitle, "version": h.store.ServerVersion()}
 }
 
 // openAPIv2Proto is the same empty document as a message Document: swagger (1), info (2) of title
 // (1) and version (2), and paths (8).
-func openAPIv2Proto() []byte {
+func (h *Handler) openAPIv2Proto() []byte {
 	field := func(number byte, text string) string { return string([]byte{number<<3 | 2, byte(len(text))}) + text }
-	info := field(1, openAPITitle) + field(2, openAPIVersion)
+	info := field(1, openAPITitle) + field(2, h.store.ServerVersion())
 	return []byte(field(1, "2.0") + field(2, info) + field(8, ""))
 }
 

@@ -45,5 +45,5 @@ func ExampleNew() {
 	fmt.Println(nodes.Items[0].Name, nodes.Items[0].Status.NodeInfo.KubeletVersion)
 	// Output:
 	// list nodes 200
-	// ncn-w002 v1.32.9
+	// ncn-w002 v1.24.17
 }

@@ -122,6 +122,11 @@ func lookupCommand(name string) func(*invocation) int {
 		return runSSHKeygen
 	case "getent": // machines have no addresses
 		return func(*invocation) int { return 2 }
+	case "fake-upgrade-control-plane": // in the fake upgrade_control_plane.sh
+		return func(c *invocation) int {
+			c.sh.m.UpgradeControlPlane()
+			return 0
+		}
 	case "fake-spire-join": // the content of the fake fix-spire-on-storage.sh
 		return func(c *invocation) int { c.sh.s.cfg.Cluster.JoinSpire(); return 0 }
 	case "wicked":

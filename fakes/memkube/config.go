@@ -27,6 +27,12 @@ const (
 type Config struct {
 	// Machines are all machines, sorted by name. The masters and workers become nodes.
 	Machines []Machine
+	// Version is the API server's version in a cluster without masters, such as "v1.24.17".
+	Version string
+	// Cilium replaces Weave as the network plugin.
+	Cilium bool
+	// CPS gives the first worker the label and the taint of a projector.
+	CPS bool
 	// EvictTime is the time that the API server needs to answer an eviction.
 	EvictTime time.Duration
 	// EtcdClusterObjects gives the etcd in pods an EtcdCluster object.
@@ -50,6 +56,9 @@ type MachineState struct {
 	Up        bool // the operating system answers
 	Boots     int  // changes with each boot
 	BootID    string
+
+	KubeletVersion   string // such as "v1.24.17"
+	APIServerVersion string // in the manifests of a master's static pods
 }
 
 // machine is a Machine with the state of its kubelet.

@@ -51,8 +51,10 @@ func (k *Cluster) addReadyNode(m *machine, first bool) {
 			},
 		}
 		if first {
-			n.Labels["cps-pm-node"] = "True"
 			n.Annotations["site.ncnkit.io/contact"] = "hardware team"
+		}
+		if first && k.cfg.CPS {
+			n.Labels["cps-pm-node"] = "True"
 			n.Taints = append(n.Taints, kube.Taint{Key: "cps-pm-node", Value: "True", Effect: "PreferNoSchedule"})
 		}
 	})
@@ -61,9 +63,13 @@ func (k *Cluster) addReadyNode(m *machine, first bool) {
 // addSystemPods adds the system's pods on each node.
 func (k *Cluster) addSystemPods() {
 	const system = "kube-system"
-	k.addWorkload(Workload{
+	network := Workload{
 		Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"},
-	})
+	}
+	if k.cfg.Cilium {
+		network.Name, network.Labels = "cilium", map[string]string{"k8s-app": "cilium"}
+	}
+	k.addWorkload(network)
 	k.addWorkload(Workload{
 		Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker",
 		Labels: map[string]string{"component": "speaker"},
@@ -74,8 +80,7 @@ func (k *Cluster) addSystemPods() {
 	for _, name := range []string{"kube-apiserver", "kube-controller-manager"} {
 		k.addWorkload(Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{
 			"component": name, "tier": "control-plane",
-		},
-			Containers: []kube.Container{{Name: name, Image: "k8s.gcr.io/" + name + ":v1.32.9"}}})
+		}})
 	}
 }
 

@@ -43,7 +43,7 @@ func (k *Cluster) registerNode(m *machine) *item {
 				"volumes.kubernetes.io/controller-managed-attach-detach": "true",
 			},
 		},
-		BootID: m.State().BootID, KubeletVersion: "v1.32.9",
+		BootID: m.State().BootID, KubeletVersion: m.State().KubeletVersion,
 	}
 	if m.Node.Role == lifecycle.Master {
 		n.Labels["node-role.kubernetes.io/control-plane"] = ""
@@ -121,7 +121,7 @@ func (k *Cluster) HandleMachineBoot(name string) {
 			n = k.registerNode(m)
 		}
 		k.updateNode(n, func(n *kube.Node) {
-			n.BootID = m.State().BootID
+			n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
 			n.Conditions = setCondition(n.Conditions,
 				kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
 					Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady " +
@@ -142,6 +142,7 @@ func (k *Cluster) HandleMachineBoot(name string) {
 func (k *Cluster) markNodeReady(m *machine, n *item) {
 	m.kubelet = true
 	m.OnNodeReady()
+	k.syncStaticPods(m)
 	k.updateNode(n, func(n *kube.Node) {
 		n.BootID = m.State().BootID
 		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "True", Reason: "KubeletReady",
@@ -161,6 +162,35 @@ func (k *Cluster) markNodeReady(m *machine, n *item) {
 		s.dirty = s.dirty || s.isPerNode()
 	}
 	k.dirty = true
+}
+
+// HandleControlPlaneUpgrade simulates the kubelets after the manifests of their static pods have
+// changed. The pods stay ready.
+func (k *Cluster) HandleControlPlaneUpgrade() {
+	for _, m := range k.masters {
+		if m.kubelet {
+			k.syncStaticPods(m)
+		}
+	}
+	k.runControllers()
+}
+
+// syncStaticPods gives the static pods of a machine the version in their manifests.
+func (k *Cluster) syncStaticPods(m *machine) {
+	for _, s := range k.workloads {
+		it := s.byNode[m.Node.Name]
+		if s.Kind != staticPods || it == nil {
+			continue
+		}
+		if want := m.staticContainers(s.Name); it.rec.Pod.Containers[0].Image != want[0].Image {
+			k.updatePod(it, func(p *kube.Pod) { p.Containers = want })
+		}
+	}
+}
+
+// staticContainers returns the containers of a master's static pod, such as kube-apiserver.
+func (m *machine) staticContainers(name string) []kube.Container {
+	return []kube.Container{{Name: name, Image: "k8s.gcr.io/" + name + ":" + m.State().APIServerVersion}}
 }
 
 // deleteNode removes a Node. Some time later, its pods are removed, even if their containers are

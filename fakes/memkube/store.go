@@ -50,6 +50,19 @@ func (q Query) matchesNode(r *record) bool {
 // objects, but not the maps and slices in them. A Store is safe for concurrent use.
 type Store struct{ k *Cluster }
 
+// ServerVersion returns the version of the API server on the first master that is up, such as
+// "v1.24.17".
+func (s Store) ServerVersion() string {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	for _, m := range s.k.masters {
+		if state := m.State(); state.Up {
+			return state.APIServerVersion
+		}
+	}
+	return s.k.cfg.Version
+}
+
 // Resources returns the resources in the store.
 func (s Store) Resources() []APIResource {
 	s.k.env.Lock()

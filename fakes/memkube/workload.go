@@ -176,6 +176,7 @@ func (s *workload) createPod(name, node string) *item {
 		p.Labels["statefulset.kubernetes.io/pod-name"] = name
 	case staticPods:
 		n := s.k.nodes.findItem("", node).rec.Node
+		p.Containers = s.k.machines[node].staticContainers(s.Name)
 		p.Owners = []kube.Owner{{APIVersion: "v1", Kind: "Node", Name: node, UID: n.UID, Controller: true}}
 		p.Annotations = map[string]string{
 			"kubernetes.io/config.mirror": s.k.nextPodSuffix(), "kubernetes.io/config.source": "file",

@@ -29,7 +29,7 @@ type serveFlags struct {
 	Workers   int           `help:"Number of workers." placeholder:"N"`
 	Storage   int           `help:"Number of storage nodes." placeholder:"N"`
 	Redfish   bool          `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
-	Release   fakes.Release `help:"Release of CSM: 1.2, 1.4 or 1.6." default:"1.2"`
+	Release   fakes.Release `help:"Release of CSM: 1.2, 1.4, 1.6 or 1.7." default:"1.6"`
 	Stock     bool          `help:"Keep access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
 	Speed     float64       `help:"Speed of the lab's machines, compared with real ones." default:"100"`
 	ReadyFile string        `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
