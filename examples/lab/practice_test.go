@@ -1,0 +1,31 @@
+package lab_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+)
+
+func TestCurlOfTheRecoveryGuideArmsAFault(t *testing.T) {
+	if _, err := exec.LookPath("curl"); err != nil {
+		t.Skip("curl is not installed")
+	}
+	guide, err := os.ReadFile("../../docs/recovery.md")
+	require.NoError(t, err)
+	commands := regexp.MustCompile(`(?s)\ncd /tmp/lab\n(.*?)\nncnctl `).FindSubmatch(guide)
+	require.NotNil(t, commands)
+	for _, isStock := range []bool{false, true} {
+		l, _ := startLab(t, lab.Config{Stock: isStock, Masters: 1, Workers: 2})
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", string(commands[1]))
+		cmd.Dir = filepath.Dir(l.SiteFile())
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		require.Len(t, l.Cluster().UnfiredFaults(), 1)
+	}
+}
