@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -53,9 +54,21 @@ type UnreachableError struct {
 	Err            error // error of the attempt to inspect the node
 }
 
+// NeedsAccessRepair reports that an SSH server has refused the login or shown an unknown key, and
+// no installation explains that. A rebuild is then no remedy, and should not be suggested.
+func (e *UnreachableError) NeedsAccessRepair() bool {
+	return isAccessRefused(e.Err) && !e.MayBeInstalled
+}
+
+func isAccessRefused(err error) bool {
+	return errors.Is(err, lifecycle.Denied) || errors.Is(err, lifecycle.Unauthenticated)
+}
+
 func (e *UnreachableError) Error() string {
 	advice := "repair the node"
 	switch {
+	case e.NeedsAccessRepair():
+		return fmt.Sprintf("the node seems to be alive, so repair the access to it: %v", e.Err)
 	case e.MayBeInstalled:
 		advice = "the node may have a new installation: wait until it is up"
 	case e.Alive:

@@ -131,9 +131,8 @@ func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 
 // seemsAlive reports whether a node shows signs of life, although silent kept it from answering.
 func (r *factReader) seemsAlive(ctx context.Context, silent error) bool {
-	hasSSH := errors.Is(silent, lifecycle.Denied) || errors.Is(silent, lifecycle.Unauthenticated)
 	r.isServingUnreachable = r.isNodeInService(ctx)
-	return hasSSH || r.isServingUnreachable || r.hasReadyKubelet(ctx)
+	return isAccessRefused(silent) || r.isServingUnreachable || r.hasReadyKubelet(ctx)
 }
 
 // isNodeInService reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A

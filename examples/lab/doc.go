@@ -43,7 +43,7 @@
 // the bucket config-data, whose objects are the files in backups/. Vault and SCSD have the
 // passwords of the BMCs. The directory master/ has the files that a program finds on a master.
 // site.yaml is the file of "ncnctl init csm" after [Lab.RewriteSiteFile], and does not use
-// credentials.json.
+// credentials.json. Its known_hosts is the copy that init makes of master/root/.ssh/known_hosts.
 //
 // # The control endpoint
 //

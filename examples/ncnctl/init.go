@@ -1,19 +1,32 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 
+	"github.com/google/renameio/v2"
+
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
+// rootKnownHosts is emptied by CSM's Ceph health check (csm-testing, ceph-service-status.sh).
+const rootKnownHosts = "/root/.ssh/known_hosts"
+
 type initCmd struct {
-	Kind    string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"One of ${enum}. Default: csm."`
-	Cluster string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
+	Kind       string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"One of ${enum}. Default: csm."`
+	Cluster    string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
+	KnownHosts string `placeholder:"FILE" help:"For csm: the host keys to copy. Default: /root/.ssh/known_hosts."`
 }
 
 // Help shows examples.
 func (*initCmd) Help() string {
-	return "The file is that of --site. An existing file is never replaced.\n\n" + formatExamples(
+	return "The file is that of --site. For csm, the file known_hosts beside it gets a copy of root's host keys, " +
+		"because CSM's scripts empty root's file. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
 		"init slurm --site /etc/ncnctl/site.yaml",
 	)
@@ -21,9 +34,72 @@ func (*initCmd) Help() string {
 
 // Run writes the site file.
 func (c *initCmd) Run(a *app) error {
-	if err := site.WriteTemplateFile(a.Site, c.Kind, cmp.Or(c.Cluster, c.Kind)); err != nil {
+	if err := c.writeFiles(a); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("init", "--help"))
 	}
 	a.printToStderr("wrote %s; read its comments\nnext: %s", a.Site, a.formatNcnctlCommand("doctor"))
 	return nil
+}
+
+func (c *initCmd) writeFiles(a *app) error {
+	cluster := cmp.Or(c.Cluster, c.Kind)
+	if c.Kind != "csm" {
+		if c.KnownHosts != "" {
+			return lifecycle.Invalid.Errorf("--known-hosts is only for csm; set ssh.knownHosts in the site file")
+		}
+		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
+	}
+	own := filepath.Join(filepath.Dir(a.Site), "known_hosts") // as the template names it
+	source := cmp.Or(c.KnownHosts, rootKnownHosts)
+	if isSameFile(own, source) || isSameFile(own, rootKnownHosts) || isSameFile(own, a.Site) {
+		return lifecycle.Invalid.Errorf("%s must be a file of its own; give --site a file in another directory", own)
+	}
+	_, err := os.Lstat(own)
+	switch exists := err == nil; {
+	case exists && c.KnownHosts != "":
+		return lifecycle.Conflict.Errorf("%s exists, and may have newer keys: leave out --known-hosts to keep it", own)
+	case exists:
+		a.printToStderr("%s exists, and is kept", own)
+		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
+	}
+	keys, err := c.readHostKeys(source)
+	if err != nil {
+		return err
+	}
+	if err := site.WriteTemplateFile(a.Site, c.Kind, cluster); err != nil {
+		return err
+	}
+	if err := renameio.WriteFile(own, keys, 0o600); err != nil {
+		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(a.Site)))
+	}
+	a.printToStderr("wrote %s with the %d lines of %s; doctor names each node whose key is missing",
+		own, bytes.Count(keys, []byte("\n")), source)
+	return nil
+}
+
+// readHostKeys returns whole lines, so that more can be appended. Only root's file may be missing.
+func (c *initCmd) readHostKeys(source string) ([]byte, error) {
+	keys, err := os.ReadFile(source)
+	if errors.Is(err, fs.ErrNotExist) && c.KnownHosts == "" {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, lifecycle.Invalid.Errorf("%w; give --known-hosts a readable file with the nodes' host keys", err)
+	}
+	if len(keys) > 0 && !bytes.HasSuffix(keys, []byte("\n")) {
+		keys = append(keys, '\n')
+	}
+	return keys, nil
+}
+
+// isSameFile reports whether two paths are equal, or lead to the same existing file.
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	if errA == nil && errB == nil {
+		return os.SameFile(infoA, infoB)
+	}
+	absA, errA := filepath.Abs(a)
+	absB, errB := filepath.Abs(b)
+	return errA == nil && errB == nil && absA == absB
 }

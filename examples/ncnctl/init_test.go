@@ -27,13 +27,18 @@ func initStockLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	for _, name := range []string{"site.yaml", "credentials.json", "id_ed25519", "known_hosts", "kubeconfig"} {
 		require.NoError(t, os.Remove(filepath.Join(filepath.Dir(l.SiteFile()), name)))
 	}
-	requireExit(t, l, exitOK, "init", "--cluster", "eniac")
+	requireExit(t, l, exitOK, "init", "--cluster", "eniac", "--known-hosts", rootKnownHostsOf(l))
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
 	text, err = l.RewriteSiteFile(text)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
 	return l
+}
+
+// rootKnownHostsOf returns the path of root's known_hosts on the master of a stock lab.
+func rootKnownHostsOf(l *lab.Lab) string {
+	return filepath.Join(filepath.Dir(l.SiteFile()), "master", rootKnownHosts)
 }
 
 // requireExit runs a command line, and returns all of its output.

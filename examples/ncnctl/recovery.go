@@ -111,6 +111,8 @@ func (a *app) suggestRefusalOverrides(err error) (next []string) {
 	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
 		harmless := a.suggestPowerOn(silent.Node)
 		switch {
+		case silent.NeedsAccessRepair():
+			return []string{a.formatNcnctlCommand("doctor") + "   # says how to repair the access to each node"}
 		case silent.MayBeInstalled:
 			harmless = a.formatNcnctlCommand("show", silent.Node) + "   # wait until it is up, then continue its job"
 		case silent.Alive:

@@ -6,9 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 
 	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/knownhosts"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -170,15 +173,42 @@ func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 	case len(want) > 0:
 		return t.newDeniedError(key,
 			"key mismatch: %s:%d has %s; another machine answers there, or the node was reinstalled "+
-				"and its new key was not saved", t.file, want[0].line, ssh.FingerprintSHA256(want[0].key))
+				"and its new key was not saved; %s, then remove the old keys with `%s`",
+			t.file, want[0].line, ssh.FingerprintSHA256(want[0].key), adviseComparison(key), t.formatRemoveCommand())
 	}
-	where := "add a host certificate"
+	remedy := "add a host certificate"
 	if t.file != "" {
-		where = "add it to " + t.file
+		remedy = fmt.Sprintf("add it to %s, as with `ssh-keyscan -t %s -p %s %s >>%s`",
+			t.file, shortKeyType(key), t.peer.port, t.peer.host, quoteIfNeeded(t.file))
 	}
-	return t.newDeniedError(key,
-		"the host is unknown; compare this with `ssh-keygen -lf /etc/ssh/ssh_host_%s_key.pub` on the node's "+
-			"console, then %s", shortKeyType(key), where)
+	return t.newDeniedError(key, "the host is unknown; %s, then %s", adviseComparison(key), remedy)
+}
+
+func adviseComparison(key ssh.PublicKey) string {
+	return fmt.Sprintf("compare this with `ssh-keygen -lf /etc/ssh/ssh_host_%s_key.pub` on the node's console",
+		shortKeyType(key))
+}
+
+// formatRemoveCommand returns a command line that removes the peer's keys from the file.
+func (t *hostKeyVerifier) formatRemoveCommand() string {
+	var commands []string
+	for _, address := range t.peer.hostKeyLookupAddresses() {
+		if len(t.known.findEntries("", address)) > 0 {
+			name := knownhosts.Normalize(address)
+			commands = append(commands, "ssh-keygen -R "+quoteIfNeeded(name)+" -f "+quoteIfNeeded(t.file))
+		}
+	}
+	return strings.Join(commands, "; ")
+}
+
+var plainWord = regexp.MustCompile(`^[-\w./]+$`)
+
+// quoteIfNeeded returns text as one word of a shell.
+func quoteIfNeeded(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 func (t *hostKeyVerifier) newDeniedError(key ssh.PublicKey, format string, args ...any) error {

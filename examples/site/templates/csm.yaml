@@ -1,4 +1,4 @@
-# Site file for ncnctl on a master of a CSM 1.2 to 1.6 system, run as root. Check it: ncnctl doctor
+# Site file for ncnctl on a master of a CSM 1.2 to 1.7 system, run as root. Check it: ncnctl doctor
 # The values are CSM's defaults. Remove the "#" in front of an optional key to use it.
 # docs/site-file.md describes every key. Relative paths start at the directory of this file.
 
@@ -18,8 +18,9 @@ etcd: ["https://ncn-m001:2379", "https://ncn-m002:2379", "https://ncn-m003:2379"
 
 ssh:
   key: /root/.ssh/id_rsa
-  # Needs the keys of all nodes. A rebuild writes the new key of its node there.
-  knownHosts: /root/.ssh/known_hosts
+  # Needs the keys of all nodes. A rebuild writes the new key of its node there. ncnctl init has
+  # copied root's file. Do not name root's file itself: CSM's scripts and health checks empty it.
+  knownHosts: known_hosts
 
 # Kubernetes Secrets, by the name of the credential. This file contains no secret.
 secrets:

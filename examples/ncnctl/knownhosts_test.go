@@ -1,0 +1,106 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+)
+
+func readText(t *testing.T, path string) string {
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// replaceInFile replaces all matches of a pattern, of which there must be one.
+func replaceInFile(t *testing.T, path, pattern, with string) {
+	text := readText(t, path)
+	require.Regexp(t, pattern, text)
+	require.NoError(t, os.WriteFile(path, []byte(regexp.MustCompile(pattern).ReplaceAllString(text, with)), 0o600))
+}
+
+// CSM's Ceph health check empties root's known_hosts, and puts only the storage nodes back
+// (csm-testing 1.5 and 1.6, ceph-service-status.sh).
+func TestKnownHosts(t *testing.T) {
+	for name, start := range map[string]func(*testing.T, lab.Config) *lab.Lab{"lab": startLab, "init": initStockLab} {
+		t.Run(name, func(t *testing.T) {
+			l := start(t, lab.Config{Stock: true})
+			replaceInFile(t, rootKnownHostsOf(l), `.*ncn-[mw].*\n`, "")
+			requireExit(t, l, exitOK, "doctor")
+			requireExit(t, l, exitOK, "rebuild", "ncn-w003", "--dry-run")
+		})
+	}
+}
+
+// A rebuild is no remedy for a refused login. For a host key, the advised commands are one.
+func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
+	advisedCommand := regexp.MustCompile("`(ssh-keyscan [^`]+|ssh-keygen -R [^`]+)`")
+	for name, c := range map[string]struct {
+		pattern, with string
+		repairs       int
+	}{
+		"unknown key": {`.*ncn-w002.*\n`, "", 1},
+		"changed key": {`.*ncn-w001\S+ (.*)\n(.*ncn-w002\S+) .*`, "$2 $1", 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := initStockLab(t, lab.Config{Masters: 1, Workers: 3})
+			file := loadSite(t, l).File.SSH.KnownHosts
+			other := regexp.MustCompile(`.*ncn-w001.*\n`).FindString(readText(t, file))
+			replaceInFile(t, file, c.pattern, c.with)
+			replaceInFile(t, file, `^`, other)
+
+			for _, last := range []string{"--dry-run", "--confirm=ncn-w002"} {
+				code, out, said := runOn(l, "rebuild", "ncn-w002", last)
+				require.NotEqual(t, exitOK, code)
+				require.NotContains(t, out+said, "--unreachable")
+				require.Regexp(t, `next: ncnctl .*doctor`, out+said)
+			}
+			require.Empty(t, l.Cluster().Calls())
+
+			if _, err := exec.LookPath("ssh-keyscan"); err != nil {
+				t.Skip("OpenSSH is not installed")
+			}
+			for range c.repairs {
+				advice := requireExit(t, l, exitFailed, "doctor")
+				command := advisedCommand.FindStringSubmatch(strings.Join(strings.Fields(advice), " "))
+				require.NotNil(t, command, advice)
+				out, err := exec.CommandContext(t.Context(), "sh", "-c", command[1]).CombinedOutput()
+				require.NoError(t, err, "%s: %s", command[1], out)
+			}
+			requireExit(t, l, exitOK, "rebuild", "ncn-w002", "--dry-run")
+		})
+	}
+}
+
+func TestInitCopiesHostKeysOnce(t *testing.T) {
+	dir := t.TempDir()
+	source, siteFile := filepath.Join(dir, "known_hosts"), filepath.Join(dir, "new", "site.yaml")
+	own := filepath.Join(dir, "new", "known_hosts")
+	require.NoError(t, os.WriteFile(source, []byte("first"), 0o600))
+	runInit := func(args ...string) int {
+		var out syncBuffer
+		return run(t.Context(), append([]string{"init"}, args...), strings.NewReader(""), &out, &out, noEnv)
+	}
+
+	require.NotEqual(t, exitOK, runInit("csm", "--site", siteFile, "--known-hosts", source+"-missing"))
+	require.NotEqual(t, exitOK, runInit("slurm", "--site", siteFile, "--known-hosts", source))
+	require.NoFileExists(t, siteFile)
+	require.NotEqual(t, exitOK, runInit("csm", "--site", filepath.Join(dir, "site.yaml"), "--known-hosts", source))
+	require.NoFileExists(t, filepath.Join(dir, "site.yaml"))
+
+	require.Equal(t, exitOK, runInit("csm", "--site", siteFile, "--known-hosts", source))
+	require.Equal(t, "first\n", readText(t, own))
+
+	require.NoError(t, os.Remove(siteFile))
+	require.NoError(t, os.WriteFile(source, []byte("second\n"), 0o600))
+	require.NotEqual(t, exitOK, runInit("csm", "--site", siteFile, "--known-hosts", source))
+	require.Equal(t, exitOK, runInit("csm", "--site", siteFile))
+	require.Equal(t, "first\n", readText(t, own))
+}
