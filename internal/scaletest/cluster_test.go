@@ -24,8 +24,11 @@ type hostCost struct {
 	Commands  float64 // over SSH
 	Records   float64 // and heads, read from the journal
 	NodeLists float64
-	Objects   float64 // Nodes and pods in lists
+	Nodes     float64 // in lists
+	Pods      float64 // in lists
 }
+
+func (c hostCost) objects() float64 { return c.Nodes + c.Pods }
 
 func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 	synctest.Test(t, func(t *testing.T) {
@@ -45,7 +48,8 @@ func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 		require.NoError(t, job.New(j, ncn.Kind(s)).Run(t.Context(), spec))
 		perHost := func(n *atomic.Int64) float64 { return float64(n.Load()*10/int64(workers)) / 10 }
 		cost = hostCost{
-			perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists), perHost(&k.objects),
+			perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists),
+			perHost(&k.nodes), perHost(&k.pods),
 		}
 	})
 	return cost
@@ -56,6 +60,7 @@ func TestRebuildJobIsLinear(t *testing.T) {
 	assert.LessOrEqual(t, many.Records, few.Records*1.25+10, "records read per host, of 60 and of 15 hosts")
 	assert.LessOrEqual(t, many.Commands, few.Commands*1.25, "SSH commands per host")
 	assert.LessOrEqual(t, many.Calls, few.Calls*1.25, "calls per host")
+	assert.LessOrEqual(t, many.Pods, few.Pods*1.25, "pods listed per host")
 	// The scheduler, Nexus and the validation list once each. The gate lists only if the worker
 	// that it asks first is out, which depends on the order of simultaneous runs.
 	assert.Less(t, many.NodeLists, 4.0, "lists of all Nodes per host")
@@ -68,6 +73,8 @@ func TestRebuildOfAThousandWorkers(t *testing.T) {
 	few, many := measureRebuild(t, 100, 10), measureRebuild(t, 1000, 10)
 	t.Logf("per host of 100: %+v", few)
 	t.Logf("per host of 1,000: %+v", many)
+	t.Logf("objects listed per host: %.0f of 100, %.0f of 1,000, ratio %.2f (target: 1.5)",
+		few.objects(), many.objects(), many.objects()/few.objects())
 	require.LessOrEqual(t, many.Calls, few.Calls*1.5)
 }
 

@@ -30,19 +30,19 @@ func (c *countedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecyc
 // countedKube counts the lists of all Nodes, and the Nodes and pods in all lists.
 type countedKube struct {
 	kube.API
-	nodeLists, objects atomic.Int64
+	nodeLists, nodes, pods atomic.Int64
 }
 
 func (c *countedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
 	nodes, err := c.API.Nodes(ctx)
 	c.nodeLists.Add(1)
-	c.objects.Add(int64(len(nodes)))
+	c.nodes.Add(int64(len(nodes)))
 	return nodes, err
 }
 
 func (c *countedKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	list, err := c.API.Pods(ctx, q)
-	c.objects.Add(int64(len(list.Pods)))
+	c.pods.Add(int64(len(list.Pods)))
 	return list, err
 }
 

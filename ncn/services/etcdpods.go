@@ -16,7 +16,8 @@ import (
 const (
 	defaultContainer  = "kubectl.kubernetes.io/default-container"
 	etcdClusterLabel  = "etcd_cluster"
-	etcdDefaultSize   = 3 // size of an EtcdCluster without spec.size
+	statefulPodLabel  = "statefulset.kubernetes.io/pod-name" // set on each pod of a StatefulSet
+	etcdDefaultSize   = 3                                    // size of an EtcdCluster without spec.size
 	servicesNamespace = "services"
 )
 
@@ -39,7 +40,8 @@ func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
 
 // CheckEtcdPods reports whether the etcd clusters that run in pods are complete, and why not:
 //   - every pod with the label app=etcd, or whose default container is "etcd", runs, is ready and
-//     is not being deleted; finished pods are ignored;
+//     is not being deleted; finished pods are ignored. Outside the namespace services, the default
+//     container counts only for pods of StatefulSets;
 //   - every EtcdCluster (etcd.database.coreos.com/v1beta2) called cray-… in the namespace services
 //     has as many such pods, labelled etcd_cluster=<its name>, as its spec.size (default: 3).
 //
@@ -61,7 +63,7 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	if err != nil {
 		return false, "", err
 	}
-	list, err := api.Pods(ctx, kube.PodQuery{}) // all pods, because a query cannot select by annotation
+	pods, err := listPossibleEtcdPods(ctx, api)
 	if err != nil {
 		return false, "", err
 	}
@@ -69,7 +71,7 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	if err != nil {
 		return false, "", err
 	}
-	members := groupEtcdPods(list.Pods)
+	members := groupEtcdPods(pods)
 	var bad []string
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		_, faults := countHealthyEtcdPods(members[name], exempt)
@@ -88,6 +90,28 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 		}
 	}
 	return len(bad) == 0, joinReasons(bad), nil
+}
+
+// listPossibleEtcdPods lists each pod that may be a member once. A query cannot select by
+// annotation, but CSM's annotated members belong to StatefulSets (csm-testing,
+// etcd_health_check.sh).
+func listPossibleEtcdPods(ctx context.Context, api kube.API) ([]kube.Pod, error) {
+	var pods []kube.Pod
+	isListed := map[[2]string]bool{}
+	for _, q := range []kube.PodQuery{{Namespace: servicesNamespace}, {Labels: "app=etcd"}, {Labels: statefulPodLabel}} {
+		list, err := api.Pods(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range list.Pods {
+			isCovered := q.Namespace == "" && p.Namespace == servicesNamespace // by the first list
+			if key := [2]string{p.Namespace, p.Name}; !isCovered && !isListed[key] {
+				isListed[key] = true
+				pods = append(pods, p)
+			}
+		}
+	}
+	return pods, nil
 }
 
 // groupEtcdPods returns the etcd pods by the name of their EtcdCluster, or else by controller.

@@ -52,6 +52,18 @@ func TestEtcdPods(t *testing.T) {
 			p.Phase = kube.Pending
 			s.pods = append(s.pods, p)
 		}, "cray-bss-bitnami-etcd-0 on ncn-w003 is Pending"},
+		"by label, in another namespace": {func(s *workerSite) {
+			p := workerPod("other", "store", "ncn-w003", map[string]string{"app": "etcd"})
+			p.Phase = kube.Pending
+			s.pods = append(s.pods, p)
+		}, "store on ncn-w003 is Pending"},
+		"by annotation, in another namespace": {func(s *workerSite) {
+			p := workerPod("other", "store-0", "ncn-w003",
+				map[string]string{"statefulset.kubernetes.io/pod-name": "store-0"})
+			p.Annotations["kubectl.kubernetes.io/default-container"] = "etcd"
+			p.Phase = kube.Pending
+			s.pods = append(s.pods, p)
+		}, "store-0 on ncn-w003 is Pending"},
 		"a finished job": {func(s *workerSite) {
 			p := workerPod("services", "etcd-defrag", "ncn-w003", map[string]string{"app": "etcd"})
 			p.Phase = kube.Succeeded

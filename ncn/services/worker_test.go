@@ -31,7 +31,6 @@ type workerSite struct {
 	objects map[kube.ObjectQuery][]kube.Object // by group, resource, namespace, name
 	fails   error                              // of every read
 	looks   int                                // at pods
-	onLook  func(n int)                        // before a look, from 1
 	due     []scheduledChange
 
 	component    func() (services.Component, error)
@@ -67,9 +66,6 @@ func (s *workerSite) Nodes(context.Context) ([]kube.Node, error) { return s.node
 func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
 	s.applyDueChanges()
 	s.looks++
-	if s.onLook != nil {
-		s.onLook(s.looks)
-	}
 	var list kube.PodList
 	for _, p := range s.pods {
 		if q.Namespace != "" && p.Namespace != q.Namespace || q.Node != "" && p.Node != q.Node {
@@ -77,7 +73,11 @@ func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, err
 		}
 		switch q.Labels {
 		case "":
-		case "application=spilo", "app=nexus":
+		case "statefulset.kubernetes.io/pod-name":
+			if p.Labels[q.Labels] == "" {
+				continue
+			}
+		case "application=spilo", "app=nexus", "app=etcd":
 			if key, value, _ := strings.Cut(q.Labels, "="); p.Labels[key] != value {
 				continue
 			}
@@ -461,11 +461,7 @@ func TestRebuildWaitIsVisible(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := newWorkerSite()
 		s.findPod("cray-bos-etcd-1").Phase = kube.Pending
-		s.onLook = func(n int) {
-			if n == 4 {
-				s.findPod("cray-bos-etcd-1").Phase = kube.Running
-			}
-		}
+		s.scheduleChange(12*time.Second, func() { s.findPod("cray-bos-etcd-1").Phase = kube.Running })
 		var told []string
 		plan := &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: []lifecycle.Step{{
 			ID: "pre", Summary: "check", Effect: lifecycle.Idempotent,
