@@ -142,6 +142,7 @@ bench:
 	$(GO) test -count=1 -v -run 'TestCost|TestTenThousand' ./crus | grep -E 'makespan|heap'
 	$(GO) test -run '^$$' -bench . -benchtime 1s ./journal ./internal/scaletest
 	cd examples && $(GO) test -p 1 -run '^$$' -bench AgedJournal -benchtime 20x ./server ./ncnctl
+	$(GO) test -count=1 -v -run TestUpgradeOf26Nodes ./internal/scaletest | grep -E 'own time|FAIL|panic'
 	$(GO) test -count=1 -v -run TestRebuildOfAThousandWorkers ./internal/scaletest -timeout 60m -scale.large | grep -E 'per host|FAIL|panic'
 
 ## fuzz: every fuzz target for a while (FUZZTIME=30s)

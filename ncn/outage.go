@@ -69,6 +69,14 @@ func (n nodeComponents) checkStillOff(ctx context.Context) error {
 	return err
 }
 
+// awaitBoot waits for the boot that the run has started. The minimum uptime counts from there.
+func (n nodeComponents) awaitBoot(r *runbook) {
+	steps := n.restart.WaitForBootSteps()
+	last := len(steps) - 1
+	steps[last] = r.uptime.StartAfter(steps[last], n.outage)
+	r.addSteps(steps...)
+}
+
 // waitConfigured waits for CFS, if the site has it. CSM does not wait for a rebuilt storage node
 // of 1.2.
 func (n nodeComponents) waitConfigured(r *runbook) {
@@ -96,7 +104,7 @@ func (n nodeComponents) phaseBooted(r *runbook) {
 // prove adds every check for the return to service.
 func (n nodeComponents) prove(r *runbook) {
 	n.addGossTests(r)
-	r.addProofs(n.outage.WaitBackInServiceStep())
+	r.addProofs(n.outage.WaitBackInServiceStep(&r.uptime))
 	r.checkBefore(Return)
 }
 

@@ -180,7 +180,7 @@ func (n nodeComponents) awaitNetworkBoot(r *runbook) {
 	installs := r.isUnderPermit
 	r.isUnderPermit = false
 	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	n.awaitBoot(r)
 	if installs {
 		r.addHarmlessSteps(r.guard.SpendStep())
 	}

@@ -182,7 +182,7 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 		r.addSteps(n.restart.SetPXEAndPowerOnStep(s.mayBoot))
 		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
-	r.addSteps(n.restart.WaitForBootSteps()...)
+	n.awaitBoot(r)
 	n.waitConfigured(r)
 	n.phaseBooted(r)
 	s.proveAndReturn(r)
@@ -217,7 +217,7 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 		r.deferDryRunChecks()
-		r.addSteps(n.restart.WaitForBootSteps()...)
+		n.awaitBoot(r)
 		s.returnUnlessInstalled(r)
 		return
 	}
@@ -226,7 +226,7 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 		r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
-		r.addSteps(n.restart.WaitForBootSteps()...)
+		n.awaitBoot(r)
 		s.returnUnlessInstalled(r)
 		r.addFinally(n.bmc.ClearBootOverrideStep())
 		return

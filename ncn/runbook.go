@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -26,6 +27,8 @@ type runbook struct {
 	changes []change // since the drain
 	proofs  []string // IDs of the checks for the return
 	guards  []int    // indexes of the checks that wait for the step which they guard
+
+	uptime gate.Uptime // since the run's boot, or a later action
 
 	placed, absent []string // phases and moments
 	returnsLater   bool     // see leaveReturnToLaterVerb
@@ -182,7 +185,7 @@ func (r *runbook) phase(phase Phase, gate step.Check, afterEach func(action stri
 		if gate != nil {
 			steps = withGate(steps, gate)
 		}
-		r.addSteps(steps...)
+		r.addSteps(r.uptime.RestartAfter(steps)...)
 		if len(steps) > 0 && afterEach != nil {
 			r.addSteps(afterEach(a.Name)...)
 		}

@@ -119,7 +119,8 @@ type Site struct {
 	LocalNode string
 
 	// SettleTime is the time that a machine needs to change its state. A node stays off for this
-	// time, and counts as back only after it has stayed up for 6 times as long. Default: 5 s.
+	// time, and counts as back only after it has stayed up for 6 times as long since its
+	// boot, and since the last action. Default: 5 s.
 	// PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
 	SettleTime, PollInterval time.Duration
 

@@ -31,11 +31,11 @@ func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, time
 	})
 }
 
-// WaitBackInService waits until IsBack holds by evidence that is newer than the call: the node has
-// stayed on one boot, and its kubelet has sent another heartbeat. No clocks of two machines are
+// WaitBackInService waits until IsBack holds, the node has stayed on one boot for MinUptime, and
+// its kubelet has sent a heartbeat that is newer than the call. No clocks of two machines are
 // compared.
-func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
-	var boot bootWatch
+func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up *Uptime, timeout time.Duration) error {
+	boot := up.take(ctx)
 	return c.WaitUntilUnblocked(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
 		m, err := boot.observeBoot(ctx, c, node)
 		if err == nil && node.Role != lifecycle.Storage {

@@ -205,13 +205,13 @@ func (o Outage) ReleaseRoleLockStep() lifecycle.Step {
 }
 
 // WaitBackInServiceStep waits for new evidence that the node works (I17).
-func (o Outage) WaitBackInServiceStep() lifecycle.Step {
+func (o Outage) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
 	o.Cluster.Interruptible = true
 	return lifecycle.Step{
 		ID: "wait-healthy", Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
 		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
 		Help:    "The node stays cordoned. Repair it, then continue the job.",
-		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, o.BackTimeout) },
+		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, up, o.BackTimeout) },
 	}
 }
 
