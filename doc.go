@@ -5,15 +5,13 @@
 // [Command], [Event] and [Secret].
 //
 //	site := &ncn.Site{
-//		Inventory: csm.NewInventory(csm.Config{Gateway: gw, Tokens: tokens}),
-//		Exec:      sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_ed25519", KnownHosts: "/root/.ssh/known_hosts"}),
-//		Power:     ipmi.New(ipmi.Config{Credentials: secrets}),
-//		BSS:       bss.New(bss.Config{URL: gw + "/apis/bss", Tokens: tokens}),
-//		IMS:       csm.NewIMS(csm.Config{Gateway: gw, Tokens: tokens}),
-//		Kube:      kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
-//		Backups:   dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
-//		Journal:   journal.NewDir("/var/lib/lifecycle/journal"),
+//		Exec:    sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/etc/lifecycle/known_hosts"}),
+//		Power:   ipmi.New(ipmi.Config{Credentials: secrets}),
+//		Kube:    kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
+//		Backups: dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
+//		Journal: journal.NewDir("/var/lib/lifecycle/journal"),
 //	}
+//	csm.Configure(site, csm.NewServices(csm.Config{Gateway: gw, Tokens: tokens}))
 //	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)
 //	// After a crash at any point, the same call continues the job. No destructive step is repeated.
 //
@@ -50,11 +48,9 @@
 //	    slurm/ bos/ hsm/   Slurm; boots through BOS; groups of HSM
 //	    direct/            boots through BMCs, for sites without BOS
 //	ncn/        operations on management nodes (wipe, reboot, rebuild): one procedure, with a site's actions and checks
-//	    services/   checks of the cluster's services around the rebuild of a worker
 //	    internal/   the gates, and the steps by subject: disk, boot, ceph, controlplane, files, permit, …
 //	    sshrun/     runs commands on nodes
-//	    csm/        the site's HTTP services: SLS inventory, CFS, CPS, goss, HSM locks, tokens; credentials in a file, in SCSD,
-//	                in Vault
+//	    csm/        HPE's CSM as an installer and a platform: its actions, checks and tests; its inventory, locks and secrets
 //	maintenance/ maintenance sessions, in Fenix's words, translated to an ncn.Spec; downloads
 //	bootsrv/    http.Handler for nodes that boot: kickstart, ZTP, Ignition, installers, client packages
 //	    ignconf/ rpmtar/        Ignition and Butane checked and translated; rpm packages as tar
@@ -74,9 +70,9 @@
 //	internal/   plumbing; itest (real software), vmtest (a virtual node) and bench (peers) are modules of their own
 //
 // Dependencies: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power,
-// bss, backup, kube, etcd} <- ncn <- maintenance; lifecycle <- bootsrv; fakes imports the
-// first-level packages, and nothing imports fakes. Only packages at the second level depend on a
-// protocol or a vendor.
+// backup, kube, etcd} <- ncn <- maintenance; {bss, ncn} <- ncn/csm; lifecycle <- {bss, bootsrv};
+// fakes imports the first-level packages, and nothing imports fakes. Only packages at the second
+// level depend on a protocol or a vendor.
 //
 // # Guarantees
 //

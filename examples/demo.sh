@@ -173,7 +173,7 @@ boot flags written|"what":"boot option written"
 boot flags read back|"what":"boot option read"
 commands over SSH|"what":"exec"
 writes of boot parameters|"method":"PATCH","path":"/apis/bss/
-images pulled on workers|"command":"ncn.pull-image","exit":{"status":0
+images pulled on workers|"command":"csm.pull-image","exit":{"status":0
 nodes cordoned|"unschedulable":true
 eviction requests|"what":"create pods/eviction"
 nodes removed from Kubernetes|"what":"delete nodes"

@@ -13,15 +13,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
-// The fake command line of Ceph answers as Ceph 16.2.15 did: testdata/ceph.txt was recorded by
+// The fake command line of Ceph answers as Ceph 16.2.15 did: testdata/ceph*.txt were recorded by
 // TestRecordCeph of internal/itest.
 func TestCephAnswersAsRecorded(t *testing.T) {
-	record, err := os.ReadFile("testdata/ceph.txt")
+	requireCephAnswers(t, "testdata/ceph.txt", 4)
+	requireCephAnswers(t, "testdata/ceph-dead-host.txt", 3)
+}
+
+func requireCephAnswers(t *testing.T, file string, hosts int) {
+	record, err := os.ReadFile(file)
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Storage: 4})
+		w := fakes.New(fakes.Layout{Storage: hosts})
 		require.NoError(t, authorizeCeph(w))
 		asked, command, want := 0, "", ""
 		for line := range strings.Lines(string(record)) {
@@ -43,6 +49,9 @@ func TestCephAnswersAsRecorded(t *testing.T) {
 				require.Equal(t, line, fmt.Sprintf("exit %d\n", status), "%s: %s", command, got)
 				if strings.HasSuffix(command, "--format json") {
 					requireJSONSubset(t, decodeJSON(t, want), decodeJSON(t, got), command)
+					for _, state := range groupStatePattern.FindAllString(got, -1) {
+						require.Contains(t, want, state, command)
+					}
 				} else {
 					require.Equal(t, normalizeCephOutput(want), normalizeCephOutput(got), command)
 				}
@@ -50,7 +59,7 @@ func TestCephAnswersAsRecorded(t *testing.T) {
 				want += line
 			}
 		}
-		require.Greater(t, asked, 50)
+		require.Greater(t, asked, 15)
 	})
 }
 
@@ -70,12 +79,26 @@ func changeCeph(t *testing.T, w *fakes.Cluster, change []string) {
 		w.Machine(change[1]).SetServiceEnabled("ceph.target", false)
 	case "up":
 		w.Machine(change[1]).SetServiceEnabled("ceph.target", true)
+	case "write", "undersized": // the fake always has objects, and notices a failure at once
+	case "renew":
+		m := w.Machine(change[1])
+		m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+			for _, d := range disks[2:] {
+				d.Children, d.Signature = nil, ""
+			}
+			return disks
+		})
+		m.SetServiceEnabled("ceph.target", true)
+		w.RunCeph("orch", "host", "add", m.Name())
+		time.Sleep(time.Hour)
 	case "moved":
 		time.Sleep(time.Hour)
 	default:
 		t.Fatalf("unknown change %q", change)
 	}
 }
+
+var groupStatePattern = regexp.MustCompile(`"state":"[^"]*"`)
 
 // volatilePatterns are what differs between two clusters that are in the same state.
 var volatilePatterns = []struct {
@@ -108,6 +131,7 @@ func normalizeCephOutput(answer string) string {
 
 func decodeJSON(t *testing.T, text string) (v any) {
 	t.Helper()
+	text, _, _ = strings.Cut(text, "\nstderr: ")
 	require.NoError(t, json.Unmarshal([]byte(text), &v), text)
 	return v
 }

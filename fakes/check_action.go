@@ -157,6 +157,8 @@ func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(n
 		switch {
 		case e.Phase == ncn.BeforeJob:
 			candidates = c.loadNodeRuns(rollout.BeforeJob)
+		case e.Before == ncn.Planning, e.Phase == ncn.Upgraded: // no step in the run of a node
+			continue
 		case e.Phase == ncn.AfterJob, len(e.Roles) > 0 && !slices.Contains(e.Roles, m.node.Role), !isDue(run, e):
 			continue
 		case e.Phase == "": // the result of a check is not valid for a later run

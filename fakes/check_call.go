@@ -14,13 +14,15 @@ import (
 func (c *Cluster) checkWriteInvariants(call Call) {
 	m := c.machines[call.Host]
 	if call.Op == Exec && slices.Contains([]string{
-		pullImageCommand, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd",
-		"ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring",
+		pullImageCommand, scontrolUpdate, "csm.promote", "csm.renew-join", "csm.spire-join",
+		"ncn.ceph-noout", "ncn.ceph-osd", "csm.iscsi-change",
+		"ncn.ceph-return", "csm.release-script", "csm.ceph-monitoring",
 	}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}
 	isSitesOwn := strings.HasPrefix(call.Name, "action.") && call.By.Run != "" && call.By.Target != call.Host
-	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "ncn.docs" && call.By.Step == "first-master" {
+	isForPromotion := call.By.Step == "first-master" || strings.HasPrefix(call.By.Step, "join-command")
+	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "csm.docs" && isForPromotion {
 		m = nil // these commands do not run on the run's node either
 	}
 	if m != nil {

@@ -210,11 +210,26 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 	}
 }
 
-// checkNoOSDDataLost checks the OSDs of a node after a boot that erased the node's disks.
+// checkNoOSDDataLost checks the OSDs of a node after a boot that erased the node's disks. Their
+// data must have moved, unless the data cannot move, other nodes have them, and an open run has
+// consent for the loss.
 func (c *Cluster) checkNoOSDDataLost(node string) {
+	if c.ceph.AreLostOSDsRedundant(node) && slices.ContainsFunc(c.loadRuns(node), givesUpOSDs) {
+		return
+	}
 	for _, id := range c.ceph.OSDsOf(node) {
 		if !c.ceph.IsOSDDataMoved(id) {
 			c.addViolation("I3", "a boot of %s destroyed osd.%d, which had the only copy of its data", node, id)
 		}
 	}
+}
+
+// givesUpOSDs reports whether a run is open, and may destroy the OSDs of its node.
+func givesUpOSDs(run runRecords) bool {
+	var args struct {
+		DestroyOSDs []string `json:"destroyOSDs"`
+	}
+	plan := run.records[0].Plan
+	return run.State == lifecycle.StateOpen && plan != nil && json.Unmarshal(plan.Args, &args) == nil &&
+		len(args.DestroyOSDs) > 0
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // Layout configures the nodes and the times of a cluster. The zero Layout has no nodes.
@@ -85,6 +85,9 @@ type Cluster struct {
 	mayStayArmed       map[string]bool             // nodes that may stay armed
 	refusedImages      map[string]bool             // images that no registry has
 	cps                cpsState
+	iscsiTargets       []*Machine
+	unprojectedImages  int                     // of lunCount
+	iscsiClients       map[string]*ISCSIClient // by xname; nil without iSCSI
 	goss               gossState
 
 	unbootable     []string                        // paths in S3 of the images that do not boot
@@ -137,10 +140,8 @@ func New(layout Layout) *Cluster {
 		outages:       map[string]lifecycle.Outage{},
 		mayStayArmed:  map[string]bool{},
 		refusedImages: map[string]bool{},
-		cps:           cpsState{removed: layout.Release >= CSM17, pods: map[string]*services.Projector{}},
-		goss: gossState{
-			failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{},
-		},
+		cps:           cpsState{removed: layout.Release >= CSM17, pods: map[string]*csm.Projector{}},
+		goss:          gossState{failing: map[string]map[string]bool{}},
 
 		bootImages:     defaultBootImages(),
 		configurations: []string{firstConfiguration},
@@ -185,6 +186,7 @@ func New(layout Layout) *Cluster {
 		c.addMachine(n)
 	}
 	c.seedGlobalBootData(nodes)
+	c.initJoinCommand()
 	c.initEtcd()
 	c.initCompute()
 	c.initKubernetes()
@@ -310,21 +312,24 @@ func (c *Cluster) Node(ctx context.Context, name string) (lifecycle.Node, error)
 
 // Site returns the cluster as an [ncn.Site] with all transports. The journal is [Cluster.Journal].
 func (c *Cluster) Site() *ncn.Site {
-	return &ncn.Site{
+	site := &ncn.Site{
 		Inventory: c,
 		Exec:      c.Exec(),
 		Power:     c.Power(),
-		BSS:       c.BSS(),
 		Kube:      c.Kube(),
 		Etcd:      c.Etcd(),
-		CFS:       c.CFS(),
-		IMS:       c,
-		CPS:       c.CPS(),
-		Goss:      c.Goss(),
 		Backups:   c.Backups(),
 		Journal:   c.Journal(),
 		Actor:     "test",
 	}
+	csm.Configure(site, c.CSM())
+	return site
+}
+
+// CSM returns the cluster's services. To replace one of them in a site, change the result, and pass
+// it to [csm.Configure].
+func (c *Cluster) CSM() csm.Services {
+	return csm.Services{BSS: c.BSS(), CFS: c.CFS(), CPS: c.CPS(), IMS: c, HSM: c}
 }
 
 // MachineAtAddress returns the machine that answers at the address of the node name, or nil. This

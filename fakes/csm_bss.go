@@ -136,7 +136,7 @@ func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
 		return
 	}
 	global := membss.BootParams{Params: "metal.no-wipe=1", CloudInit: membss.CloudInit{
-		MetaData: map[string]any{"first-master-hostname": first, "host_records": records, "wipe-ceph-osds": "no"},
+		MetaData: map[string]any{"first-master-hostname": first, "host_records": records, "wipe-ceph-osds": "yes"},
 	}}
 	if c.Release() >= CSM17 {
 		global.CloudInit.MetaData["k8s-primary-cni"] = "cilium"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // CFSRead is a read of the configuration service. Call.Host is the node, and Call.Name its xname.
@@ -24,34 +24,37 @@ const (
 
 // cfsComponent is CFS's record of a node.
 type cfsComponent struct {
-	now, before          services.Component
-	configuredGeneration int // the generation of the operating system that is completely configured
+	now, before csm.Component
+	changes     int
 }
 
-func (c *cfsComponent) setState(now services.Component) { c.before, c.now = c.now, now }
+func (c *cfsComponent) setState(now csm.Component) {
+	c.before, c.now = c.now, now
+	c.changes++
+}
 
 // addCFSComponent adds a configured node to CFS.
 func (c *Cluster) addCFSComponent(m *Machine) {
 	c.components[m.node.XName] = &cfsComponent{
-		now: services.Component{
-			Status: services.FullyConfigured, Enabled: true, Desired: firstConfiguration,
+		now: csm.Component{
+			Status: csm.FullyConfigured, Enabled: true, Desired: firstConfiguration,
 		},
-		configuredGeneration: m.generation,
 	}
 }
 
 // CFS returns the cluster's configuration service, safe for concurrent use.
 //
-// An installation disables the node's component, which keeps its status. 5 s after the end of
-// cloud-init, the node's state reporter enables the component with the status pending. 60 s later,
-// the status is configured. Without a desired configuration, the status is unconfigured instead.
-func (c *Cluster) CFS() services.Configuration { return cfsClient{c} }
+// A boot or an installation changes nothing in CFS. 5 s after the end of each boot, the node's
+// state reporter enables the component with the status pending. 60 s later, the status is
+// configured. Without a desired configuration, the status is unconfigured instead. Sources:
+// cfs-state-reporter, components/state.py; config-framework-service, controllers/components.py.
+func (c *Cluster) CFS() csm.Configuration { return cfsClient{c} }
 
 type cfsClient struct{ c *Cluster }
 
-// Component implements [services.Configuration].
-func (f cfsClient) Component(ctx context.Context, xname string) (services.Component, error) {
-	var found services.Component
+// Component implements [csm.Configuration].
+func (f cfsClient) Component(ctx context.Context, xname string) (csm.Component, error) {
+	var found csm.Component
 	host := f.c.nodeNameOfXName(xname)
 	err := f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
 		comp := f.c.components[xname]
@@ -66,7 +69,7 @@ func (f cfsClient) Component(ctx context.Context, xname string) (services.Compon
 	return found, err
 }
 
-// CheckConfiguration implements [services.Configuration].
+// CheckConfiguration implements [csm.Configuration].
 func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	return f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
 		if !slices.Contains(f.c.configurations, name) {
@@ -76,7 +79,7 @@ func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	})
 }
 
-// SetDesired implements [services.Configuration]. Like CFS, it accepts an unknown configuration.
+// SetDesired implements [csm.Configuration]. Like CFS, it accepts an unknown configuration.
 func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	host := f.c.nodeNameOfXName(xname)
 	return f.c.runCallUnderLock(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true},
@@ -85,11 +88,13 @@ func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled b
 			if comp == nil {
 				return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
 			}
-			comp.setState(services.Component{Status: services.Configuring, Desired: name, Enabled: enabled})
-			comp.configuredGeneration = 0 // the next boot configures the node
-			if m := f.c.byXName[xname]; enabled && m != nil {
-				// CFS's batcher starts a session for each enabled component that is pending
-				m.scheduleCFSConfiguration()
+			status := comp.now.Status
+			if name != comp.now.Desired || status == csm.FailedConfig { // the patch clears the error count
+				status = csm.Configuring
+			}
+			comp.setState(csm.Component{Status: status, Desired: name, Enabled: enabled})
+			if m := f.c.byXName[xname]; m != nil {
+				m.startCFSSession()
 			}
 			return nil
 		})
@@ -104,8 +109,8 @@ func (c *Cluster) AddCFSConfiguration(name string) {
 
 // CFSComponents returns all components by xname, for HTTP servers. Each call is one [CFSRead]
 // without a host.
-func (c *Cluster) CFSComponents(ctx context.Context) (map[string]services.Component, error) {
-	all := map[string]services.Component{}
+func (c *Cluster) CFSComponents(ctx context.Context) (map[string]csm.Component, error) {
+	all := map[string]csm.Component{}
 	err := c.runCallUnderLock(ctx, Call{Op: CFSRead}, func(*Call) error {
 		for xname, comp := range c.components {
 			all[xname] = comp.now
@@ -115,8 +120,8 @@ func (c *Cluster) CFSComponents(ctx context.Context) (map[string]services.Compon
 	return all, err
 }
 
-// SetCFSComponent sets or adds a node's component, until the next installation of the node.
-func (c *Cluster) SetCFSComponent(xname string, now services.Component) {
+// SetCFSComponent sets or adds a node's component, until the next boot of the node.
+func (c *Cluster) SetCFSComponent(xname string, now csm.Component) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -126,9 +131,6 @@ func (c *Cluster) SetCFSComponent(xname string, now services.Component) {
 		c.components[xname] = comp
 	}
 	comp.setState(now)
-	if m := c.byXName[xname]; m != nil {
-		comp.configuredGeneration = m.generation
-	}
 }
 
 // nodeNameOfXName returns the name of the node with that xname, or "".
@@ -141,37 +143,39 @@ func (c *Cluster) nodeNameOfXName(xname string) string {
 	return ""
 }
 
-// disableCFSComponent disables a node's component at an installation, until the new system is up.
-func (m *Machine) disableCFSComponent() {
-	comp := m.c.components[m.node.XName]
-	now := comp.now
-	now.Enabled = false
-	comp.setState(now)
-}
-
-// scheduleCFSConfiguration simulates the node's state reporter, which cloud-init starts.
-func (m *Machine) scheduleCFSConfiguration() {
-	comp := m.c.components[m.node.XName]
-	boot, generation := m.boots, m.generation
-	stands := func() bool { return boot == m.boots && comp.configuredGeneration != generation }
-	if !stands() {
+// startStateReporter simulates cfs-state-reporter, which each boot starts. On a new storage node,
+// the reporter gets its token only after the node has joined Spire.
+func (m *Machine) startStateReporter() {
+	comp, boot := m.c.components[m.node.XName], m.boots
+	if comp == nil || boot == 0 { // a new cluster is configured
 		return
 	}
-	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(reportDelay), func() {
-		if !stands() {
-			return
-		}
-		now := services.Component{Status: services.Configuring, Enabled: true, Desired: comp.now.Desired}
-		if now.Desired == "" {
-			now.Status, comp.configuredGeneration = services.Unconfigured, generation
-		}
-		comp.setState(now)
-		m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(configureTime), func() {
-			if stands() {
-				now.Status, comp.configuredGeneration = services.FullyConfigured, generation
-				m.configureDVSAndISCSI()
-				comp.setState(now)
+	m.retryUntil(func() bool { return !m.disabled[spireUnit] }, func() {
+		m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(reportDelay), func() {
+			if boot != m.boots {
+				return
 			}
+			now := csm.Component{Status: csm.Configuring, Enabled: true, Desired: comp.now.Desired}
+			if now.Desired == "" {
+				now.Status = csm.Unconfigured
+			}
+			comp.setState(now)
+			m.startCFSSession()
 		})
+	})
+}
+
+// startCFSSession simulates CFS's batcher, which configures each enabled component that is pending.
+func (m *Machine) startCFSSession() {
+	comp, boot := m.c.components[m.node.XName], m.boots
+	if !comp.now.Enabled || comp.now.Status != csm.Configuring {
+		return
+	}
+	changes := comp.changes
+	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(configureTime), func() {
+		if boot == m.boots && changes == comp.changes {
+			m.configureDVSAndISCSI()
+			comp.setState(csm.Component{Status: csm.FullyConfigured, Enabled: true, Desired: comp.now.Desired})
+		}
 	})
 }

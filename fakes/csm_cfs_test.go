@@ -9,11 +9,11 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-func getCFSComponent(t *testing.T, w *fakes.Cluster, node string) services.Component {
+func getCFSComponent(t *testing.T, w *fakes.Cluster, node string) csm.Component {
 	t.Helper()
 	comp, err := w.CFS().Component(t.Context(), w.Machine(node).XName())
 	require.NoError(t, err)
@@ -22,23 +22,21 @@ func getCFSComponent(t *testing.T, w *fakes.Cluster, node string) services.Compo
 
 const desired = "management-23.11"
 
-var configured = services.Component{Status: services.FullyConfigured, Enabled: true, Desired: desired}
+var configured = csm.Component{Status: csm.FullyConfigured, Enabled: true, Desired: desired}
 
 // TestConfigurationAfterAnInstallation follows a component from one installation of its node to the
 // end of the next.
 func TestConfigurationAfterAnInstallation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fastLayout)
-		pending := services.Component{Status: services.Configuring, Enabled: true, Desired: desired}
+		pending := csm.Component{Status: csm.Configuring, Enabled: true, Desired: desired}
 		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
 
 		reinstallNode(t, w, "ncn-w001")
-		old := services.Component{Status: services.FullyConfigured, Enabled: false, Desired: desired}
-		require.Equal(t, old, getCFSComponent(t, w, "ncn-w001"),
-			"what CFS knew of the old system is no news of the new one")
+		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"), "the status of the old system stays")
 		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w002"))
 		time.Sleep(5*time.Second - time.Millisecond)
-		require.Equal(t, old, getCFSComponent(t, w, "ncn-w001"))
+		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
 		time.Sleep(time.Millisecond)
 		require.Equal(t, pending, getCFSComponent(t, w, "ncn-w001"))
 		time.Sleep(60*time.Second - time.Millisecond)
@@ -46,12 +44,12 @@ func TestConfigurationAfterAnInstallation(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
 
-		sendPowerAction(t, w, "ncn-w001", power.ActionOff) // a boot from its disks changes nothing
+		sendPowerAction(t, w, "ncn-w001", power.ActionOff) // the reporter runs at each boot
 		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
-		for range 12 {
-			time.Sleep(10 * time.Second)
-			require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
-		}
+		time.Sleep(10*time.Second + 5*time.Second) // the boot from its disks, and the report
+		require.Equal(t, pending, getCFSComponent(t, w, "ncn-w001"))
+		time.Sleep(60 * time.Second)
+		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
 	})
 }
 
@@ -64,11 +62,11 @@ func TestConfigurationIsInterrupted(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		sendPowerAction(t, w, "ncn-w001", power.ActionOff)
 		time.Sleep(time.Hour)
-		require.Equal(t, services.Configuring, getCFSComponent(t, w, "ncn-w001").Status,
+		require.Equal(t, csm.Configuring, getCFSComponent(t, w, "ncn-w001").Status,
 			"nobody configures a node that is off")
 		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(10*time.Second + 5*time.Second) // from its disks, and the report
-		require.Equal(t, services.Configuring, getCFSComponent(t, w, "ncn-w001").Status)
+		require.Equal(t, csm.Configuring, getCFSComponent(t, w, "ncn-w001").Status)
 		time.Sleep(60 * time.Second)
 		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
 	})
@@ -78,7 +76,7 @@ func TestSetComponent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fastLayout)
 		xname := w.Machine("ncn-w001").XName()
-		failed := services.Component{Status: services.FailedConfig, Enabled: true, Desired: desired, Errors: 3}
+		failed := csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: desired, Errors: 3}
 		reinstallNode(t, w, "ncn-w001")
 		time.Sleep(6 * time.Second)
 		w.SetCFSComponent(xname, failed)
@@ -88,10 +86,10 @@ func TestSetComponent(t *testing.T) {
 		time.Sleep(time.Hour)
 		require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"), "until the next installation")
 
-		w.SetCFSComponent(xname, services.Component{Status: services.Unconfigured})
+		w.SetCFSComponent(xname, csm.Component{Status: csm.Unconfigured})
 		reinstallNode(t, w, "ncn-w001")
 		time.Sleep(time.Hour)
-		require.Equal(t, services.Component{Status: services.Unconfigured, Enabled: true},
+		require.Equal(t, csm.Component{Status: csm.Unconfigured, Enabled: true},
 			getCFSComponent(t, w, "ncn-w001"), "nothing is desired")
 
 		_, err := w.CFS().Component(t.Context(), "x1000c0s0b0n0")
@@ -109,9 +107,9 @@ func TestConfigurationFaults(t *testing.T) {
 	require.Equal(t, configured, getCFSComponent(t, w, "ncn-w002"))
 	_, err := w.CFS().Component(t.Context(), w.Machine("ncn-w001").XName())
 	require.ErrorIs(t, err, lifecycle.Denied)
-	w.SetCFSComponent(w.Machine("ncn-w001").XName(), services.Component{Status: services.Configuring})
+	w.SetCFSComponent(w.Machine("ncn-w001").XName(), csm.Component{Status: csm.Configuring})
 	w.ServeStale(fakes.CFSRead.On("ncn-w001"))
 	require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
-	require.Equal(t, services.Configuring, getCFSComponent(t, w, "ncn-w001").Status)
+	require.Equal(t, csm.Configuring, getCFSComponent(t, w, "ncn-w001").Status)
 	require.Empty(t, w.Calls(), "to look changes nothing")
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // Operations on the projection service. Call.Host is the node if there is exactly one.
@@ -30,8 +30,8 @@ const (
 // cpsState is the state of the content projection service.
 type cpsState struct {
 	removed bool
-	pods    map[string]*services.Projector // by node name
-	started int                            // number of projectors so far, for their names
+	pods    map[string]*csm.Projector // by node name
+	started int                       // number of projectors so far, for their names
 }
 
 // addInitialCPSPod adds a projector on the first worker of a new cluster.
@@ -47,9 +47,9 @@ func (c *Cluster) addInitialCPSPod() {
 	}
 }
 
-func (p *cpsState) addPod(node, state string) *services.Projector {
+func (p *cpsState) addPod(node, state string) *csm.Projector {
 	p.started++
-	pod := &services.Projector{Node: node, Pod: "cray-cps-cm-pm-" + stableid.PodSuffix(node, p.started), State: state}
+	pod := &csm.Projector{Node: node, Pod: "cray-cps-cm-pm-" + stableid.PodSuffix(node, p.started), State: state}
 	p.pods[node] = pod
 	return pod
 }
@@ -60,24 +60,24 @@ func (p *cpsState) addPod(node, state string) *services.Projector {
 // is not restarted automatically. A new projector is running after 10 s, or 10 s after the end of
 // cloud-init if the node is not up yet. From [CSM17] on, the service is not installed, and every
 // call is NotFound.
-func (c *Cluster) CPS() services.Projection { return cpsClient{c} }
+func (c *Cluster) CPS() csm.Projection { return cpsClient{c} }
 
 type cpsClient struct{ c *Cluster }
 
-// Projectors implements [services.Projection].
-func (f cpsClient) Projectors(ctx context.Context, nodes ...string) ([]services.Projector, error) {
+// Projectors implements [csm.Projection].
+func (f cpsClient) Projectors(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
 	all, err := f.c.ListCPSWorkers(ctx, nodes...)
-	return slices.DeleteFunc(all, func(p services.Projector) bool { return p.Pod == NoPod }), err
+	return slices.DeleteFunc(all, func(p csm.Projector) bool { return p.Pod == NoPod }), err
 }
 
 // ListCPSWorkers returns CPS's list of workers, for HTTP servers: all workers, or the given nodes.
 // The Pod of a worker without a projector is [NoPod]. Each call is one [CPSRead].
-func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]services.Projector, error) {
+func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
 	call := Call{Op: CPSRead}
 	if len(nodes) == 1 {
 		call.Host = nodes[0]
 	}
-	var all []services.Projector
+	var all []csm.Projector
 	err := c.runCallUnderLock(ctx, call, func(call *Call) error {
 		if c.cps.removed {
 			return cpsMissingError(call.Host)
@@ -86,7 +86,7 @@ func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]servic
 			if m.node.Role != lifecycle.Worker || len(nodes) > 0 && !slices.Contains(nodes, m.node.Name) {
 				continue
 			}
-			p := services.Projector{Node: m.node.Name, Pod: NoPod}
+			p := csm.Projector{Node: m.node.Name, Pod: NoPod}
 			if pod := c.cps.pods[m.node.Name]; pod != nil {
 				p = *pod
 			}
@@ -97,7 +97,7 @@ func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]servic
 	return all, err
 }
 
-// Project implements [services.Projection].
+// Project implements [csm.Projection].
 func (f cpsClient) Project(ctx context.Context, node string) error {
 	c := f.c
 	return c.runCallUnderLock(ctx, Call{Op: CPSDeploy, Host: node, Writes: true}, func(*Call) error {

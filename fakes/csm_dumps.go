@@ -32,6 +32,7 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
 	c.bss.LoadDump(dump)
+	c.initJoinCommand() // the dump may name another first master
 	c.initEtcd()
 	for _, m := range c.machines {
 		if loaded := slices.ContainsFunc(dump, func(p membss.BootParams) bool {

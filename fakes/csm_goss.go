@@ -1,7 +1,6 @@
 package fakes
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,17 +10,11 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn"
 )
-
-// GossRead is a request to a node's goss-servers. Call.Host is the node, and Call.Name the suite.
-const GossRead Op = "goss.read"
 
 // gossState has the state of the nodes' health checks.
 type gossState struct {
 	failing  map[string]map[string]bool // node -> title
-	forever  map[string]bool            // nodes whose servers cache their answers for ever
-	kept     map[string]gossRun         // node/suite -> the last answer
 	password lifecycle.Secret           // required by the test of the switches
 }
 
@@ -29,7 +22,6 @@ type gossState struct {
 type gossRun struct {
 	text   []byte
 	status int
-	boot   string
 }
 
 // gossSuiteTests returns the tests of a suite (Cray-HPE/csm-testing). The upgrade suites have the
@@ -39,12 +31,12 @@ func gossSuiteTests(suite string) []string {
 	case "ncn-upgrade-tests-master":
 		return []string{
 			"nodes-ready", "etcd-service", "etcd-members", "nexus-can-pull", "keycloak-healthy", "mounts-etcdlvm",
-			"nodes-have-running-pods", "clock-skew",
+			"nodes-have-running-pods", "clock-skew", gatewayTest,
 		}
 	case "ncn-upgrade-tests-worker":
 		return []string{
 			"static-routes", "nodes-ready", "mounts-worker", "dedicated-drive", "nodes-have-running-pods",
-			switchTest, "clock-skew",
+			switchTest, "clock-skew", gatewayTest,
 		}
 	case "ncn-upgrade-tests-storage":
 		return []string{
@@ -67,21 +59,17 @@ const switchTest = "bgp-neighbor"
 // "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
 const nodesReadyTest = "nodes-ready"
 
+// gatewayTest fails while a pod of Istio's gateways does not run
+// (goss-k8s-istio-pods-running.yaml).
+const gatewayTest = "k8s-istio-pods-running"
+
 // gossSuites is the directory of the suites on a node.
 const gossSuites = "/opt/cray/tests/install/ncn/suites"
 
-// hasGossSuite reports whether a suite is installed on the machine. The tests are installed late in
-// a boot.
+// hasGossSuite reports whether a suite is installed on the machine. One package has the suites of
+// all roles, and is installed late in a boot.
 func (m *Machine) hasGossSuite(suite string) bool {
-	if !m.bootFinished || gossSuiteTests(suite) == nil {
-		return false
-	}
-	for _, role := range []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage} {
-		if strings.Contains(suite, "-"+string(role)) {
-			return role == m.node.Role
-		}
-	}
-	return true
+	return m.bootFinished && gossSuiteTests(suite) != nil
 }
 
 // isGossSuiteFile reports whether the file of that name is one of a suite.
@@ -110,70 +98,11 @@ func (c *Cluster) HealGossTest(node, title string, after time.Duration) {
 	c.clock.ScheduleAfter(after, func() { delete(c.goss.failing[node], title) })
 }
 
-// CacheGossResults makes a node's goss-servers cache their answers until the next boot, like `goss
-// serve --cache 0s`.
-func (c *Cluster) CacheGossResults(node string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.goss.forever[node] = true
-}
-
 // RequireSwitchPassword makes the test of the switches fail unless it is run with this password.
 func (c *Cluster) RequireSwitchPassword(password lifecycle.Secret) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.goss.password = password
-}
-
-// Goss returns the nodes' goss-servers, safe for concurrent use.
-//
-// All tests pass at once, except those of [Cluster.FailGossTest]. The servers answer after the end
-// of the node's cloud-init. They do not serve the upgrade suites.
-func (c *Cluster) Goss() ncn.Goss { return gossClient{c} }
-
-type gossClient struct{ c *Cluster }
-
-// Check implements [ncn.Goss].
-func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
-	text, _, err := f.c.GossServerResponse(ctx, node.Name, suite)
-	if err != nil {
-		return ncn.Answer{}, err
-	}
-	a, err := ncn.ParseGoss(text)
-	a.Requested = f.c.clock.Now().UTC()
-	return a, lifecycle.Wrap(err, "fakes.Goss", node.Name)
-}
-
-// GossServerResponse returns the JSON answer of a suite's goss-server, and whether all tests
-// passed, for HTTP servers. Each call is one [GossRead].
-func (c *Cluster) GossServerResponse(ctx context.Context, node, suite string) (text []byte, passed bool, err error) {
-	err = c.runCallUnderLock(ctx, Call{Op: GossRead, Host: node, Name: suite}, func(call *Call) error {
-		m := c.machines[node]
-		switch {
-		case m == nil || !m.up || !m.bootFinished:
-			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Goss", node,
-				"the goss server on %s does not answer", node)
-		case strings.HasPrefix(suite, "ncn-upgrade-tests-") || !m.hasGossSuite(suite):
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Goss", node, "%s serves no suite %s", node, suite)
-		}
-		run := m.runGossCached(suite, call.fault.stale || c.goss.forever[node])
-		text, passed = run.text, run.status == 0
-		return nil
-	})
-	return text, passed, err
-}
-
-// runGossCached runs a suite. If last is set, runGossCached returns the cached run of this boot, if
-// there is one.
-func (m *Machine) runGossCached(suite string, last bool) gossRun {
-	key := m.node.Name + "/" + suite
-	kept, ok := m.c.goss.kept[key]
-	if last && ok && kept.boot == m.bootID {
-		return kept
-	}
-	now := m.runGoss(suite, m.c.goss.password)
-	m.c.goss.kept[key] = now
-	return now
 }
 
 // RunGoss simulates `goss -g .../SUITE.yaml validate --format json` with SW_ADMIN_PASSWORD, and
@@ -239,6 +168,7 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 			r.ID = "k8s_nodes_ready"
 		}
 		if failing[title] || title == nodesReadyTest && !m.c.kube.AreAllNodesReady(m.node.Name) ||
+			title == gatewayTest && m.c.kube.HasPendingPod("istio-ingressgateway") ||
 			title == switchTest && password.Reveal() != m.c.goss.password.Reveal() {
 			failed++
 			r.Successful, r.Result, r.Matcher.Actual = false, 1, 1
@@ -253,7 +183,7 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 		"summary-line": fmt.Sprintf("Count: %d, Failed: %d, Skipped: 0, Duration: %.3fs", len(results), failed,
 			took.Seconds()),
 	}})
-	return gossRun{text: append(text, '\n'), status: min(failed, 1), boot: m.bootID}
+	return gossRun{text: append(text, '\n'), status: min(failed, 1)}
 }
 
 func isKnownGossTest(title string) bool {
@@ -274,6 +204,9 @@ func (m *Machine) runValidateScript(args []string, stdin io.Reader, stdout, stde
 	suite := args[0]
 	if !m.hasGossSuite(suite) {
 		fmt.Fprintf(stderr, "%s/%s.yaml is not there\n", gossSuites, suite)
+		if m.bootFinished {
+			return &exitError{66}
+		}
 		return &exitError{69}
 	}
 	run := m.runGoss(suite, lifecycle.NewSecret(strings.TrimSuffix(string(line), "\n")))

@@ -2,7 +2,7 @@ package fakes
 
 import (
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // Release is the release of CSM that a cluster plays. The sources are repositories of
@@ -12,8 +12,6 @@ import (
 //	images               ncn-images/k8s/V    ID in IMS    ID in IMS    docs-csm, prerequisites.sh
 //	version of images    0.1.x               0.4.x        6.2.x        csm, assets.sh
 //	Kubernetes           1.20.13             1.21.12      1.24.17      csm, docker/index.yaml
-//	ports of the health  8994, 9000, 9001    8997         8997         csm-testing, start-goss-servers.sh
-//	checks                                                             and goss-servers.cfg
 //	API of CFS           v2                  v2           v2, v3       docs-csm, api/cfs.md
 //	adds the etcd member the caller          the caller   the node     docs-csm, pull 4053
 //	EtcdCluster objects  yes                 yes          no           docs-csm, ncn-upgrade-master-nodes.sh
@@ -32,9 +30,9 @@ import (
 //     upgraded site keeps Weave until cilium_migration.sh has run.
 //   - CPS is not installed, and the Hook cos-prechecks-for-worker-reboots is gone (USS-4483).
 //
-// No source shows the following for 1.7, so the cluster behaves like 1.6: the ports and suites of
-// the health checks, the kernel's parameters, the disks, the first boot (kubernetes-cloudinit.sh),
-// the promotion of a master, the other Hook objects, and the scripts after an upgrade. It is also
+// No source shows the following for 1.7, so the cluster behaves like 1.6: the suites of the health
+// checks, the kernel's parameters, the disks, the first boot (kubernetes-cloudinit.sh), the
+// promotion of a master, the other Hook objects, and the scripts after an upgrade. It is also
 // unknown whether workers still have the module dvs, and whether 7.2.x has a later patch of
 // Kubernetes than CSM 1.7.0.
 //
@@ -64,24 +62,30 @@ const (
 
 // Images returns the images that the nodes of a new cluster run: that of masters and workers, and
 // that of storage nodes.
-func (r Release) Images() (kubernetes, storage bss.Image) { return r.imagesAtPatch(0) }
+func (r Release) Images() (kubernetes, storage ncn.ImageRef) { return r.imagesAtPatch(0) }
 
 // NextImages returns newer images of the same release, which are uploaded already.
-func (r Release) NextImages() (kubernetes, storage bss.Image) { return r.imagesAtPatch(1) }
+func (r Release) NextImages() (kubernetes, storage ncn.ImageRef) { return r.imagesAtPatch(1) }
 
-func (r Release) imagesAtPatch(patch int) (kubernetes, storage bss.Image) {
+func (r Release) imagesAtPatch(patch int) (kubernetes, storage ncn.ImageRef) {
 	if r == CSM12 {
 		version := []string{"0.1.109", "0.1.110"}[patch]
-		return bss.Image{Path: "ncn-images/k8s", Version: version}, bss.Image{Path: "ncn-images/ceph", Version: version}
+		return ncn.ImageRef{
+				Path:    "ncn-images/k8s",
+				Version: version,
+			}, ncn.ImageRef{
+				Path:    "ncn-images/ceph",
+				Version: version,
+			}
 	}
 	id := []string{"0-0000-4000-8000-000000000001", "0-0000-4000-8000-000000000002"}[patch]
-	return bss.Image{Path: "boot-images", Version: "c0ffee0" + id}, bss.Image{
+	return ncn.ImageRef{Path: "boot-images", Version: "c0ffee0" + id}, ncn.ImageRef{
 		Path: "boot-images", Version: "cef0000" + id,
 	}
 }
 
 // initialImageForRole returns the image that a node of a new cluster runs.
-func (r Release) initialImageForRole(role lifecycle.Role) bss.Image {
+func (r Release) initialImageForRole(role lifecycle.Role) ncn.ImageRef {
 	kubernetes, storage := r.Images()
 	if role == lifecycle.Storage {
 		return storage

@@ -92,13 +92,12 @@
 // a run's plan work only for runs in [Cluster.Journal], or in the journal of
 // [Cluster.SetStoresForChecks]. If a machine fetches its boot script twice within a second, the
 // second fetch is recorded for the next second, because the real service stores whole seconds. The
-// configuration service (CFS) reports states, and configures only DVS and iSCSI ([Cluster.CFS]). A
-// boot without an installation does not start a new configuration. The projection service (CPS) has
-// only the node, name and state of its pods ([Cluster.CPS]). Registries have all images, except
-// those of [Cluster.FailImagePull]. The health checks of nodes always pass, except those of
-// [Cluster.FailGossTest] ([Cluster.Goss]). Only packages that were installed here are known, and
-// they are not unpacked. The hardware state manager (HSM) keeps locks and reservations
-// ([Cluster.LockBMC]), groups ([memcompute.Admin.CreateGroup]), but no states of components. Like
+// configuration service (CFS) reports states, and configures only DVS and iSCSI ([Cluster.CFS]).
+// The projection service (CPS) has only the node, name and state of its pods ([Cluster.CPS]).
+// Registries have all images, except those of [Cluster.FailImagePull]. The health checks of nodes
+// always pass, except those of [Cluster.FailGossTest]. Only packages that were installed here are
+// known, and they are not unpacked. The hardware state manager (HSM) keeps locks and reservations
+// ([Cluster.LockBMC]), groups ([memcompute.Admin.CreateGroup]), and only two states of nodes. Like
 // real ones, BMCs ignore these locks. [Cluster.Power] does not check the BMCs' passwords
 // ([Cluster.SetBMCCredential]).
 //
@@ -117,6 +116,9 @@
 // HSM: [Cluster.Slurm], [Cluster.BOS] and [Cluster.Groups]. [Cluster.Compute] has the actions of
 // tests and administrators. A job killed by a reboot violates I8. A job uses a whole node, and
 // there is no queue. Templates of BOS have only groups.
+//
+// After [Cluster.EnableISCSIProjection], the compute nodes are iSCSI clients of the workers. A
+// session that outlasts the installation of its target violates I8.
 //
 // # Differences from real systems
 //
@@ -143,7 +145,7 @@
 //	BSS            map order in "GET everything"        82 recorded exchanges of hms-bss and OpenCHAMI, all but that
 //	Slurm          one partition, whole nodes           slurmctld and 8 slurmd 22.05.8: a recording is replayed
 //	CFS, SCSD,     follow API document and source       never seen; of CPS and Vault only documents
-//	HSM, BOS, goss
+//	HSM, BOS
 //
 // # Source files
 //

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -65,8 +65,8 @@ func ExampleCluster_Kube() {
 func ExampleCluster_CFS() {
 	w := fakes.New(fakes.Layout{Workers: 1})
 	xname := w.Machine("ncn-w001").XName()
-	w.SetCFSComponent(xname, services.Component{
-		Status: services.Configuring, Enabled: true, Desired: "management-23.11",
+	w.SetCFSComponent(xname, csm.Component{
+		Status: csm.Configuring, Enabled: true, Desired: "management-23.11",
 	})
 	comp, err := w.CFS().Component(context.Background(), xname)
 	fmt.Println(comp.Desired, comp.Status, err)

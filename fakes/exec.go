@@ -114,11 +114,11 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 // isWriteCommand reports whether the command of that name changes anything.
 func isWriteCommand(name string) bool {
 	switch name {
-	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "ncn.docs-status",
-		"ncn.validate", "ncn.ceph-status", "ncn.ceph-key",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.has-resource", "ncn.admin-conf",
-		"ncn.public-keys", "ncn.reboot-required",
-		"ncn.changed-files", "ncn.features", "ncn.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
+	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "csm.docs-status",
+		"csm.validate", "ncn.ceph-status", "ncn.ceph-key", "ncn.ceph-groups",
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "csm.http-status", "csm.has-resource", "csm.admin-conf",
+		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
+		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -130,7 +130,7 @@ func (c *Cluster) simulateScript(
 ) error {
 	switch cmd.Name {
 	case "ncn.inspect":
-		m.printIdentityAndState(stdout)
+		m.printIdentityAndState(strings.Join(cmd.Args, ""), stdout)
 	case "ncn.disks":
 		_, _ = stdout.Write(m.devices.CachedDiskReport())
 	case "ncn.wipe-start":
@@ -146,18 +146,22 @@ func (c *Cluster) simulateScript(
 	case "ncn.checksums":
 		m.printChecksums(cmd.Args[1:], stdout)
 	case "ncn.changed-files":
-		m.printChangedFiles(cmd.Args[1:], stdout)
+		m.printChangedFiles(cmd.Args[2:], stdout)
 	case "ncn.mark-files":
 		m.putFile(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
-	case "ncn.docs":
+	case "csm.docs":
 		return m.installDocsPackage(cmd.Args, stdin, stdout, stderr)
-	case "ncn.docs-status":
+	case "csm.docs-status":
 		m.printDocsStatus(cmd.Args, stdout)
-	case "ncn.validate":
+	case "csm.validate":
 		return m.runValidateScript(cmd.Args, stdin, stdout, stderr)
-	case "ncn.promote":
+	case "csm.promote":
 		return m.promoteFirstMaster(stderr)
-	case "ncn.api-audiences":
+	case "csm.renew-join":
+		return m.renewJoinCommand(stdout, stderr)
+	case "csm.cmdline":
+		fmt.Fprintln(stdout, m.cmdline)
+	case "csm.api-audiences":
 		m.addAPIAudiences()
 	case "ncn.etcd-stop":
 		m.setServiceEnabled(etcdUnit, false)
@@ -179,21 +183,24 @@ func (c *Cluster) simulateScript(
 		if m.files["/run/reboot-required"] == nil {
 			return &exitError{1}
 		}
-	case "ncn.reload-network":
-	case "ncn.csm-script":
+	case "csm.reload-network":
+	case "csm.release-script":
 		return m.runCSMScript(cmd.Args[1:], stderr)
-	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "ncn.ceph-monitoring",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive":
+	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "csm.ceph-monitoring",
+		"csm.ceph-images",
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive", "ncn.ceph-groups":
 		if status := c.ceph.RunScript(cmd.Name, cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
 		return nil
-	case "ncn.http-status", "ncn.has-resource", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf",
-		"ncn.admin-conf-install",
-		"ncn.public-keys", "ncn.spire-join":
+	case "csm.http-status", "csm.has-resource", "csm.api-restart", "csm.s3-balancer", "csm.admin-conf",
+		"csm.admin-conf-install",
+		"csm.public-keys", "csm.spire-join":
 		return m.runServiceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
-	case "ncn.features", "ncn.worker-prechecks", "ncn.image-cleanup", "ncn.docs-fetch", "ncn.ceph-pull":
+	case "csm.features", "csm.worker-prechecks", "csm.image-cleanup", "csm.docs-fetch", "ncn.ceph-pull":
 		return m.runFeatureScript(cmd.Name, cmd.Args, stdout, stderr)
+	case "csm.iscsi-target", "csm.iscsi-status", "csm.iscsi-change":
+		m.runISCSIScript(cmd.Name, cmd.Args, stdout)
 	case "ncn.osds":
 		_, _ = io.WriteString(stdout, m.devices.FormatLVSOutput())
 	case "ncn.osds-remove-files":
@@ -232,8 +239,8 @@ func (c *Cluster) simulateScript(
 	return nil
 }
 
-func (m *Machine) printIdentityAndState(w io.Writer) {
-	if f := m.files["/etc/cray/xname"]; f != nil {
+func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {
+	if f := m.files[identityFile]; f != nil {
 		installed := cmp.Or(f.BirthTime, f.ModTime)
 		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), installed.Unix(),
 			installed.Nanosecond())
@@ -247,7 +254,7 @@ func (m *Machine) printIdentityAndState(w io.Writer) {
 	if m.files["/run/systemd/shutdown/scheduled"] != nil {
 		fmt.Fprintln(w, "system stopping")
 	}
-	if hasUnit := m.files["/etc/systemd/system/"+etcdUnit] != nil; hasUnit && m.disabled[etcdUnit] {
+	if hasUnit := m.hasEtcdUnit(); hasUnit && m.disabled[etcdUnit] {
 		fmt.Fprintln(w, "etcd stopped")
 	} else if hasUnit {
 		fmt.Fprintln(w, "etcd running")

@@ -5,8 +5,6 @@ import (
 	"io"
 	"path"
 	"strings"
-
-	"github.com/ncnkit/lifecycle/kube"
 )
 
 const (
@@ -15,7 +13,6 @@ const (
 	DocsRPM = "/root/docs-csm-latest.noarch.rpm"
 
 	dvsModule     = "/sys/module/dvs"
-	marshalUnit   = "sbps-marshal.service"
 	cleanupScript = "/srv/cray/scripts/metal/cleanup-live-images.sh"
 	upgradeState  = "/etc/cray/upgrade/csm/csm-"
 )
@@ -28,31 +25,9 @@ func (c *Cluster) EnableDVSProjection(workers ...string) {
 	defer c.mu.Unlock()
 	for _, name := range workers {
 		c.machines[name].servesDVS = true
-		c.machines[name].configureDVSAndISCSI()
+		c.machines[name].mkdirAll(dvsModule, 0o755)
 		c.cps.addPod(name, projectorRunning)
 	}
-}
-
-// EnableISCSIProjection makes workers iSCSI targets with one client each (docs-csm,
-// iSCSI_SBPS_Verification.md). After an installation, CFS sets the target up again, without
-// clients.
-func (c *Cluster) EnableISCSIProjection(workers ...string) {
-	for _, name := range workers {
-		c.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["iscsi"] = "sbps" })
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, name := range workers {
-		m := c.machines[name]
-		m.servesISCSI = true
-		m.configureDVSAndISCSI()
-		m.putFile(m.iscsiTargetDir()+"/dynamic_sessions", "iqn.2023-06.csm.iscsi:x1000c0s0b0n0\n", 0o444)
-	}
-}
-
-// iscsiTargetDir returns the directory of the worker's iSCSI target in the kernel's configfs.
-func (m *Machine) iscsiTargetDir() string {
-	return "/sys/kernel/config/target/iscsi/iqn.2023-06.csm.iscsi:" + m.node.Name + "/tpgt_1"
 }
 
 // configureDVSAndISCSI simulates the layers of CFS for DVS and iSCSI.
@@ -60,9 +35,9 @@ func (m *Machine) configureDVSAndISCSI() {
 	if m.servesDVS {
 		m.mkdirAll(dvsModule, 0o755)
 	}
-	if m.servesISCSI {
-		m.mkdirAll(m.iscsiTargetDir()+"/lun/lun_0", 0o755)
-		m.putFile(m.iscsiTargetDir()+"/dynamic_sessions", "", 0o444)
+	if m.iscsiPortal != "" {
+		m.createISCSITarget()
+		m.scheduleLUNs(scanInterval)
 	}
 }
 
@@ -79,8 +54,7 @@ func (m *Machine) printCSMFeatures(stdout io.Writer) {
 	report("spire-script", m.files[spireScript] != nil)
 	report("docs", m.files[promoteScript] != nil)
 	report("docs-rpm", m.files[DocsRPM] != nil)
-	report("iscsi-target", m.files[m.iscsiTargetDir()+"/lun/lun_0"] != nil && !m.disabled[marshalUnit])
-	report("iscsi-clients", m.fileContains(m.iscsiTargetDir()+"/dynamic_sessions", "iqn"))
+	report("iscsi-target", len(m.listLUNs()) > 0 && !m.disabled[marshalUnit] && m.isISCSITargetEnabled())
 	for _, name := range m.filesUnder(path.Dir(upgradeState)) {
 		release, file, _ := strings.Cut(strings.TrimPrefix(name, upgradeState), "/")
 		report("prepared-"+release, file == "prereqs.done")
@@ -102,15 +76,15 @@ func (m *Machine) findPrechecksScript() string {
 // "exit 1" fail.
 func (m *Machine) runFeatureScript(name string, args []string, stdout, stderr io.Writer) error {
 	switch name {
-	case "ncn.features":
+	case "csm.features":
 		m.printCSMFeatures(stdout)
-	case "ncn.worker-prechecks":
+	case "csm.worker-prechecks":
 		if m.fileContains(m.findPrechecksScript(), "exit 1") {
 			return &exitError{1}
 		}
-	case "ncn.image-cleanup":
+	case "csm.image-cleanup":
 		m.putFile("/var/log/csm/"+path.Base(cleanupScript), "ran\n", 0o644)
-	case "ncn.docs-fetch":
+	case "csm.docs-fetch":
 		data, err := m.readFile(DocsRPM)
 		if err != nil {
 			fmt.Fprintf(stderr, "cat: %s: No such file or directory\n", DocsRPM)

@@ -196,7 +196,7 @@ func (p *wipeProcess) abortAndRestartServices(why string) {
 func (p *wipeProcess) checkIdentityAndDisks() string {
 	m := p.m
 	for _, id := range [][2]string{
-		{"xname", "/etc/cray/xname"}, {"uuid", "/sys/class/dmi/id/product_uuid"},
+		{"xname", strings.Join(p.input["identity"], "")}, {"uuid", "/sys/class/dmi/id/product_uuid"},
 		{"boot", "/proc/sys/kernel/random/boot_id"},
 	} {
 		tag := id[0]

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/power"
@@ -44,13 +45,14 @@ type Machine struct {
 	pid           int
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot
 
-	outage                 outageTracker
-	ignoresShutdown        bool
-	isNetworkFirst         bool
-	servesDVS, servesISCSI bool
-	downSince              time.Time
-	neededKeys             string // of encryption: those that the master had before its reinstallation
-	loadedKeys             string // those that its API server has loaded
+	outage          outageTracker
+	ignoresShutdown bool
+	isNetworkFirst  bool
+	servesDVS       bool
+	iscsiPortal     string // address of the iSCSI target; "" if the machine is none
+	downSince       time.Time
+	neededKeys      string // of encryption: those that the master had before its reinstallation
+	loadedKeys      string // those that its API server has loaded
 
 	hardware *RealHardware // real hardware that replaces this machine, or nil
 
@@ -71,7 +73,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 		Disks: blockdev.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) },
 	}
 	m.layOutDisks()
-	image := c.Release().initialImageForRole(n.Role)
+	image := bss.Image(c.Release().initialImageForRole(n.Role))
 	m.image = image.MetalServerURL("")
 	m.generation = 1
 	m.kubeletVersion, m.apiServerVersion = c.kubeadmVersion, c.kubeadmVersion

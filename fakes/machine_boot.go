@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/fakes/membss"
@@ -122,7 +121,11 @@ func (m *Machine) runInitramfs(boot int) {
 		m.c.bss.RecordFetch(m.node.XName, "user-data")
 		m.c.clock.ScheduleAfter(m.c.layout.Boot-m.c.layout.Boot/2, func() {
 			if boot == m.boots {
-				m.retryUntil(func() bool { return !first || m.findDownBootDependency() == nil }, m.finishBoot)
+				m.retryUntil(func() bool { return !first || m.findDownBootDependency() == nil }, func() {
+					if !first || !m.getsDeadJoinCommand() {
+						m.finishBoot()
+					}
+				})
 			}
 		})
 	})
@@ -136,7 +139,6 @@ func (m *Machine) installOS(params string) {
 	m.clearSystemState()
 	m.image, m.cephFiles = cmdline.Value(params, "metal.server"), kept
 	m.installKubernetes()
-	m.disableCFSComponent()
 	m.layOutDisks()
 	m.devices.CreateMissingLogicalVolumes(m.node.Role)
 }
@@ -217,7 +219,7 @@ func (m *Machine) finishBoot() {
 	if !m.isKubernetesNode() {
 		m.clearOutage()
 	}
-	m.scheduleCFSConfiguration()
+	m.startStateReporter()
 	m.startPendingCPSPod()
 }
 
@@ -235,11 +237,8 @@ func (m *Machine) canFetchBootImage() bool {
 // copies files (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for
 // ncn-s001.
 func (m *Machine) findDownBootDependency() *Machine {
-	global, _ := m.c.bss.BootData(bss.Global)
-	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
-	for _, name := range []string{first, "ncn-s001"} {
-		if source := m.c.machines[name]; m.node.Role != lifecycle.Storage && source != nil &&
-			source != m && !source.up {
+	for _, source := range []*Machine{m.c.firstMaster(), m.c.machines["ncn-s001"]} {
+		if m.node.Role != lifecycle.Storage && source != nil && source != m && !source.up {
 			return source
 		}
 	}

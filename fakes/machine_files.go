@@ -57,6 +57,9 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 	case "/proc/mounts":
 		return m.devices.FormatProcMounts(), nil
 	}
+	if data, ok := m.readISCSIAttribute(name); ok {
+		return data, nil
+	}
 	if disk, ok := strings.CutSuffix(name, "/device/transport"); ok { // below /sys/class/block
 		if d := m.devices.FindDevice("/dev/" + path.Base(disk)); d != nil && d.Transport != "" {
 			return []byte(d.Transport + "\n"), nil
@@ -245,6 +248,7 @@ func (m *Machine) CreateFile(name string, mode fs.FileMode, truncate bool) error
 	switch {
 	case name == "/" || ok && f.Mode.IsDir():
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
+	case ok && isPathUnder("/sys", name) && path.Base(name) == "delete": // of a SCSI disk
 	case m.devices.FindDevice(name) != nil || isPathUnder("/proc", name) || isPathUnder("/sys", name):
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EACCES}
 	case !ok:

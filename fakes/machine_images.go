@@ -10,7 +10,7 @@ import (
 )
 
 // pullImageCommand is the name of the command that pulls a container image.
-const pullImageCommand = "ncn.pull-image"
+const pullImageCommand = "csm.pull-image"
 
 // PulledImages returns the sorted names of the pulled container images on the machine. An
 // installation removes all images.

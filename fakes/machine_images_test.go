@@ -17,7 +17,7 @@ func runImagePull(t *testing.T, w *fakes.Cluster, node, image string) (lifecycle
 	n, err := w.Node(t.Context(), node)
 	require.NoError(t, err)
 	return w.Exec().Run(t.Context(), n, lifecycle.Command{
-		Name: "ncn.pull-image", Script: "crictl pull IMAGE", Args: []string{image},
+		Name: "csm.pull-image", Script: "crictl pull IMAGE", Args: []string{image},
 	})
 }
 
@@ -54,7 +54,7 @@ func TestContainerImages(t *testing.T) {
 			require.Equal(t, want, string(res.Stderr))
 			require.Empty(t, res.Stdout)
 		}
-		w.Fail(fakes.Exec.Command("ncn.pull-image").On("ncn-w003"), lifecycle.Unavailable)
+		w.Fail(fakes.Exec.Command("csm.pull-image").On("ncn-w003"), lifecycle.Unavailable)
 		_, err = runImagePull(t, w, "ncn-w003", nexus)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 

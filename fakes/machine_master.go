@@ -11,12 +11,10 @@ import (
 )
 
 const (
-	etcdUnit      = "etcd.service"
-	etcdData      = "/var/lib/etcd/member"
-	etcdGroup     = "etcdvg0"
-	tokenFile     = "/etc/cray/kubernetes/join-command"
-	apiManifest   = "/etc/kubernetes/manifests/kube-apiserver.yaml"
-	promoteScript = "/usr/share/doc/csm/upgrade/scripts/k8s/promote-initial-master.sh"
+	etcdUnit    = "etcd.service"
+	etcdData    = "/var/lib/etcd/member"
+	etcdGroup   = "etcdvg0"
+	apiManifest = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 
 	controlPlaneScript = "/usr/share/doc/csm/upgrade/scripts/k8s/upgrade_control_plane.sh"
 )
@@ -43,14 +41,7 @@ func (m *Machine) writeMasterFiles() {
 
 // writeDocsCSMScripts writes the scripts of the package docs-csm.
 func (m *Machine) writeDocsCSMScripts() {
-	m.putFile(promoteScript, `dir=/etc/cray/kubernetes
-mkdir -p "$dir"
-token=$(cat "$dir/token" 2>/dev/null)i
-printf '%s\n' "$token" >"$dir/token"
-printf 'key-of-%s\n' "$token" >"$dir/certificate-key"
-printf 'kubeadm join --token %s\n' "$token" >"$dir/join-command"
-printf 'kubeadm join --token %s --control-plane\n' "$token" >"$dir/join-command-control-plane"
-`, 0o755)
+	m.putFile(promoteScript, promoteScriptText, 0o755)
 	for _, script := range csmScripts[1:] {
 		m.writeCSMScript(script)
 	}
@@ -85,21 +76,6 @@ func (m *Machine) runCSMScript(places []string, stderr io.Writer) error {
 	}
 	fmt.Fprintf(stderr, "%s is not installed: install the package that has it\n", places[0])
 	return &exitError{66}
-}
-
-// promoteFirstMaster simulates promote.sh.
-func (m *Machine) promoteFirstMaster(stderr io.Writer) error {
-	if _, err := m.statFile(promoteScript); err != nil {
-		fmt.Fprintln(stderr, "promote-initial-master.sh is not installed: install the package docs-csm")
-		return &exitError{66}
-	}
-	old, _ := m.readFile("/etc/cray/kubernetes/token")
-	token := strings.TrimSpace(string(old)) + "i"
-	m.putFile("/etc/cray/kubernetes/token", token+"\n", 0o644)
-	m.putFile("/etc/cray/kubernetes/certificate-key", "key-of-"+token+"\n", 0o644)
-	m.putFile(tokenFile, "kubeadm join --token "+token+"\n", 0o644)
-	m.putFile(tokenFile+"-control-plane", "kubeadm join --token "+token+" --control-plane\n", 0o644)
-	return nil
 }
 
 // addAPIAudiences simulates api-audiences.sh.

@@ -39,7 +39,6 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 			m.c.checkArmedBootHasRun(m)
 		}
 		m.generation++
-		m.disableCFSComponent()
 		switch m.node.Role {
 		case lifecycle.Master:
 			_ = m.c.etcd.Erase(m.node.Name)
@@ -52,7 +51,7 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 	if !m.isKubernetesNode() {
 		m.clearOutage()
 	}
-	m.scheduleCFSConfiguration()
+	m.startStateReporter()
 	m.startPendingCPSPod()
 }
 

@@ -147,6 +147,7 @@ func (m *Machine) hasResource(what string) bool {
 		"encryption-keys": m.encryptionKeys() != "",
 		"spire-agent":     !m.disabled[spireUnit],
 		"s3-balancer":     m.runsS3LoadBalancer(),
+		"kubeadm-certs":   m.files[certsSecret] != nil,
 		"secrets":         m.canDecryptSecrets(),
 	}[what]
 }
@@ -154,7 +155,7 @@ func (m *Machine) hasResource(what string) bool {
 // runServiceScript simulates the scripts that check and set up the services of a node.
 func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	file := map[string]string{
-		"ncn.admin-conf": adminConf, "ncn.public-keys": hostKeyFile, "ncn.spire-join": spireScript,
+		"csm.admin-conf": adminConf, "csm.public-keys": hostKeyFile, "csm.spire-join": spireScript,
 	}[name]
 	data, err := m.readFile(file)
 	if file != "" && err != nil {
@@ -162,22 +163,22 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 		return &exitError{1}
 	}
 	switch name {
-	case "ncn.http-status":
+	case "csm.http-status":
 		for _, url := range args[1:] {
 			fmt.Fprintf(stdout, "%03d\n", m.s3HTTPStatus(url))
 		}
-	case "ncn.has-resource":
+	case "csm.has-resource":
 		fmt.Fprintln(stdout, map[bool]string{true: "yes", false: "no"}[m.hasResource(args[0])])
-	case "ncn.api-restart":
+	case "csm.api-restart":
 		m.loadedKeys = m.encryptionKeys()
-	case "ncn.s3-balancer":
+	case "csm.s3-balancer":
 		m.setUpS3LoadBalancer()
-	case "ncn.admin-conf", "ncn.public-keys":
+	case "csm.admin-conf", "csm.public-keys":
 		_, _ = stdout.Write(data)
-	case "ncn.admin-conf-install":
+	case "csm.admin-conf-install":
 		data, _ = io.ReadAll(stdin)
 		m.putFile(adminConf, string(data), 0o600)
-	case "ncn.spire-join":
+	case "csm.spire-join":
 		m.c.joinSpire()
 	}
 	return nil
@@ -208,6 +209,14 @@ func (m *Machine) setServiceEnabled(unit string, on bool) {
 	default:
 		_ = m.c.etcd.Stop(m.node.Name)
 	}
+}
+
+// hasEtcdUnit is false for a master whose Node has the label of k3s, which installs no such unit,
+// until [Machine.SetServiceEnabled] names the unit.
+func (m *Machine) hasEtcdUnit() bool {
+	_, isSet := m.disabled[etcdUnit]
+	isK3s := m.c.kube.NodeLabel(m.node.Name, "node.kubernetes.io/instance-type") == "k3s"
+	return m.files["/etc/systemd/system/"+etcdUnit] != nil && (isSet || !isK3s)
 }
 
 // ServiceEnabled reports whether a service runs, and starts at each boot.

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -25,7 +24,7 @@ func newJobs(site *ncn.Site) *job.Service {
 // A second rebuild of a node that waits in an open job is refused, or joins that job.
 func TestOneAdmissionRule(t *testing.T) {
 	hosts := []string{"ncn-w001"}
-	image := &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+	image := &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 	specs := map[string]job.Spec{
 		"job":     ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker},
 		"upgrade": ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.Worker, Image: image},

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
 // Phase is the place of an [Action] in the procedure. The package's documentation shows the
@@ -29,13 +31,22 @@ const (
 	// Off runs while the node is off, and must leave it off. The node needs a BMC. After a failed
 	// action, the node stays off.
 	Off Phase = "off"
+	// Restored runs when a node has got its files back, in a rebuild and in [Restore]. A master or
+	// storage node has not returned to Kubernetes or Ceph yet.
+	Restored Phase = "restored"
 	// Booted runs when the node is up again with its files, and still cordoned.
 	Booted Phase = "booted"
+	// Upgraded runs once for the storage nodes of an [Upgrade], and once for its masters and
+	// workers, when these have ended. The task's node is the first storage node or master, and no
+	// other run can take it down meanwhile. [PostUpgrade] runs the phase too.
+	Upgraded Phase = "upgraded"
 	// AfterJob runs once for a job, when all nodes have ended, unless the job has halted.
 	AfterJob Phase = "after-job"
 )
 
-func allPhases() []Phase { return []Phase{BeforeJob, BeforeOutage, Drained, Off, Booted, AfterJob} }
+func allPhases() []Phase {
+	return []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Booted, Upgraded, AfterJob}
+}
 
 func (p Phase) isOfJob() bool { return p == BeforeJob || p == AfterJob }
 
@@ -64,7 +75,7 @@ const (
 // repeated even then.
 type Action struct {
 	// Name has up to 100 letters, digits, hyphens, underscores and dots, and is unique among the
-	// site's actions and checks. The action's step is "action-NAME".
+	// site's actions and checks. The action's step is "action-NAME", except in [Platform].Actions.
 	Name    string
 	Phase   Phase   // required
 	Applies Applies // required
@@ -94,6 +105,7 @@ type Work interface {
 }
 
 // NotNeeded is the error with which [Work].Plan says that an action has nothing to do on a node.
+// Wrap it to show the reason in the plan: fmt.Errorf("%w: no such card", ncn.NotNeeded).
 const NotNeeded = lifecycle.Kind("not needed")
 
 // Task is the input of an action or a check.
@@ -103,7 +115,8 @@ type Task struct {
 	Name  string // of the action or check
 	Phase Phase  // of the action; empty for a check
 	// Node is the node of the run, and Host runs commands on it. Both are zero in the phases
-	// BeforeJob and AfterJob, which have the names of all nodes of the job in Hosts.
+	// BeforeJob and AfterJob, which have the names of all nodes of the job in Hosts, as the phase
+	// Upgraded does.
 	Node  lifecycle.Node
 	Host  Host
 	Hosts []string
@@ -121,8 +134,72 @@ type Task struct {
 	// not be refused.
 	Broken bool
 
+	// Spec is the request, narrowed to the node, and Outline tells what its plan does. Both are
+	// zero in the gates.
+	Spec    Spec
+	Outline Outline
+
 	site       *Site
-	laterBoots int // see ownFacts.LaterBoots
+	backup     files.Backup // has the machine of the plan
+	laterBoots int          // see ownFacts.LaterBoots
+}
+
+// Outline tells an action or a check what the plan does to its node.
+type Outline struct {
+	// Answers reports that the node answered at planning. Serves reports that others may depend on
+	// it: it is not off, wiped, dead or half built.
+	Answers, Serves bool
+	// Erases reports that the plan erases the node, or has the boot that installs it. Boots reports
+	// that it boots the node, and TurnsOff that it has the phase [Off].
+	Erases, Boots, TurnsOff bool
+	// UpToDate reports that the node needs no further rebuild or reboot, and is only proven.
+	// Continues reports that the plan follows a failed run of its job.
+	UpToDate, Continues bool
+	// Restores reports that the plan puts the files of a backup back.
+	Restores bool
+	// From is the image that the node runs or last ran, and To that of its next boot. Each is zero
+	// if the plan has not read it.
+	From, To ImageRef
+	// In the phase [Upgraded], the job replaces some images on the nodes of the class by the
+	// Installed ones. An unknown image is zero.
+	Replaced, Installed []ImageRef
+	// MaxConcurrent is the number of nodes that the job may take out at once, at least 1.
+	MaxConcurrent int
+	// Labels are those that the Node has, or gets back after its installation.
+	Labels map[string]string
+	// Note is the result of [Platform].Note for the installation that last served. For that
+	// function itself, Note is set only while the node is half built.
+	Note json.RawMessage
+}
+
+// CheckIdentity returns Precondition if another machine answers than the one of the plan (I2).
+func (t Task) CheckIdentity(ctx context.Context) error { return t.machine().CheckIdentity(ctx) }
+
+// CheckSameBoot is CheckIdentity, and also refuses a node that has rebooted since planning.
+func (t Task) CheckSameBoot(ctx context.Context) error { return t.machine().CheckSameBoot(ctx) }
+
+// IsUnchanged reports whether the node still runs the boot of the plan, and is not wiped. Errors:
+// those of CheckIdentity.
+func (t Task) IsUnchanged(ctx context.Context) (bool, error) {
+	m := t.machine()
+	id, err := m.ReadVerifiedIdentity(ctx)
+	return err == nil && id.Boot == m.BootID && id.Wiped == "", err
+}
+
+func (t Task) machine() machine.Machine {
+	if t.backup.Machine.Exec == nil { // a gate has no plan
+		return t.site.newMachine(t.Node)
+	}
+	return t.backup.Machine
+}
+
+// ReadSavedFile returns a file of a node that lacks its files, from the backup that the plan
+// restores. name is relative to /. Errors: NotFound, and those of the store.
+func (t Task) ReadSavedFile(ctx context.Context, name string) ([]byte, error) {
+	if t.backup.Source == "" || t.backup.Source == t.backup.Prefix {
+		return nil, lifecycle.NotFound.Errorf("the plan restores no earlier backup")
+	}
+	return t.backup.ReadFile(ctx, name)
 }
 
 // Use names an action or a check of the site in a [Spec].

@@ -234,15 +234,17 @@ func (w *ownWorld) requireRefused(err error, kind lifecycle.Kind) {
 
 func TestStateOfTheNodeInEachPhase(t *testing.T) {
 	const (
-		restart = "before-job; outage: old; before-outage: old; drained: old cordoned; off: down cordoned; " +
+		restart = "before-job; planning: old; outage: old; before-outage: old; shutdown: old cordoned; " +
+			"drained: old cordoned; off: down cordoned; " +
 			"booted: new cordoned; return: new cordoned; next-node: new; after-job"
-		maintain = "before-job; outage: old; before-outage: old; drained: old cordoned; " +
+		maintain = "before-job; planning: old; outage: old; before-outage: old; shutdown: old cordoned; " +
+			"drained: old cordoned; " +
 			"booted: old cordoned; return: old cordoned; next-node: old; after-job"
 	)
 	for _, node := range []string{ownWorker, ownMaster, ownStorage} {
 		for op, want := range map[ncn.Op]string{
 			ncn.OpReboot: restart, ncn.OpMaintain: maintain,
-			ncn.OpRebuild: strings.Replace(restart, "down cordoned", "down", 1), // the Node is deleted
+			ncn.OpRebuild: strings.Replace(restart, "down cordoned", "down; restored: new cordoned", 1), // the Node is deleted
 		} {
 			if node == ownStorage {
 				want = strings.ReplaceAll(want, " cordoned", "")
@@ -301,13 +303,13 @@ func TestSingleVerbsRunTheirPhases(t *testing.T) {
 	}
 	for name, verbs := range map[string][]verb{
 		"rebuild": {
-			{ncn.OpPreRebuild, "before-outage"}, {ncn.OpDrain, "outage"}, {ncn.OpWipe, "outage before-outage drained"},
-			{ncn.OpReboot, "before-job off after-job"}, {ncn.OpRestore, ""}, {ncn.OpPostRebuild, ""},
+			{ncn.OpPreRebuild, "before-outage"}, {ncn.OpDrain, "planning outage"}, {ncn.OpWipe, "planning outage before-outage shutdown drained"},
+			{ncn.OpReboot, "before-job off after-job"}, {ncn.OpRestore, "restored"}, {ncn.OpPostRebuild, ""},
 			{ncn.OpPostRebuildKube, "booted return next-node"},
 		},
 		"power": {
-			{ncn.OpValidate, "return"}, {ncn.OpDrain, "outage"}, {ncn.OpPowerOff, "outage before-outage drained off"},
-			{ncn.OpPowerOn, ""}, {ncn.OpPowerCycle, "outage before-outage drained off"},
+			{ncn.OpValidate, "return"}, {ncn.OpDrain, "planning outage"}, {ncn.OpPowerOff, "planning outage before-outage shutdown drained off"},
+			{ncn.OpPowerOn, ""}, {ncn.OpPowerCycle, "planning outage before-outage shutdown drained off"},
 			{ncn.OpUncordon, "return next-node"}, {ncn.OpUncordon, ""},
 		},
 	} {
@@ -382,14 +384,15 @@ func TestContinueRepeatsOnlyTheFailedAction(t *testing.T) {
 		{ncn.OpMaintain, ownWorker}, {ncn.OpReboot, ownWorker}, {ncn.OpRebuild, ownWorker}, {ncn.OpUpgrade, ownWorker},
 		{ncn.OpReboot, ownMaster}, {ncn.OpRebuild, ownMaster}, {ncn.OpReboot, ownStorage}, {ncn.OpRebuild, ownStorage},
 	} {
-		for i, failed := range tt.op.Phases() {
-			isOfNode := failed == ncn.Drained || failed == ncn.Off || failed == ncn.Booted
+		phases := slices.DeleteFunc(tt.op.Phases(), func(p ncn.Phase) bool { return p == ncn.Upgraded })
+		for i, failed := range phases {
+			isOfNode := slices.Contains([]ncn.Phase{ncn.Drained, ncn.Off, ncn.Restored, ncn.Booted}, failed)
 			if tt.node != ownWorker && !isOfNode {
 				continue
 			}
 			ownCase(t, fmt.Sprint(tt.op, " ", tt.node, " ", failed), tt.node, func(t *testing.T, w *ownWorld) {
 				var names []string
-				for _, phase := range tt.op.Phases() {
+				for _, phase := range phases {
 					names = append(names, w.addAction(string(phase), phase).Name)
 				}
 				w.setFailing(string(failed))
@@ -1058,7 +1061,7 @@ func TestVerbRunsActionsWithoutAJournal(t *testing.T) {
 		w.site.Journal = nil
 		w.noteNamesEverywhere()
 		require.NoError(t, ncn.Reboot(t.Context(), w.host(ownWorker), ncn.Waive("off", "no new firmware")))
-		require.Equal(t, "before-job outage before-outage drained booted return next-node after-job",
+		require.Equal(t, "before-job planning outage before-outage shutdown drained booted return next-node after-job",
 			strings.Join(w.takeNotes(), " "))
 	})
 }

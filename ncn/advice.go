@@ -22,7 +22,8 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	}
 	// A new job of this program would run without the missing actions and checks.
 	hasAll := b.site.checkHasAll(b.selection, b.spec.Waive) == nil
-	var disarms, blockers, problems, overrides, repairs []job.Advice
+	var disarms, blockers, problems, repairs []job.Advice
+	overrides := b.adviseRefusedRestarts(ctx, s)
 	isOvertaken := false
 	for _, n := range b.readStatesOfLeftNodes(ctx, s) {
 		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
@@ -57,7 +58,7 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: rebuilt.Error()})
 			}
 		case host.State == job.HostRefused && b.spec.Op.Rebuilds():
-			overrides = append(overrides, b.adviseDecisions(s, n, refusal)...)
+			overrides = append(overrides, b.adviseDecisions(ctx, s, n, refusal)...)
 		default:
 			repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
 		}
@@ -176,6 +177,9 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		if host.State == job.HostDone {
 			spec.Actions = nil // they have run
 		}
+		if p.Repair == OpPowerOn && b.needsForcedPowerOn(ctx, n.Node, n.Role) {
+			spec.Force, reason = disksPresent, consoleReason
+		}
 		mayOweAction := p.Repair == OpUncordon && host.State != job.HostDone && len(b.selection.Actions) > 0
 		if !mayOweAction || b.findRefusal(ctx, spec) == nil {
 			all = append(all, job.SubmitAdvice(spec, n.Node, reason))
@@ -186,10 +190,45 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 
 const lossReason = "loses all changes since its last backup"
 
+// The force with which a silent storage node is turned on, and the condition of that advice.
+const (
+	disksPresent  = "both system disks are present"
+	consoleReason = "check that on its console first"
+)
+
+// needsForcedPowerOn reports whether a plain power-on would be refused with an [OSDRiskError].
+func (b batch) needsForcedPowerOn(ctx context.Context, node string, role lifecycle.Role) bool {
+	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Role(role)}
+	return role == lifecycle.Storage && errors.As(b.findRefusal(ctx, spec), new(*OSDRiskError))
+}
+
+func adviseForcedPowerOn(node string) job.Advice {
+	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Storage, Force: disksPresent}
+	return job.SubmitAdvice(spec, node, consoleReason)
+}
+
+// adviseRefusedRestarts offers the forced power-on for storage nodes that are off. Continuing the
+// job would be refused again.
+func (b batch) adviseRefusedRestarts(ctx context.Context, s job.Status) (all []job.Advice) {
+	if !b.spec.Op.isOneOf(OpPowerOn, OpPowerCycle, OpReboot) {
+		return nil
+	}
+	refused := slices.DeleteFunc(slices.Clone(b.nodes()), func(m batchMember) bool {
+		isRefused := func(h job.HostStatus) bool { return h.Name == m.Host && h.State == job.HostRefused }
+		return !slices.ContainsFunc(s.Hosts, isRefused)
+	})
+	for _, m := range refused[:min(len(refused), maxAdvisedNodes)] {
+		if b.needsForcedPowerOn(ctx, m.Host, m.Role) {
+			all = append(all, adviseForcedPowerOn(m.Host))
+		}
+	}
+	return all
+}
+
 // adviseRollback offers the earlier image for a node that is set to boot the job's image.
 func (b batch) adviseRollback(n NodeState) []job.Advice {
 	image := b.spec.ImageFor(n.Role)
-	if !b.spec.Op.Rebuilds() || image == nil || !strings.Contains(n.NextImage, image.Version) {
+	if !b.spec.Op.Rebuilds() || image == nil || n.NextImage != image.String() {
 		return nil
 	}
 	spec := b.specForRepair(OpRollback, n)
@@ -202,7 +241,7 @@ func (b batch) adviseRollback(n NodeState) []job.Advice {
 }
 
 // adviseDecisions answers the refusal of a rebuild that needs a person's decision.
-func (b batch) adviseDecisions(s job.Status, n NodeState, refusal error) (all []job.Advice) {
+func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, refusal error) (all []job.Advice) {
 	node := n.Node
 	advise := func(spec Spec, reason string) job.Advice {
 		if s.State == lifecycle.StateDone { // within its failure budget, so it cannot be continued
@@ -230,6 +269,8 @@ func (b batch) adviseDecisions(s job.Status, n NodeState, refusal error) (all []
 			return []job.Advice{
 				{Remedy: job.RemedyCheck, Host: node, Reason: "the node seems to be alive; repair the access to it"},
 			}
+		case b.needsForcedPowerOn(ctx, node, n.Role):
+			all = append(all, adviseForcedPowerOn(node))
 		default:
 			all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Role(n.Role)}, node,
 				"try this first: a node that answers loses nothing"))
@@ -246,10 +287,7 @@ func (b batch) adviseDecisions(s job.Status, n NodeState, refusal error) (all []
 			return []job.Advice{advise(spec, "removes the destroyed OSDs from Ceph")}
 		}
 		spec.Unreachable = []string{node}
-		return []job.Advice{
-			{Remedy: job.RemedyCheck, Host: node, Reason: "if both system disks are present, turn the node on"},
-			advise(spec, "destroys its OSDs, once Ceph has moved their data"),
-		}
+		return []job.Advice{adviseForcedPowerOn(node), advise(spec, "destroys its OSDs, once Ceph can spare them")}
 	}
 	if choice, ok := errors.AsType[*BackupChoiceError](refusal); ok {
 		for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {

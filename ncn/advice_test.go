@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -41,7 +40,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 		site.Checks = []ncn.Check{{Name: "fabric", Applies: ncn.OnRequest, Run: pass}}
 		spec := ncn.Spec{
 			Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w001"},
-			Image:   &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+			Image:   &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"},
 			Actions: []ncn.Use{{Name: "announce"}, {Name: "tune", Params: map[string]any{"mode": "fast"}}},
 			Checks:  []ncn.Use{{Name: "fabric"}}, Waive: ncn.Waivers{"postgres": "broken"},
 		}
@@ -80,8 +79,8 @@ func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
 		jobs := job.New(site.Journal, ncn.Kind(site))
 		spec := ncn.Spec{
 			Op: ncn.OpUpgrade, Role: ncn.AnyRole, Hosts: []string{"ncn-s001", "ncn-w001", "ncn-w002"},
-			WorkerImage:  &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
-			StorageImage: &bss.Image{Path: "ncn-images/ceph", Version: "0.1.110"},
+			WorkerImage:  &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"},
+			StorageImage: &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.110"},
 		}
 		cluster.OnCall(func(c fakes.Call) error {
 			if c.By.Target == "ncn-w001" && c.By.Step == "drain" {

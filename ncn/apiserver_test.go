@@ -57,7 +57,7 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 	})
 	withAllRoles(t, "the restart has no effect", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		encryptSecrets(t, w, "d857.yaml")
-		w.Ignore(fakes.Exec.Command("ncn.api-restart"))
+		w.Ignore(fakes.Exec.Command("csm.api-restart"))
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Master), lifecycle.Timeout)
 		require.True(t, kubeNode(t, w.Kubernetes(), node).Unschedulable)
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))

@@ -159,6 +159,10 @@ func TestBackupContents(t *testing.T) {
 				if c.node == "ncn-m002" { // only ncn-m001 has the package docs-csm
 					c.absent = slices.Sorted(slices.Values(append(c.absent, fakes.DocsRPM[1:])))
 				}
+				if node.Role == lifecycle.Master {
+					c.absent = slices.Sorted(slices.Values(append(c.absent, "root/.bashrc", "root/.screenrc",
+						"root/.config/cray", "root/.ssh/authorized_keys", "root/.ssh/config", "var/spool/cron/tabs")))
+				}
 				slices.Sort(kept.Absent)
 				require.Equal(t, c.absent, kept.Absent)
 				for _, e := range kept.Entries {

@@ -56,6 +56,17 @@ func (s backupSelector) selectRestoreSource(ctx context.Context, choice string, 
 	}
 	// Only a running Ceph shows that the files of a storage node are complete.
 	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || s.inspected.Wiped == "" && s.inspected.Ceph != "")
+	if erases {
+		hasSurvivors, err := s.backups.HasUnsavedCephFiles(ctx, *s.files, s.inspected)
+		if err != nil {
+			return err
+		}
+		if hasSurvivors {
+			canKeep = true
+			s.files.Ambiguity = "Ceph's files have survived the node's last installation, and may be newer than " +
+				"its backup (the operation restore keeps them, and restores the other paths)"
+		}
+	}
 	switch {
 	case s.files.Ambiguity != "" && choice == CurrentFiles && canKeep && !s.isChoiceOutdated:
 		f.Source, f.SourceIsChosen = CurrentFiles, true

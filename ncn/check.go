@@ -20,8 +20,14 @@ type Moment string
 
 // The moments, in their order.
 const (
+	// Planning is before a plan with an outage is made. Such a check is asked once, and refuses the
+	// node instead of being waited for. An [Upgrade] asks it for each role before its first node.
+	Planning Moment = "planning"
 	// Outage is before the node is taken out of service, and before the actions of [BeforeOutage].
 	Outage Moment = "outage"
+	// Shutdown is after the drain, before the actions of [Drained]. The node is cordoned by then,
+	// so two runs cannot count on each other's nodes.
+	Shutdown Moment = "shutdown"
 	// Return is before the node is uncordoned. A changed node that fails it stays cordoned.
 	Return Moment = "return"
 	// NextNode is after the uncordon, also of the last node. Use it for what cannot be healthy on a
@@ -30,7 +36,9 @@ const (
 	NextNode Moment = "next-node"
 )
 
-func allMoments() []Moment { return []Moment{Outage, Return, NextNode} }
+func allMoments() []Moment { return []Moment{Planning, Outage, Shutdown, Return, NextNode} }
+
+func (m Moment) followsOutage() bool { return m == Return || m == NextNode }
 
 // Check is a site's own condition, which a run waits for. A check changes nothing. Register it in
 // [Site.Checks]. A job records the names of its checks, and a program that lacks one does not drive
@@ -43,7 +51,8 @@ type Check struct {
 	// Ops and Roles limit the check, as they limit an [Action].
 	Ops   []Op
 	Roles []lifecycle.Role
-	// Timeout limits the wait until the check passes. Default: 10 minutes.
+	// Timeout limits the wait until the check passes. Default: 10 minutes, and
+	// [Timeouts.Capacity] before the Shutdown.
 	Timeout time.Duration
 
 	// Run is called on the controller, every Site.PollInterval until it returns nil. The run shows

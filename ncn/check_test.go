@@ -60,12 +60,16 @@ func TestFailedCheckAtEachMoment(t *testing.T) {
 				w.addAction("flash", ncn.Drained)
 				w.addCheck("health", moment)
 				w.setFailing("health")
-				require.ErrorIs(t, w.run(ownSpec(op, ownWorker)), lifecycle.Timeout)
+				kind := lifecycle.Timeout
+				if moment == ncn.Planning {
+					kind = lifecycle.Denied
+				}
+				require.ErrorIs(t, w.run(ownSpec(op, ownWorker)), kind)
 				notes := w.takeNotes()
-				require.Equal(t, moment != ncn.Outage, slices.Contains(notes, "flash"))
+				require.Equal(t, moment == ncn.Return || moment == ncn.NextNode, slices.Contains(notes, "flash"))
 				require.Equal(t, moment == ncn.Return, w.isCordoned(ownWorker))
 
-				require.ErrorIs(t, w.continueJob(), lifecycle.Timeout, "the check is asked again")
+				require.ErrorIs(t, w.continueJob(), kind, "the check is asked again")
 				require.Equal(t, moment == ncn.Return, w.isCordoned(ownWorker))
 
 				w.setFailing()
@@ -231,7 +235,7 @@ func (w *ownWorld) removeCSM() {
 func TestRebootWithoutBSSAsksChecks(t *testing.T) {
 	for name, makeUnhealthy := range map[string]func(*ownWorld){
 		"goss": func(w *ownWorld) {
-			w.site.Goss = w.Goss()
+			w.site.Platform.Tests = w.Site().Platform.Tests
 			w.FailGossTest(ownWorker, "the fabric is up")
 		},
 		"own check": func(w *ownWorld) { w.setFailing(w.addCheck("fabric", ncn.Return).Name) },

@@ -84,12 +84,16 @@ func (e *UnreachableError) Error() string {
 // Unwrap returns Err.
 func (e *UnreachableError) Unwrap() error { return e.Err }
 
-// OSDRiskError refuses the network boot of a storage node whose disks cannot be listed. Images
-// before CSM 1.5 partition the two smallest disks if they find no system, even if those are OSDs.
-// An image counts as such unless its name in IMS shows a later release, like storage-ceph-6.1.
-// Name the node in [Spec.DestroyOSDs] to give up its OSDs. The kind is Precondition.
+// OSDRiskError refuses any boot of a storage node whose disks cannot be listed. Firmware that finds
+// no system tries the network. Some images, such as those before CSM 1.5, then partition the two
+// smallest disks, even if those are OSDs: see [ImageTraits]. If the node has both system disks,
+// call [PowerOn] with [Force]. To give up its OSDs, rebuild it with [DestroyOSDs]. The kind is
+// Precondition.
 type OSDRiskError struct {
 	Node string
+	// IsRestart reports that the refused operation is a reboot or a power operation, which takes no
+	// [DestroyOSDs].
+	IsRestart bool
 	// Destroyed reports instead that an unfinished rebuild has destroyed the OSDs. Only a rebuild
 	// with that option removes them from Ceph.
 	Destroyed bool
@@ -99,9 +103,12 @@ func (e *OSDRiskError) Error() string {
 	if e.Destroyed {
 		return "an unfinished rebuild has destroyed the node's OSDs; give them up again (option destroyOSDs)"
 	}
-	return "the node's disks cannot be listed, and its image, unless named as CSM 1.5 or later, " +
-		"may install onto OSDs if a system disk is missing; " +
-		"check both system disks on its console, and turn it on, or give up its OSDs (option destroyOSDs)"
+	text := "the node's disks cannot be listed, and its image may install onto OSDs if a system disk is missing; " +
+		"check both system disks on its console, turn it off, and run the operation power-on (option force)"
+	if e.IsRestart {
+		return text
+	}
+	return text + ", or give up its OSDs (option destroyOSDs)"
 }
 
 // Unwrap returns the kind.

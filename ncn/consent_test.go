@@ -9,7 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -106,7 +105,7 @@ func TestUpdateChangesOnlyDecisions(t *testing.T) {
 		p.crashNode()
 		spec := rebuildOf(p.name)
 		id := p.submitFailingJob(spec)
-		spec.Image = &bss.Image{Path: "boot-images", Version: goodImageID}
+		spec.Image = &ncn.ImageRef{Path: "boot-images", Version: goodImageID}
 		require.ErrorIs(t, p.newJobs().Update(t.Context(), id, spec), lifecycle.Invalid)
 	})
 }

@@ -33,50 +33,51 @@
 //
 // [Upgrade] rebuilds all nodes of a cluster with new images, in the order that their roles require.
 //
-// [CheckPrerequisites] tells what a CSM site lacks, [Waive] lets a run pass a health check, and
+// [CheckPrerequisites] tells what a site lacks, [Waive] lets a run pass a health check, and
 // [Site.Timeouts] limits the waits.
 //
-// [Scripts] returns all programs that run on nodes, except those of actions and checks. The
-// programs are constant, and read their arguments from standard input.
+// [Scripts] returns all programs that run on nodes, except those of actions, checks and the
+// platform. The programs are constant, and read their arguments from standard input.
 //
 // # The procedure
 //
-// Every outage follows one procedure. A site adds an [Action] to a [Phase] (*), and a [Check]
-// before a [Moment] (?):
+// Every outage follows one procedure. A site adds an [Action] to a [Phase] (in brackets), and a
+// [Check] before a [Moment] (?):
 //
-//   - BeforeJob
-//     plan        read the facts; ask the actions whether they are needed; may go down; can return
-//     ? Outage
-//   - BeforeOutage
-//     take out    cordon, evict, wait until the cluster can spare the node
-//   - Drained
-//     save        back up                                           rebuild only
-//     stop        erase, in a rebuild; shut down
-//   - Off
-//     start       boot or install; verify the host key; disarm
-//     restore     rejoin; labels; files                             rebuild only
-//   - Booted
-//     prove       the node is back, and passes its tests
-//     ? Return
-//     return      uncordon
-//     settle      ? NextNode
-//   - AfterJob
+//	job        [BeforeJob]
+//	plan       read the facts; may go down; can return; ?Planning
+//	prepare    ?Outage; [BeforeOutage]
+//	take out   cordon, evict, wait until the cluster can spare the node; ?Shutdown; [Drained]
+//	save       back up, in a rebuild
+//	stop       erase, in a rebuild; shut down; [Off]
+//	start      boot or install; verify the host key; disarm
+//	restore    in a rebuild: files; [Restored]; rejoin; labels
+//	prove      [Booted]; the node is back, and passes its tests; ?Return
+//	return     uncordon
+//	settle     ?NextNode
+//	job        [Upgraded], in an upgrade; [AfterJob]
 //
 // [Maintain] leaves out stop and start. The other verbs run one part: see [Op.Phases] and
 // [Op.Moments]. A run that ends before "return" uncordons its node only if the run has made the
 // cordon, has only evicted pods since, and has seen no check fail. docs/actions.md is the guide.
 //
+// # Installers and platforms
+//
+// An [Installer] makes a node install a new system. A [Platform] has what the nodes' distribution
+// adds to the procedure. Package csm provides both for HPE's Cray System Management (CSM). Without
+// an installer, a site can be drained, rebooted and maintained, and nothing is erased.
+//
 // # Where the steps are
 //
 // worker.go, master.go and storage.go list the steps of each role, top to bottom, and restart.go
-// those of reboots. outage.go has the parts that they share. The steps themselves are in the
-// packages beneath internal: disk, boot, ceph, controlplane, kubenode, files, goss, docs, platform,
-// script and gate.
+// those of reboots. outage.go has the parts that they share, and install.go the calls of the
+// installer. The steps themselves are in the packages beneath internal: disk, boot, ceph,
+// controlplane, database, kubenode, files, script and gate.
 //
 // # Gates
 //
 // Every verb that takes a node down asks [MayGoDown] at planning, and again right before the
-// effect, unless [Force] is given. At a site with BSS, a verb that erases or restarts a node asks
+// effect, unless [Force] is given. With an installer, a verb that erases or restarts a node asks
 // [CanReturn] too. Planning refuses for blockers that need a person. The run waits for the others:
 // for another worker, Ceph's health, disruption budgets, and volumes. [Rebuild], [Reboot],
 // [Maintain] and the post-rebuild verbs wait for [IsBack].
@@ -85,7 +86,7 @@
 // ends, also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with
 // different journals exclude each other too.
 //
-// Without BSS, [Drain], [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
+// On plain Kubernetes, [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
 // Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
 // refused. Only Site.Etcd reveals a member that runs and is unhealthy, outside a static pod.
 //
@@ -103,8 +104,7 @@
 // Only one master is out of service at a time, counting those that others took out. A rebuild
 // removes the node from etcd right before its disks are erased, after all checks, and adds it as a
 // new member right before the node is turned on. In between, no other master may fail; the plan
-// shows that. The first master would create a new cluster at its first boot, so another master is
-// promoted first. If the wipe is refused, the node joins etcd again without its old data.
+// shows that. If the wipe is refused, the node joins etcd again without its old data.
 //
 // # Storage nodes
 //
@@ -115,7 +115,8 @@
 // storage node is out, a second one is refused.
 //
 // [DestroyOSDs] permits a rebuild to destroy the OSDs, when Ceph has moved their data to other
-// nodes. Only then is a storage node armed, while it is off.
+// nodes, or, for a dead node, shows that other nodes have all data. Only then is a storage node
+// armed, while it is off.
 //
 // # Recovery
 //
@@ -135,7 +136,7 @@
 // erase disks that nobody has listed. Each wipe leaves a token on the node, so that a second
 // execution on the same boot does nothing.
 //
-// A node with metal.no-wipe=0, or without metal.no-wipe, is armed: it erases itself at its next
-// boot. A rebuild sets metal.no-wipe to 1 as soon as the node is back, and again at the end,
-// however the rebuild ends. So does the end of a reboot that has turned an armed node on.
+// An armed node erases itself at its next network boot: see [BootSettings]. A rebuild disarms the
+// node as soon as it is back, and again at the end, however the rebuild ends. So does the end of a
+// reboot that has turned an armed node on.
 package ncn

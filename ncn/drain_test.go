@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // runOnFakeCluster runs f on a cluster of three of each role.
@@ -418,7 +418,7 @@ func TestPreAndPostRebuild(t *testing.T) {
 		w.SetCPSPodState("ncn-w001", "")
 
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), host))
-		list, err := site.CPS.Projectors(t.Context(), "ncn-w001")
+		list, err := w.CPS().Projectors(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 		require.Len(t, list, 1)
 		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
@@ -434,7 +434,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 		says  string
 	}{
 		"an image that cannot be had": {func(w *fakes.Cluster, _ memkube.Admin) {
-			images, _ := services.NexusImages(t.Context(), w.Kube())
+			images := nexusImages(t, w)
 			w.FailImagePull(images[0])
 		}, "ncn-w00"},
 		"a Postgres without a leader": {func(_ *fakes.Cluster, k memkube.Admin) {
@@ -450,7 +450,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 		}, "leader"},
 		"a configuration that failed": {func(w *fakes.Cluster, _ memkube.Admin) {
 			w.SetCFSComponent(w.Machine("ncn-w001").XName(),
-				services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
+				csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
 		}, "3"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -36,12 +36,16 @@ func ExampleRebuild() {
 	fmt.Println("installations:", w.Machine("ncn-w001").Generation())
 	// Output:
 	// identify
-	// nexus-images
+	// wait-capacity
 	// etcd-pods
 	// postgres
-	// configuration
 	// bmc-check
+	// join-command
+	// nexus-images
+	// cfs-idle
+	// cfs-disable-early
 	// drain
+	// check-other-servers
 	// safe-to-stop
 	// backup
 	// bmc-recheck
@@ -53,6 +57,8 @@ func ExampleRebuild() {
 	// boot-device
 	// power-off
 	// remove
+	// cfs-disable
+	// join-command-again
 	// power-on
 	// boot-script
 	// boot

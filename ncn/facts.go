@@ -1,22 +1,19 @@
 package ncn
 
 import (
+	"encoding/json"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
-	"github.com/ncnkit/lifecycle/ncn/internal/docs"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
-	"github.com/ncnkit/lifecycle/ncn/internal/platform"
-	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -48,27 +45,28 @@ type Facts struct {
 	LeftOut       bool              `json:"leftOut,omitempty"` // the node has a cordon of a run, which is neither taken over nor a drain
 	NewNode       bool              `json:"newNode,omitempty"` // the Node was registered again, and lacks its labels
 	// optional transports of the site that the plan uses
-	OptionalTransports []string             `json:"optional,omitempty"`
-	Images             []string             `json:"images,omitempty"`     // images that the other workers must have
-	Projections        services.Projections `json:"projections,omitzero"` // whether the node projected content (CPS)
+	OptionalTransports []string        `json:"optional,omitempty"`
+	Note               json.RawMessage `json:"note,omitempty"` // see Platform.Note
 
 	Etcd *Member `json:"etcd,omitempty"` // the etcd member of a master
 	OSDs *OSDs   `json:"osds,omitempty"` // the OSDs that the plan destroys
 
 	ownFacts
 
-	Platform Features `json:"platform,omitzero"`
+	platformFacts
 
-	Docs *DocsFile `json:"docs,omitempty"` // the package to install
+	Width int `json:"width,omitempty"` // maximum number of nodes that the job takes out at once
+	// The images of a post-upgrade: see Outline.
+	Replaced  []ImageRef `json:"replaced,omitempty"`
+	NewImages []ImageRef `json:"newImages,omitempty"`
 
-	InUpgrade   bool   `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
-	ReplacesRun string `json:"follows,omitempty"`   // the failed run of the same job that this plan replaces
-	UpToDate    bool   `json:"upToDate,omitempty"`  // the job's work is done on the node, so the plan only verifies it
-	Idle        bool   `json:"idle,omitempty"`      // a maintenance has nothing to do on the node
-	HeldBy      string `json:"heldBy,omitempty"`    // for a disarm: the interrupted run that holds the node's lock
+	ReplacesRun string `json:"follows,omitempty"`  // the failed run of the same job that this plan replaces
+	UpToDate    bool   `json:"upToDate,omitempty"` // the job's work is done on the node, so the plan only verifies it
+	Idle        bool   `json:"idle,omitempty"`     // a maintenance has nothing to do on the node
+	HeldBy      string `json:"heldBy,omitempty"`   // for a disarm: the interrupted run that holds the node's lock
 
-	LastFetch int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
-	Previous  *BootParams `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand
+	LastFetch int64         `json:"fetched,omitempty"`  // see InstallStatus.Fetched
+	Previous  *BootSettings `json:"previous,omitempty"` // of the next network boot
 
 	BootOverride power.Boot `json:"bootOverride,omitzero"` // of the BMC; the run restores it. Zero for none
 	// LeftOverride is the device of an override that the job's failed run may have left.
@@ -83,22 +81,12 @@ type (
 	// further members that could fail at planning (Tolerance) and until the node is back (Lowest).
 	Member = controlplane.Member
 	// OSDs are the OSDs of a node in the Ceph cluster FSID: All, and those that have data (In).
+	// ReducesRedundancy means that they are destroyed without moving their data: see [DestroyOSDs].
 	OSDs = ceph.OSDs
-	// Features are the optional parts of CSM that add steps to a plan, such as DVS and ISCSI.
-	Features = platform.Facts
-	// DocsFile is a documentation package: Name, NEVRA and SHA256.
-	DocsFile = docs.File
 	// HostKeyChange permits a new host key: its Source (a [HostKeySource]), the fingerprint of the
 	// Old key, and the DMI UUID that the machine must report.
 	HostKeyChange = boot.HostKeyChange
 )
-
-// BootParams are the boot parameters of a node.
-type BootParams struct {
-	Params string `json:"params"`
-	Kernel string `json:"kernel"`
-	Initrd string `json:"initrd"`
-}
 
 // recoveryState records where the node's files are, and selects the procedure of a rebuild.
 type recoveryState struct {
@@ -117,27 +105,31 @@ type recoveryState struct {
 	Finishes  bool `json:"finishes,omitempty"`
 	HalfBuilt bool `json:"halfBuilt,omitempty"` // an earlier rebuild has wiped the node, and is not complete
 
-	RisksOSDs bool `json:"risksOSDs,omitempty"` // the next image of a storage node: see [OSDRiskError]
+	// ServesUnreachable means that the node does not answer, and may be in service.
+	ServesUnreachable bool `json:"servesUnreachable,omitempty"`
 
-	RollsBack     bool       `json:"rollsBack,omitempty"`
-	RollbackImage *bss.Image `json:"rollbackImage,omitempty"`
+	ImageTraits // of the next image of a storage node
+
+	RollsBack     bool      `json:"rollsBack,omitempty"`
+	RollbackImage *ImageRef `json:"rollbackImage,omitempty"`
 }
 
 // restartState selects the procedure of a reboot or a power operation.
 type restartState struct {
-	Off    bool `json:"off,omitempty"`
-	Armed  bool `json:"armed,omitempty"`
-	NoBMC  bool `json:"noBMC,omitempty"`  // the node restarts by a command
-	NoBSS  bool `json:"noBSS,omitempty"`  // the node boots by its own boot order
-	Silent bool `json:"silent,omitempty"` // the node did not answer
+	Off         bool `json:"off,omitempty"`
+	Armed       bool `json:"armed,omitempty"`
+	NoBMC       bool `json:"noBMC,omitempty"`   // the node restarts by a command
+	OwnBoot     bool `json:"ownBoot,omitempty"` // the node boots by its own boot order
+	NoInstaller bool `json:"noInstaller,omitempty"`
+	Silent      bool `json:"silent,omitempty"` // the node did not answer
 
 	// AwaitsInstall means that the boot installs a wiped storage node, which is never armed.
 	AwaitsInstall bool `json:"awaitsInstall,omitempty"`
 
-	FromDisk     bool   `json:"fromDisk,omitempty"` // the running system names no image
-	Wiped        bool   `json:"wiped,omitempty"`    // the running system has lost its disks
-	LiveDir      string `json:"liveDir,omitempty"`  // rd.live.dir of the running system
-	RunningImage string `json:"runningImage,omitempty"`
+	FromDisk      bool     `json:"fromDisk,omitempty"`      // the running system names no image
+	Wiped         bool     `json:"wiped,omitempty"`         // the running system has lost its disks
+	RunningSystem string   `json:"runningSystem,omitempty"` // see BootSettings.System
+	RunningImage  ImageRef `json:"runningImage,omitzero"`
 }
 
 func (r restartState) isInService() bool { return !r.Off && !r.Wiped && !r.Armed }
@@ -153,17 +145,27 @@ func (f Facts) disksErasedAtBoot() []Disk {
 	return f.System
 }
 
-// nextImage returns the expected metal.server on the command line of the rebooted node, without
-// scheme, host and signature, which the boot script service adds. Empty means unknown. wanted is
-// the image of the spec, or nil.
-func (f Facts) nextImage(wanted *bss.Image) string {
+// disksKept returns the disks that must survive the installation.
+func (f Facts) disksKept() []Disk {
+	if f.OSDs != nil {
+		return nil
+	}
+	return f.Kept
+}
+
+// serves reports whether others may depend on the node.
+func (f Facts) serves() bool { return !f.Off && !f.Wiped && (!f.HalfBuilt || f.ServesUnreachable) }
+
+// nextImage returns the image of the node's next boot, or zero. wanted is the image of the spec, or
+// nil.
+func (f Facts) nextImage(wanted *ImageRef) ImageRef {
 	switch {
 	case wanted != nil:
-		return boot.ImagePathFromURL(wanted.MetalServerURL(""))
+		return *wanted
 	case f.Previous != nil:
-		return boot.ImageFromCmdline(f.Previous.Params)
+		return f.Previous.Image
 	}
-	return ""
+	return ImageRef{}
 }
 
 // installsSystem reports whether the node's next boot installs a new system. Any other boot that
@@ -172,11 +174,9 @@ func (f Facts) installsSystem(op Op) bool {
 	return op.Erases() || f.Armed || f.AwaitsInstall
 }
 
-// bootsFromDisk reports whether a reboot avoids the network: the node did so last time, or a
-// network boot could partition an OSD (see [OSDRiskError]).
+// bootsFromDisk reports whether a reboot avoids the network, as the node did last time.
 func (f Facts) bootsFromDisk(op Op) bool {
-	risksOSDs := f.RisksOSDs && f.Silent && !f.installsSystem(op)
-	return op == OpReboot && (risksOSDs || f.FromDisk && f.isInService())
+	return op == OpReboot && f.FromDisk && f.isInService()
 }
 
 // usesOptionalTransport reports whether the plan uses an optional transport, which the site had at

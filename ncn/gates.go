@@ -3,8 +3,6 @@ package ncn
 import (
 	"cmp"
 	"context"
-	"slices"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -35,12 +33,8 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 // CanReturn returns nil if the node could boot a new system now, and changes nothing. [Image] names
 // the image, and is the only option. Default: the image that the node is set to boot.
 //
-//   - The image exists, and fits the node's role.
-//   - The BMC is not locked, accepts the login, and has a boot override.
-//   - BSS, DHCP, TFTP and the S3 address are up, and the S3 address stays up without the node. So
-//     are iPXE, Nexus, SLS, the database of CFS and the operator of Postgres.
-//   - For a master or worker, the nodes from which its first boot copies files are up: the first
-//     master, ncn-s001, and for an image in boot-images also ncn-m002.
+// The BMC must not be locked, must accept the login, and must have a boot override. The
+// [Installer] must accept the order; docs/csm.md lists what that of CSM checks.
 //
 // Every verb that erases a node makes these checks at planning, and again before the erasing. The
 // verb also tries a boot override, because only a write reveals a read-only BMC account.
@@ -55,10 +49,17 @@ func CanReturn(ctx context.Context, h Host, opts ...Option) error {
 
 func canReturn(ctx context.Context, h Host, o options) error {
 	err := o.rejectAllButOption("Image", func(s *Spec) { s.Image = nil })
-	if err := cmp.Or(err, h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaPower, viaBSS)); err != nil {
+	if err := cmp.Or(
+		err,
+		h.checkSiteHasInventory(),
+		h.site.requireTransports(viaExec, viaPower, viaInstaller),
+	); err != nil {
 		return err
 	}
 	o.spec.Op = OpRebuild
+	if err := h.site.checkPlatformFitsSpec(o.spec); err != nil {
+		return err
+	}
 	p := newPlanner(h.site, o.spec)
 	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return err
@@ -66,9 +67,7 @@ func canReturn(ctx context.Context, h Host, o options) error {
 	if id, err := p.facts.newMachine(p.site).Inspect(ctx); err == nil {
 		p.facts.Boot = id.Boot
 	}
-	check := p.newNodeComponents().returnGate
-	check.ChecksPods = true
-	return check.CanReinstall(ctx)
+	return p.newInstallSteps().canReinstall(ctx)
 }
 
 // IsBack returns nil if the node works now: the machine answers, Kubernetes has it ready on this
@@ -133,10 +132,9 @@ func (h Host) resolveGatesAndNode(ctx context.Context, drain *DrainArgs) (gate.C
 	return newFencedSite(h.site).newSafetyGates(drain), node, nil
 }
 
-// transportsNeededByGates returns the transports that the gates need. At a site with BSS, etcd runs
-// outside Kubernetes.
+// transportsNeededByGates returns the transports that the gates need.
 func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
-	if role == lifecycle.Master && !isNil(s.BSS) {
+	if role == lifecycle.Master && s.Platform.EtcdPeers != nil {
 		return []string{viaExec, viaKube, viaEtcd}
 	}
 	return []string{viaExec, viaKube}
@@ -146,7 +144,7 @@ func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(),
-		MinUptime: 6 * s.settleTime(), ExternalEtcd: s.ExternalEtcd, NamesMembers: !isNil(s.BSS),
+		MinUptime: 6 * s.settleTime(), ExternalEtcd: s.ExternalEtcd, NamesMembers: s.Platform.EtcdPeers != nil,
 		Drain: []kube.Option{
 			kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods(),
 		},
@@ -178,18 +176,6 @@ func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
 
 func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
 	return s.kindOfEndedRun(ctx, run) != ""
-}
-
-// mayHaveRunSince reports whether the journal has a run that has locked the node since the given
-// time, or cannot be read.
-func mayHaveRunSince(ctx context.Context, j lifecycle.Journal, node string, since time.Time) bool {
-	if isNil(j) {
-		return false
-	}
-	runs, err := j.Find(ctx, lifecycle.Query{Target: node})
-	return err != nil || slices.ContainsFunc(runs, func(r lifecycle.RunSummary) bool {
-		return !r.ReadOnly && (r.State == lifecycle.StateOpen || !r.Ended.Before(since))
-	})
 }
 
 func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {

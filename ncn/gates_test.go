@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/internal/database"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -126,7 +126,7 @@ func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
 func TestRebootMovesPostgresLeadersFirst(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		leaders := func() []string {
-			names, err := services.PostgresLeadersOn(t.Context(), w.Kube(), node)
+			names, err := database.PostgresLeadersOn(t.Context(), w.Kube(), node)
 			assert.NoError(t, err)
 			return names
 		}

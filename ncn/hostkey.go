@@ -21,7 +21,7 @@ const (
 	// HostKeyFirstBoot (the default) accepts the key of the machine that answers at the node's
 	// address. It needs nothing from the site.
 	HostKeyFirstBoot HostKeySource = boot.HostKeyFirstBoot
-	// HostKeyAnnounced accepts only a key that the node has posted to /phone-home of BSS. The
+	// HostKeyAnnounced accepts only a key that the node has announced to the installer. The
 	// images of CSM 1.2 to 1.6 post nothing: the site must add a command to runcmd.
 	HostKeyAnnounced HostKeySource = boot.HostKeyAnnounced
 	// HostKeyCA accepts only a certificate of a host CA that Site.Exec trusts, and stores no key.
@@ -65,5 +65,5 @@ func (r *factReader) planHostKeyChange(ctx context.Context) error {
 	}
 	change.Source = string(cmp.Or(r.site.HostKeys, HostKeyFirstBoot))
 	r.facts.HostKey = &change
-	return boot.CheckHostKeySource(ctx, change.Source, r.site.BSS, r.newMachine(), id)
+	return boot.CheckHostKeySource(ctx, change.Source, r.newInstaller(), r.newMachine(), id)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -52,6 +53,10 @@ func (s *hostKeyFixture) Run(ctx context.Context, n lifecycle.Node, c lifecycle.
 	r, err := s.Exec().Run(ctx, n, c)
 	r.HostCertified = certified
 	if c.AcceptUnknownHost {
+		require.Empty(s.t, c.Args)
+	}
+	isJustLearned := len(c.HostKeys) > 0 && !certified && s.site.HostKeys != ncn.HostKeyAnnounced
+	if c.AcceptUnknownHost || isJustLearned {
 		require.Equal(s.t, "ncn.inspect", c.Name)
 		if err == nil && s.forge != nil {
 			err = s.forge(&r)
@@ -199,7 +204,7 @@ func (frozenHistory) LastFetchTime(context.Context, string, string) (int64, erro
 func TestNewHostKey(t *testing.T) {
 	run := func(name string, f func(*testing.T, *hostKeyFixture)) { runHostKeyTest(t, name, "ncn-w002", false, f) }
 	run("needs a fetch of the boot script", func(t *testing.T, s *hostKeyFixture) {
-		s.site.BSS = frozenHistory{s.site.BSS}
+		changeCSM(s.Cluster, s.site, func(c *csm.Services) { c.BSS = frozenHistory{c.BSS} })
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
 		require.Equal(t, 2, s.machine.Generation())
 		require.Empty(t, s.stored)

@@ -183,7 +183,7 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 // A canceled upgrade takes the overlay reset back. Both ways to finish the upgrade must set the
 // reset again.
 func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
-	for _, step := range []string{"wipe", "overlay-reset"} {
+	for _, step := range []string{"wipe", "arm-system"} {
 		runOnStorageNode(t, "by verbs after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
 				_, err := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
@@ -198,7 +198,7 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 			})
 		})
 	}
-	for _, step := range []string{"overlay-reset", "restore"} {
+	for _, step := range []string{"arm-system", "restore"} {
 		runOnStorageNode(t, "by a retry after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
 				run, _ := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
@@ -206,7 +206,7 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 				require.NoError(t, lifecycle.Retry(t.Context(), run, ncn.Planner(w.Site()),
 					lifecycle.WithJournal(w.Journal())))
 				for _, c := range w.Calls()[before:] {
-					require.False(t, step == "restore" && c.By.Step == "overlay-reset",
+					require.False(t, step == "restore" && c.By.Step == "arm-system",
 						"the reset is set for a node that has its files again")
 				}
 			})
@@ -238,11 +238,14 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			require.Error(t, err)
 			require.NoError(t, ncn.Restore(t.Context(), h))
 			turnOff(t, w, h.Name)
+			require.ErrorAs(t, ncn.Reboot(t.Context(), h), new(*ncn.OSDRiskError))
+			require.NoError(t, ncn.PowerOn(t.Context(), h, ncn.Force("both system disks are present")))
+			time.Sleep(time.Hour)
 			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Timeout, "Ceph does not run on it yet")
 		},
 	} {
 		runOnStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			_, err := cancelVerbAfter(t, w, "overlay-reset", ncn.OpRebuild, h, ncn.Storage, laterImage())
+			_, err := cancelVerbAfter(t, w, "arm-system", ncn.OpRebuild, h, ncn.Storage, laterImage())
 			require.Error(t, err)
 			try(t, w, h)
 			_, err = w.Machine(h.Name).ReadFile(monitorKeyring)

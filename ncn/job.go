@@ -27,7 +27,7 @@ import (
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
 // validates. Only one master or storage node can be out of service, so these nodes run one at a
-// time. A rebuild of several roles takes them in the order of [Upgrade]. At a site without BSS, a
+// time. A rebuild of several roles takes them in the order of [Upgrade]. Without [Platform].Boot, a
 // reboot or a maintenance finishes the masters first, and MaxConcurrent is for the workers.
 //
 // When a job is continued, a node that failed or was canceled gets a new plan and a new run. If the
@@ -200,7 +200,8 @@ func resolveBatchInStore(ctx context.Context, site *Site, spec Spec, store strin
 	if err := site.checkHasCondition(spec); err != nil {
 		return b, lifecycle.Invalid.Errorf("%s", err.Error())
 	}
-	err = step.ChainChecks(b.checkWaivedNames, b.recordBackupStore, b.recordSilentNodes, b.markUntouchedNodes)(ctx)
+	err = step.ChainChecks(b.checkWaivedNames, b.recordBackupStore, b.recordSilentNodes, b.markUntouchedNodes,
+		b.dropNeedlessPostUpgrades)(ctx)
 	return b, err
 }
 
@@ -220,7 +221,7 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if err != nil {
 		return batch{}, err
 	}
-	if err := site.checkSiteFitsOp(spec.Op); err != nil {
+	if err := site.checkPlatformFitsSpec(spec); err != nil {
 		return batch{}, err
 	}
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
@@ -241,11 +242,11 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 		return batch{}, err
 	}
 	if spec.Op == OpUpgrade {
-		b.members, err = orderUpgradeHosts(ctx, site, spec, nodes)
+		b.members, err = orderUpgradeHosts(site, spec, nodes)
 		return b, err
 	}
 	if spec.Op.Rebuilds() {
-		orderByRole(b.members)
+		b.orderByRole(nodes)
 	}
 	// The local node goes last: as a canary, it would block all other nodes.
 	if i := slices.IndexFunc(b.members, func(m batchMember) bool { return b.checkNotLocal(m.Host) != nil }); i >= 0 {
@@ -359,7 +360,7 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []stri
 	var plan *lifecycle.Plan
 	switch {
 	case m.Post:
-		plan, err = b.planPostUpgrade(ctx, m, id)
+		plan, err = b.planPostUpgrade(ctx, p, m, id)
 	case !m.isNode():
 		plan, err = b.planJobPhase(ctx, Phase(m.Host), id, earlier)
 	default:

@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
@@ -34,7 +33,7 @@ func TestJobs(t *testing.T) {
 		ctx, policy := t.Context(), rollout.Policy{MaxConcurrent: 2, MaxPerGroup: 1}
 		id, err := newJobService(site).Submit(ctx, ncn.Spec{
 			Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker, Policy: policy,
-			Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+			Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"},
 		})
 		require.NoError(t, err)
 		_, err = newJobService(siteWithAliases(w)).Submit(ctx,
@@ -58,7 +57,7 @@ func TestJobs(t *testing.T) {
 		require.Equal(t, "x3000", last.Hosts[0].Group)
 		require.False(t, last.Hosts[1].Started.Before(last.Hosts[0].Ended), "one of a cabinet at a time")
 		require.Equal(t, 2, w.Machine("ncn-w002").Generation())
-		params, err := site.BSS.Get(ctx, "x3000c0s3b0n0")
+		params, err := w.BSS().Get(ctx, "x3000c0s3b0n0")
 		require.NoError(t, err)
 		require.Contains(t, params.Kernel, "0.1.110")
 
@@ -73,9 +72,9 @@ func TestJobs(t *testing.T) {
 func TestJobRefused(t *testing.T) {
 	w := fakes.New(fakes.Layout{Workers: 1, Masters: 1, Storage: 3})
 	worker, master := []string{"ncn-w001"}, []string{"ncn-m001"}
-	image := &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+	image := &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 	noBSS := w.Site()
-	noBSS.BSS = nil
+	noBSS.Installer = nil
 	for name, c := range map[string]struct {
 		jobs *job.Service
 		spec ncn.Spec
@@ -92,7 +91,7 @@ func TestJobRefused(t *testing.T) {
 		"unknown operation": {nil, ncn.Spec{Op: "format", Hosts: worker}, lifecycle.Invalid},
 		"drain of storage":  {nil, ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-s001"}}, lifecycle.Precondition},
 		"empty image": {
-			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker, Image: &bss.Image{}}, lifecycle.Invalid,
+			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker, Image: &ncn.ImageRef{}}, lifecycle.Invalid,
 		},
 		"one image for two classes": {
 			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-s001"}, Role: ncn.AnyRole, Image: image},

@@ -454,6 +454,23 @@ func TestOneOfTwoServersWithAnExternalDatabaseMayGoDown(t *testing.T) {
 	})
 }
 
+// I1: k3s calls every etcd external that is not built into it, even one on its own servers.
+func TestK3sServersThatRunEtcdKeepTheirQuorum(t *testing.T) {
+	for _, masters := range []int{2, 3} {
+		onPlainKubernetes(t, fakes.Layout{Masters: masters, Workers: 2}, func(t *testing.T, c plainCluster) {
+			c.k.ChangeNode("ncn-m001", func(n *kube.Node) { n.Labels["node.kubernetes.io/instance-type"] = "k3s" })
+			c.Machine("ncn-m001").SetServiceEnabled("etcd.service", true)
+			c.site.ExternalEtcd = true
+			server := c.site.Host("ncn-m001")
+			if masters == 3 {
+				require.NoError(t, ncn.MayGoDown(t.Context(), server))
+				c.Machine("ncn-m002").SetServiceEnabled("etcd.service", false)
+			}
+			require.ErrorIs(t, ncn.MayGoDown(t.Context(), server), lifecycle.Precondition)
+		})
+	}
+}
+
 type withoutStaticPods struct {
 	kube.API
 	node string

@@ -17,18 +17,18 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 // reinstalledCFS changes what CFS reports of a machine that was reinstalled.
 type reinstalledCFS struct {
-	services.Configuration
+	csm.Configuration
 	m      *fakes.Machine
-	change func(*services.Component)
+	change func(*csm.Component)
 }
 
-func (a reinstalledCFS) Component(ctx context.Context, xname string) (services.Component, error) {
+func (a reinstalledCFS) Component(ctx context.Context, xname string) (csm.Component, error) {
 	c, err := a.Configuration.Component(ctx, xname)
 	if err == nil && xname == a.m.XName() && a.m.Generation() > 1 {
 		a.change(&c)
@@ -41,20 +41,20 @@ func TestSlowConfiguration(t *testing.T) {
 		runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			until := time.Now().Add(time.Hour)
 			s.Timeouts.Configuration = limit
-			s.CFS = reinstalledCFS{s.CFS, w.Machine("ncn-w002"), func(c *services.Component) {
+			useCFS(w, s, reinstalledCFS{w.CFS(), w.Machine("ncn-w002"), func(c *csm.Component) {
 				if time.Now().Before(until) {
-					c.Status = services.Configuring
+					c.Status = csm.Configuring
 				}
-			}}
+			}})
 			require.Equal(t, want, lifecycle.KindOf(ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker)))
 		})
 	}
 }
 
 func failConfiguration(w *fakes.Cluster, s *ncn.Site, node string) {
-	s.CFS = reinstalledCFS{s.CFS, w.Machine(node), func(c *services.Component) {
-		*c = services.Component{Enabled: true, Desired: "management", Status: services.FailedConfig, Errors: 3}
-	}}
+	useCFS(w, s, reinstalledCFS{w.CFS(), w.Machine(node), func(c *csm.Component) {
+		*c = csm.Component{Enabled: true, Desired: "management", Status: csm.FailedConfig, Errors: 3}
+	}})
 }
 
 func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
@@ -82,7 +82,7 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 		breaks func(w *fakes.Cluster, s *ncn.Site)
 	}{
 		"ceph-health": {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { w.ReportCephCrash() }},
-		"configuration": {
+		"configured": {
 			"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, s *ncn.Site) { failConfiguration(w, s, "ncn-w002") },
 		},
 		"test:clock-skew": {
@@ -176,7 +176,7 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 		require.NoError(t, err)
 		err = s.Run(t.Context(), p)
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
-		require.ErrorContains(t, err, "BSS")
+		require.ErrorContains(t, err, "the installer")
 
 		time.Sleep(2 * time.Hour)
 		require.NoError(t, s.Resume(t.Context(), p.ID))

@@ -1,19 +1,15 @@
 package ncn
 
 import (
-	"context"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
-	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
-
-// m001 is the only node with a link to the site's network.
-const m001 = files.M001
 
 // masterProcedure returns the procedures of masters. Restarts are in restart.go, and procedures
 // that several roles share in procedure.go.
@@ -21,15 +17,15 @@ func (p *planner) masterProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
-			optional: []string{viaCFS, viaGoss},
-			reads:    p.factReadsForRebuild(r.readKubeNode, r.skipIfAlreadyInstalled(r.readEtcdMember)),
+			needs:    []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
+			optional: []string{viaTests},
+			reads:    p.factReadsForRebuild(r.readKubeNode, p.readNote, r.skipIfAlreadyInstalled(r.readEtcdMember)),
 			runbook: selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild,
 				masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
 		return procedure{
-			needs:   []string{viaExec, viaBSS, viaKube},
+			needs:   []string{viaExec, viaKube},
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPreRebuild),
 		}
 	case OpDrain:
@@ -40,29 +36,25 @@ func (p *planner) masterProcedure() procedure {
 		}
 	case OpPrepareEtcd:
 		return procedure{
-			needs:   []string{viaExec, viaBSS, viaBackups, viaKube, viaEtcd},
+			needs:   []string{viaExec, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
 			reads:   []step.Check{r.readIdentity, r.readEtcdMember},
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPrepareEtcd),
 		}
 	case OpWipe:
 		return procedure{
-			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
-			reads:   p.factReadsForWipe(r.readKubeNode, r.readEtcdMember),
+			needs:   []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
+			reads:   p.factReadsForWipe(r.readKubeNode, p.readNote, r.readEtcdMember),
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
-			optional: []string{viaGoss},
+			optional: []string{viaTests},
 			reads:    []step.Check{r.readKubeStateToRestore},
 			runbook:  lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostRebuildKube),
 		}
 	case OpPostUpgrade:
-		return procedure{
-			needs:   []string{viaExec},
-			reads:   []step.Check{p.detectCilium},
-			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostUpgrade),
-		}
+		return p.postUpgradeProcedure()
 	}
 	return procedure{}
 }
@@ -71,9 +63,7 @@ func (p *planner) masterProcedure() procedure {
 type masterRunbooks struct {
 	node     nodeComponents
 	etcd     controlplane.Etcd
-	first    controlplane.FirstMaster
 	snapshot files.Backup // destination of the etcd snapshot
-	class    postUpgradeSteps
 }
 
 func (p *planner) newMasterRunbooks() masterRunbooks {
@@ -81,48 +71,39 @@ func (p *planner) newMasterRunbooks() masterRunbooks {
 	return masterRunbooks{
 		node: n,
 		etcd: controlplane.Etcd{
-			Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd,
-		},
-		first: controlplane.FirstMaster{
-			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine,
-			CheckInService: n.outage.Cluster.CheckMasterInService,
-			InstallDocs: func(ctx context.Context, on machine.Machine) error {
-				return n.docs.EnsureInstalled(ctx, s.Inventory, on)
-			},
+			Cluster: s.Etcd, Peers: s.Platform.EtcdPeers, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd,
 		},
 		snapshot: files.Backup{
 			Store: s.Backups, Options: s.BackupOptions, Prefix: backup.Prefix("etcd", f.Planned, f.Plan),
 			Info: backup.Info{Host: "etcd", Run: f.Plan, Created: f.Planned},
 		},
-		class: p.newPostUpgradeSteps(),
 	}
 }
 
 func (m masterRunbooks) planRebuild(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	isErasable := step.ChainChecks(m.first.CheckNotFirstMaster, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+	isErasable := step.ChainChecks(n.install.checkFirstBoot, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
 		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
 	// leaving makes the node's data worthless
-	mayLeave := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, isErasable)
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun,
+	mayLeave := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun, isErasable)
+	mayErase := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun,
 		m.etcd.CheckMemberRemoved, isErasable)
-	mayBoot := step.ChainChecks(step.SkipRestInDryRun, m.first.CheckNotFirstMaster)
-	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.params.CheckDiskWipeArmed, mayBoot,
+	mayBoot := step.ChainChecks(step.SkipRestInDryRun, n.install.checkFirstBoot)
+	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.install.checkArmed, mayBoot,
 		n.disks.CheckNoDiskAdded,
 		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
-	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
 
 	// Prepare, while the node serves.
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addSteps(outage.WaitCanSpareStep())
 	r.addSteps(outage.AcquireRoleLockStep())
-	r.addSteps(m.first.PromoteOtherMasterStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
-	n.prepareOutage(r)
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	prepareOutage(r)
 
 	// Take the node out, and erase it.
-	n.takeOut(r, n.returnGate.CanReinstall)
+	n.takeOut(r, n.install.canReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayLeave))
 	r.grantPermit()
@@ -131,9 +112,9 @@ func (m masterRunbooks) planRebuild(r *runbook) {
 	r.recordPermitStage(permit.Erased)
 
 	// Install the new system.
-	r.addSteps(n.params.SetImageAndGlobalsStep())
-	r.addSteps(n.params.ArmDiskWipeStep())
-	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.install.armStep())
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 	n.phaseOff(r)
@@ -148,19 +129,18 @@ func (m masterRunbooks) planRebuild(r *runbook) {
 // Add_Remove_Replace_NCNs).
 func (m masterRunbooks) planRebuildUnreachable(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun,
-		m.first.CheckNotFirstMaster, n.checkSaved)
-	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	mayErase := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun,
+		n.install.checkFirstBoot, n.checkSaved)
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
 
 	// Take the node out.
 	r.addSteps(n.identifyByBMCStep())
 	r.addSteps(outage.WaitCanSpareStep())
 	r.addSteps(outage.AcquireRoleLockStep())
-	r.addSteps(m.first.PromoteOtherMasterStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
-	n.prepareOutage(r)
-	n.takeOut(r, n.returnGate.CanReinstall)
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	prepareOutage(r)
+	n.takeOut(r, n.install.canReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.grantPermit()
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
@@ -170,12 +150,12 @@ func (m masterRunbooks) planRebuildUnreachable(r *runbook) {
 	n.phaseOff(r)
 
 	// Install the new system.
-	r.addSteps(n.params.SetImageAndGlobalsStep())
-	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 	r.recordPermitStage(permit.Armed)
 	r.addSteps(n.armWhileOffStep(mayErase))
 	r.addSteps(m.etcd.JoinStep())
-	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.params.CheckDiskWipeArmed)))
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.install.checkArmed)))
 	r.deferDryRunChecks()
 	n.awaitNetworkBoot(r)
 	m.restoreAndReturn(r)
@@ -190,22 +170,19 @@ func (m masterRunbooks) planFinishRebuild(r *runbook) {
 
 func (m masterRunbooks) restoreAndReturn(r *runbook) {
 	n := m.node
-	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
+	r.addSteps(n.install.disarmStep("disarm"))
 	r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
-	r.addSteps(n.files.RestoreSteps()...)
-	r.addSteps(controlplane.RestartAPIServerIfNeededStep(n.machine))
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
 	r.addSteps(n.rejoin)
-	r.addSteps(controlplane.AddIstioTokenAudienceStep(n.machine))
-	n.waitConfigured(r)
-	n.installDocs(r)
-	n.phaseBooted(r)
+	r.phase(Booted, nil, nil)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
 func (m masterRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	r.addFinalDisarming(n.params.DisarmDiskWipeStep("final-disarm"))
+	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
@@ -214,10 +191,11 @@ func (m masterRunbooks) addCleanupSteps(r *runbook) {
 }
 
 func (m masterRunbooks) planPreRebuild(r *runbook) {
-	lock, promote := m.node.outage.AcquireRoleLockStep(), m.first.PromoteOtherMasterStep()
-	lock.Done = promote.Done // without a promotion, no lock is needed
-	r.addSteps(lock)
-	r.addSteps(promote)
+	if slices.ContainsFunc(r.planner.facts.allActions(), plannedAction.isPending) {
+		r.addSteps(m.node.outage.AcquireRoleLockStep())
+	} else {
+		r.addSteps(noOpStep("idle", m.node.machine.Node.Name+" needs no preparation"))
+	}
 	r.phase(BeforeOutage, nil, nil)
 	r.addFinalRelease(m.node.outage.ReleaseRoleLockStep())
 }
@@ -241,14 +219,14 @@ func (m masterRunbooks) planPrepareEtcd(r *runbook) {
 func (m masterRunbooks) planWipe(r *runbook) {
 	n := m.node
 	// the node stays armed, and anyone may boot it
-	isPrepared := step.ChainChecks(m.etcd.CheckMemberRemoved, m.first.CheckNotFirstMaster)
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, isPrepared, n.machine.CheckSameBoot,
+	isPrepared := step.ChainChecks(m.etcd.CheckMemberRemoved, n.install.checkFirstBoot)
+	mayErase := step.ChainChecks(n.install.canReinstall, isPrepared, n.machine.CheckSameBoot,
 		n.disks.CheckDisksUnchanged,
 		n.outage.RecheckMayGoDown, step.SkipRestInDryRun, n.checkSaved)
-	r.addPlanningChecks(isPrepared, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(isPrepared, n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
-	n.prepareOutage(r)
+	prepareOutage(r)
 	n.waitUntilSpared(r, n.outage)
 	r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
@@ -257,7 +235,7 @@ func (m masterRunbooks) planWipe(r *runbook) {
 	r.grantPermit()
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
 	r.recordPermitStage(permit.Erased)
-	r.addSteps(n.params.ArmDiskWipeStep())
+	r.addSteps(n.install.armStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
@@ -266,29 +244,7 @@ func (m masterRunbooks) planWipe(r *runbook) {
 func (m masterRunbooks) planPostRebuildKube(r *runbook) {
 	n := m.node
 	r.addSteps(n.rejoin)
-	r.addSteps(controlplane.AddIstioTokenAudienceStep(n.machine))
-	r.addSteps(controlplane.RestartAPIServerIfNeededStep(n.machine))
-	n.phaseBooted(r)
+	r.phase(Booted, nil, nil)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
-}
-
-// planPostUpgrade runs CSM's scripts. The documentation package has them in a folder for the
-// release, or since CSM 1.3 in a common folder.
-func (m masterRunbooks) planPostUpgrade(r *runbook) {
-	inDocs := func(script string) []string {
-		const folder = "/usr/share/doc/csm/upgrade/"
-		return []string{folder + "scripts/k8s/" + script, folder + "1.2/scripts/k8s/" + script}
-	}
-	r.addSteps(m.class.checkSameImageStep())
-	if m.node.platform.Facts.Cilium {
-		r.addSteps(noOpStep("networking", "the cluster uses Cilium, and the manifests may bring Weave back"))
-	} else {
-		r.addSteps(m.class.scriptStep("networking", "apply the networking manifests",
-			"Check the pods of weave and multus.", "/srv/cray/scripts/common/apply-networking-manifests.sh"))
-	}
-	r.addSteps(m.class.scriptStep("coredns", "spread the pods of CoreDNS over the nodes",
-		"Check the pods of CoreDNS.", inDocs("apply-coredns-pod-affinity.sh")...))
-	r.addSteps(m.class.scriptStep("control-plane", "upgrade the control plane of Kubernetes",
-		"Check the output of kubeadm on the master.", inDocs("upgrade_control_plane.sh")...))
 }

@@ -295,7 +295,7 @@ func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
 			time.Sleep(time.Minute)
 		})
 		w.OnCall(func(c fakes.Call) error {
-			if c.Name == "ncn.promote" {
+			if c.Name == "csm.promote" {
 				<-checking
 			}
 			return nil

@@ -14,7 +14,7 @@ import (
 // failPullsOn makes every pull on the nodes fail with the given kinds.
 func failPullsOn(w *fakes.Cluster, kinds map[string]lifecycle.Kind) {
 	w.OnCall(func(c fakes.Call) error {
-		if kind, ok := kinds[c.Host]; ok && c.Name == "ncn.pull-image" {
+		if kind, ok := kinds[c.Host]; ok && c.Name == "csm.pull-image" {
 			return kind.Errorf("injected failure")
 		}
 		return nil
@@ -65,7 +65,7 @@ func TestNexusImagesWaitForTheHostKeyOfAWorkerWithAnOpenRun(t *testing.T) {
 
 		repair, repaired := pinWrongHostKey(t, w, s, "ncn-w003"), time.Now().Add(10*time.Minute)
 		w.OnCall(func(c fakes.Call) error {
-			if c.Name == "ncn.pull-image" && time.Now().After(repaired) {
+			if c.Name == "csm.pull-image" && time.Now().After(repaired) {
 				repair()
 			}
 			return nil

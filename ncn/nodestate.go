@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
@@ -39,8 +38,8 @@ type NodeState struct {
 	// Problems lists the work that runs have left undone, in the order of the repairs. While
 	// LastRun is open, continue or cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
-	// Errors tells why a source did not answer: "power", "bss", "node", "kubernetes", "backups" or
-	// "journal".
+	// Errors tells why a source did not answer: "power", "installer", "node", "kubernetes",
+	// "backups" or "journal".
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
@@ -131,7 +130,7 @@ func callWithTimeout(ctx context.Context, ask func(context.Context) error) error
 type nodeObservation struct {
 	state         NodeState
 	id            machine.Identity // zero if the node does not answer
-	resetsOverlay bool
+	resetsSystem  bool
 	hasLeftCordon bool // cordoned by a run that has ended
 	owedAction    debt // unfinished under that cordon
 	isMissing     bool // not in Kubernetes
@@ -156,18 +155,18 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
 		return err
 	})
-	ask("bss", s.requireTransports(viaBSS) == nil && node.XName != "", func(ctx context.Context) error {
-		e, err := s.BSS.Get(ctx, node.XName)
+	ask("installer", s.requireTransports(viaInstaller) == nil && node.XName != "", func(ctx context.Context) error {
+		status, err := s.Installer.Status(ctx, node)
 		if err == nil {
-			o.state.Armed, o.state.NextImage, o.resetsOverlay = bss.IsDiskWipeArmed(e), boot.ImageFromCmdline(e.Params),
-				boot.ResetsOverlay(e.Params)
+			o.state.Armed, o.resetsSystem = status.Next.Armed, status.Next.ResetsSystem
+			o.state.NextImage = status.Next.Image.String()
 		}
 		return err
 	})
 	ask("node", s.requireTransports(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
 		id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
 		if err == nil {
-			o.id, o.state.RunningImage = id, boot.ImageFromCmdline(id.CmdLine)
+			o.id, o.state.RunningImage = id, id.Booted.Image.String()
 		}
 		return err
 	})
@@ -182,9 +181,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		if o.state.Errors["node"] != "" {
 			s.recognizeLateNode(ctx, node, &o)
 		}
-		state, err := files.Backup{
-			Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node),
-		}.LocateNodeFiles(ctx, o.id)
+		state, err := s.newBackup(s.newMachine(node)).LocateNodeFiles(ctx, o.id)
 		if err == nil {
 			o.files = state
 		}
@@ -215,7 +212,7 @@ func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *no
 	if err != nil || !o.permit.IsReplacedBy(id) {
 		return
 	}
-	o.id, o.state.RunningImage = id, boot.ImageFromCmdline(id.CmdLine)
+	o.id, o.state.RunningImage = id, id.Booted.Image.String()
 	delete(o.state.Errors, "node")
 	if s.canContinueOnHost(ctx, o.permit.Job, node.Name) {
 		o.lateForJob = o.permit.Job
@@ -275,7 +272,7 @@ func (o nodeObservation) listProblems() []Problem {
 		})
 	}
 	isUnfinished := answers && o.files.IsRebuildUnfinished()
-	add(o.resetsOverlay, "its next boot empties its file systems", OpPostRebuild)
+	add(o.resetsSystem, "its next boot empties its file systems", OpDisarm)
 	add(isStorage && answers && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)

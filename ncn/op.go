@@ -60,7 +60,7 @@ func opTable() []opInfo {
 		},
 		{OpDrain, "cordon nodes, and evict their pods", "drain"},
 		{OpUncordon, "check nodes, and undo the cordon that an ended run has left", "validate"},
-		{OpDisarm, "set metal.no-wipe=1, so that nodes keep their disks at their next boot", ""},
+		{OpDisarm, "let nodes keep their disks and files at their next boot", ""},
 		{OpValidate, "run the test suites and the checks of nodes", "validate"},
 		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", ""},
 		{OpPostRebuild, "disarm rebuilt nodes, and return storage nodes to Ceph", "docs bootTimeoutSeconds"},
@@ -68,7 +68,7 @@ func opTable() []opInfo {
 		{OpPrepareEtcd, "replace a master's member of etcd by one that starts at the next boot", ""},
 		{OpSetBootParameters, "set the image that nodes boot next, and global data", "image globalData configuration"},
 		{OpPostUpgrade, "finish an upgrade, once for the masters or the storage nodes", ""},
-		{OpPowerOn, "turn nodes on", ""},
+		{OpPowerOn, "turn nodes on", "force"},
 		{OpPowerOff, "shut drained nodes down", "force drain"},
 		{OpPowerCycle, "turn drained nodes off and on", "force drain"},
 	}
@@ -77,8 +77,14 @@ func opTable() []opInfo {
 // Phases returns the phases in which the operation can have actions, in their order.
 func (o Op) Phases() []Phase {
 	switch o {
-	case OpRebuild, OpUpgrade, OpRollback, OpReboot:
+	case OpUpgrade:
 		return allPhases()
+	case OpRebuild, OpRollback:
+		return []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Booted, AfterJob}
+	case OpReboot:
+		return []Phase{BeforeJob, BeforeOutage, Drained, Off, Booted, AfterJob}
+	case OpRestore:
+		return []Phase{Restored}
 	case OpMaintain:
 		return []Phase{BeforeJob, BeforeOutage, Drained, Booted, AfterJob}
 	case OpPreRebuild:
@@ -90,7 +96,7 @@ func (o Op) Phases() []Phase {
 	case OpPostRebuild, OpPostRebuildKube:
 		return []Phase{Booted}
 	case OpPostUpgrade:
-		return []Phase{AfterJob}
+		return []Phase{Upgraded, AfterJob}
 	default:
 		return nil
 	}
@@ -99,7 +105,10 @@ func (o Op) Phases() []Phase {
 // Moments returns the moments before which the operation can have checks, in their order.
 func (o Op) Moments() (moments []Moment) {
 	if o.takesNodeOutOfService() {
-		moments = append(moments, Outage)
+		moments = append(moments, Planning, Outage)
+	}
+	if o.takesNodeOutOfService() && !o.isOneOf(OpDrain, OpPrepareEtcd) {
+		moments = append(moments, Shutdown)
 	}
 	if o.returnsNode() || o.isOneOf(OpPostRebuild, OpValidate) {
 		moments = append(moments, Return)
@@ -113,7 +122,7 @@ func (o Op) Moments() (moments []Moment) {
 // partOf returns the operation that this one is a form or a part of, or "".
 func (o Op) partOf() Op {
 	switch o {
-	case OpUpgrade, OpRollback, OpPreRebuild, OpPrepareEtcd, OpWipe, OpPostRebuild, OpPostRebuildKube:
+	case OpUpgrade, OpRollback, OpPreRebuild, OpPrepareEtcd, OpWipe, OpRestore, OpPostRebuild, OpPostRebuildKube:
 		return OpRebuild
 	case OpPostUpgrade:
 		return OpUpgrade

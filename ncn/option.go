@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 )
 
 // Option changes what a verb does. Most options set a field of [Spec], and the roles are options
@@ -67,21 +66,33 @@ func (r Role) apply(o *options) { o.spec.Role = r }
 
 // Image sets the image that the node boots. Default: the image that the node is set to boot.
 func Image(path, version string) Option {
-	return optionFunc(func(o *options) { o.spec.Image = &bss.Image{Path: path, Version: version} })
+	return optionFunc(func(o *options) { o.spec.Image = &ImageRef{Path: path, Version: version} })
 }
 
 // WorkerImage sets the image that workers boot in an [Upgrade]. Default: the value of [Image].
 func WorkerImage(path, version string) Option {
-	return optionFunc(func(o *options) { o.spec.WorkerImage = &bss.Image{Path: path, Version: version} })
+	return optionFunc(func(o *options) { o.spec.WorkerImage = &ImageRef{Path: path, Version: version} })
 }
 
 // StorageImage sets the image that storage nodes boot in an [Upgrade].
 func StorageImage(path, version string) Option {
-	return optionFunc(func(o *options) { o.spec.StorageImage = &bss.Image{Path: path, Version: version} })
+	return optionFunc(func(o *options) { o.spec.StorageImage = &ImageRef{Path: path, Version: version} })
 }
 
-// GlobalData writes values into the meta-data of Global in BSS, which all nodes share, by dotted
-// key, together with the boot parameters.
+// Configuration names the configuration that the platform gives the node with its image: at a CSM
+// site, one of CFS. Default: the node keeps its configuration.
+func Configuration(name string) Option {
+	return optionFunc(func(o *options) { o.spec.Configuration = name })
+}
+
+// StorageConfiguration names the configuration of storage nodes in an [Upgrade]. Default: the value
+// of [Configuration].
+func StorageConfiguration(name string) Option {
+	return optionFunc(func(o *options) { o.spec.StorageConfiguration = name })
+}
+
+// GlobalData sets values that all nodes share, by dotted key, together with the boot parameters: at
+// a CSM site, the meta-data of Global in BSS.
 func GlobalData(values map[string]any) Option {
 	return optionFunc(func(o *options) { o.spec.GlobalData = values })
 }
@@ -96,6 +107,11 @@ func Paths(paths ...string) Option {
 // with all copies. Only then is the node armed, right before it is turned on. Until then the OSDs
 // return to service when the run fails. At the end Ceph must have made new OSDs on the node: a
 // service of its orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
+//
+// An [Unreachable] node whose data cannot move, as in a cluster of three, loses its OSDs if they
+// are down, and Ceph shows that every placement group is active and complete on at least two other
+// nodes. Redundancy is then reduced until Ceph has filled the new OSDs; the run waits 24 hours for
+// that.
 //
 // An [Upgrade] of several nodes must name the hosts. Default: the verb's node.
 func DestroyOSDs(hosts ...string) Option {
@@ -145,6 +161,8 @@ func FromBackup(prefix string) Option {
 // Force makes [PowerOff] and [PowerCycle] cut the power at once, without asking Kubernetes, etcd or
 // Ceph: pods end uncleanly, and a quorum may be lost. The journal keeps the reason. An empty reason
 // forces nothing.
+//
+// For [PowerOn], Force declares that a storage node has both system disks: see [OSDRiskError].
 func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
 }
@@ -159,8 +177,7 @@ func WithDrain(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec
 // /root/docs-csm-latest.noarch.rpm from a master that has that file.
 func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.spec.Docs = path }) }
 
-// WithValidation configures a validation. A node is validated before it returns to service if the
-// site has Goss, or if this option is given.
+// WithValidation configures a validation. It is refused unless the platform has tests.
 func WithValidation(v ValidateArgs) Option {
 	return optionFunc(func(o *options) { o.spec.Validate = &v })
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// This file selects, groups and orders the nodes of a cluster without CSM.
+// This file selects, groups and orders the nodes of a cluster without cabinets.
 
 const (
 	zoneLabel         = "topology.kubernetes.io/zone"
@@ -90,13 +90,13 @@ func (b batch) groupByZone(ctx context.Context) error {
 	return nil
 }
 
-// putsControlPlaneFirst reports whether a job has masters and workers of a cluster without CSM. A
+// putsControlPlaneFirst reports whether a job has masters and workers that boot from disk. A
 // kubelet must not be newer than an API server (Kubernetes, "Version Skew Policy").
 func putsControlPlaneFirst(site *Site, op Op, nodes []lifecycle.Node) bool {
 	has := func(role lifecycle.Role) bool {
 		return slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role == role })
 	}
-	return op.isRebootOrMaintain() && isNil(site.BSS) && has(lifecycle.Master) && has(lifecycle.Worker)
+	return op.isRebootOrMaintain() && isNil(site.Platform.Boot) && has(lifecycle.Master) && has(lifecycle.Worker)
 }
 
 // orderControlPlaneFirst makes the masters the first group. The node of this program stays last in
@@ -133,16 +133,4 @@ func (b batch) policyWithControlPlaneFirst(p rollout.Policy) rollout.Policy {
 	p.MaxByGroup = widths
 	p.After = after
 	return p
-}
-
-// checkSiteFitsOp refuses, without I/O, what only CSM can do at another site, and the reverse.
-func (s *Site) checkSiteFitsOp(op Op) error {
-	switch {
-	case op == OpUpgrade && isNil(s.BSS):
-		return lifecycle.Invalid.Errorf("upgrade reinstalls the nodes of CSM, and the site has no BSS; " +
-			"to upgrade other nodes with a script, use maintain")
-	case s.ExternalEtcd && !isNil(s.BSS) && op.takesNodeOutOfService():
-		return lifecycle.Invalid.Errorf("the masters of CSM run etcd; unset Site.ExternalEtcd")
-	}
-	return nil
 }

@@ -124,7 +124,7 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 					return nil
 				})
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
-				require.ErrorContains(t, err, "needed again")
+				require.ErrorContains(t, err, "cannot tell") // Ceph's answer for an OSD that is down
 				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 				require.False(t, isArmed(t, w, "ncn-s001"))
 				dump, _, _ := w.RunCeph("osd", "dump")

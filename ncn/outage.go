@@ -2,10 +2,8 @@ package ncn
 
 import (
 	"context"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -14,18 +12,14 @@ import (
 // This file has the parts of the procedure that all roles and operations share, in their order.
 
 // prepareOutage adds what comes before every outage, while the node serves.
-func (n nodeComponents) prepareOutage(r *runbook) {
-	if n.hasBSS {
-		r.addPlanningChecks(n.platform.CheckNoExclusionLabel, n.platform.CheckPrerequisites)
-	}
+func prepareOutage(r *runbook) {
 	r.checkBefore(Outage)
-	r.addSteps(n.platform.BeforeOutageSteps()...)
 	r.phase(BeforeOutage, nil, nil)
 }
 
 // omitOutage is prepareOutage and waitUntilSpared for a node that is out of service already.
 func omitOutage(r *runbook) {
-	r.omitMoments(Outage)
+	r.omitMoments(Planning, Outage, Shutdown)
 	r.omitPhases(BeforeOutage, Drained)
 }
 
@@ -39,7 +33,7 @@ func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
 
 // waitUntilSpared waits until an empty node may go down. The checks in before precede the wait.
 func (n nodeComponents) waitUntilSpared(r *runbook, outage gate.Outage, before ...step.Check) {
-	r.addSteps(n.platform.WaitForServingWorkersSteps()...)
+	r.checkBefore(Shutdown)
 	r.addSteps(outage.WaitMayGoDownStep(before...))
 }
 
@@ -55,10 +49,9 @@ func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
 	})
 }
 
-// phaseOff adds the actions on a node that is off, and the configuration for its next boot.
+// phaseOff adds the actions on a node that is off.
 func (n nodeComponents) phaseOff(r *runbook) {
 	r.phase(Off, step.ChainChecks(step.SkipRestInDryRun, n.checkStillOff), nil)
-	r.addSteps(n.configuration...)
 }
 
 func (n nodeComponents) checkStillOff(ctx context.Context) error {
@@ -77,41 +70,16 @@ func (n nodeComponents) awaitBoot(r *runbook) {
 	r.addSteps(steps...)
 }
 
-// waitConfigured waits for CFS, if the site has it. CSM does not wait for a rebuilt storage node
-// of 1.2.
-func (n nodeComponents) waitConfigured(r *runbook) {
-	isStorage := n.machine.Node.Role == lifecycle.Storage
-	isOldStorage := isStorage && n.platform.Erases && strings.HasPrefix(n.platform.NextImage, boot.OldImages)
-	if n.services.UsesCFS && !isOldStorage {
-		r.addSteps(n.services.WaitCFSConfiguredStep())
-	}
-}
-
-// installDocs installs the package of the request, or else the one that another master has.
-func (n nodeComponents) installDocs(r *runbook) {
-	r.addSteps(n.docs.InstallPackageSteps()...)
-	if n.platform.Facts.DocsOnMaster && n.docs.File == nil {
-		r.addSteps(n.docs.InstallFromMasterStep(n.platform.Inventory))
-	}
-}
-
-// phaseBooted adds the actions on a node that is up again, and cordoned.
-func (n nodeComponents) phaseBooted(r *runbook) {
-	r.addSteps(n.platform.WaitForISCSITargetSteps()...)
-	r.phase(Booted, nil, nil)
-}
-
 // prove adds every check for the return to service.
 func (n nodeComponents) prove(r *runbook) {
-	n.addGossTests(r)
+	n.addTests(r)
 	r.addProofs(n.outage.WaitBackInServiceStep(&r.uptime))
 	r.checkBefore(Return)
 }
 
-func (n nodeComponents) addGossTests(r *runbook) {
+func (n nodeComponents) addTests(r *runbook) {
 	if n.tests != nil {
-		r.addPlanningChecks(n.tests.CheckTransports)
-		r.addProofs(n.tests.RunSuitesStep())
+		r.addProofs(n.tests.step())
 	}
 }
 

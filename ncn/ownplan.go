@@ -57,17 +57,6 @@ func (f ownFacts) hasAction(name string) bool {
 	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool { return a.Name == name })
 }
 
-// selection returns what a program needs to run the plan.
-func (f ownFacts) selection() selection {
-	s := selection{Checks: f.Checks}
-	for _, a := range f.Actions {
-		if a.LeftOut == "" {
-			s.Actions = append(s.Actions, a.selected)
-		}
-	}
-	return s
-}
-
 // planOwnActionsAndChecks selects the job's actions and checks for the node, and plans the actions.
 // It follows all other reads.
 func (p *planner) planOwnActionsAndChecks(ctx context.Context, proc procedure) error {
@@ -91,11 +80,7 @@ func (p *planner) planOwnActionsAndChecks(ctx context.Context, proc procedure) e
 // from another program must not bypass that.
 func (p *planner) selectForNode() (selection, error) {
 	f, wanted := p.facts, p.selection
-	ops := []Op{f.JobOp}
-	if f.JobOp == OpReboot && f.installsSystem(OpReboot) { // the boot is a part of a rebuild
-		ops = append(ops, OpRebuild)
-	}
-	for _, op := range ops {
+	for _, op := range p.scopeOps() {
 		own, err := p.site.selectForSpec(Spec{Op: op}, []lifecycle.Role{f.Node.Role})
 		if err != nil {
 			return wanted, err
@@ -103,11 +88,26 @@ func (p *planner) selectForNode() (selection, error) {
 		wanted.Actions = appendMissing(wanted.Actions, own.Actions)
 		wanted.Checks = appendMissing(wanted.Checks, own.Checks)
 	}
-	isElsewhere := func(s selected) bool { return s.Phase.isOfJob() || !s.fitsRole(f.Node.Role) }
+	isElsewhere := func(s selected) bool {
+		isOfOtherRun := s.Phase.isOfJob() || (s.Phase == Upgraded) != (p.spec.Op == OpPostUpgrade)
+		return isOfOtherRun || !s.fitsRole(f.Node.Role)
+	}
 	wanted.Actions = slices.DeleteFunc(wanted.Actions, isElsewhere)
 	wanted.Checks = slices.DeleteFunc(wanted.Checks, isElsewhere)
 	slices.SortStableFunc(wanted.Actions, func(a, b selected) int { return a.Phase.compare(b.Phase) })
 	return wanted, nil
+}
+
+// scopeOps returns the operations whose actions and checks apply to the plan.
+func (p *planner) scopeOps() []Op {
+	switch op := p.facts.JobOp; {
+	case op == OpReboot && p.facts.installsSystem(op): // the boot is a part of a rebuild
+		return []Op{op, OpRebuild}
+	case p.spec.Op == OpPostUpgrade:
+		return []Op{op, OpPostUpgrade}
+	default:
+		return []Op{op}
+	}
 }
 
 // withoutOmittedActions leaves out the actions whose phase the node does not pass through, so that
@@ -220,7 +220,9 @@ func (p *planner) planAction(ctx context.Context, a selected, changesFirst bool)
 	})
 	switch {
 	case errors.Is(err, NotNeeded):
-		return plannedAction{selected: a, LeftOut: notNeededReason}, nil
+		return plannedAction{selected: a, LeftOut: describeNotNeeded(err)}, nil
+	case err != nil && a.Platform:
+		return planned, err
 	case err != nil:
 		return planned, fmt.Errorf("%s: %w", a, err)
 	}
@@ -252,6 +254,9 @@ func (p *planner) recordActionSteps(a *plannedAction, steps, final []lifecycle.S
 	case len(final) > 0 && a.Phase == BeforeJob:
 		return lifecycle.Invalid.Errorf("its final steps would run before the first node; use the phase %s", AfterJob)
 	}
+	if a.Platform && slices.ContainsFunc(steps, func(s lifecycle.Step) bool { return s.Effect == lifecycle.OneShot }) {
+		return lifecycle.Invalid.Errorf("%s of the platform has a one-shot step; make it idempotent", a)
+	}
 	a.Steps, a.Final = toStepRecords(steps), toStepRecords(final)
 	a.OwesFinal = p.earlier.hasBegunAny(a.Steps) && !p.earlier.hasCompletedAll(a.Final)
 	a.Complete = true
@@ -271,7 +276,7 @@ func (p *planner) recordActionSteps(a *plannedAction, steps, final []lifecycle.S
 func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 	f := p.facts
 	switch phase {
-	case Booted:
+	case Restored, Booted:
 		precedesBoot := p.bootsNode() || !p.earlier.sinceLastRestart().hasSucceeded(s.ID)
 		return precedesBoot && (s.Effect != lifecycle.OneShot || s.Done != nil)
 	case BeforeOutage:

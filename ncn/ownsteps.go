@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -23,13 +24,32 @@ func (p *planner) newTask(s selected) Task {
 	f := p.facts
 	t := Task{
 		Job: f.Job, Op: f.JobOp, Name: s.Name, Phase: s.Phase, Hosts: slices.Clone(f.Hosts), Params: s.Params,
-		site: p.site, laterBoots: f.LaterBoots,
+		Spec: p.spec, site: p.site, laterBoots: f.LaterBoots,
 	}
 	if !s.Phase.isOfJob() {
 		t.Node, t.Host = f.Node, p.site.Host(f.Node.Name)
 		t.Broken = f.isBroken()
+		t.Outline = p.outline()
+		t.backup = p.newBackup()
 	}
 	return t
+}
+
+func (p *planner) outline() Outline {
+	f := p.facts
+	o := Outline{
+		Answers: f.Boot != "", Serves: f.serves(), UpToDate: f.UpToDate, Continues: f.ReplacesRun != "",
+		Restores: !slices.Contains([]string{"", NoFiles, CurrentFiles}, f.Source),
+		Erases:   f.installsSystem(p.spec.Op) && !f.UpToDate && !f.Finishes,
+		Boots:    p.bootsNode() && p.spec.Op != OpPowerOff, TurnsOff: p.bootsNode() && !f.NoBMC,
+		From: f.RunningImage, To: f.nextImage(p.spec.Image),
+		Replaced: slices.Clone(f.Replaced), Installed: slices.Clone(f.NewImages),
+		MaxConcurrent: max(f.Width, 1), Labels: maps.Clone(f.Kube.Labels), Note: f.Note,
+	}
+	if last := f.Record.Image; f.Unreachable && last != nil {
+		o.From = ImageRef(*last)
+	}
+	return o
 }
 
 const defaultActionHelp = "Correct what the reason names, then continue the job."
@@ -38,7 +58,12 @@ const defaultActionHelp = "Correct what the reason names, then continue the job.
 func (p *planner) stepsOfAction(action Action, planned plannedAction) (steps, final []lifecycle.Step) {
 	steps, final = action.Do.Steps(p.newTask(planned.selected), planned.Facts)
 	steps, final = slices.Clone(steps), slices.Clone(final)
-	inRun := func(id string) string { return strings.TrimSuffix(actionPrefix+action.Name+"/"+id, "/") }
+	inRun := func(id string) string {
+		if planned.Platform {
+			return cmp.Or(id, action.Name)
+		}
+		return strings.TrimSuffix(actionPrefix+action.Name+"/"+id, "/")
+	}
 	for _, list := range [][]lifecycle.Step{steps, final} {
 		for i, s := range list {
 			list[i].ID = inRun(s.ID)
@@ -86,12 +111,12 @@ func (p *planner) standInSteps(missing selected, records []lifecycle.StepRecord)
 // unless its action has begun.
 func (r *runbook) addFinalStepsOfActions() {
 	p := r.planner
-	if slices.ContainsFunc(p.facts.Actions, func(a plannedAction) bool { return a.OwesFinal }) {
+	if slices.ContainsFunc(p.facts.allActions(), func(a plannedAction) bool { return a.OwesFinal }) {
 		owed := noOpStep("owes-final", "the final steps of an earlier run follow")
 		owed.Effect = lifecycle.Idempotent // a run that only reads has no final steps
 		r.addHarmlessSteps(owed)
 	}
-	for _, a := range slices.Backward(p.facts.Actions) {
+	for _, a := range slices.Backward(p.facts.allActions()) {
 		if a.LeftOut != "" {
 			continue
 		}
@@ -165,7 +190,7 @@ func checkStepID(name string, moment Moment) string {
 func (p *planner) checkSteps(moment Moment) (steps []lifecycle.Step) {
 	node := p.facts.Node.Name
 	steps = slices.Concat(p.workloadSteps(moment), p.conditionSteps(moment))
-	for _, c := range p.facts.Checks {
+	for _, c := range p.facts.allChecks() {
 		if c.Before != moment {
 			continue
 		}
@@ -176,6 +201,9 @@ func (p *planner) checkSteps(moment Moment) (steps []lifecycle.Step) {
 		}
 		s := p.standInSteps(c, []lifecycle.StepRecord{{Effect: lifecycle.Read}})[0]
 		if check, ok := p.site.findCheck(c); ok {
+			if moment == Shutdown {
+				check.Timeout = cmp.Or(check.Timeout, p.site.Timeouts.stepTimeouts().ForCapacity())
+			}
 			s = check.waitStep(p.newTask(c), p.site.pollInterval())
 		}
 		s.ID = id
@@ -194,7 +222,7 @@ func (p *planner) checkReturnScriptsCanRun(ctx context.Context) error {
 	}
 	for _, c := range p.facts.Checks {
 		check, ok := p.site.findCheck(c)
-		if !ok || c.Before == Outage || p.spec.Waive.hasWaiver(c.Name) {
+		if !ok || !c.Before.followsOutage() || p.spec.Waive.hasWaiver(c.Name) {
 			continue
 		}
 		if err := check.checkScriptCanRun(ctx, p.newTask(c)); err != nil {

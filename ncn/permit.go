@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
@@ -86,7 +85,11 @@ func (s *Site) findRunWithStore(ctx context.Context, op Op) (Facts, error) {
 }
 
 func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {
-	return permit.Log{Store: s.Backups, BSS: wrapTransportIfSet(s.BSS, nil), Node: node}
+	log := permit.Log{Store: s.Backups, Node: node}
+	if !isNil(s.Installer) {
+		log.LastFetch = nodeInstaller{s, node}.LastFetch
+	}
+	return log
 }
 
 // recordBackupStore records the store of a new job, and the newest permit of each of its nodes.
@@ -105,14 +108,14 @@ func (b *batch) recordBackupStore(ctx context.Context) (err error) {
 	return err
 }
 
-// readLastFetch returns the time at which a node last fetched its boot script. No installation
-// begins without a further fetch.
+// readLastFetch returns InstallStatus.Fetched of a node. No installation begins without a change
+// of that value.
 func (s *Site) readLastFetch(ctx context.Context, host string) (int64, error) {
 	node, err := s.findNode(ctx, host)
 	if err != nil {
 		return 0, err
 	}
-	return s.BSS.LastFetchTime(ctx, node.XName, bss.BootScript)
+	return nodeInstaller{s, node}.LastFetch(ctx)
 }
 
 // readPermit checks the store, and reads the node's newest permit. A node that has come up under
@@ -150,11 +153,11 @@ func (r *factReader) inspectUnderPermit(ctx context.Context) (machine.Identity, 
 	_, keepsKeys := r.runner.(lifecycle.HostKeyKeeper)
 	source := string(cmp.Or(r.site.HostKeys, HostKeyFirstBoot))
 	hasSameSource := r.permit.HostKey != nil && r.permit.HostKey.Source == source // a permit cannot lower the bar
-	if !errors.Is(err, lifecycle.Denied) || !keepsKeys || !hasSameSource || r.site.BSS == nil {
+	if !errors.Is(err, lifecycle.Denied) || !keepsKeys || !hasSameSource || r.site.Installer == nil {
 		return id, err
 	}
 	restart := boot.Restart{
-		Machine: r.newMachine(), BSS: r.site.BSS, LastFetch: r.permit.LastFetch, HostKey: r.permit.HostKey,
+		Machine: r.newMachine(), Installer: r.newInstaller(), LastFetch: r.permit.LastFetch, HostKey: r.permit.HostKey,
 	}
 	return restart.InspectNewSystem(ctx)
 }
@@ -187,7 +190,7 @@ func (r *factReader) planPermit(ctx context.Context) (err error) {
 	p := &permit.Permit{
 		Stage: permit.Granted, Run: f.Plan, Job: f.Job, Installation: f.Installed, Backup: record.Source,
 		Disks: diskIDs(f.WipeTargets, f.disksErasedAtBoot()), Silent: f.Boot == "", HostKey: f.HostKey,
-		Before: record.Image, After: boot.ParseImage(f.nextImage(r.spec.Image)), RollsBack: f.RollsBack,
+		Before: record.Image, After: machine.Image(f.nextImage(r.spec.Image)).OrNil(), RollsBack: f.RollsBack,
 		Newest: earlier.Newest, EarlierChange: earlier.LastImageChange(r.inspected),
 	}
 	if f.OSDs != nil {

@@ -292,7 +292,7 @@ func TestContinueLeavesANodeThatAnotherJobRebuilt(t *testing.T) {
 	runOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.BreakBootImage("ncn-images/k8s/0.1.110")
 		spec := rebuildOf(p.name, "ncn-w003")
-		spec.Image = &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+		spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 		id := p.submitFailingJob(spec)
 		corrected := ncn.Image("ncn-images/k8s", "0.1.113")
 		require.NoError(t, p.runVerb(ncn.Rebuild, corrected, ncn.Unreachable()))
@@ -365,18 +365,6 @@ func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestRebootStartsADeadStorageNodeOfAnOldImageFromDisk(t *testing.T) {
-	runOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, p *nodeFixture) {
-		p.crashNode()
-		before, err := p.BSS().LastFetchTime(t.Context(), p.machine.XName(), bss.BootScript)
-		require.NoError(t, err)
-		require.NoError(t, ncn.Reboot(t.Context(), p.site.Host(p.name)))
-		after, err := p.BSS().LastFetchTime(t.Context(), p.machine.XName(), bss.BootScript)
-		require.NoError(t, err)
-		require.Equal(t, before, after)
-	})
 }
 
 // A journal that was restored from a snapshot has the run at an earlier step than its permit.

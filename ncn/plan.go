@@ -50,7 +50,6 @@ type planner struct {
 	report []func(*Report)
 	facts  Facts
 	reader *factReader // fills in facts
-	width  int         // maximum number of nodes that the job takes out at once
 	drains bool        // the plan evicts pods
 
 	selection selection // the job's actions and checks
@@ -61,9 +60,10 @@ type planner struct {
 
 func newPlanner(site *Site, spec Spec) *planner {
 	p := &planner{site: newFencedSite(site), spec: spec}
-	p.site.waivers, p.width = &p.spec.Waive, spec.Policy.MaxConcurrent
+	p.site.waivers = &p.spec.Waive
+	p.facts.Width = spec.Policy.MaxConcurrent
 	p.facts.JobOp = spec.Op
-	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts, runner: p.site.Exec}
+	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts, runner: p.site.Exec, readNote: p.readNote}
 	return p
 }
 
@@ -79,9 +79,12 @@ func (p *planner) findAndSetNode(ctx context.Context, name string) error {
 func (p *planner) setNode(node lifecycle.Node) error {
 	err := p.spec.checkNodeRole(node)
 	p.facts.RollsBack = p.spec.Op == OpRollback
-	p.facts.Node, p.facts.InUpgrade, p.spec = node, p.spec.Op == OpUpgrade, p.spec.narrowToNode(node)
+	p.facts.Node = node
+	p.spec = p.spec.narrowToNode(node)
 	if p.spec.Op.isRestartOrPowerOp() {
-		p.facts.NoBMC, p.facts.NoBSS = p.site.Power == nil || node.BMC == "", p.site.BSS == nil
+		p.facts.NoBMC = p.site.Power == nil || node.BMC == ""
+		p.facts.OwnBoot = p.site.Platform.Boot == nil
+		p.facts.NoInstaller = p.facts.OwnBoot && p.site.Installer == nil
 	}
 	return err
 }
@@ -154,6 +157,12 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 		return nil, err
 	}
 	if err := p.inheritDebts(ctx); err != nil {
+		return nil, err
+	}
+	if err := p.planPlatformParts(ctx, slices.Concat(r.placed, r.placedForPlatform)); err != nil {
+		return nil, err
+	}
+	if err := p.checkHasTests(); err != nil {
 		return nil, err
 	}
 	if err := p.readWorkloads(ctx, r.drains); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -82,7 +83,7 @@ func planVariants() []planVariant {
 		return nil
 	}
 	noBMC := without(func(s *ncn.Site) { s.Power = nil })
-	noBSS := without(func(s *ncn.Site) { s.BSS, s.Etcd = nil, nil })
+	noBSS := without(func(s *ncn.Site) { s.Installer, s.Platform, s.Etcd = nil, ncn.Platform{}, nil })
 	newImage := with(ncn.Image("boot-images", unnamedImage))
 	const restarts = "reboot maintain power-on power-off power-cycle"
 	return []planVariant{
@@ -94,7 +95,11 @@ func planVariants() []planVariant {
 		{"documentation", "rebuild post-rebuild", docs},
 		{"destroy OSDs", "rebuild", with(ncn.DestroyOSDs())},
 		{"no CFS, CPS and checks", "rebuild reboot pre-rebuild post-rebuild-kube validate",
-			without(func(s *ncn.Site) { s.CFS, s.CPS, s.Goss = nil, nil, nil })},
+			func(_ *testing.T, w *fakes.Cluster, s *ncn.Site, _ string) []ncn.Option {
+				changeCSM(w, s, func(c *csm.Services) { c.CFS, c.CPS = nil, nil })
+				s.Platform.Tests = nil
+				return nil
+			}},
 		{"drained", "power-off power-cycle", drain},
 		{"drained, out of etcd", "wipe", all(drain, leaveEtcd)},
 		{"drained, set to boot-images", "wipe", all(drain, leaveEtcd, setNewImage)},

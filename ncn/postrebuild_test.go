@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // writeDocsPackage writes a documentation package to a file, and returns its path.
@@ -40,7 +41,7 @@ func TestPostRebuild(t *testing.T) {
 				require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)
 				require.False(t, isArmed(t, w, node))
 				calls := len(w.Calls())
-				require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.docs"))
+				require.Equal(t, 1, countCalls(w, fakes.Exec, "csm.docs"))
 
 				require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
 				require.Len(t, w.Calls(), calls, "a second time nothing is changed")
@@ -73,7 +74,7 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 				w.LockRPMDatabase("ncn-w001", c.held)
 				tries := 0
 				w.OnCall(func(call fakes.Call) error {
-					if call.Name == "ncn.docs" {
+					if call.Name == "csm.docs" {
 						tries++
 					}
 					return nil
@@ -99,13 +100,13 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 // Faults on the way of the package: it arrives whole, or is sent again, or is not installed.
 func TestPostRebuildFaults(t *testing.T) {
 	for name, arm := range map[string]func(*fakes.Cluster){
-		"the answer is lost": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.docs")) },
+		"the answer is lost": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("csm.docs")) },
 		"the node is not reached for a while": func(w *fakes.Cluster) {
-			w.Fail(fakes.Exec.Command("ncn.docs").Times(3), lifecycle.Unavailable)
-			w.Fail(fakes.Exec.Command("ncn.docs-status").After(1).Times(2), lifecycle.Unavailable)
+			w.Fail(fakes.Exec.Command("csm.docs").Times(3), lifecycle.Unavailable)
+			w.Fail(fakes.Exec.Command("csm.docs-status").After(1).Times(2), lifecycle.Unavailable)
 		},
 		"the connection ends before it arrived": func(w *fakes.Cluster) {
-			w.Fail(fakes.Exec.Command("ncn.docs"), lifecycle.Unknown)
+			w.Fail(fakes.Exec.Command("csm.docs"), lifecycle.Unknown)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -172,7 +173,7 @@ func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		node, err := w.Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
-		_, err = w.Exec().Run(t.Context(), node, lifecycle.Command{Name: "ncn.docs", Script: ncn.Scripts()["ncn.docs"],
+		_, err = w.Exec().Run(t.Context(), node, lifecycle.Command{Name: "csm.docs", Script: csm.Scripts()["csm.docs"],
 			Args:  []string{"docs-csm", "docs-csm-1.5.12-1.noarch", strings.Repeat("0", 64)},
 			Stdin: strings.NewReader("another")})
 		var exit *lifecycle.ExitError
@@ -200,6 +201,6 @@ func TestRebuildInstallsDocs(t *testing.T) {
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 		nevra, _ := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 		require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)
-		require.Equal(t, 2, countCalls(w, fakes.Exec, "ncn.docs"))
+		require.Equal(t, 2, countCalls(w, fakes.Exec, "csm.docs"))
 	})
 }

@@ -1,149 +1,155 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
-	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// postUpgradeSteps stands for all nodes that boot one kind of image: the storage nodes, or the
-// masters and workers. Its methods return the steps of a post-upgrade, which runs on one of these
-// nodes.
-type postUpgradeSteps struct {
-	machine machine.Machine
-	site    *Site
+// A post-upgrade runs the actions of the phase Upgraded on one node of a class: a storage node, or
+// a master for the masters and workers.
+
+// isSameImageClass reports whether nodes of two roles boot the same kind of image.
+func isSameImageClass(a, b lifecycle.Role) bool {
+	return (a == lifecycle.Storage) == (b == lifecycle.Storage)
 }
 
-func (p *planner) newPostUpgradeSteps() postUpgradeSteps {
-	return postUpgradeSteps{p.facts.newMachine(p.site), p.site}
+// hasPostUpgrade reports whether an upgrade has nodes of the role's class, and the site has actions
+// for that class.
+func (s *Site) hasPostUpgrade(role lifecycle.Role, nodes []lifecycle.Node) bool {
+	isUpgraded := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return isSameImageClass(n.Role, role) })
+	return isUpgraded && slices.ContainsFunc(s.allActions(), func(a Action) bool {
+		return a.Phase == Upgraded && a.scope().selected().fitsRole(role)
+	})
 }
 
-func (c postUpgradeSteps) checkSameImageStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: "image-check", Effect: lifecycle.Read, Summary: "check that all nodes of the class run the same image",
-		Help: "Upgrade the other nodes, then continue the job.",
-		Do:   c.checkNodesRunSameImage,
-	}
+// dropNeedlessPostUpgrades leaves out each post-upgrade that the platform foresees to have nothing
+// to do and nothing to say, so that a skipped node does not fail the job.
+func (b *batch) dropNeedlessPostUpgrades(ctx context.Context) error {
+	b.members = slices.DeleteFunc(b.members, func(m batchMember) bool {
+		if !m.Post {
+			return false
+		}
+		p := b.newPlanner(nil)
+		_, err := b.planPostUpgrade(ctx, p, m, m.Host)
+		return errors.Is(err, errNoNodeForPostUpgrade) || err == nil && len(p.facts.allActions()) == 0
+	})
+	return ctx.Err()
 }
 
-func (c postUpgradeSteps) checkNodesRunSameImage(ctx context.Context) error {
-	nodes, err := c.site.Inventory.Nodes(ctx)
+var errNoNodeForPostUpgrade = errors.New("the inventory has no node for the post-upgrade")
+
+// planPostUpgrade plans the post-upgrade of a job on the first node of its role.
+func (b batch) planPostUpgrade(ctx context.Context, p *planner, post batchMember, id string) (*lifecycle.Plan, error) {
+	nodes, err := b.site.Inventory.Nodes(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	images := nodesByImage{}
-	for _, n := range nodes {
-		if !isSameImageClass(n.Role, c.machine.Node.Role) {
-			continue
+	first := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == post.Role })
+	if first < 0 {
+		return nil, lifecycle.Precondition.Errorf("%w; add a %s node", errNoNodeForPostUpgrade, post.Role)
+	}
+	p.spec = Spec{Op: OpPostUpgrade, Waive: b.spec.Waive}
+	p.facts.Hosts = b.spec.Hosts
+	class := slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
+		return !isSameImageClass(n.Role, post.Role) || !slices.Contains(b.spec.Hosts, n.Name)
+	})
+	for _, c := range mapParallel(class, func(n lifecycle.Node) imageChange { return b.readImageChange(ctx, n) }) {
+		if c.err != nil {
+			return nil, c.err
 		}
-		image, err := boot.RunningImage(ctx, c.machine.Peer(n))
-		if err == nil && image == "" {
-			err = lifecycle.Precondition.Errorf(
-				"the image of %s is unknown, because it booted from its disk; drain it, power it off, and reboot it",
-				n.Name)
+		if c.from != c.to {
+			p.facts.Replaced = appendIfMissing(p.facts.Replaced, c.from)
+			p.facts.NewImages = appendIfMissing(p.facts.NewImages, c.to)
 		}
+	}
+	plan, err := p.buildPlan(ctx, nodes[first].Name, id)
+	if err == nil {
+		plan.Target = post.Host
+	}
+	return plan, err
+}
+
+type imageChange struct {
+	from, to ImageRef // zero if unknown
+	err      error
+}
+
+// readImageChange returns the change that the job has made on a node, or else would make.
+func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (c imageChange) {
+	c.err = guard.Call("the request", func() error {
+		state, err := b.site.newPermitLog(node).Read(ctx)
 		if err != nil {
 			return err
 		}
-		key := roleImage{n.Role, image}
-		images[key] = append(images[key], n.Name)
-	}
-	if ok, err := images.shareBaseImage(ctx, c.site); ok || err != nil {
-		return err
-	}
-	var all []string
-	for key, names := range images {
-		all = append(all, fmt.Sprintf("%s on %s", key.path, strings.Join(names, ", ")))
-	}
-	slices.Sort(all)
-	return lifecycle.Precondition.Errorf(
-		"the nodes run different images: %s; upgrade the others first", strings.Join(all, "; "))
-}
-
-// nodesByImage has the nodes of a class, by role and image.
-type nodesByImage map[roleImage][]string
-
-type roleImage struct {
-	role lifecycle.Role
-	path string
-}
-
-// shareBaseImage reports whether each role has one image, and all are made from the same base
-// image.
-func (c nodesByImage) shareBaseImage(ctx context.Context, site *Site) (bool, error) {
-	roles, paths, bases := map[lifecycle.Role]bool{}, map[string]bool{}, map[string]bool{}
-	for key := range c {
-		roles[key.role], paths[key.path] = true, true
-	}
-	if len(paths) == 1 || len(roles) != len(c) || site.IMS == nil {
-		return len(paths) == 1, nil
-	}
-	for _, path := range slices.Sorted(maps.Keys(paths)) {
-		base, err := platform.BaseImage(ctx, site.IMS.ImageName, path)
-		if err != nil {
-			return false, err
+		if made := state.LastImageChange(machine.Identity{}); made != nil && made.Job == b.job {
+			c.from, c.to = ImageRef(made.From), ImageRef(made.To)
+			return nil
 		}
-		bases[base] = true
-	}
-	return len(bases) == 1, nil
-}
-
-// scriptStep runs the first of the scripts that the node has.
-func (c postUpgradeSteps) scriptStep(id, summary, help string, paths ...string) lifecycle.Step {
-	const scriptTimeout = 2 * time.Hour // applying the networking manifests is slow
-	return lifecycle.Step{
-		ID: id, Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + scriptTimeout,
-		Summary: summary, Help: help,
-		Do: func(ctx context.Context) error {
-			return c.runScriptUnderNodeLock(ctx, "ncn.csm-script", machine.PrefixWithCount(paths)...)
-		},
-	}
-}
-
-func (c postUpgradeSteps) deployCephMonitoringStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: "monitoring", Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + step.SettleTimeout,
-		Summary: "deploy node-exporter and alertmanager",
-		Help:    "Run ceph orch ls.",
-		Do: func(ctx context.Context) error {
-			return c.runScriptUnderNodeLock(ctx, "ncn.ceph-monitoring")
-		},
-	}
-}
-
-// runScriptUnderNodeLock runs a script while holding the node's lock, so that no other run can take
-// the node down. The target of a run that [Upgrade] starts is the post-upgrade, so the run itself
-// does not lock the node.
-func (c postUpgradeSteps) runScriptUnderNodeLock(ctx context.Context, name string, args ...string) error {
-	node := c.machine.Node.Name
-	e, _ := lifecycle.ExecutionFrom(ctx)
-	if e.Target == node || isNil(c.site.Journal) {
-		return c.machine.RunScript(ctx, name, args...)
-	}
-	var lease lifecycle.Lease
-	err := lifecycle.Wait(ctx, "the other run on "+node, c.machine.PollInterval(), step.CapacityTimeout,
-		func(ctx context.Context) (bool, string, error) {
-			var err error
-			lease, err = c.site.Journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
-			if errors.As(err, new(*lifecycle.LockedError)) {
-				return false, err.Error(), lifecycle.SafePoint(ctx)
-			}
-			return err == nil, "", err
-		})
-	if err != nil {
+		status, err := b.site.Installer.Status(ctx, node)
+		c.to = *cmp.Or(b.spec.ImageFor(node.Role), &status.Next.Image)
+		id, _ := b.site.newMachine(node).Inspect(ctx)
+		if c.from = ImageRef(id.Booted.Image); c.from.Path == "" && status.Next.Image != c.to {
+			c.from = status.Next.Image // the node is down, or has booted from its disk
+		}
 		return err
+	})
+	return c
+}
+
+func (p *planner) postUpgradeProcedure() procedure {
+	return procedure{needs: []string{viaExec}, runbook: func(r *runbook) {
+		r.phase(Upgraded, nil, nil)
+		for i, s := range r.steps {
+			if s.Effect != lifecycle.Read {
+				r.steps[i] = p.withNodeLock(s)
+			}
+		}
+		if len(r.steps) == 0 {
+			r.addSteps(noOpStep("idle", "no action of the phase "+string(Upgraded)+" is needed"))
+		}
+	}}
+}
+
+// withNodeLock makes a step hold the node's lock, so that no other run can take the node down. The
+// target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the
+// node.
+func (p *planner) withNodeLock(s lifecycle.Step) lifecycle.Step {
+	node, journal, do := p.facts.Node.Name, p.site.Journal, s.Do
+	s.Timeout = step.CapacityTimeout + max(s.Timeout, lifecycle.DefaultStepTimeout)
+	s.Do = func(ctx context.Context) error {
+		e, _ := lifecycle.ExecutionFrom(ctx)
+		if e.Target == node || isNil(journal) {
+			return do(ctx)
+		}
+		var lease lifecycle.Lease
+		err := lifecycle.Wait(ctx, "the other run on "+node, p.site.pollInterval(), step.CapacityTimeout,
+			func(ctx context.Context) (_ bool, _ string, err error) {
+				lease, err = journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
+				if errors.As(err, new(*lifecycle.LockedError)) {
+					return false, err.Error(), lifecycle.SafePoint(ctx)
+				}
+				return err == nil, "", err
+			})
+		if err != nil {
+			return err
+		}
+		// A failed Release must not fail the step. The lock then ends with this process.
+		defer func() { _ = journal.Release(context.WithoutCancel(ctx), lease) }()
+		return do(ctx)
 	}
-	// A failed Release must not fail the step. The lock then ends with this process.
-	defer func() { _ = c.site.Journal.Release(context.WithoutCancel(ctx), lease) }()
-	return c.machine.RunScript(ctx, name, args...)
+	return s
+}
+
+func appendIfMissing(images []ImageRef, image ImageRef) []ImageRef {
+	if slices.Contains(images, image) {
+		return images
+	}
+	return append(images, image)
 }

@@ -63,7 +63,7 @@ func TestPostUpgradeRefusesDifferentImages(t *testing.T) {
 			ncn.Image("ncn-images/k8s", "0.1.110")))
 		err := ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, "ncn-images/k8s/0.1.110 on ncn-w001; upgrade the others first")
+		require.ErrorContains(t, err, "CSM 1.0 on ncn-w001")
 		require.Empty(t, w.Machine("ncn-m002").ListPathsUnder("/var/log/csm"))
 		require.ErrorIs(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-w001")), lifecycle.Precondition)
 	})

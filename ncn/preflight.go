@@ -15,7 +15,7 @@ import (
 
 // Forecast predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set for operations
 // that take masters or storage nodes out of service and return them; Etcd only at a site with Etcd
-// and BSS.
+// and [Platform].EtcdPeers.
 type Forecast struct {
 	Op    Op             `json:"op"`
 	Nodes []NodeForecast `json:"nodes"` // in the order of their runs
@@ -48,6 +48,9 @@ type NodeForecast struct {
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
 	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of a storage node's OSDs
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
+	// ReducesRedundancy reports that Ceph cannot move the data of OSDs first, so that the data lack
+	// a copy until the backfill of the new OSDs ends.
+	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
 	// Armed reports that the node is armed already, so that its reboot erases all its disks.
 	Armed bool `json:"armed,omitempty"`
 	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
@@ -124,7 +127,7 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 	}
 	err = fillKubeVersions(ctx, s.Kube, f.Nodes)
 	if masters := byRole[lifecycle.Master]; err == nil && masters != nil &&
-		s.requireTransports(viaEtcd, viaBSS) == nil {
+		s.requireTransports(viaEtcd, viaEtcdPeers) == nil {
 		f.Etcd, err = etcdFailureTolerance(ctx, s, masters)
 	}
 	if hosts := byRole[lifecycle.Storage]; err == nil && hosts != nil {
@@ -142,10 +145,18 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		return err
 	})
 	f := NodeForecast{
-		Node: m.Host, Role: m.Role, XName: facts.Node.XName, RunningImage: facts.RunningImage, Armed: facts.Armed,
-		NextImage: facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.narrowToNode(facts.Node).Image)),
-		Erases:    facts.WipeTargets, ErasesAtBoot: facts.disksErasedAtBoot(), KeptDisks: facts.Kept,
-		UpToDate: facts.UpToDate, Drains: drains, Idle: facts.Idle || facts.NotNeeded,
+		Node:           m.Host,
+		Role:           m.Role,
+		XName:          facts.Node.XName,
+		RunningImage:   facts.RunningImage.String(),
+		Armed:          facts.Armed,
+		NextImage:      facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.narrowToNode(facts.Node).Image)).String(),
+		Erases:         facts.WipeTargets,
+		ErasesAtBoot:   facts.disksErasedAtBoot(),
+		KeptDisks:      facts.disksKept(),
+		UpToDate:       facts.UpToDate,
+		Drains:         drains,
+		Idle:           facts.Idle || facts.NotNeeded,
 		PodsCannotMove: facts.PodsCannotMove,
 	}
 	for _, a := range facts.Actions {
@@ -159,7 +170,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		}
 	}
 	if facts.OSDs != nil {
-		f.KeptDisks, f.OSDs = nil, facts.OSDs.All
+		f.OSDs, f.ReducesRedundancy = facts.OSDs.All, facts.OSDs.ReducesRedundancy
 	}
 	if f.Unreachable, f.Alive = facts.Unreachable, facts.Alive; facts.Source != facts.Backup {
 		f.Backup = facts.Source
@@ -212,8 +223,8 @@ func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) e
 }
 
 func etcdFailureTolerance(ctx context.Context, s *Site, masters []string) (*Tolerance, error) {
-	now, worst, err := controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory}.FailureTolerance(ctx,
-		masters)
+	cluster := controlplane.Etcd{Cluster: s.Etcd, Peers: s.Platform.EtcdPeers, Inventory: s.Inventory}
+	now, worst, err := cluster.FailureTolerance(ctx, masters)
 	if err != nil {
 		return nil, err
 	}

@@ -78,15 +78,9 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 				putFile(t, w, "ncn-w003", "/sys/module/dvs/version", "")
 			}},
 		"iSCSI targets": {node: "ncn-w002", names: "sbps-marshal", waiver: "iscsi-targets",
-			setUp: func(_ *testing.T, w *fakes.Cluster, s *ncn.Site) {
-				w.EnableISCSIProjection(workers...)
-				renew, _ := scriptAction(w, "iscsi-sessions", ncn.Booted)
-				s.Actions = []ncn.Action{renew}
-				w.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
-			}},
-		"iSCSI sessions": {node: "ncn-w002", names: "iscsi_post_rollout.sh", waiver: "iscsi-sessions",
 			setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
 				w.EnableISCSIProjection(workers...)
+				w.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
 			}},
 		"Hook object": {node: "ncn-w002", names: "unmount-lustre", waiver: "hooks",
 			setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
@@ -189,16 +183,17 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 				require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes, ncn.Configuration("management-25.3"),
 					ncn.Image(k8s.Path, k8s.Version), ncn.StorageImage(ceph.Path, ceph.Version)))
 				for _, m := range w.Machines() {
-					want := map[bool]bss.Image{false: k8s, true: ceph}[roleByName(m.Name()) == ncn.Storage]
+					want := bss.Image(
+						map[bool]ncn.ImageRef{false: k8s, true: ceph}[roleByName(m.Name()) == ncn.Storage],
+					)
 					line, err := m.ReadFile("/proc/cmdline")
 					require.NoError(t, err)
 					require.Contains(t, string(line), want.MetalServerURL(""))
-					c, err := s.CFS.Component(t.Context(), m.XName())
+					c, err := w.CFS().Component(t.Context(), m.XName())
 					require.NoError(t, err)
 					require.Equal(t, "management-25.3 configured", c.Desired+" "+string(c.Status), m.Name())
 				}
-				require.Contains(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"),
-					"/var/log/csm/upgrade_control_plane.sh")
+				require.False(t, hasUpgradedControlPlane(w))
 			})
 		})
 	}
@@ -245,11 +240,9 @@ func TestUpgradeRefusesAnUnusedImage(t *testing.T) {
 
 func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 4})
+		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 4})
 		s, workers := w.Site(), []string{"ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004"}
 		w.EnableISCSIProjection(workers...)
-		renew, renewed := scriptAction(w, "iscsi-sessions", ncn.Booted)
-		s.Actions = []ncn.Action{renew}
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: workers, Policy: rollout.Policy{MaxConcurrent: 3}}
 		forecast, err := s.Preflight(t.Context(), spec)
 		require.NoError(t, err)
@@ -257,7 +250,6 @@ func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 
 		spec.Policy.MaxConcurrent = 1
 		require.NoError(t, job.New(s.Journal, ncn.Kind(s)).Run(t.Context(), spec))
-		require.Equal(t, workers, *renewed)
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -33,10 +32,10 @@ func (p *planner) selectProcedure() (procedure, error) {
 		return p.notNeededProcedure(), nil
 	}
 	if p.facts.UpToDate {
-		return p.withConfigurationNeeds(p.upToDateProcedure()), nil
+		return p.upToDateProcedure(), nil
 	}
 	if proc := p.procedureForRole(p.facts.Node.Role); proc.runbook != nil {
-		return p.withConfigurationNeeds(proc), nil
+		return proc, nil
 	}
 	var roles []string
 	for _, role := range allRoles() {
@@ -71,7 +70,7 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 	case op == OpBackup:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.readBackupState, r.tryReadKubeAndCPS, r.planBackup},
+			reads:   []step.Check{r.readIdentity, r.readBackupState, r.tryReadKubeAndNote, r.planBackup},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planBackup),
 		}
 	case op == OpRestore:
@@ -82,24 +81,25 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 		}
 	case op == OpSetBootParameters:
 		return procedure{
-			needs: []string{viaBSS}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planSetBootParameters),
+			needs:   []string{viaBoot},
+			reads:   []step.Check{r.checkImageFitsWipedStorage},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planSetBootParameters),
 		}
 	case op == OpDisarm:
 		return procedure{
-			needs:   []string{viaBSS},
+			needs:   []string{viaInstaller},
 			reads:   []step.Check{r.findInterruptedRun},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planDisarm),
 		}
-	case op == OpValidate: // its transports depend on the suites
+	case op == OpValidate:
 		return procedure{
-			optional: []string{viaGoss},
+			optional: []string{viaTests},
 			reads:    []step.Check{r.checkPoweredOn},
 			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planValidate),
 		}
 	case op == OpPostRebuild && inKube:
 		return procedure{
-			needs:   []string{viaBSS},
-			reads:   []step.Check{r.readDocsPackage},
+			needs:   []string{viaInstaller},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuild),
 		}
 	case op == OpUncordon && inKube:
@@ -112,7 +112,7 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	r := p.reader
 	return slices.Concat([]step.Check{
-		r.checkNotLocalNode, r.readDocsPackage, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootParams,
+		r.checkNotLocalNode, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootSettings,
 		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions,
 		r.skipIfAlreadyInstalled(r.selectDisksToWipe), r.readBootOverride,
 	}, ofRole, p.lastReadsBeforeErasing())
@@ -121,7 +121,7 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 func (p *planner) lastReadsBeforeErasing() []step.Check {
 	r := p.reader
 	return []step.Check{
-		r.planBackupBeforeErasing, r.planHostKeyChange, p.detectPlatformFeatures, r.checkNotJumpHost, r.planPermit,
+		r.planBackupBeforeErasing, r.planHostKeyChange, r.checkNotJumpHost, r.planPermit,
 	}
 }
 
@@ -130,7 +130,7 @@ func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
 	r := p.reader
 	return slices.Concat(
 		[]step.Check{
-			r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams,
+			r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootSettings,
 			r.checkNotRebuiltByOtherJob, r.readBootOverride,
 		},
 		ofRole,
@@ -160,17 +160,16 @@ func (n nodeComponents) beginFinishing(r *runbook) {
 	r.omitPhases(Off)
 	r.addSteps(n.machine.VerifyIdentityStep())
 	n.clearLeftOverride(r)
-	r.addSteps(n.configuration...)
 }
 
 // identifyByBMCStep is the first step for a node that does not answer.
 func (n nodeComponents) identifyByBMCStep() lifecycle.Step {
-	return n.bmc.IdentifyUnreachableNodeStep(n.returnGate.Inventory, n.state.Record.UUID)
+	return n.bmc.IdentifyUnreachableNodeStep(n.outage.Cluster.Inventory, n.state.Record.UUID)
 }
 
 // armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
 func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
-	arm := n.params.ArmDiskWipeStep()
+	arm := n.install.armStep()
 	arm.Precondition = step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(before...), n.bmc.CheckOff)
 	return arm
 }
@@ -193,36 +192,28 @@ func (n nodeComponents) planBackup(r *runbook) {
 
 func (n nodeComponents) planRestore(r *runbook) {
 	r.addSteps(n.machine.VerifyIdentityStep())
-	r.addSteps(n.files.RestoreSteps()...)
-	if n.machine.Node.Role == lifecycle.Master {
-		r.addSteps(controlplane.ReloadEncryptionKeysStep(n.machine))
-	}
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
 }
 
 func (n nodeComponents) planSetBootParameters(r *runbook) {
-	r.addSteps(n.params.SetImageAndGlobalsStep())
-	r.addSteps(n.configuration...)
+	r.addSteps(n.install.setParametersSteps()...)
 }
 
 func (n nodeComponents) planDisarm(r *runbook) {
-	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
+	r.addSteps(n.install.disarmStep("disarm"))
 }
 
 func (n nodeComponents) planValidate(r *runbook) {
-	n.addGossTests(r)
+	n.addTests(r)
 	r.checkBefore(Return)
 }
 
 // planPostRebuild is for masters and workers, whose actions and checks belong to post-rebuild-kube.
 func (n nodeComponents) planPostRebuild(r *runbook) {
 	r.leaveReturnToLaterVerb()
-	n.addInstallationEndSteps(r)
-}
-
-func (n nodeComponents) addInstallationEndSteps(r *runbook) {
-	r.addSteps(n.docs.InstallPackageSteps()...)
-	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
-	r.addSteps(n.params.ClearOverlayResetStep("overlay-keep"))
+	r.addSteps(n.install.disarmStep("disarm"))
+	r.platformPhase(Booted)
 }
 
 func (n nodeComponents) planDrain(r *runbook) {

@@ -1,23 +1,21 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
-	"github.com/ncnkit/lifecycle/ncn/internal/docs"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -37,9 +35,11 @@ type factReader struct {
 	inspected machine.Identity // the node's answer; zero without one
 	files     files.State      // set by readBackupState
 
-	hasReadKube, isKubeLost, hasReadCPS bool
-	isServingUnreachable                bool // the node does not answer, and may be in service
+	readNote                             step.Check // of the planner
+	hasReadKube, isKubeLost, hasReadNote bool
 }
+
+func (r *factReader) newInstaller() nodeInstaller { return nodeInstaller{r.site, r.facts.Node} }
 
 func (r *factReader) newMachine() machine.Machine { return r.facts.newMachine(r.site) }
 
@@ -55,23 +55,14 @@ func (r *factReader) checkPoweredOn(ctx context.Context) error {
 	return nil
 }
 
-func (r *factReader) readDocsPackage(context.Context) (err error) {
-	if r.spec.Docs == "" {
-		return nil
-	}
-	if err = r.site.requireTransports(viaExec); err == nil {
-		r.facts.Docs, err = docs.ReadRPMInfo(r.spec.Docs)
-	}
-	return err
-}
-
 func (r *factReader) readIdentity(ctx context.Context) error {
 	id, err := r.newMachine().ReadVerifiedIdentity(ctx)
 	if err != nil {
 		return err
 	}
 	f := r.facts
-	f.UUID, f.Boot, f.Installed, f.RunningImage = id.UUID, id.Boot, id.Installed, boot.ImageFromCmdline(id.CmdLine)
+	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
+	f.RunningImage = ImageRef(id.Booted.Image)
 	r.inspected = id
 	return nil
 }
@@ -83,8 +74,8 @@ func (r *factReader) readRunningSystem(ctx context.Context) error {
 	}
 	f, id := r.facts, r.inspected
 	f.Wiped = id.Wiped != "" && id.Ceph == ""
-	f.LiveDir = boot.LiveDirFromCmdline(id.CmdLine)
-	f.FromDisk = f.RunningImage == ""
+	f.RunningSystem = id.Booted.System
+	f.FromDisk = !id.Booted.FromNetwork
 	return nil
 }
 
@@ -95,12 +86,15 @@ func (r *factReader) readRestartState(ctx context.Context) error {
 	if err := r.site.requireTransports(viaExec); err != nil {
 		return err
 	}
-	if op == OpReboot && !f.NoBMC && !f.NoBSS {
-		e, err := r.site.BSS.Get(ctx, f.Node.XName)
+	if op == OpReboot && !f.NoBMC && !f.NoInstaller {
+		if err := r.site.requireTransports(viaInstaller); err != nil {
+			return err
+		}
+		status, err := r.newInstaller().status(ctx)
 		if err != nil {
 			return err
 		}
-		f.Armed = bss.IsDiskWipeArmed(e)
+		f.Armed = status.Next.Armed
 	}
 	err := r.readRunningSystem(ctx)
 	f.Silent = err != nil
@@ -124,6 +118,12 @@ func (r *factReader) selectDisksToWipe(ctx context.Context) error {
 		return lifecycle.Precondition.Errorf(
 			"only a node with an xname and a DMI UUID can be erased; add its xname to the inventory")
 	}
+	layout := r.site.diskLayoutOf(r.facts.Node)
+	if r.site.Platform.IdentityFile == "" || len(layout.SystemMounts) == 0 {
+		return lifecycle.Invalid.Errorf(
+			"a node is erased only with Platform.IdentityFile, and Disks in its layout; set both",
+		)
+	}
 	if r.facts.Unreachable {
 		return nil
 	}
@@ -131,7 +131,7 @@ func (r *factReader) selectDisksToWipe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	selection, err := disk.SelectForWipe(devices, r.facts.Node.Role)
+	selection, err := disk.SelectForWipe(devices, r.facts.Node.Role, layout)
 	if err == nil {
 		r.facts.Selection = selection
 	}
@@ -144,7 +144,7 @@ func (r *factReader) readOSDsToDestroy(ctx context.Context) (err error) {
 		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: r.facts.Node.Name, Destroyed: true})
 	}
 	if r.spec.destroysOSDs() {
-		host := ceph.Host{Client: r.site.newCephClient(), Machine: r.newMachine()}
+		host := ceph.Host{Client: r.site.newCephClient(), Machine: r.newMachine(), LacksFiles: !r.files.OnNode}
 		r.facts.OSDs, err = host.FindOSDsToDestroy(ctx, r.facts.Kept)
 	}
 	return err
@@ -157,7 +157,7 @@ func (r *factReader) readEtcdMember(ctx context.Context) (err error) {
 
 func (r *factReader) newEtcd() controlplane.Etcd {
 	return controlplane.Etcd{
-		Cluster: r.site.Etcd, BSS: r.site.BSS, Inventory: r.site.Inventory, Machine: r.newMachine(),
+		Cluster: r.site.Etcd, Peers: r.site.Platform.EtcdPeers, Inventory: r.site.Inventory, Machine: r.newMachine(),
 	}
 }
 
@@ -203,82 +203,87 @@ func (r *factReader) tryReadKubeNode(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// readNexusImagesAndProjections reads which images and projections the other workers must take
-// over.
-func (r *factReader) readNexusImagesAndProjections(ctx context.Context) (err error) {
-	if r.facts.Images, err = services.NexusImages(ctx, r.site.Kube); err != nil {
-		return err
+// readBootSettings reads what the node's next network boot would do.
+func (r *factReader) readBootSettings(ctx context.Context) error {
+	status, err := r.newInstaller().status(ctx)
+	if err == nil {
+		r.facts.Previous = &status.Next
+		r.facts.LastFetch = status.Fetched
 	}
-	return r.readCPSProjections(ctx)
-}
-
-func (r *factReader) readCPSProjections(ctx context.Context) (err error) {
-	f := r.facts
-	if r.site.CPS == nil || f.Node.Role != lifecycle.Worker {
-		return nil
-	}
-	f.Projections, err = services.ReadProjections(ctx, r.site.CPS, f.Node.Name)
-	isLost := r.isKubeLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""
-	f.Projections.WasProjector, r.hasReadCPS = f.Projections.WasProjector ||
-		isLost && r.files.Last.WasProjector, err == nil
 	return err
 }
 
-func (r *factReader) readBootParams(ctx context.Context) error {
-	f := r.facts
-	entry, err := r.site.BSS.Get(ctx, f.Node.XName)
+// readImageTraits finds out how the next image would install a storage node. A reboot must work
+// without that answer, and then has the cautious one.
+func (r *factReader) readImageTraits(ctx context.Context) (err error) {
+	f, service := r.facts, r.site.Platform.Boot
+	if f.Node.Role != lifecycle.Storage || service == nil {
+		return nil
+	}
+	f.ImageTraits, err = service.Traits(ctx, f.nextImage(r.spec.Image))
+	if r.spec.Op == OpReboot {
+		return ctx.Err()
+	}
+	return err
+}
+
+// checkBootSparesOSDs refuses to restart a silent storage node, unless its image is known to leave
+// OSDs alone: see [OSDRiskError]. The force of a power cycle tells nothing about disks. A boot that
+// installs the node has checkDisksWereListed.
+func (r *factReader) checkBootSparesOSDs(ctx context.Context) error {
+	f, op, service := r.facts, r.spec.Op, r.site.Platform.Boot
+	if f.Node.Role != lifecycle.Storage || !f.Silent || service == nil || f.installsSystem(op) {
+		return nil
+	}
+	if op == OpPowerOn {
+		isOn, _ := boot.BMC{Power: r.site.Power, Machine: r.newMachine()}.HasPowerState(ctx, power.On)
+		if isOn || r.spec.Force != "" {
+			return nil
+		}
+	}
+	status, err := r.newInstaller().status(ctx)
 	if err != nil {
 		return err
 	}
-	f.Previous = &BootParams{Params: entry.Params, Kernel: entry.Kernel, Initrd: entry.Initrd}
-	if r.spec.Image != nil { // only a check: the step that sets the image comes after the wipe
-		if err := bss.SetImage(&entry, f.Node.Role, *r.spec.Image); err != nil {
-			return err
-		}
-	}
-	f.LastFetch, err = r.site.BSS.LastFetchTime(ctx, f.Node.XName, bss.BootScript)
-	return err
-}
-
-// checkStorageNotArmed refuses the reboot of an armed storage node, which would destroy its OSDs.
-func (r *factReader) checkStorageNotArmed(ctx context.Context) error {
-	if r.facts.Node.Role != lifecycle.Storage {
+	if traits, unknown := service.Traits(ctx, status.Next.Image); unknown == nil && !traits.RisksOSDs {
 		return nil
 	}
-	return ceph.FirstBoot{BSS: r.site.BSS, Node: r.facts.Node}.CheckDiskWipeNotArmed(ctx)
+	return cmp.Or(ctx.Err(), lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: f.Node.Name, IsRestart: true}))
 }
 
 // checkImageFitsWipedStorage refuses an image that a wiped storage node could not install.
 func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
-	f := r.facts
-	if f.Node.Role != lifecycle.Storage || r.site.Exec == nil {
+	f, op := r.facts, r.spec.Op
+	if f.Node.Role != lifecycle.Storage || r.site.Exec == nil || op == OpSetBootParameters && r.spec.Image == nil {
 		return nil
 	}
-	id, silent := r.inspected, error(nil)
-	if r.spec.Op == OpSetBootParameters {
-		id, silent = r.newMachine().Inspect(ctx)
+	id := r.inspected
+	if op == OpSetBootParameters {
+		if id, _ = r.newMachine().Inspect(ctx); id.Wiped == "" {
+			return ctx.Err()
+		}
 	}
-	if r.spec.Op == OpReboot {
+	if op == OpReboot {
 		f.AwaitsInstall = f.Wiped || f.Off && r.permit.HasNothingToLose()
 	}
-	if silent != nil || id.Wiped == "" {
-		return ctx.Err()
+	if err := r.readImageTraits(ctx); err != nil || id.Wiped == "" {
+		return err
 	}
-	if r.spec.Op == OpReboot && id.Ceph != "" {
+	if op == OpReboot && id.Ceph != "" {
 		return lifecycle.Precondition.Errorf(
 			"Ceph runs on a system that was wiped, and may not survive a boot; rebuild the node")
 	}
 	devices, _, err := disk.ListBlockDevices(ctx, r.newMachine())
-	next := f.nextImage(r.spec.Image)
-	switch old := strings.HasPrefix(next, boot.OldImages); {
+	isBlank := disk.SystemDiskLacksPartitionTable(devices, r.site.diskLayoutOf(f.Node))
+	switch next := f.nextImage(r.spec.Image); {
 	case err != nil:
 		return err
-	case !old && disk.SystemDiskLacksPartitionTable(devices):
+	case isBlank && !f.NeedsBlankDisks:
 		return lifecycle.Precondition.Errorf("the wipe has erased the partition tables, and %s may not boot without "+
-			"them; finish with an image in ncn-images, then upgrade with a rebuild", next)
-	case old && r.spec.Op == OpReboot && !disk.SystemDiskLacksPartitionTable(devices):
-		return lifecycle.Precondition.Errorf("the node was wiped for an image in boot-images, and %s would not be "+
-			"installed; set such an image (operation boot-parameters), or rebuild the node", next)
+			"them; finish with the image of that wipe, then upgrade with a rebuild", next)
+	case !isBlank && f.NeedsBlankDisks && op == OpReboot:
+		return lifecycle.Precondition.Errorf("the wipe has kept the partition tables, so %s would not be installed; "+
+			"set the image of that wipe (operation boot-parameters), or rebuild the node", next)
 	}
 	return nil
 }

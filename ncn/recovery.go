@@ -10,7 +10,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
@@ -66,8 +65,7 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
 	}
 	node := lifecycle.Node{Name: host}
-	state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.
-		LocateNodeFiles(ctx, machine.Identity{})
+	state, err := s.newBackup(s.newMachine(node)).LocateNodeFiles(ctx, machine.Identity{})
 	if err == nil && (state.Ambiguity != "" || state.Source == NoFiles) {
 		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one",
 			cmp.Or(state.Ambiguity, "the node was rebuilt without files"))
@@ -79,10 +77,16 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 }
 
 func (r *factReader) newBackup() files.Backup {
-	node := r.facts.Node
+	b := r.site.newBackup(r.newMachine())
+	b.Record.Paths = r.spec.extraBackupPaths(r.site, r.facts.Node)
+	return b
+}
+
+func (s *Site) newBackup(m machine.Machine) files.Backup {
+	layout := s.layoutOf(m.Node)
 	return files.Backup{
-		Machine: r.newMachine(), Store: r.site.Backups, Options: r.site.BackupOptionsOf(node),
-		Record: files.Record{Paths: r.spec.extraBackupPaths(r.site, node)},
+		Machine: m, Store: s.Backups, Options: s.BackupOptionsOf(m.Node),
+		Paths: layout.Paths, Required: layout.RequiredPaths,
 	}
 }
 
@@ -131,8 +135,8 @@ func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 
 // seemsAlive reports whether a node shows signs of life, although silent kept it from answering.
 func (r *factReader) seemsAlive(ctx context.Context, silent error) bool {
-	r.isServingUnreachable = r.isNodeInService(ctx)
-	return isAccessRefused(silent) || r.isServingUnreachable || r.hasReadyKubelet(ctx)
+	r.facts.ServesUnreachable = r.isNodeInService(ctx)
+	return isAccessRefused(silent) || r.facts.ServesUnreachable || r.hasReadyKubelet(ctx)
 }
 
 // isNodeInService reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
@@ -165,8 +169,10 @@ func (r *factReader) hasReadyKubelet(ctx context.Context) bool {
 func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
-	if f.ReplacesRun == "" || !isInstalled || f.RunningImage != f.nextImage(r.spec.Image) ||
-		f.RunningImage != f.nextImage(nil) || r.spec.destroysOSDs() != (last.OSDs != nil) {
+	isImageShown := r.site.Platform.Boot != nil // else the arming has verified it
+	runsNextImage := f.nextImage(nil) == f.nextImage(r.spec.Image) &&
+		(!isImageShown || f.RunningImage == f.nextImage(nil))
+	if f.ReplacesRun == "" || !isInstalled || !runsNextImage || r.spec.destroysOSDs() != (last.OSDs != nil) {
 		return nil
 	}
 	if f.Node.Role == lifecycle.Master {
@@ -263,7 +269,7 @@ func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := r.tryReadKubeAndCPS(ctx); err != nil {
+	if err := r.tryReadKubeAndNote(ctx); err != nil {
 		return err
 	}
 	if !r.files.OnNode { // if the source is ambiguous, the restore asks for a choice
@@ -317,14 +323,14 @@ func (r *factReader) updateBackupRecord(source string) {
 	if r.files.OnNode || source == f.Backup {
 		record.Installation = id.Installed
 	}
-	var inBSS *bss.Image
+	var next *machine.Image
 	if f.Previous != nil {
-		inBSS = boot.ParseImage(boot.ImageFromCmdline(f.Previous.Params))
+		next = machine.Image(f.Previous.Image).OrNil()
 	}
-	if runs := boot.ParseImage(f.RunningImage); !r.files.IsRebuildUnfinished() && runs != nil {
+	if runs := machine.Image(f.RunningImage).OrNil(); !r.files.IsRebuildUnfinished() && runs != nil {
 		record.Image = runs
 	} else if record.Image == nil || !r.files.IsRebuildUnfinished() && r.spec.Image != nil && id.Wiped == "" {
-		record.Image = cmp.Or(inBSS, record.Image) // a boot from disk names no image
+		record.Image = cmp.Or(next, record.Image) // a boot from disk names no image
 	}
 	// The newest record of a silent node may be from before its last rebuild.
 	hasUnrecordedImage := id.Boot == "" && r.permit.Stage == permit.Spent && r.permit.Newest.ID != record.Installation
@@ -337,8 +343,8 @@ func (r *factReader) updateBackupRecord(source string) {
 			record.Kube.UID = r.files.Last.Kube.UID // stays lost until it is restored
 		}
 	}
-	if r.hasReadCPS {
-		record.WasProjector = f.Projections.WasProjector
+	if r.hasReadNote {
+		record.Note = f.Note
 	}
 	f.Record = record
 }
@@ -370,24 +376,23 @@ func mergeMaps(older, newer map[string]string) map[string]string {
 	return all
 }
 
-// tryReadKubeAndCPS reads the node's state in Kubernetes and CPS, for the record of a backup. A
-// backup must also work while the cluster is down: the record then keeps the earlier values.
-func (r *factReader) tryReadKubeAndCPS(ctx context.Context) error {
+// tryReadKubeAndNote reads the node's state in Kubernetes and its note, for the record of a backup.
+// A backup must also work while the cluster is down: the record then keeps the earlier values.
+func (r *factReader) tryReadKubeAndNote(ctx context.Context) error {
 	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && callWithTimeout(ctx, r.readKubeNode) == nil {
-		_ = callWithTimeout(ctx, r.readCPSProjections)
+		_ = callWithTimeout(ctx, r.readNote)
 	}
 	return ctx.Err()
 }
 
-// readKubeStateToRestore reads the labels, taints and projections that an installed node must get
-// back.
+// readKubeStateToRestore reads the labels, taints and note that an installed node must get back.
 func (r *factReader) readKubeStateToRestore(ctx context.Context) error {
 	if err := cmp.Or(r.readBackupState(ctx), r.readKubeNode(ctx)); err != nil {
 		return err
 	}
 	r.facts.Kube.UID = "" // this plan removes no Node
 	r.facts.NewNode = r.isKubeLost
-	r.facts.Projections.Node, r.facts.Projections.WasProjector = r.facts.Node.Name, r.files.Last.WasProjector
+	r.facts.Note = r.files.Last.Note
 	return nil
 }
 

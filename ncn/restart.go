@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -21,8 +19,8 @@ func (p *planner) restartProcedure() procedure {
 	if op != OpMaintain && (op != OpReboot || !f.NoBMC) {
 		proc.needs = append(proc.needs, viaPower)
 	}
-	if !f.NoBSS {
-		proc.needs = append(proc.needs, viaBSS)
+	if !f.NoInstaller {
+		proc.needs = append(proc.needs, viaInstaller)
 	}
 	if op.isRebootOrMaintain() || op != OpPowerOn && !f.Off && p.spec.Force == "" {
 		proc.needs = append(proc.needs, p.site.transportsNeededByGates(f.Node.Role)...)
@@ -36,22 +34,22 @@ func (p *planner) restartProcedure() procedure {
 	case returnsNode:
 		proc.reads = append(proc.reads, r.tryReadKubeNode)
 	}
-	if op == OpReboot && !f.NoBMC && !f.NoBSS {
+	if op == OpReboot && !f.NoBMC && !f.NoInstaller {
 		if f.Off && f.Node.Role == lifecycle.Storage && p.spec.If == "" {
 			proc.reads = append(proc.reads, r.tryReadPermit)
 		}
-		proc.reads = append(proc.reads, r.readBootParams, r.checkStorageNotArmed, r.checkImageFitsWipedStorage,
-			p.readRiskToOSDs, r.checkRebootHasPermit, r.planBackupBeforeErasingBoot, r.planHostKeyChange,
-			r.readBootOverride, r.planPermit)
+		proc.reads = append(proc.reads, r.readBootSettings, r.newInstaller().checkOSDsNotArmed,
+			r.checkImageFitsWipedStorage, r.checkRebootHasPermit, r.planBackupBeforeErasingBoot, r.planHostKeyChange,
+			r.planPermit)
+		if !f.OwnBoot || f.Armed || f.Wiped {
+			proc.reads = append(proc.reads, r.readBootOverride)
+		}
 	}
-	if isServing := !f.Off && !f.Wiped; isServing && !f.NoBSS && p.spec.Force == "" {
-		proc.reads = append(proc.reads, p.detectPlatformFeatures)
+	if op == OpReboot || op == OpPowerCycle {
+		proc.reads = append(proc.reads, r.checkBootSparesOSDs)
 	}
 	if returnsNode {
-		proc.optional = []string{viaGoss}
-	}
-	if returnsNode && op == OpReboot {
-		proc.optional = append(proc.optional, viaCFS)
+		proc.optional = []string{viaTests}
 	}
 	switch {
 	case op == OpMaintain:
@@ -61,7 +59,8 @@ func (p *planner) restartProcedure() procedure {
 	case op == OpReboot:
 		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootOutOfService)
 	case op == OpPowerOn:
-		proc.reads, proc.runbook = nil, lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerOn)
+		proc.reads = []step.Check{r.checkBootSparesOSDs}
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerOn)
 	case op == OpPowerOff:
 		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerOff)
 	default:
@@ -82,9 +81,8 @@ type restartRunbooks struct {
 	isIdle   bool // see Facts.Idle
 
 	// For a storage node after its wipe.
-	storage          storageRunbooks
-	runsWipedSystem  bool // the node still runs the system from before the wipe
-	mayResetOverlays bool // its boot parameters have, or will have, rd.live.overlay.reset
+	storage         storageRunbooks
+	runsWipedSystem bool // the node still runs the system from before the wipe
 }
 
 func (p *planner) newRestartRunbooks() restartRunbooks {
@@ -92,16 +90,15 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 	s := restartRunbooks{node: p.newNodeComponents(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
 	if s.role == lifecycle.Storage {
 		s.storage, s.runsWipedSystem = p.newStorageRunbooks(), f.AwaitsInstall && f.Boot != ""
-		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayResetParam(f.Previous.Params)
 	}
 	installs := f.installsSystem(p.spec.Op)
 	s.installs, s.isIdle = installs, f.Idle
-	switch wasArmed := f.Previous != nil && bss.IsDiskWipeArmed(bss.Entry{Params: f.Previous.Params}); {
+	switch wasArmed := f.Previous != nil && f.Previous.Armed; {
 	case installs && s.role == lifecycle.Storage:
 		s.mayBoot = s.storage.checkMayBoot
-	case installs && s.role == lifecycle.Master:
-		s.mayBoot = p.newMasterRunbooks().first.CheckNotFirstMaster
-	case !installs || !wasArmed: // else a worker is meant to erase itself
+	case installs && (wasArmed || s.role == lifecycle.Master):
+		s.mayBoot = s.node.install.checkFirstBoot
+	default:
 		s.mayBoot = s.checkBootErasesNothing
 	}
 	return s
@@ -114,9 +111,9 @@ func (s restartRunbooks) checkBootErasesNothing(ctx context.Context) error {
 	offSince := lifecycle.LastRecord(ctx, "power-off").Time
 	isOutOfSight := e.Resumed && !offSince.IsZero() && time.Since(offSince) > permit.SightLifetime
 	if isOutOfSight && s.node.state.RisksOSDs {
-		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: s.node.machine.Node.Name})
+		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: s.node.machine.Node.Name, IsRestart: true})
 	}
-	return s.node.params.CheckBootKeepsSystem(ctx)
+	return s.node.install.checkBootKeepsSystem(ctx)
 }
 
 // planMaintain leaves out the stop and the start. A node that needs nothing is not touched, unless
@@ -126,8 +123,8 @@ func (s restartRunbooks) planMaintain(r *runbook) {
 	hasNoWork := s.isIdle || facts.ReplacesRun != "" && len(facts.Actions) > 0 && !facts.hasPendingAction()
 	if !hasNoWork {
 		r.addPlanningChecks(s.mayBoot)
-		s.takeOut(r, n.returnGate.CanBoot)
-		n.phaseBooted(r)
+		s.takeOut(r, n.install.canBoot)
+		r.phase(Booted, nil, nil)
 		s.proveAndReturn(r)
 		s.addCleanupSteps(r)
 		return
@@ -135,7 +132,7 @@ func (s restartRunbooks) planMaintain(r *runbook) {
 	omitOutage(r)
 	r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no maintenance"))
 	if facts.ReplacesRun == "" && facts.CordonedByRun == "" && !facts.LeftOut {
-		if slices.ContainsFunc(facts.Checks, func(c selected) bool { return c.Named && c.Before != Outage }) {
+		if slices.ContainsFunc(facts.Checks, func(c selected) bool { return c.Named && c.Before.followsOutage() }) {
 			r.checkBefore(Return)
 			r.checkBefore(NextNode)
 		} else {
@@ -150,28 +147,25 @@ func (s restartRunbooks) planMaintain(r *runbook) {
 // whatever its state.
 func (s restartRunbooks) planRebootInService(r *runbook) {
 	n, outage := s.node, s.outageGate()
-	canReturn := n.returnGate.CanBoot
+	canReturn := n.install.canBoot
 	var canLogIn step.Check
 	if !s.state.NoBMC {
-		canReturn = step.ChainChecks(n.bmc.CheckNotLocked, n.returnGate.CanBoot)
+		canReturn = step.ChainChecks(n.bmc.CheckNotLocked, n.install.canBoot)
 		canLogIn = n.bmc.CheckLogin
 	}
 	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkNoDiskAdded, s.checkCordoned, outage.RecheckMayGoDown)
 	r.addPlanningChecks(s.mayBoot)
-	if n.services.UsesCFS {
-		r.addPlanningChecks(n.services.CheckCFSNotFailed)
-	}
 	r.addPlanningChecks(r.planner.checkReturnScriptsCanRun)
 
 	s.takeOut(r, canReturn, canLogIn)
 	switch {
 	case s.state.NoBMC:
 		r.addSteps(n.restart.RebootCommandSteps(mayTurnOff)...)
-	case s.state.NoBSS:
+	case s.state.OwnBoot:
 		r.addSteps(n.restart.ShutdownStep(mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
-	case n.restart.FromDisk: // BSS may name the kernel of another image than the installed one
+	case n.restart.FromDisk: // the boot service may name the kernel of another image than the installed one
 		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
@@ -183,15 +177,14 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
 	n.awaitBoot(r)
-	n.waitConfigured(r)
-	n.phaseBooted(r)
+	r.phase(Booted, nil, nil)
 	s.proveAndReturn(r)
 
 	if !s.state.NoBMC {
 		s.finallyPowerOn(r)
 	}
 	s.addCleanupSteps(r)
-	if !s.state.NoBMC && !s.state.NoBSS {
+	if !s.state.NoBMC && !s.state.OwnBoot {
 		r.addFinally(n.bmc.ClearBootOverrideStep())
 	}
 }
@@ -200,7 +193,7 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 // system.
 func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
-	canReturn := step.ChainChecks(n.bmc.CheckNotLocked, n.returnGate.CanBoot)
+	canReturn := step.ChainChecks(n.bmc.CheckNotLocked, n.install.canBoot)
 	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkWasOnAtPlanning, s.checkNoDiskAdded, n.outage.RecheckMayGoDown)
 	if isRunning {
 		r.addPlanningChecks(s.mayBoot, n.outage.PrecheckShutdown, n.bmc.CheckLogin, canReturn)
@@ -212,23 +205,13 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	if !s.installs && s.role != lifecycle.Storage {
 		r.addSteps(n.kube.TryCordonStep())
 	}
-	if s.state.NoBSS { // the node is off
+	if s.state.OwnBoot && !s.installs {
 		r.addSteps(s.powerOffStep(mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 		r.deferDryRunChecks()
 		n.awaitBoot(r)
 		s.returnUnlessInstalled(r)
-		return
-	}
-
-	if n.restart.FromDisk {
-		r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
-		n.phaseOff(r)
-		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
-		n.awaitBoot(r)
-		s.returnUnlessInstalled(r)
-		r.addFinally(n.bmc.ClearBootOverrideStep())
 		return
 	}
 
@@ -239,8 +222,8 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	if s.installs {
 		r.grantPermit()
 	}
-	if s.runsWipedSystem { // a canceled rebuild has undone the overlay reset
-		r.addSteps(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
+	if s.runsWipedSystem { // a canceled rebuild has disarmed the node
+		r.addSteps(s.storage.armSystemSteps(s.storage.ceph.CheckStillWiped)...)
 	}
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
 	r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
@@ -252,12 +235,13 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	}
 	s.returnUnlessInstalled(r)
 
+	disarm := skipUnlessTurnedOn(n.install.disarmStep("final-disarm"))
 	if s.state.Armed {
-		r.addFinalDisarming(skipUnlessTurnedOn(n.params.DisarmDiskWipeStep("final-disarm")))
+		r.addFinalDisarming(disarm)
 	}
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
-	if s.mayResetOverlays {
-		r.addFinalDisarming(skipUnlessTurnedOn(n.params.ClearOverlayResetStep("final-overlay-keep")))
+	if s.state.AwaitsInstall { // this boot cannot erase OSDs, so it may end first
+		r.addFinalDisarming(disarm)
 	}
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	if isRunning {
@@ -275,14 +259,17 @@ func (s restartRunbooks) returnUnlessInstalled(r *runbook) {
 	if s.role != lifecycle.Storage {
 		r.addSteps(s.node.kube.CordonStep())
 	}
-	s.node.waitConfigured(r)
-	s.node.phaseBooted(r)
+	r.phase(Booted, nil, nil)
 	s.proveAndReturn(r)
 }
 
 func (s restartRunbooks) planPowerOn(r *runbook) {
 	r.addPlanningChecks(s.mayBoot, s.node.bmc.CheckNotLocked)
-	r.addSteps(s.node.restart.PowerOnStep(s.mayBoot))
+	powerOn := s.node.restart.PowerOnStep(s.mayBoot)
+	if s.force != "" {
+		powerOn.Summary += "; forced: " + s.force
+	}
+	r.addSteps(powerOn)
 }
 
 func (s restartRunbooks) planPowerOff(r *runbook) {
@@ -305,10 +292,10 @@ func (s restartRunbooks) planPowerOff(r *runbook) {
 func (s restartRunbooks) planPowerCycle(r *runbook) {
 	n, isGated := s.node, s.force == "" && !s.state.Off
 	if isGated {
-		r.addPlanningChecks(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckNotLocked, n.returnGate.CanBoot)
+		r.addPlanningChecks(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckNotLocked, n.install.canBoot)
 		s.takeOutEmptyNode(r)
 		r.addGuardedStep(
-			s.powerOffStep(n.bmc.CheckNotLocked, n.returnGate.CanBoot, s.mayBoot, n.outage.RecheckMayGoDown),
+			s.powerOffStep(n.bmc.CheckNotLocked, n.install.canBoot, s.mayBoot, n.outage.RecheckMayGoDown),
 		)
 	} else {
 		r.addPlanningChecks(s.mayBoot, n.bmc.CheckNotLocked)
@@ -362,19 +349,19 @@ func (s restartRunbooks) takeOut(r *runbook, canReturn step.Check, beforeDrain .
 	if s.role != lifecycle.Worker {
 		r.addHarmlessSteps(outage.AcquireRoleLockStep())
 	}
-	n.prepareOutage(r)
+	prepareOutage(r)
 	if s.role != lifecycle.Storage {
 		r.addDrain(n.drain.CordonAndEvictStep(beforeDrain...))
 	}
-	n.waitUntilSpared(r, outage, canReturn, n.params.CheckBootKeepsSystem)
+	n.waitUntilSpared(r, outage, canReturn, n.install.checkBootKeepsSystem)
 	r.guardWithPendingChecks(r.steps[len(r.steps)-1].ID)
-	n.phaseDrained(r, s.checkCordoned, outage.RecheckMayGoDown, n.params.CheckBootKeepsSystem)
+	n.phaseDrained(r, s.checkCordoned, outage.RecheckMayGoDown, n.install.checkBootKeepsSystem)
 }
 
 // takeOutEmptyNode is takeOut without a drain: a node that has pods is refused.
 func (s restartRunbooks) takeOutEmptyNode(r *runbook) {
 	n := s.node
-	n.prepareOutage(r)
+	prepareOutage(r)
 	n.waitUntilSpared(r, n.outage)
 	if s.role != lifecycle.Worker {
 		r.addHarmlessSteps(n.outage.AcquireRoleLockStep())

@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // plainSite has no Cray service, no BMC and no client of etcd.
@@ -193,7 +193,7 @@ func TestPlainSiteSeesAStoppedEtcd(t *testing.T) {
 func TestRebootRefusesAFailedConfiguration(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.SetCFSComponent(w.Machine(node).XName(),
-			services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x"})
+			csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "x"})
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.Empty(t, w.Calls())
 	}, aMaster)
@@ -214,7 +214,7 @@ func (b nodeHostedBSS) Get(ctx context.Context, host string) (bss.Entry, error) 
 
 func TestRebootTurnsTheNodeOnWithoutBSS(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		s.BSS = nodeHostedBSS{s.BSS, w.Machine(node)}
+		changeCSM(w, s, func(c *csm.Services) { c.BSS = nodeHostedBSS{c.BSS, w.Machine(node)} })
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
 		time.Sleep(time.Hour)
 		require.True(t, w.Machine(node).IsUp())

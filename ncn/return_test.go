@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -64,7 +63,7 @@ func TestSecondCancelEndsTheWaitOfAnInterruptedOne(t *testing.T) {
 	ownPlayOn(t, fakes.Layout{Release: fakes.CSM12, Workers: 3}, func(t *testing.T, w *ownWorld) {
 		w.BreakBootImage("ncn-images/k8s/0.1.110")
 		spec := ownSpec(ncn.OpRebuild, ownWorker)
-		spec.Image = &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+		spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 		w.submit(spec)
 		w.driveUntil(lifecycle.EventWait, "boot")
 		require.NoError(t, w.jobs().Cancel(t.Context(), ownJob, "bad image"))

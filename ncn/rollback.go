@@ -6,7 +6,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
@@ -70,7 +69,8 @@ func (b *batch) checkNoLaterAttempt(ctx context.Context, newest permit.ImageChan
 		}
 		if slices.ContainsFunc(b.nodes(), func(m batchMember) bool {
 			image := spec.ImageFor(m.Role)
-			return slices.Contains(spec.Hosts, m.Host) && image != nil && *image != newest.To && *image != newest.From
+			return slices.Contains(spec.Hosts, m.Host) && image != nil &&
+				*image != ImageRef(newest.To) && *image != ImageRef(newest.From)
 		}) {
 			return lifecycle.Precondition.Errorf("job %s has changed none of these nodes, so it needs no "+
 				"rollback; to undo the earlier job %s, roll back one node at a time", later.ID, newest.Job)
@@ -93,13 +93,13 @@ func (r *factReader) selectRollbackImage(context.Context) error {
 	if change == nil {
 		return errNoEarlierImage()
 	}
-	to := &change.From
-	runsEarlierImage := f.RunningImage == boot.ImagePathFromURL(to.MetalServerURL("")) && !f.HalfBuilt
+	to := (*ImageRef)(&change.From)
+	runsEarlierImage := f.RunningImage == *to && !f.HalfBuilt
 	if runsEarlierImage && f.ReplacesRun == "" {
 		return lifecycle.Precondition.Errorf(
 			"the node runs its earlier image %s:%s already; to install it again, rebuild the node",
 			to.Path, to.Version)
 	}
 	r.spec.Image, f.RollbackImage = to, to
-	return to.Check()
+	return r.site.checkPlatformFitsSpec(*r.spec)
 }

@@ -7,14 +7,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func (p *nodeFixture) install(version string, hosts ...string) error {
 	spec := rebuildOf(hosts...)
-	spec.Image = &bss.Image{Path: "ncn-images/k8s", Version: version}
+	spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: version}
 	return p.newJobs().Run(p.t.Context(), spec)
 }
 

@@ -30,10 +30,11 @@ type runbook struct {
 
 	uptime gate.Uptime // since the run's boot, or a later action
 
-	placed, absent []string // phases and moments
-	returnsLater   bool     // see leaveReturnToLaterVerb
-	isOutline      bool     // only the phases and moments matter; the actions are not planned yet
-	deferredFrom   int      // index of the first step that a dry run cannot check; 0 means none
+	placed, absent    []string // phases and moments
+	placedForPlatform []string // phases that only the platform has
+	returnsLater      bool     // see leaveReturnToLaterVerb
+	isOutline         bool     // only the phases and moments matter; the actions are not planned yet
+	deferredFrom      int      // index of the first step that a dry run cannot check; 0 means none
 }
 
 // change is a step that may change the node.
@@ -159,21 +160,41 @@ func (r *runbook) changeIDs() []string {
 	return ids
 }
 
-// checkBefore adds the site's checks for a moment.
+// checkBefore adds the checks for a moment. Those of Planning come with those of Outage.
 func (r *runbook) checkBefore(moment Moment) {
 	r.placed = append(r.placed, string(moment))
-	if moment == Return {
-		r.addProofs(r.planner.checkSteps(moment)...)
-	} else {
-		r.addGuards(r.planner.checkSteps(moment)...)
+	steps := r.planner.checkSteps(moment)
+	switch moment {
+	case Outage:
+		r.placed = append(r.placed, string(Planning))
+		r.addPlanningChecks(r.planner.askPlanningChecks)
+		r.addGuards(steps...)
+	case Shutdown:
+		r.addSteps(steps...)
+	case Return:
+		r.addProofs(steps...)
+	default:
+		r.addGuards(steps...)
 	}
 }
 
-// phase adds the site's actions of a phase. The gate, which may be nil, is asked before each of
+// phase adds the actions of a phase. The gate, which may be nil, is asked before each of
 // their changes. afterEach returns further steps for an action that has steps, and may be nil.
 func (r *runbook) phase(phase Phase, gate step.Check, afterEach func(action string) []lifecycle.Step) {
 	r.placed = append(r.placed, string(phase))
-	for _, a := range r.planner.facts.Actions {
+	r.addActions(r.planner.facts.allActions(), phase, gate, afterEach)
+}
+
+// platformPhase adds only the platform's actions of a phase.
+func (r *runbook) platformPhase(phase Phase) {
+	r.placedForPlatform = append(r.placedForPlatform, string(phase))
+	r.addActions(r.planner.facts.PlatformActions, phase, nil, nil)
+}
+
+func (r *runbook) addActions(
+	actions []plannedAction, phase Phase, gate step.Check, afterEach func(action string) []lifecycle.Step,
+) {
+	for _, a := range actions {
 		if a.Phase != phase || r.isOutline {
 			continue
 		}
@@ -185,7 +206,10 @@ func (r *runbook) phase(phase Phase, gate step.Check, afterEach func(action stri
 		if gate != nil {
 			steps = withGate(steps, gate)
 		}
-		r.addSteps(r.uptime.RestartAfter(steps)...)
+		if !a.Platform {
+			steps = r.uptime.RestartAfter(steps)
+		}
+		r.addSteps(steps...)
 		if len(steps) > 0 && afterEach != nil {
 			r.addSteps(afterEach(a.Name)...)
 		}
@@ -216,14 +240,14 @@ func (r *runbook) omitMoments(moments ...Moment) {
 // leaveReturnToLaterVerb declares that another verb of a rebuild has the phase Booted and the
 // checks for the return. A check that the spec names refuses the plan.
 func (r *runbook) leaveReturnToLaterVerb() {
-	r.omitPhases(Booted)
+	r.omitPhases(Restored, Booted)
 	r.omitMoments(Return, NextNode)
 	r.returnsLater = true
 }
 
 // isOmitted reports whether an action or a check does not apply to this plan.
 func (r *runbook) isOmitted(s selected) bool {
-	isDemanded := s.Named && (s.Phase != "" || r.returnsLater && s.Before != Outage)
+	isDemanded := s.Named && (s.Phase != "" || r.returnsLater && s.Before.followsOutage())
 	return slices.Contains(r.absent, s.place()) && !isDemanded
 }
 

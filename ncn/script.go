@@ -42,7 +42,7 @@ type Script struct {
 	// to do leaves the node alone. After Run, Check must pass; after a restart, within 5 minutes.
 	// If Run restarts the node, Check must fail until the restart has happened.
 	Check string
-	// On is the node that runs the script, such as ncn-m001, or [Controller]. Default: the run's
+	// On is the node that runs the script, or [Controller]. Default: the run's
 	// node. If that node is [Task.Broken] and does not answer, a script of the phase BeforeOutage
 	// is not needed.
 	On string
@@ -124,7 +124,7 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeOutage { // each outage has a run
 				return e.Run
 			}
-			if t.Phase == Booted && t.laterBoots > 0 { // earlier boots do not count
+			if (t.Phase == Restored || t.Phase == Booted) && t.laterBoots > 0 { // earlier boots do not count
 				return fmt.Sprintf("%s-%s-boot%d", t.Job, t.Node.Name, t.laterBoots+1)
 			}
 			return t.Job + "-" + t.Node.Name

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 )
 
 // This file selects the actions and checks of a job. ownplan.go plans them for a node, and
@@ -75,8 +74,7 @@ func (s *Site) CheckActionsAndChecks() error {
 		if err == nil && slices.Contains(names, entry.name) {
 			err = lifecycle.Invalid.Errorf("another action or check has this name; rename one")
 		}
-		isExpected := entry.name == platform.CheckISCSISessions // the site is meant to have that one
-		if err == nil && !isExpected && slices.Contains(waivableChecks(), entry.name) {
+		if err == nil && slices.Contains(waivableChecks(), entry.name) {
 			err = lifecycle.Invalid.Errorf("a built-in check has this name, so one waiver would skip both; rename it")
 		}
 		names = append(names, entry.name)
@@ -85,12 +83,18 @@ func (s *Site) CheckActionsAndChecks() error {
 		}
 		return nil
 	}
-	for _, a := range s.Actions {
+	for _, entry := range slices.Concat(mapScopes(s.Platform.Actions), mapScopes(s.Platform.Checks)) {
+		if entry.applies != Always || entry.phase.isOfJob() {
+			return lifecycle.Invalid.Errorf("%.100q of the platform must apply always, and to a node; "+
+				"else register it with the site", entry.name)
+		}
+	}
+	for _, a := range s.allActions() {
 		if err := checkEntry("action", a.scope(), a.validate()); err != nil {
 			return err
 		}
 	}
-	for _, c := range s.Checks {
+	for _, c := range s.allChecks() {
 		if err := checkEntry("check", c.scope(), c.validate()); err != nil {
 			return err
 		}
@@ -101,10 +105,11 @@ func (s *Site) CheckActionsAndChecks() error {
 // selected is an action or a check of a job. Only one of Phase and Before is set.
 type selected struct {
 	Use
-	Phase  Phase            `json:"phase,omitempty"`
-	Before Moment           `json:"before,omitempty"`
-	Roles  []lifecycle.Role `json:"roles,omitempty"`
-	Named  bool             `json:"named,omitempty"` // the spec names it
+	Phase    Phase            `json:"phase,omitempty"`
+	Before   Moment           `json:"before,omitempty"`
+	Roles    []lifecycle.Role `json:"roles,omitempty"`
+	Named    bool             `json:"named,omitempty"`    // the spec names it
+	Platform bool             `json:"platform,omitempty"` // it is of Site.Platform
 }
 
 func (s selected) fitsRole(role lifecycle.Role) bool {
@@ -125,6 +130,8 @@ func (s selected) String() string {
 type selection struct {
 	Actions []selected `json:"actions,omitempty"`
 	Checks  []selected `json:"checks,omitempty"`
+	// Platform has those of Site.Platform. Each run selects them anew; every driver must have them.
+	Platform []selected `json:"platform,omitempty"`
 }
 
 func (s selection) hasPhase(phase Phase) bool {
@@ -142,7 +149,7 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	}
 	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
 	checks, badCheck := selectEntries("check", mapScopes(s.Checks), spec.Checks, spec.Op, roles)
-	return selection{actions, checks}, cmp.Or(badAction, badCheck)
+	return selection{actions, checks, s.selectPlatformParts(spec.Op, roles...)}, cmp.Or(badAction, badCheck)
 }
 
 func mapScopes[T interface{ scope() scope }](entries []T) (all []scope) {
@@ -171,7 +178,7 @@ func selectEntries(what string, registered []scope, named []Use, op Op, roles []
 		if !registered[at].fitsOp(op) {
 			return nil, lifecycle.Invalid.Errorf("%s is not for the operation %s; leave it out", entry, op)
 		}
-		if !slices.ContainsFunc(roles, entry.fitsRole) {
+		if !slices.ContainsFunc(roles, entry.fitsRole) && entry.Phase != Upgraded {
 			return nil, lifecycle.Invalid.Errorf("%s is only for the roles %v; leave it out", entry, entry.Roles)
 		}
 		switch i := indexByName(all, use.Name); {
@@ -200,7 +207,7 @@ func indexByName(all []selected, name string) int {
 
 // findAction returns the site's action with the name and the phase of a recorded one.
 func (s *Site) findAction(recorded selected) (Action, bool) {
-	for _, a := range s.Actions {
+	for _, a := range s.allActions() {
 		if a.Name == recorded.Name && a.Phase == recorded.Phase && a.validate() == nil {
 			return a, true
 		}
@@ -210,7 +217,7 @@ func (s *Site) findAction(recorded selected) (Action, bool) {
 
 // findCheck returns the site's check with the name and the moment of a recorded one.
 func (s *Site) findCheck(recorded selected) (Check, bool) {
-	for _, c := range s.Checks {
+	for _, c := range s.allChecks() {
 		if c.Name == recorded.Name && c.scope().before == recorded.Before && c.validate() == nil {
 			return c, true
 		}
@@ -221,7 +228,7 @@ func (s *Site) findCheck(recorded selected) (Check, bool) {
 // checkHasAll returns NotFound unless the site has each action and check that is not waived (I19).
 func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	var missing []string
-	for _, entry := range slices.Concat(recorded.Actions, recorded.Checks) {
+	for _, entry := range slices.Concat(recorded.Actions, recorded.Checks, recorded.Platform) {
 		_, isAction := s.findAction(entry)
 		_, isCheck := s.findCheck(entry)
 		if !isAction && !isCheck && !waivers.hasWaiver(entry.Name) {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -48,7 +47,7 @@ func (w serviceWatch) newStepRecoverFunc() func(context.Context, error) (bool, e
 
 func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
 	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "arm") ||
-		step.WasAttempted(ctx, "overlay-reset")
+		step.WasAttempted(ctx, "arm-system")
 }
 
 // awaitServices waits until all services answer again, and reports whether they do. A cancel ends
@@ -75,24 +74,19 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		isUsed bool
 		ask    func(context.Context) (any, error)
 	}{
-		{"BSS", s.BSS != nil, func(ctx context.Context) (any, error) { return s.BSS.Get(ctx, bss.Global) }},
+		{"the installer", s.Installer != nil, func(ctx context.Context) (any, error) {
+			return s.Installer.Status(ctx, node)
+		}},
 		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
 		{
 			"etcd", node.Role == lifecycle.Master && s.Etcd != nil,
 			func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) },
 		},
-		{
-			"CFS", w.facts.usesOptionalTransport(viaCFS), func(ctx context.Context) (any, error) {
-				return s.CFS.Component(ctx, node.XName)
-			},
-		},
-		{
-			"CPS", w.facts.usesOptionalTransport(viaCPS), func(ctx context.Context) (any, error) {
-				return s.CPS.Projectors(ctx)
-			},
-		},
-		{"HSM", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckNotLocked(ctx) }},
+		{"the platform", s.Platform.Ping != nil, func(ctx context.Context) (any, error) {
+			return nil, s.Platform.Ping(ctx, node)
+		}},
+		{"the service that locks BMCs", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckNotLocked(ctx) }},
 		{"the source of the BMC's password", hasBMC && s.Credentials != nil, func(ctx context.Context) (any, error) {
 			return s.Credentials.Credential(ctx, "bmc/"+bmc.Address().String())
 		}},

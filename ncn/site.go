@@ -11,16 +11,13 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
-	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
-	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -31,7 +28,7 @@ type Site struct {
 	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
 	Power     power.Controller    // controls the nodes' BMCs
-	BSS       bss.API             // stores the nodes' boot parameters
+	Installer Installer           // gives nodes a new system
 	Kube      kube.API            // the Kubernetes cluster of the masters and workers
 	Etcd      etcd.Cluster        // the bare-metal etcd cluster of the masters
 	Backups   backup.Store        // stores the files of nodes, and the permits to erase them
@@ -71,19 +68,8 @@ type Site struct {
 	// disk instead, its rebuild fails after the wipe. Default: the BMC selects the network, once.
 	NetworkFirst bool
 
-	// CFS configures nodes, and CPS projects content from them. Leave a missing service nil: plans
-	// then have no steps for it.
-	CFS services.Configuration
-	CPS services.Projection
-
-	// IMS looks up the images in boot-images. Without IMS, a plan that erases a node for such an
-	// image is refused.
-	IMS Images
-
-	// Goss runs CSM's tests on nodes. With Goss, a node must pass them before it returns to
-	// service. Without, it is tested only if [WithValidation] is given, and only by the suites over
-	// SSH.
-	Goss Goss
+	// Platform has what the nodes' distribution adds to the procedure. Default: plain Kubernetes.
+	Platform Platform
 
 	// Actions and Checks are the site's own parts of the procedure. Every program that drives a
 	// job must have those of the job. Default: none.
@@ -101,7 +87,7 @@ type Site struct {
 	// Timeouts limit the waits of runs.
 	Timeouts Timeouts
 
-	// Credentials contains secrets for the verbs: see [SwitchAdmin]. nil is allowed.
+	// Credentials contains the passwords of BMCs, and secrets for the platform. nil is allowed.
 	Credentials lifecycle.Credentials
 
 	// Journal records the jobs, also those of the verbs, so that they can be continued. With nil,
@@ -132,28 +118,20 @@ type Site struct {
 	waivers *Waivers // set in the copy of the site that serves one request
 }
 
-// Images is the Image Management Service (IMS), which has a record of each image in boot-images.
-type Images interface {
-	// ImageName returns the name of an image. An unknown image, or one without files, is NotFound.
-	ImageName(ctx context.Context, id string) (string, error)
-}
-
 // BackupOptionsOf returns the options with which this package makes, verifies and restores the
-// backups of a node: those of its role, and [Site.BackupOptions]. Use them for [backup.Verify],
+// backups of a node: those of its [Layout], and [Site.BackupOptions]. Use them for [backup.Verify],
 // [backup.Extract] and [backup.ApplyRetentionPolicy] too. If the inventory no longer has the node,
 // set the known fields: without a role, archives of every role are accepted.
 func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
-	return slices.Concat(files.BackupOptionsForRole(node), s.BackupOptions)
+	layout := s.layoutOf(node)
+	required := []backup.Option{backup.RequirePaths(layout.RequiredPaths...)}
+	return slices.Concat(layout.BackupOptions, required, s.BackupOptions)
 }
 
 // Scripts returns all programs that this package runs on nodes, by the names of their commands, for
-// audits, and for servers that permit only known commands. The commands of the site's own actions
-// and checks are not included, because they contain the site's text.
-func Scripts() map[string]string {
-	all := machine.Scripts()
-	all["ncn.pull-image"] = services.PullImageScript()
-	return all
-}
+// audits, and for servers that permit only known commands. The commands of actions, checks and the
+// platform are not included.
+func Scripts() map[string]string { return machine.Scripts() }
 
 // Host is one node of one site, the subject of every verb.
 type Host struct {
@@ -164,6 +142,10 @@ type Host struct {
 // Host returns the node of that name. Host does no I/O: the verbs refuse a name that the inventory
 // does not know.
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
+
+// Site returns the host's site. In a [Task] or an [Order], its Power, Kube, Etcd and Backups check
+// the run's lease before each write.
+func (h Host) Site() *Site { return h.site }
 
 // Exec runs a command on the node. Command.Name identifies the command to fakes and in audits.
 // In a step, Exec first calls [lifecycle.CheckLease], unless the command is ReadOnly.
@@ -239,14 +221,14 @@ const (
 	viaInventory = "Inventory"
 	viaExec      = "Exec"
 	viaPower     = "Power"
-	viaBSS       = "BSS"
+	viaInstaller = "Installer"
 	viaKube      = "Kube"
 	viaEtcd      = "Etcd"
 	viaBackups   = "Backups"
 	viaJournal   = "Journal"
-	viaCFS       = "CFS"
-	viaCPS       = "CPS"
-	viaGoss      = "Goss"
+	viaBoot      = "Platform.Boot"
+	viaEtcdPeers = "Platform.EtcdPeers"
+	viaTests     = "Platform.Tests"
 )
 
 // requireTransports returns Invalid if one of these fields of the site is nil, and names all
@@ -256,8 +238,9 @@ func (s *Site) requireTransports(fields ...string) error {
 		return lifecycle.Invalid.Errorf("the site is nil")
 	}
 	values := map[string]any{
-		viaInventory: s.Inventory, viaExec: s.Exec, viaPower: s.Power, viaBSS: s.BSS, viaKube: s.Kube, viaEtcd: s.Etcd,
-		viaBackups: s.Backups, viaJournal: s.Journal, viaCFS: s.CFS, viaCPS: s.CPS, viaGoss: s.Goss,
+		viaInventory: s.Inventory, viaExec: s.Exec, viaPower: s.Power, viaKube: s.Kube, viaEtcd: s.Etcd,
+		viaBackups: s.Backups, viaJournal: s.Journal, viaInstaller: s.Installer,
+		viaBoot: s.Platform.Boot, viaEtcdPeers: s.Platform.EtcdPeers, viaTests: s.Platform.Tests,
 	}
 	var missing []string
 	for _, field := range fields {
@@ -355,13 +338,15 @@ func (s *Site) newRunID() string {
 // (I6). A field that holds a nil pointer becomes nil.
 func newFencedSite(s *Site) *Site {
 	f := *s
-	f.Exec, f.CFS, f.IMS = wrapTransportIfSet(f.Exec, nil), wrapTransportIfSet(f.CFS, nil),
-		wrapTransportIfSet(f.IMS, nil)
-	f.Goss, f.Credentials = wrapTransportIfSet(f.Goss, nil), wrapTransportIfSet(f.Credentials, nil)
-	f.BSS, f.Power, f.Backups = wrapTransportIfSet(f.BSS, fence.BSSWithLeaseCheck),
-		wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck), wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
-	f.Kube, f.Etcd, f.CPS = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck),
-		wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck), wrapTransportIfSet(f.CPS, fence.CPSWithLeaseCheck)
+	f.Exec = wrapTransportIfSet(f.Exec, nil)
+	f.Credentials = wrapTransportIfSet(f.Credentials, nil)
+	f.Installer = wrapTransportIfSet(f.Installer, nil)
+	f.Platform.Boot = wrapTransportIfSet(f.Platform.Boot, nil)
+	f.Platform.Tests = wrapTransportIfSet(f.Platform.Tests, nil)
+	f.Power = wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck)
+	f.Backups = wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
+	f.Kube = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck)
+	f.Etcd = wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck)
 	f.SettleTime = max(f.SettleTime, 0)
 	return &f
 }
@@ -381,6 +366,7 @@ func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
 func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
 	return machine.Machine{
 		Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts(),
+		IdentityFile: s.Platform.IdentityFile, ReadCmdline: s.readCmdline,
 	}
 }
 

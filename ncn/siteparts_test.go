@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -37,9 +37,9 @@ func (p *nodeFixture) addCommands() (before, after *[]string) {
 
 func (p *nodeFixture) requireConfigured(name string) {
 	p.t.Helper()
-	c, err := p.site.CFS.Component(p.t.Context(), p.machine.XName())
+	c, err := p.CFS().Component(p.t.Context(), p.machine.XName())
 	require.NoError(p.t, err)
-	require.Equal(p.t, services.Component{Enabled: true, Desired: name, Status: services.FullyConfigured}, c)
+	require.Equal(p.t, csm.Component{Enabled: true, Desired: name, Status: csm.FullyConfigured}, c)
 }
 
 func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
@@ -122,7 +122,7 @@ func TestFinishingSetsAMissedConfiguration(t *testing.T) {
 		p.AddCFSConfiguration(nextConfiguration)
 		jobs, id := p.failJobAt("restore", ncn.Spec{Op: ncn.OpRebuild, Configuration: nextConfiguration})
 		p.SetCFSComponent(p.machine.XName(),
-			services.Component{Enabled: true, Desired: "old", Status: services.FullyConfigured})
+			csm.Component{Enabled: true, Desired: "old", Status: csm.FullyConfigured})
 		require.NoError(t, p.continueJob(jobs, id))
 		p.requireConfigured(nextConfiguration)
 		require.Equal(t, 2, p.machine.Generation())
@@ -350,17 +350,6 @@ func TestRepairOfAnUnfinishedNodeRunsTheLastCommand(t *testing.T) {
 			require.Equal(t, []int{1, 1}, []int{len(*before), len(*after)})
 		})
 	}
-}
-
-func TestSeparateVerbsRenewISCSISessions(t *testing.T) {
-	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
-		p.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
-		renew, renewed := scriptAction(p.Cluster, "iscsi-sessions", ncn.Booted)
-		p.site.Actions = []ncn.Action{renew}
-		p.reinstallWithoutRestore()
-		p.mustRunVerbs(ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube)
-		require.Equal(t, []string{p.name}, *renewed)
-	})
 }
 
 // jumpingRunner reaches all nodes through one machine.

@@ -10,9 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept
@@ -29,18 +27,18 @@ type Spec struct {
 
 	// Image is the image that the nodes boot; in an upgrade, that of masters and workers. Default:
 	// the image that each node is set to boot.
-	Image *bss.Image `json:"image,omitempty"`
+	Image *ImageRef `json:"image,omitempty"`
 	// WorkerImage is the image of workers in an upgrade. Default: Image.
-	WorkerImage *bss.Image `json:"workerImage,omitempty"`
+	WorkerImage *ImageRef `json:"workerImage,omitempty"`
 	// StorageImage is the image of storage nodes in an upgrade.
-	StorageImage *bss.Image `json:"storageImage,omitempty"`
-	// Configuration is the CFS configuration that the nodes get with their images. Default: each
+	StorageImage *ImageRef `json:"storageImage,omitempty"`
+	// Configuration is the configuration that the nodes get with their images. Default: each
 	// node keeps its configuration.
 	Configuration string `json:"configuration,omitempty"`
 	// StorageConfiguration is the configuration of storage nodes in an upgrade. Default:
 	// Configuration.
 	StorageConfiguration string `json:"storageConfiguration,omitempty"`
-	// GlobalData are values for the meta-data of Global in BSS, by dotted key.
+	// GlobalData are values that all nodes share, by dotted key.
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	// Paths are further files and directories to back up, relative to /.
 	Paths []string `json:"paths,omitempty"`
@@ -54,7 +52,8 @@ type Spec struct {
 	// answer. The consent ends once the node answers a run of the job, shows signs of life, or
 	// boots from the network. [job.Service.Update] gives it anew: see [Spec.WithoutConsent].
 	Unreachable []string `json:"unreachable,omitempty"`
-	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph.
+	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, or for
+	// turning on a storage node despite an [OSDRiskError].
 	Force string `json:"force,omitempty"`
 	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
 	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
@@ -123,10 +122,6 @@ func (s Spec) checkValues() error {
 			"the operation %s erases disks; give the role that you expect the nodes to have", s.Op)
 	case s.Op == OpSetBootParameters && s.Image == nil && len(s.GlobalData) == 0 && s.Configuration == "":
 		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
-	case s.Configuration != "" && !services.IsConfigurationName(s.Configuration):
-		return lifecycle.Invalid.Errorf("%.100q is not the name of a CFS configuration", s.Configuration)
-	case s.StorageConfiguration != "" && !services.IsConfigurationName(s.StorageConfiguration):
-		return lifecycle.Invalid.Errorf("%.100q is not the name of a CFS configuration", s.StorageConfiguration)
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":
 		return lifecycle.Invalid.Errorf("force is blank; give a reason")
 	case s.Force != "" && s.Drain != nil:
@@ -142,12 +137,6 @@ func (s Spec) checkValues() error {
 	case slices.Contains(slices.Collect(maps.Values(s.Backup)), ""):
 		return lifecycle.Invalid.Errorf("backup has an empty value; name a backup, %s or %s", CurrentFiles, NoFiles)
 	}
-	var global bss.Entry
-	for _, key := range slices.Sorted(maps.Keys(s.GlobalData)) {
-		if err := bss.SetMetaData(&global, key, s.GlobalData[key]); err != nil {
-			return lifecycle.Invalid.Errorf("globalData: %s", err.Error())
-		}
-	}
 	return checkBackupPaths(s.Paths)
 }
 
@@ -161,12 +150,9 @@ func checkBackupPaths(paths []string) error {
 }
 
 func (s Spec) checkImages() error {
-	for _, image := range []*bss.Image{s.Image, s.WorkerImage, s.StorageImage} {
-		if image == nil {
-			continue
-		}
-		if err := image.Check(); err != nil {
-			return err
+	for _, image := range []*ImageRef{s.Image, s.WorkerImage, s.StorageImage} {
+		if image != nil && (image.Path == "" || image.Version == "") {
+			return lifecycle.Invalid.Errorf("the image %.200q lacks its path or its version; give both", image)
 		}
 	}
 	return nil
@@ -193,12 +179,14 @@ func (s Spec) checkNodeRole(node lifecycle.Node) error {
 		return lifecycle.Invalid.Errorf(
 			"only the rebuild of a storage node destroys OSDs; leave the node out of destroyOSDs",
 		)
+	case s.Op == OpPowerOn && s.Force != "" && node.Role != lifecycle.Storage:
+		return lifecycle.Invalid.Errorf("only a storage node is turned on by force; leave force out")
 	}
 	return nil
 }
 
 // ImageFor returns the image that the spec gives to nodes of a role, or nil.
-func (s Spec) ImageFor(role lifecycle.Role) *bss.Image {
+func (s Spec) ImageFor(role lifecycle.Role) *ImageRef {
 	switch {
 	case s.Op == OpUpgrade && role == lifecycle.Storage:
 		return s.StorageImage
@@ -208,7 +196,7 @@ func (s Spec) ImageFor(role lifecycle.Role) *bss.Image {
 	return s.Image
 }
 
-// ConfigurationFor returns the CFS configuration that the spec gives to nodes of a role, or "".
+// ConfigurationFor returns the configuration that the spec gives to nodes of a role, or "".
 func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 	if role == lifecycle.Storage {
 		return cmp.Or(s.StorageConfiguration, s.Configuration)

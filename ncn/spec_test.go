@@ -55,7 +55,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"backup":               {`{"ncn-w001":"current"}`, rebuilds + "wipe restore"},
 		"unreachable":          {`["ncn-w001"]`, rebuilds},
 		"if":                   {`"reboot-required"`, "reboot maintain"},
-		"force":                {`"fire"`, "power-off power-cycle"},
+		"force":                {`"fire"`, "power-on power-off power-cycle"},
 		"drain":                {`{"seconds":60}`, rebuilds + "reboot maintain wipe drain power-off power-cycle"},
 		"docs":                 {`"docs.rpm"`, rebuilds + "post-rebuild"},
 		"validate":             {`{"once":true}`, rebuilds + "validate reboot maintain uncordon post-rebuild-kube"},
@@ -63,9 +63,9 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"configuration":        {`"management-25.3"`, rebuilds + "boot-parameters"},
 		"waive": {
 			`{"postgres":"ticket 7"}`,
-			withBoth + "pre-rebuild post-upgrade drain etcd-prepare uncordon validate",
+			withBoth + "restore pre-rebuild post-upgrade drain etcd-prepare uncordon validate",
 		},
-		"actions":       {`[{"name":"flash"}]`, withBoth + "pre-rebuild post-upgrade"},
+		"actions":       {`[{"name":"flash"}]`, withBoth + "restore pre-rebuild post-upgrade"},
 		"checks":        {`[{"name":"health"}]`, withBoth + "drain etcd-prepare uncordon validate"},
 		"expectedDisks": {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
 	}
@@ -122,7 +122,7 @@ func TestWrappedVerbKeepsItsOptions(t *testing.T) {
 		require.NoError(t, decoder.Decode(&spec))
 
 		require.NoError(t, newJobService(site).Run(t.Context(), spec, job.WithID("job")))
-		require.Equal(t, "ncn-images/k8s/0.1.110", bootedImage(t, w, "ncn-w001"))
+		require.Equal(t, "ncn-images/k8s/0.2.99", bootedImage(t, w, "ncn-w001"))
 		records, err := w.Journal().Records(t.Context(), rollout.RunID("job", "ncn-w001"))
 		require.NoError(t, err)
 		require.Equal(t, string(p.Args), string(records[0].Plan.Args))

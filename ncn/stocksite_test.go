@@ -47,19 +47,21 @@ func TestUpgradeWithAnImageForEachRole(t *testing.T) {
 			line, err := m.ReadFile("/proc/cmdline")
 			require.NoError(t, err)
 			require.Contains(t, string(line), want.image)
-			c, err := s.CFS.Component(t.Context(), m.XName())
+			c, err := w.CFS().Component(t.Context(), m.XName())
 			require.NoError(t, err)
 			require.Equal(t, want.configuration, c.Desired, m.Name())
 		}
-		require.True(t, hasUpgradedControlPlane(w))
+		require.False(t, hasUpgradedControlPlane(w))
 	})
 }
 
-func TestPostUpgradeWaitsForTheWorkersImageOfTheSameVersion(t *testing.T) {
+func TestPostUpgradeWaitsForTheWorkersImageOfTheSameRelease(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		addRoleImages(w)
+		w.AddBootImage("boot-images/"+masterImageID, "master-secure-kubernetes-7.2.18-x86_64.squashfs")
+		w.AddBootImage("boot-images/"+workerImageID, "worker-secure-kubernetes-7.2.18-x86_64.squashfs")
+		prepared := ncn.Waive("release-upgrade", "prepared by hand")
 		masters, workers := []string{"ncn-m001", "ncn-m002", "ncn-m003"}, []string{"ncn-w001", "ncn-w002", "ncn-w003"}
-		require.NoError(t, ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", masterImageID)))
+		require.NoError(t, ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", masterImageID), prepared))
 		require.ErrorIs(t, ncn.PostUpgrade(t.Context(), s.Host("ncn-m001")), lifecycle.Precondition)
 		require.False(t, hasUpgradedControlPlane(w))
 

@@ -2,10 +2,8 @@ package ncn
 
 import (
 	"context"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -17,86 +15,50 @@ func (p *planner) storageProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			optional: []string{viaCFS, viaGoss},
+			needs:    []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
+			optional: []string{viaTests},
 			reads: p.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy),
-				r.checkImageFitsWipedStorage, p.readRiskToOSDs),
+				r.checkImageFitsWipedStorage),
 			runbook: selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild,
 				storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
 		}
 	case OpWipe:
 		return procedure{
-			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
+			needs:   []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
 			reads:   p.factReadsForWipe(r.checkImageFitsWipedStorage),
 			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planWipe),
 		}
-	case OpSetBootParameters:
-		proc := p.commonProcedure(lifecycle.Storage)
-		if p.spec.Image != nil {
-			proc.reads = []step.Check{r.checkImageFitsWipedStorage}
-		}
-		return proc
 	case OpPostRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaBSS, viaKube},
-			optional: []string{viaGoss},
-			reads:    []step.Check{r.readDocsPackage},
+			needs:    []string{viaExec, viaInstaller, viaKube},
+			optional: []string{viaTests},
 			runbook:  lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
 		}
 	case OpPostUpgrade:
-		return procedure{
-			needs:   []string{viaExec, viaBSS},
-			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostUpgrade),
-		}
+		return p.postUpgradeProcedure()
 	}
 	return procedure{}
 }
 
-// readRiskToOSDs finds out whether a network boot of the next image could partition an OSD. A
-// reboot must work without IMS, and then assumes so.
-func (p *planner) readRiskToOSDs(ctx context.Context) (err error) {
-	if p.facts.Node.Role != lifecycle.Storage {
-		return nil
-	}
-	p.facts.RisksOSDs, err = p.newPlatformNode().MayPartitionUnarmed(ctx)
-	if p.spec.Op == OpReboot {
-		return ctx.Err()
-	}
-	return err
-}
-
 // storageRunbooks lists the steps of each operation on a storage node.
 type storageRunbooks struct {
-	node      nodeComponents
-	ceph      ceph.Host
-	firstBoot ceph.FirstBoot
-	class     postUpgradeSteps
-	guard     *permit.Guard
-	liveDir   string // rd.live.dir of the new system
+	node  nodeComponents
+	ceph  ceph.Host
+	guard *permit.Guard
 }
 
 func (p *planner) newStorageRunbooks() storageRunbooks {
+	layout := p.site.layoutOf(p.facts.Node).Ceph
 	f, n := p.facts, p.newNodeComponents()
-	n.disks.ErasesTables = strings.HasPrefix(n.restart.Image, boot.OldImages) && !f.Unreachable
+	n.disks.ErasesTables = f.NeedsBlankDisks && !f.Unreachable
 	return storageRunbooks{
 		node: n,
 		ceph: ceph.Host{
 			Client: p.site.newCephClient(), Machine: n.machine, Destroyed: f.OSDs, Reinstalls: p.spec.Op == OpRebuild,
-			LacksFiles: f.LacksFiles,
+			LacksFiles: f.LacksFiles, Services: layout.Services, Registry: layout.Registry,
 		},
-		firstBoot: ceph.FirstBoot{
-			BSS: p.site.BSS, Node: f.Node, GlobalData: p.spec.GlobalData, DestroysOSDs: f.OSDs != nil,
-			CorrectsBSS: f.InUpgrade,
-		},
-		class:   p.newPostUpgradeSteps(),
-		guard:   p.guard,
-		liveDir: f.Plan,
+		guard: p.guard,
 	}
-}
-
-// checkInstallKeepsOSDs refuses to reinstall a node whose next boot might destroy its OSDs.
-func (s storageRunbooks) checkInstallKeepsOSDs(ctx context.Context) error {
-	return step.ChainChecks(s.firstBoot.CheckKeepsOSDs, s.node.restart.CheckKnownImageGeneration)(ctx)
 }
 
 // checkDisksWereListed refuses the network boot of an image that could partition an OSD, unless the
@@ -119,7 +81,16 @@ func (s storageRunbooks) checkDisksWereListed(ctx context.Context) error {
 
 // checkMayBoot makes the last checks before a boot that installs the node.
 func (s storageRunbooks) checkMayBoot(ctx context.Context) error {
-	return step.ChainChecks(s.checkInstallKeepsOSDs, s.checkDisksWereListed)(ctx)
+	return step.ChainChecks(s.node.install.checkFirstBoot, s.checkDisksWereListed)(ctx)
+}
+
+// checkLostOSDsNotNeeded asks Ceph again right before the boot that destroys OSDs whose data have
+// not moved: a run may be resumed long after it has armed the node.
+func (s storageRunbooks) checkLostOSDsNotNeeded(ctx context.Context) error {
+	if osds := s.ceph.Destroyed; osds == nil || !osds.ReducesRedundancy {
+		return nil
+	}
+	return s.osdDestroyer().CheckSafeToDestroy(ctx)
 }
 
 // checkSafeToErase makes the last checks before the node's own installation is erased.
@@ -133,17 +104,18 @@ func (s storageRunbooks) checkSafeToErase(ctx context.Context) error {
 func (s storageRunbooks) waitCephCanSpareStep() lifecycle.Step {
 	ready := s.node.outage.WaitCanSpareStep()
 	ready.ID, ready.Summary = "ceph-ready", "wait until Ceph is healthy, and can do without "+s.node.machine.Node.Name
-	ready.Help, ready.Precondition = "Run ceph health detail.", s.checkInstallKeepsOSDs
+	ready.Help = "Run ceph health detail."
+	ready.Precondition = s.node.install.checkOSDsNotArmed
 	return ready
 }
 
-// resetOverlaySteps make the next boot reinstall the system. An image in ncn-images needs no step:
-// it installs itself on disks without partition tables.
-func (s storageRunbooks) resetOverlaySteps(before ...step.Check) []lifecycle.Step {
+// armSystemSteps make the next boot reinstall the system. An image that installs itself on disks
+// without partition tables needs no step.
+func (s storageRunbooks) armSystemSteps(before ...step.Check) []lifecycle.Step {
 	if s.node.disks.ErasesTables {
 		return nil
 	}
-	return []lifecycle.Step{s.node.params.SetOverlayResetStep(s.liveDir, before...)}
+	return []lifecycle.Step{s.node.install.armSystemStep(before...)}
 }
 
 // wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left
@@ -163,9 +135,21 @@ func (s storageRunbooks) osdDestroyer() ceph.OSDDestroyer {
 
 func (s storageRunbooks) armToDestroyOSDsStep() lifecycle.Step {
 	arm := s.node.armWhileOffStep(s.osdDestroyer().CheckSafeToDestroy, s.node.files.Verify)
-	arm.Summary = "set metal.no-wipe=0: " + s.node.machine.Node.Name + " destroys " + s.ceph.Destroyed.String() +
+	arm.Summary = "arm " + s.node.machine.Node.Name + ": it destroys " + s.ceph.Destroyed.String() +
 		" at its next boot"
 	return arm
+}
+
+// prepareOutage ends the part of a rebuild or wipe in which Ceph still has the node.
+func (s storageRunbooks) prepareOutage(r *runbook) {
+	prepareOutage(r)
+	r.addSteps(lifecycle.Step{
+		ID: "first-boot-check", Effect: lifecycle.Read,
+		Summary: "check that the first boot of " + s.node.machine.Node.Name + " joins the existing Ceph cluster",
+		Help:    "Correct what the reason names, then continue the job.",
+		Do:      s.node.install.checkFirstBoot,
+	})
+	r.checkBefore(Shutdown)
 }
 
 func (s storageRunbooks) stopCeph(r *runbook) {
@@ -177,17 +161,14 @@ func (s storageRunbooks) stopCeph(r *runbook) {
 func (s storageRunbooks) planRebuild(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	osds := s.osdDestroyer()
-	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	// Prepare, and take the node out of Ceph.
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
-	if s.firstBoot.CorrectsBSS {
-		r.addSteps(s.firstBoot.DisableClusterBootstrapStep())
-	}
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
-	n.prepareOutage(r)
+	s.prepareOutage(r)
 	if destroysOSDs {
 		r.addGuardedStep(osds.DrainStep())
 	}
@@ -197,56 +178,53 @@ func (s storageRunbooks) planRebuild(r *runbook) {
 
 	if destroysOSDs {
 		// The armed boot erases all disks. The node is armed only while it is off.
-		powerOff := n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs,
+		powerOff := n.restart.CutPowerStep(n.install.canReinstall, n.install.checkFirstBoot,
 			osds.CheckNoUnplannedOSDs, osds.CheckSafeToDestroy, s.checkSafeToErase)
 		powerOff.Done = osds.WasTurnedOffByRun
 		r.grantPermit()
-		r.addSteps(n.params.SetImageAndGlobalsStep())
-		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+		r.addSteps(n.install.setParametersSteps()...)
+		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 		r.addSteps(powerOff)
 		n.phaseOff(r)
 		r.recordPermitStage(permit.Armed)
 		r.addSteps(s.armToDestroyOSDsStep())
 	} else {
 		// Only the node's own installation is erased. The node is never armed.
-		mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)
+		mayErase := step.ChainChecks(n.install.canReinstall, n.install.checkFirstBoot, s.checkSafeToErase)
 		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
 		r.grantPermit()
 		r.addSteps(s.wipeStep(mayErase))
 		r.recordPermitStage(permit.Erased)
-		r.addSteps(n.params.SetImageAndGlobalsStep())
-		r.addSteps(s.resetOverlaySteps()...)
-		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
-		r.addSteps(n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, n.disks.CheckNoDiskAdded,
+		r.addSteps(n.install.setParametersSteps()...)
+		r.addSteps(s.armSystemSteps()...)
+		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
+		r.addSteps(n.restart.CutPowerStep(n.install.canReinstall, n.install.checkFirstBoot, n.disks.CheckNoDiskAdded,
 			n.outage.RecheckMayGoDown,
 			step.SkipRestInDryRun, n.files.CheckReadableAndCurrent))
 		n.phaseOff(r)
 	}
 
 	// Install the new system.
-	r.addSteps(n.restart.PowerOnForNetbootStep(s.checkMayBoot))
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(s.checkMayBoot, s.checkLostOSDsNotNeeded)))
 	n.awaitNetworkBoot(r)
 	s.restoreAndReturn(r)
 	s.addCleanupSteps(r)
 }
 
-// planRebuildUnreachable resets the overlay of the system, and leaves the OSDs alone. Only a plan
+// planRebuildUnreachable replaces the system, and leaves the OSDs alone. Only a plan
 // that destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
 func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkMayBoot, step.SkipRestInDryRun,
+	mayErase := step.ChainChecks(n.install.canReinstall, s.checkMayBoot, step.SkipRestInDryRun,
 		n.files.CheckReadableAndCurrent)
-	r.addPlanningChecks(s.checkDisksWereListed, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(s.checkDisksWereListed, n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	// Take the node out of Ceph.
 	r.addSteps(n.identifyByBMCStep())
-	if s.firstBoot.CorrectsBSS {
-		r.addSteps(s.firstBoot.DisableClusterBootstrapStep())
-	}
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
-	n.prepareOutage(r)
+	s.prepareOutage(r)
 	if destroysOSDs {
 		r.addGuardedStep(s.osdDestroyer().DrainStep())
 	}
@@ -258,18 +236,19 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	n.phaseOff(r)
 
 	// Install the new system.
-	r.addSteps(n.params.SetImageAndGlobalsStep())
-	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 	r.recordPermitStage(permit.Armed)
 	if destroysOSDs {
 		r.addSteps(s.armToDestroyOSDsStep())
 	} else {
-		r.addSteps(s.resetOverlaySteps(mayErase, n.bmc.CheckOff)...)
+		r.addSteps(s.armSystemSteps(mayErase, n.bmc.CheckOff)...)
 	}
-	r.addSteps(n.restart.PowerOnForNetbootStep(mayErase))
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, s.checkLostOSDsNotNeeded)))
 	r.deferDryRunChecks()
 	if !destroysOSDs {
-		n.restart.BootHelp = "If its system disks are new, rebuild it with destroyOSDs: only an armed boot partitions them."
+		n.restart.BootHelp = "Only an armed boot partitions new system disks: if the node has such disks, " +
+			"rebuild it again, and give up its OSDs (option destroyOSDs)."
 	}
 	n.awaitNetworkBoot(r)
 	s.restoreAndReturn(r)
@@ -284,32 +263,24 @@ func (s storageRunbooks) planFinishRebuild(r *runbook) {
 
 func (s storageRunbooks) restoreAndReturn(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	if destroysOSDs {
-		r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
-	}
-	r.addSteps(n.params.ClearOverlayResetStep("overlay-keep"))
+	r.addSteps(n.install.disarmStep("disarm"))
 	if isPurged := n.state.Finishes && !n.state.LacksFiles; destroysOSDs && !isPurged {
 		r.addSteps(s.osdDestroyer().PurgeStep())
 	}
-	r.addSteps(n.files.RestoreSteps()...)
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
 	if destroysOSDs {
 		r.addSteps(s.osdDestroyer().RemoveOSDFilesStep())
 	}
 	r.addSteps(s.ceph.RejoinClusterSteps()...)
-	r.addSteps(s.ceph.SetUpAuxiliaryServicesSteps()...)
-	n.waitConfigured(r)
-	n.installDocs(r)
-	n.phaseBooted(r)
+	r.phase(Booted, nil, nil)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
 func (s storageRunbooks) addCleanupSteps(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	if destroysOSDs {
-		r.addFinalDisarming(n.params.DisarmDiskWipeStep("final-disarm"))
-	}
-	r.addFinalDisarming(n.params.ClearOverlayResetStep("final-overlay-keep"))
+	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	if destroysOSDs {
 		r.addFinally(s.osdDestroyer().MarkSurvivingOSDsInStep())
@@ -321,20 +292,20 @@ func (s storageRunbooks) addCleanupSteps(r *runbook) {
 
 func (s storageRunbooks) planWipe(r *runbook) {
 	n := s.node
-	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
-	n.prepareOutage(r)
+	s.prepareOutage(r)
 	s.stopCeph(r)
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.grantPermit()
-	r.addSteps(s.wipeStep(step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)))
+	r.addSteps(s.wipeStep(step.ChainChecks(n.install.canReinstall, n.install.checkFirstBoot, s.checkSafeToErase)))
 	r.recordPermitStage(permit.Erased)
-	r.addSteps(s.resetOverlaySteps()...)
+	r.addSteps(s.armSystemSteps()...)
 
 	r.addFinally(s.ceph.RestartUnlessWipedStep())
 	r.addFinally(n.bmc.ClearBootOverrideStep())
@@ -343,16 +314,9 @@ func (s storageRunbooks) planWipe(r *runbook) {
 
 func (s storageRunbooks) planPostRebuild(r *runbook) {
 	n := s.node
-	n.addInstallationEndSteps(r)
+	r.addSteps(n.install.disarmStep("disarm"))
 	r.addSteps(s.ceph.RejoinClusterSteps()...)
-	r.addSteps(s.ceph.SetUpAuxiliaryServicesSteps()...)
-	n.phaseBooted(r)
+	r.phase(Booted, nil, nil)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
-}
-
-func (s storageRunbooks) planPostUpgrade(r *runbook) {
-	r.addSteps(s.class.checkSameImageStep())
-	r.addSteps(s.class.deployCephMonitoringStep())
-	r.addSteps(s.firstBoot.EnableImagePreloadStep(s.class.site.Inventory))
 }

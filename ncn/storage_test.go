@@ -124,14 +124,7 @@ func TestStorageRefusals(t *testing.T) {
 		"an armed node": {func(t *testing.T, w *fakes.Cluster) {
 			w.AllowArmed("ncn-s001")
 			require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
-		}, "metal.no-wipe"},
-		"a first boot that makes a new cluster": {edit("ncn-s001", func(e *bss.Entry) error {
-			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/storage-ceph-cloudinit.sh"})
-		}), "storage-ceph-cloudinit.sh"},
-		"a site that erases OSDs": {
-			edit(bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "yes") }),
-			"wipe-ceph-osds",
-		},
+		}, "operation disarm"},
 		"an image of an unknown generation": {func(t *testing.T, w *fakes.Cluster) {
 			w.AddBootImage("other-images/ceph/1", "")
 			edit("ncn-s001", func(e *bss.Entry) error {
@@ -185,6 +178,8 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
 		turnOff(t, w, "ncn-s001")
+		require.NoError(t, ncn.PowerOn(t.Context(), h, ncn.Force("both system disks are present")))
+		time.Sleep(time.Hour)
 		require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Timeout, "Ceph does not run on it yet")
 		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
 
@@ -194,7 +189,8 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 			e.Params = p.String()
 			return err
 		}))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "operation post-rebuild")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "operation disarm")
+		require.NoError(t, ncn.Disarm(t.Context(), h))
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
@@ -430,7 +426,7 @@ func TestImageMustFitTheWipe(t *testing.T) {
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "was wiped for an image in boot-images")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "has kept the partition tables")
 	})
 }
 

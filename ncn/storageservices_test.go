@@ -27,7 +27,7 @@ func TestStorageNodeGetsItsServicesBack(t *testing.T) {
 		}
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-w001"), ncn.Worker))
 	})
-	for _, script := range []string{"ncn.s3-balancer", "ncn.admin-conf-install", "ncn.spire-join"} {
+	for _, script := range []string{"csm.s3-balancer", "csm.admin-conf-install", "csm.spire-join"} {
 		withAllRoles(t, script+" has no effect", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			w.Ignore(fakes.Exec.Command(script))
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("ncn-s002"), ncn.Storage), lifecycle.Timeout)

@@ -17,14 +17,15 @@ type Timeouts struct {
 	Drain time.Duration
 	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
 	Capacity time.Duration
-	// Services limits each wait for Postgres, etcd pods, key pods, projection, Ceph, DaemonSets and
-	// workloads. Default: 15 minutes, and 20 for the last three.
+	// Services limits each wait for Postgres, etcd pods, the platform's services, Ceph, DaemonSets
+	// and workloads. Default: 15 minutes, and 20 for the last three.
 	Services time.Duration
-	// Configuration limits each wait for CFS. Default: 4 hours.
+	// Configuration limits each wait for the platform's configuration management, such as CFS.
+	// Default: 4 hours.
 	Configuration time.Duration
 	// Validation is the time in which failed tests are retried. Default: 1 hour.
 	Validation time.Duration
-	// Outage limits the wait for a service, such as BSS, Kubernetes or the backup store, that stops
+	// Outage limits the wait for a service, such as Kubernetes or the backup store, that stops
 	// answering after a node was erased. The run then stops, and stays open. Default: 24 hours.
 	Outage time.Duration
 }
@@ -34,5 +35,5 @@ func (t Timeouts) bootTimeout() time.Duration { return cmp.Or(max(t.Boot, 0), st
 func (t Timeouts) outageTimeout() time.Duration { return cmp.Or(max(t.Outage, 0), 24*time.Hour) }
 
 func (t Timeouts) stepTimeouts() step.Timeouts {
-	return step.Timeouts{Capacity: t.Capacity, Services: t.Services, Configuration: t.Configuration}
+	return step.Timeouts{Capacity: t.Capacity, Services: t.Services}
 }

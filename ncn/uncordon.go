@@ -13,7 +13,7 @@ import (
 func (p *planner) uncordonProcedure() procedure {
 	return procedure{
 		needs:    []string{viaKube},
-		optional: []string{viaGoss},
+		optional: []string{viaTests},
 		reads:    []step.Check{p.reader.takeOverCordon},
 		runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon),
 	}
@@ -34,7 +34,7 @@ func (n nodeComponents) planUncordon(r *runbook) {
 			Help: "The node stays cordoned. Repair it, then continue the job.", Do: n.checkIsBack,
 		})
 	}
-	n.addGossTests(r)
+	n.addTests(r)
 	r.checkBefore(Return)
 	n.returnToService(r)
 }

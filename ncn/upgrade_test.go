@@ -31,8 +31,8 @@ var nineNodes = []string{
 func upgradeSpec(hosts ...string) ncn.Spec {
 	spec := ncn.Spec{
 		Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole,
-		Image:        &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
-		StorageImage: &bss.Image{Path: "ncn-images/ceph", Version: "0.1.113"},
+		Image:        &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.2.99"},
+		StorageImage: &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.2.99"},
 	}
 	if !slices.ContainsFunc(hosts, func(host string) bool { return roleByName(host) == ncn.Storage }) {
 		spec.StorageImage = nil
@@ -40,7 +40,7 @@ func upgradeSpec(hosts ...string) ncn.Spec {
 	return spec
 }
 
-var newImages = []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.110"), ncn.StorageImage("ncn-images/ceph", "0.1.113")}
+var newImages = []ncn.Option{ncn.Image("ncn-images/k8s", "0.2.99"), ncn.StorageImage("ncn-images/ceph", "0.2.99")}
 
 // bootedImage returns the image that a node runs.
 func bootedImage(t *testing.T, w *fakes.Cluster, host string) string {
@@ -53,9 +53,9 @@ func bootedImage(t *testing.T, w *fakes.Cluster, host string) string {
 // requireUpgraded requires that every node runs its new image, and that the post-upgrades are done.
 func requireUpgraded(t *testing.T, w *fakes.Cluster) {
 	for _, host := range nineNodes {
-		want := "ncn-images/k8s/0.1.110"
+		want := "ncn-images/k8s/0.2.99"
 		if strings.HasPrefix(host, "ncn-s") {
-			want = "ncn-images/ceph/0.1.113"
+			want = "ncn-images/ceph/0.2.99"
 		}
 		require.Equal(t, want, bootedImage(t, w, host), host)
 		require.False(t, isArmed(t, w, host), host)
@@ -148,7 +148,7 @@ func TestPostUpgradeLocksItsNode(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3})
 		locked, waited := map[string]int{}, false
 		w.OnCall(func(c fakes.Call) error {
-			if c.Name != "ncn.csm-script" {
+			if c.Name != "csm.release-script" {
 				return nil
 			}
 			_, err := w.Journal().Acquire(t.Context(), "ncn-m001", "reboot", "ops")
@@ -178,8 +178,9 @@ func TestUpgradeInParts(t *testing.T) {
 		hosts := []string{"ncn-w001", "ncn-m001", "ncn-w002", "ncn-m002", "ncn-m003"}
 		r, err := newJobService(w.Site()).Preview(t.Context(), upgradeSpec(hosts[0]))
 		require.NoError(t, err)
-		require.Equal(t, hosts[:1], r.Hosts)
+		require.Equal(t, []string{hosts[0], "post-kubernetes"}, r.Hosts)
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:1], newImages[0]))
+		require.False(t, hasUpgradedControlPlane(w))
 		r, err = newJobService(w.Site()).Preview(t.Context(), upgradeSpec(hosts[1:]...))
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-m002", "ncn-m003", "ncn-w002", "ncn-m001", "post-kubernetes"}, r.Hosts)
@@ -240,14 +241,14 @@ func TestPreflight(t *testing.T) {
 		require.Equal(t, ncn.NodeForecast{
 			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(),
 			RunningImage: bootedImage(t, w, "ncn-s001"),
-			NextImage:    "ncn-images/ceph/0.1.113", ErasesAtBoot: storage.ErasesAtBoot, KeptDisks: storage.KeptDisks,
+			NextImage:    "ncn-images/ceph/0.2.99", ErasesAtBoot: storage.ErasesAtBoot, KeptDisks: storage.KeptDisks,
 		}, storage)
 		require.Len(t, storage.ErasesAtBoot, 2)
 		require.NotEmpty(t, storage.KeptDisks)
 		require.Equal(t, ncn.NodeForecast{
 			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.20.13",
 			APIServer:    "v1.20.13",
-			RunningImage: bootedImage(t, w, "ncn-m002"), NextImage: "ncn-images/k8s/0.1.110", Erases: master.Erases,
+			RunningImage: bootedImage(t, w, "ncn-m002"), NextImage: "ncn-images/k8s/0.2.99", Erases: master.Erases,
 			ErasesAtBoot: master.ErasesAtBoot,
 			Drains:       true,
 		}, master)

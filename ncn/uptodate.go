@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -38,15 +37,17 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	if err != nil {
 		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
 	}
+	isImageShown := b.site.Platform.Boot != nil // else only this job's own installation counts
 	wanted := b.spec.narrowToNode(node).Image
-	if wanted != nil && boot.ImageFromCmdline(now.CmdLine) != boot.ImagePathFromURL(wanted.MetalServerURL("")) {
+	if wanted != nil && isImageShown && ImageRef(now.Booted.Image) != *wanted {
 		return false, nil
 	}
 	// the node may run a new kernel on the old system
-	if op != OpReboot && now.Mark.Image != boot.ImageFromCmdline(now.CmdLine) {
+	if op != OpReboot && now.Mark.Image != now.Booted.Image.String() {
 		return false, nil
 	}
-	if op != OpUpgrade && !isInstalled && !hasBootedOrInstalledSince(op, earlier, now) {
+	isProvenByImage := op == OpUpgrade && isImageShown
+	if !isProvenByImage && !isInstalled && (len(earlier) == 0 || !hasBootedOrInstalledSince(op, earlier, now)) {
 		return false, nil
 	}
 	states, err := b.site.NodeStates(ctx, host)
@@ -54,13 +55,17 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 		return false, err
 	}
 	state := states[0]
-	for _, source := range []string{"node", "bss", "kubernetes", "backups"} {
+	for _, source := range []string{"node", "installer", "kubernetes", "backups"} {
 		if why := state.Errors[source]; why != "" {
 			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
 		}
 	}
 	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return p.Repair != OpUncordon })
 	runsNextImage := state.RunningImage != "" && state.RunningImage == state.NextImage
+	if !isImageShown {
+		runsNextImage = len(earlier) > 0 && hasBootedOrInstalledSince(op, earlier, now) &&
+			(wanted == nil || state.NextImage == wanted.String())
+	}
 	return !isBroken && (op == OpReboot || runsNextImage), nil
 }
 
@@ -85,19 +90,12 @@ func (p *planner) upToDateProcedure() procedure {
 	f, r := p.facts, p.reader
 	proc := procedure{
 		needs:    p.site.transportsNeededByGates(f.Node.Role),
-		optional: []string{viaGoss},
-		reads:    []step.Check{r.readDocsPackage, r.readRunningSystem, r.readBootOverride},
+		optional: []string{viaTests},
+		reads:    []step.Check{r.readRunningSystem, r.readBootOverride},
 		runbook:  lazyRunbook(p.newRestartRunbooks, restartRunbooks.planUpToDate),
 	}
 	if f.Node.Role != lifecycle.Storage {
 		proc.reads = append(proc.reads, r.readKubeNode)
-	}
-	if !f.NoBSS {
-		proc.reads = append(proc.reads, p.detectPlatformFeatures)
-	}
-	// the failed run may have ended before CFS configured the node
-	if f.ReplacesRun != "" && f.Node.Role != lifecycle.Storage {
-		proc.optional = append(proc.optional, viaCFS)
 	}
 	return proc
 }
@@ -108,22 +106,20 @@ func (s restartRunbooks) planUpToDate(r *runbook) {
 	r.addSteps(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
 	n.clearLeftOverride(r)
 	if len(p.spec.GlobalData) > 0 {
-		r.addSteps(n.params.SetImageAndGlobalsStep())
+		r.addSteps(n.install.setParametersSteps()...)
 	}
+	r.omitPhases(Restored)
 	hasActions := p.facts.hasPendingAction()
 	if hasActions {
 		s.takeOut(r, nil)
 	} else {
 		omitOutage(r)
 	}
-	r.addSteps(n.configuration...)
-	n.waitConfigured(r)
-	r.addSteps(n.docs.InstallPackageSteps()...)
 	if hasActions {
-		n.phaseBooted(r)
+		r.phase(Booted, nil, nil)
 		s.addCleanupSteps(r)
 	} else {
-		r.addSteps(n.platform.WaitForISCSITargetSteps()...)
+		r.platformPhase(Booted)
 	}
 	s.proveAndReturn(r)
 }

@@ -8,20 +8,15 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/goss"
 )
 
 // ValidateArgs configures the validation of a node. The journal keeps it as JSON.
 type ValidateArgs struct {
-	// Suites are the test suites to run. Suites named ncn-upgrade-tests-* run over SSH, all others
-	// through Site.Goss. Default: ncn-healthcheck-ROLE and ncn-upgrade-tests-ROLE for the node's
-	// role, if the site has the transport for them. The suites ncn-healthcheck-ROLE-single test the
-	// whole cluster, and run only if they are named.
+	// Suites are the test suites to run. Default: those that the [Tester] names for the node.
 	Suites []string `json:"suites,omitempty"`
 	// Seconds limits the time in which failed suites are retried. Default: [Timeouts.Validation].
 	Seconds int `json:"seconds,omitempty"`
-	// Once runs every suite once, without retries. An answer from the cache of goss is asked for
-	// again when the cache has expired, at most 6 s later.
+	// Once runs every suite once, without retries.
 	Once bool `json:"once,omitempty"`
 }
 
@@ -39,7 +34,7 @@ func (a *ValidateArgs) validate() error {
 		switch {
 		case !suiteNamePattern.MatchString(name):
 			return lifecycle.Invalid.Errorf(
-				"%.100q is not the name of a suite: want one such as ncn-healthcheck-worker", name)
+				"%.100q is not the name of a suite: use lower-case letters, digits and hyphens", name)
 		case slices.Contains(a.Suites[:i], name):
 			return lifecycle.Invalid.Errorf("the suite %s is named twice", name)
 		}
@@ -57,41 +52,12 @@ func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 	return cmp.Or(time.Duration(a.Seconds)*time.Second, max(ofSite, 0), time.Hour)
 }
 
-// SwitchAdmin is the name of the switch administrator's password in Site.Credentials. Without it,
-// the tests that need it fail.
-const SwitchAdmin = goss.SwitchAdmin
-
-// Goss runs suites of tests on nodes, for [Validate]. On a CSM site, each node has a server for
-// that, goss-servers. Implementations are safe for concurrent use.
-//
-// Check runs the suite on the node, and returns the result of each test. Failed tests are no error.
-// NotFound: the node has no such suite. Unavailable: the server does not answer now, for example
-// because it is starting.
-type Goss interface {
-	Check(ctx context.Context, node lifecycle.Node, suite string) (Answer, error)
+// Tester runs suites of tests on nodes: see [Platform].Tests and [Validate]. Implementations are
+// safe for concurrent use.
+type Tester interface {
+	// Suites returns the names of at least one suite for the task's node, without I/O.
+	Suites(Task) []string
+	// Run runs a suite anew, and returns the result of each test. Failed tests are no error. The
+	// run retries after Unavailable, Timeout, Unknown and a [lifecycle.ExitError].
+	Run(ctx context.Context, t Task, suite string) ([]Test, error)
 }
-
-type (
-	// Answer is the result of one run of a suite: Tests, and by the node's own clock the times
-	// Requested (of the request) and Started (of the first test; zero if unknown).
-	Answer = goss.Answer
-	// Test is the result of one test: Title, Resource, Passed, Skipped, Message (of a failure),
-	// Duration, and the method Failed.
-	Test = goss.Test
-	// Report is the result of a validation: Host and Suites. Its method Passed gives the verdict,
-	// and Failed lists the failed tests.
-	Report = goss.Report
-	// Suite is the result of one suite: Name, the number of Requests, the Tests of the last
-	// answer, and Err, which tells why that answer does not count. Problem is the text of Err.
-	Suite = goss.Suite
-	// ValidationError is the cause of a failed validation, with its Report, and RetriedFor, the
-	// time for which the suites were retried. It unwraps to the Err of each suite.
-	ValidationError = goss.ValidationError
-	// StaleError is the error of a Suite whose answer is from a cache: the tests Started before
-	// Since.
-	StaleError = goss.StaleError
-)
-
-// ParseGoss parses the output of goss with --format json. The caller sets Requested. Output that is
-// not from goss, that contradicts itself, or without a test that was run is Internal.
-func ParseGoss(text []byte) (Answer, error) { return goss.Parse(text) }

@@ -17,10 +17,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Every role has its suites, over both ways; a validation changes nothing.
+// Every role has its suites; a validation changes nothing.
 func TestValidate(t *testing.T) {
 	for node, suites := range map[string][]string{
 		"ncn-m001": {"ncn-healthcheck-master", "ncn-upgrade-tests-master"},
@@ -60,7 +61,7 @@ func recordWaits(h ncn.Host, list *[]string) ncn.Host {
 
 // A test that fails is asked again until it passes, and the wait says which it is.
 func TestValidateWaitsForATest(t *testing.T) {
-	for _, title := range []string{"disk-space", "static-routes"} { // over goss's server, over SSH
+	for _, title := range []string{"disk-space", "static-routes"} { // one of each suite
 		t.Run(title, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -114,7 +115,7 @@ func TestValidateGivesUp(t *testing.T) {
 				require.Equal(t, c.took, time.Since(start))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
-				require.ErrorContains(t, err, "3 of 11 tests failed")
+				require.ErrorContains(t, err, "3 of 12 tests failed")
 				require.ErrorContains(t, err,
 					"ncn-upgrade-tests-worker: clock-skew: Command: clock-skew: exit-status: Expected 1 to equal 0")
 				var v *ncn.ValidationError
@@ -136,75 +137,11 @@ func TestValidateGivesUp(t *testing.T) {
 	}
 }
 
-// An answer from before the question does not count, whether its tests passed or failed: `goss
-// serve --cache 0s` keeps its answers for ever (facts/testbed, section 7).
-func TestValidateNoticesCachedAnswers(t *testing.T) {
-	const suite = "ncn-healthcheck-worker"
-	for name, prepare := range map[string]func(*testing.T, *fakes.Cluster){
-		"passed, before": func(t *testing.T, w *fakes.Cluster) {
-			_, err := w.Goss().Check(t.Context(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, suite)
-			require.NoError(t, err)
-			time.Sleep(time.Minute)
-			w.FailGossTest("ncn-w001", "disk-space") // nobody sees it
-		},
-		"failed, and healed since": func(_ *testing.T, w *fakes.Cluster) {
-			w.FailGossTest("ncn-w001", "disk-space")
-			w.HealGossTest("ncn-w001", "disk-space", time.Minute)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.CacheGossResults("ncn-w001")
-				prepare(t, w)
-				var seen []string
-				report, err := validateWithReport(t.Context(), recordWaits(w.Site().Host("ncn-w001"), &seen))
-				require.ErrorIs(t, err, lifecycle.Timeout)
-				var stale *ncn.StaleError
-				require.ErrorAs(t, err, &stale)
-				require.Equal(t, suite, stale.Suite)
-				require.True(t, stale.Started.Before(stale.Since))
-				require.ErrorContains(t, err, "0s keeps answers for ever")
-				require.Contains(t, strings.Join(seen, "\n"), "the answer is from a cache")
-				require.False(t, report.Passed())
-				require.NotEmpty(t, report.Suites[0].Problem)
-			})
-		})
-	}
-	t.Run("one old answer", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			_, err := w.Goss().Check(t.Context(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, suite)
-			require.NoError(t, err)
-			time.Sleep(time.Second)
-			w.ServeStale(fakes.GossRead.On("ncn-w001"))
-			report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
-			require.NoError(t, err)
-			require.Equal(t, 2, report.Suites[0].Requests)
-		})
-	})
-	t.Run("one old answer, asked once", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			_, err := w.Goss().Check(t.Context(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, suite)
-			require.NoError(t, err)
-			time.Sleep(time.Second)
-			w.ServeStale(fakes.GossRead.On("ncn-w001"))
-			began := time.Now()
-			_, err = validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
-				ncn.WithValidation(ncn.ValidateArgs{Once: true}))
-			require.NoError(t, err, "goss keeps its answers for 5 s")
-			require.LessOrEqual(t, time.Since(began), 6*time.Second)
-		})
-	})
-}
-
 // Once limits the number of runs, not the time of a suite.
 func TestValidateOnceWaitsForSlowSuites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.Slow(fakes.GossRead.On("ncn-w001"), time.Minute)
-		w.Slow(fakes.Exec.Command("ncn.validate"), time.Minute)
+		w.Slow(fakes.Exec.Command("csm.validate").Times(2), time.Minute)
 		began := time.Now()
 		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
 			ncn.WithValidation(ncn.ValidateArgs{Once: true}))
@@ -213,67 +150,71 @@ func TestValidateOnceWaitsForSlowSuites(t *testing.T) {
 	})
 }
 
-// Once gives up on a server that still sends an old answer after the cache of goss has expired.
-func TestValidateOnceGivesUpOnStaleAnswers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		once := ncn.WithValidation(ncn.ValidateArgs{Once: true})
-		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), once)
-		require.NoError(t, err)
-		time.Sleep(time.Second)
-		w.ServeStale(fakes.GossRead.On("ncn-w001").Times(100))
-		began := time.Now()
-		report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), once)
-		require.ErrorAs(t, err, new(*ncn.ValidationError))
-		require.ErrorAs(t, report.Suites[0].Err, new(*ncn.StaleError))
-		require.Equal(t, 6*time.Second, time.Since(began))
-	})
-}
-
-// A node's clock that was ahead is set back while the node is validated. Later test results do
-// not count as stale.
-func TestValidateWhileTheClockIsSetBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailGossTest("ncn-w001", "disk-space")
-		w.HealGossTest("ncn-w001", "disk-space", 5*time.Minute)
-		site := w.Site()
-		site.Goss = clockAheadChecks{site.Goss, time.Now().Add(2 * time.Minute)}
-		began := time.Now()
-		_, err := validateWithReport(t.Context(), site.Host("ncn-w001"))
-		require.NoError(t, err)
-		require.Less(t, time.Since(began), 7*time.Minute)
-	})
-}
-
-// clockAheadChecks reports the tests of a node whose clock is an hour ahead until it is corrected.
-type clockAheadChecks struct {
-	ncn.Goss
-	until time.Time
-}
-
-func (c clockAheadChecks) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
-	a, err := c.Goss.Check(ctx, node, suite)
-	if time.Now().Before(c.until) {
-		a.Requested, a.Started = a.Requested.Add(time.Hour), a.Started.Add(time.Hour)
+// Up to CSM 1.6.0, a node's goss server often stays deaf after a boot (docs-csm, pulls 4610, 5503,
+// 5505 and 5506). The fake nodes have no such server, and each suite runs as a command.
+func TestHealthyNodeNeedsNoGossServer(t *testing.T) {
+	for op, c := range map[ncn.Op]struct {
+		run    func(context.Context, ncn.Host, ...ncn.Option) error
+		suites []string
+	}{
+		ncn.OpRebuild: {ncn.Rebuild, []string{"ncn-healthcheck-worker", "ncn-upgrade-tests-worker"}},
+		ncn.OpReboot:  {ncn.Reboot, []string{"ncn-healthcheck-worker"}},
+	} {
+		t.Run(string(op), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+				site := w.Site()
+				var suites []string
+				site.Exec = suiteRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper), &suites}
+				require.NoError(t, c.run(t.Context(), site.Host("ncn-w002"), ncn.Worker))
+				require.Equal(t, c.suites, suites)
+				node, _ := w.Kubernetes().Node("ncn-w002")
+				require.False(t, node.Unschedulable)
+			})
+		})
 	}
-	return a, err
+}
+
+// suiteRunner records the suites that run as commands.
+type suiteRunner struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+	suites *[]string
+}
+
+func (r suiteRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if cmd.Name == "csm.validate" {
+		*r.suites = append(*r.suites, cmd.Args[0])
+	}
+	return r.Runner.Run(ctx, node, cmd)
+}
+
+// The error of a suite without an answer names the suite and the cause, and counts no tests.
+func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
+		report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
+			ncn.WithValidation(ncn.ValidateArgs{Once: true}))
+		require.ErrorAs(t, err, new(*ncn.ValidationError))
+		require.False(t, report.Passed())
+		require.Len(t, report.Suites[1].Tests, 8)
+		require.ErrorIs(t, report.Suites[0].Err, lifecycle.Unavailable)
+		require.ErrorContains(t, err, "ncn-healthcheck-worker: injected fault")
+		require.NotContains(t, err.Error(), "tests failed")
+	})
 }
 
 // A validation retries while services are starting, and after lost answers.
 func TestValidateRecoversFromFaults(t *testing.T) {
 	for name, arm := range map[string]func(*fakes.Cluster){
-		"the servers are not up yet": func(w *fakes.Cluster) {
-			w.Fail(fakes.GossRead.On("ncn-w001").Times(5), lifecycle.Unavailable)
-		},
-		"a server hangs":        func(w *fakes.Cluster) { w.Hang(fakes.GossRead.On("ncn-w001")) },
-		"the connection is cut": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.validate")) },
+		"the connection is cut": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("csm.validate")) },
 		"the node is not reached": func(w *fakes.Cluster) {
-			w.Fail(fakes.Exec.Command("ncn.validate").Times(3), lifecycle.Unavailable)
+			w.Fail(fakes.Exec.Command("csm.validate").Times(3), lifecycle.Unavailable)
 		},
-		"the session hangs": func(w *fakes.Cluster) { w.Hang(fakes.Exec.Command("ncn.validate")) },
+		"the session hangs": func(w *fakes.Cluster) { w.Hang(fakes.Exec.Command("csm.validate")) },
 		"a suite takes its time": func(w *fakes.Cluster) {
-			w.Slow(fakes.Exec.Command("ncn.validate"), 10*time.Minute)
+			w.Slow(fakes.Exec.Command("csm.validate"), 10*time.Minute)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -294,11 +235,10 @@ func TestValidateWaitsForTheTestsToBeInstalled(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()
 		site.Exec = lateSuiteRunner{site.Exec, time.Now().Add(5 * time.Minute)}
-		site.Goss = nil
 		var seen []string
 		_, err := validateWithReport(t.Context(), recordWaits(site.Host("ncn-w001"), &seen))
 		require.NoError(t, err)
-		require.Contains(t, strings.Join(seen, "\n"), "ncn-upgrade-tests-worker.yaml is not there")
+		require.Contains(t, strings.Join(seen, "\n"), "ncn-healthcheck-worker.yaml is not there")
 	})
 }
 
@@ -310,10 +250,10 @@ type lateSuiteRunner struct {
 func (n lateSuiteRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
-	if time.Now().Before(n.until) {
+	if cmd.Name == "csm.validate" && time.Now().Before(n.until) {
 		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w",
 			&lifecycle.ExitError{Command: cmd.Name, Status: 69,
-				Stderr: "/opt/cray/tests/install/ncn/suites/ncn-upgrade-tests-worker.yaml is not there\n"})
+				Stderr: "/opt/cray/tests/install/ncn/suites/" + cmd.Args[0] + ".yaml is not there\n"})
 	}
 	return n.Runner.Run(ctx, node, cmd)
 }
@@ -328,9 +268,7 @@ func TestValidateErrors(t *testing.T) {
 		kind lifecycle.Kind
 		says string
 	}{
-		"a suite that is not served": {
-			nil, []ncn.Option{named("ncn-healthcheck-master")}, lifecycle.NotFound, "serves no suite",
-		},
+		"a mistyped suite": {nil, []ncn.Option{named("ncn-helthcheck-worker")}, lifecycle.NotFound, "ncn-helthcheck-worker"},
 		"a name with a path": {
 			nil, []ncn.Option{named("../../etc")}, lifecycle.Invalid, "is not the name of a suite",
 		},
@@ -346,36 +284,35 @@ func TestValidateErrors(t *testing.T) {
 			nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: 60, Once: true})},
 			lifecycle.Invalid, "or once",
 		},
+		"no tests": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Platform.Tests = nil }, nil, lifecycle.Invalid,
+			"Platform.Tests",
+		},
+		"no tests, and a named suite": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Platform.Tests = nil }, []ncn.Option{named("ncn-smoke-tests")},
+			lifecycle.Invalid, "Platform.Tests",
+		},
 		"no transport": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss, s.Exec = nil, nil }, nil, lifecycle.Invalid,
-			"Site.Goss and Site.Exec are nil",
-		},
-		"no transport to a suite": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss = nil }, []ncn.Option{named("ncn-smoke-tests")},
-			lifecycle.Invalid, "Site.Goss is nil",
-		},
-		"no way to an upgrade suite": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, []ncn.Option{named("ncn-upgrade-tests-worker")},
-			lifecycle.Invalid, "Site.Exec is nil",
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, nil, lifecycle.Invalid, "Site.Exec is nil",
 		},
 		"another host key": {
 			func(w *fakes.Cluster, _ *ncn.Site) {
-				w.Fail(fakes.Exec.Command("ncn.validate"), lifecycle.Denied)
+				w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Denied)
 			}, nil, lifecycle.Denied, "host key",
 		},
-		"a server that lies": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss = fixedOutputChecks("hello") }, nil, lifecycle.Internal,
+		"a command that is not goss": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = printing(s.Exec, "hello") }, nil, lifecycle.Internal,
 			"not the answer of goss",
 		},
 		"a suite without tests": {func(_ *fakes.Cluster, s *ncn.Site) {
-			s.Goss = fixedOutputChecks(`{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
+			s.Exec = printing(s.Exec, `{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
 		}, nil, lifecycle.Internal, "none of the suite's 0 tests"},
-		"a source of checks that tells of no test": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Goss = fixedResultChecks{} }, nil, lifecycle.Internal,
+		"a tester that tells of no test": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Platform.Tests = fixedTester{} }, nil, lifecycle.Internal,
 			"none of the suite's 0 tests",
 		},
-		"a source of checks that ran none": {func(_ *fakes.Cluster, s *ncn.Site) {
-			s.Goss = fixedResultChecks{{Title: "a", Skipped: true}}
+		"a tester that ran none": {func(_ *fakes.Cluster, s *ncn.Site) {
+			s.Platform.Tests = fixedTester{{Title: "a", Skipped: true}}
 		}, nil, lifecycle.Internal,
 			"none of the suite's 1 tests"},
 		"the vault is closed for good": {
@@ -419,20 +356,17 @@ func TestValidateErrors(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// fixedOutputChecks is a health check server that always returns the same output.
-type fixedOutputChecks string
-
-func (a fixedOutputChecks) Check(context.Context, lifecycle.Node, string) (ncn.Answer, error) {
-	answer, err := ncn.ParseGoss([]byte(a))
-	return answer, err
+// printing returns a runner on whose nodes every suite prints the output.
+func printing(r lifecycle.Runner, output string) lifecycle.Runner {
+	return recordingRunner{Runner: r, heard: &strings.Builder{}, says: output}
 }
 
-// fixedResultChecks returns the same test results for every suite, without parsing goss output.
-type fixedResultChecks []ncn.Test
+// fixedTester has one suite with these results.
+type fixedTester []ncn.Test
 
-func (c fixedResultChecks) Check(context.Context, lifecycle.Node, string) (ncn.Answer, error) {
-	return ncn.Answer{Tests: c}, nil
-}
+func (fixedTester) Suites(ncn.Task) []string { return []string{"fixed"} }
+
+func (f fixedTester) Run(context.Context, ncn.Task, string) ([]ncn.Test, error) { return f, nil }
 
 // A report that went through JSON, to the client of a service, says what it said before.
 func TestReportAsJSON(t *testing.T) {
@@ -441,7 +375,7 @@ func TestReportAsJSON(t *testing.T) {
 		once := ncn.WithValidation(ncn.ValidateArgs{Once: true})
 		for _, passes := range []bool{true, false} {
 			if !passes {
-				w.Fail(fakes.GossRead.On("ncn-w001"), lifecycle.Unavailable)
+				w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
 			}
 			report, _ := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), once)
 			require.Equal(t, passes, report.Passed())
@@ -463,7 +397,7 @@ func (s fakeCredentials) Credential(_ context.Context, name string) (lifecycle.C
 	if s.err != nil {
 		return lifecycle.Credential{}, s.err
 	}
-	if name != ncn.SwitchAdmin {
+	if name != csm.SwitchAdmin {
 		return lifecycle.Credential{}, lifecycle.NotFound
 	}
 	return lifecycle.Credential{Password: lifecycle.NewSecret(s.password)}, nil
@@ -480,7 +414,7 @@ type recordingRunner struct {
 func (l recordingRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
-	if cmd.Name != "ncn.validate" {
+	if cmd.Name != "csm.validate" {
 		return l.Runner.Run(ctx, node, cmd)
 	}
 	fmt.Fprintln(l.heard, cmd.Name, cmd.Script, cmd.Args)
@@ -489,7 +423,8 @@ func (l recordingRunner) Run(
 		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w",
 			&lifecycle.ExitError{Command: cmd.Name, Status: 2, Stderr: l.says})
 	case l.says != "":
-		return lifecycle.Result{Stdout: []byte(l.says), Stderr: []byte(l.says)}, nil
+		_, err := io.WriteString(cmd.Stdout, l.says)
+		return lifecycle.Result{Stderr: []byte(l.says)}, err
 	}
 	stdin, _ := io.ReadAll(cmd.Stdin)
 	cmd.Stdin = strings.NewReader(string(stdin))
@@ -559,43 +494,34 @@ func TestPasswordQuotedByGoss(t *testing.T) {
 	}
 }
 
-// A rebuild ends with a validation where the site has health checks, or when it is asked for one;
-// else it is as it was.
+// A rebuild ends with a validation if the site has tests. A site without tests refuses to be asked
+// for a validation.
 func TestRebuildValidates(t *testing.T) {
-	for name, c := range map[string]struct {
-		checks bool
-		opts   []ncn.Option
-		want   string // of the last step's summary
-	}{
-		"with checks": {
-			true, nil, "run the tests of ncn-w001 until they pass: ncn-healthcheck-worker, ncn-upgrade-tests-worker",
-		},
-		"without": {false, nil, "wait until the key pods of ncn-w001 have started"},
-		"without, but asked for": {
-			false, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{})},
-			"run the tests of ncn-w001 until they pass: ncn-upgrade-tests-worker",
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
+	for _, hasTests := range []bool{true, false} {
+		t.Run(fmt.Sprint("has tests: ", hasTests), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				site := w.Site()
-				if !c.checks {
-					site.Goss = nil
+				host := site.Host("ncn-w001")
+				if !hasTests {
+					site.Platform.Tests = nil
+					err := ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.WithValidation(ncn.ValidateArgs{}))
+					require.ErrorIs(t, err, lifecycle.Invalid)
+					require.Empty(t, w.Calls())
 				}
-				var reports int
-				opts := append(c.opts, ncn.WithReport(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
-				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker)...)
+				p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
 				last := p.Steps[slices.Index(planStepIDs(p), "wait-healthy")-1]
-				require.Equal(t, c.want, last.Summary)
+				require.Equal(t, hasTests, last.ID == "validate")
 				forecast, err := lifecycle.DryRun(t.Context(), p)
 				require.NoError(t, err)
 				for _, f := range forecast {
 					require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 				}
-				require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), append(opts, ncn.Worker)...))
-				require.Equal(t, last.ID == "validate", reports == 1)
+				var reports int
+				count := ncn.WithReport(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) })
+				require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, count))
+				require.Equal(t, hasTests, reports == 1)
 			})
 		})
 	}
@@ -635,7 +561,7 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 		w.FailGossTest("ncn-w001", "static-routes")
 		var asked time.Time
 		w.OnCall(func(c fakes.Call) error {
-			if c.Op == fakes.GossRead && asked.IsZero() {
+			if c.By.Step == "validate" && asked.IsZero() {
 				asked = time.Now()
 				return w.Journal().Signal(t.Context(), c.By.Run,
 					lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: asked})

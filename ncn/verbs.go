@@ -6,9 +6,8 @@ import (
 
 // Rebuild reinstalls a node. The cluster's services are prepared to do without the node. The node
 // is backed up, drained, erased, and booted from the network. Then it is disarmed, returned to
-// Kubernetes with its labels and taints, and its files are restored. Rebuild installs the
-// documentation that [DocsPackage] names, and the node's tests must pass ([Validate]) where the
-// site has Goss.
+// Kubernetes with its labels and taints, and its files are restored. The node must pass the tests
+// of the [Platform], if any: see [Validate]. Rebuild needs [Site.Installer].
 //
 // The Node object is removed only while the node is proven to be off, because a running kubelet
 // could cause duplicate pods of a StatefulSet. Labels, annotations, taints and an administrator's
@@ -52,19 +51,19 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // must be able to spare the node, its Postgres leaders move away, and its pods are evicted. Its BMC
 // then asks the system to shut down, cuts the power after 5 minutes if the cluster can still spare
 // the node, and turns the node on.
-// Reboot returns when the node is back on a new boot, is configured by CFS, has passed the tests of
-// [Site.Goss] and the site's checks, and is uncordoned. Otherwise the node stays cordoned. Source:
-// docs-csm, operations/node_management/Reboot_NCNs.md.
+// Reboot returns when the node is back on a new boot, has passed the platform's tests and the
+// site's checks, and is uncordoned. Otherwise the node stays cordoned. Source: docs-csm,
+// operations/node_management/Reboot_NCNs.md.
 //
 // The node's work must be back too: see [Maintain]. [If] limits the reboot to a node that needs it.
 //
-// With Site.BSS and a BMC, the node boots once from the network, or from disk if it did so last
-// time. Otherwise it boots by its own boot order.
+// With a [BootService] and a BMC, the node boots once from the network, or from disk if it did so
+// last time. Otherwise it boots by its own boot order.
 // Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that
 // hangs.
 //
 // A node that is off is cordoned, turned on, proven and returned in the same way. A storage node
-// that does not answer boots from disk if its image is older than CSM 1.5: see [OSDRiskError].
+// that does not answer is refused if its image risks the OSDs: see [OSDRiskError].
 //
 // A boot that installs the node, as after [Wipe], is only one part of a rebuild: Reboot then waits
 // until the node is up, and changes no cordon. An armed node is not drained, and is refused while
@@ -73,21 +72,18 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // The cordon of a person or of [Drain] is kept. So is that of an unfinished rebuild, and Reboot
 // then fails.
 //
-// An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an
-// armed node unless a [Wipe] has left a permit for that boot in Site.Backups. An armed storage
-// node is always refused, because its boot would destroy its OSDs. So is a node that was armed
-// after the reboot was planned.
+// An armed node erases itself at its next boot. Reboot refuses an armed node unless a [Wipe] has
+// left a permit for that boot in Site.Backups. An armed storage node is always refused, because its
+// boot would destroy its OSDs. So is a node that was armed after the reboot was planned.
 //
 // A node that is set to boot another image is refused, unless this boot installs the image:
 // otherwise the new kernel would start with the old system. Call [Rebuild] instead.
 //
 // An armed node that answers is backed up first.
 //
-// The first reboot of a storage node after a [Wipe] installs the new system. Any other node with
-// rd.live.overlay.reset is refused, because it would lose its files: [PostRebuild] removes the
-// parameter. So is a node with a new rd.live.dir, or with a failed configuration in CFS.
-//
-// The first master is refused only if it is armed: its new installation would create a new cluster.
+// The first reboot of a storage node after a [Wipe] installs the new system. Any other boot that
+// would reset the system is refused, because the node would lose its files: call [Disarm] first. So
+// is a boot of another system on the node's disks. See [BootSettings].
 //
 // The node must keep its host key, unless the boot installs a system: see [HostKeySource]. If such
 // a boot is canceled after the power-on, Reboot still waits for the node, to store the new key.
@@ -118,12 +114,9 @@ func Maintain(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Maintain", OpMaintain, opts)
 }
 
-// PreRebuild makes sure that the cluster's services can do without a worker: the other workers have
-// Nexus's images, the pods of every etcd run, every Postgres is healthy, and the worker's own
-// configuration is settled.
-//
-// If a master is the first master of the cluster, another one is promoted. A storage node is
-// refused (Precondition).
+// PreRebuild makes sure that the cluster can do without a worker or master, by the actions of the
+// phase [BeforeOutage]. For a worker, the pods of every etcd must run, and every Postgres must be
+// healthy. A storage node is refused (Precondition).
 //
 // Errors: Precondition, Timeout (names the condition that does not hold), NotFound (a missing
 // config map), Denied, Unavailable.
@@ -132,19 +125,10 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Backup copies a node's irreplaceable files into the site's store, and verifies the archive by
-// reading it back. The files depend on the role; [Paths] adds others:
-//
-//   - master: what the SAT command keeps in root/.config/sat (sat.toml, tokens, the keys to S3) and
-//     its log, var/log/cray/sat/sat.log; the keys of Kubernetes secrets in
-//     etc/cray/kubernetes/encryption.
-//     A node that has none of it has an empty backup. Of ncn-m001 also
-//     etc/sysconfig/network/ifcfg-lan0, its way out of the cluster, which must be there;
-//   - worker: root/.ssh, which must be there;
-//   - storage: etc/ceph and var/lib/ceph, which must be there. Symbolic links from them may lead to
-//     /dev.
+// reading it back. [Layout] names the files, and [Paths] adds others.
 //
 // Later backups keep the [Paths] of earlier ones, until a Backup names other paths. The manifest
-// also records the node's labels, taints, content projection and image, for a later rebuild.
+// also records the node's labels, taints and image, and the platform's note, for a later rebuild.
 //
 // Missing files are listed in the manifest; only the required ones are an error.
 // [Site.BackupOptions] changes which archives are accepted. Extended attributes, ACLs and sockets
@@ -176,7 +160,7 @@ func Drain(ctx context.Context, h Host, opts ...Option) error {
 // Site.Journal does not have.
 //
 // With Site.Exec, the node must be back, and must not be half built. The node must also pass the
-// tests of Site.Goss, the site's checks, and the checks of each run that has changed it under this
+// platform's tests, the site's checks, and the checks of each run that has changed it under this
 // cordon. If the site lacks such a check, or such a run has not finished an action, Uncordon
 // refuses (Precondition) unless [Waive] names it. Every verb that returns a node does so.
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
@@ -196,10 +180,10 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PrepareEtcd", OpPrepareEtcd, opts)
 }
 
-// Wipe makes a [Backup], erases a node's disks and arms the node (metal.no-wipe=0), so that the
-// node erases itself at its next boot: the disks of the running system cannot be erased while it
-// runs. Wipe leaves the node armed: whoever boots the node then erases it. Wipe also stores the
-// permit under which [Reboot] installs the node.
+// Wipe makes a [Backup], erases a node's disks and arms the node, so that the node erases itself at
+// its next boot: the disks of the running system cannot be erased while it runs. Wipe leaves the
+// node armed: whoever boots the node then erases it. Wipe also stores the permit under which
+// [Reboot] installs the node.
 //
 // A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot
 // spare. Nothing is erased unless the node passes [CanReturn].
@@ -211,18 +195,16 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 // before the first disk is erased, the kernel is asked whether any disk is still in use.
 //
 // If the wipe stops before erasing, mounts and services are restored; if that fails, the error
-// tells what to do. A master must have left etcd, and must not be the first master: call
-// [PrepareEtcd] and [PreRebuild] first. The USB stick that CSM was installed from is ejected, if
-// the master has it mounted.
+// tells what to do. A master must have left etcd: call [PreRebuild] and [PrepareEtcd] first. A
+// mounted installation medium is ejected: see [DiskLayout].
 //
 // A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the
 // node before the backup, and removes only as much of its own installation as the next boot
 // requires. Ceph must be healthy apart from the node. [Reboot], [Restore] and [PostRebuild] bring
 // the node back to Ceph.
 //
-// To go from an image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe:
-// the later images need the partition tables, which a wipe for the earlier ones erases. The other
-// order is refused.
+// To give a storage node an image with other [ImageTraits], call [SetBootParameters] before Wipe,
+// which may erase partition tables that the new image needs. The other order is refused.
 //
 // The erasing runs on the node as a separate process, so that a broken connection neither stops it
 // nor loses its result. A second wipe of the same run on the same boot does nothing.
@@ -235,7 +217,7 @@ func Wipe(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Wipe", OpWipe, opts)
 }
 
-// Disarm sets metal.no-wipe=1, so that the node keeps its disks at its next boot.
+// Disarm makes a node keep its disks and its system at its next boot.
 func Disarm(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Disarm", OpDisarm, opts)
 }
@@ -259,8 +241,7 @@ func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 // the node are compared with the backup. An event reports the numbers of added and replaced files.
 // Existing directories keep their times.
 //
-// If a master has encryption keys and its API server cannot read secrets, the server is restarted,
-// and Restore waits up to 10 minutes until the server can.
+// The actions of the phase [Restored] follow.
 //
 // A storage node is refused between its [Wipe] and its boot, and while Ceph runs on it: its monitor
 // could not start again after its database was replaced.
@@ -272,30 +253,21 @@ func Restore(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Restore", OpRestore, opts)
 }
 
-// PostRebuild finishes the rebuild of a node of any role: it installs the documentation package of
-// [DocsPackage], if any, and disarms the node (metal.no-wipe=1). Work that is done is not repeated.
+// PostRebuild finishes the rebuild of a node of any role: it disarms the node, and runs the
+// platform's actions for this verb, such as the installation of a [DocsPackage]. A storage node is
+// also added to Ceph again, its daemons are deployed, and it gets the phase [Booted]. Work that is
+// done is not repeated.
 //
-// A storage node is also added to Ceph again, and its daemons are deployed. The node gets haproxy
-// and keepalived, which serve the S3 address, and joins Spire. The first three get a master's
-// admin.conf.
-//
-// rpm is retried 12 times, 5 s apart, because the configuration service may hold its lock.
-//
-// Errors: Invalid (no such file, or no rpm package), NotFound, Precondition (the file has changed
-// since planning), Conflict (another program keeps overwriting metal.no-wipe), Unavailable, and
-// Timeout when rpm failed every time.
+// Errors: Invalid, NotFound, Precondition, Conflict (another program keeps arming the node),
+// Timeout, Unavailable.
 func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostRebuild", OpPostRebuild, opts)
 }
 
-// PostRebuildKube returns a rebuilt worker to service in Kubernetes. The function waits until the
-// node is ready, restores its labels and taints and its content projection, waits for its
-// configuration and its key pods, and undoes the cordon that [Drain] left, if the run of that drain
-// has ended. For a master, it waits until the node is ready, restores its labels and taints, sets
-// the API server to accept Istio's tokens again, and undoes the cordon.
-//
-// A master's API server is restarted if it cannot read secrets. The cordon stays until the actions
-// of the phase [Booted] have succeeded, and the node has passed [IsBack] and its tests.
+// PostRebuildKube returns a rebuilt worker or master to service in Kubernetes. The function waits
+// until the node is ready, restores its labels and taints, and undoes the cordon that [Drain] left,
+// if the run of that drain has ended. The cordon stays until the actions of the phase [Booted] have
+// succeeded, and the node has passed [IsBack] and its tests.
 //
 // The earlier state comes from the node's latest backup. Without one, nothing is restored.
 //
@@ -305,41 +277,32 @@ func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
 }
 
-// Validate runs the test suites for a node's role and the site's checks before the [Return], and
-// changes nothing. A site with such checks and without Goss runs no suites. Suites that fail are
-// retried every Site.PollInterval, or every 30 s, for up to an hour, or the time of
-// [WithValidation]. [WithReport] receives the result of each test.
+// Validate runs the suites of the platform's [Tester] and the site's checks before the [Return],
+// and changes nothing. Suites that fail are retried every Site.PollInterval, or every 30 s, for up
+// to an hour, or the time of [WithValidation]. [WithReport] receives the result of each test.
 //
 // Validate does not lock the node: it neither blocks nor waits for a run that changes the node.
 //
-// Cached answers from before the request do not count, because they may be from before a reboot.
-//
-// Suites over SSH run as installed on the node. Tests of the switches receive the password
-// [SwitchAdmin] from Site.Credentials on standard input.
-//
-// Errors: Timeout (wraps a [ValidationError]: tests fail, answers are stale, or there is no
-// answer), Invalid (no transport for a suite; a malformed name), NotFound (the node has no such
-// suite), Internal (the answer is not from goss, or no test was run), Denied.
+// Errors: Timeout (wraps a [ValidationError]: tests fail, or there is no answer), Invalid (the site
+// has neither tests nor checks; a malformed name), NotFound (no such suite), Internal (no test was
+// run), Denied.
 func Validate(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Validate", OpValidate, opts)
 }
 
-// PostUpgrade finishes an upgrade, once for the cluster, when all nodes of a class run the new
-// image. Called for any master, PostUpgrade applies the networking manifests, spreads the pods of
-// CoreDNS, and upgrades the control plane of Kubernetes, with CSM's own scripts. Called for any
-// storage node, PostUpgrade deploys Ceph's node-exporter and alertmanager, and sets BSS so that
-// rebuilt storage nodes load Ceph's images.
+// PostUpgrade finishes an upgrade, once for the cluster, by the actions of the phase [Upgraded].
+// Call it for any master when all masters and workers run the new image, and for any storage node
+// when all of those do. An [Upgrade] does so by itself.
 //
-// Each step can be repeated. PostUpgrade refuses while nodes of the class run different images.
-//
-// Errors: Precondition (the node is a worker; different images; a script is not installed),
+// Errors: Precondition (the node is a worker; an action refuses),
 // Internal (a script failed), Timeout, Unavailable.
 func PostUpgrade(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostUpgrade", OpPostUpgrade, opts)
 }
 
 // PowerOn turns a node on, and verifies that. PowerOn does not wait for the boot. A node that would
-// erase itself at this boot is refused.
+// erase itself at this boot is refused. So is a storage node whose OSDs the boot could partition,
+// unless [Force] is given: see [OSDRiskError].
 //
 // Errors: Precondition, Invalid, NotFound, Denied, Timeout, Unavailable.
 func PowerOn(ctx context.Context, h Host, opts ...Option) error {

@@ -8,28 +8,18 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
-	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 )
 
 // Waivers have, by the name of a check, the reason for going on without that check. The journal
 // keeps them with the request and its actor. A name is that of a [Check] or an [Action] of the
-// site, of one that an earlier job still owes a node (see [Uncordon]), or one of these:
+// site or its [Platform], of one that an earlier job still owes a node (see [Uncordon]), or one of
+// these:
 //
 //	ceph-health       Ceph may have warnings; it must still be able to do without the node
 //	condition         after a reboot with a condition, the condition no longer holds
-//	configuration     the state of the node in CFS, before and after the boot
 //	daemonsets        after a reboot or a maintenance, the node's pods of DaemonSets are ready again
-//	dvs               two other workers serve DVS
-//	hooks             the site has no Hook objects of its own
-//	image-role        the name of a new image does not show that it is for another role
-//	iscsi-sessions    the site has an action of this name, which renews the sessions of iSCSI clients
-//	iscsi-targets     two other workers are iSCSI targets, and the node becomes one again
-//	key-pods          the node's etcd and speaker pods have started
-//	nexus-images      the other workers have the images of Nexus
 //	postgres          every Postgres is healthy, and no leader stays on the node
-//	release-upgrade   CSM's scripts have prepared the cluster for the image's release
-//	validate          the node passes its tests: see Site.Goss
-//	worker-prechecks  prechecks_for_worker_reboots passes
+//	validate          the node passes its tests: see [Platform].Tests
 //	workloads         after a reboot or a maintenance, the node's other pods are replaced and ready
 //	test:TITLE        the test of a validation with that title
 //
@@ -37,19 +27,13 @@ import (
 type Waivers map[string]string
 
 const (
-	waiveCephHealth    = "ceph-health"
-	waiveConfiguration = "configuration"
-	waivePostgres      = "postgres"
-	waiveTest          = "test:"
+	waiveCephHealth = "ceph-health"
+	waivePostgres   = "postgres"
+	waiveTest       = "test:"
 )
 
 func waivableChecks() []string {
-	return []string{
-		waiveCephHealth, waiveConfiguration, platform.CheckDVS, platform.CheckHooks,
-		platform.CheckISCSISessions, platform.CheckISCSITargets, "key-pods", "nexus-images", waivePostgres,
-		platform.CheckImageRole, platform.CheckReleaseUpgrade, "validate", "worker-prechecks",
-		checkCondition, checkDaemonSets, checkWorkloads,
-	}
+	return []string{waiveCephHealth, waivePostgres, "validate", checkCondition, checkDaemonSets, checkWorkloads}
 }
 
 // Waive lets an operation go on without a check: see [Waivers]. The reason is required.
@@ -74,7 +58,7 @@ func (w Waivers) validate() error {
 // checkWaivedNames refuses a waiver that names nothing.
 func (b batch) checkWaivedNames(ctx context.Context) error {
 	known := waivableChecks()
-	for _, s := range slices.Concat(mapScopes(b.site.Actions), mapScopes(b.site.Checks)) {
+	for _, s := range slices.Concat(mapScopes(b.site.allActions()), mapScopes(b.site.allChecks())) {
 		known = append(known, s.name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.spec.Waive)) {
@@ -124,12 +108,8 @@ func (s *Site) withWaivers(w *Waivers) *Site {
 // skipWaivedSteps replaces each built-in step whose ID names a waived check.
 func (w Waivers) skipWaivedSteps(r *runbook) {
 	for i, s := range r.steps {
-		check := s.ID
-		if check == "configured" {
-			check = waiveConfiguration
-		}
-		if w.hasWaiver(check) && slices.Contains(waivableChecks(), check) {
-			r.steps[i] = w.waivedStep(s.ID, check)
+		if w.hasWaiver(s.ID) && slices.Contains(waivableChecks(), s.ID) {
+			r.steps[i] = w.waivedStep(s.ID, s.ID)
 		}
 	}
 }

@@ -11,18 +11,16 @@ func (p *planner) workerProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			optional: []string{viaCFS, viaCPS, viaGoss},
-			reads:    p.factReadsForRebuild(r.readKubeNode, r.readNexusImagesAndProjections),
+			needs:    []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
+			optional: []string{viaTests},
+			reads:    p.factReadsForRebuild(r.readKubeNode, p.readNote),
 			runbook: selectRebuildRunbook(p, p.newWorkerRunbooks, workerRunbooks.planRebuild,
 				workerRunbooks.planRebuildUnreachable, workerRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaKube},
-			optional: []string{viaCFS, viaCPS},
-			reads:    []step.Check{r.readNexusImagesAndProjections},
-			runbook:  lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPreRebuild),
+			needs:   []string{viaExec, viaKube},
+			runbook: lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPreRebuild),
 		}
 	case OpDrain:
 		return procedure{
@@ -34,14 +32,14 @@ func (p *planner) workerProcedure() procedure {
 		return procedure{runbook: lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPrepareEtcd)}
 	case OpWipe:
 		return procedure{
-			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			reads:   p.factReadsForWipe(r.readKubeNode, r.readCPSProjections),
+			needs:   []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
+			reads:   p.factReadsForWipe(r.readKubeNode, p.readNote),
 			runbook: lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
-			optional: []string{viaCFS, viaCPS, viaGoss},
+			optional: []string{viaTests},
 			reads:    []step.Check{r.readKubeStateToRestore},
 			runbook:  lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPostRebuildKube),
 		}
@@ -56,20 +54,21 @@ func (p *planner) newWorkerRunbooks() workerRunbooks { return workerRunbooks{p.n
 
 func (w workerRunbooks) planRebuild(r *runbook) {
 	n, outage := w.node, w.node.drain.Outage
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
-		step.SkipRestInDryRun, n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
-	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.params.CheckDiskWipeArmed, n.disks.CheckNoDiskAdded,
+	mayErase := step.ChainChecks(n.install.canReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+		step.SkipRestInDryRun, n.install.checkFirstBoot, n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
+	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.install.checkArmed, n.disks.CheckNoDiskAdded,
 		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
-	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
 
 	// Prepare, while the node serves.
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
-	r.addSteps(n.services.BeforeDrainSteps(outage)...)
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
-	n.prepareOutage(r)
+	r.addSteps(outage.WaitCanSpareStep())
+	r.addSteps(n.drain.WaitForDatabasesSteps()...)
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	prepareOutage(r)
 
 	// Take the node out, and erase it.
-	n.takeOut(r, n.returnGate.CanReinstall)
+	n.takeOut(r, n.install.canReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
 	r.grantPermit()
@@ -77,13 +76,13 @@ func (w workerRunbooks) planRebuild(r *runbook) {
 	r.recordPermitStage(permit.Erased)
 
 	// Install the new system.
-	r.addSteps(n.params.SetImageAndGlobalsStep())
-	r.addSteps(n.params.ArmDiskWipeStep())
-	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.install.armStep())
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 	n.phaseOff(r)
-	r.addSteps(n.restart.PowerOnForNetbootStep(nil))
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(step.SkipRestInDryRun, n.install.checkFirstBoot)))
 	n.awaitNetworkBoot(r)
 	w.restoreAndReturn(r)
 	w.addCleanupSteps(r)
@@ -93,14 +92,14 @@ func (w workerRunbooks) planRebuild(r *runbook) {
 // Add_Remove_Replace_NCNs).
 func (w workerRunbooks) planRebuildUnreachable(r *runbook) {
 	n, outage := w.node, w.node.drain.Outage
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, n.checkSaved)
-	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	mayErase := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun, n.install.checkFirstBoot, n.checkSaved)
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
 
 	// Take the node out.
 	r.addSteps(n.identifyByBMCStep())
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
-	n.prepareOutage(r)
-	n.takeOut(r, n.returnGate.CanReinstall)
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	prepareOutage(r)
+	n.takeOut(r, n.install.canReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.grantPermit()
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
@@ -109,11 +108,11 @@ func (w workerRunbooks) planRebuildUnreachable(r *runbook) {
 	n.phaseOff(r)
 
 	// Install the new system.
-	r.addSteps(n.params.SetImageAndGlobalsStep())
-	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 	r.recordPermitStage(permit.Armed)
 	r.addSteps(n.armWhileOffStep(mayErase))
-	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.params.CheckDiskWipeArmed)))
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.install.checkArmed)))
 	r.deferDryRunChecks()
 	n.awaitNetworkBoot(r)
 	w.restoreAndReturn(r)
@@ -128,43 +127,44 @@ func (w workerRunbooks) planFinishRebuild(r *runbook) {
 
 func (w workerRunbooks) restoreAndReturn(r *runbook) {
 	n := w.node
-	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
+	r.addSteps(n.install.disarmStep("disarm"))
 	r.addSteps(n.rejoin)
-	r.addSteps(n.files.RestoreSteps()...)
-	r.addSteps(n.services.AfterReturnSteps()...)
-	n.installDocs(r)
-	n.phaseBooted(r)
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
+	r.phase(Booted, nil, nil)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
 func (w workerRunbooks) addCleanupSteps(r *runbook) {
 	n := w.node
-	r.addFinalDisarming(n.params.DisarmDiskWipeStep("final-disarm"))
+	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 }
 
 func (w workerRunbooks) planPreRebuild(r *runbook) {
-	r.addSteps(w.node.services.BeforeDrainSteps(w.node.outage)...)
+	r.addSteps(w.node.outage.WaitCanSpareStep())
+	r.addSteps(w.node.drain.WaitForDatabasesSteps()...)
 	r.phase(BeforeOutage, nil, nil)
 }
 
 func (w workerRunbooks) planPrepareEtcd(r *runbook) {
-	r.omitMoments(Outage)
+	r.omitMoments(Planning, Outage)
 	r.addSteps(noOpStep("etcd-member", w.node.machine.Node.Name+" is a worker, and not a member of etcd"))
 }
 
 func (w workerRunbooks) planWipe(r *runbook) {
 	n := w.node
-	mayErase := step.ChainChecks(n.returnGate.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+	mayErase := step.ChainChecks(n.install.canReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
 		n.outage.RecheckMayGoDown,
-		step.SkipRestInDryRun, n.checkSaved)
-	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+		step.SkipRestInDryRun, n.install.checkFirstBoot, n.checkSaved)
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
-	n.prepareOutage(r)
+	r.addSteps(n.outage.WaitCanSpareStep())
+	prepareOutage(r)
 	n.waitUntilSpared(r, n.outage)
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
@@ -172,7 +172,7 @@ func (w workerRunbooks) planWipe(r *runbook) {
 	r.grantPermit()
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
 	r.recordPermitStage(permit.Erased)
-	r.addSteps(n.params.ArmDiskWipeStep())
+	r.addSteps(n.install.armStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 }
@@ -180,8 +180,7 @@ func (w workerRunbooks) planWipe(r *runbook) {
 func (w workerRunbooks) planPostRebuildKube(r *runbook) {
 	n := w.node
 	r.addSteps(n.rejoin)
-	r.addSteps(n.services.AfterReturnSteps()...)
-	n.phaseBooted(r)
+	r.phase(Booted, nil, nil)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }

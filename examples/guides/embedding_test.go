@@ -16,7 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/hsm"
 	"github.com/ncnkit/lifecycle/crus/slurm"
@@ -41,19 +40,16 @@ func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 	secrets := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gateway, Credentials: secrets, Name: "token"})
 	cray := csm.Config{Gateway: gateway, Tokens: tokens}
-	return &ncn.Site{
-		Inventory: csm.NewInventory(cray),
-		Exec:      sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/root/.ssh/known_hosts"}),
-		Power:     power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray)),
-		BSS:       bss.New(bss.Config{URL: gateway + "/apis/bss", Tokens: tokens}),
-		IMS:       csm.NewIMS(cray),
-		Kube:      kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
-		Etcd:      etcdv3.New(etcdv3.Config{Endpoints: etcdURLs, Credentials: secrets}), // only for masters
-		CFS:       csm.NewCFS(cray),
-		CPS:       csm.NewCPS(cray),
-		Backups:   dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
-		Journal:   journal.NewDir("/var/lib/lifecycle/journal"),
+	site := &ncn.Site{
+		Exec:    sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/etc/lifecycle/known_hosts"}),
+		Power:   power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray)),
+		Kube:    kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
+		Etcd:    etcdv3.New(etcdv3.Config{Endpoints: etcdURLs, Credentials: secrets}), // only for masters
+		Backups: dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
+		Journal: journal.NewDir("/var/lib/lifecycle/journal"),
 	}
+	csm.Configure(site, csm.NewServices(cray)) // sets Inventory, Installer and Platform
+	return site
 }
 
 func newKubernetesSite(nodes lifecycle.StaticInventory) *ncn.Site {

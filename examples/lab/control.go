@@ -126,7 +126,7 @@ var networkOps = []fakes.Op{
 	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut, fakes.BSSDelete,
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
 	fakes.KubeCreateObject, fakes.KubeDeleteObject,
-	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy, fakes.GossRead,
+	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy,
 }
 
 // Some kinds of faults and some fields of a [Fault] are only for these operations, or not for them.
@@ -140,7 +140,7 @@ var (
 	readOps      = []fakes.Op{
 		fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.BSSGet, fakes.BSSHistory, fakes.KubeRead,
 		fakes.KubeWatch,
-		fakes.PowerUUID, fakes.CFSRead, fakes.CPSRead, fakes.GossRead,
+		fakes.PowerUUID, fakes.CFSRead, fakes.CPSRead,
 	}
 )
 

@@ -45,6 +45,9 @@
 // site.yaml is the file of "ncnctl init csm" after [Lab.RewriteSiteFile], and does not use
 // credentials.json. Its known_hosts is the copy that init makes of master/root/.ssh/known_hosts.
 //
+// From CSM 1.6 on, all workers are iSCSI targets of the compute nodes and of one application node.
+// A lab with fewer than three workers has no iSCSI, because two must serve while one is out.
+//
 // # The control endpoint
 //
 // Under these paths, the gateway lets programs look at the lab and change the lab, without a token.

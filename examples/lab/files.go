@@ -198,7 +198,7 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 func (l *Lab) nodeAddresses() map[string]site.Node {
 	f, nodes := l.access, map[string]site.Node{}
 	for _, n := range l.nodes {
-		nodes[n.Name] = site.Node{Addr: f.ssh[n.Name], BMC: f.bmcs[n.Name], Goss: f.gateway + "/goss/" + n.Name}
+		nodes[n.Name] = site.Node{Addr: f.ssh[n.Name], BMC: f.bmcs[n.Name]}
 	}
 	return nodes
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -205,11 +206,10 @@ func (l *Lab) runClockLoop() {
 
 func (l *Lab) serveSSH(f *accessInfo) error {
 	names := map[string]string{}
-	for name, script := range ncn.Scripts() {
-		names[script] = name
-	}
-	for name, script := range slurm.Scripts() {
-		names[script] = name
+	for _, scripts := range []map[string]string{ncn.Scripts(), csm.Scripts(), slurm.Scripts()} {
+		for name, script := range scripts {
+			names[script] = name
+		}
 	}
 	srv, err := fakessh.Serve(fakessh.Config{
 		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names,

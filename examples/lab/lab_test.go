@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -32,6 +33,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -193,8 +195,9 @@ func (w wireLog) checkOrder(t *testing.T) {
 			continue
 		}
 		pulls := e.Source == lab.SSH &&
-			slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.has-resource"}, e.SSH.Command)
-		require.True(t, pulls || e.Source == lab.HTTP || e.Source == lab.Kubernetes &&
+			slices.Contains([]string{"", "csm.pull-image", "ncn.inspect", "csm.has-resource"}, e.SSH.Command)
+		renewsJoin := e.Source == lab.SSH && strings.HasPrefix(e.Node, "ncn-m") && e.SSH.Command == "csm.renew-join"
+		require.True(t, pulls || renewsJoin || e.Source == lab.HTTP || e.Source == lab.Kubernetes &&
 			(e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
 			"nobody else is touched: %+v", e)
 	}
@@ -262,12 +265,18 @@ func (w wireLog) checkServices(t *testing.T) {
 func (w wireLog) checkPulls(t *testing.T, plan *lifecycle.Plan, inventory []lifecycle.Node) {
 	var facts ncn.Facts
 	require.NoError(t, json.Unmarshal(plan.Facts, &facts))
-	require.Len(t, facts.Images, 3)
-	sum := sha256.Sum256([]byte(ncn.Scripts()["ncn.pull-image"]))
+	var images []string
+	for _, action := range facts.PlatformActions {
+		if action.Name == "nexus-images" {
+			require.NoError(t, json.Unmarshal(action.Facts, &images))
+		}
+	}
+	require.Len(t, images, 3)
+	sum := sha256.Sum256([]byte(csm.Scripts()["csm.pull-image"]))
 	for _, n := range inventory {
 		want := 0
 		if n.Role == lifecycle.Worker && n.Name != w.node.Name {
-			want = len(facts.Images)
+			want = len(images)
 		}
 		require.Equal(t, want, w.countEvents(func(e lab.Event) bool {
 			return e.Source == lab.SSH && e.Node == n.Name && e.SSH.SHA256 == hex.EncodeToString(sum[:]) &&
@@ -380,8 +389,10 @@ func (w wireLog) checkWorld(t *testing.T, before, after lab.Node) {
 
 // checkExecs returns how many bytes of archive the node sent.
 func (w wireLog) checkExecs(t *testing.T) int64 {
+	scripts := ncn.Scripts()
+	maps.Copy(scripts, csm.Scripts())
 	known := map[string]string{}
-	for name, script := range ncn.Scripts() {
+	for name, script := range scripts {
 		sum := sha256.Sum256([]byte(script))
 		known[hex.EncodeToString(sum[:])] = name
 	}
@@ -393,7 +404,7 @@ func (w wireLog) checkExecs(t *testing.T) int64 {
 		}
 		require.Contains(t, known, e.SSH.SHA256, "texts are constants; this one begins with %q", e.SSH.FirstLine)
 		require.Equal(t, known[e.SSH.SHA256], e.SSH.Command)
-		require.True(t, strings.HasPrefix(ncn.Scripts()[e.SSH.Command], e.SSH.FirstLine+"\n"))
+		require.True(t, strings.HasPrefix(scripts[e.SSH.Command], e.SSH.FirstLine+"\n"))
 		if e.SSH.Exit == nil {
 			begun[e.SSH.Command]++
 			continue
@@ -409,7 +420,7 @@ func (w wireLog) checkExecs(t *testing.T) int64 {
 	require.Equal(t, 1, begun["ncn.wipe-start"])
 	require.Equal(t, 1, begun["ncn.backup"])
 	require.Equal(t, 1, begun["ncn.restore"])
-	for _, name := range []string{"ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.checksums", "ncn.validate"} {
+	for _, name := range []string{"ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.checksums", "csm.validate"} {
 		require.NotZero(t, begun[name], name)
 	}
 	return archive
@@ -630,7 +641,7 @@ func TestViolationsUseTheJournal(t *testing.T) {
 
 	other, err := s.NCN.Inventory.Node(t.Context(), "ncn-w002")
 	require.NoError(t, err)
-	require.NoError(t, bss.ArmDiskWipe(t.Context(), s.NCN.BSS, other.XName))
+	require.NoError(t, bss.ArmDiskWipe(t.Context(), s.CSM.BSS, other.XName))
 	require.True(t, fetchNode(t, s, other.Name).Armed)
 	want := fakes.Violation{
 		Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it",
@@ -662,9 +673,10 @@ func TestErasingWithoutBackupIsViolation(t *testing.T) {
 		return string(out.Stdout)
 	}
 	digest := sha256.Sum256([]byte(run("ncn.disks", "")))
+	identity := s.NCN.Platform.IdentityFile
 	lines := []string{
-		"xname " + facts.Node.XName, "uuid " + facts.UUID, "boot " + facts.Boot, "service kubelet.service",
-		"service containerd.service",
+		"xname " + facts.Node.XName, "identity " + identity, "uuid " + facts.UUID, "boot " + facts.Boot,
+		"service kubelet.service", "service containerd.service",
 	}
 	for _, at := range facts.Umounts {
 		lines = append(lines, "umount "+at)
@@ -681,7 +693,7 @@ func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	lines = append(lines, "digest "+hex.EncodeToString(digest[:])) // the last line, as ncn.Wipe writes it
 	require.Equal(t, "started\n", run("ncn.wipe-start", strings.Join(lines, "\n")+"\n", plan.ID, "1"))
 	require.Eventually(t, func() bool {
-		return strings.Contains(run("ncn.wipe-status", "", plan.ID), "\ndone\n")
+		return strings.Contains(run("ncn.wipe-status", "", plan.ID, identity), "\ndone\n")
 	}, time.Minute, 10*time.Millisecond)
 
 	found := fetchViolations(t, s)
@@ -792,7 +804,7 @@ func TestCloseWhileCallsHang(t *testing.T) {
 		ended <- err
 	}()
 	go func() {
-		_, err := s.NCN.BSS.Get(ctx, node.XName)
+		_, err := s.CSM.BSS.Get(ctx, node.XName)
 		ended <- err
 	}()
 	go func() {

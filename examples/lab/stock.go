@@ -51,8 +51,8 @@ func (f *accessInfo) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, er
 	return fakeetcd.ServeTLS(world, config)
 }
 
-// serveStockCSMServices serves the gateway over TLS and S3, creates their Secrets, and locks all
-// nodes.
+// serveStockCSMServices serves the gateway over TLS and S3, creates their Secrets, locks all nodes,
+// and sets up iSCSI.
 func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err error) {
 	if !l.cfg.Stock {
 		return nil
@@ -73,6 +73,7 @@ func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err err
 	}
 	f.stock = s
 	l.cluster.LockManagementNodes()
+	l.enableISCSI()
 	client := f.secrets["token"]
 	return errors.Join(
 		// docs-csm, operations/security_and_authentication/Retrieve_an_Authentication_Token.md
@@ -84,6 +85,20 @@ func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err err
 			"access_key": bucket.user.Username, "secret_key": bucket.user.Password, "http_s3_endpoint": s.s3,
 		}),
 	)
+}
+
+// enableISCSI makes all workers targets, which is the default from CSM 1.6 on (docs-csm,
+// management_nodes_rollout.md). No real site has fewer than three workers.
+func (l *Lab) enableISCSI() {
+	var workers []string
+	for _, n := range l.nodes {
+		if n.Role == lifecycle.Worker {
+			workers = append(workers, n.Name)
+		}
+	}
+	if len(workers) >= 3 && l.cluster.Release() >= fakes.CSM16 {
+		l.cluster.EnableISCSIProjection(workers...)
+	}
 }
 
 // SetSecret creates or replaces a Secret in the lab's Kubernetes, as an administrator does.

@@ -40,7 +40,8 @@ func (c *continueCmd) confirmDecisions(
 	a.printReopening(s)
 	printDecisions(a.stderr, spec)
 	for _, n := range forecast.Nodes {
-		if slices.Contains(spec.Unreachable, n.Node) || slices.Contains(spec.Unreachable, n.XName) {
+		isNamed := slices.Contains(spec.Unreachable, n.Node) || slices.Contains(spec.Unreachable, n.XName)
+		if isNamed || n.ReducesRedundancy {
 			warnOfUnreachableNode(a.stderr, n)
 		}
 	}

@@ -94,16 +94,36 @@ func TestRefusedChoiceOfFilesIsReplaced(t *testing.T) {
 }
 
 func TestBothAnswersToTheRiskForOSDsWork(t *testing.T) {
-	for answer, generation := range map[string]int{"reboot ncn-s002": 1, "--destroy-osds ncn-s002": 2} {
+	for answer, generation := range map[string]int{"power on ncn-s002 --force": 1, "--destroy-osds ncn-s002": 2} {
 		asOperator(t, fakes.CSM12, func(o operator) {
 			o.backUp("ncn-s002")
 			o.kill("ncn-s002")
 			next := o.requireCode(exitRefused, "rebuild ncn-s002 --unreachable ncn-s002")
 			o.requireCode(exitOK, o.findLine(next, answer))
+			time.Sleep(time.Hour) // power on does not wait for the boot
 			o.requireInService("ncn-s002", "mine")
 			require.Equal(o.t, generation, o.Machine("ncn-s002").Generation())
 		})
 	}
+}
+
+func TestConfirmationWarnsOfReducedRedundancy(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.backUp("ncn-s002")
+		o.RunCeph("osd", "out", "6", "7") // three nodes are left
+		time.Sleep(time.Hour)
+		o.kill("ncn-s002")
+		require.NoError(o.t, o.Machine("ncn-s002").ReplaceDisks())
+		const command = "rebuild ncn-s002 --unreachable ncn-s002"
+		code, _, said := o.run(strings.Fields(command + " --confirm ncn-s002")...)
+		require.NotEqual(o.t, exitOK, code)
+		require.Contains(o.t, said, "--destroy-osds")
+
+		_, said = o.expect(exitRefused, command+" --destroy-osds ncn-s002")
+		require.Contains(o.t, said, "Redundancy is reduced")
+		o.requireCode(exitOK, command+" --destroy-osds ncn-s002")
+		o.requireInService("ncn-s002", "mine")
+	})
 }
 
 func TestContinueTakesConsentAfterAConfirmation(t *testing.T) {
@@ -158,10 +178,10 @@ func TestContinueGivesUpOSDs(t *testing.T) {
 func TestContinueTakesAWaiver(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.failJobAt("ncn-w001", "backup", "rebuild ncn-w001")
-		o.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
+		o.addArgoHook()
 		o.requireCode(exitRefused, "continue ncn-w001")
 		o.requireCode(exitRefused, "continue ncn-w001 --waive identify=haste")
-		o.requireCode(exitOK, "continue ncn-w001 --waive iscsi-sessions=ticket-7")
+		o.requireCode(exitOK, "continue ncn-w001 --waive hooks=ticket-7")
 		require.Equal(o.t, 2, o.Machine("ncn-w001").Generation())
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -174,7 +173,7 @@ func (a *app) printReopening(s job.Status) {
 
 // describeImages returns the images that a spec installs.
 func describeImages(spec ncn.Spec) string {
-	describe := func(image *bss.Image, use string) string {
+	describe := func(image *ncn.ImageRef, use string) string {
 		if image == nil {
 			return ""
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 )
@@ -81,6 +82,11 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err := upgrade.Check(); err != nil {
 		return err
 	}
+	if checkSpec := s.NCN.Platform.CheckSpec; checkSpec != nil {
+		if err := checkSpec(upgrade); err != nil {
+			return err
+		}
+	}
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
 	if len(c.Waive) > 0 && len(nodes) > 0 { // only a job knows the names that can be waived
 		spec := ncn.Spec{Op: ncn.OpValidate, Hosts: []string{nodes[0].Name}, Waive: c.Waive}
@@ -95,7 +101,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
 	runChecksConcurrently(ctx, checks, verdictForErrorKind)
 	markChecksOfDownNodes(ctx, s, nodes, checks)
-	if s.NCN.Goss != nil && s.NCN.Credentials != nil {
+	if s.NCN.Platform.Tests != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}
 	gates := []doctorCheck{}
@@ -164,13 +170,13 @@ func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 // failure, because the test of later releases gets the password from Vault by itself.
 func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 	checks := []doctorCheck{{What: "switch password", Field: "secrets", run: func(ctx context.Context) error {
-		return discardValue(s.NCN.Credentials.Credential(ctx, ncn.SwitchAdmin))
+		return discardValue(s.NCN.Credentials.Credential(ctx, csm.SwitchAdmin))
 	}}}
 	runChecksConcurrently(ctx, checks, verdictForErrorKind)
 	c := checks[0]
 	if c.Found == string(lifecycle.NotFound) {
 		c.Found, c.Why = "absent", "in older releases of CSM, a rebuilt worker fails its BGP test without the "+
-			"credential "+ncn.SwitchAdmin
+			"credential "+csm.SwitchAdmin
 	}
 	return c
 }
@@ -247,17 +253,17 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		}
 	}
 	n, worker := s.NCN, slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Worker })
-	add(n.BSS != nil, "boot parameters", gatewayKeys, func(ctx context.Context) error {
-		return discardValue(n.BSS.Get(ctx, bss.Global))
+	add(s.CSM.BSS != nil, "boot parameters", gatewayKeys, func(ctx context.Context) error {
+		return discardValue(s.CSM.BSS.Get(ctx, bss.Global))
 	})
-	add(n.CPS != nil, "projection", gatewayKeys, func(ctx context.Context) error {
-		if _, err := n.CPS.Projectors(ctx); !errors.Is(err, lifecycle.NotFound) {
+	add(s.CSM.CPS != nil, "projection", gatewayKeys, func(ctx context.Context) error {
+		if _, err := s.CSM.CPS.Projectors(ctx); !errors.Is(err, lifecycle.NotFound) {
 			return err
 		}
 		return errAbsent // CPS is not part of CSM
 	})
-	add(n.CFS != nil && worker >= 0, "configuration", gatewayKeys, func(ctx context.Context) error {
-		return discardValue(n.CFS.Component(ctx, nodes[worker].XName))
+	add(s.CSM.CFS != nil && worker >= 0, "configuration", gatewayKeys, func(ctx context.Context) error {
+		return discardValue(s.CSM.CFS.Component(ctx, nodes[worker].XName))
 	})
 	add(s.File.HasKubernetes(), "kubernetes", "kubeconfig", func(ctx context.Context) error {
 		return discardValue(n.Kube.Nodes(ctx))
@@ -328,7 +334,9 @@ func bmcOf(n lifecycle.Node) power.BMC {
 // checkLoginAndXName checks the login, the host key, and that the machine has the xname of the
 // inventory.
 func checkLoginAndXName(ctx context.Context, s *site.Site, n lifecycle.Node) error {
-	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncn.inspect", Script: ncn.Scripts()["ncn.inspect"]})
+	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{
+		Name: "ncn.inspect", Script: ncn.Scripts()["ncn.inspect"], Args: []string{s.NCN.Platform.IdentityFile},
+	})
 	if err == nil && !strings.Contains("\n"+string(out.Stdout), "\nxname "+n.XName+"\n") {
 		return lifecycle.Precondition.Errorf("another machine answers; the inventory has %s here", n.XName)
 	}
@@ -353,8 +361,8 @@ func checkRootAndBootID(ctx context.Context, s *site.Site, n lifecycle.Node) err
 	return err
 }
 
-// listNodeGateChecks returns the same gates for each node. Only a site with BSS boots from the
-// network.
+// listNodeGateChecks returns the same gates for each node. Only a site with an installer can be
+// upgraded.
 func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []doctorCheck) {
 	for _, n := range nodes {
 		h := s.Host(n.Name)
@@ -362,7 +370,7 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 			gates = append(gates, doctorCheck{What: what, Node: n.Name, run: run})
 		}
 		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
-		if s.BSS != nil {
+		if s.Installer != nil {
 			image, all := upgradeOptionsForRole(upgrade, n.Role)
 			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
 			add(gatePrerequisites, func(ctx context.Context) error { return ncn.CheckPrerequisites(ctx, h, all...) })

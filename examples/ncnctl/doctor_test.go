@@ -20,7 +20,7 @@ func (o operator) requireExit(want int, command string) string {
 	o.t.Helper()
 	var out syncBuffer
 	withSite := func(a *app) {
-		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewMemory()}
+		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), CSM: o.CSM(), Journal: journal.NewMemory()}
 	}
 	code := run(o.t.Context(), strings.Fields(command), strings.NewReader(""), &out, &out, noEnv, withSite)
 	require.Equal(o.t, want, code, "ncnctl %s\n%s", command, out.String())
@@ -35,6 +35,13 @@ func (o operator) removeFile(path string, nodes ...string) {
 
 func (o operator) createFile(node, path string) {
 	require.NoError(o.t, o.Machine(node).PutFile(path, fakes.File{Mode: 0o644}))
+}
+
+// addArgoHook makes the check "hooks" refuse the rebuild of a worker.
+func (o operator) addArgoHook() {
+	require.NoError(o.t, o.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{
+		"apiVersion": "cray-nls.hpe.com/v1", "kind": "Hook",
+		"metadata": {"namespace": "argo", "name": "unmount-lustre", "labels": {"before-each": "true"}}}`)}))
 }
 
 func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
@@ -64,16 +71,11 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 			o.EnableDVSProjection("ncn-w001", "ncn-w002")
 			o.createFile("ncn-w003", "/sys/module/dvs/version")
 		}},
-		"sbps-marshal": {node: "ncn-w002", flags: "--waive iscsi-sessions=manual", takeAway: func(o operator) {
+		"sbps-marshal": {node: "ncn-w002", takeAway: func(o operator) {
 			o.EnableISCSIProjection(workers...)
 			o.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
 		}},
-		"iscsi_post_rollout.sh": {node: "ncn-w002", takeAway: func(o operator) { o.EnableISCSIProjection(workers...) }},
-		"unmount-lustre": {node: "ncn-w002", takeAway: func(o operator) {
-			require.NoError(o.t, o.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{
-				"apiVersion": "cray-nls.hpe.com/v1", "kind": "Hook",
-				"metadata": {"namespace": "argo", "name": "unmount-lustre", "labels": {"before-each": "true"}}}`)}))
-		}},
+		"unmount-lustre":   {node: "ncn-w002", takeAway: operator.addArgoHook},
 		"prerequisites.sh": {node: "ncn-w002", flags: image, takeAway: prepare("5.2.54", "1.4.4")},
 		"csm-upgrade.sh":   {node: "ncn-w002", flags: image, takeAway: prepare("6.2.29", "1.6.0")},
 		"EtcdCluster":      {node: "ncn-m002", flags: image, takeAway: prepare("5.2.54", "1.5.2")},
@@ -112,12 +114,28 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 
 func TestWaiverIsShownAndSatisfiesDoctor(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
-		o.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
+		o.addArgoHook()
 		o.requireExit(exitRefused, "rebuild ncn-w001 --confirm ncn-w001")
-		o.requireExit(exitOK, "doctor --waive iscsi-sessions=ticket-7")
+		o.requireExit(exitOK, "doctor --waive hooks=ticket-7")
 		o.requireExit(exitRefused, "doctor --waive identify=haste")
-		preview := o.requireExit(exitOK, "rebuild ncn-w001 --dry-run --waive iscsi-sessions=ticket-7")
+		preview := o.requireExit(exitOK, "rebuild ncn-w001 --dry-run --waive hooks=ticket-7")
 		require.Contains(o.t, preview, "ticket-7")
+		require.Empty(o.t, o.Calls())
+	})
+}
+
+func TestBadImageIsRefusedBeforeAnyEffect(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		for _, command := range []string{
+			"doctor", "rebuild ncn-w001 --confirm ncn-w001", "rebuild ncn-w001 --detach --confirm ncn-w001",
+			"upgrade ncn-w001 --dry-run", "step boot-parameters ncn-w001",
+		} {
+			for image, named := range map[string]string{
+				"elsewhere:1": `"elsewhere"`, "boot-images:latest": `"latest"`, "ncn-images/k8s:a;b": `"a;b"`,
+			} {
+				require.Contains(o.t, o.requireExit(exitRefused, command+" --image "+image), named)
+			}
+		}
 		require.Empty(o.t, o.Calls())
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // hostSelector has the argument and the flags that select nodes.
@@ -67,22 +68,22 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 }
 
 // imageFlag is the value of a flag that names an image as PATH:VERSION.
-type imageFlag struct{ value *bss.Image }
+type imageFlag struct{ value *ncn.ImageRef }
 
 // UnmarshalText reads a name such as ncn-images/k8s:0.1.110, or ncn-images/k8s/0.1.110, which is
 // how "ncnctl nodes" shows it.
 func (i *imageFlag) UnmarshalText(text []byte) error {
 	name := string(text)
 	dir, version := path.Split(name)
-	if shown := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); shown.Check() == nil {
+	if shown := (ncn.ImageRef{Path: strings.TrimSuffix(dir, "/"), Version: version}); bss.Image(shown).Check() == nil {
 		i.value = &shown
 		return nil
 	}
 	at := strings.LastIndexByte(name, ':')
 	if at < 1 || at == len(name)-1 {
-		return fmt.Errorf("%q is not an image: want PATH:VERSION, such as ncn-images/k8s:0.1.110", name)
+		return fmt.Errorf("%q is not an image: want PATH:VERSION, such as boot-images:ID", name)
 	}
-	i.value = &bss.Image{Path: name[:at], Version: name[at+1:]}
+	i.value = &ncn.ImageRef{Path: name[:at], Version: name[at+1:]}
 	return nil
 }
 

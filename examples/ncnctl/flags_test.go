@@ -5,14 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func TestImageFlagTakesTheNamesThatAreShown(t *testing.T) {
 	for _, name := range []string{"ncn-images/k8s:0.1.110", "ncn-images/k8s/0.1.110"} {
 		var flag imageFlag
 		require.NoError(t, flag.UnmarshalText([]byte(name)))
-		require.Equal(t, &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}, flag.value)
+		require.Equal(t, &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}, flag.value)
 	}
 	for _, name := range []string{"", "k8s", "ncn-images/k8s", "ncn-images/k8s/", "ncn-images/k8s:", ":1"} {
 		require.Error(t, new(imageFlag).UnmarshalText([]byte(name)), name)

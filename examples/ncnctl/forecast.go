@@ -55,7 +55,9 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 	if slices.ContainsFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
-	if spec.Force != "" {
+	if spec.Force != "" && spec.Op == ncn.OpPowerOn {
+		printSanitizedLine(w, "WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
+	} else if spec.Force != "" {
 		printSanitizedLine(w,
 			"WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
 	}
@@ -72,6 +74,10 @@ func warnOfUnreachableNode(w io.Writer, n ncn.NodeForecast) {
 		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot replaces its system unseen.", n.Node)
 	case n.Unreachable:
 		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
+	}
+	if n.ReducesRedundancy {
+		printSanitizedLine(w, "  WARNING: Ceph cannot move the data of %s first. Redundancy is reduced until the "+
+			"backfill of its new OSDs ends.", n.Node)
 	}
 	if n.Alive {
 		printSanitizedLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // initStockLab starts a stock lab whose site file is that of "ncnctl init", with the lab's
@@ -49,17 +50,17 @@ func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
 	return out + said
 }
 
-var runsUpgrades = flag.Bool("upgrades", false, "upgrade all nodes of a lab of each release, as make sim does")
+var runsUpgrades = flag.Bool("upgrades", false, "also upgrade the labs of CSM 1.2 and 1.4, as make sim does")
 
 func TestDayOneAtACSMSite(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
 	}
-	if !*runsUpgrades {
-		t.Skip("needs -upgrades")
-	}
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17} {
 		t.Run(string(release), func(t *testing.T) {
+			if isOld := release == fakes.CSM12 || release == fakes.CSM14; isOld && !*runsUpgrades {
+				t.Skip("needs -upgrades")
+			}
 			t.Parallel()
 			l := initStockLab(t, lab.Config{Release: release, Masters: 3, Workers: 3, Storage: 3})
 			requireExit(t, l, exitOK, "doctor", "--write")
@@ -80,8 +81,28 @@ func TestDayOneAtACSMSite(t *testing.T) {
 				assert.Equal(t, "2 disarmed", formatNodeState(n), n.Name)
 			}
 			require.Empty(t, l.Violations())
+
+			ran := listSSHCommands(t, l)
+			require.True(t, ran["csm.validate"], "the lab records the names of CSM's scripts")
+			for _, script := range []string{"csm.release-script", "csm.ceph-monitoring"} {
+				require.Contains(t, csm.Scripts(), script)
+				assert.False(t, ran[script], "%s ran, though the images are of the same release", script)
+			}
 		})
 	}
+}
+
+// listSSHCommands returns the names of the commands that the lab's nodes have run.
+func listSSHCommands(t *testing.T, l *lab.Lab) map[string]bool {
+	events, err := lab.ReadEvents(l.EventsFile())
+	require.NoError(t, err)
+	ran := map[string]bool{}
+	for _, e := range events {
+		if e.Source == lab.SSH {
+			ran[e.SSH.Command] = true
+		}
+	}
+	return ran
 }
 
 // Without a means of access, doctor and a dry run name it, and no node changes.

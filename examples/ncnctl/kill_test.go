@@ -166,7 +166,7 @@ func TestKillAndResume(t *testing.T) {
 func (r *killFixture) killAndResume(at killPoint) {
 	var isValidated atomic.Bool
 	isAtEnd, release := r.holdCalls(func(c fakes.Call) bool {
-		if c.Name == "ncn.validate" {
+		if c.Name == "csm.validate" {
 			isValidated.Store(true)
 		}
 		return c.Op == fakes.BSSGet && isValidated.Load()

@@ -146,7 +146,7 @@ func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
 func TestUpgradeWithoutCSMNamesMaintain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 1}, func(o operator) {
 		_, said := o.expectNoChange(exitRefused, "upgrade --all --dry-run")
-		require.Regexp(o.t, `CSM.*maintain`, said)
+		require.Regexp(o.t, `installer.*maintain`, said)
 		require.Equal(o.t, "maintain --help", nextLine.FindStringSubmatch(said)[1])
 	})
 }

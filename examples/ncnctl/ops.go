@@ -133,7 +133,7 @@ func (*upgradeCmd) Help() string {
 	return "An upgrade rolls out images, after checking their prerequisites. It is not CSM's release upgrade.\n" +
 		"Storage nodes come first, then masters, one at a time. --max-concurrent is for the workers.\n\n" +
 		formatExamples(
-			"upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113",
+			"upgrade --all --image boot-images:ID --storage-image boot-images:ID",
 			"upgrade --all --dry-run --duration 40m",
 		) + stopHelp
 }
@@ -145,7 +145,8 @@ func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 	spec.WorkerImage = c.WorkerImage.value
 	spec.Configuration, spec.StorageConfiguration = c.Configuration, c.StorageConfiguration
 	err := c.submitRollingSpec(ctx, a, spec)
-	if lacksCSM := a.site != nil && a.site.NCN.BSS == nil; lacksCSM && lifecycle.KindOf(err) == lifecycle.Invalid {
+	cannotInstall := a.site != nil && a.site.NCN.Installer == nil
+	if cannotInstall && lifecycle.KindOf(err) == lifecycle.Invalid {
 		return errorWithAdvice("", err, "ncnctl maintain --help")
 	}
 	return err
@@ -181,7 +182,7 @@ type powerCmd struct {
 	Switch string `arg:"" enum:"on,off,cycle" help:"on, off or cycle."`
 	nodeJob
 	actionFlag
-	Force string `placeholder:"REASON" help:"Cut the power at once, although pods run or the cluster needs the node."`
+	Force string `placeholder:"REASON" help:"Cut the power without the gates, or turn on a storage node unseen."`
 }
 
 // Help shows examples.

@@ -18,7 +18,7 @@ import (
 // The library's advice names its own options. These patterns find such advice.
 var (
 	ruleUnmanaged     = regexp.MustCompile(`give namespace (\S+) the rule unmanaged`)
-	missingTransports = regexp.MustCompile(`Site\.\w+( and Site\.\w+)* is nil; set it`)
+	missingTransports = regexp.MustCompile(`(Site|Services)(\.\w+)+( and Site(\.\w+)+)* is nil; set it`)
 )
 
 // replaceOptionNamesWithFlags replaces the names of the library's options with flags and keys of
@@ -26,7 +26,7 @@ var (
 func replaceOptionNamesWithFlags(s string) string {
 	s = strings.NewReplacer(
 		"(option unreachable)", "(--unreachable NODE)", "(option destroyOSDs)", "(--destroy-osds NODE)",
-		"the node (backup)", "the node (--from NODE=BACKUP)",
+		"the node (backup)", "the node (--from NODE=BACKUP)", "(option force)", "(--force REASON)",
 	).Replace(s)
 	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
 	s = strings.ReplaceAll(s, "Site.NetworkFirst", "bmcs.networkFirst in the site file")
@@ -36,13 +36,24 @@ func replaceOptionNamesWithFlags(s string) string {
 	s = strings.ReplaceAll(s, "(Site.ExternalEtcd)", "(datastore: external)")
 	s = strings.ReplaceAll(s, "(Config.KeyFile: FILE.pub)", "(ssh.key: FILE.pub)")
 	s = ruleUnmanaged.ReplaceAllString(s, "give --drain-unmanaged $1 (drain: --unmanaged)")
-	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
-		return "this needs " + strings.NewReplacer(
-			"Site.BSS", "gateway", "Site.Goss", "gateway", "Site.Power", "nodes.NAME.bmc",
-			"Site.Backups", "backups", "Site.Etcd", "etcd", "Site.Credentials", "credentials",
-			"is nil; set it", "in the site file",
-		).Replace(match)
-	})
+	s = strings.ReplaceAll(s, "(Site.Etcd)", "(the key etcd)")
+	return missingTransports.ReplaceAllStringFunc(s, nameMissingKeys)
+}
+
+// nameMissingKeys turns a match of missingTransports into the keys of the site file, each once.
+func nameMissingKeys(match string) string {
+	keyOf := map[string]string{
+		"Site.Installer": "gateway", "Site.Platform.Boot": "gateway", "Site.Platform.EtcdPeers": "gateway",
+		"Site.Platform.Tests": "gateway", "Services.IMS": "gateway", "Site.Power": "nodes.NAME.bmc",
+		"Site.Backups": "backups", "Site.Etcd": "etcd", "Site.Credentials": "credentials",
+	}
+	var keys []string
+	for field := range strings.SplitSeq(strings.TrimSuffix(match, " is nil; set it"), " and ") {
+		if key := cmp.Or(keyOf[field], field); !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	return "this needs " + strings.Join(keys, " and ") + " in the site file"
 }
 
 // translateAndSanitizeLine prepares a text of the library for one line of output. The text may come

@@ -17,7 +17,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/site"
@@ -56,7 +55,7 @@ type detour struct {
 }
 
 var (
-	newImage   = &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+	newImage   = &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 	flashTwo   = []ncn.Use{{Name: "flash", Params: map[string]any{"version": "v2"}}}
 	askToFlash = ncn.WithAction("flash", flashTwo[0].Params)
 )

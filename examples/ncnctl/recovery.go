@@ -121,10 +121,15 @@ func (a *app) suggestRefusalOverrides(err error) (next []string) {
 		return []string{harmless, formatWithConsent(a.args, "--unreachable", silent.Node) + lossRemark}
 	}
 	if risk, ok := errors.AsType[*ncn.OSDRiskError](err); ok {
-		return []string{
-			a.formatNcnctlCommand("reboot", risk.Node) + "   # if both system disks are present: boots from them",
-			formatWithConsent(a.args, "--destroy-osds", risk.Node) + "   # destroys its OSDs, once Ceph can spare them",
+		if !risk.Destroyed {
+			next = append(next, a.formatNcnctlCommand("power", "on", risk.Node, "--force", "disks-checked")+
+				"   # only if its console shows both system disks")
 		}
+		if !risk.IsRestart {
+			next = append(next, formatWithConsent(a.args, "--destroy-osds", risk.Node)+
+				"   # destroys its OSDs, once Ceph can spare them")
+		}
+		return next
 	}
 	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
 	if !ok {

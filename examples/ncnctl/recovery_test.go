@@ -45,7 +45,7 @@ func (o operator) run(args ...string) (code int, out, said string) {
 	var stdout, stderr syncBuffer
 	withSite := func(a *app) {
 		own := *o.site // ncnctl sets the actor
-		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
+		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, CSM: o.CSM(), Journal: own.Journal}
 	}
 	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr, noEnv, withSite)
 	o.t.Logf("$ ncnctl %s\n%s", strings.Join(args, " "), &stderr)
@@ -98,7 +98,8 @@ func (o operator) requireInService(host, text string) {
 var allSteps = flag.Bool("all-steps", false, "fail every step of a rebuild, and not every eighth")
 
 // Each step of a rebuild fails in turn. After the fault, the operator types only the first next:
-// line that changes something.
+// line that changes something. If that line turns the node on, the operator waits for the boot, and
+// types the next line that gives nothing up.
 func TestAdviceBringsTheNodeBack(t *testing.T) {
 	const image = "boot-images:11111111-1111-4111-8111-111111111111"
 	for _, c := range []struct {
@@ -144,6 +145,13 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 						})
 						require.Less(o.t, typed, 2, "commands after the failure")
 						require.NotEmpty(o.t, next)
+						if isOffAndIntact := strings.HasPrefix(next[0], "power on "); isOffAndIntact {
+							o.requireCode(exitOK, next[0])
+							time.Sleep(time.Hour)
+							next = slices.DeleteFunc(next[1:], func(line string) bool {
+								return strings.Contains(line, "--unreachable")
+							})
+						}
 						code, next = o.runCommand(next[0])
 					}
 					o.requireInService(c.host, want)
@@ -179,6 +187,12 @@ func TestRecoveryGuide(t *testing.T) {
 		},
 		"backups rebuild rebuild": func(o operator) string { die(o, "ncn-m002"); return "ncn-m002" },
 		"rebuild":                 func(o operator) string { die(o, "ncn-s002"); return "ncn-s002" },
+		"power": func(o operator) string {
+			o.kill("ncn-s002")
+			next := o.requireCode(exitRefused, "power on ncn-s002")
+			require.Regexp(o.t, `^power on ncn-s002 --force `, next[0])
+			return "ncn-s002"
+		},
 		"rollback": func(o operator) string {
 			o.BreakBootImage(badImage)
 			_, next := o.runCommand("rebuild ncn-w002 --image ncn-images/k8s:0.1.110")
@@ -221,6 +235,9 @@ func TestRecoveryGuide(t *testing.T) {
 					if code, _ := o.runCommand(command); !strings.HasPrefix(command, "show ") {
 						require.Equal(o.t, exitOK, code, command)
 					}
+				}
+				if name == "power" { // power on does not wait for the boot
+					time.Sleep(time.Hour)
 				}
 				o.requireInService(host, "mine")
 			})

@@ -154,10 +154,6 @@ func (a *app) printJob(s job.Status) {
 		printFieldIfSet(a.stdout, "Halted", s.Halted)
 	}
 	printFieldIfSet(a.stdout, "No new host starts", s.WaitReason)
-	isPost := func(host string) bool { return host == ncn.PostStorage || host == ncn.PostKubernetes }
-	if s.Operation == string(ncn.OpUpgrade) && !slices.ContainsFunc(jobHostNames(s), isPost) {
-		printFieldIfSet(a.stdout, "Post-upgrade", "not part of this job, because other nodes run another image")
-	}
 	fmt.Fprintln(a.stdout)
 	rows := [][]string{{"HOST", "STATE", "TRIES", "STEPS", "TIME", "WHAT"}}
 	for _, h := range s.Hosts {
@@ -206,9 +202,11 @@ func jobHostNames(s job.Status) (names []string) {
 	return names
 }
 
-// jobNodeNames is jobHostNames without the phases that run once for the job.
+// jobNodeNames is jobHostNames without the post-upgrades, and the phases that run once for the job.
 func jobNodeNames(s job.Status) []string {
-	return slices.DeleteFunc(jobHostNames(s), rollout.IsJobPhase)
+	return slices.DeleteFunc(jobHostNames(s), func(host string) bool {
+		return rollout.IsJobPhase(host) || host == ncn.PostStorage || host == ncn.PostKubernetes
+	})
 }
 
 func countHostsInState(s job.Status, state job.HostState) (n int) {

@@ -95,7 +95,11 @@ func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview
 		if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isLeftOut); len(inJob) < len(r.hosts) {
 			count = fmt.Sprintf("%d of %d", len(inJob), len(r.hosts))
 		}
-		printSanitizedLine(w, "%s nodes; order: %s", count, joinFirstNames(hosts))
+		noun := "nodes"
+		if len(r.hosts) == 1 { // and its post-upgrade
+			noun = "node"
+		}
+		printSanitizedLine(w, "%s %s; order: %s", count, noun, joinFirstNames(hosts))
 	}
 	if len(hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
 		printFieldIfSet(w, "Policy", describePolicy(preview.Policy, len(hosts)))

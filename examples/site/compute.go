@@ -129,7 +129,7 @@ func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 		}
 	}
 	if len(c.Images) > 0 {
-		cfg.BSS = s.NCN.BSS
+		cfg.BSS = s.CSM.BSS
 	}
 	if len(c.Images) == 0 && c.Image == "" && !strings.Contains(c.Reboot, "IMAGE") {
 		return imagelessBoot{direct.New(cfg)}

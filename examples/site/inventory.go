@@ -37,8 +37,6 @@ func (f *File) validateInventorySettings(wrong *fieldErrors) {
 			wrong.add("nodes names %q: want a DNS name in lower case", name)
 		case n.Role != "" && f.Gateway != "":
 			wrong.add("nodes.%s.role is set, but the gateway lists the roles: remove role", name)
-		case n.Goss != "" && f.Gateway == "":
-			wrong.add("nodes.%s.goss needs a gateway: use checks instead", name)
 		case n.Role == "" && f.Inventory != FromFile:
 		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker:
 			wrong.add("nodes.%s.role is %q: want master or worker", name, n.Role)

@@ -19,11 +19,11 @@ import (
 const DefaultKeep = 90 * 24 * time.Hour
 
 // NewJobService returns the jobs of a site: operations on its nodes, maintenance sessions, and
-// upgrades of compute nodes if compute has a WLM. Sessions get the workflow reboot, and with BSS
-// also rebuild.
+// upgrades of compute nodes if compute has a WLM. Sessions get the workflow reboot, and with an
+// installer also rebuild.
 func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *job.Service {
 	workflows := map[string]ncn.Spec{"reboot": {Op: ncn.OpReboot}}
-	if n.BSS != nil {
+	if n.Installer != nil {
 		workflows["rebuild"] = ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole}
 	}
 	maps.Copy(workflows, sessions.Workflows)

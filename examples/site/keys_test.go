@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -150,7 +151,7 @@ scsd: false
 vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 	s := loadWith(t, l, keys)
 	require.NoError(t, readPowerState(t, s))
-	_, err := s.NCN.BSS.Get(ctx, bss.Global)
+	_, err := s.CSM.BSS.Get(ctx, bss.Global)
 	require.NoError(t, err)
 	members, err := s.Compute.Groups.Members(ctx, "nodes-to-upgrade")
 	require.NoError(t, err)
@@ -292,6 +293,21 @@ checks:
 	require.Equal(t, worker+"\n", string(text))
 	_, err = l.Cluster().Machine(worker).ReadFile("/etc/stamped")
 	require.NoError(t, err)
+}
+
+func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
+	l := startLabWith(t, lab.Config{Masters: 3})
+	note := func(name, place string) string {
+		const entry = "  - {name: %s, %s: %[1]s, applies: always, host: ncn-m002, run: 'echo %[1]s >>/etc/seen'}\n"
+		return fmt.Sprintf(entry, name, place)
+	}
+	s := loadWith(t, l, "actions:\n"+note("drained", "phase")+note("restored", "phase")+note("booted", "phase")+
+		note("upgraded", "phase")+"checks:\n"+note("planning", "before")+note("shutdown", "before"))
+	require.NoError(t, ncn.Upgrade(t.Context(), s.NCN, []string{worker}))
+	text, err := l.Cluster().Machine("ncn-m002").ReadFile("/etc/seen")
+	require.NoError(t, err)
+	require.Equal(t, []string{"planning", "shutdown", "drained", "restored", "booted", "upgraded"},
+		slices.Compact(strings.Fields(string(text))))
 }
 
 func TestTimeoutsReachTheLibrary(t *testing.T) {

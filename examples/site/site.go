@@ -26,7 +26,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup/s3store"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
@@ -100,7 +99,6 @@ type Node struct {
 	Role lifecycle.Role `json:"role,omitempty"` // master or worker; not with gateway
 	Addr string         `json:"addr,omitempty"` // for SSH
 	BMC  string         `json:"bmc,omitempty"`
-	Goss string         `json:"goss,omitempty"` // base URL of all its health checks
 }
 
 // Duration is a time.Duration written as "300ms".
@@ -122,6 +120,7 @@ func (d *Duration) UnmarshalText(text []byte) (err error) {
 type Site struct {
 	File    File
 	NCN     *ncn.Site
+	CSM     csm.Services // behind the gateway; zero without one
 	Compute crus.Session // transports for upgrades of compute nodes
 	Journal lifecycle.Journal
 	S3      *s3store.Store // nil unless backups are kept in a bucket
@@ -321,23 +320,19 @@ func (f File) buildSite() (*Site, error) {
 	return s, nil
 }
 
-// configureCrayClients makes the transports that go through the gateway.
+// configureCrayClients makes the transports that go through the gateway, and sets the platform.
 func (s *Site) configureCrayClients() {
 	f, tokens := s.File, s.tokens
 	nodes := map[string]csm.Override{}
 	for name, n := range f.Nodes {
-		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC, Goss: n.Goss}
+		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC}
 	}
-	services := csm.Config{
+	gateway := csm.Config{
 		Gateway: f.Gateway, HTTP: s.HTTP, Tokens: tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials,
 	}
-	s.NCN.Inventory = csm.NewInventory(services)
-	s.NCN.Power = s.withHSMLockGuard(s.NCN.Power, csm.NewLocks(services))
-	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", HTTP: s.HTTP, Tokens: tokens})
-	s.NCN.CFS = csm.NewCFS(services)
-	s.NCN.CPS = csm.NewCPS(services)
-	s.NCN.IMS = csm.NewIMS(services)
-	s.NCN.Goss = csm.NewGoss(services)
+	s.NCN.Power = s.withHSMLockGuard(s.NCN.Power, csm.NewLocks(gateway))
+	s.CSM = csm.NewServices(gateway)
+	csm.Configure(s.NCN, s.CSM)
 }
 
 // Close closes the connections of the site.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // routeCFS serves the components of config-framework-service, in versions 2 and 3 of its API.
@@ -122,9 +122,9 @@ func (s *server) handleGetCFSConfiguration(w http.ResponseWriter, r *http.Reques
 
 // cfsComponentJSON returns a component in the form of an API version. Version 2 always has the
 // applied layers, version 3 only on request.
-func cfsComponentJSON(version int, xname string, comp services.Component, details bool) map[string]any {
+func cfsComponentJSON(version int, xname string, comp csm.Component, details bool) map[string]any {
 	layers := []any{}
-	if comp.Status == services.FullyConfigured {
+	if comp.Status == csm.FullyConfigured {
 		layers = append(layers, cfsLayerJSON(version))
 	}
 	if version == 2 {
@@ -202,7 +202,7 @@ func parseCFSFilter(q url.Values, version int) (f cfsFilter, title, detail strin
 	return f, "", ""
 }
 
-func (f cfsFilter) matchesComponent(xname string, comp services.Component) bool {
+func (f cfsFilter) matchesComponent(xname string, comp csm.Component) bool {
 	return xname > f.after && !f.tags &&
 		(len(f.ids) == 0 || slices.Contains(f.ids, xname)) &&
 		(len(f.status) == 0 || slices.Contains(f.status, string(comp.Status))) &&

@@ -19,7 +19,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 const xname, desired = "x3000c0s2b0n0", "management-23.11" // of ncn-w001 in a cluster with one master
@@ -27,15 +26,15 @@ const xname, desired = "x3000c0s2b0n0", "management-23.11" // of ncn-w001 in a c
 // TestConfigurationConforms runs one scenario against the in-memory fake, and against the HTTP
 // client with both API versions.
 func TestConfigurationConforms(t *testing.T) {
-	type face func(t *testing.T, w *fakes.Cluster) services.Configuration
+	type face func(t *testing.T, w *fakes.Cluster) csm.Configuration
 	wire := func(version int) face {
-		return func(t *testing.T, w *fakes.Cluster) services.Configuration {
+		return func(t *testing.T, w *fakes.Cluster) csm.Configuration {
 			server := startTestServer(t, fakehttp.Config{Cluster: w})
 			return csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: version})
 		}
 	}
 	for name, face := range map[string]face{
-		"face 1":        func(_ *testing.T, w *fakes.Cluster) services.Configuration { return w.CFS() },
+		"face 1":        func(_ *testing.T, w *fakes.Cluster) csm.Configuration { return w.CFS() },
 		"v2":            wire(2),
 		"v3":            wire(3),
 		"asked":         wire(0),
@@ -49,11 +48,11 @@ func TestConfigurationConforms(t *testing.T) {
 			}
 			w := fakes.NewCluster(t, layout)
 			cfs := face(t, w)
-			for _, want := range []services.Component{
-				{Status: services.FullyConfigured, Enabled: true, Desired: desired}, // in the beginning
-				{Status: services.Configuring, Enabled: true, Desired: "a b/ü\"", Errors: 1},
-				{Status: services.FailedConfig, Enabled: false, Desired: desired, Errors: 3},
-				{Status: services.Unconfigured, Enabled: true},
+			for _, want := range []csm.Component{
+				{Status: csm.FullyConfigured, Enabled: true, Desired: desired}, // in the beginning
+				{Status: csm.Configuring, Enabled: true, Desired: "a b/ü\"", Errors: 1},
+				{Status: csm.FailedConfig, Enabled: false, Desired: desired, Errors: 3},
+				{Status: csm.Unconfigured, Enabled: true},
 			} {
 				if want.Desired != desired || want.Errors > 0 {
 					w.SetCFSComponent(xname, want)
@@ -115,10 +114,10 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 // TestCFSBodies checks the response bodies against the API document (api/openapi.yaml).
 func TestCFSBodies(t *testing.T) {
 	w := fakes.New(fakes.Layout{Masters: 1, Workers: 3, Release: fakes.CSM16})
-	w.SetCFSComponent("x3000c0s3b0n0", services.Component{
-		Status: services.Configuring, Enabled: true, Desired: "other", Errors: 1,
+	w.SetCFSComponent("x3000c0s3b0n0", csm.Component{
+		Status: csm.Configuring, Enabled: true, Desired: "other", Errors: 1,
 	})
-	w.SetCFSComponent("x3000c0s4b0n0", services.Component{Status: services.FailedConfig, Desired: desired, Errors: 3})
+	w.SetCFSComponent("x3000c0s4b0n0", csm.Component{Status: csm.FailedConfig, Desired: desired, Errors: 3})
 	h := fakehttp.New(fakehttp.Config{Cluster: w})
 	pending2 := `{"id":"x3000c0s3b0n0","configurationStatus":"pending","desiredConfig":"other","enabled":true,"errorCount":1,"state":[],"tags":{}}`
 	pending3 := `{"id":"x3000c0s3b0n0","configuration_status":"pending","desired_config":"other","enabled":true,"error_count":1,"tags":{}}`

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // routeCPS serves the deployment of the Content Projection Service: listing and starting pods
@@ -63,7 +63,7 @@ func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) 
 	writeCFSResponse(w, http.StatusOK, answer)
 }
 
-func cpsContainerStatuses(host services.Projector) []any {
+func cpsContainerStatuses(host csm.Projector) []any {
 	list := []any{}
 	if host.Pod == fakes.NoPod {
 		return list

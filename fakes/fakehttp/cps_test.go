@@ -15,7 +15,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // handlerTransport calls a handler directly, without sockets, so that the synctest clock can
@@ -33,9 +32,9 @@ func (s handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestProjectionConforms runs one scenario against the in-memory fake and the HTTP client.
 func TestProjectionConforms(t *testing.T) {
-	for name, face := range map[string]func(w *fakes.Cluster) services.Projection{
-		"face 1": func(w *fakes.Cluster) services.Projection { return w.CPS() },
-		"wire": func(w *fakes.Cluster) services.Projection {
+	for name, face := range map[string]func(w *fakes.Cluster) csm.Projection{
+		"face 1": func(w *fakes.Cluster) csm.Projection { return w.CPS() },
+		"wire": func(w *fakes.Cluster) csm.Projection {
 			return csm.NewCPS(csm.Config{
 				Gateway: "http://gw.test",
 				HTTP:    &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}},

@@ -39,9 +39,10 @@
 // Not simulated: HSM notifications (/boot/v1/scn is accepted and ignored), the architecture entries
 // of unknown hosts' discovery, Spire's join tokens (the variable stays in the command line),
 // signatures that an object store would accept, Keycloak's own keys (tokens are opaque), SLS's
-// networks, and changes in CFS. CFS follows its API document and source, CPS only its document, and
-// HSM, BOS and SCSD their source. HSM has only compute nodes, groups and locks, which are selected
-// by component IDs. Use [fakes.Cluster.ReserveBMC] for reservations. SCSD requires a list of BMCs.
+// networks, and sessions of CFS. CFS follows its API document and source, CPS only its document,
+// and HSM, BOS and SCSD their source. HSM has only compute and application nodes, groups and locks,
+// which are selected by component IDs. Use [fakes.Cluster.ReserveBMC] for reservations. SCSD
+// requires a list of BMCs.
 // Vault has one key-value store, version 1, and accepts one service account.
 //
 // See also: package fakes for the cluster, and package bss for a client.

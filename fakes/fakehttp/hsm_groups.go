@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
 // routeHSMGroups serves groups and their members, and the NIDs of compute nodes (Cray-HPE/hms-smd,
@@ -14,7 +15,7 @@ func (s *server) routeHSMGroups(mux *http.ServeMux) {
 	mux.HandleFunc("GET /hsm/v2/groups/{label}/members", s.handleListGroupMembers)
 	mux.HandleFunc("POST /hsm/v2/groups/{label}/members", s.handleAddGroupMember)
 	mux.HandleFunc("DELETE /hsm/v2/groups/{label}/members/{xname}", s.handleRemoveGroupMember)
-	mux.HandleFunc("GET /hsm/v2/State/Components", s.handleListComputeNodes)
+	mux.HandleFunc("GET /hsm/v2/State/Components", s.handleListManagedNodes)
 }
 
 // writeGroupError answers with an error in the form of the service.
@@ -95,17 +96,27 @@ func (s *server) handleRemoveGroupMember(w http.ResponseWriter, r *http.Request)
 	writeJSON(w, map[string]string{"code": "0", "message": "deleted 1 entry"})
 }
 
-// handleListComputeNodes lists the compute nodes.
-func (s *server) handleListComputeNodes(w http.ResponseWriter, _ *http.Request) {
+// handleListManagedNodes lists the compute and application nodes, and ignores filters.
+func (s *server) handleListManagedNodes(w http.ResponseWriter, r *http.Request) {
 	type component struct {
-		ID   string
-		Type string
-		Role string
-		NID  int
+		ID, Type, Role, State string
+		NID                   int
+	}
+	nodes, err := s.Cluster.ManagedNodes(r.Context())
+	if err != nil {
+		writeInjectedFault(w, err)
+		return
 	}
 	all := []component{}
-	for i, xname := range s.Cluster.Compute().Nodes() {
-		all = append(all, component{xname, "Node", "Compute", i + 1})
+	for i, n := range nodes {
+		c := component{ID: n.XName, Type: "Node", Role: "Compute", State: "Off", NID: i + 1}
+		if n.XName == fakes.ApplicationNode {
+			c.Role = "Application"
+		}
+		if n.Ready {
+			c.State = "Ready"
+		}
+		all = append(all, c)
 	}
 	writeJSON(w, map[string]any{"Components": all})
 }

@@ -100,7 +100,6 @@ func New(cfg Config) http.Handler {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc(TokenPath, s.handleTokenRequest)
-	routeGoss(mux, cfg.Cluster)
 	if cfg.Bare {
 		s.routeBSS(mux)
 		s.routeSLS(mux)

@@ -27,6 +27,12 @@ func runCurl(c *invocation) int {
 
 // runKubectl lists secrets through the master's own API server.
 func runKubectl(c *invocation) int {
+	if strings.HasSuffix(c.args[len(c.args)-1], "/secrets/kubeadm-certs") {
+		if _, err := c.sh.m.Stat("/etc/cray/kubernetes/kubeadm-certs"); err != nil { // stands for the Secret
+			return c.failWithMessage(1, `Error from server (NotFound): secrets "kubeadm-certs" not found`)
+		}
+		return 0
+	}
 	if !slices.Contains(c.args, "https://127.0.0.1:6443") || !strings.HasSuffix(c.args[len(c.args)-1], "/secrets") {
 		return c.failUnsupportedArgs()
 	}

@@ -102,6 +102,10 @@ func lookupCommand(name string) func(*invocation) int {
 			_, list, _ := strings.Cut(strings.Join(c.args, " "), "--nodelist=")
 			return c.sh.m.Squeue(list, c.out, c.err)
 		}
+	case "pdsh":
+		return runPdsh
+	case "iscsiadm":
+		return func(c *invocation) int { return c.sh.m.Iscsiadm(c.args, c.err) }
 	case "systemctl":
 		return runSystemctl
 	case "setsid":

@@ -29,12 +29,14 @@ type commandResult struct {
 	Status         int
 }
 
-// runNamedCommand runs a command of package ncn with the given Runner.
+const identityFile = "/etc/cray/xname"
+
+// runNamedCommand runs a command of package ncn or csm with the given Runner.
 func runNamedCommand(
 	t *testing.T, r lifecycle.Runner, node lifecycle.Node, name string, stdin string, args ...string,
 ) commandResult {
 	t.Helper()
-	cmd := lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args}
+	cmd := lifecycle.Command{Name: name, Script: allScripts()[name], Args: args}
 	if stdin != "" {
 		cmd.Stdin = strings.NewReader(stdin)
 	}
@@ -71,6 +73,8 @@ func TestReadersAgree(t *testing.T) {
 		args []string
 	}{
 		{"ncn.inspect", nil},
+		{"ncn.inspect", []string{identityFile}},
+		{"csm.cmdline", nil},
 		{"ncn.disks", nil},
 		{
 			"ncn.checksums", withCountPrefix("root/.ssh/id_rsa", "no/such/file", "root/.ssh/with space",
@@ -80,7 +84,7 @@ func TestReadersAgree(t *testing.T) {
 		{"ncn.backup", withCountPrefix("root/.ssh", "etc/absent", "etc/cray/xname", "root/empty")},
 		{"ncn.backup", withCountPrefix("root/.ssh/link", "root/.ssh/with space")},
 		{"ncn.backup", withCountPrefix("etc/absent; rm -rf /", "-rf", "--to-command=reboot")},
-		{"ncn.wipe-status", []string{"run-1"}},
+		{"ncn.wipe-status", []string{"run-1", identityFile}},
 	}
 	for _, tt := range tests {
 		for _, node := range []string{"ncn-w001", "ncn-s001"} {
@@ -185,17 +189,20 @@ func (w wipeFixture) defaultInput(t *testing.T) map[string][]string {
 	require.NoError(t, err)
 	return map[string][]string{
 		"xname": {w.workerMachine().XName()}, "uuid": {strings.TrimSpace(string(uuid))},
-		"boot":    {w.workerMachine().BootID()},
-		"digest":  {fmt.Sprintf("%x", sha256.Sum256([]byte(disks.Stdout)))},
-		"service": {"kubelet.service", "containerd.service"},
-		"umount":  {"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd"},
-		"disk":    {"/dev/sdc"},
+		"identity": {identityFile},
+		"boot":     {w.workerMachine().BootID()},
+		"digest":   {fmt.Sprintf("%x", sha256.Sum256([]byte(disks.Stdout)))},
+		"service":  {"kubelet.service", "containerd.service"},
+		"umount":   {"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd"},
+		"disk":     {"/dev/sdc"},
 	}
 }
 
 func formatWipeInput(input map[string][]string) string {
 	var b strings.Builder
-	for _, tag := range []string{"xname", "uuid", "boot", "digest", "service", "umount", "group", "array", "disk"} {
+	for _, tag := range []string{
+		"identity", "xname", "uuid", "boot", "digest", "service", "umount", "group", "array", "disk",
+	} {
 		for _, value := range input[tag] {
 			fmt.Fprintf(&b, "%s %s\n", tag, value)
 		}
@@ -216,7 +223,7 @@ func (w wipeFixture) waitForWipeStatus(t *testing.T) string {
 	last := ""
 	var wrong []string
 	require.Eventually(t, func() bool {
-		a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-status", "", "run-1")
+		a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-status", "", "run-1", identityFile)
 		last = a.Stdout
 		ended, alive := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last),
 			strings.Contains(last, "alive\n")
@@ -399,7 +406,7 @@ func TestMasterScripts(t *testing.T) {
 	uuid, err := m.ReadFile("/sys/class/dmi/id/product_uuid")
 	require.NoError(t, err)
 	a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-m002"), "ncn.etcd-restart", "", m.XName(),
-		strings.TrimSpace(string(uuid)), m.BootID(), "run-1")
+		strings.TrimSpace(string(uuid)), m.BootID(), "run-1", identityFile)
 	require.Equal(t, commandResult{}, a)
 	members, err = l.world.Etcd().Members(t.Context())
 	require.NoError(t, err)
@@ -409,6 +416,34 @@ func TestMasterScripts(t *testing.T) {
 	unit, err := m.ReadFile("/etc/systemd/system/etcd.service")
 	require.NoError(t, err)
 	require.Contains(t, string(unit), "--initial-cluster-state existing\n")
+}
+
+// TestJoinScriptsAgree renews the join command in memory and over SSH. Only the first master can.
+func TestJoinScriptsAgree(t *testing.T) {
+	l := newSSHFixture(t, fakes.Layout{Masters: 2})
+	statuses := map[int]bool{}
+	for _, name := range []string{"ncn-m001", "ncn-m002"} {
+		run := func(r lifecycle.Runner, script string, args ...string) commandResult {
+			return runNamedCommand(t, r, l.lookupNode(t, name), script, "", args...)
+		}
+		native := run(l.world.Exec(), "csm.renew-join")
+		require.Empty(t, cmp.Diff(native, run(l.exec, "csm.renew-join")))
+		statuses[native.Status] = true
+		require.Equal(t, run(l.world.Exec(), "csm.has-resource", "kubeadm-certs").Stdout,
+			run(l.exec, "csm.has-resource", "kubeadm-certs").Stdout)
+	}
+	require.Equal(t, map[int]bool{0: true, 66: true}, statuses)
+
+	first, machine := l.lookupNode(t, "ncn-m001"), l.world.Machine("ncn-m001")
+	for _, r := range []lifecycle.Runner{l.world.Exec(), l.exec} {
+		require.NoError(t, machine.Remove("/etc/cray/kubernetes/kubeadm.yaml"))
+		require.NoError(t, machine.Remove("/etc/cray/kubernetes/kubeadm-certs"))
+		require.Equal(t, commandResult{}, runNamedCommand(t, r, first, "csm.renew-join", ""))
+		require.Equal(t, "no\n", runNamedCommand(t, r, first, "csm.has-resource", "", "kubeadm-certs").Stdout)
+		require.Equal(t, commandResult{}, runNamedCommand(t, r, first, "csm.promote", ""))
+		require.Equal(t, "yes\n", runNamedCommand(t, r, first, "csm.has-resource", "", "kubeadm-certs").Stdout)
+		require.Equal(t, "uploaded\n", runNamedCommand(t, r, first, "csm.renew-join", "").Stdout)
+	}
 }
 
 // TestStorageScripts rebuilds a storage node with the real scripts: its system is replaced, and its
@@ -432,7 +467,7 @@ func TestStorageScripts(t *testing.T) {
 	require.Equal(t, before, m.ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
 		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
-			Name: "ncn.has-resource", Script: ncn.Scripts()["ncn.has-resource"], Args: []string{what},
+			Name: "csm.has-resource", Script: allScripts()["csm.has-resource"], Args: []string{what},
 			HostKeys: []string{m.PublicHostKey()},
 		})
 		require.NoError(t, err)

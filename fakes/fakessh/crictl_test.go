@@ -10,7 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 func TestCrictl(t *testing.T) {
@@ -87,10 +87,10 @@ func exitStatusOf(t *testing.T, err error) int {
 func TestPullsAgree(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	l.world.FailImagePull("registry.local/absent:1")
-	const name = "ncn.pull-image"
+	const name = "csm.pull-image"
 	pull := func(r lifecycle.Runner, node, image string) commandResult {
 		res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node),
-			lifecycle.Command{Name: name, Script: services.PullImageScript(), Args: []string{image}})
+			lifecycle.Command{Name: name, Script: csm.Scripts()[name], Args: []string{image}})
 		return commandResult{
 			Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err),
 			Status: exitStatusOf(t, err),

@@ -31,6 +31,7 @@
 //     this package, so that changes of the scripts are noticed.
 //   - crictl pulls at once. Registries have all images, except those of
 //     [fakes.Cluster.FailImagePull]. The sizes of images are generated.
+//   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
 //   - goss runs the suites of [fakes.Machine.RunGoss]; rpm has one version of a package, and does
 //     not unpack packages.
 //   - tar does not pad archives to 10 KiB. wipefs prints only the first copy of a signature, and no

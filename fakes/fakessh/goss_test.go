@@ -3,6 +3,7 @@ package fakessh_test
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -12,23 +13,22 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// runNCNScript runs a script of package ncn on a node with the given Runner.
+// runNCNScript runs a script of package ncn or csm on a node with the given Runner.
 func (l *sshFixture) runNCNScript(
 	t *testing.T, r lifecycle.Runner, node, name string, stdin []byte, args ...string,
 ) commandResult {
 	t.Helper()
 	res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node),
-		lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args, Stdin: bytes.NewReader(stdin)})
+		lifecycle.Command{Name: name, Script: allScripts()[name], Args: args, Stdin: bytes.NewReader(stdin)})
 	return commandResult{
 		Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err),
 		Status: exitStatusOf(t, err),
 	}
 }
 
-// TestValidateAgrees runs the script of the upgrade suites in memory and over SSH, with a real
+// TestValidateAgrees runs the script of the suites in memory and over SSH, with a real
 // shell's quoting.
 func TestValidateAgrees(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
@@ -37,15 +37,19 @@ func TestValidateAgrees(t *testing.T) {
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
 		l.world.FailGossTest(node, "static-routes")
 	}
-	tests := func(a commandResult) []ncn.Test {
-		got, err := ncn.ParseGoss([]byte(a.Stdout))
-		require.NoError(t, err, a.Stdout)
-		return got.Tests
+	type result struct {
+		Title      string
+		Successful bool
+	}
+	tests := func(a commandResult) []result {
+		var got struct{ Results []result }
+		require.NoError(t, json.Unmarshal([]byte(a.Stdout), &got), a.Stdout)
+		return got.Results
 	}
 	for _, line := range []string{password + "\n", "\n", "", "another\n"} {
-		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", []byte(line),
+		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "csm.validate", []byte(line),
 			"ncn-upgrade-tests-worker")
-		wire := l.runNCNScript(t, l.exec, "ncn-w002", "ncn.validate", []byte(line), "ncn-upgrade-tests-worker")
+		wire := l.runNCNScript(t, l.exec, "ncn-w002", "csm.validate", []byte(line), "ncn-upgrade-tests-worker")
 		require.Zero(t, wire.Status, "tests that fail are no failure of the script: %s", wire.Stderr)
 		require.Empty(t, cmp.Diff(tests(native), tests(wire)))
 		want := 2
@@ -54,7 +58,7 @@ func TestValidateAgrees(t *testing.T) {
 		}
 		failed := 0
 		for _, test := range tests(wire) {
-			if test.Failed() {
+			if !test.Successful {
 				failed++
 			}
 		}
@@ -62,13 +66,11 @@ func TestValidateAgrees(t *testing.T) {
 		native.Stdout, wire.Stdout = "", ""
 		require.Empty(t, cmp.Diff(native, wire))
 	}
-	for _, suite := range []string{"ncn-upgrade-tests-master", "absent"} {
-		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", nil, suite)
-		require.Equal(t, 69, native.Status)
-		require.Empty(t, cmp.Diff(native, l.runNCNScript(t, l.exec, "ncn-w002", "ncn.validate", nil, suite)))
-	}
+	native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "csm.validate", nil, "absent")
+	require.Equal(t, 66, native.Status)
+	require.Empty(t, cmp.Diff(native, l.runNCNScript(t, l.exec, "ncn-w002", "csm.validate", nil, "absent")))
 	for _, suite := range []string{"", "-g", "../../etc/passwd", "a b", "$(reboot)", "*"} {
-		require.Equal(t, 64, l.runNCNScript(t, l.exec, "ncn-w002", "ncn.validate", nil, suite).Status, suite)
+		require.Equal(t, 64, l.runNCNScript(t, l.exec, "ncn-w002", "csm.validate", nil, suite).Status, suite)
 	}
 }
 
@@ -83,20 +85,20 @@ func TestDocsAgree(t *testing.T) {
 		require.Empty(t, cmp.Diff(native, l.runNCNScript(t, l.exec, "ncn-w002", name, stdin, args...)))
 		return native
 	}
-	look := func() string { return both("ncn.docs-status", nil, "docs-csm", nevra).Stdout }
+	look := func() string { return both("csm.docs-status", nil, "docs-csm", nevra).Stdout }
 	require.Equal(t, "absent\n", look())
-	require.Equal(t, 65, both("ncn.docs", rpm[:len(rpm)-1], "docs-csm", nevra, sum).Status, "cut on the way")
+	require.Equal(t, 65, both("csm.docs", rpm[:len(rpm)-1], "docs-csm", nevra, sum).Status, "cut on the way")
 	other := []byte("no package")
-	require.Equal(t, 75, both("ncn.docs", other, "docs-csm", nevra, fmt.Sprintf("%x", sha256.Sum256(other))).Status)
+	require.Equal(t, 75, both("csm.docs", other, "docs-csm", nevra, fmt.Sprintf("%x", sha256.Sum256(other))).Status)
 	require.Equal(t, "absent\n", look())
 
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
 		l.world.LockRPMDatabase(node, 0)
 	}
-	require.Equal(t, "installed\n", both("ncn.docs", rpm, "docs-csm", nevra, sum).Stdout)
+	require.Equal(t, "installed\n", both("csm.docs", rpm, "docs-csm", nevra, sum).Stdout)
 	require.Equal(t, "installed\n", look())
-	require.Equal(t, "absent\n", both("ncn.docs-status", nil, "docs-csm", "docs-csm-1.5.13-1.noarch").Stdout)
-	require.Equal(t, 65, both("ncn.docs", rpm, "docs-csm", "docs-csm-1.5.13-1.noarch", sum).Status,
+	require.Equal(t, "absent\n", both("csm.docs-status", nil, "docs-csm", "docs-csm-1.5.13-1.noarch").Stdout)
+	require.Equal(t, 65, both("csm.docs", rpm, "docs-csm", "docs-csm-1.5.13-1.noarch", sum).Status,
 		"another version than it was said to be")
 	for _, file := range l.world.Machine("ncn-w002").ListPathsUnder("/run/lifecycle/docs") {
 		require.Equal(t, "/run/lifecycle/docs", file, "nothing is left behind")

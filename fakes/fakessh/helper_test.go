@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/base64"
+	"maps"
 	"os"
 	"path/filepath"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
@@ -75,7 +77,7 @@ func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 	l := &sshFixture{world: fakes.New(layout)}
 	us := newTestSigner(t, "us")
 	names := map[string]string{}
-	for name, text := range ncn.Scripts() {
+	for name, text := range allScripts() {
 		names[text] = name
 	}
 	var err error
@@ -100,4 +102,11 @@ func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 		require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
 	}
 	return l
+}
+
+// allScripts returns the scripts of the packages ncn and csm.
+func allScripts() map[string]string {
+	all := ncn.Scripts()
+	maps.Copy(all, csm.Scripts())
+	return all
 }

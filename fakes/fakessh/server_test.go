@@ -16,7 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
-	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -252,7 +251,7 @@ func TestARouteLeadsToTheOtherMachine(t *testing.T) {
 func TestCommandTextsAreConstant(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	known := map[string]bool{}
-	for _, text := range ncn.Scripts() {
+	for _, text := range allScripts() {
 		known[fmt.Sprintf("%x", sha256.Sum256([]byte(text)))] = true
 	}
 	before := l.world.Machine("ncn-w001").ListPathsUnder("/")
@@ -266,7 +265,10 @@ func TestCommandTextsAreConstant(t *testing.T) {
 			require.Contains(t, a.Stdout+a.Stderr,
 				map[string]string{"ncn.checksums": "absent - ", "ncn.backup": "absent "}[name]+arg+"x\n")
 		}
-		require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.wipe-status", "", arg+"x").Kind)
+		require.Empty(
+			t,
+			runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.wipe-status", "", arg+"x", identityFile).Kind,
+		)
 	}
 	require.Equal(t, before, l.world.Machine("ncn-w001").ListPathsUnder("/"))
 	for _, e := range l.recordedEvents() {

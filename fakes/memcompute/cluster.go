@@ -132,6 +132,23 @@ func New(env simenv.Env, cfg Config) *Cluster {
 	return c
 }
 
+// XNames returns the xnames of all nodes. The caller holds the lock.
+func (c *Cluster) XNames() (xnames []string) {
+	for _, n := range c.nodes {
+		xnames = append(xnames, n.xname)
+	}
+	return xnames
+}
+
+// System returns the number of a node's completed boots, and whether the node is up. The caller
+// holds the lock.
+func (c *Cluster) System(xname string) (boots int, isUp bool) {
+	if n := c.byID[xname]; n != nil {
+		return n.boots, n.up
+	}
+	return 0, false
+}
+
 // shutDownAndKillJob ends the node's system and job.
 func (n *computeNode) shutDownAndKillJob() {
 	if job := n.slurm.job; job != "" {

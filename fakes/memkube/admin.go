@@ -271,6 +271,21 @@ func (k *Cluster) NodeOutage(name string) (lifecycle.Outage, bool) {
 	return lifecycle.Outage{}, false
 }
 
+// NodeLabel returns a label of a node, or "". The caller holds the lock.
+func (k *Cluster) NodeLabel(name, key string) string {
+	if it := k.nodes.findItem("", name); it != nil {
+		return it.rec.Node.Labels[key]
+	}
+	return ""
+}
+
+// SetNodeLabel labels a node, if the node exists. The caller holds the lock.
+func (k *Cluster) SetNodeLabel(name, key, value string) {
+	if it := k.nodes.findItem("", name); it != nil && it.rec.Node.Labels[key] != value {
+		k.updateNode(it, func(n *kube.Node) { *n = cloneNode(*n); n.Labels[key] = value })
+	}
+}
+
 // StopKubelet ends a node's kubelet, while the machine and its containers go on. 40 s later, the
 // Node is not ready. Deleted pods on the node do not end. The next boot starts the kubelet again.
 func (d Admin) StopKubelet(name string) {

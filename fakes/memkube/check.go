@@ -103,6 +103,13 @@ func (k *Cluster) AreAllNodesReady(asking string) bool {
 	})
 }
 
+// HasPendingPod reports whether a pod whose name has the prefix is pending.
+func (k *Cluster) HasPendingPod(prefix string) bool {
+	return slices.ContainsFunc(k.pods.items, func(it *item) bool {
+		return it.rec.Pod.Phase == kube.Pending && strings.HasPrefix(it.name, prefix)
+	})
+}
+
 // DescribeNode describes the node, and the pods that belong to this node. Other pods are left out,
 // because their nodes depend on the scheduler.
 func (k *Cluster) DescribeNode(b *strings.Builder, name string) {

@@ -69,7 +69,7 @@ func (k *Cluster) chooseLeastLoadedNode(it *item) string {
 	}
 	best := ""
 	for _, n := range k.nodes.items {
-		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) {
+		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) || siblings[n.name] > 0 && it.workload.AntiAffinity {
 			continue
 		}
 		if best == "" || siblings[n.name] < siblings[best] ||

@@ -25,6 +25,7 @@ type Workload struct {
 	StopTime        time.Duration    // how long a pod takes to stop; 0 means 2 s
 	On              []string         // the nodes of the first pods; the scheduler assigns the others
 	ToleratesCordon bool             // of the pods; always true for a DaemonSet
+	AntiAffinity    bool             // no two of the pods may share a node
 }
 
 // The kinds of a workload. Static pods are those that the kubelet of each master creates from its

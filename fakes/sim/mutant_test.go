@@ -147,7 +147,7 @@ func TestMutantPermitUnchecked(t *testing.T) {
 		{"wipe", lifecycle.Worker, 45},
 		{"arm", lifecycle.Worker, 24},
 		{"arm", lifecycle.Master, 52},
-		{"overlay-reset", lifecycle.Storage, 59},
+		{"arm-system", lifecycle.Storage, 59},
 		{"power-off", lifecycle.Worker, 129},
 		{"power-on", lifecycle.Worker, 3},
 		{"power-on", lifecycle.Master, 136},

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 // Process is a controller process, with its own transports, journal and clock. Use the context of
@@ -133,7 +134,9 @@ func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Proces
 	p.Site.Inventory = aliasInventory{p.Site.Inventory}
 	p.Site.Exec = repeatingRunner{p.Site.Exec, p.Site.Exec.(lifecycle.HostKeyKeeper), s}
 	p.Site.Power = repeatingPower{p.Site.Power, s}
-	p.Site.BSS = newDeterministicBSS(p.Site.BSS, s)
+	services := s.cluster.CSM()
+	services.BSS = newDeterministicBSS(services.BSS, s)
+	csm.Configure(p.Site, services)
 	p.Site.Journal = p.Journal
 	p.Site.Actor = "sim"
 	p.Site.PollInterval = s.PollInterval

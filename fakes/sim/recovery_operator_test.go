@@ -24,7 +24,7 @@ import (
 // request is an operation that the operator wants, and the operator's answers to refusals.
 type request struct {
 	op          ncn.Op
-	image       *bss.Image
+	image       *ncn.ImageRef
 	asJob       bool
 	withPeer    bool // the job has both nodes
 	peerIsFirst bool
@@ -448,7 +448,7 @@ func (w *nodeModel) adaptToBlankDisks(r *request) {
 	switch {
 	case w.role != lifecycle.Storage || hasTables || r.image.Path != "boot-images":
 	case w.machine.IsUp():
-		r.image = &bss.Image{Path: "ncn-images/ceph", Version: "0.1.110"}
+		r.image = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.110"}
 	default:
 		r.decisions[w.index].destroysOSDs = true
 	}

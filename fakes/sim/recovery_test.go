@@ -18,7 +18,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -122,7 +121,7 @@ type sequence struct {
 	seed      uint64
 	hosts     [2]string // the node, and a peer of its role
 	role      lifecycle.Role
-	images    [3]bss.Image // the last one does not boot
+	images    [3]ncn.ImageRef // the last one does not boot
 	retain    *backup.RetentionPolicy
 	pinsStore bool
 	actions   []action
@@ -171,11 +170,11 @@ func newSequence(seed uint64) sequence {
 	if s.role == lifecycle.Storage {
 		path = "ncn-images/ceph"
 	}
-	s.images = [3]bss.Image{
+	s.images = [3]ncn.ImageRef{
 		{Path: path, Version: "0.1.110"}, {Path: path, Version: "0.1.113"}, {Path: path, Version: "9.9.9"},
 	}
 	if seed/3%2 == 1 { // a new cluster runs the older generation of images
-		s.images = [3]bss.Image{
+		s.images = [3]ncn.ImageRef{
 			{Path: "boot-images", Version: "11111111-1111-4111-8111-111111111111"},
 			{Path: "boot-images", Version: "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee"},
 			{Path: "boot-images", Version: "22222222-2222-4222-8222-222222222222"},
@@ -286,7 +285,7 @@ func (s sequence) drawOvertaking(rng *rand.Rand) []action {
 // stepsThatDestroy returns the steps of a rebuild that erase, arm or power.
 func (s sequence) stepsThatDestroy() []string {
 	if s.role == lifecycle.Storage {
-		return []string{"wipe", "overlay-reset", "power-off", "power-on"}
+		return []string{"wipe", "arm-system", "power-off", "power-on"}
 	}
 	return []string{"wipe", "arm", "power-off", "power-on"}
 }

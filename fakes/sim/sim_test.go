@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/sim"
@@ -53,7 +52,7 @@ func workerScenario(seed uint64) sim.Config {
 		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(6),
 	}
 	width := 1 + rng.IntN(workers)
-	image := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
+	image := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
 	case 0:
 		cfg.Work, cfg.FaultHorizon = powerVerbsWork(width), 20*workers
@@ -177,9 +176,14 @@ func fleetScenario(seed uint64) sim.Config {
 		policy.HostDeadline = 12 * time.Hour
 	}
 	return sim.Config{
-		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8),
+		Seed:            seed,
+		Layout:          fakes.Layout{Release: fakes.CSM12, Workers: workers},
+		MaxFaults:       1 + rng.IntN(8),
 		RecoveryTimeout: 2 * rollout.DefaultOutageDeadline,
-		Work:            sim.Rollout(policy, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
+		Work: sim.Rollout(
+			policy,
+			ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}},
+		),
 	}
 }
 
@@ -212,10 +216,10 @@ func upgradeScenario(seed uint64) sim.Config {
 			Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2),
 		}, MaxFaults: 1 + rng.IntN(6),
 	}
-	spec := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
+	spec := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), OutageDeadline: time.Hour}
 	if cfg.Layout.Storage > 0 {
-		spec.StorageImage = &bss.Image{Path: "ncn-images/ceph", Version: "0.1.113"}
+		spec.StorageImage = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.113"}
 	}
 	cfg.Work = sim.Upgrade(spec)
 	if rng.IntN(3) > 0 {

@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/sim"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -28,7 +27,7 @@ func TestSpeed(t *testing.T) {
 	for i := range n {
 		r := sim.Run(t, sim.Config{
 			Seed: uint64(i), Layout: fakes.Layout{Workers: 1},
-			Work: sim.Rebuilds(1, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
+			Work: sim.Rebuilds(1, ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 		})
 		require.Empty(t, r.Violations)
 		require.Len(t, r.Runs, 1)

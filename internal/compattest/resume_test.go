@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
@@ -56,7 +55,7 @@ func newScenarios() map[string]scenario {
 }
 
 func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, record lifecycle.RecordType) scenario {
-	image := &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+	image := &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 	if role == ncn.Storage {
 		image.Path = "ncn-images/ceph"
 	}

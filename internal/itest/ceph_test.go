@@ -21,24 +21,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// cephLab is a Ceph cluster on loopback: four storage nodes with two OSDs each, which keep their
+// cephLab is a Ceph cluster on loopback: some storage nodes with two OSDs each, which keep their
 // data in memory, and three monitors. Its orchestrator is the real one, and its hosts are played
 // (testdata/remoto).
 type cephLab struct {
 	t    *testing.T
 	dir  string
 	osds []*process
-	mons [cephHosts]*process
+	mons [3]*process
 }
-
-const cephHosts, cephOSDs = 4, 8
 
 func (l *cephLab) filePath(name string) string { return filepath.Join(l.dir, name) }
 
-func startCeph(t *testing.T) *cephLab {
+func startCeph(t *testing.T, hosts int) *cephLab {
 	t.Helper()
 	began := time.Now()
-	l := &cephLab{t: t, dir: t.TempDir(), osds: make([]*process, cephOSDs)}
+	l := &cephLab{t: t, dir: t.TempDir(), osds: make([]*process, 2*hosts)}
 	modules := l.filePath("modules")
 	require.NoError(t, os.Mkdir(modules, 0o700))
 	require.NoError(t, os.Mkdir(l.filePath("hosts"), 0o700))
@@ -82,7 +80,7 @@ mgr initial modules = cephadm
 mgr module path = %[1]s/modules
 osd objectstore = memstore
 `, l.dir, fsid)
-	for i := range cephOSDs {
+	for i := range l.osds {
 		conf += fmt.Sprintf("[osd.%d]\ncrush location = root=default host=ncn-s00%d\n", i, i/2+1)
 	}
 	monmap := []string{"--create", "--fsid", fsid}
@@ -100,7 +98,7 @@ osd objectstore = memstore
 		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", name, "--cap", "mon", "allow *",
 			"--cap", "osd", "allow *", "--cap", "mgr", "allow *", "--cap", "mds", "allow *")
 	}
-	for i := range cephOSDs {
+	for i := range l.osds {
 		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", fmt.Sprintf("osd.%d", i), "--cap",
 			"mon", "allow profile osd", "--cap", "osd", "allow *", "--cap", "mgr", "allow profile osd")
 	}
@@ -113,7 +111,7 @@ osd objectstore = memstore
 	findProgram(t, "ceph", "ceph-common")
 	findProgram(t, "ceph-osd", "ceph-osd")
 	startProcess(t, l.filePath("mgr"), findProgram(t, "ceph-mgr", "ceph-mgr"), "-i", "x", "-f")
-	l.makeOSDs(1, 2, 3, 4)
+	l.makeOSDs([]int{1, 2, 3, 4}[:hosts]...)
 	l.createHostsAndPool(fsid)
 	t.Logf("Ceph runs after %v", time.Since(began).Round(time.Second))
 	return l
@@ -156,7 +154,7 @@ func osdUUID(osd int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d
 
 // createHostsAndPool gives the cluster its hosts, and a pool with three copies.
 func (l *cephLab) createHostsAndPool(fsid string) {
-	for i := 1; i <= cephHosts; i++ {
+	for i := 1; i <= len(l.osds)/2; i++ {
 		var daemons []string
 		for _, name := range []string{
 			fmt.Sprintf("mon.ncn-s00%d", i), fmt.Sprintf("osd.%d", 2*i-2), fmt.Sprintf("osd.%d", 2*i-1),
@@ -175,7 +173,7 @@ func (l *cephLab) createHostsAndPool(fsid string) {
 	l.mustRunCeph("config", "set", "mgr", "mgr/cephadm/warn_on_stray_hosts", "false")
 	l.mustRunCeph("config", "set", "mgr", "mgr/cephadm/warn_on_stray_daemons", "false")
 	l.mustRunCeph("cephadm", "generate-key")
-	for i := 1; i <= cephHosts; i++ {
+	for i := 1; i <= len(l.osds)/2; i++ {
 		l.mustRunCeph("orch", "host", "add", fmt.Sprintf("ncn-s00%d", i))
 	}
 	l.mustRunCeph("osd", "pool", "create", "data", "16", "16")
@@ -285,7 +283,8 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 	switch c.Name {
 	case "ncn.ceph-service":
 		n.l.stopDaemons(int(node.Name[len(node.Name)-1] - '0'))
-	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-return":
+	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-return",
+		"ncn.ceph-groups":
 		out, err = n.l.Run(ctx, node, c)
 	}
 	if c.Name == "ncn.ceph-return" && err == nil { // what the orchestrator would do on the node
@@ -303,7 +302,7 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 // Storage nodes are upgraded, and rebuilt with new OSDs, while a real Ceph is asked. The nodes
 // themselves are fakes.
 func TestCeph(t *testing.T) {
-	l := startCeph(t)
+	l := startCeph(t, 4)
 	w := fakes.New(fakes.Layout{
 		Release: fakes.CSM12, Masters: 1, Storage: 4, POST: time.Millisecond, Boot: 4 * time.Millisecond,
 		Erase: time.Millisecond, PowerDelay: time.Millisecond,
@@ -346,7 +345,7 @@ func readOSDUUID(l *cephLab, osd string) string {
 }
 
 var recordCeph = flag.String("ceph.record", "",
-	"file to which the answers of a real Ceph are written, for the fake one")
+	"directory to which the answers of a real Ceph are written, for the fake one")
 
 // cephSession is what is asked while recording. A line that begins with # changes the cluster.
 const cephSession = `
@@ -409,14 +408,45 @@ osd dump
 osd df tree --format json
 `
 
+// deadHostSession replaces the OSDs of a dead host in a cluster of three.
+const deadHostSession = `
+# write
+# down ncn-s003
+# undersized
+pg dump pgs_brief --format json
+pg dump sum --format json
+osd df tree --format json
+osd ok-to-stop 4 5
+osd safe-to-destroy 4 5
+osd out 4 5
+# undersized
+pg dump pgs_brief --format json
+osd safe-to-destroy 4 5
+osd in 4 5
+osd set-group noout ncn-s003
+osd purge 4 --yes-i-really-mean-it
+osd purge 5 --yes-i-really-mean-it
+# undersized
+pg dump pgs_brief --format json
+osd ls-tree ncn-s003
+osd unset-group noout ncn-s003
+# renew ncn-s003
+pg dump pgs_brief --format json
+health
+`
+
 // TestRecordCeph writes what package fakes is held against.
 func TestRecordCeph(t *testing.T) {
 	if *recordCeph == "" {
 		t.Skip("recordings are made by hand, with -ceph.record")
 	}
-	l := startCeph(t)
+	t.Run("four", func(t *testing.T) { recordCephSession(t, startCeph(t, 4), cephSession, "ceph.txt") })
+	t.Run("three", func(t *testing.T) { recordCephSession(t, startCeph(t, 3), deadHostSession, "ceph-dead-host.txt") })
+}
+
+func recordCephSession(t *testing.T, l *cephLab, session, file string) {
 	var record strings.Builder
-	for line := range strings.Lines(strings.TrimPrefix(cephSession, "\n")) {
+	for line := range strings.Lines(strings.TrimPrefix(session, "\n")) {
 		line = strings.TrimSpace(line)
 		switch words := strings.Fields(line); words[0] {
 		case "#":
@@ -426,6 +456,18 @@ func TestRecordCeph(t *testing.T) {
 				l.takeHostDown(int(words[2][len(words[2])-1] - '0'))
 			case "up":
 				l.bringHostUp(int(words[2][len(words[2])-1] - '0'))
+			case "write":
+				l.runCommand("rados", "-p", "data", "bench", "2", "write", "-b", "4096", "--max-objects", "200",
+					"--no-cleanup")
+			case "undersized":
+				waitForCeph(t, "all placement groups to lack a copy", func() bool {
+					groups := l.mustRunCeph("pg", "dump", "pgs_brief", "--format", "json")
+					return strings.Count(groups, `"active+undersized`) == strings.Count(groups, `"pgid"`)
+				})
+			case "renew":
+				l.startMonitor(int(words[2][len(words[2])-1] - '0'))
+				l.makeOSDs(int(words[2][len(words[2])-1] - '0'))
+				l.waitHealthy()
 			case "moved":
 				waitForCeph(t, "the data to move", func() bool {
 					_, _, status := l.runCeph("osd", "safe-to-destroy", "0", "1")
@@ -445,5 +487,5 @@ func TestRecordCeph(t *testing.T) {
 			fmt.Fprintf(&record, "exit %d\n", status)
 		}
 	}
-	require.NoError(t, os.WriteFile(*recordCeph, []byte(record.String()), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(*recordCeph, file), []byte(record.String()), 0o644))
 }

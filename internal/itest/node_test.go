@@ -335,7 +335,7 @@ func startNode(t *testing.T) *node {
 type withFakeS3 struct{ node, fake lifecycle.Runner }
 
 func (r withFakeS3) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-	if c.Name == "ncn.http-status" || c.Name == "ncn.backup" || c.Name == "ncn.changed-files" {
+	if c.Name == "csm.http-status" || c.Name == "ncn.backup" || c.Name == "ncn.changed-files" {
 		return r.fake.Run(ctx, node, c)
 	}
 	return r.node.Run(ctx, node, c)

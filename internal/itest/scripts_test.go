@@ -102,7 +102,7 @@ func TestScriptDisks(t *testing.T) {
 // A machine that has no xname reports none, and nothing else in its place.
 func TestScriptInspect(t *testing.T) {
 	s := startSSHD(t)
-	out := string(mustRun(t, s.newRunner(t), s, scriptCommand(t, "ncn.inspect")).Stdout)
+	out := string(mustRun(t, s.newRunner(t), s, scriptCommand(t, "ncn.inspect", identityFile)).Stdout)
 	require.NotRegexp(t, `(?m)^xname`, out)
 	require.Contains(t, "\n"+out, "\nboot "+bootID(t)+"\n")
 	require.Contains(t, out, "\ncmdline ")
@@ -343,7 +343,10 @@ type wipeDriver struct {
 	dir string // of its token, on the node
 }
 
-const notThisMachine = "xname x0c0s0b0n0-itest\nuuid none\nboot none\ndigest none\n"
+const (
+	identityFile   = "/etc/cray/xname"
+	notThisMachine = "identity " + identityFile + "\nxname x0c0s0b0n0-itest\nuuid none\nboot none\ndigest none\n"
+)
 
 func newWipe(t *testing.T, lines ...string) *wipeDriver {
 	t.Helper()
@@ -371,7 +374,7 @@ func (w *wipeDriver) startWipe(t *testing.T, epoch string) string {
 
 func (w *wipeDriver) readStatus(t *testing.T) string {
 	t.Helper()
-	return string(mustRun(t, w.r, w.s, scriptCommand(t, "ncn.wipe-status", w.run)).Stdout)
+	return string(mustRun(t, w.r, w.s, scriptCommand(t, "ncn.wipe-status", w.run, identityFile)).Stdout)
 }
 
 // requireRefused waits until the process on the node has ended, and requires that it refused this

@@ -228,7 +228,7 @@ var knownBugs = []knownBug{
 			// The tests of goss, or the wait after an action of the phase Drained, would hide the
 			// bug.
 			site.Actions[0].Phase = ncn.Booted
-			site.Goss = nil
+			site.Platform.Tests = nil
 			_ = ncn.Maintain(t.Context(), site.Host(node))
 		}},
 	{"armed-before-drain", "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins", "I3",

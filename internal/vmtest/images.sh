@@ -112,7 +112,7 @@ printf 'PermitRootLogin prohibit-password\nPasswordAuthentication no\nUsePAM no\
   >"$tree/etc/ssh/sshd_config"
 printf '::sysinit:/etc/rc\n::ctrlaltdel:/usr/bin/busybox reboot -f\n' >"$tree/etc/inittab"
 touch "$tree"/etc/systemd/system/multi-user.target.wants/{kubelet.service,containerd.service,etcd.service,ceph.target} \
-  "$tree"/opt/cray/tests/install/ncn/suites/ncn-upgrade-tests-{master,storage,worker}.yaml \
+  "$tree"/opt/cray/tests/install/ncn/suites/ncn-{healthcheck,upgrade-tests}-{master,storage,worker}.yaml \
   "$tree"/opt/cray/tests/install/ncn/vars/variables-ncn.yaml
 printf '[Service]\nExecStart=/usr/bin/etcd --initial-cluster-state new\n' >"$tree/etc/systemd/system/etcd.service"
 printf '    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n' >"$tree/etc/kubernetes/manifests/kube-apiserver.yaml"

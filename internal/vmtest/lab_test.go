@@ -201,7 +201,7 @@ func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(f
 	})
 	require.NoError(t, err)
 	l.vm.bootsFrom = url + "/apis/bss/boot/v1/bootscript?mac=" + l.vm.mac
-	err = bss.Update(t.Context(), l.site.BSS, xname, func(e *bss.Entry) error {
+	err = bss.Update(t.Context(), l.BSS(), xname, func(e *bss.Entry) error {
 		image := "ncn-images/" + h.image + "/0.1.109"
 		e.Kernel, e.Initrd = "s3://"+image+"/kernel", "s3://"+image+"/initrd"
 		e.Params = "console=ttyS0 net.ifnames=0 panic=10 quiet mitigations=off init_on_alloc=0 hostname=" + h.name +
@@ -273,7 +273,7 @@ func (l *lab) newServiceHandler(url string) http.Handler {
 
 func (l *lab) setNoWipe(value string) {
 	l.t.Helper()
-	err := bss.Update(l.ctx, l.site.BSS, xname, func(e *bss.Entry) error {
+	err := bss.Update(l.ctx, l.BSS(), xname, func(e *bss.Entry) error {
 		p := bss.ParseParams(e.Params)
 		err := p.Set("metal.no-wipe", value)
 		e.Params = p.String()

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -34,7 +33,7 @@ func (l *lab) rollBackBrokenImage() {
 	l.runShell("echo kept >/root/.ssh/config")
 	ctx := l.ctx
 	spec := l.newRebuildSpec()
-	spec.Image = &bss.Image{Path: "ncn-images/k8s", Version: brokenVersion}
+	spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: brokenVersion}
 	jobs := newJobService(l.site)
 	id, err := jobs.Submit(ctx, spec)
 	require.NoError(l.t, err)

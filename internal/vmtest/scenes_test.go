@@ -136,7 +136,7 @@ func (l *lab) rebuildStorage(image ncn.Option) {
 	before, osds := l.runShell(layout), l.hashOSDDisks()
 	l.runShell("echo lost >/root/other")
 	l.OnCall(nil, func(c fakes.Call) error {
-		if c.Name == "ncn.spire-join" { // a fake master cannot log in to the virtual node
+		if c.Name == "csm.spire-join" { // a fake master cannot log in to the virtual node
 			l.runShell("systemctl enable --now spire-agent.service")
 		}
 		return nil
@@ -362,7 +362,7 @@ func (l *lab) requireRebuilt(disks string) {
 
 func (l *lab) requireDisarmed() {
 	l.t.Helper()
-	e, err := l.site.BSS.Get(l.ctx, xname)
+	e, err := l.BSS().Get(l.ctx, xname)
 	require.NoError(l.t, err)
 	require.False(l.t, bss.IsDiskWipeArmed(e), e.Params)
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 func runConformanceSuite(t *testing.T, world *fakes.Cluster, c *kubeclient.Client, object kube.ObjectQuery) {
@@ -93,7 +92,7 @@ func TestClusterRole(t *testing.T) {
 		c := s.newClient(t)
 
 		runConformanceSuite(t, world, c, kube.ObjectQuery{})
-		runRebuildChecks(t, c)
+		runRebuildChecks(t, world, c)
 		site := world.Site()
 		site.Kube = c
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
@@ -117,23 +116,14 @@ func TestClusterRole(t *testing.T) {
 	})
 }
 
-// runRebuildChecks makes every read that the checks before and after a rebuild make.
-func runRebuildChecks(t *testing.T, c *kubeclient.Client) {
+// runRebuildChecks makes the reads of the checks before a rebuild.
+func runRebuildChecks(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 	t.Helper()
 	ctx := t.Context()
-	images, err := services.NexusImages(ctx, c)
-	require.NoError(t, err)
-	require.NotEmpty(t, images)
-	for name, look := range map[string]func() (bool, string, error){
-		"etcd":     func() (bool, string, error) { return services.CheckEtcdPods(ctx, c) },
-		"postgres": func() (bool, string, error) { return services.CheckPostgres(ctx, c) },
-		"key pods": func() (bool, string, error) { return services.CheckKeyPods(ctx, c, "ncn-w001") },
-	} {
-		ok, why, err := look()
-		require.NoError(t, err, name)
-		require.True(t, ok, "%s: %s", name, why)
-	}
-	_, err = kube.NewOutageLister(c)(ctx)
+	site := world.Site()
+	site.Kube = c
+	require.NoError(t, ncn.PreRebuild(ctx, site.Host("ncn-w001"), ncn.Worker))
+	_, err := kube.NewOutageLister(c)(ctx)
 	require.NoError(t, err)
 }
 
@@ -183,7 +173,10 @@ func TestPostgresRole(t *testing.T) {
 		everywhere, local := rolePermissions(t, 0), rolePermissions(t, 1)
 		world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
 		c := startAPIServer(t,
-			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
+			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
+				if subresource != "" {
+					resource += "/" + subresource
+				}
 				r := formatPermission(verb, group, resource)
 				return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
 			}}).newClient(t)
@@ -193,10 +186,13 @@ func TestPostgresRole(t *testing.T) {
 			return list.Pods[0].Node
 		}
 		for range 2 { // the second switchover replaces the key of the first
-			from := services.Worker{API: c, Node: lifecycle.Node{Name: leaderNode()}}
-			require.NoError(t, services.MovePostgresLeaders(t.Context(), from,
-				services.WithPollInterval(20*time.Millisecond), services.WithTimeout(time.Minute)))
-			require.NotEqual(t, from.Node.Name, leaderNode())
+			from := leaderNode()
+			site := world.Site()
+			site.Kube = c
+			require.NoError(t, ncn.Reboot(t.Context(), site.Host(from)))
+			require.NotEqual(t, from, leaderNode())
 		}
+		requests := slices.DeleteFunc(world.Calls(), func(c fakes.Call) bool { return c.Op != fakes.KubeCreateObject })
+		require.Len(t, requests, 2)
 	})
 }

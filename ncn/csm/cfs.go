@@ -9,10 +9,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/httpx"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// CFS is the [services.Configuration] of the Configuration Framework Service
+// CFS is the [Configuration] of the Configuration Framework Service
 // (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET
 // {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
@@ -24,7 +23,7 @@ type CFS struct {
 	detectedVersion atomic.Int32 // the version that answered; 0 until then
 }
 
-var _ services.Configuration = (*CFS)(nil)
+var _ Configuration = (*CFS)(nil)
 
 // NewCFS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func NewCFS(cfg Config) *CFS {
@@ -41,14 +40,14 @@ func NewCFS(cfg Config) *CFS {
 //   - Internal: the answer violates the CFS API, for example with an unknown status. A guess could
 //     mistake an unconfigured node for a configured one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
-func (c *CFS) Component(ctx context.Context, xname string) (services.Component, error) {
+func (c *CFS) Component(ctx context.Context, xname string) (Component, error) {
 	comp, err := c.getComponent(ctx, xname)
 	return comp, lifecycle.WrapOp(err, "csm.CFS.Component")
 }
 
-func (c *CFS) getComponent(ctx context.Context, xname string) (services.Component, error) {
+func (c *CFS) getComponent(ctx context.Context, xname string) (Component, error) {
 	if !nodeXNamePattern.MatchString(xname) { // xname becomes part of the URL path
-		return services.Component{}, lifecycle.Invalid.Errorf(
+		return Component{}, lifecycle.Invalid.Errorf(
 			"%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
@@ -56,7 +55,7 @@ func (c *CFS) getComponent(ctx context.Context, xname string) (services.Componen
 	case c.version == 2 || c.version == 3:
 		versions = []int{c.version}
 	case c.version != 0:
-		return services.Component{}, lifecycle.Invalid.Errorf(
+		return Component{}, lifecycle.Invalid.Errorf(
 			"version %d of the CFS API is not supported: set CFSVersion to 2, 3 or 0", c.version)
 	case c.detectedVersion.Load() != 0:
 		versions = []int{int(c.detectedVersion.Load())}
@@ -71,7 +70,7 @@ func (c *CFS) getComponent(ctx context.Context, xname string) (services.Componen
 		}
 		return comp, err
 	}
-	return services.Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): "+
+	return Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): "+
 		"check that CFS is installed, the gateway's URL, and CFSVersion", formatCFSVersions(versions))
 }
 
@@ -85,7 +84,7 @@ func formatCFSVersions(versions []int) string {
 // errNoRoute means that the service does not know the path. The component may exist.
 var errNoRoute = errors.New("CFS has no such version of its API")
 
-func (c *CFS) getComponentViaAPIVersion(ctx context.Context, version int, xname string) (services.Component, error) {
+func (c *CFS) getComponentViaAPIVersion(ctx context.Context, version int, xname string) (Component, error) {
 	var answer componentV3
 	var err error
 	if version == 2 {
@@ -97,9 +96,9 @@ func (c *CFS) getComponentViaAPIVersion(ctx context.Context, version int, xname 
 	}
 	switch {
 	case lifecycle.KindOf(err) == lifecycle.NotFound && !isComponentNotFound(err, xname):
-		return services.Component{}, errNoRoute
+		return Component{}, errNoRoute
 	case err != nil:
-		return services.Component{}, err
+		return Component{}, err
 	}
 	return answer.toComponent(xname)
 }
@@ -131,9 +130,9 @@ type componentV2 struct {
 }
 
 // toComponent validates an answer and converts it.
-func (a componentV3) toComponent(xname string) (services.Component, error) {
-	fail := func(format string, args ...any) (services.Component, error) {
-		return services.Component{}, lifecycle.Internal.Errorf("CFS answered for %s "+format,
+func (a componentV3) toComponent(xname string) (Component, error) {
+	fail := func(format string, args ...any) (Component, error) {
+		return Component{}, lifecycle.Internal.Errorf("CFS answered for %s "+format,
 			append([]any{xname}, args...)...)
 	}
 	switch {
@@ -146,9 +145,9 @@ func (a componentV3) toComponent(xname string) (services.Component, error) {
 	case a.Errors != nil && *a.Errors < 0:
 		return fail("with %d errors", *a.Errors)
 	}
-	comp := services.Component{Status: services.ComponentStatus(*a.Status), Enabled: *a.Enabled}
+	comp := Component{Status: ComponentStatus(*a.Status), Enabled: *a.Enabled}
 	switch comp.Status {
-	case services.Unconfigured, services.Configuring, services.FailedConfig, services.FullyConfigured:
+	case Unconfigured, Configuring, FailedConfig, FullyConfigured:
 	default:
 		return fail("with the unknown status %.64q: set the component's desired configuration again, or update "+
 			"this program", *a.Status)
@@ -166,7 +165,7 @@ func (a componentV3) toComponent(xname string) (services.Component, error) {
 // Errors: NotFound, and those of [CFS.Component].
 func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
 	const op = "csm.CFS.CheckConfiguration"
-	if !services.IsConfigurationName(name) {
+	if !configurationName.MatchString(name) {
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%.100q is not the name of a configuration", name)
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/configurations/" + name}, nil)

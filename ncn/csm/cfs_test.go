@@ -19,7 +19,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 const xname = "x3000c0s7b0n0"
@@ -53,8 +52,8 @@ const (
 	htmlPage    = "<html><head><title>404 Not Found</title></head><body>nginx</body></html>"
 )
 
-var pendingNode = services.Component{
-	Status: services.Configuring, Enabled: true, Desired: "management-23.11", Errors: 1,
+var pendingNode = csm.Component{
+	Status: csm.Configuring, Enabled: true, Desired: "management-23.11", Errors: 1,
 }
 
 // The client detects the API version, and remembers it.
@@ -127,7 +126,7 @@ func TestComponentVersions(t *testing.T) {
 					require.Empty(t, cmp.Diff(pendingNode, got))
 					continue
 				}
-				require.Equal(t, services.Component{}, got)
+				require.Equal(t, csm.Component{}, got)
 				var e *lifecycle.Error
 				require.ErrorAs(t, err, &e)
 				require.Equal(t, "csm.CFS.Component", e.Op)
@@ -142,21 +141,21 @@ func TestComponentVersions(t *testing.T) {
 func TestComponentAnswers(t *testing.T) {
 	for _, tt := range []struct {
 		name, v2, v3 string // the latter is made of the former when it is empty
-		want         services.Component
+		want         csm.Component
 		kind         lifecycle.Kind
 		words        string
 	}{
 		{name: "configured",
 			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"configured","desiredConfig":"a","enabled":true,"errorCount":0}`,
-			want: services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "a"}},
+			want: csm.Component{Status: csm.FullyConfigured, Enabled: true, Desired: "a"}},
 		{name: "failed",
 			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"failed","desiredConfig":"a","enabled":false,"errorCount":3}`,
-			want: services.Component{Status: services.FailedConfig, Desired: "a", Errors: 3}},
+			want: csm.Component{Status: csm.FailedConfig, Desired: "a", Errors: 3}},
 		{name: "nothing desired", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"unconfigured","enabled":false}`,
-			want: services.Component{Status: services.Unconfigured}},
+			want: csm.Component{Status: csm.Unconfigured}},
 		{name: "null",
 			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"unconfigured","desiredConfig":null,"enabled":true,"errorCount":null}`,
-			want: services.Component{Status: services.Unconfigured, Enabled: true}},
+			want: csm.Component{Status: csm.Unconfigured, Enabled: true}},
 		{name: "a status of the service's source only",
 			v2:   `{"id":"x3000c0s7b0n0","configurationStatus":"config_deprecated","enabled":true}`,
 			kind: lifecycle.Internal, words: `"config_deprecated"`},
@@ -386,11 +385,11 @@ func FuzzComponent(f *testing.F) {
 		got, err := cfs.Component(t.Context(), xname)
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid}, lifecycle.KindOf(err))
-			require.Equal(t, services.Component{}, got)
+			require.Equal(t, csm.Component{}, got)
 			return
 		}
-		require.Contains(t, []services.ComponentStatus{
-			services.Unconfigured, services.Configuring, services.FailedConfig, services.FullyConfigured,
+		require.Contains(t, []csm.ComponentStatus{
+			csm.Unconfigured, csm.Configuring, csm.FailedConfig, csm.FullyConfigured,
 		}, got.Status)
 		require.GreaterOrEqual(t, got.Errors, 0)
 		require.Contains(t, strings.ToLower(body), "enabled")

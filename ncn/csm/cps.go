@@ -9,16 +9,15 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/httpx"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// CPS is the [services.Projection] of the Content Projection Service, version 2 of its API:
+// CPS is the [Projection] of the Content Projection Service, version 2 of its API:
 // /apis/v2/cps/deployment. A CPS is safe for concurrent use.
 //
 // A site without CPS answers 404. CSM 1.7 and later have no CPS; before, CPS came with COS.
 type CPS struct{ http *httpx.Client }
 
-var _ services.Projection = (*CPS)(nil)
+var _ Projection = (*CPS)(nil)
 
 // NewCPS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func NewCPS(cfg Config) *CPS {
@@ -30,7 +29,7 @@ func NewCPS(cfg Config) *CPS {
 // the first container that is not; "" means that CPS lists no containers. Workers without a pod are
 // left out. NotFound: the service is not installed. Other kinds: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout, and Internal for an entry that names a pod and no node.
-func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]services.Projector, error) {
+func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]Projector, error) {
 	const op = "csm.CPS.Projectors"
 	host := ""
 	if len(nodes) == 1 {
@@ -63,8 +62,8 @@ type cpsWorkerEntry struct {
 }
 
 // filterProjectors leaves out workers without a pod, and nodes that were not requested.
-func filterProjectors(answer []cpsWorkerEntry, nodes []string) ([]services.Projector, error) {
-	var list []services.Projector
+func filterProjectors(answer []cpsWorkerEntry, nodes []string) ([]Projector, error) {
+	var list []Projector
 	for _, w := range answer {
 		if w.Pod == "" || w.Pod == "NA" || len(nodes) > 0 && !slices.Contains(nodes, w.Node) {
 			continue
@@ -73,9 +72,9 @@ func filterProjectors(answer []cpsWorkerEntry, nodes []string) ([]services.Proje
 			return nil, lifecycle.Internal.Errorf(
 				"CPS lists the pod %.64q on no node: look at `cray cps deployment list`", w.Pod)
 		}
-		list = append(list, services.Projector{Node: w.Node, Pod: w.Pod, State: w.podState()})
+		list = append(list, Projector{Node: w.Node, Pod: w.Pod, State: w.podState()})
 	}
-	slices.SortStableFunc(list, func(a, b services.Projector) int { return strings.Compare(a.Node, b.Node) })
+	slices.SortStableFunc(list, func(a, b Projector) int { return strings.Compare(a.Node, b.Node) })
 	return list, nil
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 func newTestCPS(r cannedResponse) *csm.CPS {
@@ -30,9 +29,9 @@ const deployment = `[
  {"node":"ncn-w002","podname":"cray-cps-cm-pm-9tdg5","cpspods":[]}]`
 
 var (
-	w001 = services.Projector{Node: "ncn-w001", Pod: "cray-cps-cm-pm-fsd8w", State: "running"}
-	w002 = services.Projector{Node: "ncn-w002", Pod: "cray-cps-cm-pm-9tdg5"}
-	w003 = services.Projector{Node: "ncn-w003", Pod: "cray-cps-cm-pm-sg954", State: "waiting"}
+	w001 = csm.Projector{Node: "ncn-w001", Pod: "cray-cps-cm-pm-fsd8w", State: "running"}
+	w002 = csm.Projector{Node: "ncn-w002", Pod: "cray-cps-cm-pm-9tdg5"}
+	w003 = csm.Projector{Node: "ncn-w003", Pod: "cray-cps-cm-pm-sg954", State: "waiting"}
 )
 
 func TestProjectors(t *testing.T) {
@@ -40,14 +39,14 @@ func TestProjectors(t *testing.T) {
 		name  string
 		reply cannedResponse
 		nodes []string
-		want  []services.Projector
+		want  []csm.Projector
 		kind  lifecycle.Kind
 	}{
-		{"all", cannedResponse{200, "", deployment}, nil, []services.Projector{w001, w002, w003}, ""},
-		{"one", cannedResponse{200, "", deployment}, []string{"ncn-w003"}, []services.Projector{w003}, ""},
+		{"all", cannedResponse{200, "", deployment}, nil, []csm.Projector{w001, w002, w003}, ""},
+		{"one", cannedResponse{200, "", deployment}, []string{"ncn-w003"}, []csm.Projector{w003}, ""},
 		{
 			"two, of which one has none", cannedResponse{200, "", deployment}, []string{"ncn-w004", "ncn-w001"},
-			[]services.Projector{w001}, "",
+			[]csm.Projector{w001}, "",
 		},
 		{"none", cannedResponse{200, "", "[]"}, nil, nil, ""},
 		{"null", cannedResponse{200, "", "null"}, nil, nil, ""},
@@ -124,14 +123,14 @@ func FuzzProjectors(f *testing.F) {
 			require.NotEmpty(t, p.Node)
 			require.NotContains(t, []string{"", "NA"}, p.Pod)
 		}
-		require.True(t, slices.IsSortedFunc(all, func(a, b services.Projector) int {
+		require.True(t, slices.IsSortedFunc(all, func(a, b csm.Projector) int {
 			return strings.Compare(a.Node, b.Node)
 		}))
-		require.Empty(t, cmp.Diff(slices.DeleteFunc(all, func(p services.Projector) bool {
+		require.Empty(t, cmp.Diff(slices.DeleteFunc(all, func(p csm.Projector) bool {
 			return p.Node != "ncn-w001"
 		}), one, emptyIsNil))
 	})
 }
 
-var emptyIsNil = cmp.FilterValues(func(a, b []services.Projector) bool { return len(a) == 0 && len(b) == 0 },
-	cmp.Comparer(func(_, _ []services.Projector) bool { return true }))
+var emptyIsNil = cmp.FilterValues(func(a, b []csm.Projector) bool { return len(a) == 0 && len(b) == 0 },
+	cmp.Comparer(func(_, _ []csm.Projector) bool { return true }))

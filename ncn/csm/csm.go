@@ -29,7 +29,6 @@ type Config struct {
 type Override struct {
 	Addr string // for SSH, "host" or "host:port"
 	BMC  string // "host" or "host:port"
-	Goss string // base URL of its health checks, such as "http://10.254.1.4:8997"; default: http://NODE.hmn:PORT
 }
 
 // newServiceClient returns a client of a service behind the gateway.

@@ -1,29 +1,98 @@
-// Package csm connects this module to the HTTP services of a Cray System Management (CSM) site: the
-// SLS inventory, the configuration framework service (CFS), the content projection service (CPS),
-// the nodes' health checks (goss), the locks of the hardware state manager (HSM), the secrets in
-// SCSD and Vault, and the tokens with which all of them are called.
+// Package csm makes an [ncn.Site] a site of HPE's Cray System Management (CSM), 1.2 to 1.7. It
+// provides the site's installer and platform, through the extension points that every program has.
 //
 //	creds := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
 //	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gw, HTTP: client, Credentials: creds, Name: "admin-client"})
-//	inv := csm.NewInventory(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens})
+//	cfg := csm.Config{Gateway: gw, HTTP: client, Tokens: tokens} // the client has the site's CA bundle
 //
-//	node, err := inv.Node(ctx, "ncn-w001") // {ncn-w001 worker x3000c0s7b0n0 ncn-w001-mgmt}
+//	bmcs := csm.Chain{creds, csm.NewSCSD(cfg)}
+//	site := &ncn.Site{Power: power.Guard(ipmi.New(ipmi.Config{Credentials: bmcs}), csm.NewLocks(cfg)), …}
+//	csm.Configure(site, csm.NewServices(cfg))
 //
-//	svc := bss.New(bss.Config{URL: gw + "/apis/bss", HTTP: client, Tokens: tokens})
-//	cfs := csm.NewCFS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // a services.Configuration
-//	cps := csm.NewCPS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // a services.Projection
-//	ims := csm.NewIMS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // an ncn.Images
-//	goss := csm.NewGoss(csm.Config{})                                        // an ncn.Goss
+// A site can replace each of the [Services]. docs/csm.md compares the result with HPE's procedures.
 //
-//	bmcs := csm.Chain{creds, csm.NewSCSD(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens})} // "bmc/x3000c0s7b0"
-//	locks := csm.NewLocks(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens})                 // a power.Locks
-//	ctl := power.Guard(ipmi.New(ipmi.Config{Credentials: bmcs}), locks)
+// # Installation
 //
-// The HTTP client carries the site's CA bundle. Each type implements an interface of this module,
-// so that other sites can replace single parts.
+// An image is ncn-images/k8s or ncn-images/ceph with a version up to CSM 1.2, and later boot-images
+// with its ID in IMS. A node with metal.no-wipe=0 in BSS, or without metal.no-wipe, is armed. A
+// storage node gets rd.live.overlay.reset and a new rd.live.dir instead, which keep its OSDs.
 //
-// See also: [Inventory] for the nodes that are accepted, [Tokens] for the renewal of tokens,
-// [CredentialsFile] for the file's form, [CFS], [CPS] and [Goss] for how answers are interpreted,
-// [Locks] for what counts as locked, [Chain] and [Cache] for several sources of secrets, [Vault]
-// and [VaultLogin] for those in Vault.
+// A worker's backup has root/.ssh, and a storage node's etc/ceph and var/lib/ceph. A master's has
+// the files of SAT and of the cray command, the keys of Kubernetes secrets, the package docs-csm,
+// the crontabs, and root's .bashrc, .screenrc, .ssh/authorized_keys and .ssh/config. That of
+// ncn-m001 also has etc/sysconfig/network/ifcfg-lan0, its way out of the cluster.
+//
+// # Checks
+//
+// Each check and action can be waived by its name: see [ncn.Waive].
+//
+//	cfs-configuration    CFS has the configuration of the spec
+//	cfs-failed           before a reboot, the node's configuration has not failed
+//	dvs, iscsi-targets   two other workers can serve the compute nodes
+//	other-servers        they still can after the drain
+//	iscsi-clients        all clients answer, and have another path; its waiver leaves out the others
+//	dvs-removal          an image of 1.7 takes no root file system away from compute nodes
+//	hooks                the site has no Argo Hook of its own, which no run would execute
+//	image-role           the image was not made for another role
+//	release-upgrade      HPE's scripts have prepared the cluster for the image's release
+//	etcd-clusters        no EtcdCluster object would stop working with the image
+//	docs-package         a rebuilt master can get docs-csm
+//	spire-script         a master can join a storage node to Spire
+//	ceph-images          Ceph's images are in Nexus
+//
+// # Actions
+//
+// Before the outage:
+//
+//	iuf-label            refuses a Node with iuf-prevent-rollout or iuf-prevent-reboot
+//	first-master         promotes another master: the first one would create a new cluster
+//	join-command         renews the command to join Kubernetes; its waiver covers join-command-again
+//	keep-osds            sets wipe-ceph-osds=no, and takes Ceph's bootstrap out of runcmd
+//	image-cleanup        removes unused images from a storage node
+//	nexus-images         makes sure that the other workers have Nexus's images
+//	cfs-idle             waits until CFS is not configuring the worker
+//	worker-prechecks     runs prechecks_for_worker_reboots
+//	cfs-disable-early    is cfs-disable before an erasing, and for a reboot without a BMC
+//
+// While the node is off:
+//
+//	cfs-disable          disables the node in CFS, so that only its next boot enables it
+//	join-command-again   renews the join command, whose certificates live for two hours
+//	iscsi-logout         logs the iSCSI clients out of a worker that is reinstalled
+//
+// When a master has its files back:
+//
+//	site-network         brings up lan0 of ncn-m001
+//	api-server           restarts an API server that cannot read secrets
+//
+// After the boot:
+//
+//	api-secrets          is api-server for the verb PostRebuildKube
+//	api-audiences        lets a master's API server accept Istio's tokens
+//	storage-services     sets up haproxy, keepalived, admin.conf and Spire
+//	projection           restores a worker's content projection (CPS)
+//	desired-configuration
+//	                     sets the spec's configuration on a node that does not boot again
+//	configured           waits for CFS; its waiver covers all cfs-* except cfs-configuration
+//	key-pods             waits for a worker's pods of etcd and MetalLB
+//	docs                 installs docs-csm, or the file of [ncn.DocsPackage]
+//	iscsi-target         waits for a worker's LUNs
+//	iscsi-login          logs the clients in again; first out, if the run only finishes a rebuild
+//
+// After an upgrade that changes the release, and in [ncn.PostUpgrade]:
+//
+//	kubernetes-release   runs CSM's scripts for the network, CoreDNS and the control plane
+//	storage-release      deploys Ceph's monitoring, and lets new storage nodes load its images
+//
+// # Tests
+//
+// The suites of csm-testing run over SSH, as installed on the node. Tests of the switches get the
+// password [SwitchAdmin] on standard input. Two tests fail for a cordon: that of all Nodes, and
+// that of Istio's gateways. They count as skipped if Kubernetes shows no other cause.
+//
+// # Clients
+//
+// [Inventory] tells which nodes of SLS are accepted, [CFS] and [CPS] how answers are interpreted,
+// and [Locks] what counts as locked in HSM. Secrets come from [CredentialsFile], [SCSD] and
+// [Vault], combined by [Chain] and [Cache]. [Tokens] renews the tokens for all of them.
 package csm

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 func ExampleNewInventory() {
@@ -46,7 +45,7 @@ func ExampleNewCredentialsFile() {
 }
 
 func ExampleNewCFS() {
-	var cfs services.Configuration = csm.NewCFS(csm.Config{
+	var cfs csm.Configuration = csm.NewCFS(csm.Config{
 		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", v3Body}.writeResponse),
 	})
 	comp, err := cfs.Component(context.Background(), "x3000c0s7b0n0")
@@ -55,7 +54,7 @@ func ExampleNewCFS() {
 }
 
 func ExampleNewCPS() {
-	var cps services.Projection = csm.NewCPS(csm.Config{
+	var cps csm.Projection = csm.NewCPS(csm.Config{
 		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", deployment}.writeResponse),
 	})
 	all, err := cps.Projectors(context.Background(), "ncn-w001")

@@ -4,7 +4,7 @@
 //	exec := sshrun.New(sshrun.Config{
 //		User:       "root",
 //		KeyFile:    "/root/.ssh/id_ed25519",
-//		KnownHosts: "/root/.ssh/known_hosts",
+//		KnownHosts: "/etc/lifecycle/known_hosts",
 //	})
 //	defer exec.Close()
 //	node := lifecycle.Node{Name: "ncn-w001", Addr: "10.252.1.7"}

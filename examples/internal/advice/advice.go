@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -130,7 +129,7 @@ func describeOmissions(spec ncn.Spec) string {
 	return "add the job's " + strings.Join(names, ", ")
 }
 
-func formatImage(image *bss.Image) string {
+func formatImage(image *ncn.ImageRef) string {
 	if image == nil {
 		return ""
 	}

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -125,17 +124,17 @@ func (s *Server) setBootParameters(c *Call, in BootParameters) (string, error) {
 		return "", lifecycle.Invalid.Errorf("the image is missing; give its path and version")
 	}
 	return s.runOperationOnNode(c, ncn.Spec{
-		Op: ncn.OpSetBootParameters, Image: (*bss.Image)(in.Image), GlobalData: s.GlobalData,
+		Op: ncn.OpSetBootParameters, Image: (*ncn.ImageRef)(in.Image), GlobalData: s.GlobalData,
 	})
 }
 
 // parseImage splits "PATH/VERSION", and returns nil for "".
-func parseImage(id string) *bss.Image {
+func parseImage(id string) *ncn.ImageRef {
 	if id == "" {
 		return nil
 	}
 	at := max(0, strings.LastIndex(id, "/"))
-	return &bss.Image{Path: id[:at], Version: strings.TrimPrefix(id[at:], "/")}
+	return &ncn.ImageRef{Path: id[:at], Version: strings.TrimPrefix(id[at:], "/")}
 }
 
 func (s *Server) runPostRebuild(c *Call, _ None) (string, error) {

@@ -301,7 +301,7 @@ func ncnRows() map[string]rowCheck {
 	disarmed := func(t require.TestingT, r *serverFixture, _ nodeChange) { // the reboot has disarmed the node already
 		world := r.lab.Cluster()
 		world.AllowArmed(worker)
-		require.NoError(t, bss.ArmDiskWipe(context.Background(), r.site.NCN.BSS, world.Machine(worker).XName()))
+		require.NoError(t, bss.ArmDiskWipe(context.Background(), r.site.CSM.BSS, world.Machine(worker).XName()))
 		require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/"+worker+"/post-rebuild", "").code)
 		require.False(t, r.findNode(worker).Armed)
 	}
@@ -328,7 +328,7 @@ func ncnRows() map[string]rowCheck {
 			world := r.lab.Cluster()
 			if kind == "storage" {
 				require.Equal(t, []string{"node-exporter", "alertmanager"}, world.CephServices())
-				e, err := r.site.NCN.BSS.Get(context.Background(), world.Machine(storage).XName())
+				e, err := r.site.CSM.BSS.Get(context.Background(), world.Machine(storage).XName())
 				require.NoError(t, err)
 				commands, _ := bss.GetUserData(e, "runcmd")
 				require.Contains(t, commands, "/srv/cray/scripts/common/pre-load-images.sh")
@@ -418,7 +418,7 @@ func ncnRows() map[string]rowCheck {
 		boot + " | endpoint": expectSteps(worker, boot, "boot-parameters"),
 		boot + " | update cloud-init global data": expectSteps(worker, boot).alsoExpect(worker, boot,
 			func(t require.TestingT, r *serverFixture, _ nodeChange) {
-				e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
+				e, err := r.site.CSM.BSS.Get(context.Background(), bss.Global)
 				require.NoError(t, err)
 				value, _ := bss.GetMetaData(e, "upgrade")
 				require.Equal(t, "2026-12", value)
@@ -438,6 +438,7 @@ func ncnRows() map[string]rowCheck {
 			}
 			for _, body := range []string{
 				``, `{}`, `{"image":{}}`, `{"image":{"path":"ncn-images/k8s"}}`, `{"kernel":"x"}`, `[]`, `{`,
+				`{"image":{"path":"elsewhere","version":"1"}}`, `{"image":{"path":"boot-images","version":"latest"}}`,
 			} {
 				answer := r.sendRequest(r.admin, "PUT", "/ncn/ncn-w001/boot-parameters", body)
 				require.Equal(t, 400, answer.code, "%s: %s", body, answer.body)
@@ -580,24 +581,29 @@ func preRebuildRows() map[string]rowCheck {
 	promoted := func(t require.TestingT, r *serverFixture) {
 		c := r.sendNodeRequest(name, first, "")
 		require.Equal(t, 200, c.code, c.body)
-		e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
+		e, err := r.site.CSM.BSS.Get(context.Background(), bss.Global)
 		require.NoError(t, err)
 		now, _ := bss.GetMetaData(e, "first-master-hostname")
 		require.NotEqual(t, first, now)
+	}
+	promotesOnlyFirst := func(t require.TestingT, r *serverFixture) {
+		expectSteps(master, name)(t, r)
+		require.NotContains(t, r.runRebuildFlow(master, name).steps, "first-master")
+		promoted(t, r)
 	}
 	return map[string]rowCheck{
 		where + "master: pre: is a master": func(t require.TestingT, r *serverFixture) {
 			expectSteps(master, name)(t, r)
 			require.Equal(t, 400, r.runRebuildFlow(storage, name).code)
 		},
-		where + "master: pre: is the first master":               expectSteps(master, name, "first-master"),
+		where + "master: pre: is the first master":               promotesOnlyFirst,
 		where + "master: promote another, until one returns 0":   promoted,
 		where + "master: update meta-data.first-master-hostname": promoted,
 		where + "worker: pre: is a worker":                       expectSteps(worker, name),
 		where + "worker: ENSURE_NEXUS_CAN_START_ON_ANY_NODE":     expectSteps(worker, name, "nexus-images"),
 		where + "worker: ENSURE_ETCD_PODS_RUNNING":               expectSteps(worker, name, "etcd-pods"),
 		where + "worker: ENSURE_POSTGRES_HEALTHY":                expectSteps(worker, name, "postgres"),
-		where + "worker: cfs wait_for_configuration":             expectSteps(worker, name, "configuration"),
+		where + "worker: cfs wait_for_configuration":             expectSteps(worker, name, "cfs-idle"),
 		where + "worker: snapshot cps deployment": expectSteps(worker, name).alsoExpect(worker, name,
 			func(t require.TestingT, r *serverFixture, _ nodeChange) {
 				// which knows it from the journal

@@ -20,7 +20,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -109,7 +108,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 	readers := map[string]func(context.Context) ([]prometheus.Metric, error){
 		"jobs": c.countJobs, "runs_needing_person": c.countRunsNeedingPerson,
 	}
-	if c.site.BSS != nil {
+	if c.site.Installer != nil {
 		readers["nodes_armed"] = c.countArmedNodes
 	}
 	results := make(chan []prometheus.Metric)
@@ -157,11 +156,11 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 	}
 	count := 0
 	for _, n := range nodes {
-		entry, err := c.site.BSS.Get(ctx, n.XName)
+		status, err := c.site.Installer.Status(ctx, n)
 		if err != nil {
 			return nil, lifecycle.WrapHost(err, n.Name)
 		}
-		if bss.IsDiskWipeArmed(entry) {
+		if status.Next.Armed {
 			count++
 		}
 	}

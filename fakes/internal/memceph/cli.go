@@ -64,6 +64,9 @@ func (c *Cluster) formatHealth() string {
 		}
 		warn("OSD_HOST_DOWN", fmt.Sprintf("%d host%s (%d osds) down", len(hosts), plural, len(osds)), hosts...)
 	}
+	if c.isBackfillPending() && c.countUndersizedGroups() > 0 {
+		warn("PG_DEGRADED", fmt.Sprintf("Degraded data redundancy: %d pgs undersized", c.countUndersizedGroups()))
+	}
 	if c.crashes > 0 {
 		warn("RECENT_CRASH", fmt.Sprintf("%d daemons have recently crashed", c.crashes))
 	}
@@ -73,7 +76,7 @@ func (c *Cluster) formatHealth() string {
 	return "HEALTH_WARN " + strings.Join(warnings, "; ") + "\n" + detail
 }
 
-// RunCommand simulates the commands of Ceph 16 that ncn uses. fakes/testdata/ceph.txt has the
+// RunCommand simulates the commands of Ceph 16 that ncn uses. fakes/testdata/ceph*.txt have the
 // answers of a real cluster.
 func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int) {
 	if len(args) == 0 {
@@ -116,6 +119,10 @@ func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int)
 		return c.formatOSDTree(), "", 0
 	case line == "osd pool ls detail --format json":
 		return fmt.Sprintf("\n[{\"pool_id\":2,\"pool_name\":\"data\",\"size\":%d}]", cephCopies), "", 0
+	case line == "pg dump pgs_brief --format json":
+		return c.formatGroups(), "dumped pgs_brief\n", 0
+	case line == "pg dump sum --format json":
+		return groupSums, "dumped sum\n", 0
 	case begins("osd "):
 		return c.runOSDCommand(args[1], args[2:])
 	case line == "cephadm get-pub-key":
@@ -200,7 +207,12 @@ func (c *Cluster) runOSDCommand(verb string, args []string) (stdout, stderr stri
 		return c.osdsOKToStop(ids, list)
 	case "safe-to-destroy":
 		for _, id := range ids {
-			if osd := c.osds[id]; osd != nil && !osd.moved {
+			switch osd := c.osds[id]; {
+			case osd == nil || osd.moved:
+			case !c.AreDaemonsRunning(osd.node):
+				return "", fmt.Sprintf("Error EAGAIN: OSD(s) %s have no reported stats, and not all PGs are "+
+					"active+clean; we cannot draw any conclusions. \n", list), 11
+			default:
 				return "", fmt.Sprintf("Error EBUSY: OSD(s) %s have 14 pgs currently mapped to them. \n", list), 16
 			}
 		}
@@ -217,8 +229,8 @@ func (c *Cluster) runOSDCommand(verb string, args []string) (stdout, stderr stri
 			return "", fmt.Sprintf("osd.%d does not exist\n", ids[0]), 0
 		case c.AreDaemonsRunning(osd.node):
 			return "", fmt.Sprintf("Error EBUSY: osd.%d is not `down`.\n", ids[0]), 16
-		case !osd.moved:
-			return "", fmt.Sprintf("Error EBUSY: OSD(s) %d have 14 pgs currently mapped to them. \n", ids[0]), 16
+		case !osd.moved: // --yes-i-really-mean-it overrides safe-to-destroy
+			c.lost++
 		}
 		delete(c.osds, ids[0])
 		return "", fmt.Sprintf("purged osd.%d\n", ids[0]), 0
@@ -238,13 +250,7 @@ func (c *Cluster) markOSDInOrOut(id int, verb string) string {
 	}
 	osd.out, osd.moved = verb == "out", false
 	c.clock.ScheduleAfter(c.moveTime, func() {
-		hosts := map[string]bool{}
-		for _, other := range c.osds {
-			if !other.out && c.AreDaemonsRunning(other.node) {
-				hosts[other.node] = true
-			}
-		}
-		osd.moved = osd.out && len(hosts) >= cephCopies
+		osd.moved = osd.out && c.countHostsInService() >= cephCopies
 	})
 	return fmt.Sprintf("marked %s osd.%d. ", verb, id)
 }

@@ -48,6 +48,7 @@ type Cluster struct {
 	services []string          // deployed services
 	config   map[string]string // options that were set
 	crashes  int               // reports that are not archived
+	lost     int               // OSDs that were purged with their data, and not yet replaced
 }
 
 // cephOSD is an OSD in Ceph's list.
@@ -55,6 +56,8 @@ type cephOSD struct {
 	node  string
 	out   bool
 	moved bool // the data were moved to other OSDs
+	// filling means that the OSD replaces a lost one, and its backfill has not ended.
+	filling bool
 }
 
 // New returns a cluster without OSDs. Moving the data of an OSD to other nodes takes moveTime.
@@ -71,7 +74,12 @@ func (c *Cluster) AddOSD(node string) int {
 	if c.osds == nil {
 		c.osds = map[int]*cephOSD{}
 	}
-	c.osds[id] = &cephOSD{node: node}
+	osd := &cephOSD{node: node, filling: c.lost > 0}
+	c.osds[id] = osd
+	if osd.filling {
+		c.lost--
+		c.clock.ScheduleAfter(backfillFactor*c.moveTime, func() { osd.filling = false })
+	}
 	return id
 }
 
@@ -108,6 +116,12 @@ func (c *Cluster) OSDsOf(node string) (ids []int) {
 		}
 	}
 	return ids
+}
+
+// isBackfillPending reports whether a lost OSD has no complete replacement yet.
+func (c *Cluster) isBackfillPending() bool {
+	isFilling := func(osd *cephOSD) bool { return osd.filling }
+	return c.lost > 0 || slices.ContainsFunc(slices.Collect(maps.Values(c.osds)), isFilling)
 }
 
 // SetDaemonsRunning starts or stops the daemons of a node.

@@ -25,7 +25,7 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 		ceph("osd", args[0]+"-group", "noout", args[1])
 	case "ncn.ceph-archive":
 		ceph("crash", "archive-all")
-	case "ncn.ceph-images":
+	case "ncn.ceph-images", "csm.ceph-images":
 		for _, option := range containerImageOptionNames() {
 			out, _ := ceph("config", "get", "mgr", option)
 			_, _ = io.WriteString(stdout, out)
@@ -37,6 +37,8 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 			out, _ := ceph(strings.Fields(line)...)
 			_, _ = io.WriteString(stdout, out)
 		}
+	case "ncn.ceph-groups":
+		_, _ = io.WriteString(stdout, c.formatGroups()+groupSums)
 	case "ncn.ceph-empty":
 		if args = append([]string{"osd", "safe-to-destroy"}, args...); able(args...) {
 			fmt.Fprintln(stdout, "empty")
@@ -65,7 +67,7 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 		for _, daemon := range daemons {
 			ceph("orch", "daemon", "redeploy", daemon)
 		}
-	case "ncn.ceph-monitoring":
+	case "csm.ceph-monitoring":
 		ceph("orch", "apply", "node-exporter")
 		ceph("orch", "apply", "alertmanager")
 	}

@@ -1,3 +1,5 @@
+// Package boot restarts a node, and verifies the boot: the BMC, its boot override, and the host key
+// of a new installation.
 package boot
 
 import (
@@ -87,9 +89,9 @@ func (b BMC) CheckLogin(ctx context.Context) error {
 	return nil
 }
 
-// checkUsable refuses a BMC that rejects the login, lacks a boot override that the node needs, or
-// reports a running machine as off. checkUsable only reads.
-func (b BMC) checkUsable(ctx context.Context, isRunning bool) error {
+// CheckUsable refuses a BMC that rejects the login, lacks a boot override that the node needs, or
+// reports a running machine as off. CheckUsable only reads.
+func (b BMC) CheckUsable(ctx context.Context, isRunning bool) error {
 	state, err := b.Power.State(ctx, b.Address())
 	if err != nil {
 		return fmt.Errorf(unusableBMC, err)

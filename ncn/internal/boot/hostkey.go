@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -34,7 +33,9 @@ const verifyKeyAdvice = "compare the key with the node's console, and add it to 
 
 // CheckHostKeySource refuses a source that does not vouch for the node's current host key. id is
 // the node's identity.
-func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machine.Machine, id machine.Identity) error {
+func CheckHostKeySource(
+	ctx context.Context, source string, installer Installer, m machine.Machine, id machine.Identity,
+) error {
 	refuse := func(problem, advice string) error {
 		return lifecycle.Precondition.Errorf(
 			"%s, so the key of a new installation would be refused; %s, or use the host key source %s", problem, advice,
@@ -46,30 +47,20 @@ func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machi
 	if source != HostKeyAnnounced {
 		return nil
 	}
-	keys, err := announcedHostKeys(ctx, api, m.Node)
+	keys, err := installer.AnnouncedKeys(ctx)
 	if err != nil {
 		return err
 	}
 	if len(keys) > 0 && id.Boot != "" {
-		cmd := machine.ScriptCommand("ncn.inspect")
+		cmd := m.InspectCommand()
 		cmd.HostKeys = keys
 		_, err = m.ReadIdentityWithCommand(ctx, cmd)
 	}
 	if len(keys) == 0 || errors.Is(err, lifecycle.Denied) {
-		return refuse("the node has not announced its current host key to BSS",
-			"have the first boot post the key to /phone-home")
+		return refuse("the node has not announced its current host key to the installer",
+			"have the first boot announce the key")
 	}
 	return err
-}
-
-func announcedHostKeys(ctx context.Context, api bss.API, node lifecycle.Node) (keys []string, err error) {
-	e, err := api.Get(ctx, node.XName)
-	for _, k := range []string{e.CloudInit.PhoneHome.ED25519, e.CloudInit.PhoneHome.ECDSA, e.CloudInit.PhoneHome.RSA} {
-		if k = strings.TrimSpace(k); k != "" {
-			keys = append(keys, k)
-		}
-	}
-	return keys, err
 }
 
 // inspectCommandForNewKey returns the command that inspects a machine with an unknown host key, or
@@ -80,18 +71,40 @@ func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Co
 			return cmd, "a new host key, but the node has not fetched its boot script", err
 		}
 	}
-	cmd = machine.ScriptCommand("ncn.inspect")
+	cmd = r.Machine.InspectCommand()
 	switch r.HostKey.Source {
 	case HostKeyFirstBoot:
 		cmd.AcceptUnknownHost = true
 	case HostKeyAnnounced:
-		if cmd.HostKeys, err = announcedHostKeys(ctx, r.BSS, r.Machine.Node); len(cmd.HostKeys) == 0 {
+		if cmd.HostKeys, err = r.Installer.AnnouncedKeys(ctx); len(cmd.HostKeys) == 0 {
 			why = "no announced host key yet"
 		}
 	default:
 		why = "no host certificate of a trusted CA yet"
 	}
 	return cmd, why, err
+}
+
+// inspectWithNewKey runs cmd. A host with an unknown key gets no arguments, so its key is learned
+// first, and then required for the inspection.
+func (r *Restart) inspectWithNewKey(ctx context.Context, cmd lifecycle.Command) (machine.Identity, error) {
+	if cmd.AcceptUnknownHost {
+		cmd.Args = nil
+		seen, err := r.Machine.ReadIdentityWithCommand(ctx, cmd)
+		if err != nil {
+			return seen, err
+		}
+		if seen.HostKey == "" {
+			return seen, lifecycle.Invalid.Errorf("Site.Exec does not report host keys; %s", verifyKeyAdvice)
+		}
+		cmd = r.Machine.InspectCommand()
+		cmd.HostKeys = []string{seen.HostKey}
+	}
+	id, err := r.Machine.ReadIdentityWithCommand(ctx, cmd)
+	if r.HostKey.Source == HostKeyFirstBoot && errors.Is(err, lifecycle.Denied) { // cloud-init replaces the key
+		err = lifecycle.Unavailable.Errorf("the host key has just changed")
+	}
+	return id, err
 }
 
 // checkMachineIdentity refuses a machine other than the planned one.

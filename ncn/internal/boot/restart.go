@@ -5,11 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
@@ -19,12 +17,19 @@ import (
 // operations/node_management/Reboot_NCNs.md).
 const shutdownTimeout = 5 * time.Minute
 
+// Installer tells what the site's installer knows of one node.
+type Installer interface {
+	// LastFetch returns a number that changes at each network boot.
+	LastFetch(context.Context) (int64, error)
+	AnnouncedKeys(context.Context) ([]string, error)
+}
+
 // Restart turns a node off and on, and waits for its boot. A boot that installs nothing needs only
 // Machine and Timeout for the wait.
 type Restart struct {
 	Machine    machine.Machine
 	BMC        BMC
-	BSS        bss.API
+	Installer  Installer
 	SettleTime time.Duration // minimum time between off and on
 	Timeout    time.Duration // limit of each wait
 
@@ -35,14 +40,14 @@ type Restart struct {
 	// is allowed.
 	WhileBooting func(context.Context)
 
-	LastFetch int64          // time of the last boot script fetch at planning, in Unix seconds
-	Image     string         // expected image; empty means any
+	LastFetch int64          // result of Installer.LastFetch at planning
+	Image     machine.Image  // expected image; empty means any
 	FromDisk  bool           // the node must boot from its disks again
 	Installs  bool           // the wiped system must not start again
 	MustErase bool           // no wipe has marked the old system, so the boot's parameters must show that it is gone
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
-	BootHelp string // further help for the step "boot"
+	BootHelp string // further help for the step "boot", and for its timeout
 
 	seen preShutdownState
 }
@@ -52,7 +57,7 @@ type Restart struct {
 // only the facts of the plan.
 type preShutdownState struct {
 	uuid, boot string
-	fetched    *int64 // time of the last boot script fetch
+	fetched    *int64 // result of Installer.LastFetch before the power-on
 }
 
 // ShutdownStep asks the system to shut down, and cuts the power after 5 minutes.
@@ -157,16 +162,6 @@ func (r *Restart) isReachable(ctx context.Context) bool {
 	return err == nil && id.UUID == uuid
 }
 
-// CheckKnownImageGeneration refuses an image of an unknown generation, because the generation
-// decides how a storage node is reinstalled.
-func (r *Restart) CheckKnownImageGeneration(context.Context) error {
-	if strings.HasPrefix(r.Image, OldImages) || strings.HasPrefix(r.Image, NewImages) {
-		return nil
-	}
-	return lifecycle.Precondition.Errorf(
-		"the generation of the image %q is unknown: want an image in ncn-images or boot-images", r.Image)
-}
-
 // PowerOnStep turns the node on.
 func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
@@ -222,9 +217,9 @@ func (r *Restart) PowerOnFromDiskStep(before step.Check) lifecycle.Step {
 
 func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 	var last int64
-	err := lifecycle.Wait(ctx, "BSS", r.Machine.PollInterval(), shutdownTimeout,
+	err := lifecycle.Wait(ctx, "the installer", r.Machine.PollInterval(), shutdownTimeout,
 		func(ctx context.Context) (_ bool, _ string, err error) {
-			last, err = r.BSS.LastFetchTime(ctx, r.Machine.Node.XName, bss.BootScript)
+			last, err = r.Installer.LastFetch(ctx)
 			return err == nil, "", err
 		})
 	if err != nil {
@@ -272,8 +267,9 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 // recordedBootID returns the boot that the step "reboot" ends, or "" in a plan without that step.
 func recordedBootID(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
 
-// PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. BSS may
-// depend on the node itself: if keepsSystem gets no answer, the node boots from its disks.
+// PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. The
+// installer may depend on the node itself: if keepsSystem gets no answer, the node boots from its
+// disks.
 func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "final-power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,

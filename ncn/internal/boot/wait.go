@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
@@ -26,7 +25,7 @@ func (r *Restart) WaitBootScriptFetchStep() lifecycle.Step {
 }
 
 func (r *Restart) hasFetchedBootScript(ctx context.Context) (bool, error) {
-	last, err := r.BSS.LastFetchTime(ctx, r.Machine.Node.XName, bss.BootScript)
+	last, err := r.Installer.LastFetch(ctx)
 	if r.seen.fetched != nil {
 		return last != *r.seen.fetched, err
 	}
@@ -66,7 +65,11 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 		Summary: "wait until " + node + " is up on a new boot",
 		Help:    strings.TrimSpace("Check the node's console. " + r.BootHelp),
 		Do: func(ctx context.Context) error {
-			return r.waitForNewBoot(ctx, r.Timeout, r.checkBootedPlannedSystem)
+			err := r.waitForNewBoot(ctx, r.Timeout, r.checkBootedPlannedSystem)
+			if errors.Is(err, lifecycle.Timeout) && r.BootHelp != "" {
+				return fmt.Errorf("%w. %s", err, r.BootHelp)
+			}
+			return err
 		},
 	}
 	if r.WhileBooting != nil {
@@ -142,7 +145,7 @@ func (r *Restart) waitForNewBoot(
 
 // inspectNewBoot reads the identity of a node on a new boot, or says why that is not possible yet.
 func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why string, err error) {
-	id, err = r.Machine.ReadIdentityWithCommand(ctx, machine.ScriptCommand("ncn.inspect"))
+	id, err = r.Machine.ReadIdentityWithCommand(ctx, r.Machine.InspectCommand())
 	if errors.Is(err, lifecycle.Denied) {
 		if r.HostKey == nil {
 			return id, "", fmt.Errorf("the host key changed, although this boot installs nothing: %w; %s", err,
@@ -152,7 +155,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 		if cmd, why, err = r.inspectCommandForNewKey(ctx); err != nil || why != "" {
 			return id, why, err
 		}
-		id, err = r.Machine.ReadIdentityWithCommand(ctx, cmd)
+		id, err = r.inspectWithNewKey(ctx, cmd)
 		id.NewKey = true
 	}
 	switch {
@@ -173,18 +176,18 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 // checkBootedPlannedSystem refuses a system other than the planned one.
 func (r *Restart) checkBootedPlannedSystem(_ context.Context, id machine.Identity) error {
 	if id.Wiped != "" && r.Installs {
-		advice := ", perhaps because it was disarmed: check metal.no-wipe, and rebuild it again"
+		advice := ", perhaps because it was disarmed: rebuild it again"
 		if r.Machine.Node.Role == lifecycle.Storage {
 			advice = ": reboot it again (operation reboot)"
 		}
 		return lifecycle.Precondition.Errorf(
 			"the node booted its old system instead of a new installation%s", advice)
 	}
-	if r.MustErase && !bss.IsDiskWipeArmed(bss.Entry{Params: id.CmdLine}) && !ResetsOverlay(id.CmdLine) {
+	if r.MustErase && !id.Booted.Installs {
 		return lifecycle.Precondition.Errorf(
 			"the node booted with parameters that keep its old system; rebuild it again")
 	}
-	if image := ImageFromCmdline(id.CmdLine); r.Image != "" && image != r.Image {
+	if image := id.Booted.Image; r.Image.Path != "" && image != r.Image {
 		return lifecycle.Precondition.Errorf(
 			"the node booted %s, but the plan has %s; check its boot order and boot parameters", image, r.Image)
 	}

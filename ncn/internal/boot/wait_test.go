@@ -34,14 +34,3 @@ func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 		require.Empty(t, runner.answers)
 	})
 }
-
-func TestImagePath(t *testing.T) {
-	for server, want := range map[string]string{
-		"http://rgw-vip.nmn/ncn-images/k8s/0.1.109":                   "ncn-images/k8s/0.1.109",
-		"s3://boot-images/aaaa/rootfs":                                "boot-images/aaaa/rootfs",
-		"http://127.0.0.1:9000/boot-images/aaaa/rootfs?X-Amz-Date=20": "boot-images/aaaa/rootfs",
-		"": "",
-	} {
-		require.Equal(t, want, ImagePathFromURL(server))
-	}
-}

@@ -21,7 +21,10 @@ type Client struct {
 	AcceptsWarnings bool
 }
 
-const statusScript = "ncn.ceph-status"
+const (
+	statusScript = "ncn.ceph-status"
+	groupsScript = "ncn.ceph-groups"
+)
 
 func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, args ...string) (string, error) {
 	nodes, err := c.Inventory.Nodes(ctx)
@@ -40,7 +43,7 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.ScriptCommand(script, args...))
 		}
 		var out lifecycle.Result
-		if script == statusScript || script == "ncn.ceph-images" {
+		if script == statusScript || script == groupsScript || script == "ncn.ceph-images" {
 			out, err = machine.QueryWithTimeout(ctx, ask)
 		} else {
 			out, err = ask(ctx)

@@ -42,6 +42,9 @@ func (d OSDDestroyer) CheckSafeToDestroy(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return lifecycle.NotYet
 	}
+	if d.Host.Destroyed.ReducesRedundancy {
+		return d.checkLostOSDsNotNeeded(ctx)
+	}
 	why, err := d.Host.Client.whyUnsafeToDestroy(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
 	switch {
 	case err != nil || why == "":
@@ -53,8 +56,35 @@ func (d OSDDestroyer) CheckSafeToDestroy(ctx context.Context) error {
 	return err
 }
 
-// DrainStep has Ceph move the data of the OSDs to other nodes.
+// checkLostOSDsNotNeeded is CheckSafeToDestroy for OSDs whose data cannot move.
+func (d OSDDestroyer) checkLostOSDsNotNeeded(ctx context.Context) error {
+	node := d.Host.Machine.Node.Name
+	c, err := d.Host.Client.readOSDs(ctx, node)
+	if err != nil {
+		return err
+	}
+	for _, osd := range c.osdsOfHost(node) {
+		if !slices.Contains(d.Host.Destroyed.All, osd.ID) {
+			return lifecycle.Precondition.Errorf("the node has got osd.%d since the plan was made; make a new plan",
+				osd.ID)
+		}
+	}
+	return d.Host.checkDataSurvives(ctx, c)
+}
+
+// DrainStep has Ceph move the data of the OSDs to other nodes. If the data cannot move, the step
+// only checks that other nodes have them.
 func (d OSDDestroyer) DrainStep() lifecycle.Step {
+	if d.Host.Destroyed.ReducesRedundancy {
+		return lifecycle.Step{
+			ID: "osds-lost", Effect: lifecycle.Read,
+			Summary: "check that other nodes have all data of " + d.Host.Destroyed.String() +
+				"; redundancy is reduced until the backfill ends",
+			Help:         "Run ceph health detail. Keep the disks of the OSDs until all placement groups are active.",
+			Precondition: d.CheckNoUnplannedOSDs,
+			Do:           d.checkLostOSDsNotNeeded,
+		}
+	}
 	return lifecycle.Step{
 		ID: "osds-drain", Effect: lifecycle.Idempotent, Timeout: moveTimeout,
 		Summary:      "move the data of " + d.Host.Destroyed.String() + " to other nodes",

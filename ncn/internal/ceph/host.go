@@ -20,6 +20,9 @@ type Host struct {
 	Reinstalls bool
 	// LacksFiles means that Ceph could not start on the node in its state at planning.
 	LacksFiles bool
+	// Services and Registry are those of ncn.CephLayout.
+	Services []string
+	Registry string
 }
 
 // SetNooutStep keeps Ceph from moving the data of the node's OSDs while they are down.
@@ -43,7 +46,7 @@ func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 			// another node may have failed since the step ceph-ready
 			Precondition: step.ChainChecks(h.Machine.CheckSameBoot, mayGoDown),
 			Do: func(ctx context.Context) error {
-				return h.Machine.RunScript(ctx, "ncn.ceph-service", "disable")
+				return h.Machine.RunScript(ctx, "ncn.ceph-service", "disable", strings.Join(h.Services, " "))
 			},
 		},
 	}
@@ -88,7 +91,7 @@ func (h Host) areDaemonsRunning(status HostStatus) bool {
 // RejoinClusterSteps start the Ceph daemons of a node that was reinstalled and has its files again.
 func (h Host) RejoinClusterSteps() []lifecycle.Step {
 	node := h.Machine.Node.Name
-	return []lifecycle.Step{
+	steps := []lifecycle.Step{
 		{
 			ID: "ceph-return", Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
 			Summary: "add " + node + " to Ceph again, and deploy its daemons",
@@ -118,13 +121,16 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 			},
 		},
 		h.clearNoOutStep(),
-		{
-			ID: "ceph-healthy", Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
-			Summary: "wait until Ceph is healthy, and archive its crash reports",
-			Help:    "Run ceph health detail.",
-			Do:      h.awaitHealthArchivingCrashes,
-		},
 	}
+	if h.Destroyed != nil && h.Destroyed.ReducesRedundancy {
+		steps = append(steps, h.backfillStep())
+	}
+	return append(steps, lifecycle.Step{
+		ID: "ceph-healthy", Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
+		Summary: "wait until Ceph is healthy, and archive its crash reports",
+		Help:    "Run ceph health detail.",
+		Do:      h.awaitHealthArchivingCrashes,
+	})
 }
 
 func (h Host) clearNoOutStep() lifecycle.Step {
@@ -184,7 +190,7 @@ func (h Host) startCephUnlessErased(ctx context.Context) error {
 		}
 		return lifecycle.Precondition.Errorf("its OSDs are down, and its installation may be gone; %s", advice)
 	}
-	return h.Machine.RunScript(ctx, "ncn.ceph-service", "enable")
+	return h.Machine.RunScript(ctx, "ncn.ceph-service", "enable", strings.Join(h.Services, " "))
 }
 
 // mayBeErased reports whether the node's installation may be gone.
@@ -192,7 +198,7 @@ func (h Host) mayBeErased(ctx context.Context) bool {
 	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.WasAttempted(ctx, "power-on")
 }
 
-// CheckStillWiped refuses the overlay reset of a reboot if the node was brought back into service
+// CheckStillWiped refuses the system reset of a reboot if the node was brought back into service
 // since its wipe.
 func (h Host) CheckStillWiped(ctx context.Context) error {
 	if step.Succeeded(ctx, "power-off") {

@@ -9,17 +9,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// ListContainerImages returns the container images of Ceph's daemons and of its monitoring.
-func (c Client) ListContainerImages(ctx context.Context, host string) ([]string, error) {
-	out, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-images")
-	return strings.Fields(out), err
-}
-
-// pullImages pulls the images from Nexus before cephadm needs them (docs-csm,
-// storage.add-node-to-ceph.yaml).
+// pullImages pulls the images of Ceph and its monitoring from the site's registry, before cephadm
+// needs them (docs-csm, storage.add-node-to-ceph.yaml).
 func (h Host) pullImages(ctx context.Context) error {
-	images, err := h.Client.ListContainerImages(ctx, h.Machine.Node.Name)
-	images = slices.DeleteFunc(images, func(image string) bool { return !strings.HasPrefix(image, "registry.local/") })
+	if h.Registry == "" {
+		return nil
+	}
+	out, err := h.Client.runOnOtherStorageNode(ctx, h.Machine.Node.Name, "ncn.ceph-images")
+	images := slices.DeleteFunc(strings.Fields(out), func(image string) bool {
+		return !strings.HasPrefix(image, h.Registry+"/")
+	})
 	if err != nil || len(images) == 0 {
 		return err
 	}

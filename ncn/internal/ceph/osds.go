@@ -23,18 +23,21 @@ type OSDs struct {
 	FSID string `json:"fsid"` // ID of the Ceph cluster
 	All  []int  `json:"all"`
 	In   []int  `json:"in,omitempty"` // the OSDs that are marked in
+	// ReducesRedundancy means that Ceph cannot move the data first. The OSDs are down, and the data
+	// lack a copy until Ceph has filled the new OSDs.
+	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
 }
 
 func (o *OSDs) String() string { return "osd." + strings.Join(formatOSDIDs(o.All), ", osd.") }
 
 // FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them.
 // For a node that does not answer, FindOSDsToDestroy returns all OSDs that Ceph lists.
+//
+// The OSDs are lost if the node does not answer, or if an unfinished rebuild has erased them. Ceph
+// can spare lost OSDs without moving their data, if other nodes have all data.
 func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
-	answer, err := h.Client.runOnOtherStorageNode(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
-	if err != nil {
-		return nil, err
-	}
-	c, err := parseCephOSDs(answer)
+	node := h.Machine.Node.Name
+	c, err := h.Client.readOSDs(ctx, node)
 	if err != nil {
 		return nil, err
 	}
@@ -44,15 +47,26 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 			return nil, err
 		}
 	}
-	for _, osd := range c.osdsOfHost(h.Machine.Node.Name) {
-		if h.Machine.BootID == "" || osd.Weight == 0 { // its disk may be erased or replaced
+	areLost := h.Machine.BootID == "" || h.LacksFiles && len(all) == 0
+	for _, osd := range c.osdsOfHost(node) {
+		if areLost || osd.Weight == 0 { // its disk may be erased or replaced
 			all = append(all, osd.ID)
 		}
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	in, err := c.checkOthersCanHoldData(h.Machine.Node.Name, all)
-	return &OSDs{FSID: c.fsid, All: all, In: in}, err
+	osds := &OSDs{FSID: c.fsid, All: all}
+	if osds.In, err = c.listOSDsMarkedIn(node, all); err != nil {
+		return osds, err
+	}
+	switch cannotMove := c.checkOthersCanHoldData(node); {
+	case cannotMove != nil && areLost:
+		osds.ReducesRedundancy = true
+		return osds, h.checkDataSurvives(ctx, c)
+	case len(osds.In) > 0:
+		return osds, cannotMove
+	}
+	return osds, nil
 }
 
 // osdsOnDisks returns the OSDs on the disks that are erased. It refuses anything else on them.
@@ -150,6 +164,14 @@ type cephNode struct {
 	Used     int64   `json:"kb_used"`
 }
 
+func (c Client) readOSDs(ctx context.Context, host string) (cephOSDs, error) {
+	answer, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-osds")
+	if err != nil {
+		return cephOSDs{}, err
+	}
+	return parseCephOSDs(answer)
+}
+
 func parseCephOSDs(answer string) (c cephOSDs, err error) {
 	fsid, lists, _ := strings.Cut(answer, "\n")
 	c.fsid = strings.TrimSpace(fsid)
@@ -170,38 +192,44 @@ func (c cephOSDs) osdsOfHost(node string) []cephNode {
 	})
 }
 
+// listOSDsMarkedIn returns those of the node's OSDs that have data. It refuses if Ceph lists other
+// OSDs on the node than osds.
+func (c cephOSDs) listOSDsMarkedIn(node string, osds []int) (in []int, err error) {
+	for _, host := range c.tree.Nodes {
+		if host.Type != "host" {
+			continue
+		}
+		for _, osd := range c.osdsOfHost(host.Name) {
+			switch here, planned := host.Name == node, slices.Contains(osds, osd.ID); {
+			case here && !planned:
+				return nil, lifecycle.Precondition.Errorf("Ceph lists osd.%d on the node, but none of its disks has "+
+					"that OSD; purge the OSD if its disk is gone", osd.ID)
+			case !here && planned:
+				return nil, lifecycle.Precondition.Errorf("the node has a disk of osd.%d, which Ceph lists on %s; "+
+					"correct its location (ceph osd crush)", osd.ID, host.Name)
+			case here && osd.Weight > 0:
+				in = append(in, osd.ID)
+			}
+		}
+	}
+	slices.Sort(in)
+	return in, nil
+}
+
 // nearFullRatio is the usage of an OSD at which Ceph warns.
 const nearFullRatio = 0.85
 
-// checkOthersCanHoldData refuses if the other nodes cannot take the data of a node's OSDs. It
-// returns the OSDs that have data.
-func (c cephOSDs) checkOthersCanHoldData(node string, osds []int) (in []int, err error) {
-	refuse := func(format string, args ...any) ([]int, error) {
-		return nil, lifecycle.Precondition.Errorf(format, args...)
-	}
-	byID := map[int]cephNode{}
-	for _, n := range c.tree.Nodes {
-		byID[n.ID] = n
-	}
+// checkOthersCanHoldData refuses if the other nodes cannot take the data of a node's OSDs.
+func (c cephOSDs) checkOthersCanHoldData(node string) error {
 	hosts, size, used := 0, int64(0), int64(0) // of the other nodes; size and used in KiB
 	for _, host := range c.tree.Nodes {
 		if host.Type != "host" {
 			continue
 		}
 		takes := false
-		for _, id := range host.Children {
-			osd, here, planned := byID[id], host.Name == node, slices.Contains(osds, id)
+		for _, osd := range c.osdsOfHost(host.Name) {
 			used += osd.Used
-			switch {
-			case here && !planned:
-				return refuse("Ceph lists osd.%d on the node, but none of its disks has that OSD; purge the OSD if "+
-					"its disk is gone", id)
-			case !here && planned:
-				return refuse("the node has a disk of osd.%d, which Ceph lists on %s; correct its location "+
-					"(ceph osd crush)", id, host.Name)
-			case here && osd.Weight > 0:
-				in = append(in, id)
-			case !here && osd.Status == "up" && osd.Weight > 0:
+			if host.Name != node && osd.Status == "up" && osd.Weight > 0 {
 				takes = true
 				size += osd.Size
 			}
@@ -210,21 +238,17 @@ func (c cephOSDs) checkOthersCanHoldData(node string, osds []int) (in []int, err
 			hosts++
 		}
 	}
-	slices.Sort(in)
-	if len(in) == 0 {
-		return nil, nil
-	}
 	for _, pool := range c.pools {
 		if pool.Size > hosts {
-			return refuse("Ceph cannot spare its OSDs: the pool %s has %d copies on as many nodes, and %d other "+
-				"nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
+			return lifecycle.Precondition.Errorf("Ceph cannot spare its OSDs: the pool %s has %d copies on as many "+
+				"nodes, and %d other nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
 		}
 	}
 	if float64(used) > nearFullRatio*float64(size) {
-		return refuse("Ceph cannot spare its OSDs: %s are stored, and the other nodes have %s; add disks or "+
-			"delete data first", formatKiB(used), formatKiB(size))
+		return lifecycle.Precondition.Errorf("Ceph cannot spare its OSDs: %s are stored, and the other nodes have "+
+			"%s; add disks or delete data first", formatKiB(used), formatKiB(size))
 	}
-	return in, nil
+	return nil
 }
 
 func formatKiB(kib int64) string { return disk.FormatSize(kib << 10) }

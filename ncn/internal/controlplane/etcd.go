@@ -1,5 +1,5 @@
 // Package controlplane keeps the control plane available while a master is out of service (I1). It
-// handles the master's etcd member, the first master, and the API server.
+// handles the master's etcd member.
 package controlplane
 
 import (
@@ -16,7 +16,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
@@ -37,8 +36,9 @@ type Member struct {
 
 // Etcd is the masters' etcd cluster, and the member of one master.
 type Etcd struct {
-	Cluster   etcd.Cluster
-	BSS       bss.API
+	Cluster etcd.Cluster
+	// Peers returns the peer URLs of the masters, by name.
+	Peers     func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
 	Inventory lifecycle.Inventory
 	Machine   machine.Machine
 	Member    *Member // at planning; see ReadRemovableMember
@@ -107,31 +107,20 @@ func (e Etcd) findMembersOfMasters(
 // readPeerURLs returns the peer URLs of all masters, by name. A master that boots expects exactly
 // these members.
 func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
-	global, err := e.BSS.Get(ctx, bss.Global)
-	if err != nil {
-		return nil, err
-	}
 	nodes, err := e.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	records, _ := bss.GetMetaData(global, "host_records")
-	all, _ := records.([]any)
-	peers := map[string]string{}
-	for _, n := range nodes {
-		if n.Role != lifecycle.Master {
-			continue
+	isOther := func(n lifecycle.Node) bool { return n.Role != lifecycle.Master }
+	masters := slices.DeleteFunc(slices.Clone(nodes), isOther)
+	peers, err := e.Peers(ctx, masters)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range masters {
+		if peers[m.Name] == "" {
+			return nil, lifecycle.Precondition.Errorf("Platform.EtcdPeers has no address for %s; add one", m.Name)
 		}
-		at := slices.IndexFunc(all, func(r any) bool {
-			record, _ := r.(map[string]any)
-			aliases, _ := record["aliases"].([]any)
-			return slices.Contains(aliases, any(n.Name+".nmn"))
-		})
-		if at < 0 {
-			return nil, lifecycle.Precondition.Errorf(
-				"BSS has no address for %s.nmn: add it to host_records in the meta-data of Global", n.Name)
-		}
-		peers[n.Name] = fmt.Sprintf("https://%v:2380", all[at].(map[string]any)["ip"])
 	}
 	return peers, nil
 }
@@ -248,7 +237,7 @@ func (e Etcd) JoinStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-join", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: "add " + e.Machine.Node.Name + " to etcd as a new member, which starts when the node boots",
-		Help:    "Correct the members of etcd or the masters in BSS, which must be the same.",
+		Help:    "Correct the members of etcd or the list of masters, which must be the same.",
 		Done: func(ctx context.Context) (bool, error) {
 			members, err := e.Cluster.Members(ctx)
 			old := e.plannedMember()
@@ -261,14 +250,14 @@ func (e Etcd) JoinStep() lifecycle.Step {
 			if _, err := etcd.AddMemberIfAbsent(ctx, e.Cluster, old.Peer, old.ID); err != nil {
 				return err
 			}
-			return e.checkMembersMatchBSS(ctx)
+			return e.checkMembersMatchMasters(ctx)
 		},
 	}
 }
 
-// checkMembersMatchBSS refuses if the members of etcd differ from BSS's list of masters, because
+// checkMembersMatchMasters refuses if the members of etcd differ from the list of masters, because
 // the etcd of a booting master would then exit at once.
-func (e Etcd) checkMembersMatchBSS(ctx context.Context) error {
+func (e Etcd) checkMembersMatchMasters(ctx context.Context) error {
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
 		return err
@@ -288,7 +277,7 @@ func (e Etcd) checkMembersMatchBSS(ctx context.Context) error {
 	slices.Sort(got)
 	if !slices.Equal(want, got) {
 		return lifecycle.Precondition.Errorf(
-			"the members of etcd are %s, and BSS has the masters %s; a master that boots joins only if both are the "+
+			"the members of etcd are %s, and a master that boots expects %s; it joins only if both are the "+
 				"same: correct the wrong one",
 			strings.Join(got, ", "), strings.Join(want, ", "))
 	}
@@ -341,7 +330,7 @@ func (e Etcd) rejoinEtcd(ctx context.Context) error {
 		return err
 	}
 	return e.Machine.RunScript(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID,
-		disk.WipeToken(ctx))
+		disk.WipeToken(ctx), e.Machine.IdentityFile)
 }
 
 // HasHealthyMember reports whether the node has a healthy member.

@@ -126,7 +126,7 @@ func TestRandomMachines(t *testing.T) {
 		for round := range 3 {
 			devices, err := parseDisks(formatDiskListing(t, r, disks))
 			require.NoError(t, err, "seed %d", seed)
-			got, err := SelectForWipe(devices, lifecycle.Worker)
+			got, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
 			if len(want["refuse"]) > 0 || len(want["victim"]) == 0 {
 				require.ErrorIs(t, err, lifecycle.Precondition, "seed %d", seed)
 				continue

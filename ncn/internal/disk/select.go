@@ -36,7 +36,7 @@ type Selection struct {
 	Groups  []string `json:"groups,omitempty"` // volume groups
 	Arrays  []string `json:"arrays,omitempty"` // MD arrays
 	Crypts  []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
-	Media   []string `json:"media,omitempty"`  // USB sticks that CSM was installed from, to eject
+	Media   []string `json:"media,omitempty"`  // USB sticks that the cluster was installed from, to eject
 }
 
 // Device is a block device as lsblk prints it, with the results of a probe.
@@ -140,84 +140,50 @@ func newRefusal(format string, args ...any) error {
 	return lifecycle.Precondition.Errorf(format, args...)
 }
 
-// installation lists the mounts, services and volumes of a node's own installation on the disks
-// that a wipe erases.
-type installation struct {
-	mounts   []string // in the order in which a wipe unmounts them
-	services []string // units that use the mounts
-	group    string   // a volume group besides those of all roles
-	crypt    string   // the open device of a LUKS container, and the container's label
-}
-
-func installationLayoutOfRole(role lifecycle.Role) installation {
-	if role == lifecycle.Master {
-		return installation{
-			// the first is an overlay, which keeps the second busy
-			mounts: []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"},
-			// the pods of DaemonSets keep /run/lib-etcd in use
-			services: []string{"etcd.service", "kubelet.service", "containerd.service"},
-			group:    "etcdvg0",
-			crypt:    "ETCDLVM",
-		}
-	}
-	if role == lifecycle.Storage {
-		return installation{
-			mounts: []string{"/var/lib/containers", "/var/lib/ceph", "/etc/ceph"}, services: []string{"ceph.target"},
-		}
-	}
-	return installation{
-		// CSM 1.2 to 1.5 have an overlay at /var/lib/containerd, which keeps /run/lib-containerd
-		// busy.
-		mounts: []string{
-			"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu",
-		},
-		services: []string{"kubelet.service", "containerd.service"},
-	}
+// Layout is ncn.DiskLayout, which describes the fields.
+type Layout struct {
+	SystemMounts []string
+	Mounts       []string
+	Services     []string
+	MediumMounts []string
+	VolumeGroups []string
+	Labels       []string
+	Arrays       []string
+	Crypt        string
 }
 
 // ownsVolumeGroup reports whether a volume group belongs to the node's own installation.
-func (i installation) ownsVolumeGroup(group string) bool {
-	return strings.HasPrefix(group, "metal") || group == i.group && group != ""
+func (l Layout) ownsVolumeGroup(group string) bool {
+	return slices.ContainsFunc(l.VolumeGroups, func(pattern string) bool {
+		matches, _ := path.Match(pattern, group) // a malformed pattern owns nothing
+		return matches
+	})
 }
 
 var (
-	// systemMounts are the mount points of a system that runs from its disks
-	// (dracut-metal-mdsquash).
-	systemMounts = []string{"/", "/run/initramfs", "/metal/recovery"}
 	// cephDevices are volumes of the Ceph cluster that pods have mounted. lsblk lists them as
 	// disks, but they are not in the machine.
 	cephDevices = "/dev/rbd"
 	// networkTransports are the transports of disks outside the machine, which an armed boot would
 	// erase too.
 	networkTransports = []string{"fc", "fcoe", "iscsi"}
-	// mediumMounts are where the first installation has its USB stick mounted, in the order in
-	// which a wipe unmounts them.
-	mediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
 	// knownSignatures are the signatures of a node's own installation; those in fileSystems also
-	// need a label of ourLabels.
+	// need a label of Layout.Labels.
 	knownSignatures = []string{
 		"", "gpt", "dos", "gpt dos", "PMBR", "LVM2_member", "linux_raid_member", "xfs", "ext4", "vfat", "vfat dos",
 	}
 	fileSystems = []string{"xfs", "ext4", "vfat", "vfat dos"}
-	ourLabels   = []string{
-		"BOOTRAID", "SQFSRAID", "ROOTRAID", "CRAYS3CACHE", "CONRUN", "CONLIB", "K8SLET", "CRAYSDU",
-	}
-	// ourArrays are the names of the system's arrays, as their members have them.
-	ourArrays = []string{"BOOT", "SQFS", "ROOT", "AUX"}
 )
 
 // SelectForWipe decides which devices a wipe would erase, or refuses. SelectForWipe is a pure
 // function. SelectForWipe runs when planning, and again right before the erasing, and both
 // selections must be equal.
-func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
-	own := installationLayoutOfRole(role)
+func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection, error) {
 	var s Selection
 	names := map[string]string{} // by ID
 	for i := range devices {
 		d := &devices[i]
-		if role == lifecycle.Master {
-			s.addInstallerUSBStick(d)
-		}
+		s.addInstallerUSBStick(own, d)
 		if d.Type != "disk" || d.Tran == "usb" || d.RO || d.Size == 0 || strings.HasPrefix(d.Name, cephDevices) {
 			continue
 		}
@@ -238,7 +204,7 @@ func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
 				"clone; remove one of them", other, disk.Name, disk.ID)
 		}
 		names[disk.ID] = disk.Name
-		if d.holdsRunningSystem() {
+		if d.holdsRunningSystem(own) {
 			if err := d.checkNoForeignData(own, disk); err != nil {
 				return s, err
 			}
@@ -272,20 +238,20 @@ func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
 	}
-	order := slices.Concat(mediumMounts, own.mounts)
+	order := slices.Concat(own.MediumMounts, own.Mounts)
 	slices.SortFunc(s.Umounts, func(a, b string) int { return slices.Index(order, a) - slices.Index(order, b) })
 	return s, nil
 }
 
-// addInstallerUSBStick selects a USB stick that CSM was installed from for ejection, because a boot
-// from the stick would start another installation.
-func (s *Selection) addInstallerUSBStick(d *Device) {
+// addInstallerUSBStick selects a USB stick that the cluster was installed from for ejection,
+// because a boot from the stick would start another installation.
+func (s *Selection) addInstallerUSBStick(own Layout, d *Device) {
 	if d.Tran != "usb" && d.Type != "loop" { // an image on the stick is mounted, too
 		return
 	}
 	before := len(s.Umounts)
 	d.Walk(func(part *Device) {
-		if slices.Contains(mediumMounts, part.Mountpoint) {
+		if slices.Contains(own.MediumMounts, part.Mountpoint) {
 			s.Umounts = append(s.Umounts, part.Mountpoint)
 		}
 	})
@@ -296,9 +262,9 @@ func (s *Selection) addInstallerUSBStick(d *Device) {
 
 // addSystemVolumes adds the volumes of a storage node's own installation, which are on the disks of
 // the running system.
-func (s *Selection) addSystemVolumes(own installation, d *Device) {
+func (s *Selection) addSystemVolumes(own Layout, d *Device) {
 	d.Walk(func(part *Device) {
-		for _, at := range own.mounts {
+		for _, at := range own.Mounts {
 			if part.Mountpoint == at || strings.HasPrefix(part.Mountpoint, at+"/") {
 				s.Umounts = append(s.Umounts, at)
 				s.Groups = append(s.Groups, volumeGroupOf(part.Name))
@@ -330,10 +296,10 @@ func isLocalNVMe(transport string) bool {
 	return len(paths) > 0 && !slices.ContainsFunc(paths, func(path string) bool { return path != "pcie" })
 }
 
-func (d *Device) holdsRunningSystem() bool {
+func (d *Device) holdsRunningSystem(own Layout) bool {
 	found := false
 	d.Walk(func(d *Device) {
-		for _, at := range systemMounts {
+		for _, at := range own.SystemMounts {
 			if d.Mountpoint == at || at != "/" && strings.HasPrefix(d.Mountpoint, at+"/") {
 				found = true
 			}
@@ -344,7 +310,7 @@ func (d *Device) holdsRunningSystem() bool {
 
 // checkNoForeignData refuses a disk of the running system that may also have foreign data, which
 // the armed boot would erase too.
-func (d *Device) checkNoForeignData(own installation, disk Disk) (refused error) {
+func (d *Device) checkNoForeignData(own Layout, disk Disk) (refused error) {
 	d.Walk(func(part *Device) {
 		if why := part.whyContentIsForeign(own); why != "" && refused == nil {
 			refused = newRefusal("%s (%s) %s; find its owner, or take the disk out of this node",
@@ -355,7 +321,7 @@ func (d *Device) checkNoForeignData(own installation, disk Disk) (refused error)
 }
 
 // addWipeTarget selects a disk for erasing, unless its content forbids that.
-func (s *Selection) addWipeTarget(own installation, d *Device, disk Disk) error {
+func (s *Selection) addWipeTarget(own Layout, d *Device, disk Disk) error {
 	var refused error
 	d.Walk(func(part *Device) {
 		if refused != nil {
@@ -372,8 +338,8 @@ func (s *Selection) addWipeTarget(own installation, d *Device, disk Disk) error 
 
 // addResourcesToRelease checks one device on a disk, and adds the mounts, volume groups, arrays and
 // LUKS containers that the wipe must release.
-func (s *Selection) addResourcesToRelease(own installation, disk Disk, d *Device) error {
-	if d.Mountpoint != "" && !slices.Contains(own.mounts, d.Mountpoint) {
+func (s *Selection) addResourcesToRelease(own Layout, disk Disk, d *Device) error {
+	if d.Mountpoint != "" && !slices.Contains(own.Mounts, d.Mountpoint) {
 		return newRefusal("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, "+
 			"or take the disk out", d.Name, disk.ID, d.Mountpoint)
 	}
@@ -400,7 +366,7 @@ func (s *Selection) addResourcesToRelease(own installation, disk Disk, d *Device
 				"installation", d.Name, disk.ID, group)
 		}
 		s.Groups = append(s.Groups, group)
-	case d.Type == "crypt" && path.Base(d.Name) == own.crypt:
+	case d.Type == "crypt" && path.Base(d.Name) == own.Crypt:
 		s.Crypts = append(s.Crypts, d.Name)
 	default:
 		return newRefusal("%s (%s) is held by a device of type %s", d.Name, disk.ID, d.Type)
@@ -410,9 +376,9 @@ func (s *Selection) addResourcesToRelease(own installation, disk Disk, d *Device
 
 // whyContentIsForeign returns the reason why the device's content may not belong to this node's own
 // installation. The result is "" for own content, and for an empty device.
-func (d *Device) whyContentIsForeign(own installation) string {
+func (d *Device) whyContentIsForeign(own Layout) string {
 	switch {
-	case d.Signature == "crypto_LUKS" && d.label == own.crypt && own.crypt != "":
+	case d.Signature == "crypto_LUKS" && d.label == own.Crypt && own.Crypt != "":
 		return ""
 	case d.Signature == "unreadable":
 		return "cannot be read"
@@ -425,12 +391,12 @@ func (d *Device) whyContentIsForeign(own installation) string {
 			d.Owner[0])
 	case d.Signature == "linux_raid_member" && len(d.Children) == 0: // the content of a running array is checked itself
 		name := strings.TrimPrefix(strings.TrimPrefix(strings.Join(d.Owner, " "), "MD_NAME="), "any:")
-		if !slices.Contains(ourArrays, name) {
+		if !slices.Contains(own.Arrays, name) {
 			return fmt.Sprintf("belongs to an array that is not running, and does not belong to this node's own "+
 				"installation (its name is %q)", name)
 		}
 	case slices.Contains(fileSystems, d.Signature) && d.Type != "lvm" && d.Mountpoint == "" &&
-		!slices.Contains(ourLabels, d.label):
+		!slices.Contains(own.Labels, d.label):
 		return fmt.Sprintf("has a file system (%s, label %q) that does not belong to this node's own installation",
 			d.Signature, d.label)
 	}
@@ -485,8 +451,8 @@ func (s Selection) checkUnchanged(now Selection) error {
 
 // SystemDiskLacksPartitionTable reports whether a disk of the running system has lost its partition
 // table.
-func SystemDiskLacksPartitionTable(devices []Device) bool {
+func SystemDiskLacksPartitionTable(devices []Device, own Layout) bool {
 	return slices.ContainsFunc(devices, func(d Device) bool {
-		return d.Type == "disk" && d.holdsRunningSystem() && d.Signature == ""
+		return d.Type == "disk" && d.holdsRunningSystem(own) && d.Signature == ""
 	})
 }

@@ -40,10 +40,32 @@ signature /dev/sr0
 signature /dev/zram0 
 `
 
+// workerLayout is that of a worker of CSM. This package cannot import csm.
+func workerLayout() Layout {
+	return Layout{
+		SystemMounts: []string{"/", "/run/initramfs", "/metal/recovery"},
+		Mounts: []string{
+			"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu",
+		},
+		VolumeGroups: []string{"metal*"},
+		Labels: []string{
+			"BOOTRAID",
+			"SQFSRAID",
+			"ROOTRAID",
+			"CRAYS3CACHE",
+			"CONRUN",
+			"CONLIB",
+			"K8SLET",
+			"CRAYSDU",
+		},
+		Arrays: []string{"BOOT", "SQFS", "ROOT", "AUX"},
+	}
+}
+
 func TestSelect(t *testing.T) {
 	devices, err := parseDisks([]byte(listing))
 	require.NoError(t, err)
-	s, err := SelectForWipe(devices, lifecycle.Worker)
+	s, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
 	require.NoError(t, err)
 	require.Equal(t, []Disk{{ID: "wwn-eui.0025385", Size: 1920383410176, Model: "MZQL2", Name: "/dev/nvme0n1"}},
 		s.WipeTargets)
@@ -77,7 +99,7 @@ func TestSelectMirrors(t *testing.T) {
 			},
 		}}
 	}
-	s, err := SelectForWipe([]Device{mirrors("/dev/sda"), mirrors("/dev/sdb")}, lifecycle.Worker)
+	s, err := SelectForWipe([]Device{mirrors("/dev/sda"), mirrors("/dev/sdb")}, lifecycle.Worker, workerLayout())
 	require.NoError(t, err)
 	require.Equal(t, []string{"/dev/md0", "/dev/md1"}, s.Arrays)
 	require.Equal(t, []string{"metalvg0", "metalvg1"}, s.Groups)
@@ -88,7 +110,7 @@ func TestSelectionDetectsChangedDisks(t *testing.T) {
 	chosen := func(text string) Selection {
 		devices, err := parseDisks([]byte(text))
 		require.NoError(t, err)
-		s, err := SelectForWipe(devices, lifecycle.Worker)
+		s, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
 		require.NoError(t, err)
 		return s
 	}
@@ -164,7 +186,7 @@ func FuzzParseDisks(f *testing.F) {
 		if err != nil {
 			return
 		}
-		s, err := SelectForWipe(devices, lifecycle.Worker)
+		s, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
 		if err != nil {
 			return
 		}

@@ -19,6 +19,7 @@ const wipeTimeout = 30 * time.Minute
 // Wiper erases the selected disks of a machine.
 type Wiper struct {
 	Machine   machine.Machine
+	Layout    Layout
 	Selection Selection // at planning
 	// ErasesTables also erases the partition tables of a storage node's system disks.
 	ErasesTables bool
@@ -58,7 +59,7 @@ func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err er
 	if err != nil {
 		return "", err
 	}
-	now, err := SelectForWipe(devices, w.Machine.Node.Role)
+	now, err := SelectForWipe(devices, w.Machine.Node.Role, w.Layout)
 	if err != nil {
 		return "", err
 	}
@@ -95,7 +96,7 @@ func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	now, err := SelectForWipe(devices, w.Machine.Node.Role)
+	now, err := SelectForWipe(devices, w.Machine.Node.Role, w.Layout)
 	// its boot uses only the two smallest disks, which Select has checked
 	if err != nil || node.Role == lifecycle.Storage {
 		return err
@@ -165,9 +166,10 @@ func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
 	var b strings.Builder
 	line := func(tag, value string) { fmt.Fprintf(&b, "%s %s\n", tag, value) }
 	line("xname", w.Machine.Node.XName)
+	line("identity", w.Machine.IdentityFile)
 	line("uuid", w.Machine.UUID)
 	line("boot", w.Machine.BootID)
-	for _, unit := range installationLayoutOfRole(w.Machine.Node.Role).services {
+	for _, unit := range w.Layout.Services {
 		line("service", unit)
 	}
 	for _, v := range w.Selection.Umounts {
@@ -350,7 +352,7 @@ func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, err
 
 func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error) {
 	m := w.Machine
-	out, err := m.Run(ctx, machine.ScriptCommand("ncn.wipe-status", token))
+	out, err := m.Run(ctx, machine.ScriptCommand("ncn.wipe-status", token, m.IdentityFile))
 	if err != nil {
 		return wipeStatus{}, step.AsTemporary(err)
 	}

@@ -12,15 +12,10 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
-
-// BSSWithLeaseCheck fences the boot script service.
-func BSSWithLeaseCheck(api bss.API) bss.API { return fencedBSS{api} }
 
 // PowerWithLeaseCheck fences the BMCs.
 func PowerWithLeaseCheck(c power.Controller) power.Controller { return fencedPower{c} }
@@ -31,40 +26,9 @@ func KubeWithLeaseCheck(api kube.API) kube.API { return fencedKube{api} }
 // EtcdWithLeaseCheck fences the members of etcd.
 func EtcdWithLeaseCheck(c etcd.Cluster) etcd.Cluster { return fencedEtcd{c} }
 
-// CPSWithLeaseCheck fences the content projection service.
-func CPSWithLeaseCheck(p services.Projection) services.Projection { return fencedCPS{p} }
-
-// RunnerWithLeaseCheck fences commands that do not check the driver's marker on the node
-// themselves.
-func RunnerWithLeaseCheck(r lifecycle.Runner) lifecycle.Runner { return fencedRunner{r} }
-
 // ReaderWithLeaseCheck fences a stream.
 func ReaderWithLeaseCheck(ctx context.Context, r io.Reader) io.Reader {
 	return &fencedReader{ctx: ctx, r: r}
-}
-
-type fencedBSS struct{ bss.API }
-
-func (f fencedBSS) Patch(ctx context.Context, p bss.Patch) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
-		return err
-	}
-	return f.API.Patch(ctx, p)
-}
-
-func (f fencedBSS) Put(ctx context.Context, e bss.Entry) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
-		return err
-	}
-	return f.API.Put(ctx, e)
-}
-
-// Lock implements [bss.Locker] where the service's client does.
-func (f fencedBSS) Lock(ctx context.Context, host string) (unlock func(), err error) {
-	if l, ok := f.API.(bss.Locker); ok {
-		return l.Lock(ctx, host)
-	}
-	return func() {}, nil
 }
 
 type fencedPower struct{ power.Controller }
@@ -209,23 +173,4 @@ func (f fencedEtcd) Remove(ctx context.Context, id uint64) error {
 		return err
 	}
 	return f.Cluster.Remove(ctx, id)
-}
-
-type fencedRunner struct{ lifecycle.Runner }
-
-func (f fencedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	if err := lifecycle.CheckLease(ctx); err != nil {
-		return lifecycle.Result{}, err
-	}
-	cmd.Fenced = true
-	return f.Runner.Run(ctx, node, cmd)
-}
-
-type fencedCPS struct{ services.Projection }
-
-func (f fencedCPS) Project(ctx context.Context, node string) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
-		return err
-	}
-	return f.Projection.Project(ctx, node)
 }

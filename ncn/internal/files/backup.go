@@ -24,9 +24,11 @@ type Backup struct {
 	Machine machine.Machine // without a BootID, the node does not answer
 	Store   backup.Store
 	Options []backup.Option
-	Prefix  string      // of the new backup; empty if the plan makes none
-	Info    backup.Info // of the new backup
-	Record  Record      // of the new backup
+	// Paths are those of the node's layout, and Required those that a node in service has.
+	Paths, Required []string
+	Prefix          string      // of the new backup; empty if the plan makes none
+	Info            backup.Info // of the new backup
+	Record          Record      // of the new backup
 	// Source names the files that the plan restores: Prefix, another backup, None or Current.
 	Source string
 	// HasExplicitSource means that the caller has named Source.
@@ -37,63 +39,9 @@ type Backup struct {
 	Prune func(context.Context) error
 }
 
-// backupContents lists the files of a node to back up.
-type backupContents struct {
-	paths    []string        // relative to /
-	required []string        // paths that a node in service has
-	options  []backup.Option // limits of the archive
-}
-
-// M001 is the only node with a link to the site's network, and has the scripts and credentials of
-// the installation. Another master may be the first master of the cluster.
-const M001 = "ncn-m001"
-
-// EncryptionKeys is the directory with the keys of Kubernetes secrets, from CSM 1.3 on. Its
-// current.yaml is a relative link while encryption is on, and otherwise an absolute one.
-const EncryptionKeys = "etc/cray/kubernetes/encryption"
-
-// backupContentsForRole returns the files to back up for a node's role, as in the lifecycle API and
-// CSM's own scripts.
-func backupContentsForRole(node lifecycle.Node) backupContents {
-	switch node.Role {
-	case lifecycle.Master:
-		c := backupContents{
-			paths: []string{
-				"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
-				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", EncryptionKeys,
-				"root/docs-csm-latest.noarch.rpm",
-			},
-			options: []backup.Option{backup.AllowEmpty(), backup.AllowLinksTo("/" + EncryptionKeys)},
-		}
-		if node.Name == M001 {
-			const lan = "etc/sysconfig/network/ifcfg-lan0"
-			c.paths, c.required = append(c.paths, lan), []string{lan}
-		}
-		return c
-	case lifecycle.Worker:
-		return backupContents{paths: []string{"root/.ssh"}, required: []string{"root/.ssh"}}
-	case lifecycle.Storage:
-		return backupContents{
-			paths: []string{"etc/ceph", "var/lib/ceph"}, required: []string{"etc/ceph", "var/lib/ceph"},
-			options: []backup.Option{backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")},
-		}
-	}
-	// Unknown role: accept the archives of all roles.
-	return backupContents{
-		options: append(BackupOptionsForRole(lifecycle.Node{Role: lifecycle.Storage}),
-			backup.AllowLinksTo("/"+EncryptionKeys)),
-	}
-}
-
-// BackupOptionsForRole returns the limits and required paths of the archives of a node's role.
-func BackupOptionsForRole(node lifecycle.Node) []backup.Option {
-	c := backupContentsForRole(node)
-	return append(c.options, backup.RequirePaths(c.required...))
-}
-
 // backupPaths returns the paths to back up, those of the role and the caller's, relative to /.
 func (f Backup) backupPaths() []string {
-	paths := backupContentsForRole(f.Machine.Node).paths
+	paths := slices.Clone(f.Paths)
 	for _, p := range f.Record.Paths {
 		if p = path.Join(".", strings.TrimLeft(p, "/")); !slices.Contains(paths, p) {
 			paths = append(paths, p)
@@ -230,7 +178,7 @@ func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
 	return err == nil && !isEncryptedAndUnread(m) &&
-		slices.ContainsFunc(backupContentsForRole(f.Machine.Node).required, func(root string) bool {
+		slices.ContainsFunc(f.Required, func(root string) bool {
 			return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
 				return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
 			})

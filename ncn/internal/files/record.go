@@ -12,7 +12,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -45,10 +44,10 @@ type Record struct {
 	HostKey   string `json:"hostKey,omitempty"`   // fingerprint
 	Certified bool   `json:"certified,omitempty"` // a host CA had signed the host key
 
-	Image *bss.Image `json:"image,omitempty"` // the image that the node last ran in service
+	Image *machine.Image `json:"image,omitempty"` // the image that the node last ran in service
 
-	Kube         kube.NodeSnapshot `json:"kube,omitzero"`
-	WasProjector bool              `json:"projects,omitempty"` // the node projected content (CPS)
+	Kube kube.NodeSnapshot `json:"kube,omitzero"`
+	Note json.RawMessage   `json:"note,omitempty"` // of ncn.Platform.Note
 	// Runs are the run that last erased the node, and the run whose cordon it took over.
 	Runs []string   `json:"runs,omitempty"`
 	OSDs *ceph.OSDs `json:"osds,omitempty"` // the OSDs that the last rebuild destroyed
@@ -187,7 +186,8 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 // and that the backup lacks or has with other content.
 func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
 	var out strings.Builder // the output can exceed the limit of Result
-	cmd := machine.ScriptCommand("ncn.changed-files", machine.PrefixWithCount(roots)...)
+	cmd := machine.ScriptCommand("ncn.changed-files",
+		append([]string{f.Machine.IdentityFile}, machine.PrefixWithCount(roots)...)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err

@@ -16,27 +16,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
-
-// RestoreSteps put the files back, and activate the restored link of ncn-m001 to the site's
-// network.
-func (f Backup) RestoreSteps() []lifecycle.Step {
-	steps := []lifecycle.Step{f.restoreStep()}
-	if f.Machine.Node.Name == M001 && f.restoresFromArchive() {
-		steps = append(steps, lifecycle.Step{
-			ID: "site-network", Effect: lifecycle.Idempotent,
-			Summary: "reconfigure lan0 of " + M001 + " (wicked ifreload)",
-			Help:    "Run wicked ifreload lan0 on the node.",
-			Do: func(ctx context.Context) error {
-				return f.Machine.RunScript(ctx, "ncn.reload-network", "lan0")
-			},
-		})
-	}
-	return steps
-}
 
 func (f Backup) restoresFromArchive() bool { return f.Source != None && f.Source != Current }
 
@@ -65,7 +47,8 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 	return data, err
 }
 
-func (f Backup) restoreStep() lifecycle.Step {
+// RestoreStep puts the files back.
+func (f Backup) RestoreStep() lifecycle.Step {
 	summary := "restore the files of " + f.Source
 	if !f.restoresFromArchive() {
 		summary = "keep the files that " + f.Machine.Node.Name + " has"
@@ -104,7 +87,7 @@ func (f Backup) restoreStep() lifecycle.Step {
 // restoreBesideCephFiles restores the paths that were not on Ceph's volumes. The node gets its mark
 // only at the end, so that a repeated restore keeps Ceph's files too.
 func (f Backup) restoreBesideCephFiles(ctx context.Context, id machine.Identity) error {
-	volumes := backupContentsForRole(f.Machine.Node).required
+	volumes := f.Required
 	if err := f.restoreArchive(ctx, volumes, f.backUpFilesToOverwrite); err != nil {
 		return err
 	}
@@ -134,7 +117,29 @@ func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
 	if !f.prefersSurvivingCephFiles() {
 		return false, nil
 	}
-	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	return f.hasCephKeyringsOf(ctx, f.Source)
+}
+
+// HasUnsavedCephFiles reports whether a storage node that was installed and never restored has kept
+// the files of Ceph's daemons. No backup has their last state, and a wipe would remove them.
+func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Identity) (bool, error) {
+	isUnrestored := id.Boot != "" && id.Wiped == "" && !s.OnNode && s.Stage == ""
+	if f.Machine.Node.Role != lifecycle.Storage || !isUnrestored {
+		return false, nil
+	}
+	for _, prefix := range s.BackupPrefixes() {
+		if !f.LacksRequiredPaths(ctx, prefix) && !f.IsRecordOnly(ctx, prefix) {
+			if has, err := f.hasCephKeyringsOf(ctx, prefix); !isMissingOrDamaged(err) {
+				return has, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// hasCephKeyringsOf reports whether the node has the keyring of a daemon that is in the backup.
+func (f Backup) hasCephKeyringsOf(ctx context.Context, prefix string) (bool, error) {
+	m, err := backup.Verify(ctx, f.Store, prefix, f.Options...)
 	keyrings := slices.DeleteFunc(manifestPaths(m), func(name string) bool {
 		isOfDaemon, _ := path.Match("var/lib/ceph/*/*/keyring", name)
 		return !isOfDaemon
@@ -148,7 +153,7 @@ func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
 
 func (f Backup) markRestoreStageOnNode(ctx context.Context, id machine.Identity, stage string) error {
 	if id.Mark.Stage == "" && f.Installs {
-		id.Mark.Image = boot.ImageFromCmdline(id.CmdLine)
+		id.Mark.Image = id.Booted.Image.String()
 	}
 	return f.Machine.RunScript(ctx, "ncn.mark-files", stage, cmp.Or(f.Source, id.Mark.Source), id.Mark.Image)
 }

@@ -240,7 +240,7 @@ func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 	r.backup = Backup{
 		Machine: machine.Machine{Node: node, Exec: r.newRunner(0)},
 		Store:   dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
-		Options: append(BackupOptionsForRole(node), backup.AllowLinksTo(tr.pathOf("ssh"))),
+		Options: []backup.Option{backup.AllowLinksTo(tr.pathOf("ssh"))},
 	}
 	r.backUp(t)
 

@@ -102,7 +102,7 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 			return newBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
 		}
 	}
-	runsUnit := c.ExternalEtcd && c.runsEtcdUnit(ctx, node, plane)
+	runsUnit := c.ExternalEtcd && c.runsEtcdUnit(ctx, node)
 	hasOwnMember := runsUnit || findEtcdMember(members, node.Name).Name != ""
 	switch tolerance := etcd.FaultTolerance(members); {
 	case c.Etcd == nil && runsUnit:
@@ -119,10 +119,9 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 }
 
 // runsEtcdUnit reports whether the master runs the etcd of Kubernetes by etcd.service. Kubespray
-// does so, and calls that etcd external. k3s installs no such unit, so there the site is believed.
-func (c Cluster) runsEtcdUnit(ctx context.Context, master lifecycle.Node, plane controlPlane) bool {
-	isK3s := plane.nodes[master.Name].Labels["node.kubernetes.io/instance-type"] == "k3s"
-	if c.Inspect == nil || isK3s {
+// does so, and calls that etcd external. So does k3s with any etcd that is not built into it.
+func (c Cluster) runsEtcdUnit(ctx context.Context, master lifecycle.Node) bool {
+	if c.Inspect == nil {
 		return false
 	}
 	machine, err := c.Inspect(ctx, master)

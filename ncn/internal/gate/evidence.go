@@ -51,18 +51,6 @@ func (c Cluster) whyOutOfService(ctx context.Context, node lifecycle.Node, n kub
 
 const staleKubelet = "the kubelet has not reported since the boot"
 
-// CheckMasterInService returns a [Blocker] unless a master is in service, and healthy in etcd.
-func (c Cluster) CheckMasterInService(ctx context.Context, master lifecycle.Node) error {
-	n, err := c.Kube.Node(ctx, master.Name)
-	if err != nil && !errors.Is(err, lifecycle.NotFound) {
-		return err
-	}
-	if why := c.whyOutOfService(ctx, master, n); why != "" {
-		return newBlocker("the master %s is not in service (%s)", master.Name, why)
-	}
-	return c.checkEtcdMemberHealthy(ctx, master)
-}
-
 // checkEtcdMemberHealthy requires a healthy member of etcd on the master.
 func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.Node) error {
 	members, err := c.listEtcdMembers(ctx, []lifecycle.Node{master})

@@ -8,18 +8,19 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/database"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
-	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // Drain evicts the pods of a node.
 type Drain struct {
-	Node     Node
-	Outage   gate.Outage
-	Policy   kube.Policy
-	Timeout  time.Duration
-	Services Services
+	Node    Node
+	Outage  gate.Outage
+	Policy  kube.Policy
+	Timeout time.Duration
+	// WaivesPostgres lets the drain go on whatever the state of Postgres.
+	WaivesPostgres bool
 	// GoesDown means that the node loses its power afterwards. Postgres leaders then move away
 	// first, and pods that no kubelet can terminate go down with the node.
 	GoesDown bool
@@ -69,8 +70,8 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 		err = d.cordonWhenCapacityAllows(ctx)
 	}
 	if err == nil && d.GoesDown {
-		err = services.MovePostgresLeaders(ctx, d.Services.newWorker(), d.Services.waitOptions()...)
-		if d.Services.WaivesPostgres && (errors.Is(err, lifecycle.Timeout) || errors.Is(err, lifecycle.Precondition)) {
+		err = database.MovePostgresLeaders(ctx, d.Node.API, node, d.databaseOptions()...)
+		if d.WaivesPostgres && (errors.Is(err, lifecycle.Timeout) || errors.Is(err, lifecycle.Precondition)) {
 			lifecycle.SetStepMessage(ctx, "waived: "+err.Error())
 			err = nil
 		}
@@ -101,11 +102,11 @@ func (d Drain) waitForEtcdAndPostgres(ctx context.Context) error {
 	if kube.CordonedBy(n) == step.RunID(ctx) || !ready {
 		return nil
 	}
-	if err := services.WaitForEtcdPods(ctx, d.Node.API, d.Services.waitOptions()...); err != nil ||
-		d.Services.WaivesPostgres {
+	if err := database.WaitForEtcdPods(ctx, d.Node.API, d.databaseOptions()...); err != nil ||
+		d.WaivesPostgres {
 		return err
 	}
-	return services.WaitForPostgres(ctx, d.Node.API, d.Services.waitOptions()...)
+	return database.WaitForPostgres(ctx, d.Node.API, d.databaseOptions()...)
 }
 
 // cordonWhenCapacityAllows cordons the node. Two workers that are drained at the same time must not

@@ -1,5 +1,5 @@
 // Package kubenode takes a master or worker out of Kubernetes, and returns it: drain, cordons, the
-// removal of the Node object, and the services that run on workers.
+// removal of the Node object, and the waits for databases in pods.
 package kubenode
 
 import (

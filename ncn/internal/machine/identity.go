@@ -13,11 +13,11 @@ import (
 
 // Identity is a machine's own report of its identity.
 type Identity struct {
-	XName     string // /etc/cray/xname; empty outside CSM
+	XName     string // content of the identity file; empty without one
 	UUID      string // DMI product UUID; empty on a machine without DMI
 	Boot      string // the kernel's boot ID
-	CmdLine   string
-	Installed string // birth time of /etc/cray/xname, which differs for each installation
+	Booted    Booted
+	Installed string // birth time of the identity file, which differs for each installation
 	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Mark      Mark
@@ -51,7 +51,7 @@ func (id Identity) InstalledAt() time.Time {
 // node's address.
 func (m Machine) CheckReachable(ctx context.Context) error {
 	id, err := m.Inspect(ctx)
-	if err == nil && id.XName == "" && m.Node.XName != "" { // its first boot has failed
+	if err == nil && id.XName == "" && m.HasXName() { // its first boot has failed
 		return m.CheckXNameAndUUID(id)
 	}
 	return err
@@ -74,9 +74,17 @@ func ErrAnswersNow() error {
 
 // Inspect asks whichever machine answers for its identity.
 func (m Machine) Inspect(ctx context.Context) (Identity, error) {
-	id, err := m.ReadIdentityWithCommand(ctx, ScriptCommand("ncn.inspect"))
+	id, err := m.ReadIdentityWithCommand(ctx, m.InspectCommand())
 	return id, m.addAdviceToError(err)
 }
+
+// InspectCommand returns the command of Inspect.
+func (m Machine) InspectCommand() lifecycle.Command {
+	return ScriptCommand("ncn.inspect", m.IdentityFile)
+}
+
+// HasXName reports whether the machine must report the node's xname.
+func (m Machine) HasXName() bool { return m.Node.XName != "" && m.IdentityFile != "" }
 
 // ReadIdentityWithCommand is Inspect with the caller's choice of host keys in cmd, and adds no
 // advice to errors.
@@ -87,7 +95,10 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 	if err != nil {
 		return Identity{}, err
 	}
-	id, err := parseIdentity(out.Stdout)
+	id, cmdline, err := parseIdentity(out.Stdout)
+	if m.ReadCmdline != nil {
+		id.Booted = m.ReadCmdline(m.Node, cmdline)
+	}
 	id.HostKey, id.Certified = out.HostKey, out.HostCertified
 	return id, err
 }
@@ -107,11 +118,10 @@ func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, 
 	return answer, err
 }
 
-func parseIdentity(out []byte) (Identity, error) {
-	var id Identity
+func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	var system, mark string
 	fields := map[string]*string{
-		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
+		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &cmdline,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
 		"system": &system,
 		"etcd":   &id.Etcd, "files": &mark,
@@ -126,10 +136,10 @@ func parseIdentity(out []byte) (Identity, error) {
 	id.Mark.Source, id.Mark.Image, _ = strings.Cut(mark, " ")
 	id.Stopping = system == "stopping"
 	if id.Boot == "" {
-		return id, lifecycle.Precondition.Errorf(
+		return id, cmdline, lifecycle.Precondition.Errorf(
 			"the machine does not report its boot ID; check /proc/sys/kernel/random/boot_id on it")
 	}
-	return id, nil
+	return id, cmdline, nil
 }
 
 // CheckXNameAndUUID refuses a machine other than the planned one. The runner has checked the host
@@ -137,11 +147,11 @@ func parseIdentity(out []byte) (Identity, error) {
 // of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
 func (m Machine) CheckXNameAndUUID(id Identity) error {
 	switch {
-	case m.Node.XName != "" && (id.XName == "" || id.UUID == ""):
+	case m.HasXName() && (id.XName == "" || id.UUID == ""):
 		return lifecycle.Precondition.Errorf(
-			"the machine does not report its xname and UUID; check /etc/cray/xname and " +
-				"/sys/class/dmi/id/product_uuid on it")
-	case m.Node.XName != "" && id.XName != m.Node.XName:
+			"the machine does not report its xname and UUID; check %s and /sys/class/dmi/id/product_uuid on it",
+			m.IdentityFile)
+	case m.HasXName() && id.XName != m.Node.XName:
 		return lifecycle.Precondition.Errorf(
 			"the machine that answers as %s says that it is %s, and the inventory has %s; look for a swapped cable "+
 				"or a reused address",

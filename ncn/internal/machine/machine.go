@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -20,6 +19,10 @@ type Machine struct {
 	// UUID is the DMI UUID, and BootID the kernel's boot ID. Both are empty if planning did not
 	// ask.
 	UUID, BootID string
+	// IdentityFile has the xname on every node of the site. Empty means that there is none.
+	IdentityFile string
+	// ReadCmdline tells what a node has booted. nil means that command lines do not tell.
+	ReadCmdline func(node lifecycle.Node, cmdline string) Booted
 	// SitePollInterval is the site's polling interval; 0 means the default of each wait.
 	SitePollInterval time.Duration
 	Timeouts         step.Timeouts
@@ -30,7 +33,9 @@ func (m Machine) PollInterval() time.Duration { return cmp.Or(m.SitePollInterval
 
 // Peer returns another node that the same runner reaches.
 func (m Machine) Peer(node lifecycle.Node) Machine {
-	return Machine{Node: node, Exec: m.Exec, SitePollInterval: m.SitePollInterval, Timeouts: m.Timeouts}
+	m.Node = node
+	m.UUID, m.BootID = "", ""
+	return m
 }
 
 // Run runs a command, and adds advice to its error.
@@ -62,27 +67,4 @@ func (m Machine) RunWithLeaseCheck(ctx context.Context, cmd lifecycle.Command) (
 func (m Machine) RunScript(ctx context.Context, script string, args ...string) error {
 	_, err := m.RunWithLeaseCheck(ctx, ScriptCommand(script, args...))
 	return err
-}
-
-// The files and services of has-resource.sh that other nodes need.
-const (
-	AdminConf  = "admin.conf"
-	CephConf   = "ceph.conf"
-	S3Balancer = "s3-balancer" // haproxy and keepalived, which hold the S3 address
-)
-
-// HasFileOrService reports whether the node has one of the files and services of has-resource.sh.
-func (m Machine) HasFileOrService(ctx context.Context, what string) (bool, error) {
-	out, err := m.Run(ctx, ScriptCommand("ncn.has-resource", what))
-	return err == nil && strings.TrimSpace(string(out.Stdout)) == "yes", err
-}
-
-// WaitForFileOrService waits until a service that was just started works. A kubelet needs up to 5
-// minutes to start a container that has crashed.
-func (m Machine) WaitForFileOrService(ctx context.Context, what, advice string) error {
-	return lifecycle.Wait(ctx, what+" on "+m.Node.Name, m.PollInterval(), 10*time.Minute,
-		func(ctx context.Context) (bool, string, error) {
-			ok, err := m.HasFileOrService(ctx, what)
-			return ok, advice, err
-		})
 }

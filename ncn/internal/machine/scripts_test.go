@@ -19,6 +19,8 @@ func TestWipeListsDisksAsDisksScript(t *testing.T) {
 	require.Contains(t, Scripts()["ncn.wipe-start"], "\n"+listing+"}\n")
 }
 
+const identityFile = "/etc/site/identity"
+
 func writeFilesUnderRoot(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
@@ -63,7 +65,7 @@ func TestInspectScript(t *testing.T) {
 		want  Identity
 	}{
 		{"stock Linux", nil, finished},
-		{"CSM", files{"/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u", "/bin/stat": withoutBirthTime},
+		{"CSM", files{identityFile: "x", "/sys/class/dmi/id/product_uuid": "u", "/bin/stat": withoutBirthTime},
 			Identity{XName: "x", UUID: "u", Installed: "7.000000000", CloudInit: "finished"}},
 		{"cloud-init has not started", files{enabled: ""}, running},
 		{
@@ -90,12 +92,15 @@ func TestInspectScript(t *testing.T) {
 			for name := range tt.files {
 				require.NoError(t, os.Chtimes(root+name, time.Time{}, time.Unix(7, 0)))
 			}
-			got, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "")))
+			got, cmdline, err := parseIdentity(
+				[]byte(runScriptUnderRoot(t, root, "ncn.inspect", root+identityFile+"\n")),
+			)
 			require.NoError(t, err)
-			tt.want.Boot, tt.want.CmdLine = "b", "c"
+			require.Equal(t, "c", cmdline)
+			tt.want.Boot = "b"
 			require.Equal(t, tt.want, got)
 
-			var m Machine
+			m := Machine{IdentityFile: identityFile}
 			require.NoError(t, m.CheckXNameAndUUID(got))
 			m.Node.XName = "x"
 			require.Equal(t, tt.name == "CSM", m.CheckXNameAndUUID(got) == nil)
@@ -121,12 +126,7 @@ func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
 		},
 		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "", "ssh-rsa CEPH ceph\n"},
 		{
-			"ncn.api-audiences", "/etc/kubernetes/manifests", "kube-apiserver.yaml", "",
-			"    - --tls-private-key-file=/x\n  volumes: []",
-			"    - --tls-private-key-file=/x\n    - --api-audiences=api,istio-ca\n  volumes: []\n",
-		},
-		{
-			"ncn.etcd-restart", "/etc/systemd/system", "etcd.service", "x\nu\nb\nrun-1\n",
+			"ncn.etcd-restart", "/etc/systemd/system", "etcd.service", "x\nu\nb\nrun-1\n$IDENTITY\n",
 			"ExecStart=etcd --initial-cluster-state new\nWantedBy=multi-user.target",
 			"ExecStart=etcd --initial-cluster-state existing\nWantedBy=multi-user.target\n",
 		},
@@ -135,11 +135,11 @@ func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
 			root := t.TempDir()
 			file := filepath.Join(root, tt.dir, tt.file)
 			writeFilesUnderRoot(t, root, map[string]string{
-				tt.dir + "/" + tt.file: tt.was, "/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u",
+				tt.dir + "/" + tt.file: tt.was, identityFile: "x", "/sys/class/dmi/id/product_uuid": "u",
 				"/proc/sys/kernel/random/boot_id": "b",
 				"/bin/systemctl":                  "#!/bin/sh\n",
 			})
-			runScriptUnderRoot(t, root, tt.script, tt.stdin)
+			runScriptUnderRoot(t, root, tt.script, strings.ReplaceAll(tt.stdin, "$IDENTITY", root+identityFile))
 			got, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.Equal(t, tt.want, string(got))
@@ -150,7 +150,7 @@ func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
 func FuzzParseIdentity(f *testing.F) {
 	f.Add([]byte("xname x3000c0s7b0n0\nuuid u\nboot b\ncmdline a=b\ncloud-init finished\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		id, err := parseIdentity(text)
+		id, _, err := parseIdentity(text)
 		if err == nil && id.Boot == "" {
 			t.Fatalf("accepted %+v", id)
 		}
@@ -161,38 +161,51 @@ func FuzzParseIdentity(f *testing.F) {
 func TestChangedScript(t *testing.T) {
 	root := t.TempDir()
 	writeFilesUnderRoot(t, root, map[string]string{
-		"/root/.ssh/copied": "", "/etc/cray/xname": "", "/etc/cloud/cloud-init.disabled": "",
+		"/root/.ssh/copied": "", identityFile: "", "/etc/cloud/cloud-init.disabled": "",
 	})
 	require.NoError(t, os.Chtimes(root+"/root/.ssh/copied", time.Time{}, time.Unix(7, 0)))
 	list := func(firstBootEnded time.Time) string {
 		require.NoError(t, os.Chtimes(root+"/etc/cloud/cloud-init.disabled", time.Time{}, firstBootEnded))
-		return runScriptUnderRoot(t, root, "ncn.changed-files", "2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
+		return runScriptUnderRoot(t, root, "ncn.changed-files",
+			root+identityFile+"\n2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
 	}
 	require.Equal(t, root+"/root/.ssh/copied\n", list(time.Now().Add(-time.Hour)))
 	require.Empty(t, list(time.Now().Add(time.Hour)))
+}
+
+// Without its argument, as on a host with an unknown key, the script reports no xname.
+func TestInspectNeedsNoIdentityFile(t *testing.T) {
+	root := t.TempDir()
+	writeFilesUnderRoot(t, root,
+		map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c", identityFile: "x"})
+	for _, stdin := range []string{"", "\n"} {
+		id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", stdin)))
+		require.NoError(t, err)
+		require.Equal(t, Identity{Boot: "b", CloudInit: "finished"}, id)
+	}
 }
 
 func TestInspectReportsTheMarkOfTheFiles(t *testing.T) {
 	root := t.TempDir()
 	writeFilesUnderRoot(t, root, map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
 	runScriptUnderRoot(t, root, "ncn.mark-files", "restored\na/prefix\nan/image\n")
-	id, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "")))
+	id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", root+identityFile+"\n")))
 	require.NoError(t, err)
 	require.Equal(t, Mark{Stage: "restored", Source: "a/prefix", Image: "an/image"}, id.Mark)
 }
 
 func TestRewrittenXNameIsTheSameInstallation(t *testing.T) {
 	root := t.TempDir()
-	files := map[string]string{"/etc/cray/xname": "x", "/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": ""}
+	files := map[string]string{identityFile: "x", "/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": ""}
 	readInstalled := func(modified int64) string {
 		writeFilesUnderRoot(t, root, files)
-		require.NoError(t, os.Chtimes(root+"/etc/cray/xname", time.Time{}, time.Unix(modified, 0)))
-		id, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "")))
+		require.NoError(t, os.Chtimes(root+identityFile, time.Time{}, time.Unix(modified, 0)))
+		id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", root+identityFile+"\n")))
 		require.NoError(t, err)
 		return id.Installed
 	}
 	first := readInstalled(7)
-	birth, err := exec.CommandContext(t.Context(), "stat", "-c", "%W", root+"/etc/cray/xname").Output()
+	birth, err := exec.CommandContext(t.Context(), "stat", "-c", "%W", root+identityFile).Output()
 	if err != nil || birth[0] < '1' || birth[0] > '9' {
 		t.Skip("this file system has no birth times")
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/bss"
 )
 
 const (
@@ -25,8 +24,9 @@ const (
 // Log is the log of one node's permits.
 type Log struct {
 	Store backup.Store
-	BSS   bss.API // nil is allowed for reading
 	Node  lifecycle.Node
+	// LastFetch asks the installer for the node's last network boot. nil is allowed for reading.
+	LastFetch func(context.Context) (int64, error)
 }
 
 // entry is the content of an object. The sum reveals a damaged store.
@@ -58,7 +58,7 @@ func listNewestSerials(ctx context.Context, store backup.Store, prefix string) (
 	return serials, err
 }
 
-// Read returns the newest permit, and asks BSS whether the node has booted under it.
+// Read returns the newest permit, and asks the installer whether the node has booted under it.
 func (l Log) Read(ctx context.Context) (State, error) {
 	p, err := l.readNewest(ctx, Permit{})
 	if err != nil || p.Serial == 0 || p.Stage == Spent {
@@ -71,10 +71,10 @@ func (l Log) Read(ctx context.Context) (State, error) {
 // HasBootedSince reports whether the node has booted from the network since an earlier fetch of its
 // boot script, or may have.
 func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) {
-	if l.BSS == nil {
+	if l.LastFetch == nil {
 		return true, nil
 	}
-	last, err := l.BSS.LastFetchTime(ctx, l.Node.XName, bss.BootScript)
+	last, err := l.LastFetch(ctx)
 	return err != nil || last != lastFetch, err
 }
 

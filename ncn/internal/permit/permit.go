@@ -9,7 +9,6 @@ package permit
 import (
 	"time"
 
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
@@ -49,14 +48,14 @@ type Permit struct {
 	Silent     bool   `json:"silent,omitempty"`
 	AcceptedBy string `json:"acceptedBy,omitempty"`
 
-	Before    *bss.Image `json:"before,omitempty"` // the image that the node last ran in service
-	After     *bss.Image `json:"after,omitempty"`
-	RollsBack bool       `json:"rollsBack,omitempty"`
+	Before    *machine.Image `json:"before,omitempty"` // the image that the node last ran in service
+	After     *machine.Image `json:"after,omitempty"`
+	RollsBack bool           `json:"rollsBack,omitempty"`
 
 	HostKey *boot.HostKeyChange `json:"hostKey,omitempty"` // vouches for the new installation
 
-	// LastFetch is the node's last fetch of its boot script when this entry was written, in Unix
-	// seconds. No installation begins without a further one.
+	// LastFetch identifies the node's last network boot before this entry was written. No
+	// installation begins without a further one.
 	LastFetch int64 `json:"lastFetch,omitempty"`
 	// LastSeen is the last time at which the installation answered, and so had its disks.
 	LastSeen time.Time `json:"lastSeen,omitzero"`
@@ -79,10 +78,10 @@ type Installation struct {
 
 // ImageChange is a rebuild that a rollback can undo.
 type ImageChange struct {
-	Job  string    `json:"job,omitempty"`
-	Time time.Time `json:"time"`
-	From bss.Image `json:"from"`
-	To   bss.Image `json:"to"`
+	Job  string        `json:"job,omitempty"`
+	Time time.Time     `json:"time"`
+	From machine.Image `json:"from"`
+	To   machine.Image `json:"to"`
 }
 
 // AwaitsInstallation reports whether the next system of the node is the one that the permit allows.
@@ -110,7 +109,7 @@ func (p Permit) SpentBy(id machine.Identity, seenBy string) Permit {
 	p.Serial++
 	p.Stage = Spent
 	p.Newest = Installation{ID: id.Installed, Grant: p.Grant, Job: p.Job, Serial: p.Serial, SeenBy: seenBy}
-	if image := boot.ParseImage(boot.ImageFromCmdline(id.CmdLine)); image != nil {
+	if image := id.Booted.Image.OrNil(); image != nil {
 		p.After = image
 	}
 	return p

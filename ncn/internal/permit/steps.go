@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -54,7 +53,7 @@ func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
 	if !p.Silent && g.Machine.CheckSameBoot(ctx) == nil {
 		p.LastSeen = time.Now().UTC()
 	}
-	if p.LastFetch, err = g.Log.BSS.LastFetchTime(ctx, g.Log.Node.XName, bss.BootScript); err != nil {
+	if p.LastFetch, err = g.Log.LastFetch(ctx); err != nil {
 		return err
 	}
 	return g.Log.append(ctx, p)

@@ -44,7 +44,7 @@ func TestLab(t *testing.T) {
 
 	check := checkFlags{Dir: f.Dir}
 	require.NoError(t, check.checkInvariants(ctx, io.Discard))
-	require.NoError(t, bss.ArmDiskWipe(ctx, s.NCN.BSS, nodes[0].XName))
+	require.NoError(t, bss.ArmDiskWipe(ctx, s.CSM.BSS, nodes[0].XName))
 	var verdict bytes.Buffer
 	require.Error(t, check.checkInvariants(ctx, &verdict), "the node was left armed")
 	require.Contains(t, verdict.String(), "I7")

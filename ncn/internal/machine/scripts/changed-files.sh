@@ -1,8 +1,9 @@
 # Prints the files and links that were created or changed after the first boot of this installation.
-# Arguments: how many paths, then the paths, relative to /. Changes nothing.
+# Arguments: the identity file, how many paths, then the paths, relative to /. Changes nothing.
 set -eu
+IFS= read -r identity
 since=/etc/cloud/cloud-init.disabled # CSM writes this file at the end of the first boot
-[ -e "$since" ] || since=/etc/cray/xname
+[ -e "$since" ] || since=$identity
 IFS= read -r count
 while [ "$count" -gt 0 ]; do
   IFS= read -r path

@@ -1,12 +1,13 @@
 # Starts etcd without its old data on a master that has left the cluster, was added again, and still runs the system that it
-# had. Arguments: xname, DMI UUID and boot ID of the machine; the run. A second time the same run erases nothing: the member may
-# have voted since.
+# had. Arguments: xname, DMI UUID and boot ID of the machine; the run; the identity file. A second time the same run erases
+# nothing: the member may have voted since.
 set -eu
 IFS= read -r xname
 IFS= read -r uuid
 IFS= read -r boot
 IFS= read -r run
-if [ "$(cat /etc/cray/xname) $(cat /sys/class/dmi/id/product_uuid) $(cat /proc/sys/kernel/random/boot_id)" != "$xname $uuid $boot" ]; then
+IFS= read -r identity
+if [ "$(cat "$identity") $(cat /sys/class/dmi/id/product_uuid) $(cat /proc/sys/kernel/random/boot_id)" != "$xname $uuid $boot" ]; then
   printf 'this is another machine, or another boot, than the plan is for\n' >&2
   exit 65
 fi

@@ -1,13 +1,15 @@
 # Tells who this machine is, what it booted, and what is on its disks. Changes nothing.
+# Optional argument: the identity file.
 set -eu
-if [ -e /etc/cray/xname ]; then
-  printf 'xname %s\n' "$(cat /etc/cray/xname)"
-  # The first boot of each installation creates this file, and each later boot rewrites it in place
-  # (csm-node-identity.sh). Without a birth time, each boot counts as a new installation.
-  installed=$(stat -c %.9W /etc/cray/xname)
+IFS= read -r identity || identity=
+if [ -e "$identity" ]; then
+  printf 'xname %s\n' "$(cat "$identity")"
+  # The first boot of each installation creates this file, and a later boot may rewrite it in place.
+  # Without a birth time, each such boot counts as a new installation.
+  installed=$(stat -c %.9W "$identity")
   case $installed in
     [1-9]*) ;;
-    *) installed=$(stat -c %.9Y /etc/cray/xname) ;;
+    *) installed=$(stat -c %.9Y "$identity") ;;
   esac
   printf 'installed %s\n' "$installed"
 fi
@@ -29,8 +31,9 @@ fi
 if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ]; then
   printf 'system stopping\n'
 fi
-# Kubespray and CSM run etcd by this unit, which Kubernetes knows nothing about.
-if [ -f /etc/systemd/system/etcd.service ]; then
+# Kubespray and CSM run etcd by this unit, which Kubernetes knows nothing about. A distribution's package has the unit
+# elsewhere, and enables it.
+if [ -f /etc/systemd/system/etcd.service ] || [ -L /etc/systemd/system/multi-user.target.wants/etcd.service ]; then
   if systemctl is-active --quiet etcd.service 2>/dev/null; then
     printf 'etcd running\n'
   else

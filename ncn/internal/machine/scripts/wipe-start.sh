@@ -2,6 +2,7 @@
 # its result, and tells "started", "already" (the token of this wipe exists on this boot) or "stale" (a later driver was
 # here). Arguments: run, epoch. Then, to the end of input, one "tag value" per line:
 #   xname, uuid, boot      what this machine must be, and the boot that the plan saw
+#   identity               the file that has the xname
 #   service, umount, group      what to stop, to unmount, to deactivate and remove
 #   medium                 what to eject
 #   array, crypt, table, disk   what to erase and stop, to erase and close, to erase the partition table of, to erase
@@ -120,7 +121,7 @@ unused() { perl -MFcntl -e 'sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die "
 say "pid $$"
 
 # Who is this, and is it as it was judged? Nothing has been changed so far.
-same xname /etc/cray/xname
+same xname "$(each identity)"
 same uuid /sys/class/dmi/id/product_uuid
 same boot /proc/sys/kernel/random/boot_id
 snapshot >"$dir/disks"

@@ -1,8 +1,9 @@
-# Tells how far the wipe of a run has come on this boot. Argument: run. Changes nothing.
+# Tells how far the wipe of a run has come on this boot. Arguments: run, identity file. Changes nothing.
 set -eu
 IFS= read -r run
+IFS= read -r identity
 dir=/run/lifecycle/wipe/$run
-printf 'xname %s\n' "$(cat /etc/cray/xname)"
+printf 'xname %s\n' "$(cat "$identity")"
 printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"
 printf 'boot %s\n' "$(cat /proc/sys/kernel/random/boot_id)"
 if ! [ -e "$dir/token" ]; then

@@ -1,0 +1,25 @@
+package lab_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestStockLabRenewsISCSISessions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a node in real time")
+	}
+	l, s := startLab(t, lab.Config{Stock: true, Release: fakes.CSM17, Masters: 3, Workers: 3, Storage: 1})
+	nodes := l.Cluster().Compute().Nodes()
+	l.Cluster().Compute().PowerOff(nodes[0])
+	require.NoError(t, ncn.Rebuild(t.Context(), s.NCN.Host("ncn-w002"), ncn.Worker))
+	for _, xname := range append(nodes[1:], fakes.ApplicationNode) {
+		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, l.Cluster().ISCSIClient(xname).Targets(), xname)
+	}
+	require.Empty(t, l.Violations())
+}

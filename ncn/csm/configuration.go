@@ -1,0 +1,298 @@
+package csm
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// A boot changes nothing in CFS: the node's component keeps the status of the old system, until
+// the new system's cfs-state-reporter clears the state and enables the component. So the run
+// disables the component before the boot. An enabled component then has the new system's status.
+
+// Configuration is the part of the configuration service (CFS) that a rebuild needs.
+type Configuration interface {
+	// Component returns the state of a node's configuration. NotFound: the service does not know
+	// the node.
+	Component(ctx context.Context, xname string) (Component, error)
+	// CheckConfiguration returns NotFound if the service has no configuration of that name.
+	CheckConfiguration(ctx context.Context, name string) error
+	// SetDesired sets a node's desired configuration. An enabled node is configured at once, and
+	// any other after its next boot.
+	SetDesired(ctx context.Context, xname, name string, enabled bool) error
+}
+
+var configurationName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]{0,254}$`)
+
+// Component is the state of a node's configuration.
+type Component struct {
+	Status  ComponentStatus
+	Enabled bool
+	Desired string // the name of the desired configuration; "" means none
+	Errors  int    // failed attempts
+}
+
+// ComponentStatus is the status of a node's configuration.
+type ComponentStatus string
+
+// The statuses (CFS API, "configurationStatus").
+const (
+	Unconfigured    ComponentStatus = "unconfigured"
+	Configuring     ComponentStatus = "pending"
+	FailedConfig    ComponentStatus = "failed"
+	FullyConfigured ComponentStatus = "configured"
+)
+
+// The names of actions.
+const (
+	waiveConfigured = "configured" // the wait after the boot; its waiver skips the others, and cfs-failed
+	disabling       = "cfs-disable"
+	earlyDisabling  = "cfs-disable-early"
+)
+
+// readComponent returns the zero Component for a node that CFS does not know.
+func (p *plugin) readComponent(ctx context.Context, node lifecycle.Node) (Component, error) {
+	c, err := p.CFS.Component(ctx, node.XName)
+	if errors.Is(err, lifecycle.NotFound) {
+		return Component{}, nil
+	}
+	return c, err
+}
+
+// setDesired changes the node's component, unless it is as wanted, and verifies that.
+func (p *plugin) setDesired(ctx context.Context, node lifecycle.Node, name string, enabled bool) error {
+	isSet := func() (bool, error) {
+		c, err := p.CFS.Component(ctx, node.XName)
+		return c.Desired == name && c.Enabled == enabled, err
+	}
+	if ok, err := isSet(); ok || err != nil {
+		return err
+	}
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	if err := p.CFS.SetDesired(ctx, node.XName, name, enabled); err != nil {
+		return err
+	}
+	if ok, err := isSet(); ok || err != nil {
+		return err
+	}
+	return lifecycle.Unavailable.Errorf("CFS does not show the change of the node; %s", adviceForCFS(node))
+}
+
+func adviceForCFS(node lifecycle.Node) string {
+	return "see cray cfs components describe " + node.XName + " and the log of its last session"
+}
+
+func errConfigurationFailed(node lifecycle.Node, c Component) error {
+	return lifecycle.Precondition.Errorf("configuration %s failed after %d attempts; %s", c.Desired, c.Errors,
+		adviceForCFS(node))
+}
+
+// checkConfiguration refuses a configuration that CFS could not give the node. "" passes.
+func (p *plugin) checkConfiguration(ctx context.Context, node lifecycle.Node, name string) error {
+	if name == "" {
+		return nil
+	}
+	err := p.CFS.CheckConfiguration(ctx, name)
+	if errors.Is(err, lifecycle.NotFound) {
+		return lifecycle.Precondition.Errorf("CFS has no configuration %s; see cray cfs configurations list", name)
+	}
+	if err == nil {
+		_, err = p.CFS.Component(ctx, node.XName)
+	}
+	return err
+}
+
+func (p *plugin) checkConfigurationExists(ctx context.Context, t ncn.Task) error {
+	return p.checkConfiguration(ctx, t.Node, t.Spec.Configuration)
+}
+
+// checkCFSNotFailed refuses the reboot of a node whose configuration would probably fail again
+// (docs-csm, Reboot_NCNs.md and ncn-reboot-common.yaml).
+func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
+	c, _ := p.readComponent(ctx, t.Node) // the run waits for CFS
+	if c.Desired == "" || c.Status != FailedConfig || !t.Outline.Boots || isWaived(t, waiveConfigured) {
+		return nil
+	}
+	return fmt.Errorf("%w; to try again at the boot: cray cfs components update %s --enabled false --error-count 0",
+		errConfigurationFailed(t.Node, c), t.Node.XName)
+}
+
+// waitUntilCFSIdle waits until CFS is not configuring a worker that serves.
+func (p *plugin) waitUntilCFSIdle(t ncn.Task) []lifecycle.Step {
+	if !preparesErasing(t) || t.Broken || isWaived(t, waiveConfigured) {
+		return nil
+	}
+	site := t.Host.Site()
+	return wait{"the configuration of " + t.Node.XName, adviceForCFS(t.Node), configurationTimeout(site)}.step(site,
+		lifecycle.Step{
+			Summary: "wait until the configuration of " + t.Node.Name + " has settled",
+			Help:    "Check the node with cray cfs components describe, and configure it again.",
+		},
+		func(ctx context.Context) (bool, string, error) {
+			switch c, err := p.readComponent(ctx, t.Node); {
+			case err != nil || c.Desired == "":
+				return err == nil, "", err
+			case c.Status == FailedConfig:
+				return false, "", errConfigurationFailed(t.Node, c)
+			default:
+				return !c.Enabled || c.Status != Configuring, "its configuration " + c.Desired + " is pending", nil
+			}
+		})
+}
+
+// isConfiguredAfterBoot reports whether the run waits for CFS. Like CSM, it does not for a new
+// storage node of 1.2.
+func (p *plugin) isConfiguredAfterBoot(ctx context.Context, t ncn.Task) (bool, error) {
+	isRebuilt := t.Op != ncn.OpReboot || t.Outline.Erases
+	if t.Node.Role != lifecycle.Storage || !isRebuilt || t.Spec.Configuration != "" || p.BSS == nil {
+		return true, nil
+	}
+	image := t.Outline.To
+	if image.Path == "" {
+		e, err := p.BSS.Get(ctx, t.Node.XName)
+		if err != nil {
+			return false, err
+		}
+		image = parseBootSettings(e.Params).Image
+	}
+	return !isOldImage(image), nil
+}
+
+func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
+	if isWaived(t, waiveConfigured) {
+		return nil
+	}
+	site := t.Host.Site()
+	return wait{"CFS", adviceForCFS(t.Node), servicesTimeout(site)}.step(site,
+		lifecycle.Step{
+			Effect:  lifecycle.Idempotent,
+			Summary: "disable " + t.Node.Name + " in CFS, so that only its next boot enables it",
+			Help:    "Check CFS. To go on without CFS, waive configured.",
+		},
+		func(ctx context.Context) (bool, string, error) {
+			c, err := p.readComponent(ctx, t.Node)
+			if err == nil && c.Desired != "" {
+				err = p.setDesired(ctx, t.Node, c.Desired, false)
+			}
+			return err == nil, "", err
+		})
+}
+
+// earlyCFSDisabling is disableCFS for a boot that may have no phase Off: that of a reboot by a
+// command, or that of an erased node which somebody else restarts. If the run leaves the node as it
+// was, the node is enabled again.
+type earlyCFSDisabling struct{ *plugin }
+
+func (e earlyCFSDisabling) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
+	mayMissOff := t.Outline.Erases && t.Outline.Answers || t.Outline.Boots && !t.Outline.TurnsOff
+	if !mayMissOff || isWaived(t, waiveConfigured) {
+		return nil, ncn.NotNeeded
+	}
+	isConfigured, err := e.isConfiguredAfterBoot(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	c, err := e.readComponent(ctx, t.Node)
+	if err == nil && (!c.Enabled || !isConfigured) {
+		err = ncn.NotNeeded
+	}
+	return nil, err
+}
+
+func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
+	enable := "cray cfs components update " + t.Node.XName + " --enabled true"
+	steps = e.disableCFS(t)
+	steps[0].Temporary = true
+	return steps, []lifecycle.Step{{
+		ID: "cfs-enable", Effect: lifecycle.Idempotent,
+		Summary: "enable " + t.Node.Name + " in CFS again, if it was neither erased nor rebooted",
+		Help:    "Run " + enable + ".",
+		Done: func(ctx context.Context) (bool, error) {
+			isDone := func(id string) bool { return lifecycle.LastRecord(ctx, id).Outcome == lifecycle.OutcomeDone }
+			return isDone("wipe") || isDone(waiveConfigured), nil
+		},
+		Do: func(ctx context.Context) error {
+			isUnchanged, silent := t.IsUnchanged(ctx)
+			if silent != nil {
+				lifecycle.SetStepMessage(
+					ctx,
+					"the node does not answer, and stays disabled until its next boot, or: "+enable,
+				)
+			}
+			if !isUnchanged {
+				return nil
+			}
+			c, err := e.readComponent(ctx, t.Node)
+			if err != nil || c.Desired == "" {
+				return err
+			}
+			return e.setDesired(ctx, t.Node, c.Desired, true)
+		},
+	}}
+}
+
+// planDesiredConfiguration reports whether the plan has no boot that would apply the spec's
+// configuration.
+func (p *plugin) planDesiredConfiguration(ctx context.Context, t ncn.Task) (bool, error) {
+	return t.Spec.Configuration != "" && !t.Outline.Boots, p.checkConfigurationExists(ctx, t)
+}
+
+func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
+	name := t.Spec.Configuration
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Timeout: time.Minute + askTimeout,
+		Summary: "configure " + t.Node.Name + " in CFS with " + name,
+		Help:    "Check the node with cray cfs components describe.",
+		Done: func(ctx context.Context) (bool, error) { // only a new system's reporter may enable it
+			c, err := p.readComponent(ctx, t.Node)
+			return c.Desired == name && followsInstallation(t), err
+		},
+		Do: func(ctx context.Context) error { return p.setDesired(ctx, t.Node, name, true) },
+	}}
+}
+
+// planConfigurationWait refuses a wait that could see the old system's status.
+func (p *plugin) planConfigurationWait(ctx context.Context, t ncn.Task) (bool, error) {
+	if isWaived(t, disabling) || isWaived(t, earlyDisabling) {
+		return false, lifecycle.Invalid.Errorf("the wait needs %s and %s; to go on without CFS, waive %s instead",
+			disabling, earlyDisabling, waiveConfigured)
+	}
+	return p.isConfiguredAfterBoot(ctx, t)
+}
+
+// waitUntilConfigured waits until CFS has configured the node's present system.
+func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
+	site := t.Host.Site()
+	w := wait{
+		"the configuration of " + t.Node.XName + " after its boot",
+		adviceForCFS(t.Node),
+		configurationTimeout(site),
+	}
+	return w.step(site,
+		lifecycle.Step{
+			Summary: "wait until " + t.Node.Name + " is configured",
+			Help:    "Check the log of the CFS session, and configure the node again.",
+		},
+		func(ctx context.Context) (bool, string, error) {
+			switch c, err := p.readComponent(ctx, t.Node); {
+			case err != nil || c.Desired == "":
+				return err == nil, "", err
+			case !c.Enabled && t.Outline.UpToDate && !t.Outline.Continues: // prerequisites.sh disables all nodes
+				return true, "", nil
+			case !c.Enabled:
+				return false, "its cfs-state-reporter, which needs spire-agent, has not enabled it yet", nil
+			case c.Status == FailedConfig:
+				return false, "", errConfigurationFailed(t.Node, c)
+			default:
+				return c.Status == FullyConfigured, "its configuration " + c.Desired + " is " + string(c.Status), nil
+			}
+		})
+}

@@ -1,0 +1,285 @@
+package csm
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/rpmfile"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// docsPackagePath is the place of the package docs-csm on a master, relative to /.
+const docsPackagePath = "root/docs-csm-latest.noarch.rpm"
+
+const docsMissing = "no master has /" + docsPackagePath + ": put the package docs-csm there, or name it (docs)"
+
+const (
+	maxRPMTries      = 13
+	rpmRetryInterval = 5 * time.Second
+	maxRPMSize       = 1 << 30 // bytes
+	docsTimeout      = 30 * time.Minute
+)
+
+// rpmInfo identifies a package. The journal keeps it as JSON.
+type rpmInfo struct {
+	Name   string `json:"name"`   // "docs-csm"
+	NEVRA  string `json:"nevra"`  // "docs-csm-1.5.12-1.noarch"
+	SHA256 string `json:"sha256"` // of the file, in hexadecimal digits
+}
+
+// docsFacts tell where a node gets its documentation from.
+type docsFacts struct {
+	Named      *rpmInfo `json:"named,omitempty"`      // the package of the spec
+	FromMaster bool     `json:"fromMaster,omitempty"` // a master has the package, or the node's backup has
+}
+
+func planDocs(ctx context.Context, t ncn.Task) (f docsFacts, err error) {
+	switch {
+	case t.Spec.Docs != "":
+		f.Named, err = readRPMInfo(t.Spec.Docs)
+	case t.Node.Role == lifecycle.Master && t.Op.Rebuilds() && followsInstallation(t):
+		f.FromMaster, _ = canCopyDocs(ctx, t) // checkDocsPackageAvailable reports a failure
+	}
+	return f, cmp.Or(err, ctx.Err())
+}
+
+// canCopyDocs reports whether a master has the package, or the backup of the task's node.
+func canCopyDocs(ctx context.Context, t ncn.Task) (bool, error) {
+	source, err := machineOf(t).findMasterWith(ctx, featureDocsRPM)
+	if source != nil {
+		return true, nil
+	}
+	if _, unread := t.ReadSavedFile(ctx, docsPackagePath); unread == nil {
+		return true, nil
+	}
+	return false, err
+}
+
+// checkDocsPackageAvailable refuses a master if a promotion or a post-upgrade would lack its
+// script.
+func (p *plugin) checkDocsPackageAvailable(ctx context.Context, t ncn.Task) error {
+	if t.Spec.Docs != "" {
+		_, err := readRPMInfo(t.Spec.Docs)
+		return err
+	}
+	canCopy, unanswered := canCopyDocs(ctx, t)
+	switch {
+	case canCopy:
+		return nil
+	case t.Op == ncn.OpUpgrade:
+		return cmp.Or(unanswered,
+			lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, and %s", docsMissing))
+	}
+	if first, err := p.readFirstMaster(ctx); err != nil || first != t.Node.Name {
+		return err
+	}
+	peers, err := machineOf(t).listPeers(ctx, lifecycle.Master)
+	for _, peer := range peers {
+		if hasDocs, _ := peer.hasFeature(ctx, featureDocs); hasDocs {
+			return nil
+		}
+	}
+	return cmp.Or(err, ctx.Err(),
+		lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, and %s", docsMissing))
+}
+
+// installDocs installs the package of the spec, or else the one that another master has.
+func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
+	m := machineOf(t)
+	if f.FromMaster {
+		return []lifecycle.Step{{
+			Effect: lifecycle.Idempotent, Timeout: docsTimeout,
+			Summary: "install docs-csm on " + m.Name + ", from a master that has the package",
+			Help:    "Run the operation post-rebuild with the package (docs).",
+			Do:      func(ctx context.Context) error { return ensureDocsInstalled(ctx, t, m) },
+		}}
+	}
+	if f.Named == nil {
+		return nil
+	}
+	i := rpmInstaller{machine: m, rpm: *f.Named, path: t.Spec.Docs}
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Timeout: docsTimeout, Summary: "install " + i.rpm.NEVRA + " on " + m.Name,
+		Help: "Find the program that holds rpm's lock on the node, then run the operation post-rebuild.",
+		Done: func(ctx context.Context) (bool, error) {
+			if lifecycle.InDryRun(ctx) && t.Outline.Erases {
+				return false, nil
+			}
+			return i.isInstalled(ctx)
+		},
+		Precondition: func(context.Context) error {
+			now, err := readRPMInfo(i.path)
+			if err == nil && *now != i.rpm {
+				err = lifecycle.Precondition.Errorf(
+					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back", i.path,
+					now.NEVRA, i.rpm.NEVRA)
+			}
+			return err
+		},
+		Do: i.installWithRetry,
+	}}
+}
+
+// ensureDocsInstalled installs docs-csm on a master that lacks it, as CSM does before a promotion
+// and after a rebuild (docs-csm, ncn-upgrade-master-nodes.sh).
+func ensureDocsInstalled(ctx context.Context, t ncn.Task, master machine) error {
+	if hasDocs, err := master.hasFeature(ctx, featureDocs); hasDocs || err != nil {
+		return err
+	}
+	if t.Spec.Docs != "" {
+		info, err := readRPMInfo(t.Spec.Docs)
+		if err != nil {
+			return err
+		}
+		return rpmInstaller{machine: master, rpm: *info, path: t.Spec.Docs}.installWithRetry(ctx)
+	}
+	data, from, err := fetchDocs(ctx, t, master)
+	if err != nil {
+		return err
+	}
+	info, err := parseAndHashRPM(bytes.NewReader(data))
+	if err != nil {
+		return lifecycle.Precondition.Errorf("the package docs-csm in /root of %s: %w; replace it", from, err)
+	}
+	return rpmInstaller{machine: master, rpm: *info, data: data}.installWithRetry(ctx)
+}
+
+// fetchDocs reads the package from a master, or else from the backup of the task's node.
+func fetchDocs(ctx context.Context, t ncn.Task, needy machine) (data []byte, from string, err error) {
+	source, err := needy.findMasterWith(ctx, featureDocsRPM)
+	if source == nil {
+		if data, unread := t.ReadSavedFile(ctx, docsPackagePath); !errors.Is(unread, lifecycle.NotFound) {
+			return data, "the backup", unread
+		}
+		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", needy.Name, docsMissing))
+	}
+	var rpm bytes.Buffer
+	fetch := command("csm.docs-fetch")
+	fetch.ReadOnly = true
+	fetch.Stdout = &limitedWriter{&rpm, maxRPMSize}
+	_, err = source.run(ctx, fetch)
+	return rpm.Bytes(), source.Name, err
+}
+
+// rpmInstaller installs a package on a node.
+type rpmInstaller struct {
+	machine
+	rpm  rpmInfo
+	path string // on this machine
+	data []byte // instead of path
+}
+
+func (i rpmInstaller) isInstalled(ctx context.Context) (bool, error) {
+	answer, err := i.ask(ctx, command("csm.docs-status", i.rpm.Name, i.rpm.NEVRA))
+	return answer == "installed", err
+}
+
+// installWithRetry retries after every failure of rpm, because a held lock has no exit status of
+// its own. After a lost answer, install first checks whether the package is installed.
+func (i rpmInstaller) installWithRetry(ctx context.Context) error {
+	node := i.Name
+	for try := 1; ; try++ {
+		why, err := i.tryInstall(ctx)
+		if kind := lifecycle.KindOf(err); (kind == lifecycle.Unknown || kind == lifecycle.Unavailable) &&
+			ctx.Err() == nil {
+			why = err.Error()
+			if installed, err := i.isInstalled(ctx); err == nil && installed {
+				return nil
+			}
+		} else if err != nil || why == "" {
+			return err
+		}
+		lifecycle.NotifyWaiting(ctx,
+			fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.rpm.NEVRA, node, try, maxRPMTries), why)
+		if try == maxRPMTries {
+			return lifecycle.Timeout.Errorf(
+				"rpm did not install %s, %d times %v apart: %s; find the program that holds rpm's lock on the node, "+
+					"such as a configuration run or zypper", i.rpm.NEVRA, maxRPMTries, rpmRetryInterval, why)
+		}
+		select {
+		case <-time.After(min(rpmRetryInterval, pollInterval(i.site))):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// tryInstall sends the package once. why is the reason if the package was not installed.
+func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
+	f := io.NopCloser(bytes.NewReader(i.data))
+	if i.data == nil {
+		if f, err = os.Open(i.path); err != nil {
+			return "", lifecycle.Invalid.Errorf("the documentation package: %w", err)
+		}
+	}
+	defer func() { _ = f.Close() }()
+	cmd := command("csm.docs", i.rpm.Name, i.rpm.NEVRA, i.rpm.SHA256)
+	cmd.Stdin = f
+	out, err := i.run(ctx, cmd)
+	var exit *lifecycle.ExitError
+	switch {
+	case errors.As(err, &exit):
+		return lastStderrLine(exit), nil
+	case err != nil:
+		return "", err
+	case strings.TrimSpace(string(out.Stdout)) != "installed":
+		return "", lifecycle.Unknown.Errorf("the node answered %.100q", out.Stdout)
+	}
+	return "", nil
+}
+
+func lastStderrLine(exit *lifecycle.ExitError) string {
+	lines := strings.Split(strings.TrimSpace(exit.Stderr), "\n")
+	if last := printable.SanitizeLine(lines[len(lines)-1], 500); last != "" {
+		return last
+	}
+	return fmt.Sprintf("exit status %d", exit.Status)
+}
+
+// readRPMInfo returns the name and the hash of a package.
+func readRPMInfo(path string) (*rpmInfo, error) {
+	fail := func(err error) (*rpmInfo, error) {
+		return nil, lifecycle.Invalid.Errorf("the documentation package: %w; name an rpm package of this machine", err)
+	}
+	info, err := os.Stat(path) // check the type first, because opening a pipe would wait for its writer
+	switch {
+	case err != nil:
+		return fail(err)
+	case !info.Mode().IsRegular() || info.Size() > maxRPMSize:
+		return fail(fmt.Errorf("%s is not a regular file of at most 1 GiB", path))
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return fail(err)
+	}
+	defer func() { _ = f.Close() }()
+	file, err := parseAndHashRPM(f)
+	if err != nil {
+		return fail(fmt.Errorf("%s: %w", path, err))
+	}
+	return file, nil
+}
+
+func parseAndHashRPM(rpm io.Reader) (*rpmInfo, error) {
+	sum := sha256.New()
+	p, err := rpmfile.Read(bufio.NewReader(io.TeeReader(rpm, sum)))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.Copy(sum, rpm); err != nil {
+		return nil, err
+	}
+	return &rpmInfo{Name: p.Name, NEVRA: p.NEVRA(), SHA256: hex.EncodeToString(sum.Sum(nil))}, nil
+}

@@ -1,0 +1,49 @@
+package csm
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/httpx"
+)
+
+// Hardware is the part of the Hardware State Manager (HSM) that the rebuild of a worker needs.
+type Hardware interface {
+	// ManagedNodes returns the compute and application nodes.
+	ManagedNodes(ctx context.Context) ([]ManagedNode, error)
+}
+
+// ManagedNode is a compute or application node.
+type ManagedNode struct {
+	XName string
+	Ready bool // the node sends heartbeats
+}
+
+// HSM is a client of the Hardware State Manager, version 2 of its API (docs-csm, api/smd.md). An
+// HSM is safe for concurrent use.
+type HSM struct{ http *httpx.Client }
+
+// NewHSM returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+func NewHSM(cfg Config) *HSM { return &HSM{cfg.newServiceClient("HSM", "/apis/smd/hsm/v2", 64<<20)} }
+
+// ManagedNodes implements [Hardware] (GET /State/Components). Empty slots are left out. Disabled
+// nodes are not, because they may still run. Kinds of errors: Invalid, Unauthenticated, Denied,
+// Unavailable, Canceled, Timeout.
+func (c *HSM) ManagedNodes(ctx context.Context) (nodes []ManagedNode, err error) {
+	var answer struct{ Components []struct{ ID, State string } }
+	r := httpx.Request{
+		Method: http.MethodGet, Path: "/State/Components",
+		Query: url.Values{"type": {"Node"}, "role": {"Compute", "Application"}},
+	}
+	if _, err := c.http.Do(ctx, r, &answer); err != nil {
+		return nil, lifecycle.WrapOp(err, "csm.HSM.ManagedNodes")
+	}
+	for _, n := range answer.Components {
+		if n.State != "Empty" {
+			nodes = append(nodes, ManagedNode{XName: n.ID, Ready: n.State == "Ready"})
+		}
+	}
+	return nodes, nil
+}

@@ -1,0 +1,235 @@
+package csm
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// The kernel parameters with which images in boot-images replace the system of a node that is not
+// armed (docs-csm, storage.upgrade.yaml).
+const (
+	resetOverlay = "rd.live.overlay.reset"
+	liveDir      = "rd.live.dir"
+)
+
+// installer is BSS as an [ncn.Installer] and an [ncn.BootService]. It cannot enforce disks: an
+// armed boot erases all but USB disks, so the run wipes and checks them first.
+type installer struct{ *plugin }
+
+func (i installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+	e, err := i.BSS.Get(ctx, node.XName)
+	if err != nil {
+		return ncn.InstallStatus{}, err
+	}
+	status := ncn.InstallStatus{Next: parseBootSettings(e.Params)}
+	announced := e.CloudInit.PhoneHome
+	for _, key := range []string{announced.ED25519, announced.ECDSA, announced.RSA} {
+		if key = strings.TrimSpace(key); key != "" {
+			status.HostKeys = append(status.HostKeys, key)
+		}
+	}
+	status.Fetched, err = i.BSS.LastFetchTime(ctx, node.XName, bss.BootScript)
+	return status, err
+}
+
+func (i installer) Check(ctx context.Context, o ncn.Order) error {
+	b, err := i.readNetworkBoot(ctx, machine{o.Host.Site(), o.Node})
+	if err == nil && o.Image != nil {
+		err = bss.SetImage(&b.entry, o.Node.Role, bss.Image(*o.Image))
+	}
+	if err == nil && o.Node.Role == lifecycle.Storage {
+		err = checkOrderKeepsOSDs(o, parseBootSettings(b.entry.Params).Image)
+	}
+	if err != nil {
+		return err
+	}
+	b.installs, b.isDown, b.isPlanning = true, o.Silent, o.Planning
+	return b.check(ctx)
+}
+
+func (i installer) Arm(ctx context.Context, o ncn.Order) error {
+	if !o.KeepsData {
+		return bss.ArmDiskWipe(ctx, i.BSS, o.Node.XName)
+	}
+	return i.updateParams(ctx, o.Node, func(params *bss.Params) error {
+		return errors.Join(params.Set(liveDir, o.ID), params.Set(resetOverlay, "1"))
+	})
+}
+
+func (i installer) Disarm(ctx context.Context, node lifecycle.Node) error {
+	if err := bss.DisarmDiskWipe(ctx, i.BSS, node.XName); err != nil {
+		return err
+	}
+	return i.updateParams(ctx, node, func(params *bss.Params) error {
+		params.Remove(resetOverlay)
+		return nil
+	})
+}
+
+func (i installer) updateParams(ctx context.Context, node lifecycle.Node, edit func(*bss.Params) error) error {
+	return bss.Update(ctx, i.BSS, node.XName, func(e *bss.Entry) error {
+		params := bss.ParseParams(e.Params)
+		before := params.String()
+		err := edit(&params)
+		if params.String() != before {
+			e.Params = params.String()
+		}
+		return err
+	})
+}
+
+// SetParameters follows docs-csm, set-bss-images-cfs-config.yaml. The node stays disabled in CFS
+// until its boot, so that the old system does not get the configuration.
+func (i installer) SetParameters(ctx context.Context, o ncn.Order) error {
+	if err := i.checkConfiguration(ctx, o.Node, o.Configuration); err != nil {
+		return err
+	}
+	if len(o.GlobalData) > 0 { // refuse before the first write
+		if _, err := i.BSS.Get(ctx, bss.Global); err != nil {
+			return err
+		}
+	}
+	if o.Image != nil {
+		set := func(e *bss.Entry) error { return bss.SetImage(e, o.Node.Role, bss.Image(*o.Image)) }
+		if err := bss.Update(ctx, i.BSS, o.Node.XName, set); err != nil {
+			return err
+		}
+	}
+	if err := i.setGlobalData(ctx, o.GlobalData); err != nil || o.Configuration == "" {
+		return err
+	}
+	return i.setDesired(ctx, o.Node, o.Configuration, false)
+}
+
+func (p *plugin) setGlobalData(ctx context.Context, values map[string]any) error {
+	if len(values) == 0 {
+		return nil
+	}
+	return bss.Update(ctx, p.BSS, bss.Global, func(e *bss.Entry) error {
+		for _, key := range slices.Sorted(maps.Keys(values)) {
+			if err := bss.SetMetaData(e, key, values[key]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// readGlobalData returns nil for a missing key.
+func (p *plugin) readGlobalData(ctx context.Context, key string) (any, error) {
+	global, err := p.BSS.Get(ctx, bss.Global)
+	value, _ := bss.GetMetaData(global, key)
+	return value, err
+}
+
+func (i installer) CheckBoot(ctx context.Context, next ncn.NextBoot) error {
+	b, err := i.readNetworkBoot(ctx, machine{next.Host.Site(), next.Node})
+	if err != nil {
+		return err
+	}
+	b.installs, b.isDown, b.isPlanning = next.Installs, next.IsDown, next.Planning
+	if !next.IsDown {
+		return b.check(ctx)
+	}
+	if err := b.checkImage(ctx); errors.Is(err, lifecycle.Precondition) {
+		return err
+	}
+	return nil
+}
+
+func (installer) ReadCmdline(node lifecycle.Node, cmdline string) (ncn.BootSettings, bool) {
+	return readCmdline(node, cmdline)
+}
+
+// Traits knows that images of CSM 1.2 create the system's arrays if they find no partition table,
+// and that images before 1.5 partition the two smallest disks if they find no system
+// (dracut-metal-mdsquash). An image that does not tell its release may do so too.
+func (i installer) Traits(ctx context.Context, image ncn.ImageRef) (ncn.ImageTraits, error) {
+	release, err := i.releaseOf(ctx, image)
+	return ncn.ImageTraits{NeedsBlankDisks: isOldImage(image), RisksOSDs: release < 5}, err
+}
+
+// checkFirstBoot is [ncn.Platform].CheckFirstBoot.
+func (p *plugin) checkFirstBoot(ctx context.Context, o ncn.Order) error {
+	switch o.Node.Role {
+	case lifecycle.Master:
+		return p.checkNotFirstMaster(ctx, o.Node)
+	case lifecycle.Storage:
+		return p.checkJoinsExistingCeph(ctx, o.Node)
+	}
+	return nil
+}
+
+func readCmdline(node lifecycle.Node, cmdline string) (_ ncn.BootSettings, fromNetwork bool) {
+	settings := parseBootSettings(cmdline)
+	fromNetwork = settings.Image.Path != ""
+	// Until its first reboot, a node names the installer as its source (docs-csm, ncn_kernel.md).
+	if settings.Image.Path == node.Name {
+		settings.Image = ncn.ImageRef{}
+	}
+	return settings, fromNetwork
+}
+
+func parseBootSettings(cmdline string) ncn.BootSettings {
+	params := bss.ParseParams(cmdline)
+	server, _ := params.Get("metal.server")
+	dir, _ := params.Get(liveDir)
+	reset, hasReset := params.Get(resetOverlay)
+	return ncn.BootSettings{
+		Image:        parseImageURL(server),
+		Armed:        bss.IsDiskWipeArmed(bss.Entry{Params: cmdline}),
+		ResetsSystem: hasReset && !slices.Contains([]string{"0", "no", "off"}, reset), // dracut's getargbool
+		System:       cmp.Or(dir, "LiveOS"),                                           // dracut's default
+	}
+}
+
+// parseImageURL parses a metal.server, to which BSS may have added a host and a signature. An
+// address of an unknown form becomes a Path without a Version.
+func parseImageURL(server string) ncn.ImageRef {
+	root, _, _ := strings.Cut(server, "?")
+	if scheme, rest, isURL := strings.Cut(root, "://"); isURL {
+		root = rest
+		if scheme != "s3" {
+			_, root, _ = strings.Cut(rest, "/")
+		}
+	}
+	root = strings.TrimSuffix(strings.Trim(root, "/"), "/rootfs")
+	if image := (bss.Image{Path: path.Dir(root), Version: path.Base(root)}); image.Check() == nil {
+		return ncn.ImageRef(image)
+	}
+	return ncn.ImageRef{Path: root}
+}
+
+// fencedBSS checks the run's lease before each write (I6).
+type fencedBSS struct{ bss.API }
+
+func (f fencedBSS) Patch(ctx context.Context, p bss.Patch) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.Patch(ctx, p)
+}
+
+func (f fencedBSS) Put(ctx context.Context, e bss.Entry) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.Put(ctx, e)
+}
+
+// Lock implements [bss.Locker] where the service's client does.
+func (f fencedBSS) Lock(ctx context.Context, host string) (unlock func(), err error) {
+	if l, ok := f.API.(bss.Locker); ok {
+		return l.Lock(ctx, host)
+	}
+	return func() {}, nil
+}

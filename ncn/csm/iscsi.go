@@ -1,0 +1,472 @@
+package csm
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// From CSM 1.6 on, compute and application nodes read their root file systems from the workers by
+// iSCSI. A reinstalled worker numbers its LUNs anew, and a client that reconnects with its old
+// session reads the wrong image. So the clients log out while the worker is off, and log in when
+// it has its LUNs (docs-csm, iscsi_steps_post_rollout.md and management_nodes_rollout.md). Each
+// client keeps its own record of a logout, so a run needs no facts from an earlier one.
+
+// waiveISCSIClients names the check that all clients can log out. Its waiver leaves out the clients
+// that do not answer, refuse or fail, and no others.
+const waiveISCSIClients = "iscsi-clients"
+
+const adviceForClients = "repair or turn off these nodes; or waive iscsi-clients, and reboot them afterwards"
+
+// mayHaveISCSIClients also holds for a worker that is no target now, if others are: its label may
+// be lost, or clients may keep sessions to its disabled target.
+func mayHaveISCSIClients(ctx context.Context, t ncn.Task) (bool, error) {
+	if isTarget, err := hasISCSIRole(ctx, t); isTarget || err != nil {
+		return isTarget, err
+	}
+	labeled, err := listLabeledTargets(ctx, t.Host.Site())
+	return len(labeled) > 0, err
+}
+
+func listLabeledTargets(ctx context.Context, site *ncn.Site) ([]kube.Object, error) {
+	return site.Kube.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "nodes", Labels: "iscsi=sbps"})
+}
+
+// isISCSIUnused reports whether no target has a LUN or a session, as at a site of CSM 1.6 that
+// boots by DVS. Another target must have said so, because the worker itself may be new.
+func isISCSIUnused(ctx context.Context, worker machine, targets []iscsiTarget) (bool, error) {
+	if slices.ContainsFunc(targets, func(t iscsiTarget) bool { return t.luns > 0 || len(t.clients) > 0 }) {
+		return false, nil
+	}
+	labeled, err := listLabeledTargets(ctx, worker.site)
+	return slices.ContainsFunc(targets, func(t iscsiTarget) bool {
+		isLabeled := slices.ContainsFunc(labeled, func(node kube.Object) bool { return node.Name == t.name })
+		return isLabeled && t.hasAnswered && t.name != worker.Name
+	}), err
+}
+
+func needsISCSILogout(ctx context.Context, t ncn.Task) (bool, error) {
+	if !t.Outline.Erases || isWaived(t, "iscsi-logout") {
+		return false, nil
+	}
+	return mayHaveISCSIClients(ctx, t)
+}
+
+// needsISCSIRenewal reports whether the run brings a new installation into service without logging
+// the clients out before its boot. Their sessions may then be older than the installation.
+func needsISCSIRenewal(t ncn.Task) bool {
+	if isWaived(t, "iscsi-logout") {
+		return false
+	}
+	if t.Outline.Erases {
+		return !t.Outline.TurnsOff
+	}
+	return followsInstallation(t) && (t.Op.Rebuilds() || t.Op == ncn.OpPostRebuildKube)
+}
+
+// checkISCSIClientsAnswer refuses an installation after which a client would keep a stale session,
+// because it does not answer, or cannot do without the worker.
+func (p *plugin) checkISCSIClientsAnswer(ctx context.Context, t ncn.Task) error {
+	if isNeeded, err := needsISCSILogout(ctx, t); !isNeeded || err != nil {
+		return err
+	}
+	view, err := p.readISCSI(ctx, machineOf(t))
+	if err != nil {
+		return err
+	}
+	replies, err := sendToClients(ctx, machineOf(t), view.names(), askStatus)
+	if err != nil {
+		return err
+	}
+	if silent := view.describeSilentClients(replies); len(silent) > 0 {
+		return lifecycle.Precondition.Errorf("iSCSI clients cannot be logged out, because they do not answer SSH from "+
+			"a master: %s; %s", joinReasons(silent), adviceForClients)
+	}
+	var refusals []string
+	for _, name := range view.names() {
+		if replies[name].refusesLogout {
+			refusals = append(refusals, replies[name].describe(name))
+		}
+	}
+	if len(refusals) > 0 {
+		return lifecycle.Precondition.Errorf("iSCSI clients would lose their root file systems by a logout: %s; "+
+			"see iscsiadm -m session and multipath -ll there; %s", joinReasons(refusals), adviceForClients)
+	}
+	return nil
+}
+
+func (p *plugin) logOutISCSIClients(t ncn.Task) []lifecycle.Step {
+	return p.changeSessions(t, logOut, "the iSCSI clients to log out of "+t.Node.Name, lifecycle.Step{
+		Summary: "log the iSCSI clients out of " + t.Node.Name,
+		Help:    "Leave the worker off. Check iscsiadm -m session on the named clients, then continue the job.",
+	})
+}
+
+// logInISCSIClients also follows a reboot, because a failed rebuild may have left clients out.
+func (p *plugin) logInISCSIClients(t ncn.Task) []lifecycle.Step {
+	return p.changeSessions(t, logIn, "the iSCSI clients to log in to "+t.Node.Name, lifecycle.Step{
+		Summary: "log the iSCSI clients in to " + t.Node.Name + " again",
+		Help:    "Check targetcli ls on the worker and iscsiadm -m session on the clients, then continue the job.",
+	})
+}
+
+// changeSessions returns s, whose work repeats a request until all clients have fulfilled it.
+func (p *plugin) changeSessions(t ncn.Task, request clientRequest, what string, s lifecycle.Step) []lifecycle.Step {
+	site := t.Host.Site()
+	w := wait{what, "then continue the job", servicesTimeout(site)}
+	s.Effect, s.Timeout = lifecycle.Idempotent, w.timeout+time.Minute
+	s.Do = func(ctx context.Context) error {
+		change := &sessionChange{plugin: p, task: t, request: request, done: map[string]bool{}}
+		return w.until(ctx, site, change.try)
+	}
+	return []lifecycle.Step{s}
+}
+
+// sessionChange is the logout or login of all clients.
+type sessionChange struct {
+	*plugin
+	task    ncn.Task
+	request clientRequest
+	done    map[string]bool // by client
+
+	luns      int // of the worker, at the last try
+	lunsSince time.Time
+}
+
+// lacksLUNs reports whether a login must wait, because a client sees only the LUNs that exist at
+// its login. With the waiver iscsi-targets, one LUN is enough when a scan has added no further one.
+func (c *sessionChange) lacksLUNs(view iscsiView) bool {
+	const longestScanPause = 4 * time.Minute // sbps-marshal sleeps for three
+	if view.luns != c.luns {
+		c.luns, c.lunsSince = view.luns, time.Now()
+	}
+	isSettled := time.Since(c.lunsSince) >= min(longestScanPause, servicesTimeout(c.task.Host.Site())/2)
+	if isWaived(c.task, waiveISCSITargets) && isSettled {
+		return view.luns < 1
+	}
+	return view.luns < view.wantedLUNs
+}
+
+// send sends a request to clients. In a renewal, only those get it that have logged out.
+func (c *sessionChange) send(
+	ctx context.Context, clients []string, request clientRequest,
+) (map[string]clientReply, error) {
+	worker := machineOf(c.task)
+	if c.request == logOut || !needsISCSIRenewal(c.task) {
+		return sendToClients(ctx, worker, clients, request)
+	}
+	replies, err := sendToClients(ctx, worker, clients, logOut)
+	if err != nil {
+		return nil, err
+	}
+	isStillIn := func(name string) bool { return replies[name].state != clientDone }
+	loggedOut := slices.DeleteFunc(slices.Clone(clients), isStillIn)
+	later, err := sendToClients(ctx, worker, loggedOut, request)
+	maps.Copy(replies, later)
+	return replies, err
+}
+
+// try sends the request to the clients that have not fulfilled it.
+func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error) {
+	view, err := c.readISCSI(ctx, machineOf(c.task))
+	if err != nil {
+		return false, "", err
+	}
+	request := c.request
+	lacksLUNs := request == logIn && c.lacksLUNs(view)
+	if lacksLUNs {
+		request = askStatus
+	}
+	open := slices.DeleteFunc(view.names(), func(name string) bool { return c.done[name] })
+	replies, err := c.send(ctx, open, request)
+	if err != nil {
+		return false, "", err
+	}
+	var failed []string
+	for _, name := range open {
+		switch reply := replies[name]; reply.state {
+		case clientDone:
+			c.done[name] = true
+		case clientPending:
+			failed = append(failed, reply.describe(name))
+		}
+	}
+	if lacksLUNs && len(failed) > 0 {
+		return c.judgeMissingLUNs(ctx, view)
+	}
+	note := ""
+	if request == logIn && view.luns < view.wantedLUNs {
+		note = fmt.Sprintf("; waived by %s: the worker serves only %d of %d LUNs", waiveISCSITargets, view.luns,
+			view.wantedLUNs)
+	}
+	return c.judge(ctx, note, failed, view.describeSilentClients(replies))
+}
+
+// judgeMissingLUNs reports whether the run may go on although clients cannot log in.
+func (c *sessionChange) judgeMissingLUNs(ctx context.Context, view iscsiView) (ok bool, why string, err error) {
+	labels, err := readLabels(ctx, c.task)
+	if err != nil {
+		return false, "", err
+	}
+	if view.luns == 0 && labels["iscsi"] != "sbps" {
+		lifecycle.SetStepMessage(ctx, "skipped: the worker serves no LUNs, and lacks the label iscsi=sbps")
+		return true, "", nil
+	}
+	why = fmt.Sprintf("the worker serves %d of %d LUNs; check sbps-marshal and targetcli ls", view.luns,
+		view.wantedLUNs)
+	if view.luns > 0 && !isWaived(c.task, waiveISCSITargets) {
+		why += "; if the other targets only keep old LUNs, waive " + waiveISCSITargets
+	}
+	return false, why, nil
+}
+
+// judge reports whether the run may go on without some clients. Silent clients do not stop a run
+// that has nothing to do with an installation. note goes into the step's message.
+func (c *sessionChange) judge(
+	ctx context.Context, note string, failed, silent []string,
+) (ok bool, why string, err error) {
+	t, left := c.task, slices.Concat(failed, silent)
+	isProofOnly := t.Outline.UpToDate && !t.Outline.Continues
+	isOfInstallation := c.request == logOut || t.Op == ncn.OpPostRebuildKube || t.Op.Rebuilds() && !isProofOnly
+	isBlocked := len(failed) > 0 || len(silent) > 0 && isOfInstallation
+	if isBlocked && !isWaived(t, waiveISCSIClients) {
+		return false, joinReasons(left) + "; " + adviceForClients, nil
+	}
+	message := fmt.Sprintf("nodes that have confirmed: %d%s", len(c.done), note)
+	if len(left) > 0 {
+		message += "; left out: " + joinReasons(left)
+	}
+	lifecycle.SetStepMessage(ctx, message)
+	return true, "", nil
+}
+
+// iscsiView is what the targets and HSM tell about one worker's LUNs and clients.
+type iscsiView struct {
+	// clients has the nodes that may be clients, and whether there is evidence of their sessions.
+	clients map[string]bool
+	// luns is the number of the worker's LUNs. wantedLUNs is the least number among the other
+	// targets in use, which all serve the same images, and at least 1.
+	luns, wantedLUNs int
+}
+
+func (v iscsiView) names() []string { return slices.Sorted(maps.Keys(v.clients)) }
+
+// describeSilentClients returns the clients that have sessions, and have not answered. A node that
+// is down has no sessions, and makes new ones at its boot.
+func (v iscsiView) describeSilentClients(replies map[string]clientReply) (silent []string) {
+	for _, name := range v.names() {
+		if reply, wasAsked := replies[name]; wasAsked && reply.state == "" && v.clients[name] {
+			silent = append(silent, reply.describe(name))
+		}
+	}
+	return silent
+}
+
+// readISCSI finds the clients. Each client uses all targets, so the others stand in for a worker
+// that is off. A target lists only about 100 clients; beyond that, each node that sends heartbeats
+// counts as having sessions.
+func (p *plugin) readISCSI(ctx context.Context, worker machine) (iscsiView, error) {
+	targets, err := readTargets(ctx, worker)
+	if err != nil {
+		return iscsiView{}, err
+	}
+	view := iscsiView{clients: map[string]bool{}, wantedLUNs: 1}
+	var lunsInUse []int
+	for _, target := range targets {
+		for _, client := range target.clients {
+			view.clients[client] = true
+		}
+		if target.name == worker.Name {
+			view.luns = target.luns
+		} else if target.luns > 0 && len(target.clients) > 0 {
+			lunsInUse = append(lunsInUse, target.luns)
+		}
+	}
+	if len(lunsInUse) > 0 {
+		view.wantedLUNs = slices.Min(lunsInUse)
+	}
+
+	isUnused, err := isISCSIUnused(ctx, worker, targets)
+	if err != nil {
+		return view, err
+	}
+	hasLUNs := slices.ContainsFunc(targets, func(t iscsiTarget) bool { return t.luns > 0 })
+	areAllListed := isUnused || hasLUNs && !slices.ContainsFunc(targets, iscsiTarget.isListFull)
+	if p.HSM == nil && areAllListed {
+		return view, nil
+	}
+	if p.HSM == nil {
+		return view, lifecycle.Precondition.Errorf("the iSCSI targets do not list all clients; set csm.Services.HSM")
+	}
+	nodes, err := p.HSM.ManagedNodes(ctx)
+	for _, n := range nodes {
+		view.clients[n.XName] = view.clients[n.XName] || n.Ready && !areAllListed
+	}
+	return view, err
+}
+
+// iscsiTarget is the answer of iscsi-target.sh, which is empty for a worker without an enabled
+// target.
+type iscsiTarget struct {
+	name      string
+	luns      int
+	clients   []string // xnames, which resolve on a master; or initiator names of another form
+	listBytes int
+
+	hasAnswered bool
+}
+
+// isListFull reports whether the kernel may have cut the list at the end of its page (Linux,
+// target_show_dynamic_sessions).
+func (t iscsiTarget) isListFull() bool {
+	const pageSize, longestEntry = 4096, 225
+	return t.listBytes > pageSize-longestEntry
+}
+
+// readTargets asks all workers. One that does not answer counts as no target.
+func readTargets(ctx context.Context, m machine) ([]iscsiTarget, error) {
+	workers, err := m.listRole(ctx, lifecycle.Worker)
+	if err != nil {
+		return nil, err
+	}
+	targets := make([]iscsiTarget, len(workers))
+	slots := make(chan struct{}, 16) // a send takes a slot, a receive frees it
+	var wg sync.WaitGroup
+	for i, worker := range workers {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			answer, err := worker.ask(ctx, command("csm.iscsi-target"))
+			targets[i] = parseTarget(worker.Name, answer)
+			targets[i].hasAnswered = err == nil
+		})
+	}
+	wg.Wait()
+	return targets, ctx.Err()
+}
+
+func parseTarget(name, answer string) iscsiTarget {
+	t := iscsiTarget{name: name}
+	for _, word := range strings.Fields(strings.ReplaceAll(answer, "\x00", "")) {
+		if word == "lun" {
+			t.luns++
+			continue
+		}
+		t.clients = append(t.clients, strings.TrimPrefix(word, "iqn.2023-06.csm.iscsi:"))
+		t.listBytes += len(word) + len("\n\x00")
+	}
+	return t
+}
+
+// clientRequest is what a master asks of the clients.
+type clientRequest string
+
+const (
+	askStatus clientRequest = "status" // is a login pending, and would a logout be refused?
+	logOut    clientRequest = "logout"
+	logIn     clientRequest = "login"
+)
+
+// The states that a client prints.
+const (
+	clientPending = "state=pending"
+	clientDone    = "state=done"
+)
+
+// logoutRefused follows the reason in a client's answer to askStatus.
+const logoutRefused = "logout=refused"
+
+// clientReply is the output of one client. The state is empty if the client has not answered.
+type clientReply struct {
+	state, lastLine string
+	refusesLogout   bool
+}
+
+func (r clientReply) describe(name string) string {
+	if r.lastLine == "" {
+		return printable.SanitizeLine(name, 100)
+	}
+	return printable.SanitizeLine(name, 100) + " (" + printable.SanitizeLine(r.lastLine, 150) + ")"
+}
+
+// sendToClients returns a reply for each client. It tries the next master if one fails, or reaches
+// no client.
+func sendToClients(
+	ctx context.Context, worker machine, clients []string, request clientRequest,
+) (map[string]clientReply, error) {
+	replies := map[string]clientReply{}
+	var hosts []string
+	for _, name := range clients {
+		replies[name] = clientReply{}
+		if lifecycle.CheckName(name) == nil { // any initiator can choose its name
+			hosts = append(hosts, name)
+		}
+	}
+	masters, err := worker.listRole(ctx, lifecycle.Master)
+	hasWorked := false
+	for _, master := range masters {
+		if err = master.relay(ctx, worker.Name, hosts, request, replies); err != nil {
+			continue
+		}
+		hasWorked = true
+		if slices.ContainsFunc(hosts, func(name string) bool { return replies[name].state != "" }) {
+			break
+		}
+	}
+	if hasWorked {
+		return replies, ctx.Err()
+	}
+	return replies, err
+}
+
+// relay sends a request from a master to the clients, and updates their replies.
+func (m machine) relay(
+	ctx context.Context, worker string, clients []string, request clientRequest, replies map[string]clientReply,
+) error {
+	const batchSize = 512 // two rounds of pdsh, which fit the time limits also if all clients hang
+	for batch := range slices.Chunk(clients, batchSize) {
+		output, err := m.relayToBatch(ctx, worker, strings.Join(batch, ","), request)
+		if err != nil {
+			return err
+		}
+		for line := range strings.Lines(output) {
+			name, text, _ := strings.Cut(strings.TrimSpace(line), ": ")
+			reply, isClient := replies[name]
+			switch text {
+			case clientPending, clientDone:
+				reply.state = text
+			case logoutRefused:
+				reply.refusesLogout = true
+			default:
+				reply.lastLine = text
+			}
+			if isClient {
+				replies[name] = reply
+			}
+		}
+	}
+	return nil
+}
+
+func (m machine) relayToBatch(ctx context.Context, worker, clients string, request clientRequest) (string, error) {
+	if request == askStatus {
+		return m.ask(ctx, command("csm.iscsi-status", worker, clients))
+	}
+	const timeout = 7 * time.Minute
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	out, err := m.run(limited, command("csm.iscsi-change", worker, clients, string(request)))
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = lifecycle.Unavailable.Errorf("%s gives no answer within %v", m.Name, timeout)
+	}
+	return string(out.Stdout), err
+}

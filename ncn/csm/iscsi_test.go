@@ -1,0 +1,494 @@
+package csm_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// iscsiSite is a site whose workers are all iSCSI targets. A stale session fails its test.
+type iscsiSite struct {
+	*fakes.Cluster
+	t       *testing.T
+	site    *ncn.Site
+	workers []string
+	clients []string
+	worker  ncn.Host // ncn-w002
+	stale   string   // the client that may keep a stale session
+
+	wereAllStale bool // before the test's run could renew the sessions
+}
+
+// onISCSISite has 3 masters, and by default 3 workers and 2 compute nodes.
+func onISCSISite(t *testing.T, layout fakes.Layout, test func(*testing.T, *iscsiSite)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		layout.Masters, layout.Workers, layout.Compute = 3, max(layout.Workers, 3), max(layout.Compute, 2)
+		s := &iscsiSite{Cluster: fakes.New(layout), t: t}
+		for i := range layout.Workers {
+			s.workers = append(s.workers, fmt.Sprintf("ncn-w%03d", i+1))
+		}
+		s.EnableISCSIProjection(s.workers...)
+		s.site, s.clients = s.Site(), append(s.Compute().Nodes(), fakes.ApplicationNode)
+		s.site.NewID = func() string { return "job-1" }
+		s.worker = s.site.Host("ncn-w002")
+		test(t, s)
+		violations := s.Check()
+		if s.wereAllStale {
+			violations = slices.DeleteFunc(violations, func(v fakes.Violation) bool {
+				return strings.Contains(v.Detail, "iSCSI session")
+			})
+		}
+		if s.stale != "" {
+			require.Len(t, violations, 1)
+			require.Contains(t, violations[0].Detail, s.stale)
+			violations = nil
+		}
+		require.Empty(t, violations)
+		require.Empty(t, s.UnfiredFaults())
+	})
+}
+
+func (s *iscsiSite) requireAllLoggedIn(except ...string) {
+	s.t.Helper()
+	for _, client := range s.clients {
+		if !slices.Contains(except, client) {
+			require.Equal(s.t, s.workers, s.ISCSIClient(client).Targets(), client)
+		}
+	}
+}
+
+func (s *iscsiSite) cutPower(node string) {
+	require.NoError(s.t, power.TurnOff(s.t.Context(), s.Power(), power.BMC{Host: s.Machine(node).BMC()}))
+}
+
+func (s *iscsiSite) jobs() *job.Service { return job.New(s.site.Journal, ncn.Kind(s.site)) }
+
+func (s *iscsiSite) removeLabel(workers ...string) {
+	for _, name := range workers {
+		s.Kubernetes().ChangeNode(name, func(n *kube.Node) { delete(n.Labels, "iscsi") })
+	}
+}
+
+// beforeStep calls f each time that a step begins to look for the clients.
+func (s *iscsiSite) beforeStep(step string, f func()) {
+	s.OnCall(func(c fakes.Call) error {
+		if c.By.Step == step && c.Op == fakes.InventoryRead {
+			f()
+		}
+		return nil
+	}, nil)
+}
+
+// From sbps-marshal 1.0.1 on, a worker without the label keeps its LUNs, and serves nobody.
+func TestDisabledISCSITargetsDoNotCountAsServers(t *testing.T) {
+	for release, want := range map[fakes.Release]error{fakes.CSM16: nil, fakes.CSM17: lifecycle.Precondition} {
+		onISCSISite(t, fakes.Layout{Release: release, Workers: 4}, func(t *testing.T, s *iscsiSite) {
+			s.removeLabel("ncn-w001", "ncn-w003", "ncn-w004")
+			require.ErrorIs(t, ncn.Reboot(t.Context(), s.worker), want, release)
+			require.Equal(t, want == nil, len(s.Calls()) > 0)
+		})
+	}
+}
+
+func TestISCSISessionsAreRenewedInTime(t *testing.T) {
+	for name, testFails := range map[string]bool{"healthy": false, "a test of the worker fails": true} {
+		for _, release := range []fakes.Release{fakes.CSM16, fakes.CSM17} {
+			t.Run(name+"/"+string(release), func(t *testing.T) {
+				onISCSISite(t, fakes.Layout{Release: release}, func(t *testing.T, s *iscsiSite) {
+					var wasUp []bool
+					s.OnCall(func(c fakes.Call) error {
+						if c.Name == "csm.iscsi-change" {
+							wasUp = append(wasUp, s.Machine("ncn-w002").IsUp())
+						}
+						return nil
+					}, nil)
+					if testFails {
+						s.FailGossTest("ncn-w002", "clock-skew")
+					}
+					err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
+					require.Equal(t, testFails, err != nil, err)
+					require.Equal(t, []bool{false, true}, wasUp)
+					s.requireAllLoggedIn()
+				})
+			})
+		}
+	}
+}
+
+func TestSeparateVerbsRenewISCSISessions(t *testing.T) {
+	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+		s.site.NewID = nil
+		for i, verb := range []func(context.Context, ncn.Host, ...ncn.Option) error{
+			ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.Wipe, ncn.Reboot,
+			ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube,
+		} {
+			require.NoError(t, verb(t.Context(), s.worker, ncn.Worker), i)
+		}
+		require.Equal(t, 2, s.Machine("ncn-w002").Generation())
+		s.requireAllLoggedIn()
+	})
+}
+
+func TestWaivedISCSILogoutLeavesStaleSessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Masters: 1, Workers: 3})
+		w.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
+		waiver := ncn.Waive("iscsi-logout", "test")
+		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w002"), ncn.Worker, waiver))
+		require.Len(t, w.Check(), 1)
+		require.Equal(t, []string{"ncn-w001", "ncn-w003"}, w.ISCSIClient(fakes.ApplicationNode).Targets())
+	})
+}
+
+func TestRebootLeavesISCSISessionsAlone(t *testing.T) {
+	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+		s.ISCSIClient(s.clients[0]).SetHung(true)
+		require.NoError(t, ncn.Reboot(t.Context(), s.worker))
+		require.False(t, slices.ContainsFunc(s.Calls(), func(c fakes.Call) bool { return c.By.Step == "iscsi-logout" }))
+		s.requireAllLoggedIn()
+	})
+}
+
+func TestKilledRebuildRenewsISCSISessions(t *testing.T) {
+	for _, step := range []string{"iscsi-logout", "power-on", "iscsi-login"} {
+		for _, isAfterEffect := range []bool{false, true} {
+			t.Run(fmt.Sprint(step, isAfterEffect), func(t *testing.T) {
+				onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					first := s.Journal().Controller("first")
+					kill := func(c fakes.Call) error {
+						if c.By.Step != step || !c.Writes {
+							return nil
+						}
+						first.Kill()
+						cancel()
+						return errors.New("killed")
+					}
+					if s.OnCall(kill, nil); isAfterEffect {
+						s.OnCall(nil, kill)
+					}
+					s.site.Journal = first
+					require.Error(t, ncn.Rebuild(ctx, s.worker, ncn.Worker))
+
+					s.OnCall(nil, nil)
+					s.site.Journal = s.Journal().Controller("second")
+					require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))
+					s.requireAllLoggedIn()
+				})
+			})
+		}
+	}
+}
+
+func TestClientsOfADeadWorkerAreLoggedOut(t *testing.T) {
+	for name, hasLabel := range map[string]bool{"with its label": true, "without": false} {
+		t.Run(name, func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+				s.site.NewID = nil
+				if !hasLabel {
+					s.removeLabel("ncn-w002")
+				}
+				require.NoError(t, ncn.Backup(t.Context(), s.worker, ncn.Worker))
+				s.cutPower("ncn-w002")
+				time.Sleep(time.Hour)
+				require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Unreachable()))
+				require.Equal(t, 2, s.Machine("ncn-w002").Generation())
+				s.requireAllLoggedIn()
+			})
+		})
+	}
+}
+
+// A target lists about 100 clients, and one command reaches 512.
+func TestDeadISCSIClientStopsNothing(t *testing.T) {
+	for _, count := range []int{2, 600} {
+		onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
+			dead := s.clients[count-1]
+			s.Compute().PowerOff(dead)
+			require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker))
+			s.requireAllLoggedIn(dead)
+		})
+	}
+}
+
+func TestHungISCSIClientIsRefusedUntilWaived(t *testing.T) {
+	for _, count := range []int{2, 200} {
+		onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
+			s.site.NewID, s.stale = nil, fakes.ApplicationNode // the last one in a target's list
+			s.ISCSIClient(s.stale).SetHung(true)
+			err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
+			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.ErrorContains(t, err, s.stale)
+			require.Empty(t, s.Calls())
+
+			require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-clients", "test")))
+			s.requireAllLoggedIn(s.stale)
+		})
+	}
+}
+
+func TestRefusalNamesOnlyTheFirstISCSIClients(t *testing.T) {
+	onISCSISite(t, fakes.Layout{Compute: 300}, func(t *testing.T, s *iscsiSite) {
+		for _, client := range s.clients {
+			s.ISCSIClient(client).SetHung(true)
+		}
+		err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
+		require.ErrorContains(t, err, "296 more")
+		require.Less(t, len(err.Error()), 1000)
+	})
+}
+
+func TestISCSIClientThatHangsLaterFailsTheRun(t *testing.T) {
+	for step, generation := range map[string]int{"iscsi-logout": 1, "iscsi-login": 2} {
+		t.Run(step, func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+				client := s.ISCSIClient(s.clients[0])
+				s.beforeStep(step, func() { client.SetHung(true) })
+				require.ErrorContains(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker), s.clients[0])
+				require.Equal(t, generation, s.Machine("ncn-w002").Generation())
+
+				s.OnCall(nil, nil)
+				client.SetHung(false)
+				require.NoError(t, s.jobs().Continue(t.Context(), "job-1"))
+				require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))
+				s.requireAllLoggedIn()
+			})
+		})
+	}
+}
+
+func TestISCSIClientsAreReachedThroughAnotherMaster(t *testing.T) {
+	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+		s.Fail(fakes.Exec.Command("csm.iscsi-status").On("ncn-m001"), lifecycle.Denied)
+		s.Hang(fakes.Exec.Command("csm.iscsi-change").On("ncn-m001").Times(2))
+		require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker))
+		s.requireAllLoggedIn()
+	})
+}
+
+func TestISCSIClientsLogInAlthoughTheTargetsAreWaived(t *testing.T) {
+	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+		require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-targets", "test")))
+		s.requireAllLoggedIn()
+	})
+}
+
+func TestISCSISessionsOfSeveralWorkersAtOnce(t *testing.T) {
+	onISCSISite(t, fakes.Layout{Workers: 5}, func(t *testing.T, s *iscsiSite) {
+		fewest := make(chan int, 1)
+		fewest <- len(s.workers)
+		s.beforeStep("iscsi-login", func() { fewest <- min(<-fewest, len(s.ISCSIClient(s.clients[0]).Targets())) })
+		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: s.workers}
+		spec.Policy.MaxConcurrent = 3
+		require.NoError(t, s.jobs().Run(t.Context(), spec))
+		require.Contains(t, []int{2, 3}, <-fewest)
+		s.requireAllLoggedIn()
+	})
+}
+
+func TestISCSIWithoutHSMNeedsCompleteLists(t *testing.T) {
+	for count, want := range map[int]error{2: nil, 200: lifecycle.Precondition} {
+		onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
+			services := s.CSM()
+			services.HSM = nil
+			csm.Configure(s.site, services)
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker), want)
+			s.requireAllLoggedIn()
+		})
+	}
+}
+
+// recordEvents returns the text of all later events.
+func (s *iscsiSite) recordEvents() *strings.Builder {
+	var said strings.Builder
+	s.site.Observer = func(e lifecycle.Event) { said.WriteString(e.String() + "\n") }
+	return &said
+}
+
+func (s *iscsiSite) runScript(node, name string, args ...string) string {
+	s.t.Helper()
+	on, err := s.site.Inventory.Node(s.t.Context(), node)
+	require.NoError(s.t, err)
+	cmd := lifecycle.Command{Name: name, Script: csm.Scripts()[name], Args: args, ReadOnly: len(args) == 0}
+	out, err := s.site.Exec.Run(s.t.Context(), on, cmd)
+	require.NoError(s.t, err)
+	return string(out.Stdout)
+}
+
+func TestWorkerThatAClientCannotSpareIsRefused(t *testing.T) {
+	stop := func(unit string) func(*iscsiSite) {
+		return func(s *iscsiSite) {
+			client, _ := s.ConnectToClient(s.clients[0])
+			client.SetServiceEnabled(unit, false)
+		}
+	}
+	for name, weaken := range map[string]func(*iscsiSite){
+		"iscsid": stop("iscsid.service"), "multipathd": stop("multipathd.service"),
+		"last path": func(s *iscsiSite) {
+			s.runScript("ncn-m001", "csm.iscsi-change", "ncn-w001", s.clients[0], "logout")
+			s.runScript("ncn-m001", "csm.iscsi-change", "ncn-w003", s.clients[0], "logout")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+				s.site.NewID, s.stale = nil, s.clients[0]
+				weaken(s)
+				calls := len(s.Calls())
+				err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
+				require.ErrorIs(t, err, lifecycle.Precondition)
+				require.ErrorContains(t, err, s.stale)
+				require.Len(t, s.Calls(), calls)
+
+				said := s.recordEvents()
+				require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-clients", "test")))
+				require.Contains(t, said.String(), s.stale)
+				require.Contains(t, s.runScript("ncn-w002", "csm.iscsi-target"), s.stale)
+				s.requireAllLoggedIn(s.stale)
+			})
+		})
+	}
+}
+
+func TestUpgradeWithoutLoginsLeavesTheLastPath(t *testing.T) {
+	upgrade := func(s *iscsiSite, waiver string) error {
+		image, _ := s.Release().NextImages()
+		return ncn.Upgrade(s.t.Context(), s.site, s.workers, ncn.Image(image.Path, image.Version),
+			ncn.Waive(waiver, "test"))
+	}
+	onISCSISite(t, fakes.Layout{Release: fakes.CSM16}, func(t *testing.T, s *iscsiSite) {
+		require.ErrorContains(t, upgrade(s, "iscsi-login"), s.clients[0])
+		require.Equal(t, []string{"ncn-w003"}, s.ISCSIClient(s.clients[0]).Targets())
+		require.Equal(t, 1, s.Machine("ncn-w003").Generation())
+	})
+	onISCSISite(t, fakes.Layout{Release: fakes.CSM16}, func(t *testing.T, s *iscsiSite) {
+		s.stale = s.clients[0]
+		s.OnCall(func(c fakes.Call) error {
+			s.ISCSIClient(s.stale).SetHung(c.By.Step == "iscsi-login")
+			return nil
+		}, nil)
+		require.NoError(t, upgrade(s, "iscsi-clients"))
+		require.Contains(t, s.runScript("ncn-w003", "csm.iscsi-target"), s.stale)
+	})
+}
+
+func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
+	for name, install := range map[string]func(*testing.T, *iscsiSite){
+		"the armed worker resets itself": func(t *testing.T, s *iscsiSite) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			first := s.Journal().Controller("first")
+			s.OnCall(func(c fakes.Call) error {
+				if c.By.Step != "power-off" {
+					return nil
+				}
+				first.Kill()
+				cancel()
+				return errors.New("killed")
+			}, nil)
+			s.site.Journal = first
+			require.Error(t, ncn.Rebuild(ctx, s.worker, ncn.Worker))
+			s.OnCall(nil, nil)
+			s.Machine("ncn-w002").Reboot()
+			time.Sleep(2 * time.Hour)
+			s.site.Journal = s.Journal().Controller("second")
+			require.Error(t, s.jobs().Drive(t.Context(), "job-1"))
+			require.NoError(t, s.jobs().Continue(t.Context(), "job-1"))
+			require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))
+		},
+		"the wiped worker is booted by hand": func(t *testing.T, s *iscsiSite) {
+			s.site.NewID = nil
+			type verb = func(context.Context, ncn.Host, ...ncn.Option) error
+			run := func(verbs ...verb) {
+				for i, verb := range verbs {
+					require.NoError(t, verb(t.Context(), s.worker, ncn.Worker), i)
+				}
+			}
+			run(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.Wipe)
+			s.Machine("ncn-w002").PutNetworkFirst()
+			s.Machine("ncn-w002").Reboot()
+			time.Sleep(2 * time.Hour)
+			run(ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+				s.wereAllStale = true
+				install(t, s)
+				require.Equal(t, 2, s.Machine("ncn-w002").Generation())
+				s.requireAllLoggedIn()
+			})
+		})
+	}
+}
+
+// A site of CSM 1.6 that boots by DVS has the label on all workers.
+func TestSiteWithoutLUNsNeedsNoTargets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM16, Masters: 1, Workers: 4, Compute: 1})
+		w.SetProjectedImages(0)
+		w.EnableISCSIProjection(workers()...)
+		w.ISCSIClient(fakes.ApplicationNode).SetHung(true)
+		worker := w.Site().Host("ncn-w002")
+		require.NoError(t, ncn.Reboot(t.Context(), worker))
+		require.NoError(t, ncn.Rebuild(t.Context(), worker, ncn.Worker))
+
+		silent := []string{"ncn-w001"}
+		w.OnCall(func(c fakes.Call) error {
+			if c.Name == "csm.iscsi-target" && slices.Contains(silent, c.Host) {
+				return lifecycle.Unavailable.Errorf("injected")
+			}
+			return nil
+		}, nil)
+		require.NoError(t, ncn.Reboot(t.Context(), worker))
+		silent = append(silent, "ncn-w003")
+		require.ErrorIs(t, ncn.Reboot(t.Context(), worker), lifecycle.Precondition) // ncn-w004 is no target
+	})
+}
+
+func TestOldLUNsOfOtherTargetsStopTheLoginUntilWaived(t *testing.T) {
+	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+		s.SetProjectedImages(2)
+		s.site.NewID, s.site.Timeouts.Services = nil, 11*time.Minute
+		err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
+		require.ErrorContains(t, err, "iscsi-targets")
+		require.ErrorContains(t, err, s.site.Timeouts.Services.String())
+
+		said := s.recordEvents()
+		require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-targets", "test")))
+		require.Contains(t, said.String(), "only 2 of 3")
+		s.requireAllLoggedIn()
+	})
+}
+
+func TestHSMListsManagedNodes(t *testing.T) {
+	client := newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RequestURI() != "/apis/smd/hsm/v2/State/Components?role=Compute&role=Application&type=Node" {
+			http.NotFound(w, r)
+			return
+		}
+		_, _ = io.WriteString(w, `{"Components":[{"ID":"x1c0s0b0n0","State":"Ready","Enabled":false},
+			{"ID":"x1c0s0b0n1","State":"Standby"},{"ID":"x1c0s1b0n0","State":"Empty"}]}`)
+	})
+	nodes, err := csm.NewHSM(csm.Config{Gateway: "https://gateway", HTTP: client}).ManagedNodes(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []csm.ManagedNode{{XName: "x1c0s0b0n0", Ready: true}, {XName: "x1c0s0b0n1"}}, nodes)
+}

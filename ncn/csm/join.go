@@ -1,0 +1,99 @@
+package csm
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// A new master or worker copies the join command from the first master once, and then tries it for
+// ever. The token lives for a day, the uploaded certificates for two hours, and only a cron job
+// renews them (docs-csm, known issue kubeadm_join_token_missing_during_ncn_rebuild). So the run
+// renews the command before the erasing, which proves that it can, and again before the boot.
+
+func (p *plugin) renewJoinCommand(t ncn.Task) []lifecycle.Step {
+	if !t.Outline.Erases || isWaived(t, "join-command") {
+		return nil
+	}
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Timeout: settleTimeout,
+		Summary: "renew the command with which " + t.Node.Name + " joins Kubernetes, on the first master",
+		Help:    "Run promote-initial-master.sh of docs-csm on the first master, and repair what fails.",
+		Do: func(ctx context.Context) error {
+			select { // two renewals would see each other's empty files
+			case p.joinRenewal <- struct{}{}:
+				defer func() { <-p.joinRenewal }()
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			return p.renewOnFirstMaster(ctx, t)
+		},
+	}}
+}
+
+func (p *plugin) renewOnFirstMaster(ctx context.Context, t ncn.Task) error {
+	masters, err := machineOf(t).listRole(ctx, lifecycle.Master)
+	if err != nil {
+		return err
+	}
+	if len(masters) == 0 {
+		lifecycle.SetStepMessage(ctx, "skipped: the inventory has no master")
+		return nil
+	}
+	name, err := p.readFirstMaster(ctx)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(masters, func(m machine) bool { return m.Name == name })
+	switch {
+	case at < 0:
+		return lifecycle.Precondition.Errorf("the first master %.100q is not in the inventory; correct %s in the "+
+			"meta-data of Global", name, firstMasterKey)
+	case name == t.Node.Name:
+		return p.checkNotFirstMaster(ctx, t.Node)
+	}
+	return renewOrPromote(ctx, t, masters[at])
+}
+
+// renewOrPromote falls back on HPE's cure, which also restores the cron job. The script that some
+// images give the first master renews the token, but never uploads the certificates (node-images,
+// kubernetes-cloudinit.sh). An upload by hand is no cure: its key is not in the join command.
+func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
+	out, err := first.run(ctx, command("csm.renew-join"))
+	if err == nil && t.Node.Role == lifecycle.Master && strings.TrimSpace(string(out.Stdout)) != "uploaded" {
+		err = lifecycle.Precondition.Errorf("%s has not uploaded the certificates with the command's key", first.Name)
+	}
+	if err == nil {
+		err = checkCertificatesExist(ctx, t, first)
+	}
+	isCurable := errors.As(err, new(*lifecycle.ExitError)) || errors.Is(err, lifecycle.Precondition)
+	if !isCurable {
+		return err
+	}
+	uncured := promote(ctx, t, first)
+	if uncured == nil {
+		uncured = checkCertificatesExist(ctx, t, first)
+	}
+	if uncured != nil {
+		return lifecycle.Precondition.Errorf("the join command cannot be renewed: %s; nor by "+
+			"promote-initial-master.sh: %w; run that script on %s, and repair what fails",
+			err.Error(), uncured, first.Name)
+	}
+	return nil
+}
+
+// checkCertificatesExist refuses a master that could not fetch the certificates of the control
+// plane. CSM's scripts ignore a failed upload.
+func checkCertificatesExist(ctx context.Context, t ncn.Task, first machine) error {
+	if t.Node.Role != lifecycle.Master {
+		return nil
+	}
+	if exists, err := first.has(ctx, "kubeadm-certs"); exists || err != nil {
+		return err
+	}
+	return lifecycle.Precondition.Errorf("the Secret kubeadm-certs is missing")
+}

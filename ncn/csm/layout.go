@@ -1,0 +1,79 @@
+package csm
+
+import (
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// m001 is the only node with a link to the site's network, and has the scripts and credentials of
+// the installation. Another master may be the first master of the cluster.
+const m001 = "ncn-m001"
+
+// encryptionDir has the keys of Kubernetes secrets, from CSM 1.3 on. Its current.yaml is a relative
+// link while encryption is on, and otherwise an absolute one.
+const encryptionDir = "etc/cray/kubernetes/encryption"
+
+// layoutOf returns the files to back up, as in the lifecycle API and CSM's own scripts, and the
+// node's own volumes (dracut-metal-mdsquash, dracut-metal-dmk8s, dracut-metal-luksetcd).
+func layoutOf(node lifecycle.Node) ncn.Layout {
+	keyLinks := backup.AllowLinksTo("/" + encryptionDir)
+	cephLinks := backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")
+	l := ncn.Layout{Disks: ncn.DiskLayout{
+		SystemMounts: []string{"/", "/run/initramfs", "/metal/recovery"},
+		VolumeGroups: []string{"metal*"},
+		Labels: []string{
+			"BOOTRAID",
+			"SQFSRAID",
+			"ROOTRAID",
+			"CRAYS3CACHE",
+			"CONRUN",
+			"CONLIB",
+			"K8SLET",
+			"CRAYSDU",
+		},
+		Arrays: []string{"BOOT", "SQFS", "ROOT", "AUX"},
+	}}
+	switch node.Role {
+	case lifecycle.Master:
+		l.Paths = []string{
+			"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
+			"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", encryptionDir, docsPackagePath,
+			// From HPE's rollout guide. Its etc/hosts and etc/motd are made for each new system.
+			"root/.bashrc", "root/.screenrc", "root/.config/cray", "root/.ssh/authorized_keys", "root/.ssh/config",
+			"var/spool/cron/tabs",
+		}
+		l.BackupOptions = []backup.Option{backup.AllowEmpty(), keyLinks}
+		// The first is an overlay, which keeps the second busy. So do the pods of DaemonSets.
+		l.Disks.Mounts = []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"}
+		l.Disks.Services = []string{"etcd.service", "kubelet.service", "containerd.service"}
+		l.Disks.MediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
+		l.Disks.VolumeGroups = append(l.Disks.VolumeGroups, "etcdvg0")
+		l.Disks.Crypt = "ETCDLVM"
+	case lifecycle.Worker:
+		l.Paths = []string{"root/.ssh"}
+		l.RequiredPaths = l.Paths
+		// CSM 1.2 to 1.5 have an overlay at /var/lib/containerd, which keeps /run/lib-containerd
+		// busy.
+		l.Disks.Mounts = []string{
+			"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu",
+		}
+		l.Disks.Services = []string{"kubelet.service", "containerd.service"}
+	case lifecycle.Storage:
+		l.Paths = []string{"etc/ceph", "var/lib/ceph"}
+		l.RequiredPaths = l.Paths
+		l.BackupOptions = []backup.Option{cephLinks}
+		l.Disks.Mounts = []string{"/var/lib/containers", "/var/lib/ceph", "/etc/ceph"}
+		l.Disks.Services = []string{"ceph.target"}
+		l.Ceph.Services = []string{"registry.container.service", "cray-sdu-rda.service"}
+		l.Ceph.Registry = "registry.local"
+	default: // accept the archives of all roles
+		l.BackupOptions = []backup.Option{cephLinks, keyLinks}
+	}
+	if node.Name == m001 && node.Role == lifecycle.Master {
+		l.RequiredPaths = []string{"etc/sysconfig/network/ifcfg-lan0"}
+		l.Paths = append(l.Paths, l.RequiredPaths...)
+		l.GoesLast = true
+	}
+	return l
+}

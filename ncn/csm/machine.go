@@ -1,0 +1,198 @@
+package csm
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// scripts are the programs that run on nodes. Each is constant, and reads its arguments from
+// standard input. The command csm.promote runs scripts/promote.sh.
+//
+//go:embed scripts/*.sh
+var scripts embed.FS
+
+// Scripts returns all programs that this package runs on nodes, like [ncn.Scripts].
+func Scripts() map[string]string {
+	all := map[string]string{}
+	files, _ := scripts.ReadDir("scripts") // never fails
+	for _, f := range files {
+		name := "csm." + strings.TrimSuffix(f.Name(), ".sh")
+		all[name] = command(name).Script
+	}
+	return all
+}
+
+func command(name string, args ...string) lifecycle.Command {
+	// a runner refuses a command without a script
+	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "csm.") + ".sh")
+	return lifecycle.Command{Name: name, Script: string(script), Args: args}
+}
+
+// withCount prefixes a list of arguments with its length, as the scripts expect.
+func withCount(list []string) []string { return append([]string{strconv.Itoa(len(list))}, list...) }
+
+// machine runs commands on a node. Unlike [ncn.Host.Exec], it does not ask the inventory each time.
+type machine struct {
+	site *ncn.Site
+	lifecycle.Node
+}
+
+func machineOf(t ncn.Task) machine { return machine{t.Host.Site(), t.Node} }
+
+func (m machine) peer(node lifecycle.Node) machine { return machine{m.site, node} }
+
+// listRole returns the nodes of a role, m included.
+func (m machine) listRole(ctx context.Context, role lifecycle.Role) (all []machine, err error) {
+	nodes, err := m.site.Inventory.Nodes(ctx)
+	for _, n := range nodes {
+		if n.Role == role {
+			all = append(all, m.peer(n))
+		}
+	}
+	return all, err
+}
+
+// listPeers is listRole without m.
+func (m machine) listPeers(ctx context.Context, role lifecycle.Role) ([]machine, error) {
+	all, err := m.listRole(ctx, role)
+	return slices.DeleteFunc(all, func(other machine) bool { return other.Name == m.Name }), err
+}
+
+// run runs a command, unless it changes something and another driver has taken the run over (I6).
+func (m machine) run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if m.site.Exec == nil {
+		return lifecycle.Result{}, lifecycle.Invalid.Errorf("Site.Exec is nil; set it")
+	}
+	if !cmd.ReadOnly {
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			return lifecycle.Result{}, err
+		}
+		cmd.Fenced = true
+	}
+	out, err := m.site.Exec.Run(ctx, m.Node, cmd)
+	switch {
+	case errors.As(err, new(*lifecycle.ExitError)):
+		err = fmt.Errorf("a command on %s failed: %w", m.Name, err)
+	case errors.Is(err, lifecycle.Denied):
+		err = fmt.Errorf("%w; compare the host key with the machine's console before trusting it", err)
+	}
+	return out, err
+}
+
+// runScript is run for a script whose output does not matter.
+func (m machine) runScript(ctx context.Context, name string, args ...string) error {
+	_, err := m.run(ctx, command(name, args...))
+	return err
+}
+
+// askTimeout limits one question to a node.
+const askTimeout = 2 * time.Minute
+
+// ask runs a command that changes nothing. A node that hangs is Unavailable.
+func (m machine) ask(ctx context.Context, cmd lifecycle.Command) (string, error) {
+	limited, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	cmd.ReadOnly = true
+	out, err := m.run(limited, cmd)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = lifecycle.Unavailable.Errorf("%s gives no answer within %v", m.Name, askTimeout)
+	}
+	if err != nil {
+		return "", err
+	}
+	return strings.TrimSpace(string(out.Stdout)), nil
+}
+
+// The files and services of has-resource.sh.
+const (
+	adminConf      = "admin.conf"
+	cephConf       = "ceph.conf"
+	s3Balancer     = "s3-balancer" // haproxy and keepalived, which hold the S3 address
+	spireAgent     = "spire-agent"
+	encryptionKeys = "encryption-keys"
+	secrets        = "secrets" // the API server can read them
+)
+
+// has reports whether the node has a file or a working service.
+func (m machine) has(ctx context.Context, what string) (bool, error) {
+	answer, err := m.ask(ctx, command("csm.has-resource", what))
+	return answer == "yes", err
+}
+
+// waitFor waits until a service that was just started works. A kubelet needs up to 5 minutes to
+// start a container that has crashed.
+func (m machine) waitFor(ctx context.Context, what, advice string) error {
+	return lifecycle.Wait(ctx, what+" on "+m.Name, pollInterval(m.site), 10*time.Minute,
+		func(ctx context.Context) (bool, string, error) {
+			ok, err := m.has(ctx, what)
+			return ok, advice, err
+		})
+}
+
+// The features that features.sh reports.
+const (
+	featureDVS          = "dvs"
+	featureISCSITarget  = "iscsi-target"
+	featurePrechecks    = "prechecks"
+	featureImageCleanup = "image-cleanup"
+	featureSpireScript  = "spire-script"
+	featureDocs         = "docs"
+	featureDocsRPM      = "docs-rpm"
+)
+
+// features returns the optional parts of CSM that the node has.
+func (m machine) features(ctx context.Context) ([]string, error) {
+	answer, err := m.ask(ctx, command("csm.features"))
+	return strings.Fields(answer), err
+}
+
+func (m machine) hasFeature(ctx context.Context, feature string) (bool, error) {
+	features, err := m.features(ctx)
+	return slices.Contains(features, feature), err
+}
+
+// servesWith returns a test of whether the task's node is in service, and has a feature.
+func servesWith(feature string) func(context.Context, ncn.Task) (bool, error) {
+	return func(ctx context.Context, t ncn.Task) (bool, error) {
+		if !t.Outline.Answers || !t.Outline.Serves {
+			return false, nil
+		}
+		return machineOf(t).hasFeature(ctx, feature)
+	}
+}
+
+// findMaster returns a master, m included, whose features match. If there is none, the error is
+// that of a master that did not answer, or nil.
+func (m machine) findMaster(ctx context.Context, match func(features []string) bool) (*machine, error) {
+	masters, err := m.listRole(ctx, lifecycle.Master)
+	for _, master := range masters {
+		features, unanswered := master.features(ctx)
+		if unanswered != nil {
+			err = unanswered
+		} else if match(features) {
+			return &master, nil
+		}
+	}
+	return nil, err
+}
+
+func (m machine) findMasterWith(ctx context.Context, feature string) (*machine, error) {
+	return m.findMaster(ctx, func(features []string) bool { return slices.Contains(features, feature) })
+}
+
+// runningImage returns the image on the node's kernel command line, which is zero after a boot from
+// disk.
+func (m machine) runningImage(ctx context.Context) (ncn.ImageRef, error) {
+	cmdline, err := m.ask(ctx, command("csm.cmdline"))
+	settings, _ := readCmdline(m.Node, cmdline)
+	return settings.Image, err
+}

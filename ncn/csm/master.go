@@ -1,0 +1,189 @@
+package csm
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// firstMasterKey names, in Global, the master from which new nodes copy the join command. A first
+// master that is installed anew creates a new cluster.
+const firstMasterKey = "first-master-hostname"
+
+func (p *plugin) readFirstMaster(ctx context.Context) (string, error) {
+	value, err := p.readGlobalData(ctx, firstMasterKey)
+	name, _ := value.(string)
+	return name, err
+}
+
+// checkNotFirstMaster refuses unless another master is the first master.
+func (p *plugin) checkNotFirstMaster(ctx context.Context, node lifecycle.Node) error {
+	switch first, err := p.readFirstMaster(ctx); {
+	case err != nil:
+		return err
+	case first == "":
+		return lifecycle.Precondition.Errorf(
+			"BSS does not name the first master: set %s in the meta-data of Global", firstMasterKey)
+	case first == node.Name:
+		return lifecycle.Precondition.Errorf("the node is the first master, and would create a new cluster at its " +
+			"boot; promote another master first (operation pre-rebuild)")
+	}
+	return nil
+}
+
+func (p *plugin) isOtherMasterFirst(ctx context.Context, node lifecycle.Node) (bool, error) {
+	first, err := p.readFirstMaster(ctx)
+	return err == nil && first != "" && first != node.Name, err
+}
+
+// mayNeedPromotion reports whether the plan gets the step. In a rebuild, the node may become the
+// first master while the run waits for its lock.
+func (p *plugin) mayNeedPromotion(ctx context.Context, t ncn.Task) (bool, error) {
+	if t.Op != ncn.OpPreRebuild {
+		return t.Op.Rebuilds() && t.Outline.Erases, nil
+	}
+	isOther, err := p.isOtherMasterFirst(ctx, t.Node)
+	return !isOther, err
+}
+
+func (p *plugin) promoteOtherMaster(t ncn.Task) []lifecycle.Step {
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Timeout: settleTimeout,
+		Summary: "if " + t.Node.Name + " is the first master, promote another master",
+		Help:    "Repair one of the other masters.",
+		Done:    func(ctx context.Context) (bool, error) { return p.isOtherMasterFirst(ctx, t.Node) },
+		Do:      func(ctx context.Context) error { return p.promoteFirstCandidate(ctx, t) },
+	}}
+}
+
+// promoteFirstCandidate tries the other masters, one after the other.
+func (p *plugin) promoteFirstCandidate(ctx context.Context, t ncn.Task) error {
+	candidates, err := machineOf(t).listPeers(ctx, lifecycle.Master)
+	if err != nil {
+		return err
+	}
+	var refusals []string
+	for _, master := range candidates {
+		err := p.checkPromotionCandidate(ctx, master)
+		if err == nil {
+			lifecycle.NotifyWaiting(ctx, "the promotion of "+master.Name, "it becomes the first master")
+			err = promote(ctx, t, master)
+		}
+		if err == nil {
+			return p.setGlobalData(ctx, map[string]any{firstMasterKey: master.Name})
+		}
+		if ctx.Err() != nil {
+			return err
+		}
+		refusals = append(refusals, err.Error())
+	}
+	return lifecycle.Precondition.Errorf("no other master could be promoted; repair one of them first: %s",
+		strings.Join(refusals, "; "))
+}
+
+// promote gives a master all that the first master needs. CSM's script always exits with status 0,
+// so promote.sh checks the files that the script writes.
+func promote(ctx context.Context, t ncn.Task, master machine) error {
+	if err := ensureDocsInstalled(ctx, t, master); err != nil {
+		return err
+	}
+	return master.runScript(ctx, "csm.promote")
+}
+
+// checkPromotionCandidate refuses a master that is out of service, or armed.
+func (p *plugin) checkPromotionCandidate(ctx context.Context, master machine) error {
+	e, err := p.BSS.Get(ctx, master.XName)
+	if err != nil {
+		return err
+	}
+	if next := parseBootSettings(e.Params); next.Armed || next.ResetsSystem {
+		return lifecycle.Precondition.Errorf("the master %s would be reinstalled at its next boot", master.Name)
+	}
+	if known, _ := master.site.Kube.Node(ctx, master.Name); known.Unschedulable { // IsBack reports an error
+		return lifecycle.Precondition.Errorf("the master %s is cordoned", master.Name)
+	}
+	builtIn := *master.site
+	builtIn.Checks = nil // those may wait for this very rebuild
+	return ncn.IsBack(ctx, builtIn.Host(master.Name))
+}
+
+// readEtcdPeers is [ncn.Platform].EtcdPeers. A master that boots expects exactly these members.
+func (p *plugin) readEtcdPeers(ctx context.Context, masters []lifecycle.Node) (map[string]string, error) {
+	value, err := p.readGlobalData(ctx, "host_records")
+	if err != nil {
+		return nil, err
+	}
+	records, _ := value.([]any)
+	peers := map[string]string{}
+	for _, n := range masters {
+		at := slices.IndexFunc(records, func(r any) bool {
+			record, _ := r.(map[string]any)
+			aliases, _ := record["aliases"].([]any)
+			return slices.Contains(aliases, any(n.Name+".nmn"))
+		})
+		if at < 0 {
+			return nil, lifecycle.Precondition.Errorf(
+				"BSS has no address for %s.nmn: add it to host_records in the meta-data of Global", n.Name)
+		}
+		peers[n.Name] = fmt.Sprintf("https://%v:2380", records[at].(map[string]any)["ip"])
+	}
+	return peers, nil
+}
+
+// reloadSiteNetwork activates the restored link of ncn-m001 to the site's network.
+func reloadSiteNetwork(t ncn.Task) []lifecycle.Step {
+	if t.Node.Name != m001 || !t.Outline.Restores {
+		return nil
+	}
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Summary: "reconfigure lan0 of " + m001 + " (wicked ifreload)",
+		Help: "Run wicked ifreload lan0 on the node.",
+		Do:   func(ctx context.Context) error { return machineOf(t).runScript(ctx, "csm.reload-network", "lan0") },
+	}}
+}
+
+// restartAPIServer restarts a master's API server unless it can read secrets: the server loads the
+// keys only at its start (docs-csm, troubleshooting/kubernetes, "kube-apiserver Failing"). The verb
+// Restore leaves a master without keys alone.
+func restartAPIServer(t ncn.Task) []lifecycle.Step {
+	m := machineOf(t)
+	return []lifecycle.Step{{
+		ID: "api-server", Effect: lifecycle.Idempotent, Timeout: settleTimeout,
+		Summary: "restart the API server of " + m.Name + " unless it can read secrets",
+		Help:    "Compare /" + encryptionDir + " with that of another master.",
+		Done: func(ctx context.Context) (bool, error) {
+			if t.Op == ncn.OpRestore {
+				if hasKeys, err := m.has(ctx, encryptionKeys); !hasKeys {
+					return err == nil, err
+				}
+			}
+			return m.has(ctx, secrets)
+		},
+		Precondition: t.CheckIdentity,
+		Do: func(ctx context.Context) error {
+			if err := m.runScript(ctx, "csm.api-restart"); err != nil {
+				return err
+			}
+			return m.waitFor(ctx, secrets, "its API server cannot read secrets: restore /"+encryptionDir+
+				" (operation restore) or copy it from another master, then run the operation post-rebuild-kube")
+		},
+	}}
+}
+
+// addIstioAudience lets the API server of a rebuilt master accept the tokens of Istio. Images of
+// CSM 1.3 and later do so already.
+func addIstioAudience(t ncn.Task) []lifecycle.Step {
+	if !followsInstallation(t) {
+		return nil
+	}
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Summary: "let the API server of " + t.Node.Name + " accept Istio's tokens",
+		Help:         "Check the manifest of kube-apiserver on the node, then run the operation post-rebuild-kube.",
+		Precondition: afterBoot(t.CheckIdentity),
+		Do:           func(ctx context.Context) error { return machineOf(t).runScript(ctx, "csm.api-audiences") },
+	}}
+}

@@ -1,0 +1,342 @@
+package csm
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// networkBoot is the next network boot of a node.
+type networkBoot struct {
+	*plugin
+	node  machine
+	entry bss.Entry        // the parameters of that boot
+	nodes []lifecycle.Node // all management nodes
+
+	installs   bool
+	isDown     bool
+	isPlanning bool
+}
+
+func (p *plugin) readNetworkBoot(ctx context.Context, m machine) (b networkBoot, err error) {
+	b = networkBoot{plugin: p, node: m}
+	if b.nodes, err = m.site.Inventory.Nodes(ctx); err != nil {
+		return b, err
+	}
+	b.entry, err = p.BSS.Get(ctx, m.XName)
+	return b, err
+}
+
+// check refuses a boot that cannot succeed (I16), and changes nothing. No check
+// depends on the health of the node itself, or of its BMC.
+//
+// Errors: Precondition, and Unavailable for a service that may come back by itself.
+func (b networkBoot) check(ctx context.Context) error {
+	checks := []func(context.Context) error{
+		b.checkImageSupportsEncryption, b.checkOtherS3Balancer, b.checkImage, b.checkFirstBootFileSources,
+		b.checkBootServicePodsReady,
+	}
+	for _, check := range checks {
+		if err := check(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const setAnotherImage = "give another image, or set one (operation boot-parameters)"
+
+// checkImage returns Precondition for an image that does not exist, or is for another role.
+//
+// The files in ncn-images are public, and are requested from the nodes' network (docs-csm 1.2,
+// NCN_Worker_Image_Customization.md). An ID in boot-images is looked up in IMS (docs-csm 1.6,
+// set-bss-images-cfs-config.yaml). The other images in boot-images, of CSM 1.3, are private and
+// have no record, and RGW answers 403 for missing objects too: they are installed only if a node
+// runs them.
+func (b networkBoot) checkImage(ctx context.Context) error {
+	params := bss.ParseParams(b.entry.Params)
+	root, _ := params.Get("metal.server")
+	s3 := "http://rgw-vip.nmn/"
+	if host, _, ok := strings.Cut(root, "/ncn-images/"); ok && strings.HasPrefix(root, "http") {
+		s3 = host + "/"
+	}
+	if strings.HasPrefix(root, "http") && !strings.Contains(root, "/boot-images/") { // a directory
+		name, _ := params.Get("rd.live.squashimg")
+		root = strings.TrimSuffix(root, "/") + "/" + cmp.Or(name, "filesystem.squashfs")
+	}
+	files := []string{b.entry.Kernel, b.entry.Initrd}
+	if b.installs { // other boots find the root file system on the disks
+		files = append(files, root)
+	}
+	if slices.Contains(files, "") {
+		return lifecycle.Precondition.Errorf("BSS lacks the kernel, initrd or metal.server: %s",
+			setAnotherImage)
+	}
+	var urls, images []string
+	for _, file := range files {
+		url := strings.Replace(file, "s3://", s3, 1)
+		urls, images = append(urls, url), append(images, path.Dir(strings.TrimPrefix(url, s3)))
+	}
+	for _, image := range slices.Compact(images) {
+		if err := b.checkImageExistsForRole(ctx, image); err != nil {
+			return err
+		}
+	}
+	statuses, err := b.probeImageURLs(ctx, urls)
+	for i, status := range statuses {
+		private := status == "403" && strings.HasPrefix(files[i], "s3://") // BSS signs the address for the node
+		if status != "200" && !private {
+			file, _, _ := strings.Cut(files[i], "?")
+			return lifecycle.Precondition.Errorf(
+				"the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
+				file,
+				status,
+				setAnotherImage,
+			)
+		}
+	}
+	return err
+}
+
+// probeImageURLs asks up to three nodes that answer, because a failure may be the fault of one
+// node.
+func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
+	var why error
+	asked := 0
+	nodes := b.otherNodes()
+	if !b.isDown {
+		nodes = slices.Insert(nodes, 0, b.node.Node)
+	}
+	for _, from := range nodes {
+		answer, err := b.node.peer(from).ask(ctx, command("csm.http-status", withCount(urls)...))
+		statuses := strings.Fields(answer)
+		if err != nil || len(statuses) != len(urls) {
+			why = cmp.Or(why, err, fmt.Errorf("%s answered %q", from.Name, statuses))
+			continue
+		}
+		i := slices.IndexFunc(statuses, func(s string) bool { return s == "000" || s >= "500" })
+		if i < 0 {
+			return statuses, nil
+		}
+		url, _, _ := strings.Cut(urls[i], "?")
+		why = fmt.Errorf("HTTP status %s for %s", statuses[i], url)
+		if asked++; asked == 3 {
+			break
+		}
+	}
+	if asked == 0 && b.isDown { // no other node answers, so this one must boot first
+		return nil, ctx.Err()
+	}
+	return nil, cmp.Or(
+		ctx.Err(),
+		lifecycle.Unavailable.Errorf(
+			"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes",
+			why.Error(),
+		),
+	)
+}
+
+func (b networkBoot) otherNodes() []lifecycle.Node {
+	return slices.DeleteFunc(slices.Clone(b.nodes), func(n lifecycle.Node) bool { return n.Name == b.node.Name })
+}
+
+// checkImageExistsForRole looks an image up in IMS, and checks its role. CSM's images have the role
+// in their path or name. Any other image has the role of the nodes that are set to boot it.
+func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) (err error) {
+	name := image
+	if dir, id := path.Split(image); dir == "boot-images/" {
+		name, err = b.lookUpImage(ctx, id)
+	}
+	storage := b.node.Role == lifecycle.Storage
+	forStorage := strings.Contains(name, "/ceph/") || strings.Contains(name, "storage-ceph")
+	forKube := strings.Contains(name, "/k8s/") || strings.Contains(name, "kubernetes")
+	switch {
+	case errors.Is(err, lifecycle.NotFound):
+		return lifecycle.Precondition.Errorf("IMS has no image %s: upload it, or %s", image,
+			setAnotherImage)
+	case err != nil || !b.installs:
+		return err
+	case strings.HasPrefix(image, "boot-images/") && name == image && !b.anyNodeRunsImage(ctx, image):
+		return lifecycle.Precondition.Errorf(
+			"no node runs the private image %s, so nothing shows that it exists: register it in IMS "+
+				"(ncn-ims-image-upload.sh), and give its ID",
+			image,
+		)
+	case foreignImage.MatchString(name):
+		return lifecycle.Precondition.Errorf("the image %s is not for a management node: %s", name,
+			setAnotherImage)
+	case forStorage != forKube && forStorage != storage:
+		return lifecycle.Precondition.Errorf("the image %s is not for a %s node: %s", name, b.node.Role,
+			setAnotherImage)
+	case forStorage != forKube:
+		return nil
+	}
+	for _, n := range b.nodes {
+		if (n.Role == lifecycle.Storage) == storage {
+			continue
+		}
+		e, err := b.BSS.Get(ctx, n.XName)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return err
+		}
+		if strings.Contains(e.Params, "/"+image+"/") {
+			return lifecycle.Precondition.Errorf(
+				"the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
+				n.Role,
+				n.Name,
+				image,
+				b.node.Role,
+				setAnotherImage,
+			)
+		}
+	}
+	return nil
+}
+
+func (b networkBoot) lookUpImage(ctx context.Context, id string) (string, error) {
+	switch {
+	case b.IMS != nil:
+		return b.IMS.ImageName(ctx, id)
+	case b.installs:
+		return "", lifecycle.Invalid.Errorf("Services.IMS is nil; set it")
+	}
+	return "", nil
+}
+
+// foreignImage matches the names of CSM's images for compute and login nodes, and for Arm.
+var foreignImage = regexp.MustCompile(`\b(compute|uan|barebones|aarch64)\b`)
+
+func (b networkBoot) anyNodeRunsImage(ctx context.Context, image string) bool {
+	return slices.ContainsFunc(b.nodes, func(n lifecycle.Node) bool {
+		running, _ := b.node.peer(n).runningImage(ctx)
+		return running.String() == image
+	})
+}
+
+// checkImageSupportsEncryption refuses a master of CSM 1.3 whose secrets are encrypted, because its
+// cloud-init would not finish (docs-csm 1.3, operations/kubernetes/encryption/README.md). An ID
+// does not tell the release.
+func (b networkBoot) checkImageSupportsEncryption(ctx context.Context) error {
+	if !b.installs || b.isDown || b.node.Role != lifecycle.Master ||
+		!strings.HasPrefix(b.entry.Kernel, "s3://boot-images/k8s/") {
+		return nil
+	}
+	encrypted, err := b.node.has(ctx, encryptionKeys)
+	if encrypted {
+		return lifecycle.Precondition.Errorf(
+			"an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first",
+		)
+	}
+	return err
+}
+
+// checkOtherS3Balancer refuses a storage node that would take the S3 address down with it.
+func (b networkBoot) checkOtherS3Balancer(ctx context.Context) error {
+	if b.node.Role != lifecycle.Storage {
+		return nil
+	}
+	for _, n := range b.otherNodes() {
+		if n.Role != lifecycle.Storage {
+			continue
+		}
+		if ok, _ := b.node.peer(n).has(ctx, s3Balancer); ok {
+			return nil
+		}
+	}
+	return cmp.Or(
+		ctx.Err(),
+		lifecycle.Precondition.Errorf(
+			"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one "+
+				"(operation post-rebuild)",
+		),
+	)
+}
+
+// checkFirstBootFileSources checks the nodes from which a new master or worker copies files
+// (node-images, kubernetes-cloudinit.sh and metal/lib.sh). The first master is replaced before its
+// own rebuild.
+func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
+	if !b.installs || b.node.Role == lifecycle.Storage {
+		return nil
+	}
+	first, err := b.readFirstMaster(ctx)
+	if err != nil {
+		return err
+	}
+	sources := map[string]string{first: adminConf, "ncn-s001": cephConf}
+	if strings.HasPrefix(b.entry.Kernel, "s3://boot-images/") { // later images also wait for this master
+		sources["ncn-m002"] = adminConf
+	}
+	for _, n := range b.otherNodes() {
+		file, needed := sources[n.Name]
+		if !needed {
+			continue
+		}
+		ok, err := b.node.peer(n).has(ctx, file)
+		why := "is erased or lacks " + file
+		if err != nil {
+			why = "does not answer (" + err.Error() + ")"
+		}
+		if !ok {
+			return cmp.Or(
+				ctx.Err(),
+				lifecycle.Precondition.Errorf(
+					"a first boot copies files from %s, which %s: bring that node back first",
+					n.Name,
+					why,
+				),
+			)
+		}
+	}
+	return nil
+}
+
+// checkBootServicePodsReady requires a ready pod of each service that the boot needs, if the
+// cluster has that service (docs-csm: move-critical-singleton-pods.yaml, drain-worker.yaml). A pod
+// on the node itself counts until the drain has moved it.
+func (b networkBoot) checkBootServicePodsReady(ctx context.Context) error {
+	if b.isPlanning || b.node.site.Kube == nil {
+		return nil
+	}
+	type selector struct{ namespace, label, values string }
+	names := "cray-dhcp-kea,cray-tftp"
+	selectors := []selector{{"services", "app.kubernetes.io/instance", "cms-ipxe"}}
+	if b.installs {
+		names += ",cray-sls,cray-cfs-api-db,postgres-operator"
+		selectors = append(selectors, selector{"nexus", "app", "nexus"})
+	}
+	for _, s := range append(selectors, selector{"services", "app.kubernetes.io/name", names}) {
+		list, err := b.node.site.Kube.Pods(
+			ctx,
+			kube.PodQuery{Namespace: s.namespace, Labels: s.label + " in (" + s.values + ")"},
+		)
+		if err != nil {
+			return err
+		}
+		serves := map[string]bool{}
+		for _, p := range list.Pods {
+			if ready, _ := p.Ready(); !p.IsFinished() {
+				serves[p.Labels[s.label]] = serves[p.Labels[s.label]] || ready || p.Node == b.node.Name
+			}
+		}
+		for service := range strings.SplitSeq(s.values, ",") {
+			if ok, exists := serves[service]; exists && !ok {
+				return lifecycle.Unavailable.Errorf(
+					"a network boot needs %s, which has no ready pod: see kubectl get pods -n %s",
+					service,
+					s.namespace,
+				)
+			}
+		}
+	}
+	return nil
+}

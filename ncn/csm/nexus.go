@@ -1,0 +1,393 @@
+package csm
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-multierror"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	nexusNamespace     = "nexus"
+	precacheConfigMap  = "cray-precache-images"
+	precacheKey        = "images_to_cache"
+	pullTimeout        = 10 * time.Minute // for one image on one node
+	maxConcurrentPulls = 8                // nodes
+	maxReferenceLength = 1024             // bytes
+)
+
+// readNexusImages returns the images that Nexus, the site's registry, needs to start. While Nexus
+// is down, a node cannot pull them, so it must have them already. The config map has one image per
+// line.
+func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
+	if !preparesErasing(t) {
+		return nil, ncn.NotNeeded
+	}
+	const name = nexusNamespace + "/" + precacheConfigMap
+	list, err := t.Host.Site().Kube.Objects(ctx, kube.ObjectQuery{
+		Version: "v1", Resource: "configmaps", Namespace: nexusNamespace, Name: precacheConfigMap,
+	})
+	if err == nil && len(list) == 0 {
+		err = lifecycle.NotFound
+	}
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil, lifecycle.NotFound.Errorf(
+			"config map %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var m struct {
+		Data map[string]string `json:"data"`
+	}
+	if err := json.Unmarshal(list[0].JSON, &m); err != nil {
+		return nil, fmt.Errorf("config map %s cannot be read: %w", name, err)
+	}
+	images, err := parseImageList(m.Data[precacheKey])
+	if err != nil {
+		return nil, fmt.Errorf("config map %s, %s: %w; correct it", name, precacheKey, err)
+	}
+	if len(images) == 0 {
+		return nil, lifecycle.NotFound.Errorf("config map %s has no image in %s; deploy cray-precache-images again",
+			name, precacheKey)
+	}
+	return images, nil
+}
+
+func parseImageList(text string) ([]string, error) {
+	var images []string
+	for line := range strings.Lines(text) {
+		image := strings.TrimSpace(line)
+		if image == "" || strings.HasPrefix(image, "#") || slices.Contains(images, image) {
+			continue
+		}
+		if err := checkImageReference(image); err != nil {
+			return nil, err
+		}
+		images = append(images, image)
+	}
+	return images, nil
+}
+
+// imageReferencePattern is an image reference: [host[:port]/]path[:tag][@digest] (OCI distribution
+// specification, "Pulling manifests").
+var imageReferencePattern = regexp.MustCompile(`^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?(?::[0-9]{1,5})?/)?` +
+	`[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*(?:/[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*)*` +
+	`(?::[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?` +
+	`(?:@[a-z0-9]+(?:[+._-][a-z0-9]+)*:[A-Za-z0-9=_-]{32,})?$`)
+
+func checkImageReference(image string) error {
+	if len(image) <= maxReferenceLength && imageReferencePattern.MatchString(image) {
+		return nil
+	}
+	return lifecycle.Invalid.Errorf("%.200q is not an image reference such as example.com/sonatype/nexus3:3.38.0",
+		image)
+}
+
+// pullNexusImages has every other worker that can take pods pull the images, so that Nexus can
+// start on any of them.
+//
+// In a job, a worker pulls once for each of its boots, not once for each host of the job. If Nexus
+// runs on the node and is thus about to move, all workers pull again, because a kubelet may have
+// removed unused images.
+func (p *plugin) pullNexusImages(t ncn.Task, images []string) []lifecycle.Step {
+	w := nexusPull{machine: machineOf(t), log: &p.pulls, job: t.Job}
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Timeout: capacityTimeout(w.site) + time.Minute,
+		Summary: fmt.Sprintf("pull %d images on the other workers, so that Nexus can start on any", len(images)),
+		Help:    "Check the container runtime of the worker that the reason names, and the registry.",
+		Do:      func(ctx context.Context) error { return w.pullWithRetry(ctx, images) },
+	}}
+}
+
+// nexusPull prepares the other workers for the rebuild of one.
+type nexusPull struct {
+	machine
+	log     *pullLog
+	job     string
+	isQuiet bool // tells the run's observers nothing
+}
+
+// pullWithRetry retries until the pulls succeed, or one fails permanently. The run can be stopped
+// or canceled between two attempts.
+func (w nexusPull) pullWithRetry(ctx context.Context, images []string) error {
+	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*pollInterval(w.site), capacityTimeout(w.site),
+		func(ctx context.Context) (bool, string, error) {
+			began := time.Now()
+			failed, err := w.pullOnOtherWorkers(ctx, images)
+			switch {
+			case err != nil && lifecycle.KindOf(err).Temporary() && ctx.Err() == nil:
+				return false, err.Error(), lifecycle.SafePoint(ctx)
+			case err != nil || len(failed) == 0:
+				return err == nil, "", err
+			}
+			w.isQuiet = true // the progress of a retry would hide the failure
+			permanent := slices.DeleteFunc(slices.Clone(failed), func(err error) bool {
+				return w.isTemporary(ctx, err, began)
+			})
+			if len(permanent) > 0 {
+				return false, "", multierror.Append(nil, permanent...)
+			}
+			return false, failed[0].Error(), lifecycle.SafePoint(ctx)
+		})
+}
+
+// isTemporary reports whether a worker did not answer, or may be in a rebuild itself. A rebuilt
+// worker can be ready in Kubernetes before its run has stored the new host key. Without such a run,
+// waiting cannot cure a refused host key.
+func (w nexusPull) isTemporary(ctx context.Context, err error, began time.Time) bool {
+	kind := lifecycle.KindOf(err)
+	pull, hasHost := errors.AsType[*lifecycle.Error](err)
+	if kind != lifecycle.Denied || !hasHost || w.site.Journal == nil {
+		return kind.Temporary() || kind == lifecycle.Unknown
+	}
+	runs, err := w.site.Journal.Find(ctx, lifecycle.Query{Target: pull.Host})
+	return err != nil || slices.ContainsFunc(runs, func(r lifecycle.RunSummary) bool {
+		return !r.ReadOnly && (r.State == lifecycle.StateOpen || !r.Ended.Before(began))
+	})
+}
+
+// pullOnOtherWorkers returns an error for each failed pull. A failed pull does not stop the others.
+func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]error, error) {
+	nexus, err := w.site.Kube.Pods(ctx, kube.PodQuery{Namespace: nexusNamespace, Node: w.Name, Labels: "app=nexus"})
+	if err != nil {
+		return nil, err
+	}
+	log, isMoving := w.log.ofJob(w.job), len(nexus.Pods) > 0
+	if !isMoving && log.isRecent(images) {
+		return nil, nil
+	}
+	others, err := listOtherSchedulableWorkers(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	others = slices.DeleteFunc(others, func(n kube.Node) bool {
+		_, hasPulled := log.done.Load(newPullKey(n, images))
+		return hasPulled && !isMoving
+	})
+	workers := make([]lifecycle.Node, len(others))
+	for i, n := range others {
+		if workers[i], err = w.site.Inventory.Node(ctx, n.Name); err != nil {
+			return nil, fmt.Errorf("worker %s of the cluster is not in the inventory; add it: %w", n.Name, err)
+		}
+	}
+	failed := pullOnAllNodes(ctx, w, workers, images)
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("stopped while pulling the images of Nexus: %w", ctx.Err())
+	}
+	for i, n := range others {
+		if len(failed[i]) == 0 {
+			log.done.Store(newPullKey(n, images), true)
+		}
+	}
+	errs := slices.Concat(failed...)
+	if len(errs) == 0 {
+		log.last.Store(&pullRound{time.Now(), images})
+	}
+	return errs, nil
+}
+
+// pullLog keeps the pulls of the newest job.
+type pullLog struct {
+	mu    sync.Mutex
+	job   string
+	pulls *jobPulls
+}
+
+func (l *pullLog) ofJob(job string) *jobPulls {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.job != job || job == "" {
+		l.job, l.pulls = job, &jobPulls{}
+	}
+	return l.pulls
+}
+
+// jobPulls are the successful pulls of one job.
+type jobPulls struct {
+	done sync.Map // by pullKey
+	last atomic.Pointer[pullRound]
+}
+
+// pullRound is a moment at which all other workers had the images.
+type pullRound struct {
+	time   time.Time
+	images []string
+}
+
+// isRecent reports whether the job has just provided for all workers. That saves a list of all
+// Nodes for each host of a wide job.
+func (p *jobPulls) isRecent(images []string) bool {
+	last := p.last.Load()
+	return last != nil && time.Since(last.time) < 30*time.Second && slices.Equal(last.images, images)
+}
+
+type pullKey struct{ node, uid, boot, images string }
+
+func newPullKey(n kube.Node, images []string) pullKey {
+	return pullKey{n.Name, n.UID, n.BootID, strings.Join(images, " ")}
+}
+
+// pullOnAllNodes pulls on several nodes at a time, and returns the errors of each node.
+// pullOnAllNodes notifies observers from the caller's goroutine, as they require.
+func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, images []string) [][]error {
+	var (
+		pulling sync.WaitGroup
+		failed  = make([][]error, len(nodes))
+		next    = make(chan int, len(nodes))
+		told    = make(chan string)
+	)
+	for i := range nodes {
+		next <- i
+	}
+	close(next)
+	for range min(maxConcurrentPulls, len(nodes)) {
+		pulling.Go(func() {
+			for i := range next {
+				failed[i] = pullOnNode(ctx, w.peer(nodes[i]), images, told)
+			}
+		})
+	}
+	go func() {
+		pulling.Wait()
+		close(told)
+	}()
+	for what := range told {
+		w.notifyProgress(ctx, what)
+	}
+	return failed
+}
+
+func (w nexusPull) notifyProgress(ctx context.Context, text string) {
+	if !w.isQuiet {
+		lifecycle.NotifyWaiting(ctx, "the images of Nexus", text)
+	}
+}
+
+// listOtherSchedulableWorkers returns the workers that could take Nexus while the node is away.
+func listOtherSchedulableWorkers(ctx context.Context, w nexusPull) ([]kube.Node, error) {
+	nodes, err := w.site.Kube.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var (
+		workers []kube.Node
+		unfit   []string
+	)
+	for _, n := range nodes {
+		if n.Name == w.Name || n.IsControlPlane() {
+			continue
+		}
+		if why := whyUnschedulable(n); why != "" {
+			unfit = append(unfit, n.Name+" "+why)
+			continue
+		}
+		workers = append(workers, n)
+	}
+	if len(workers) == 0 {
+		alone, err := isOnlyWorker(ctx, w)
+		if alone || err != nil {
+			return nil, err
+		}
+		return nil, lifecycle.Unavailable.Errorf(
+			"no other worker can take Nexus while %s is away (%s); bring one back first", w.Name,
+			cmp.Or(joinReasons(unfit), "none is in Kubernetes"))
+	}
+	if len(unfit) > 0 {
+		w.notifyProgress(ctx, "not pulled where it cannot start: "+joinReasons(unfit))
+	}
+	return workers, nil
+}
+
+// isOnlyWorker reports whether the node is the site's only worker. Nexus then has to wait for the
+// node, and no image needs to be pulled.
+func isOnlyWorker(ctx context.Context, w nexusPull) (bool, error) {
+	nodes, err := w.site.Inventory.Nodes(ctx)
+	others := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
+		return n.Role == lifecycle.Worker && n.Name != w.Name
+	})
+	return err == nil && !others, err
+}
+
+func whyUnschedulable(n kube.Node) (why string) {
+	ready, why := n.Ready()
+	switch {
+	case !ready:
+		return "is not ready: " + strings.TrimSpace(why)
+	case n.Unschedulable:
+		return "is cordoned"
+	case !n.Deleting.IsZero():
+		return "is being deleted"
+	}
+	return ""
+}
+
+// pullOnNode pulls the images on one node, one after the other.
+func pullOnNode(
+	ctx context.Context, node machine, images []string, told chan<- string,
+) (failed []error) {
+	for _, image := range images {
+		if ctx.Err() != nil {
+			return failed
+		}
+		told <- node.Name + " pulls " + image
+		if err := guard.Call("the pull", func() error { return pullImage(ctx, node, image) }); err != nil {
+			failed = append(failed, err)
+		}
+	}
+	return failed
+}
+
+func pullImage(ctx context.Context, node machine, image string) error {
+	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
+	defer cancel()
+	err := node.runScript(ctx, "csm.pull-image", image)
+	if err == nil {
+		return nil
+	}
+	kind, said := lifecycle.KindOf(err), err.Error()
+	var exit *lifecycle.ExitError
+	switch {
+	case errors.As(err, &exit):
+		said = fmt.Sprintf("exit status %d: %s", exit.Status, lastLine(exit.Stderr))
+	case ctx.Err() != nil:
+		kind, said = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("not done after %v", pullTimeout)
+	}
+	return &lifecycle.Error{Op: "csm.pull-image", Host: node.Name, Kind: kind,
+		Err: &pullError{image: image, reason: said, err: err}}
+}
+
+// pullError is a failed pull: a short text for the operator, and the cause for Unwrap.
+type pullError struct {
+	image, reason string
+	err           error
+}
+
+func (e *pullError) Error() string {
+	text := "cannot pull " + e.image + ": " + e.reason
+	if kind := lifecycle.KindOf(e.err); kind == lifecycle.Denied || kind == lifecycle.Unauthenticated {
+		return text // SSH has refused, so the pull did not begin
+	}
+	return text + "; try crictl pull " + e.image + " there"
+}
+
+func (e *pullError) Unwrap() error { return e.err }
+
+func lastLine(text string) string {
+	lines := strings.Split(strings.TrimSpace(text), "\n")
+	return strings.TrimSpace(lines[len(lines)-1])
+}

@@ -1,0 +1,104 @@
+package csm
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Projection is the part of the content projection service (CPS) that a rebuild needs.
+type Projection interface {
+	// Projectors returns the pods that project content on these nodes; no node means all. NotFound:
+	// the site has no such service.
+	Projectors(ctx context.Context, nodes ...string) ([]Projector, error)
+	// Project asks the service to start a projector on the node.
+	Project(ctx context.Context, node string) error
+}
+
+// Projector is a pod that projects content.
+type Projector struct {
+	Node, Pod, State string
+}
+
+// workerNote is what a rebuilt worker must get back. Each backup keeps it as JSON.
+type workerNote struct {
+	Projects bool `json:"projects,omitempty"` // the worker had a pod of CPS
+}
+
+func noteOf(t ncn.Task) (note workerNote) {
+	_ = json.Unmarshal(t.Outline.Note, &note) // no note is an empty one
+	return note
+}
+
+// note is [ncn.Platform].Note.
+func (p *plugin) note(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
+	if p.CPS == nil || t.Node.Role != lifecycle.Worker {
+		return t.Outline.Note, nil
+	}
+	pods, err := p.listProjectors(ctx, t.Node.Name)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return nil, err
+	}
+	note := noteOf(t)
+	note.Projects = note.Projects || len(pods) > 0
+	return json.Marshal(note)
+}
+
+// listProjectors returns the projectors on a node that have a pod. "NA" stands for none.
+func (p *plugin) listProjectors(ctx context.Context, node string) ([]Projector, error) {
+	list, err := p.CPS.Projectors(ctx, node)
+	return slices.DeleteFunc(slices.Clone(list), func(r Projector) bool {
+		return r.Node != node || r.Pod == "" || r.Pod == "NA"
+	}), err
+}
+
+func areProjectorsRunning(list []Projector, node string) (ok bool, why string) {
+	if len(list) == 0 {
+		return false, "there is no projector on " + node + " yet"
+	}
+	var bad []string
+	for _, r := range list {
+		if !strings.EqualFold(r.State, "running") {
+			bad = append(bad, fmt.Sprintf("projector %s is %q", r.Pod, r.State))
+		}
+	}
+	return len(bad) == 0, joinReasons(bad)
+}
+
+// restoreProjection gives a worker its projector back, and waits until that runs.
+func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
+	if !followsInstallation(t) || !noteOf(t).Projects {
+		return nil
+	}
+	site, node := t.Host.Site(), t.Node.Name
+	hasAsked := false
+	w := wait{"the projector on " + node, "see cray cps deployment list --nodes " + node, servicesTimeout(site)}
+	return w.step(site,
+		lifecycle.Step{
+			Effect: lifecycle.Idempotent, Summary: "let " + node + " project content again",
+			Help: "Check the pods of CPS, then continue the job.",
+		},
+		func(ctx context.Context) (bool, string, error) {
+			list, err := p.listProjectors(ctx, node)
+			if err == nil && len(list) == 0 && !hasAsked {
+				if err = lifecycle.CheckLease(ctx); err == nil {
+					err = p.CPS.Project(ctx, node)
+				}
+				hasAsked = err == nil || errors.Is(err, lifecycle.Unknown) // such a request may have succeeded
+				if hasAsked {
+					list, err = p.listProjectors(ctx, node)
+				}
+			}
+			if errors.Is(err, lifecycle.NotFound) { // as may happen right after a boot
+				return false, "the service does not know " + node + " yet", nil
+			}
+			ok, why := areProjectorsRunning(list, node)
+			return ok, why, err
+		})
+}

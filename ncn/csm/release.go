@@ -1,0 +1,189 @@
+package csm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// The buckets of images: see [bss.Image].
+const (
+	oldImages = "ncn-images"  // up to CSM 1.2
+	newImages = "boot-images" // CSM 1.3 and later
+)
+
+func isOldImage(image ncn.ImageRef) bool { return strings.HasPrefix(image.String(), oldImages+"/") }
+
+// imageVersion finds the version in the names that CSM gives its images, and that SAT keeps in
+// those of customized images. 0.4.x is of CSM 1.4, 5.x of 1.5, 6.x of 1.6, 7.x of 1.7. Security
+// updates keep the version.
+var imageVersion = regexp.MustCompile(`(?:kubernetes|storage-ceph)-(?:0\.)?([1-9])\.\d`)
+
+// releaseOf returns 6 for an image of CSM 1.6, 1 for one before 1.2, and 0 if the image's path and
+// name do not tell.
+func (p *plugin) releaseOf(ctx context.Context, image ncn.ImageRef) (int, error) {
+	switch {
+	case isOldImage(image) && strings.HasPrefix(image.Version, "0.1."):
+		return 1, nil
+	case isOldImage(image):
+		return 2, nil
+	case strings.HasPrefix(image.Path, newImages+"/") && image.Version != "":
+		return 3, nil
+	}
+	name, err := p.nameOf(ctx, image)
+	if match := imageVersion.FindStringSubmatch(name); match != nil {
+		return strconv.Atoi(match[1])
+	}
+	return 0, err
+}
+
+// nameOf returns "" for an image that is not in IMS.
+func (p *plugin) nameOf(ctx context.Context, image ncn.ImageRef) (string, error) {
+	if image.Path != newImages || p.IMS == nil {
+		return "", nil
+	}
+	name, err := p.IMS.ImageName(ctx, image.Version)
+	if errors.Is(err, lifecycle.NotFound) {
+		return "", nil
+	}
+	return name, err
+}
+
+// releaseOfNewImage returns 0 for a node that keeps its image.
+func (p *plugin) releaseOfNewImage(ctx context.Context, t ncn.Task) (int, error) {
+	if t.Outline.To == t.Outline.From {
+		return 0, nil
+	}
+	return p.releaseOf(ctx, t.Outline.To)
+}
+
+// checkImageRole refuses a new image that was customized for the other role. Only the image of
+// workers has their drivers (docs-csm 1.4 to 1.6, prepare_images.md).
+func (p *plugin) checkImageRole(ctx context.Context, t ncn.Task) error {
+	if t.Outline.To == t.Outline.From {
+		return nil
+	}
+	role, other := t.Node.Role, lifecycle.Master
+	if role == lifecycle.Master {
+		other = lifecycle.Worker
+	}
+	name, err := p.nameOf(ctx, t.Outline.To)
+	if strings.HasPrefix(name, string(other)+"-") {
+		return lifecycle.Precondition.Errorf("the image %.200s is for %ss; give the image for %ss "+
+			"(an upgrade takes both: image and workerImage)", name, other, role)
+	}
+	return err
+}
+
+// checkImageKeepsDVS refuses an image of CSM 1.7 while a worker projects by CPS and DVS, which that
+// release has removed (its release notes). The first worker is refused for all others, because the
+// job would take the last servers away only hours later.
+func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
+	if next, err := p.releaseOfNewImage(ctx, t); err != nil || next < 7 {
+		return err
+	}
+	workers, err := machineOf(t).listRole(ctx, lifecycle.Worker)
+	for _, worker := range workers {
+		image, _ := worker.runningImage(ctx) // a worker that does not answer serves nobody
+		release, err := p.releaseOf(ctx, image)
+		if err != nil {
+			return err
+		}
+		if release >= 7 { // DVS may still project other file systems
+			return nil
+		}
+		serves, err := p.servesComputeNodes(ctx, worker, featureDVS)
+		if err != nil {
+			return err
+		}
+		if serves {
+			return lifecycle.Precondition.Errorf("the image is of CSM 1.7, whose workers project no root file system "+
+				"by DVS, and %s does; boot all compute nodes by iSCSI first, then waive this check and dvs", worker.Name)
+		}
+	}
+	return err
+}
+
+// checkPreparedForRelease refuses a node in the middle of CSM's release upgrade, or before it.
+func (p *plugin) checkPreparedForRelease(ctx context.Context, t ncn.Task) error {
+	const marker = "touch /etc/cray/kubernetes/upgrade" // selects the interim Kubernetes of the upgrade to 1.7
+	e, err := p.BSS.Get(ctx, t.Node.XName)
+	if err != nil {
+		return err
+	}
+	if hasFirstBootCommand(e, marker) {
+		return lifecycle.Precondition.Errorf("runcmd in BSS has %q, so the node may install an old Kubernetes; "+
+			"finish CSM's release upgrade, up to its cleanup.sh", marker)
+	}
+	return p.checkUpgradeScriptsHaveRun(ctx, t)
+}
+
+// checkUpgradeScriptsHaveRun refuses the first image of a newer release, until CSM's scripts have
+// prepared the cluster. They record that since CSM 1.5. Since 1.6, the services come before the
+// nodes. The scripts run on ncn-m001, and their records are lost with its system.
+func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) error {
+	m := machineOf(t)
+	next, err := p.releaseOfNewImage(ctx, t)
+	if err != nil || next < 5 || !t.Outline.Serves && m.Name == m001 {
+		return err
+	}
+	if newest, err := p.newestRunningRelease(ctx, m, next); err != nil || newest == 0 || newest >= next {
+		return err
+	}
+	scripts := "prerequisites.sh"
+	if next >= 6 {
+		scripts += " and csm-upgrade.sh"
+	}
+	prepared, err := m.findMaster(ctx, func(features []string) bool {
+		has := func(mark string) bool {
+			prefix := fmt.Sprintf("%s-1.%d.", mark, next)
+			return slices.ContainsFunc(features, func(s string) bool { return strings.HasPrefix(s, prefix) })
+		}
+		return has("prepared") && (next < 6 || has("services"))
+	})
+	if prepared != nil || err != nil {
+		return err
+	}
+	return lifecycle.Precondition.Errorf("the image is of CSM 1.%d, and the cluster is not prepared for that release; "+
+		"run %s of docs-csm first", next, scripts)
+}
+
+// newestRunningRelease returns the newest release that any node runs. The search stops at the
+// release enough.
+func (p *plugin) newestRunningRelease(ctx context.Context, m machine, enough int) (newest int, err error) {
+	nodes, err := m.site.Inventory.Nodes(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, node := range nodes {
+		image, _ := m.peer(node).runningImage(ctx) // a node that does not answer tells nothing
+		release, err := p.releaseOf(ctx, image)
+		if newest = max(newest, release); err != nil || newest >= enough {
+			return newest, err
+		}
+	}
+	return newest, ctx.Err()
+}
+
+// checkNoLegacyEtcdClusters refuses an image whose Kubernetes cannot run the old operator of etcd.
+func (p *plugin) checkNoLegacyEtcdClusters(ctx context.Context, t ncn.Task) error {
+	if next, err := p.releaseOfNewImage(ctx, t); err != nil || next < 5 {
+		return err
+	}
+	clusters, err := listOptionalKubeObjects(ctx, t, kube.ObjectQuery{
+		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters",
+	})
+	if len(clusters) > 0 {
+		return lifecycle.Precondition.Errorf("%d EtcdCluster objects, such as %s, would stop working with this image; "+
+			"convert them to the chart of Bitnami first", len(clusters), clusters[0].Name)
+	}
+	return err
+}

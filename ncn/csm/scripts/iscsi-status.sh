@@ -1,0 +1,46 @@
+# Asks iSCSI clients from a master whether they have yet to log in to a worker again, and whether they would refuse a
+# logout: see iscsi-change.sh. Arguments: the worker, the clients with commas. Changes nothing.
+set -eu
+IFS= read -r worker
+IFS= read -r clients
+
+# The program of each client. It must have no percent sign, which pdsh replaces.
+program='
+set -eu
+target=iqn.2023-06.csm.iscsi:$worker
+
+has_disks() {
+  for block in "$1"/device/target*/*/block; do
+    [ ! -d "$block" ] || return 0
+  done
+  return 1
+}
+
+# Succeeds if a logout takes no disk away, or if the client goes on reading from another worker.
+may_log_out() {
+  own=no other=no
+  for dir in /sys/class/iscsi_session/session*; do
+    has_disks "$dir" || continue
+    case $(cat "$dir/targetname") in
+    "$target") own=yes ;;
+    iqn.2023-06.csm.iscsi:*) [ "$(cat "$dir/state")" != LOGGED_IN ] || other=yes ;;
+    esac
+  done
+  [ "$own" = yes ] || return 0
+  if [ "$other" = no ]; then
+    echo "has no path to another worker"
+    return 1
+  fi
+  for unit in iscsid.service multipathd.service; do
+    if ! systemctl is-active --quiet "$unit"; then
+      echo "$unit is not active"
+      return 1
+    fi
+  done
+}
+
+may_log_out || echo logout=refused
+if [ -f "/run/ncn-iscsi-$worker" ]; then echo state=pending; else echo state=done; fi
+'
+PDSH_SSH_ARGS_APPEND='-o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR' \
+  pdsh -R ssh -f 256 -t 10 -u 30 -w "$clients" "exec 2>&1; worker=$worker; $program" 2>&1 </dev/null

@@ -1,0 +1,92 @@
+// Package database waits until the databases that run in pods can do without a node: the clusters
+// of Zalando's Postgres operator, and those of etcd. It also moves Postgres leaders away.
+package database
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Option changes how a check works.
+type Option func(*options)
+
+type options struct {
+	timeout, poll time.Duration // 0 means the default
+	without       string
+}
+
+// WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or
+// less are ignored.
+func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = max(d, 0) } }
+
+// WithPollInterval sets the polling interval. Default: 5 seconds. Values of 0 or less are ignored.
+func WithPollInterval(d time.Duration) Option { return func(o *options) { o.poll = max(d, 0) } }
+
+func newOptions(opts []Option) options {
+	var o options
+	for _, opt := range opts {
+		opt(&o)
+	}
+	return o
+}
+
+// Defaults of [WithTimeout] and [WithPollInterval].
+const (
+	checkTimeout = 15 * time.Minute
+	checkPoll    = 5 * time.Second
+)
+
+// conditionFunc reports whether a condition holds now, and why not.
+type conditionFunc func(context.Context) (ok bool, why string, err error)
+
+// waitUntil waits for a condition. On a timeout, it adds hint, which is advice for the operator, to
+// the error.
+func waitUntil(ctx context.Context, o options, what, hint string, cond conditionFunc) error {
+	err := lifecycle.Wait(ctx, what, cmp.Or(o.poll, checkPoll), cmp.Or(o.timeout, checkTimeout), cond)
+	if errors.Is(err, lifecycle.Timeout) {
+		return fmt.Errorf("%w; %s", err, hint)
+	}
+	return err
+}
+
+// joinReasons joins the first five reasons to one line, and counts the others.
+func joinReasons(reasons []string) string {
+	const shown = 5
+	if n := len(reasons) - shown; n > 0 {
+		reasons = append(reasons[:shown:shown], fmt.Sprintf("and %d more", n))
+	}
+	return strings.Join(reasons, "; ")
+}
+
+// isPodServing reports whether a pod runs, is ready, and is not being deleted. why names the pod.
+func isPodServing(p kube.Pod) (ok bool, why string) {
+	name := p.Ref().String()
+	if p.Node != "" {
+		name += " on " + p.Node
+	}
+	switch {
+	case !p.Deleting.IsZero():
+		return false, name + " is being deleted"
+	case p.Phase != kube.Running:
+		return false, fmt.Sprintf("%s is %s", name, p.Phase)
+	}
+	if ok, why := p.Ready(); !ok {
+		return false, name + " is not ready: " + strings.TrimSpace(why)
+	}
+	return true, ""
+}
+
+func checkKubeAPINotNil(op string, missing bool) error {
+	if missing {
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			"the Kubernetes API is nil; give one, such as kubeclient.New(…)")
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package database
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const (
+	defaultContainer  = "kubectl.kubernetes.io/default-container"
+	etcdClusterLabel  = "etcd_cluster"
+	statefulPodLabel  = "statefulset.kubernetes.io/pod-name" // set on each pod of a StatefulSet
+	etcdDefaultSize   = 3                                    // size of an EtcdCluster without spec.size
+	servicesNamespace = "services"
+)
+
+// WaitForEtcdPods waits until the etcd clusters that run in pods are complete: see [CheckEtcdPods].
+// The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil api), Timeout (names the
+// incomplete clusters and the pods that are not ready), and the errors of api.
+func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
+	const op = "database.WaitForEtcdPods"
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+		return err
+	}
+	return lifecycle.WrapOp(waitForEtcdPods(ctx, api, newOptions(opts)), op)
+}
+
+func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
+	return waitUntil(ctx, o, "the etcd clusters in pods",
+		"see kubectl get pods -A -l app=etcd -o wide, and repair these first",
+		func(ctx context.Context) (bool, string, error) { return checkEtcdPods(ctx, api, o) })
+}
+
+// CheckEtcdPods reports whether the etcd clusters that run in pods are complete, and why not:
+//   - every pod with the label app=etcd, or whose default container is "etcd", runs, is ready and
+//     is not being deleted; finished pods are ignored. Outside the namespace services, the default
+//     container counts only for pods of StatefulSets;
+//   - every EtcdCluster (etcd.database.coreos.com/v1beta2) in the namespace services
+//     has as many such pods, labelled etcd_cluster=<its name>, as its spec.size (default: 3).
+//
+// A Kubernetes cluster without such pods and EtcdClusters passes. Option: [IgnoreFaultsOf].
+// Errors: Invalid (nil api), and the errors of api.
+func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
+	const op = "database.CheckEtcdPods"
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+		return false, "", err
+	}
+	ok, why, err = checkEtcdPods(ctx, api, newOptions(opts))
+	return ok, why, lifecycle.WrapOp(err, op)
+}
+
+func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
+	clusters, err := listOptionalObjects(ctx, api, kube.ObjectQuery{
+		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters", Namespace: servicesNamespace,
+	})
+	if err != nil {
+		return false, "", err
+	}
+	pods, err := listPossibleEtcdPods(ctx, api)
+	if err != nil {
+		return false, "", err
+	}
+	exempt, err := readExemptNode(ctx, api, o.without)
+	if err != nil {
+		return false, "", err
+	}
+	members := groupEtcdPods(pods)
+	var bad []string
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		_, faults := countHealthyEtcdPods(members[name], exempt)
+		bad = append(bad, faults...)
+	}
+	for _, c := range clusters {
+		size, err := desiredEtcdClusterSize(c)
+		if err != nil {
+			return false, "", err
+		}
+		if n, _ := countHealthyEtcdPods(members[c.Name], exempt); n < size {
+			bad = append(bad, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
+		}
+	}
+	return len(bad) == 0, joinReasons(bad), nil
+}
+
+// listPossibleEtcdPods lists each pod that may be a member once. A query cannot select by
+// annotation, but CSM's annotated members belong to StatefulSets (csm-testing,
+// etcd_health_check.sh).
+func listPossibleEtcdPods(ctx context.Context, api kube.API) ([]kube.Pod, error) {
+	var pods []kube.Pod
+	isListed := map[[2]string]bool{}
+	for _, q := range []kube.PodQuery{{Namespace: servicesNamespace}, {Labels: "app=etcd"}, {Labels: statefulPodLabel}} {
+		list, err := api.Pods(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range list.Pods {
+			isCovered := q.Namespace == "" && p.Namespace == servicesNamespace // by the first list
+			if key := [2]string{p.Namespace, p.Name}; !isCovered && !isListed[key] {
+				isListed[key] = true
+				pods = append(pods, p)
+			}
+		}
+	}
+	return pods, nil
+}
+
+// groupEtcdPods returns the etcd pods by the name of their EtcdCluster, or else by controller.
+func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
+	groups := map[string][]kube.Pod{}
+	for _, p := range pods {
+		labelled := p.Namespace == servicesNamespace && p.Labels[etcdClusterLabel] != ""
+		if p.IsFinished() || !labelled && p.Labels["app"] != "etcd" && p.Annotations[defaultContainer] != "etcd" {
+			continue
+		}
+		key := p.Namespace + "/"
+		if labelled {
+			key = p.Labels[etcdClusterLabel]
+		} else if owner := p.ControlledBy(); owner != nil {
+			key += owner.Name
+		}
+		groups[key] = append(groups[key], p)
+	}
+	return groups
+}
+
+// countHealthyEtcdPods counts the members of one cluster that run or are exempt, and describes the
+// others.
+func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
+	mayLackOne := exempt.out && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.matchesNode(p.Node) })
+	if mayLackOne {
+		count++
+	}
+	for _, p := range pods {
+		switch ok, why := isPodServing(p); {
+		case ok || exempt.matchesNode(p.Node):
+			count++
+		case p.Node == "" && mayLackOne:
+			mayLackOne = false
+		default:
+			faults = append(faults, why)
+		}
+	}
+	return count, faults
+}
+
+func desiredEtcdClusterSize(o kube.Object) (int, error) {
+	var c struct {
+		Spec struct {
+			Size *int `json:"size"`
+		} `json:"spec"`
+	}
+	if err := json.Unmarshal(o.JSON, &c); err != nil {
+		return 0, fmt.Errorf("EtcdCluster %s/%s cannot be read: %w", o.Namespace, o.Name, err)
+	}
+	if c.Spec.Size == nil {
+		return etcdDefaultSize, nil
+	}
+	return *c.Spec.Size, nil
+}
+
+// listOptionalObjects lists the objects of a resource, or none if the cluster does not have the
+// resource.
+func listOptionalObjects(ctx context.Context, api kube.Objects, q kube.ObjectQuery) ([]kube.Object, error) {
+	list, err := api.Objects(ctx, q)
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil, nil
+	}
+	return list, err
+}

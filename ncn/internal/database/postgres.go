@@ -1,0 +1,398 @@
+package database
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// maxLag is the maximum replication lag, in bytes of write-ahead log: one segment
+// (wal_segment_size). The bound cannot be 0 on a busy cluster, because the leader publishes its
+// position only every 10 s.
+const maxLag = 16 << 20
+
+// Labels and annotations of Patroni and of spilo's operator.
+const (
+	spiloSelector  = "application=spilo"
+	spiloCluster   = "cluster-name" // label: the cluster that a pod belongs to
+	patroniStatus  = "status"       // annotation of a member's pod
+	patroniLeader  = "leader"       // annotations of the leader record
+	patroniRenewed = "renewTime"
+	patroniTTL     = "ttl"
+	patroniOptime  = "optime"
+	patroniMaxTTL  = 24 * 60 * 60 // seconds; a larger value is malformed
+)
+
+// WaitForPostgres waits until every Postgres cluster is healthy: see [CheckPostgres]. The deadline
+// is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api),
+// Timeout (names the unhealthy clusters and the reasons), and the errors of api.
+func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
+	const op = "database.WaitForPostgres"
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+		return err
+	}
+	return lifecycle.WrapOp(waitForPostgres(ctx, api, newOptions(opts)), op)
+}
+
+func waitForPostgres(ctx context.Context, api kube.API, o options) error {
+	return waitUntil(ctx, o, "the Postgres clusters",
+		"see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
+		func(ctx context.Context) (bool, string, error) { return checkPostgresHealthy(ctx, api, o) })
+}
+
+// CheckPostgres reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy,
+// and why not. The check uses the state that the members publish through Patroni, because a running
+// pod may have an unhealthy database:
+//   - the operator's status (status.PostgresClusterStatus) is Running or Updating;
+//   - the leader record names a leader that is one of the members, and was renewed less than twice
+//     its ttl ago (twice, because the leader's clock may differ from this machine's). The record is
+//     in the annotations of the Endpoints <name>, or of the config map <name>-leader or <name>;
+//   - exactly one member has a leader's role (master, primary or standby_leader): the recorded
+//     leader;
+//   - at least spec.numberOfInstances members are running or streaming. A member's published state
+//     is ignored unless its pod runs, is ready and is not being deleted, because the annotation
+//     outlives the member;
+//   - all of them are on the leader's timeline, and at most 16 MiB of write-ahead log behind it.
+//
+// A cluster of 0 instances is switched off, and is ignored. A site without Postgres clusters
+// passes. Errors: Invalid (nil api), and the errors of api. Option: [IgnoreFaultsOf].
+func CheckPostgres(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
+	const op = "database.CheckPostgres"
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+		return false, "", err
+	}
+	ok, why, err = checkPostgresHealthy(ctx, api, newOptions(opts))
+	return ok, why, lifecycle.WrapOp(err, op)
+}
+
+func checkPostgresHealthy(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
+	clusters, err := listPostgresClusters(ctx, api)
+	if err != nil || len(clusters) == 0 {
+		return err == nil, "", err
+	}
+	exempt, err := readExemptNode(ctx, api, o.without)
+	if err != nil {
+		return false, "", err
+	}
+	var bad []string
+	for _, c := range clusters {
+		if why := c.whyUnhealthy(time.Now()); why != "" && !c.isHealthyIgnoringNode(exempt, time.Now()) {
+			bad = append(bad, c.String()+": "+why)
+		}
+	}
+	return len(bad) == 0, joinReasons(bad), nil
+}
+
+func listPostgresClusters(ctx context.Context, api kube.API) ([]pgCluster, error) {
+	objects, err := listOptionalObjects(ctx, api,
+		kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
+	if err != nil || len(objects) == 0 {
+		return nil, err
+	}
+	pods, err := api.Pods(ctx, kube.PodQuery{Labels: spiloSelector})
+	if err != nil {
+		return nil, err
+	}
+	clusters := make([]pgCluster, len(objects))
+	for i, o := range objects {
+		if clusters[i], err = readPostgresCluster(ctx, api, o, pods.Pods); err != nil {
+			return nil, err
+		}
+	}
+	return clusters, nil
+}
+
+// pgCluster is the published state of one cluster.
+type pgCluster struct {
+	namespace, name string
+
+	status    string
+	instances int
+	record    map[string]string // the leader record; nil if there is none
+	resource  string            // of the leader record: endpoints or configmaps
+	labels    map[string]string // of the leader record
+	members   []pgMember
+}
+
+func (c pgCluster) String() string { return c.namespace + "/" + c.name }
+
+// pgMember is one member: its pod, and the last state that it published.
+type pgMember struct {
+	name  string
+	node  string
+	alive bool   // the pod serves, so its published state is current
+	why   string // why the member is not alive, or its state cannot be read; names the member
+	pgStatus
+}
+
+// pgStatus holds the relevant fields of a member's status annotation (Patroni, "member" key).
+type pgStatus struct {
+	State    string `json:"state"`
+	Role     string `json:"role"`
+	Location *int64 `json:"xlog_location"` // bytes; nil while it is not known
+	Timeline int64  `json:"timeline"`      // 0 while it is not known
+}
+
+func readPostgresCluster(ctx context.Context, api kube.Objects, o kube.Object, pods []kube.Pod) (pgCluster, error) {
+	var body struct {
+		Spec struct {
+			Instances *int `json:"numberOfInstances"`
+		} `json:"spec"`
+		Status struct {
+			Cluster string `json:"PostgresClusterStatus"`
+		} `json:"status"`
+	}
+	if err := json.Unmarshal(o.JSON, &body); err != nil {
+		return pgCluster{}, fmt.Errorf("postgresql %s/%s cannot be read: %w", o.Namespace, o.Name, err)
+	}
+	c := pgCluster{status: body.Status.Cluster, instances: 1} // the schema requires a number; assume the minimum
+	if body.Spec.Instances != nil {
+		c.instances = *body.Spec.Instances
+	}
+	for _, p := range pods {
+		if p.Namespace == o.Namespace && p.Labels[spiloCluster] == o.Name && !p.IsFinished() {
+			c.members = append(c.members, pgMemberFromPod(p))
+		}
+	}
+	record, resource, err := readPatroniLeaderRecord(ctx, api, o.Meta)
+	c.namespace, c.name = o.Namespace, o.Name
+	c.record, c.labels, c.resource = record.Annotations, record.Labels, resource
+	return c, err
+}
+
+func pgMemberFromPod(p kube.Pod) pgMember {
+	m := pgMember{name: p.Name, node: p.Node}
+	m.alive, m.why = isPodServing(p)
+	status, err := parsePatroniStatus(p.Annotations[patroniStatus])
+	if err != nil {
+		m.alive, m.why = false, p.Name+": "+err.Error()
+	}
+	m.pgStatus = status
+	return m
+}
+
+func parsePatroniStatus(text string) (pgStatus, error) {
+	if text == "" {
+		return pgStatus{}, errors.New("its status annotation is missing")
+	}
+	var s pgStatus
+	if err := json.Unmarshal([]byte(text), &s); err != nil {
+		return pgStatus{}, errors.New("its status annotation cannot be read: it is not Patroni's JSON")
+	}
+	if s.Location != nil && *s.Location < 0 || s.Timeline < 0 {
+		return pgStatus{}, errors.New("its status annotation cannot be read: a position is negative")
+	}
+	return s, nil
+}
+
+// readPatroniLeaderRecord returns the object in which Patroni records the leader, and its resource,
+// if any.
+func readPatroniLeaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta, string, error) {
+	for _, q := range []kube.ObjectQuery{
+		{Resource: "endpoints", Name: m.Name},
+		{Resource: "configmaps", Name: m.Name + "-leader"},
+		{Resource: "configmaps", Name: m.Name},
+	} {
+		q.Version, q.Namespace = "v1", m.Namespace
+		list, err := listOptionalObjects(ctx, api, q)
+		if err != nil {
+			return kube.Meta{}, "", err
+		}
+		for _, o := range list {
+			_, leader := o.Annotations[patroniLeader]
+			_, renewed := o.Annotations[patroniRenewed]
+			if leader || renewed { // a cluster without a leader has only renewTime
+				return o.Meta, q.Resource, nil
+			}
+		}
+	}
+	return kube.Meta{}, "", nil
+}
+
+// whyUnhealthy returns why the cluster is unhealthy, or "".
+func (c pgCluster) whyUnhealthy(now time.Time) string {
+	if c.instances == 0 {
+		return ""
+	}
+	if c.status != "Running" && c.status != "Updating" {
+		return fmt.Sprintf("the operator says %q, want Running", c.status)
+	}
+	if why := whyLeaderRecordStale(c.record, now); why != "" {
+		return why
+	}
+	leader, why := c.findLeader()
+	if why != "" {
+		return why
+	}
+	if why := c.describeMissingMembers(); why != "" {
+		return why
+	}
+	return c.describeLaggingReplicas(leader)
+}
+
+// isHealthyIgnoringNode reports whether the exempt node explains all faults of the cluster.
+func (c pgCluster) isHealthyIgnoringNode(exempt exemptNode, now time.Time) bool {
+	rest, leader := c, c.recordedLeader()
+	rest.members = slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
+		return exempt.matchesNode(m.node) && (m.name != leader.name || !m.isRunning())
+	})
+	rest.instances -= len(c.members) - len(rest.members)
+	scheduled := c.countMembers(func(m pgMember) bool { return m.node != "" })
+	if exempt.out && scheduled < c.instances &&
+		c.countMembers(func(m pgMember) bool { return exempt.matchesNode(m.node) }) == 0 {
+		rest.instances--
+	}
+	switch {
+	case rest.instances == c.instances:
+		return false
+	case rest.instances <= 0:
+		return true
+	case exempt.matchesNode(leader.node) && !leader.isRunning():
+		// A leader outlives its kubelet. The replicas can take over if they have its data.
+		return rest.describeMissingMembers() == "" && rest.describeLaggingReplicas(leader) == ""
+	case c.status == "SyncFailed" && c.describeMissingMembers() != "": // the operator cannot reach the member
+		rest.status = "Running"
+	}
+	return rest.whyUnhealthy(now) == ""
+}
+
+// recordedLeader returns the member that the leader record names, or the zero pgMember.
+func (c pgCluster) recordedLeader() pgMember {
+	for _, m := range c.members {
+		if m.name == c.record[patroniLeader] {
+			return m
+		}
+	}
+	return pgMember{}
+}
+
+func (c pgCluster) countMembers(match func(pgMember) bool) (n int) {
+	for _, m := range c.members {
+		if match(m) {
+			n++
+		}
+	}
+	return n
+}
+
+// whyLeaderRecordStale returns why a leader record is missing, malformed or outdated, or "".
+func whyLeaderRecordStale(record map[string]string, now time.Time) string {
+	if record[patroniLeader] == "" {
+		return "it has no leader"
+	}
+	ttl, err := strconv.Atoi(record[patroniTTL])
+	if err != nil || ttl <= 0 || ttl > patroniMaxTTL {
+		return fmt.Sprintf("its leader record has the ttl %.40q, want seconds", record[patroniTTL])
+	}
+	renewed, err := time.Parse(time.RFC3339, record[patroniRenewed])
+	if err != nil {
+		return fmt.Sprintf("its leader record was renewed at %.40q, want a time", record[patroniRenewed])
+	}
+	allowed := 2 * time.Duration(ttl) * time.Second
+	switch age := now.Sub(renewed); {
+	case age > allowed:
+		return fmt.Sprintf("leader %s has not renewed its record since %s (ttl %d s)", record[patroniLeader],
+			record[patroniRenewed], ttl)
+	case age < -allowed:
+		return fmt.Sprintf("leader %s renewed its record at %s, which is in the future; synchronize the clocks",
+			record[patroniLeader], record[patroniRenewed])
+	}
+	return ""
+}
+
+// findLeader returns the member that leads, or why that is not clear.
+func (c pgCluster) findLeader() (pgMember, string) {
+	named := c.record[patroniLeader]
+	var leading []string
+	for _, m := range c.members {
+		if m.alive && slices.Contains([]string{"master", "primary", "standby_leader"}, m.Role) {
+			leading = append(leading, m.name)
+		}
+	}
+	at := slices.IndexFunc(c.members, func(m pgMember) bool { return m.name == named })
+	switch {
+	case at < 0:
+		return pgMember{}, "leader " + named + " is not one of its members"
+	case len(leading) > 1:
+		return pgMember{}, "it has more than one leader: " + strings.Join(leading, ", ")
+	case !c.members[at].alive:
+		return pgMember{}, "the state of its leader is unknown: " + c.members[at].why
+	case len(leading) == 0:
+		return pgMember{}, fmt.Sprintf("leader %s says that its role is %.40q", named, c.members[at].Role)
+	case leading[0] != named:
+		return pgMember{}, "leader " + named + " is named, but " + leading[0] + " leads"
+	}
+	return c.members[at], ""
+}
+
+// describeMissingMembers describes the members that are missing, or returns "".
+func (c pgCluster) describeMissingMembers() string {
+	running := 0
+	var not []string
+	for _, m := range c.members {
+		switch {
+		case !m.alive:
+			not = append(not, m.why)
+		case !m.isRunning():
+			not = append(not, fmt.Sprintf("%s is %.40q", m.name, m.State))
+		default:
+			running++
+		}
+	}
+	if running >= c.instances {
+		return ""
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%d of %d members are running; %s", running, c.instances, joinReasons(not)),
+		"; ")
+}
+
+func (m pgMember) isRunning() bool {
+	return m.alive && (m.State == "running" || m.State == "streaming")
+}
+
+// describeLaggingReplicas describes the running replicas that do not follow the leader, or returns
+// "".
+func (c pgCluster) describeLaggingReplicas(leader pgMember) string {
+	at, why := c.leaderWALPosition(leader)
+	if why != "" {
+		return why
+	}
+	var bad []string
+	for _, m := range c.members {
+		switch {
+		case m.name == leader.name || !m.isRunning():
+		case m.Timeline == 0 || m.Timeline != leader.Timeline:
+			bad = append(bad, fmt.Sprintf("%s is on timeline %d, and the leader on %d", m.name, m.Timeline,
+				leader.Timeline))
+		case m.Location == nil:
+			bad = append(bad, m.name+" does not report its WAL position")
+		case at-*m.Location > maxLag:
+			bad = append(bad, fmt.Sprintf("%s is %d bytes behind the leader, the limit is %d", m.name,
+				at-*m.Location, maxLag))
+		}
+	}
+	return joinReasons(bad)
+}
+
+// leaderWALPosition returns the leader's position in the write-ahead log, in bytes.
+func (c pgCluster) leaderWALPosition(leader pgMember) (int64, string) {
+	if text, ok := c.record[patroniOptime]; ok {
+		at, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || at < 0 {
+			return 0, fmt.Sprintf("its leader record has the position %.40q, want bytes", text)
+		}
+		return at, ""
+	}
+	if leader.Location == nil {
+		return 0, "leader " + leader.name + " does not report its WAL position"
+	}
+	return *leader.Location, ""
+}

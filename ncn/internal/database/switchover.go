@@ -1,0 +1,178 @@
+package database
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// PostgresLeadersOn returns the Postgres clusters, as namespace/name, whose leader
+// [MovePostgresLeaders] would move away from the node. Errors: Invalid (nil api, invalid name), and
+// the errors of api.
+func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string, error) {
+	const op = "database.PostgresLeadersOn"
+	if err := cmp.Or(checkKubeAPINotNil(op, api == nil), lifecycle.CheckName(node)); err != nil {
+		return nil, err
+	}
+	clusters, nodes, err := listPostgresAndNodes(ctx, api)
+	var names []string
+	for _, c := range clusters {
+		if c.needsSwitchover(nodes[node]) {
+			names = append(names, c.String())
+		}
+	}
+	return names, lifecycle.Wrap(err, op, node)
+}
+
+// MovePostgresLeaders switches every Patroni leader on the node over to a healthy replica on
+// another node that is ready and not being drained, and waits until the replica leads. Nothing is
+// done for a node that is not ready, or for a cluster with all its instances on the node.
+//
+// HPE's upgrade/scripts/k8s/failover-leader.sh runs patronictl in the pod. MovePostgresLeaders
+// writes Patroni's failover key instead, as patronictl does when it cannot reach the leader. This
+// needs no program on a node and no route through a service mesh. The leader checks the candidate
+// before it steps down; after a refusal, the next replica is tried. The key is the Endpoints or
+// ConfigMap <cluster>-failover, so the caller needs the rights to get, create and delete these in
+// the cluster's namespace. A pending request of somebody else is kept, and waited for.
+//
+// The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil API, invalid name), Timeout
+// (names the clusters and the reasons), and the errors of the API.
+func MovePostgresLeaders(ctx context.Context, api kube.API, node string, opts ...Option) error {
+	const op = "database.MovePostgresLeaders"
+	if err := cmp.Or(checkKubeAPINotNil(op, api == nil), lifecycle.CheckName(node)); err != nil {
+		return err
+	}
+	s := switchover{api: api, node: node, requests: map[string]int{}}
+	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move",
+		"run patronictl switchover in a pod of the cluster", s.requestAndCheckSwitchovers)
+	return lifecycle.Wrap(err, op, node)
+}
+
+// switchover is one call of MovePostgresLeaders.
+type switchover struct {
+	api      kube.API
+	node     string
+	requests map[string]int // number of requests sent, for each cluster that was led from the node
+}
+
+// requestAndCheckSwitchovers requests the missing switchovers, and reports whether all are
+// complete.
+func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, string, error) {
+	clusters, nodes, err := listPostgresAndNodes(ctx, s.api)
+	if err != nil {
+		return false, "", err
+	}
+	var pending []string
+	for _, c := range clusters {
+		var why string
+		if c.needsSwitchover(nodes[s.node]) {
+			if why, err = s.requestSwitchover(ctx, c, nodes); err != nil {
+				return false, "", err
+			}
+		} else if _, begun := s.requests[c.String()]; begun {
+			_, why = c.findLeader()
+			why = cmp.Or(whyLeaderRecordStale(c.record, time.Now()), why)
+		}
+		if why != "" {
+			pending = append(pending, c.String()+": "+why)
+		}
+	}
+	return len(pending) == 0, joinReasons(pending), nil
+}
+
+// requestSwitchover asks for a switchover unless one is pending, and returns the reason to wait.
+func (s switchover) requestSwitchover(ctx context.Context, c pgCluster, nodes map[string]kube.Node) (string, error) {
+	sent := s.requests[c.String()]
+	s.requests[c.String()] = sent
+	candidates := c.switchoverCandidates(nodes)
+	if len(candidates) == 0 {
+		return "no healthy replica runs on another node that is ready and not being drained", nil
+	}
+	written, err := c.writeFailoverKey(ctx, s.api, candidates[sent%len(candidates)].name)
+	if written {
+		s.requests[c.String()]++
+	}
+	if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Unknown) {
+		err = nil // the next poll shows the result
+	}
+	return "leader " + c.record[patroniLeader] + " has not handed over", err
+}
+
+// writeFailoverKey writes a request, unless the key has one (Patroni, dcs/kubernetes.py,
+// manual_failover). The request names the leader, so that a later leader discards it.
+func (c pgCluster) writeFailoverKey(ctx context.Context, api kube.API, candidate string) (written bool, err error) {
+	q := kube.ObjectQuery{Version: "v1", Resource: c.resource, Namespace: c.namespace, Name: c.name + "-failover"}
+	existing, err := listOptionalObjects(ctx, api, q)
+	if err != nil {
+		return false, err
+	}
+	for _, key := range existing { // Patroni leaves an empty key behind
+		if key.Annotations[patroniLeader] != "" || key.Annotations["member"] != "" {
+			return false, nil
+		}
+		if err := api.DeleteObject(ctx, q, key.UID); err != nil {
+			return false, err
+		}
+	}
+	kind := "Endpoints"
+	if c.resource == "configmaps" {
+		kind = "ConfigMap"
+	}
+	manifest, err := json.Marshal(map[string]any{"apiVersion": "v1", "kind": kind, "metadata": map[string]any{
+		"name":        q.Name,
+		"labels":      c.labels, // Patroni sees only objects with its labels
+		"annotations": map[string]string{patroniLeader: c.record[patroniLeader], "member": candidate},
+	}})
+	if err == nil {
+		err = api.CreateObject(ctx, q, manifest)
+	}
+	return err == nil, err
+}
+
+func (c pgCluster) needsSwitchover(n kube.Node) bool {
+	ready, _ := n.Ready()
+	return ready && c.recordedLeader().node == n.Name &&
+		c.countMembers(func(m pgMember) bool { return m.node == n.Name }) < c.instances
+}
+
+// switchoverCandidates returns the replicas that may take over from the leader.
+func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
+	leader := c.recordedLeader()
+	all := slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
+		alone := pgCluster{record: c.record, members: []pgMember{m}}
+		ready, _ := nodes[m.node].Ready()
+		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.isRunning() ||
+			alone.describeLaggingReplicas(leader) != ""
+	})
+	uncordoned := slices.DeleteFunc(slices.Clone(all), func(m pgMember) bool { return nodes[m.node].Unschedulable })
+	if len(uncordoned) > 0 {
+		return uncordoned
+	}
+	return all // an administrator's cordon may last for weeks
+}
+
+// listPostgresAndNodes returns the clusters, and the nodes of their members.
+func listPostgresAndNodes(ctx context.Context, api kube.API) ([]pgCluster, map[string]kube.Node, error) {
+	clusters, err := listPostgresClusters(ctx, api)
+	if err != nil || len(clusters) == 0 {
+		return nil, nil, err
+	}
+	nodes := map[string]kube.Node{}
+	for _, c := range clusters {
+		for _, m := range c.members {
+			if _, known := nodes[m.node]; known || m.node == "" {
+				continue
+			}
+			if nodes[m.node], err = api.Node(ctx, m.node); err != nil && !errors.Is(err, lifecycle.NotFound) {
+				return nil, nil, err
+			}
+		}
+	}
+	return clusters, nodes, nil
+}

@@ -1,0 +1,203 @@
+package ncn
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// Platform is what the nodes' distribution adds to the procedure. Package csm has that of HPE's
+// Cray System Management, and uses nothing but these fields and [Site.Installer]. The zero Platform
+// is plain Kubernetes. To erase nodes, set at least IdentityFile and the Disks of Layout. All
+// functions are called concurrently.
+type Platform struct {
+	// Actions and Checks are like those of the site, and come before them in each phase. They must
+	// apply [Always]. Unlike the site's, they are parts of the procedure itself:
+	//
+	//   - Every run that passes through the phase plans an action anew, and runs all its steps,
+	//     also in a continued job. So each step must be a read, or idempotent.
+	//   - They are never the reason to take a node out, and [Uncordon] does not ask for them.
+	//   - They must not restart the node.
+	//   - A step keeps its own ID. Default: the action's name.
+	//   - The phases BeforeJob and AfterJob are not allowed.
+	//
+	// An [Upgrade] also plans the phase [Upgraded] when it is submitted, and leaves a post-upgrade
+	// out if all actions say [NotNeeded] without a reason.
+	//
+	// [PostRebuild] of a master or worker runs only the actions whose Ops name OpPostRebuild.
+	Actions []Action
+	Checks  []Check
+	// Tests must pass before a node returns to service. Default: none.
+	Tests Tester
+
+	// Layout returns the files and disks of a node, without I/O. The role is empty for a node that
+	// the inventory no longer has. Default: root/.ssh of masters and workers, Ceph's files of
+	// storage nodes, and no disks.
+	Layout func(lifecycle.Node) Layout
+	// IdentityFile is the absolute path of a file that has the node's XName, and that each
+	// installation creates anew. Without it, XNames are not compared, and no node can be erased.
+	IdentityFile string
+
+	// Boot is set if nodes boot from the network at every boot. Default: they boot by their own
+	// boot order, except for an installation. A node's image is then unknown, so an [Upgrade]
+	// reinstalls every node, and [Rollback] is refused.
+	Boot BootService
+	// CheckFirstBoot refuses an installation whose first boot would harm the cluster, such as by
+	// creating a new one. It is called after the actions of [BeforeOutage]: before the erasing, and
+	// again before the boot.
+	CheckFirstBoot func(context.Context, Order) error
+	// EtcdPeers is set if etcd runs on the masters outside Kubernetes, with members named as the
+	// nodes. It returns the peer URL of each master by name. The rebuild of a master needs it.
+	EtcdPeers func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
+
+	// CheckSpec refuses, without I/O, a spec whose images, Configuration, StorageConfiguration,
+	// GlobalData or Docs the platform cannot apply. Default: all of these but images are refused.
+	CheckSpec func(Spec) error
+	// Note returns what a new installation of a master or worker must get back besides its files
+	// and labels. Each backup keeps the note, so it must contain no secrets. See [Outline.Note].
+	Note func(context.Context, Task) (json.RawMessage, error)
+	// Ping returns a temporary error while a service that the platform's steps need is down. A run
+	// that has erased its node then waits instead of failing: see [Timeouts.Outage].
+	Ping func(context.Context, lifecycle.Node) error
+}
+
+// Layout describes the files and disks of one node.
+type Layout struct {
+	// Paths are the files and directories of each backup, relative to /. A node in service has
+	// RequiredPaths, which are some of Paths.
+	Paths, RequiredPaths []string
+	// BackupOptions accept what the archives may contain, such as links out of Paths.
+	BackupOptions []backup.Option
+	// Disks tell the node's own installation from foreign data, for the wipe of the running node.
+	Disks DiskLayout
+	Ceph  CephLayout // of a storage node
+	// GoesLast puts the node behind all others in a job that rebuilds several roles.
+	GoesLast bool
+}
+
+// CephLayout is what a storage node has besides the daemons of cephadm.
+type CephLayout struct {
+	// Services are the systemd units that use Ceph's file systems, and so stop and start with Ceph.
+	Services []string
+	// Registry is the host from which a new system pulls Ceph's images before it rejoins. Default:
+	// cephadm pulls each image when it needs it.
+	Registry string
+}
+
+// DiskLayout lists what belongs to a node's own installation. Any other content of a disk refuses
+// the wipe. See [Wipe].
+type DiskLayout struct {
+	// SystemMounts are the mount points of the running system, whose disks only a boot can erase.
+	// Required.
+	SystemMounts []string
+	// Mounts are the other mount points, in the order in which the wipe unmounts them.
+	Mounts []string
+	// Services are the systemd units that use Mounts.
+	Services []string
+	// MediumMounts are the mount points of a USB stick that the wipe ejects, in the order of
+	// Mounts.
+	MediumMounts []string
+	// VolumeGroups are patterns for the names of LVM's groups, as in [path.Match].
+	VolumeGroups []string
+	Labels       []string // of file systems
+	Arrays       []string // names of MD arrays
+	Crypt        string   // label and open device of a LUKS container
+}
+
+// BootService is the service from which the nodes of a [Platform] boot at every boot.
+type BootService interface {
+	// SetParameters applies Image, GlobalData and Configuration of the order, verifies that, and
+	// arms nothing. SetParameters is idempotent.
+	SetParameters(context.Context, Order) error
+	// CheckBoot refuses a restart after which the node could not boot, and changes nothing.
+	CheckBoot(context.Context, NextBoot) error
+	// ReadCmdline returns the settings with which a node has booted, without I/O. The result is
+	// false for a boot from disk.
+	ReadCmdline(node lifecycle.Node, cmdline string) (BootSettings, bool)
+	// Traits tells how an image installs a storage node. With an error, it returns the most
+	// cautious traits that it knows to be possible.
+	Traits(context.Context, ImageRef) (ImageTraits, error)
+}
+
+// NextBoot is a restart that [BootService].CheckBoot judges.
+type NextBoot struct {
+	Node lifecycle.Node
+	Host Host
+	// Installs reports that the boot installs a system.
+	Installs bool
+	// IsDown reports that the node is wiped, or does not answer. Only a boot can recover the node,
+	// so refuse only a wrong image.
+	IsDown bool
+	// Planning is as in [Order].
+	Planning bool
+}
+
+// ImageTraits tell how an image installs a storage node that is not armed.
+type ImageTraits struct {
+	// NeedsBlankDisks means that the image installs itself if the system disks have no partition
+	// tables. Other images need the tables, and an order with KeepsData.
+	NeedsBlankDisks bool `json:"needsBlankDisks,omitempty"`
+	// RisksOSDs means that the image may partition any disk if it finds no system: see
+	// [OSDRiskError].
+	RisksOSDs bool `json:"risksOSDs,omitempty"`
+}
+
+// layoutOf returns the layout of the platform, or the default.
+func (s *Site) layoutOf(node lifecycle.Node) Layout {
+	if s.Platform.Layout != nil {
+		return s.Platform.Layout(node)
+	}
+	cephLinks := []backup.Option{backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")}
+	switch node.Role {
+	case lifecycle.Master, lifecycle.Worker:
+		return Layout{Paths: []string{"root/.ssh"}, BackupOptions: []backup.Option{backup.AllowEmpty()}}
+	case lifecycle.Storage:
+		paths := []string{"etc/ceph", "var/lib/ceph"}
+		return Layout{Paths: paths, RequiredPaths: paths, BackupOptions: cephLinks}
+	}
+	return Layout{BackupOptions: cephLinks}
+}
+
+func (s *Site) diskLayoutOf(node lifecycle.Node) disk.Layout {
+	return disk.Layout(s.layoutOf(node).Disks)
+}
+
+// readCmdline is the ReadCmdline of the site's machines.
+func (s *Site) readCmdline(node lifecycle.Node, cmdline string) machine.Booted {
+	if isNil(s.Platform.Boot) {
+		return machine.Booted{}
+	}
+	b, fromNetwork := s.Platform.Boot.ReadCmdline(node, cmdline)
+	return machine.Booted{
+		FromNetwork: fromNetwork, Image: machine.Image(b.Image), System: b.System, Installs: b.Armed || b.ResetsSystem,
+	}
+}
+
+// checkPlatformFitsSpec refuses, without I/O, what the site's platform would not apply.
+func (s *Site) checkPlatformFitsSpec(spec Spec) error {
+	hasPlatformField := spec.Configuration+spec.StorageConfiguration+spec.Docs != "" || len(spec.GlobalData) > 0
+	switch {
+	case spec.Op == OpUpgrade && isNil(s.Installer):
+		return lifecycle.Invalid.Errorf("upgrade reinstalls nodes, and the site has no installer; " +
+			"to upgrade nodes with a script, use maintain")
+	case s.ExternalEtcd && s.Platform.EtcdPeers != nil && spec.Op.takesNodeOutOfService():
+		return lifecycle.Invalid.Errorf("the masters of this platform run etcd; unset Site.ExternalEtcd")
+	case s.Platform.CheckSpec != nil:
+		return s.Platform.CheckSpec(spec)
+	case hasPlatformField:
+		return lifecycle.Invalid.Errorf(
+			"the site has no platform that applies a configuration, global data or docs; leave them out")
+	}
+	return nil
+}
+
+// allActions returns the actions of the platform, and then those of the site.
+func (s *Site) allActions() []Action { return slices.Concat(s.Platform.Actions, s.Actions) }
+
+// allChecks is like allActions.
+func (s *Site) allChecks() []Check { return slices.Concat(s.Platform.Checks, s.Checks) }
