@@ -61,8 +61,8 @@ func TestRebuildJobIsLinear(t *testing.T) {
 	assert.LessOrEqual(t, many.Commands, few.Commands*1.25, "SSH commands per host")
 	assert.LessOrEqual(t, many.Calls, few.Calls*1.25, "calls per host")
 	assert.LessOrEqual(t, many.Pods, few.Pods*1.25, "pods listed per host")
-	// The scheduler, Nexus and the validation list once each. The gate lists only if the worker
-	// that it asks first is out, which depends on the order of simultaneous runs.
+	// The scheduler lists once, and Nexus at most once. The gate lists only if the worker that it
+	// asks first is out, which depends on the order of simultaneous runs.
 	assert.Less(t, many.NodeLists, 4.0, "lists of all Nodes per host")
 }
 

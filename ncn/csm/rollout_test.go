@@ -159,7 +159,7 @@ func TestNothingIsErasedWithADeadJoinCommand(t *testing.T) {
 
 // The script of a first master that was never promoted renews only the token, because its --config
 // names no file (node-images, kubernetes-cloudinit.sh).
-func TestRRMissingKubeadmCertsIsCured(t *testing.T) {
+func TestMissingKubeadmCertsAreUploaded(t *testing.T) {
 	const config, secret = "/etc/cray/kubernetes/kubeadm.yaml", "/etc/cray/kubernetes/kubeadm-certs"
 	for name, harm := range map[string]func(first *fakes.Machine) error{
 		"no Secret":     func(m *fakes.Machine) error { return errors.Join(m.Remove(config), m.Remove(secret)) },
