@@ -7,8 +7,26 @@ import (
 	"path/filepath"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
+
+// Configure does no I/O. A service that is left out has no actions.
+func ExampleConfigure() {
+	services := csm.NewServices(csm.Config{Gateway: "https://api-gw-service-nmn.local"})
+	services.CFS = nil
+	site := &ncn.Site{} // with Exec, Power, Kube, Etcd, Backups and Journal
+	csm.Configure(site, services)
+
+	for _, action := range site.Platform.Actions {
+		if action.Phase == ncn.Off {
+			fmt.Println(action.Name)
+		}
+	}
+	// Output:
+	// join-command-again
+	// iscsi-logout
+}
 
 func ExampleNewInventory() {
 	var inv lifecycle.Inventory = newTestInventory("["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]", nil)
