@@ -45,7 +45,7 @@ type Platform struct {
 
 	// Boot is set if nodes boot from the network at every boot. Default: they boot by their own
 	// boot order, except for an installation. A node's image is then unknown, so an [Upgrade]
-	// reinstalls every node, and [Rollback] is refused.
+	// reinstalls every node.
 	Boot BootService
 	// CheckFirstBoot refuses an installation whose first boot would harm the cluster, such as by
 	// creating a new one. It is called after the actions of [BeforeOutage]: before the erasing, and
