@@ -5,13 +5,13 @@ SHELL = /bin/bash
 .SHELLFLAGS = -o pipefail -c
 GO ?= go
 
-# With TESTFLAGS=, itest, vm and cluster print only the tests that fail, so that the end of a log has the reason.
+# With TESTFLAGS=, itest, vm, cluster and reinstall print only the tests that fail, so that the end of a log has the reason.
 TESTFLAGS ?= -v
 
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
-.PHONY: demo page test race test-all release seeds mutants schedules sim itest vm vm-mutants cluster fmt lint tidy tidy-check bench fuzz
+.PHONY: demo page test race test-all release seeds mutants schedules sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -71,7 +71,7 @@ schedules:
 
 ## sim: mutants and schedules, every kill point, large fleets, upgrades of whole labs, and a boot storm, without the race detector
 sim: mutants schedules
-	$(GO) test -count=1 -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
+	$(GO) test -count=1 -timeout 30m -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
 	cd examples && $(GO) test -count=1 ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
 	cd examples && $(GO) test -count=1 -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
 	$(GO) test -count=1 ./job/rollout -run TestDecide -decide-runs=20000
@@ -101,8 +101,9 @@ vm-mutants:
 		cd internal/vmtest && $(GO) test -count=1 -timeout 60m -overlay "$$overlay" -tags mutant -run TestMutants -v ./...
 
 ## cluster: ncnctl reboots two guests of stock software under a real control plane; needs root on Debian 12 and micromamba (one scene: SCENE=TestCluster/script)
-cluster:
-	images=$$(bash internal/clustertest/images.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
+## reinstall: ncnctl reinstalls such a guest with Debian's FAI, and joins it with kubeadm; needs the same (one scene: SCENE=TestReinstall/rebuild)
+cluster reinstall:
+	images=$$(bash internal/clustertest/$@.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
 		$(GO) -C examples build -o "$$dir" ./ncnctl && \
 		$(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' \
 		-exec 'setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR='"$$dir" \
@@ -137,6 +138,7 @@ bench:
 	cd internal/itest && $(GO) test -count=1 -v -run TestControllers/takeovers -timeout 30m -controllers.expire . | grep -E 'takeovers with|FAIL|panic'
 	cd internal/itest && $(GO) test -count=1 -v -run TestSlurmRebootCost -timeout 60m -slurm.rounds=$(ROUNDS) . | grep -E 'slurm reboot|FAIL|panic'
 	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./fakes/sim -sim.seeds=1000 | grep rebuilds
+	$(GO) test -count=1 -v -run TestStorm ./ncn/netboot -storm.nodes=500 | grep -E 'netboot:|FAIL|panic'
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
 	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./job/rollout | grep makespan
 	$(GO) test -count=1 -v -run 'TestCost|TestTenThousand' ./crus | grep -E 'makespan|heap'

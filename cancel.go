@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -63,6 +64,13 @@ func Signals(ctx context.Context, j Journal, run string) (requests []Request, er
 		return err
 	})
 	return requests, err
+}
+
+// cancelRequests returns the cancellations of a run. Other requests belong to adapters, which may
+// send them at any time, so Record.OldRequests must not count them.
+func cancelRequests(ctx context.Context, j Journal, run string) ([]Request, error) {
+	requests, err := Signals(ctx, j, run)
+	return slices.DeleteFunc(slices.Clone(requests), func(r Request) bool { return r.Action != ActionCancel }), err
 }
 
 // readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps

@@ -50,6 +50,9 @@
 //	ncn/        operations on management nodes (wipe, reboot, rebuild): one procedure, with a site's actions and checks
 //	    internal/   the gates, and the steps by subject: disk, boot, ceph, controlplane, files, permit, …
 //	    sshrun/     runs commands on nodes
+//	    netboot/    an installer on bootsrv for FAI, Anaconda and others, which must ask before they write
+//	    cmdinstall/ an installer that runs a site's commands, for Foreman or Cobbler
+//	    kubeadm/    joins a reinstalled node to its cluster again
 //	    csm/        HPE's CSM as an installer and a platform: its actions, checks and tests; its inventory, locks and secrets
 //	maintenance/ maintenance sessions, in Fenix's words, translated to an ncn.Spec; downloads
 //	bootsrv/    http.Handler for nodes that boot: kickstart, ZTP, Ignition, installers, client packages
@@ -70,9 +73,10 @@
 //	internal/   plumbing; itest (real software), vmtest (a virtual node) and bench (peers) are modules of their own
 //
 // Dependencies: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power,
-// backup, kube, etcd} <- ncn <- maintenance; {bss, ncn} <- ncn/csm; lifecycle <- {bss, bootsrv};
-// fakes imports the first-level packages, and nothing imports fakes. Only packages at the second
-// level depend on a protocol or a vendor.
+// backup, kube, etcd} <- ncn <- maintenance; {bss, ncn} <- ncn/csm; {bootsrv, ncn} <- ncn/netboot;
+// ncn <- {ncn/kubeadm, ncn/cmdinstall}; lifecycle <- {bss, bootsrv}; fakes imports the first-level
+// packages, and nothing imports fakes. Only packages at the second level depend on a protocol or a
+// vendor.
 //
 // # Guarantees
 //

@@ -78,7 +78,8 @@ type Lease struct {
 	Epoch  int64 // starts at 1, and grows with each Acquire of the target
 }
 
-// Request is a message to the driver of a run; see [Journal.Signal].
+// Request is a message to the driver of a run; see [Journal.Signal]. The engine ignores all actions
+// except [ActionCancel], so an adapter can keep its own messages here, as package ncn/netboot does.
 type Request struct {
 	Action string    `json:"action"` // for example [ActionCancel]
 	Actor  string    `json:"actor"`
@@ -119,7 +120,8 @@ type Record struct {
 	State   State  `json:"state,omitempty"`
 	Kind    Kind   `json:"kind,omitempty"`    // the kind of the error, if any
 	Message string `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
-	// in retry and ending records: the number of earlier requests, which are ignored
+	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
+	// earlier requests), which are ignored
 	OldRequests int `json:"oldRequests,omitempty"`
 	// in a rollout's intents: the last Rev of the host's run so far
 	HostRev int64 `json:"hostRev,omitempty"`

@@ -77,7 +77,7 @@ func resumeOrRetryRun(ctx context.Context, op, id string, planner Planner, again
 		}
 		var asked []Request
 		if err == nil {
-			asked, err = Signals(ctx, c.Journal, id)
+			asked, err = cancelRequests(ctx, c.Journal, id)
 		}
 		next = Record{Type: RecordRetry, OldRequests: len(asked)}
 		records = append(records, next)

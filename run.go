@@ -238,14 +238,13 @@ func (d *driver) checkStopOrCancel(ctx context.Context) error {
 	if slices.ContainsFunc(d.plan.Steps, d.hasBegunCommitStep) {
 		return nil
 	}
-	asked, err := Signals(ctx, d.Journal, d.plan.ID)
+	asked, err := cancelRequests(ctx, d.Journal, d.plan.ID)
 	if err != nil {
 		return stopError{err}
 	}
-	for _, r := range asked[min(d.oldRequests, len(asked)):] {
-		if r.Action == ActionCancel {
-			return OpErrorf(Canceled, "lifecycle.Run", "canceled by %s: %s", r.Actor, r.Reason)
-		}
+	if len(asked) > d.oldRequests {
+		r := asked[d.oldRequests]
+		return OpErrorf(Canceled, "lifecycle.Run", "canceled by %s: %s", r.Actor, r.Reason)
 	}
 	return nil
 }
@@ -518,14 +517,12 @@ func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}
-	asked, err := Signals(ctx, d.Journal, d.plan.ID)
+	asked, err := cancelRequests(ctx, d.Journal, d.plan.ID)
 	if err != nil {
 		return err
 	}
 	// Only a further cancellation ends the waits of Finally steps.
-	d.oldRequests = min(d.oldRequests, len(asked))
-	isCancel := func(r Request) bool { return r.Action == ActionCancel }
-	d.oldRequests += slices.IndexFunc(asked[d.oldRequests:], isCancel) + 1
+	d.oldRequests = min(d.oldRequests+1, len(asked))
 	return d.appendRecord(ctx, Record{
 		Type: RecordEnding, Kind: KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
 	})

@@ -469,3 +469,38 @@ func TestJournalOutageInAStepLeavesTheRunOpen(t *testing.T) {
 	clear(s.fail)
 	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
 }
+
+// withRolloutCancel puts a cancellation behind the stored requests, as a rollout does.
+type withRolloutCancel struct {
+	lifecycle.Journal
+	canceled bool
+}
+
+func (j *withRolloutCancel) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	requests, err := j.Journal.Signals(ctx, run)
+	if j.canceled {
+		requests = append(requests, lifecycle.Request{Action: lifecycle.ActionCancel})
+	}
+	return requests, err
+}
+
+func TestRequestsOfAdaptersAreNoCancellations(t *testing.T) {
+	j := &withRolloutCancel{Journal: journal.NewMemory()}
+	var results []lifecycle.Kind
+	step := func(id string, cancels bool) lifecycle.Step {
+		return lifecycle.Step{ID: id, Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
+			require.NoError(t, j.Signal(ctx, "run", lifecycle.Request{Action: "netboot/" + id}))
+			j.canceled = j.canceled || cancels
+			err := lifecycle.SafePoint(ctx)
+			results = append(results, lifecycle.KindOf(err))
+			return err
+		}}
+	}
+	err := lifecycle.Run(t.Context(), &lifecycle.Plan{
+		ID: "run", Kind: "toy", Target: "n1",
+		Steps:   []lifecycle.Step{step("arm", false), step("admit", true)},
+		Finally: []lifecycle.Step{step("disarm", false)},
+	}, lifecycle.WithJournal(j))
+	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
+	require.Equal(t, []lifecycle.Kind{"", lifecycle.Canceled, ""}, results)
+}

@@ -148,6 +148,9 @@ func bootToken(r *request) string {
 
 // identifyNode returns the requesting node; see [nodeIdentifier.identifyNode].
 func (s *Server) identifyNode(ctx context.Context, r *request) (*Node, error) {
+	if r.node != nil {
+		return r.node, nil
+	}
 	if s.cfg.Nodes == nil {
 		return nil, lifecycle.NotFound.Errorf("this server has no list of nodes")
 	}

@@ -22,6 +22,7 @@ type Config struct {
 	Sources   map[string]Source
 	Converter Converter      // bootsrv/rpmtar; nil: rpms are not converted into tars
 	Gate      Gate           // decides which nodes may fetch now; nil: all
+	Director  Director       // answers /boot, and identifies the clients of all other endpoints
 	Password  PasswordCheck  // of /install/password
 	Proxies   []netip.Prefix // trusted proxies, whose X-Forwarded-For is used; default: none
 	Allow     []netip.Prefix // allowed clients; empty: all
@@ -149,6 +150,7 @@ const (
 	Repo        Endpoint = "install-repo"
 	Installer   Endpoint = "install-client"
 	Download    Endpoint = "download"
+	Boot        Endpoint = "boot"
 )
 
 // Check returns an Invalid error for a bad configuration. Check does no I/O.

@@ -24,9 +24,10 @@
 //	POST /install/password                                    JSON; only when configured
 //	GET  /install/client/installer                            ?cpu= ?os= ?pkg=
 //	GET  /install/client/download/[{type}/[{arch}/]]{name}    ?pkg= ?arch=
+//	GET, POST /boot/…                                         the answers of Config.Director
 //
-// Each GET endpoint also answers HEAD. All endpoints are served below /api/v1 too, and packages
-// also as /api/v1/download/…. Other paths are 404.
+// Each GET endpoint outside /boot also answers HEAD. All endpoints are served below /api/v1 too,
+// and packages also as /api/v1/download/…. Other paths are 404.
 //
 // The server sends an existing file unchanged. If there is no file <name>, but a template
 // <name>.tmpl, the server renders the template for the requesting node. Templates are those of
@@ -71,7 +72,8 @@
 //	kickstart.go ztp.go ignition.go       endpoints of the boot
 //	install.go installer.go               endpoints below /install: head node and repository; client installer
 //	download.go password.go               client packages; the password check
-//	content.go dir.go                     Content, and its implementation in a directory
+//	director.go                           /boot, for package ncn/netboot
+//	content.go dir.go fs.go               Content, and its implementations in a directory and in memory
 //	filecache.go render.go                cached files; rendered and compiled configs
 //	remote.go urlsource.go egress.go      cached remote configs; their source over HTTPS; allowed hosts
 //	node.go groups.go index.go refresh.go nodes; inherited attributes; lookups; periodic reloads

@@ -16,6 +16,7 @@ type request struct {
 	pkgType  string     // package type of a download, from the path or else the query; may be empty
 	pkgArch  string     // likewise
 	from     netip.Addr // the client
+	node     *Node      // the client, if Config.Director has identified it
 }
 
 // reply is an endpoint's answer with status 200. Exactly one of body and file is set; refusals are

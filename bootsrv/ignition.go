@@ -18,6 +18,12 @@ func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error)
 		return nil, notConfiguredError("Ignition configs")
 	}
 	node, nodeErr := s.cfg.Nodes.Find(ctx, ByUID, r.name)
+	if r.node != nil && nodeErr == nil {
+		if node.Name != r.node.Name {
+			return nil, lifecycle.Denied.Errorf("the UID belongs to another node: request that of %s", r.node.Name)
+		}
+		node = r.node
+	}
 	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err

@@ -14,9 +14,8 @@ func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
 	}
-	if strings.HasPrefix(r.name, ".") || strings.HasSuffix(r.name, render.Suffix) {
-		return nil, lifecycle.NotFound.Errorf("%q is not a kickstart file: request the name without a leading dot "+
-			"and without the suffix %s", r.name, render.Suffix)
+	if err := checkKickstartName(r.name); err != nil {
+		return nil, err
 	}
 	node, nodeErr := s.identifyNode(ctx, r)
 	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
@@ -29,4 +28,12 @@ func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error
 	}
 	p.note = note
 	return p, nil
+}
+
+func checkKickstartName(name string) error {
+	if strings.HasPrefix(name, ".") || strings.Contains(name, "/") || strings.HasSuffix(name, render.Suffix) {
+		return lifecycle.NotFound.Errorf("%q is not a kickstart file: request the name without a leading dot "+
+			"and without the suffix %s", name, render.Suffix)
+	}
+	return nil
 }

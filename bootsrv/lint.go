@@ -84,7 +84,7 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 // newUnrestrictedSilentServer returns a server without audit and log, and without restrictions of
 // clients.
 func newUnrestrictedSilentServer(cfg Config) *Server {
-	cfg.Gate, cfg.Audit, cfg.Log, cfg.Allow, cfg.Proxies = nil, nil, nil, nil, nil
+	cfg.Gate, cfg.Audit, cfg.Log, cfg.Allow, cfg.Proxies, cfg.Director = nil, nil, nil, nil, nil, nil
 	return New(cfg)
 }
 

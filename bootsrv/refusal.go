@@ -120,7 +120,7 @@ func sanitizeLine(text string) string { return printable.SanitizeLine(text, maxR
 // or parse the answer without checking the status.
 func formatErrorBody(endpoint Endpoint, reason string) (media, text string) {
 	switch endpoint {
-	case Kickstart, ZTP:
+	case Kickstart, ZTP, Boot:
 		return textContentType, "# " + reason + "\n"
 	case InstallHead, Installer:
 		quoted := "'" + strings.ReplaceAll(reason, "'", `'\''`) + "'"

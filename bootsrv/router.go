@@ -102,6 +102,9 @@ func matchEndpoint(r *request, path []string) handler {
 	case len(path) == 2 && path[0] == "ztp" && path[1] == "script":
 		r.endpoint = ZTP
 		return (*Server).handleZTP
+	case (len(path) == 2 || len(path) == 3) && path[0] == "boot":
+		r.endpoint, r.name = Boot, strings.Join(path[1:], "/")
+		return (*Server).handleBoot
 	case len(path) > 1 && path[0] == "install":
 		return matchInstallEndpoint(r, path[1:])
 	}
@@ -152,13 +155,14 @@ func parseDownloadRequest(r *request, path []string) handler {
 }
 
 func checkHTTPMethodAllowed(r *request) error {
-	allowed := "GET, HEAD"
+	allowed, isAllowed := "GET, HEAD", r.Method == http.MethodGet || r.Method == http.MethodHead
 	if r.endpoint == Password {
-		allowed = "POST"
+		allowed, isAllowed = "POST", r.Method == http.MethodPost
 	}
-	switch {
-	case r.endpoint == Password && r.Method == http.MethodPost,
-		r.endpoint != Password && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+	if r.endpoint == Boot { // no HEAD, because a GET can have effects
+		allowed, isAllowed = "GET, POST", r.Method == http.MethodGet || r.Method == http.MethodPost
+	}
+	if isAllowed {
 		return nil
 	}
 	return &httpError{status: http.StatusMethodNotAllowed, header: "Allow", value: allowed,

@@ -139,6 +139,9 @@ func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *FetchReco
 		return s.overloadError()
 	}
 	defer func() { place.Release(owner) }()
+	if err := s.identifyThroughDirector(r); err != nil {
+		return err
+	}
 	p, err := handle(s, r.Context(), r)
 	if err != nil {
 		return err

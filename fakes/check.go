@@ -9,7 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 )
 
 // Violation reports that the program under test has broken an invariant. The package documentation
@@ -52,9 +51,8 @@ func (c *Cluster) Check() []Violation {
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
 		m.checkOutageRunStillOpen()
-		params, _ := c.bss.KernelCommandLine(m.node.XName)
-		if cmdline.NoWipeValue(params) != "1" && !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) {
-			c.addViolation("I7", "%s is armed (metal.no-wipe is not 1), and no run is responsible for it", m.node.Name)
+		if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) && m.isArmed() {
+			c.addViolation("I7", "%s is armed, and no run is responsible for it", m.node.Name)
 		}
 	}
 	rebuilt := map[string]bool{} // nodes that a run may have removed temporarily from Kubernetes
@@ -138,13 +136,14 @@ func (c *Cluster) checkRunJournalInvariants(s runRecords) {
 	before, acted := c.generationAtStart[s.Run]
 	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && s.Kind == "ncn.rebuild" && acted &&
 		m.generation == before &&
-		slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "power-on" }) {
+		slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "power-on" || s.ID == "arm" }) {
 		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", s.Target)
 	}
 	if len(c.secrets) == 0 {
 		return
 	}
-	text, _ := json.Marshal(s.records)
+	signals, _ := c.watchedJournal.Signals(context.Background(), s.Run)
+	text, _ := json.Marshal([]any{s.records, signals})
 	for _, secret := range c.secrets {
 		if bytes.Contains(text, []byte(secret)) {
 			c.addViolation("I13", "the journal of run %s contains a secret", s.Run)

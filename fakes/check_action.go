@@ -53,6 +53,7 @@ type nodeRun struct {
 		ownEntries
 		Job      string `json:"job"`
 		UpToDate bool   `json:"upToDate"`
+		Joins    bool   `json:"joins"`
 	}
 }
 
@@ -116,6 +117,8 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 		return false
 	case e.precedesOutage():
 		return r.hasSucceeded("drain") || r.hasSucceeded("safe-to-stop")
+	case e.Phase == ncn.Join && r.Kind == ncn.OpPostRebuildKube.Kind():
+		return r.facts.Joins
 	case e.Phase == ncn.Off:
 		return r.hasSucceeded("power-off")
 	}

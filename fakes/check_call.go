@@ -16,7 +16,7 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	if call.Op == Exec && slices.Contains([]string{
 		pullImageCommand, scontrolUpdate, "csm.promote", "csm.renew-join", "csm.spire-join",
 		"ncn.ceph-noout", "ncn.ceph-osd", "csm.iscsi-change",
-		"ncn.ceph-return", "csm.release-script", "csm.ceph-monitoring",
+		"ncn.ceph-return", "csm.release-script", "csm.ceph-monitoring", "kubeadm.token", "kubeadm.revoke",
 	}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}

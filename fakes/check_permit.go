@@ -24,6 +24,8 @@ type storedPermit struct {
 	Installation string    `json:"installation"`
 	Silent       bool      `json:"silent"`
 	AcceptedBy   string    `json:"acceptedBy"`
+	Disks        []string  `json:"disks"`
+	Backup       string    `json:"backup"`
 }
 
 // readPermits returns the permits of a node, newest first. A damaged permit is the zero value.
@@ -77,6 +79,9 @@ func (m *Machine) findPermitFlaw(run string) string {
 		return "the store has no permit"
 	}
 	p, stamp := permits[0], m.files["/etc/cray/xname"]
+	if m.stock != nil {
+		stamp = m.stampOrMachineID()
+	}
 	switch {
 	case p.Run != plan:
 		return fmt.Sprintf("the newest permit is that of run %q", p.Run)
@@ -87,6 +92,9 @@ func (m *Machine) findPermitFlaw(run string) string {
 	}
 	born := cmp.Or(stamp.BirthTime, stamp.ModTime)
 	installation := fmt.Sprintf("%d.%09d", born.Unix(), born.Nanosecond())
+	if m.stock != nil {
+		born, installation = m.stock.erasedAt, m.stockInstallationID() // consent covers an installation under way
+	}
 	hasConsent := p.Silent && p.AcceptedBy != "" && !born.After(p.Time)
 	if p.Installation != installation && !hasConsent {
 		return fmt.Sprintf("its permit names the installation %s, and the node has %s", p.Installation, installation)
@@ -101,6 +109,15 @@ func (m *Machine) checkHasPermit(run, what string) {
 }
 
 func isArmedByParams(params string) bool { return cmdline.NoWipeValue(params) != "1" }
+
+// isArmed reports whether the machine's next network boot would install it.
+func (m *Machine) isArmed() bool {
+	if m.stock != nil {
+		return m.stock.buildFlag != nil || m.hasOpenOrder()
+	}
+	params, _ := m.c.bss.KernelCommandLine(m.node.XName)
+	return isArmedByParams(params)
+}
 
 func resetsOverlay(params string) bool { return cmdline.Value(params, "rd.live.overlay.reset") == "1" }
 
@@ -120,10 +137,14 @@ func (m *Machine) checkPermitBeforeWrite(call Call) {
 			m.checkHasPermit(run, "changes the power of")
 		}
 		turnsOff := call.Detail == string(power.ActionOff) || call.Detail == string(power.ActionSoftOff)
-		bootErases := isArmedByParams(params) || resetsOverlay(params)
+		bootErases := m.isArmed() || resetsOverlay(params)
 		if flaw := m.findPermitFlaw(run); flaw != "" && !turnsOff && bootErases {
 			m.unpermittedBoot = fmt.Sprintf("run %s starts a boot that erases %s, but %s", run, m.node.Name, flaw)
 		}
+	case call.Op == InstallerArm:
+		m.checkHasPermit(run, "arms")
+	case call.Op == InstallerAdmit:
+		m.checkHasPermit(run, "admits the installer of")
 	case call.Op != BSSPatch && call.Op != BSSPut, call.Detail == "", run == "":
 	case isArmedByParams(call.Detail) && !isArmedByParams(params):
 		m.checkHasPermit(run, "arms")

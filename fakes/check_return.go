@@ -109,6 +109,9 @@ func (c *Cluster) checkNewNodeWasCordoned(r runRecords) {
 	if r.Kind != ncn.OpRebuild.Kind() || r.State == lifecycle.StateOpen || r.State == lifecycle.StateNeedsHuman {
 		return
 	}
+	if m := c.machines[r.Target]; m != nil && m.stock != nil && c.eraseCounts[r.Run] == 0 {
+		return // only an old system can have registered again
+	}
 	a := c.activity[r.Run]
 	registered, wasNeverCordoned := c.kube.NeverCordonedSince(r.Target)
 	if wasNeverCordoned && len(a.changedIn) > 0 && registered.After(a.firstWrite) && registered.Before(a.lastWrite) {

@@ -32,6 +32,13 @@ type Layout struct {
 	// Nodes are further nodes with their own names, for example from a site's inventory.
 	Nodes []lifecycle.Node
 
+	// Stock replaces CSM by stock software: Debian, a cluster of kubeadm, and package netboot. The
+	// nodes are named master1, worker1 and so on. Storage, Release and PhoneHome belong to CSM,
+	// and are ignored. See "A site without CSM" in the package's documentation.
+	Stock bool
+	// NoBMC leaves the BMCs of a Stock site out. Its machines try the network first at each boot.
+	NoBMC bool
+
 	// Release is the release of CSM that the cluster simulates. Default: CSM16.
 	Release Release
 
@@ -89,6 +96,7 @@ type Cluster struct {
 	unprojectedImages  int                     // of lunCount
 	iscsiClients       map[string]*ISCSIClient // by xname; nil without iSCSI
 	goss               gossState
+	stock              stockSite
 
 	unbootable     []string                        // paths in S3 of the images that do not boot
 	bootImages     map[string]string               // path in S3 -> name in IMS
@@ -161,6 +169,10 @@ func New(layout Layout) *Cluster {
 	c.addReleaseImages()
 	c.ceph = memceph.New(cephHosts{c}, &c.clock, layout.Boot)
 	c.bss = membss.New(c.clock.Now)
+	if layout.Stock {
+		c.initStockSite()
+		return c
+	}
 	nodes := slices.Clone(layout.Nodes)
 	slot := 0
 	for _, group := range []struct {
@@ -208,6 +220,7 @@ func NewCluster(tb TB, layout Layout) *Cluster {
 	c := New(layout)
 	tb.Cleanup(func() {
 		tb.Helper()
+		c.ServeBoot(nil)
 		for _, b := range c.Check() {
 			tb.Errorf("%s", b)
 		}
@@ -322,7 +335,11 @@ func (c *Cluster) Site() *ncn.Site {
 		Journal:   c.Journal(),
 		Actor:     "test",
 	}
-	csm.Configure(site, c.CSM())
+	if c.layout.Stock {
+		c.configureStockSite(site)
+	} else {
+		csm.Configure(site, c.CSM())
+	}
 	return site
 }
 

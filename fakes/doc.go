@@ -72,6 +72,25 @@
 // [Machine.ConnectHardware] replaces a simulated machine by a virtual machine, or by a node of a
 // hardware lab.
 //
+// # A site without CSM
+//
+// With [Layout.Stock], the machines run Debian from a system disk, and have a data disk. They form
+// a cluster of kubeadm, with etcd in static pods. [Cluster.Site] then has the real packages netboot
+// and kubeadm. A machine plays iPXE and the guard against the boot server's handler, and erases the
+// devices that the server names. Its new system joins only by kubeadm, which refuses an expired
+// token, a Node that is ready, and an etcd with a dead member. An old system that boots again
+// registers again.
+//
+// [Machine.BreakInstaller] makes an installation hang or fail. [Machine.ChangeDisks] swaps, pulls
+// and clones disks: each boot names them in their order. [Cluster.SetBuildFlag] stands for a system
+// such as Foreman below your own installer. Without BMCs, [Cluster.Power] is a person's hand on the
+// machine of that name.
+//
+// The installer's first write is checked like that of a wipe. In addition, only a person can give
+// up a data disk (I3), a Node that a run has joined accepts no pods before its cordon (I20), and
+// tickets and tokens count as secrets (I13). Templates are rendered, but only the boot script is
+// interpreted. An installation takes [Layout.Boot], and uses only the first of its disks.
+//
 // # Kubernetes
 //
 // Masters and workers are nodes; the API server runs on the masters, where there are any. 40 s
@@ -143,6 +162,8 @@
 //	Kubernetes     fakekube: no admission, no           kubectl's own commands and drain work against it and leave the
 //	               server-side apply, one user          same state; a real API server is still to come
 //	BSS            map order in "GET everything"        82 recorded exchanges of hms-bss and OpenCHAMI, all but that
+//	stock site     FAI, guard.sh and kubeadm 1.34 are   "make reinstall" runs the real ones on guests
+//	               simulated after their source
 //	Slurm          one partition, whole nodes           slurmctld and 8 slurmd 22.05.8: a recording is replayed
 //	CFS, SCSD,     follow API document and source       never seen; of CPS and Vault only documents
 //	HSM, BOS
@@ -156,6 +177,7 @@
 //	machine*.go            one node: power, boot, disks, files, services, packages, real hardware
 //	exec*.go               the command runner, and the simulated scripts of this module
 //	csm_*.go               the services and releases of CSM: BSS, CFS, CPS, HSM, goss, images, credentials
+//	stock*.go              a site without CSM: its system, installer and kubeadm
 //	backup_store.go        the object store
 //	kube.go, compute.go,   the connections between the cluster and the models below
 //	etcd.go, ceph.go

@@ -118,7 +118,9 @@ func isWriteCommand(name string) bool {
 		"csm.validate", "ncn.ceph-status", "ncn.ceph-key", "ncn.ceph-groups",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "csm.http-status", "csm.has-resource", "csm.admin-conf",
 		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
-		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
+		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.mounts",
+		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images",
+		scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -146,7 +148,11 @@ func (c *Cluster) simulateScript(
 	case "ncn.checksums":
 		m.printChecksums(cmd.Args[1:], stdout)
 	case "ncn.changed-files":
-		m.printChangedFiles(cmd.Args[2:], stdout)
+		m.printChangedFiles(cmd.Args[0], cmd.Args[2:], stdout)
+	case "ncn.mounts":
+		m.printMounts(stdout)
+	case "ncn.mount":
+		return m.mountByUUID(cmd.Args[0], cmd.Args[1], stderr)
 	case "ncn.mark-files":
 		m.putFile(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
 	case "csm.docs":
@@ -217,6 +223,10 @@ func (c *Cluster) simulateScript(
 		if status := c.compute.RunScontrol(cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
+	case "kubeadm.settings", "kubeadm.state", "kubeadm.probe", "kubeadm.token", "kubeadm.revoke", "kubeadm.join",
+		"kubeadm.finish":
+		input, _ := io.ReadAll(stdin)
+		return m.runKubeadmScript(call, append(slices.Clone(cmd.Args), string(input)), stdout, stderr)
 	case "action-status":
 		m.printActionStatus(cmd.Args[0], cmd.Args[1], stdout)
 	case pullImageCommand:
@@ -244,6 +254,9 @@ func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {
 		installed := cmp.Or(f.BirthTime, f.ModTime)
 		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), installed.Unix(),
 			installed.Nanosecond())
+	}
+	if identityFile == "" {
+		m.printStockIdentity(w)
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
 	if !m.isCloudInitRunning() {

@@ -15,8 +15,8 @@ import (
 )
 
 // printChangedFiles simulates changed-files.sh.
-func (m *Machine) printChangedFiles(paths []string, w io.Writer) {
-	since := cmp.Or(m.files[cloudInitDisabled], m.files["/etc/cray/xname"], &File{})
+func (m *Machine) printChangedFiles(identityFile string, paths []string, w io.Writer) {
+	since := cmp.Or(m.files[cloudInitDisabled], m.files[identityFile], m.stampOrMachineID(), &File{})
 	for _, p := range paths {
 		for _, name := range m.filesChangedAfter("/"+p, since.ModTime) {
 			fmt.Fprintln(w, name)

@@ -44,6 +44,9 @@ func (c *Cluster) initKubernetes() {
 		Hooks:              c.Release().workflowHookLabels(),
 		OnUncordon:         c.checkRunMayUncordon,
 	}
+	if c.layout.Stock {
+		cfg = memkube.Config{Stock: true, EvictTime: cfg.EvictTime, Version: cfg.Version, OnUncordon: cfg.OnUncordon}
+	}
 	for _, m := range c.sortedMachines() {
 		cfg.Machines = append(cfg.Machines, memkube.Machine{
 			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearOutage,
@@ -54,10 +57,14 @@ func (c *Cluster) initKubernetes() {
 }
 
 func (m *Machine) stateForKubernetes() memkube.MachineState {
-	return memkube.MachineState{
+	state := memkube.MachineState{
 		PoweredOn: m.power == power.On, Up: m.up, Boots: m.boots, BootID: m.bootID,
 		KubeletVersion: m.kubeletVersion, APIServerVersion: m.apiServerVersion,
 	}
+	if m.stock != nil {
+		state.EtcdIsDown, state.KubeletTaints = !m.c.etcd.IsMemberRunning(m.node.Name), m.stock.system.kubeletTaints
+	}
+	return state
 }
 
 // isKubernetesNode reports whether the machine is a node of Kubernetes.

@@ -54,6 +54,7 @@ type Machine struct {
 	neededKeys      string // of encryption: those that the master had before its reinstallation
 	loadedKeys      string // those that its API server has loaded
 
+	stock    *stockMachine // nil at a site with CSM
 	hardware *RealHardware // real hardware that replaces this machine, or nil
 
 	unpermittedBoot string // the breach of I21, if the boot that a run has started erases the machine
@@ -185,8 +186,8 @@ func (m *Machine) ReplaceBoard() {
 }
 
 // ReplaceDisks replaces the machine's disks by blank ones with new WWNs and serial numbers. All
-// files are lost, and so is a master's etcd data. USB media and the OSD disks of a storage node
-// stay. The error is Precondition while the machine is on.
+// files are lost, and so is a master's etcd data. USB media, the OSD disks of a storage node and
+// the data disk of a stock machine stay. The error is Precondition while the machine is on.
 func (m *Machine) ReplaceDisks() error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -196,7 +197,8 @@ func (m *Machine) ReplaceDisks() error {
 			"the machine is on: turn it off")
 	}
 	for i, old := range m.devices.Disks {
-		if old.Tran == "usb" || m.node.Role == lifecycle.Storage && i >= 2 { // the system is on the first two disks
+		isOSD := m.node.Role == lifecycle.Storage && i >= 2 // the system is on the first two disks
+		if old.Tran == "usb" || isOSD || old.HasData() {
 			continue
 		}
 		blank := &blockdev.Device{

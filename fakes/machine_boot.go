@@ -41,10 +41,24 @@ func (m *Machine) stopOS() {
 func (m *Machine) powerOn() {
 	m.power = power.On
 	m.boots++
+	m.scheduleInThisBoot(m.c.layout.POST, func() { m.bootFromDiskOrNetwork(m.boots) })
+}
+
+// schedule calls run after d. The cluster runs its timers only when it is accessed, which a boot
+// server would notice. So a stock machine also sets a timer of the runtime.
+func (m *Machine) schedule(d time.Duration, run func()) {
+	m.c.clock.ScheduleAfter(d, run)
+	if m.stock != nil {
+		time.AfterFunc(time.Until(m.c.clock.EventTime().Add(d)), m.c.RunDueTimers)
+	}
+}
+
+// scheduleInThisBoot calls run after d, unless the present boot ends before.
+func (m *Machine) scheduleInThisBoot(d time.Duration, run func()) {
 	boot := m.boots
-	m.c.clock.ScheduleAfter(m.c.layout.POST, func() {
+	m.schedule(d, func() {
 		if boot == m.boots {
-			m.bootFromDiskOrNetwork(boot)
+			run()
 		}
 	})
 }
@@ -57,6 +71,10 @@ func (m *Machine) bootFromDiskOrNetwork(boot int) {
 	}
 	if !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone}
+	}
+	if m.stock != nil {
+		m.bootStockMachine(device)
+		return
 	}
 	if device == power.Disk { // install_grub2 leaves these out (metal-provision, metal-lib.sh)
 		isMetal := func(param string) bool { return strings.HasPrefix(param, "metal.") }
@@ -165,6 +183,9 @@ func (m *Machine) clearSystemState() {
 	m.files, m.images, m.packages = nil, nil, nil
 	m.disabled, m.cephFiles = nil, nil
 	m.devices.ForgetInactiveVolumes()
+	if m.stock != nil {
+		m.stock.system = stockSystem{}
+	}
 	if m.node.Role == lifecycle.Storage {
 		m.c.ceph.SetDaemonsRunning(m.node.Name, false)
 	}
@@ -172,11 +193,7 @@ func (m *Machine) clearSystemState() {
 
 // startOS simulates the start of the operating system.
 func (m *Machine) startOS(params string) {
-	m.up, m.unpermittedBoot = true, ""
-	m.bootFinished = false
-	m.down = make(chan struct{})
-	m.cmdline = params
-	m.bootID = stableid.UUID("boot", m.node.Name, m.generation, m.boots)
+	m.startKernel(params)
 	if m.files == nil {
 		m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
 		m.putFile("/etc/cray/xname", m.xname+"\n", 0o644)
@@ -197,16 +214,29 @@ func (m *Machine) startOS(params string) {
 	if xname := m.files["/etc/cray/xname"]; xname != nil { // csm-node-identity.sh writes it at each boot
 		xname.ModTime = m.c.clock.EventTime()
 	}
-	for name := range m.files { // files in memory are lost
+	m.mountMemoryFileSystems()
+	m.startEtcd()
+	m.startCloudInit()
+	m.loadedKeys = m.encryptionKeys()
+}
+
+func (m *Machine) startKernel(params string) {
+	m.up, m.unpermittedBoot = true, ""
+	m.bootFinished = false
+	m.down = make(chan struct{})
+	m.cmdline = params
+	m.bootID = stableid.UUID("boot", m.node.Name, m.generation, m.boots)
+}
+
+// mountMemoryFileSystems drops the files that the previous boot had in memory.
+func (m *Machine) mountMemoryFileSystems() {
+	for name := range m.files {
 		if isPathUnder("/run", name) {
 			delete(m.files, name)
 		}
 	}
 	m.mkdirAll("/run", 0o755)
 	m.mkdirAll("/tmp", 0o777|fs.ModeSticky)
-	m.startEtcd()
-	m.startCloudInit()
-	m.loadedKeys = m.encryptionKeys()
 }
 
 // finishBoot simulates the end of a boot.

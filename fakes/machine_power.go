@@ -77,7 +77,7 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name,
 				"the chassis is off (completion code 0xd5)")
 		}
-		f.c.clock.ScheduleAfter(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
+		m.schedule(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
 		return nil
 	})
 }
@@ -93,7 +93,7 @@ func (m *Machine) Reboot() {
 
 func (m *Machine) scheduleReboot() {
 	boot := m.boots
-	m.c.clock.ScheduleAfter(m.c.layout.PowerDelay, func() {
+	m.schedule(m.c.layout.PowerDelay, func() {
 		if boot == m.boots && m.up && !m.ignoresShutdown {
 			m.stopOS()
 			m.powerOn()
@@ -112,7 +112,7 @@ func (m *Machine) PowerOff() {
 
 func (m *Machine) schedulePowerOff() {
 	boot := m.boots
-	m.c.clock.ScheduleAfter(m.c.layout.PowerDelay, func() {
+	m.schedule(m.c.layout.PowerDelay, func() {
 		if boot == m.boots {
 			m.applyPowerAction(power.ActionSoftOff)
 		}
@@ -153,7 +153,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 		if m.power == power.On && !m.ignoresShutdown {
 			m.stopOS()
 			boot := m.boots
-			m.c.clock.ScheduleAfter(shutdownDelays*m.c.layout.PowerDelay, func() {
+			m.schedule(shutdownDelays*m.c.layout.PowerDelay, func() {
 				if boot == m.boots {
 					m.losePower()
 				}
@@ -166,7 +166,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 	case power.ActionCycle, power.ActionReset:
 		if m.power == power.On {
 			m.losePower()
-			m.c.clock.ScheduleAfter(powerCycleOffTime, func() {
+			m.schedule(powerCycleOffTime, func() {
 				if m.power == power.Off {
 					m.powerOn()
 				}

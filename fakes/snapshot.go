@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // DescribeNodeState returns a description of a node's state in the cluster, without values that
@@ -24,6 +26,9 @@ func (c *Cluster) DescribeNodeState(name string) string {
 	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.bootFinished,
 		m.generation, m.image, m.boot)
 	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.knownHostKeys)
+	if m.stock != nil {
+		fmt.Fprintf(&b, "armed %v\n", m.isArmed())
+	}
 	for _, d := range m.devices.ListDevices("") {
 		fmt.Fprintf(&b, "device %s %s %s %q at %q\n", d.Name, d.Type, d.WWN, d.Signature, d.Mount)
 	}
@@ -32,6 +37,10 @@ func (c *Cluster) DescribeNodeState(name string) string {
 		if f == filesMark { // its second word is a backup's prefix, which has a time
 			stage, _, _ := strings.Cut(string(file.Data), " ")
 			file = &File{Mode: file.Mode, Data: []byte(stage)}
+		}
+		if f == ncn.StampFile { // its first line is the ID of an order
+			_, image, _ := strings.Cut(string(file.Data), "\n")
+			file = &File{Mode: file.Mode, Data: []byte(image)}
 		}
 		fmt.Fprintf(&b, "file %s %v %d:%d %.8x %s\n", f, file.Mode, file.UID, file.GID,
 			sha256.Sum256(file.Data), file.Link)

@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -163,4 +164,27 @@ func (o options) isCordonedByNewerEpoch(m cordonMark) bool {
 func (o options) newerEpochConflictError(m cordonMark) error {
 	return lifecycle.Conflict.Errorf("a later driver of %s has marked the node (epoch %d, ours is %d); nothing was "+
 		"changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
+}
+
+// RemoveTaint removes the node's taints with that key, if there are any. Options: [WithTimeout],
+// [WithPollInterval].
+//
+// Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of
+// the API.
+func RemoveTaint(ctx context.Context, api Nodes, node, key string, opts ...Option) error {
+	const op = "kube.RemoveTaint"
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
+		return err
+	}
+	o := newOptions(ctx, opts, shortTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	_, err := patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
+		others := slices.DeleteFunc(slices.Clone(n.Taints), func(t Taint) bool { return t.Key == key })
+		if len(others) == len(n.Taints) {
+			return nil, nil
+		}
+		return &NodePatch{Taints: &others}, nil
+	})
+	return lifecycle.Wrap(err, op, node)
 }

@@ -34,6 +34,10 @@ const (
 	// Restored runs when a node has got its files back, in a rebuild and in [Restore]. A master or
 	// storage node has not returned to Kubernetes or Ceph yet.
 	Restored Phase = "restored"
+	// Join runs when a new installation of a master or worker has its files, and must make the node
+	// register in Kubernetes, preferably with [JoinTaint]. Package kubeadm has such an action. A
+	// system that joins by itself needs none.
+	Join Phase = "join"
 	// Booted runs when the node is up again with its files, and still cordoned.
 	Booted Phase = "booted"
 	// Upgraded runs once for the storage nodes of an [Upgrade], and once for its masters and
@@ -45,7 +49,7 @@ const (
 )
 
 func allPhases() []Phase {
-	return []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Booted, Upgraded, AfterJob}
+	return []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Join, Booted, Upgraded, AfterJob}
 }
 
 func (p Phase) isOfJob() bool { return p == BeforeJob || p == AfterJob }
@@ -168,7 +172,7 @@ type Outline struct {
 	// Labels are those that the Node has, or gets back after its installation.
 	Labels map[string]string
 	// Note is the result of [Platform].Note for the installation that last served. For that
-	// function itself, Note is set only while the node is half built.
+	// function itself, Note is set only while the node is half built, or is dead and gets no wipe.
 	Note json.RawMessage
 }
 
@@ -243,7 +247,11 @@ func (Steps) Plan(context.Context, Task) (json.RawMessage, error) { return nil, 
 func (s Steps) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) { return s(t), nil }
 
 func (a Action) scope() scope {
-	return scope{name: a.Name, applies: a.Applies, ops: a.Ops, roles: a.Roles, phase: a.Phase}
+	roles := a.Roles
+	if a.Phase == Join && len(roles) == 0 {
+		roles = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
+	}
+	return scope{name: a.Name, applies: a.Applies, ops: a.Ops, roles: roles, phase: a.Phase}
 }
 
 func (a Action) validate() error {
@@ -254,6 +262,8 @@ func (a Action) validate() error {
 		return lifecycle.Invalid.Errorf("say whether it applies %s or %s", Always, OnRequest)
 	case isNil(a.Do):
 		return lifecycle.Invalid.Errorf("it does nothing; set Do")
+	case a.Phase == Join && slices.Contains(a.Roles, lifecycle.Storage):
+		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; leave that role out", Join)
 	case a.Phase.isOfJob() && len(a.Roles) > 0:
 		return lifecycle.Invalid.Errorf("the phase %s has no node; leave the roles out", a.Phase)
 	}

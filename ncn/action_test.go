@@ -244,10 +244,11 @@ func TestStateOfTheNodeInEachPhase(t *testing.T) {
 	for _, node := range []string{ownWorker, ownMaster, ownStorage} {
 		for op, want := range map[ncn.Op]string{
 			ncn.OpReboot: restart, ncn.OpMaintain: maintain,
-			ncn.OpRebuild: strings.Replace(restart, "down cordoned", "down; restored: new cordoned", 1), // the Node is deleted
+			// the Node is deleted
+			ncn.OpRebuild: strings.Replace(restart, "down cordoned", "down; restored: new cordoned; join: new cordoned", 1),
 		} {
 			if node == ownStorage {
-				want = strings.ReplaceAll(want, " cordoned", "")
+				want = strings.Replace(strings.ReplaceAll(want, " cordoned", ""), "join: new; ", "", 1)
 			}
 			ownCase(t, string(op)+" "+node, node, func(t *testing.T, w *ownWorld) {
 				w.noteStateEverywhere(node)
@@ -305,7 +306,7 @@ func TestSingleVerbsRunTheirPhases(t *testing.T) {
 		"rebuild": {
 			{ncn.OpPreRebuild, "before-outage"}, {ncn.OpDrain, "planning outage"}, {ncn.OpWipe, "planning outage before-outage shutdown drained"},
 			{ncn.OpReboot, "before-job off after-job"}, {ncn.OpRestore, "restored"}, {ncn.OpPostRebuild, ""},
-			{ncn.OpPostRebuildKube, "booted return next-node"},
+			{ncn.OpPostRebuildKube, "join booted return next-node"},
 		},
 		"power": {
 			{ncn.OpValidate, "return"}, {ncn.OpDrain, "planning outage"}, {ncn.OpPowerOff, "planning outage before-outage shutdown drained off"},
@@ -384,9 +385,11 @@ func TestContinueRepeatsOnlyTheFailedAction(t *testing.T) {
 		{ncn.OpMaintain, ownWorker}, {ncn.OpReboot, ownWorker}, {ncn.OpRebuild, ownWorker}, {ncn.OpUpgrade, ownWorker},
 		{ncn.OpReboot, ownMaster}, {ncn.OpRebuild, ownMaster}, {ncn.OpReboot, ownStorage}, {ncn.OpRebuild, ownStorage},
 	} {
-		phases := slices.DeleteFunc(tt.op.Phases(), func(p ncn.Phase) bool { return p == ncn.Upgraded })
+		phases := slices.DeleteFunc(tt.op.Phases(), func(p ncn.Phase) bool {
+			return p == ncn.Upgraded || p == ncn.Join && tt.node == ownStorage
+		})
 		for i, failed := range phases {
-			isOfNode := slices.Contains([]ncn.Phase{ncn.Drained, ncn.Off, ncn.Restored, ncn.Booted}, failed)
+			isOfNode := slices.Contains([]ncn.Phase{ncn.Drained, ncn.Off, ncn.Restored, ncn.Join, ncn.Booted}, failed)
 			if tt.node != ownWorker && !isOfNode {
 				continue
 			}

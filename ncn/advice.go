@@ -3,6 +3,7 @@ package ncn
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
@@ -247,6 +248,7 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, r
 		if s.State == lifecycle.StateDone { // within its failure budget, so it cannot be continued
 			own, decided := b.specForNode(n), spec.withDecisionsFor(node)
 			own.Unreachable, own.DestroyOSDs, own.Backup = decided.Unreachable, decided.DestroyOSDs, decided.Backup
+			own.Disks, own.Waive = decided.Disks, decided.Waive
 			return job.SubmitAdvice(own, node, reason)
 		}
 		advice := job.SubmitAdvice(spec, node, reason)
@@ -269,6 +271,12 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, r
 			return []job.Advice{
 				{Remedy: job.RemedyCheck, Host: node, Reason: "the node seems to be alive; repair the access to it"},
 			}
+		case n.BMC == "":
+			all = append(all, job.Advice{
+				Remedy: job.RemedyCheck,
+				Host:   node,
+				Reason: "restart it by hand first: a node that answers loses nothing",
+			})
 		case b.needsForcedPowerOn(ctx, node, n.Role):
 			all = append(all, adviseForcedPowerOn(node))
 		default:
@@ -288,6 +296,21 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, r
 		}
 		spec.Unreachable = []string{node}
 		return []job.Advice{adviseForcedPowerOn(node), advise(spec, "destroys its OSDs, once Ceph can spare them")}
+	}
+	if choice, ok := errors.AsType[*DiskChoiceError](refusal); ok {
+		disks := map[string][]string{}
+		maps.Copy(disks, spec.Disks)
+		disks[node] = []string{"ID"} // is refused, so that a person has to choose
+		spec.Disks = disks
+		reason := "replace ID; each named disk loses all data"
+		if len(choice.Candidates) > 0 {
+			reason += "; candidates: " + strings.Join(choice.Candidates, ", ")
+		}
+		return []job.Advice{advise(spec, reason)}
+	}
+	if errors.Is(refusal, ErrDisksNotEnforced) {
+		spec.Waive = mergeMaps(spec.Waive, map[string]string{waiveKeptDisks: "REASON"})
+		return []job.Advice{advise(spec, "only if the installer spares the other disks, or their data may be lost")}
 	}
 	if choice, ok := errors.AsType[*BackupChoiceError](refusal); ok {
 		for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {

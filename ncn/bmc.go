@@ -28,6 +28,9 @@ func (s *Site) newBMC(op Op, f *Facts) boot.BMC {
 // run has not restored.
 func (r *factReader) readBootOverride(ctx context.Context) (err error) {
 	f := r.facts
+	if f.NoBMC {
+		return nil
+	}
 	boots := !f.Finishes && !f.UpToDate
 	bmc := r.site.newBMC(r.spec.Op, f)
 	if boots {

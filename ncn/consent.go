@@ -7,6 +7,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -29,11 +30,13 @@ type consentBasis struct {
 	RunsBeforeConsent []string `json:"runsBeforeConsent,omitempty"`
 	LastFetch         int64    `json:"lastFetch,omitempty"`
 	WasAlive          bool     `json:"wasAlive,omitempty"`
+	// ConsentAt is that time, if LastFetch does not show every boot.
+	ConsentAt time.Time `json:"consentAt,omitzero"`
 	// ChoseForSilentNode means that the node did not answer when its backup was chosen.
 	ChoseForSilentNode bool `json:"choseForSilentNode,omitempty"`
 
-	// HasLaterConsent means that the node was named in Unreachable or DestroyOSDs after its disks
-	// were confirmed. That consent covers disks that Spec.ExpectedDisks does not list.
+	// HasLaterConsent means that the node was named in Unreachable, Disks or DestroyOSDs after its
+	// disks were confirmed. That consent covers disks that Spec.ExpectedDisks does not list.
 	HasLaterConsent bool `json:"hasLaterConsent,omitempty"`
 }
 
@@ -122,8 +125,10 @@ func (r *factReader) checkMayEraseSilentNode(ctx context.Context, silent error) 
 	if r.ownsPermit() && r.isWipedAndDown(ctx) {
 		return nil
 	}
-	if isNamed && r.isConsentCurrent() { // people also install nodes without a permit
-		hasBooted, err := r.site.newPermitLog(f.Node).HasBootedSince(ctx, r.member.LastFetch)
+	log := r.site.newPermitLog(f.Node)
+	if isNamed && r.isConsentCurrent() && !log.HasConsentExpired(r.member.ConsentAt) {
+		// People also install nodes without a permit.
+		hasBooted, err := log.IsSightOutdated(ctx, r.member.LastFetch, r.member.ConsentAt)
 		if err != nil || !hasBooted {
 			return err
 		}
@@ -140,8 +145,8 @@ func (r *factReader) isWipedAndDown(ctx context.Context) bool {
 	if !r.permit.HasNothingToLose() {
 		return false
 	}
-	if !r.facts.Alive {
-		return true
+	if !r.facts.Alive || r.facts.NoBMC {
+		return !r.facts.Alive
 	}
 	isOff, _ := boot.BMC{Power: r.site.Power, Machine: r.newMachine()}.IsOff(ctx)
 	return isOff
@@ -180,6 +185,9 @@ func (b *batch) recordSilentNodes(ctx context.Context) (err error) {
 		basis := &b.members[i].consentBasis
 		if basis.LastFetch, err = b.site.readLastFetch(ctx, m.Host); err != nil {
 			return err
+		}
+		if basis.LastFetch == FetchUnknown || isNil(b.site.Platform.Boot) {
+			basis.ConsentAt = time.Now().UTC()
 		}
 		if silent := p.reader.newMachine().CheckReachable(ctx); silent != nil {
 			basis.WasAlive = p.reader.seemsAlive(ctx, silent)
@@ -244,8 +252,8 @@ func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, 
 	}
 	*spec = now.spec
 	if !reflect.DeepEqual(was.withoutDecisions(), spec.withoutDecisions()) {
-		return facts, lifecycle.Invalid.Errorf("only unreachable, backup, destroyOSDs and waive of job %s can be "+
-			"changed; submit a new job", old.ID)
+		return facts, lifecycle.Invalid.Errorf("only unreachable, backup, disks, destroyOSDs and waive of job %s "+
+			"can be changed; submit a new job", old.ID)
 	}
 	for _, m := range now.nodes() {
 		at := slices.Index(hostsOf(facts.Members), m.Host)
@@ -261,11 +269,15 @@ func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, 
 			basis.SerialAtOSDs = m.SerialAtOSDs
 			basis.HasLaterConsent = true
 		}
+		if !slices.Equal(spec.Disks[m.Host], was.Disks[m.Host]) {
+			basis.HasLaterConsent = true
+		}
 		if !slices.Contains(spec.Unreachable, m.Host) {
 			continue
 		}
 		basis.SerialAtConsent = m.SerialAtConsent
 		basis.LastFetch = m.LastFetch
+		basis.ConsentAt = m.ConsentAt
 		basis.WasAlive = m.WasAlive
 		basis.HasLaterConsent = true
 		if basis.RunsBeforeConsent, err = site.listRunsOfJob(ctx, old.ID, m.Host); err != nil {
@@ -287,7 +299,7 @@ func (s *Site) listRunsOfJob(ctx context.Context, job, node string) (ids []strin
 
 // withoutDecisions returns the part of a spec that a job keeps for good.
 func (s Spec) withoutDecisions() Spec {
-	s.Unreachable, s.Backup, s.DestroyOSDs, s.Waive = nil, nil, nil, nil
+	s.Unreachable, s.Backup, s.Disks, s.DestroyOSDs, s.Waive = nil, nil, nil, nil, nil
 	if len(s.ExpectedDisks) == 0 {
 		s.ExpectedDisks = nil
 	}

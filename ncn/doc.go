@@ -51,7 +51,7 @@
 //	save       back up, in a rebuild
 //	stop       erase, in a rebuild; shut down; [Off]
 //	start      boot or install; verify the host key; disarm
-//	restore    in a rebuild: files; [Restored]; rejoin; labels
+//	restore    in a rebuild: files; [Restored]; [Join]; rejoin; labels
 //	prove      [Booted]; the node is back, and passes its tests; ?Return
 //	return     uncordon
 //	settle     ?NextNode
@@ -67,12 +67,18 @@
 // adds to the procedure. Package csm provides both for HPE's Cray System Management (CSM). Without
 // an installer, a site can be drained, rebooted and maintained, and nothing is erased.
 //
+// Elsewhere, the run wipes nothing, and only the installer erases. Package netboot is an
+// [AskingInstaller] for stock installers such as FAI: it enforces the disks, and the old system
+// boots again after a refusal. Package cmdinstall runs a site's own commands, and package kubeadm
+// joins the new system. docs/reinstall.md is the guide.
+//
 // # Where the steps are
 //
-// worker.go, master.go and storage.go list the steps of each role, top to bottom, and restart.go
-// those of reboots. outage.go has the parts that they share, and install.go the calls of the
-// installer. The steps themselves are in the packages beneath internal: disk, boot, ceph,
-// controlplane, database, kubenode, files, script and gate.
+// worker.go, master.go and storage.go list the steps of each role, top to bottom, reinstall.go
+// those of a rebuild without a wipe, and restart.go those of reboots. outage.go has the parts that
+// they share, and install.go and ordersteps.go the calls of the installer. The steps themselves are
+// in the packages beneath internal: disk, boot, ceph, controlplane, database, kubenode, files,
+// script and gate.
 //
 // # Gates
 //
@@ -136,7 +142,11 @@
 // erase disks that nobody has listed. Each wipe leaves a token on the node, so that a second
 // execution on the same boot does nothing.
 //
-// An armed node erases itself at its next network boot: see [BootSettings]. A rebuild disarms the
-// node as soon as it is back, and again at the end, however the rebuild ends. So does the end of a
-// reboot that has turned an armed node on.
+// Without a wipe, the identities are the host key and the DMI UUID. An [AskingInstaller] compares
+// the UUID and the disks again on the node, right before it writes. The new system mounts the data
+// of the kept disks again before it joins.
+//
+// An armed node starts an installation at its next network boot: see [BootSettings]. A rebuild
+// disarms the node as soon as it is back, and again at the end, however the rebuild ends. So does
+// the end of a reboot that has turned an armed node on.
 package ncn

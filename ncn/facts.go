@@ -32,8 +32,10 @@ type Facts struct {
 	HostKey *HostKeyChange `json:"hostKey,omitempty"` // nil if the node must keep its host key
 
 	// The disks: WipeTargets are erased while the node runs, System disks at its next boot, and
-	// Kept disks hold OSDs.
+	// Kept disks hold OSDs or other data.
 	disk.Selection
+	installation
+	Mounts []disk.Mount `json:"mounts,omitempty"` // of the disks beside the system
 	restartState
 
 	recoveryState
@@ -44,6 +46,8 @@ type Facts struct {
 	CordonedByRun string            `json:"leftBy,omitempty"`  // the ended run that left the node cordoned
 	LeftOut       bool              `json:"leftOut,omitempty"` // the node has a cordon of a run, which is neither taken over nor a drain
 	NewNode       bool              `json:"newNode,omitempty"` // the Node was registered again, and lacks its labels
+	// Joins means that post-rebuild-kube has the phase Join, because the installation is new.
+	Joins bool `json:"joins,omitempty"`
 	// optional transports of the site that the plan uses
 	OptionalTransports []string        `json:"optional,omitempty"`
 	Note               json.RawMessage `json:"note,omitempty"` // see Platform.Note
@@ -75,7 +79,7 @@ type Facts struct {
 
 type (
 	// Disk is a disk of a node: ID ("wwn-…", or "serial-…" without a WWN), which stays when devices
-	// are renumbered, Size in bytes, Model, and Name, the kernel's name at the time.
+	// are renumbered, Size in bytes (0 if unknown), Model, and Name, the kernel's name at the time.
 	Disk = disk.Disk
 	// Member is a master's member of etcd: its Peer URL and hexadecimal ID, and the number of
 	// further members that could fail at planning (Tolerance) and until the node is back (Lowest).
@@ -112,6 +116,20 @@ type recoveryState struct {
 
 	RollsBack     bool      `json:"rollsBack,omitempty"`
 	RollbackImage *ImageRef `json:"rollbackImage,omitempty"`
+	KeptImage     *ImageRef `json:"keptImage,omitempty"` // that the node gets again, because the spec names none
+}
+
+// installation selects the procedure that erases a node.
+type installation struct {
+	InstallerErases bool `json:"installerErases,omitempty"` // the run does not wipe the node
+	InstallerAsks   bool `json:"installerAsks,omitempty"`   // see AskingInstaller
+}
+
+// setInstallation decides, without I/O, how the site erases the node.
+func (f *Facts) setInstallation(s *Site) {
+	_, f.InstallerAsks = s.Installer.(AskingInstaller)
+	f.InstallerErases = f.InstallerAsks || len(s.diskLayoutOf(f.Node).SystemMounts) == 0
+	f.NoBMC = f.InstallerAsks && s.NetworkFirst && (s.Power == nil || f.Node.BMC == "")
 }
 
 // restartState selects the procedure of a reboot or a power operation.

@@ -49,11 +49,7 @@ func CanReturn(ctx context.Context, h Host, opts ...Option) error {
 
 func canReturn(ctx context.Context, h Host, o options) error {
 	err := o.rejectAllButOption("Image", func(s *Spec) { s.Image = nil })
-	if err := cmp.Or(
-		err,
-		h.checkSiteHasInventory(),
-		h.site.requireTransports(viaExec, viaPower, viaInstaller),
-	); err != nil {
+	if err := cmp.Or(err, h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaInstaller)); err != nil {
 		return err
 	}
 	o.spec.Op = OpRebuild
@@ -64,8 +60,16 @@ func canReturn(ctx context.Context, h Host, o options) error {
 	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return err
 	}
+	if err := cmp.Or(h.site.requireTransports(p.facts.powerTransports()...), p.checkInstallerFitsNode()); err != nil {
+		return err
+	}
 	if id, err := p.facts.newMachine(p.site).Inspect(ctx); err == nil {
 		p.facts.Boot = id.Boot
+		p.facts.RunningImage = ImageRef(id.Booted.Image)
+	}
+	p.reader.files.OnNode = true
+	if err := p.reader.keepRunningImage(ctx); err != nil {
+		return err
 	}
 	return p.newInstallSteps().canReinstall(ctx)
 }

@@ -13,12 +13,12 @@ import (
 // machine must report the expected xname and DMI UUID on a new boot. See SECURITY.md.
 //
 // A plan that erases a node is refused as Precondition if the source does not vouch for the node's
-// current key.
+// current key, except for HostKeyAnnounced with an [AskingInstaller].
 type HostKeySource string
 
 // The sources.
 const (
-	// HostKeyFirstBoot (the default) accepts the key of the machine that answers at the node's
+	// HostKeyFirstBoot accepts the key of the machine that answers at the node's
 	// address. It needs nothing from the site.
 	HostKeyFirstBoot HostKeySource = boot.HostKeyFirstBoot
 	// HostKeyAnnounced accepts only a key that the node has announced to the installer. The
@@ -28,7 +28,7 @@ const (
 	HostKeyCA HostKeySource = boot.HostKeyCA
 )
 
-// Check refuses an unknown source as Invalid. The empty source means [HostKeyFirstBoot].
+// Check refuses an unknown source as Invalid. For the empty source, see [Site.HostKeys].
 func (s HostKeySource) Check() error {
 	switch s {
 	case "", HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA:
@@ -36,6 +36,13 @@ func (s HostKeySource) Check() error {
 	}
 	return lifecycle.Invalid.Errorf("unknown host key source %q: want %s, %s or %s",
 		s, HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA)
+}
+
+func (s *Site) hostKeySource() HostKeySource {
+	if _, asks := s.Installer.(AskingInstaller); asks {
+		return cmp.Or(s.HostKeys, HostKeyAnnounced)
+	}
+	return cmp.Or(s.HostKeys, HostKeyFirstBoot)
 }
 
 // planHostKeyChange permits a new host key if the plan leads to a new installation. It refuses a
@@ -54,8 +61,8 @@ func (r *factReader) planHostKeyChange(ctx context.Context) error {
 	}
 	change := HostKeyChange{Old: boot.SSHKeyFingerprint(id.HostKey), UUID: id.UUID}
 	if id.Boot == "" {
-		last, bmc := r.files.Last, boot.BMC{Power: r.site.Power, Machine: r.newMachine()}
-		isSameBoard, err := bmc.VerifyBelongsToNode(ctx, r.site.Inventory, last.UUID)
+		last := r.files.Last
+		isSameBoard, err := r.hasRecordedBoard(ctx)
 		if err != nil {
 			return err
 		}
@@ -63,7 +70,26 @@ func (r *factReader) planHostKeyChange(ctx context.Context) error {
 			change.UUID = last.UUID
 		}
 	}
-	change.Source = string(cmp.Or(r.site.HostKeys, HostKeyFirstBoot))
+	change.Source = string(r.site.hostKeySource())
 	r.facts.HostKey = &change
+	if r.facts.InstallerAsks && change.Source == boot.HostKeyAnnounced { // every such installation announces its key
+		return nil
+	}
 	return boot.CheckHostKeySource(ctx, change.Source, r.newInstaller(), r.newMachine(), id)
+}
+
+// hasRecordedBoard reports whether a silent node must have the DMI UUID of its last backup (I2).
+// Without a BMC, nothing else tells that the machine at the node's address is the node.
+func (r *factReader) hasRecordedBoard(ctx context.Context) (bool, error) {
+	known := r.files.Last.UUID
+	switch {
+	case !r.facts.NoBMC:
+		return boot.BMC{Power: r.site.Power, Machine: r.newMachine()}.VerifyBelongsToNode(ctx, r.site.Inventory, known)
+	case r.spec.Waive.hasWaiver(waiveBoard):
+		return false, nil
+	case known == "":
+		return false, lifecycle.Precondition.Errorf("the node has no BMC, and no backup names its board; check "+
+			"which machine has its address and the named disks (waiver: %s)", waiveBoard)
+	}
+	return true, nil
 }

@@ -31,6 +31,12 @@ func (i nodeInstaller) AnnouncedKeys(ctx context.Context) ([]string, error) {
 	return status.HostKeys, err
 }
 
+// isRefused reports whether the node's newest order has that ID, and is known to be refused.
+func (i nodeInstaller) isRefused(ctx context.Context, order string) bool {
+	status, err := i.status(ctx)
+	return err == nil && status.Order == order && status.Stage == InstallRefused
+}
+
 // checkOSDsNotArmed refuses a storage node whose next boot would erase all its disks.
 func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
 	if i.node.Role != lifecycle.Storage {
@@ -57,12 +63,16 @@ type installSteps struct {
 
 func (p *planner) newInstallSteps() installSteps {
 	s, f := p.site, p.facts
+	uuid := f.UUID
+	if f.Unreachable && f.HostKey != nil {
+		uuid = f.HostKey.UUID
+	}
 	return installSteps{
 		nodeInstaller: nodeInstaller{s, f.Node},
 		order: Order{
 			ID: f.Plan, Node: f.Node, Host: s.Host(f.Node.Name),
 			Image: p.spec.Image, GlobalData: p.spec.GlobalData, Configuration: p.spec.Configuration,
-			UUID: f.UUID, Erase: slices.Concat(f.WipeTargets, f.disksErasedAtBoot()), Keep: f.disksKept(),
+			UUID: uuid, Erase: slices.Concat(f.WipeTargets, f.disksErasedAtBoot()), Keep: f.disksKept(),
 			KeepsData: f.Node.Role == lifecycle.Storage && f.OSDs == nil, Silent: f.Unreachable,
 		},
 		machine:  f.newMachine(s),
@@ -84,16 +94,23 @@ func (i installSteps) canReinstall(ctx context.Context) error {
 	if step.Succeeded(ctx, "wipe") {
 		return nil
 	}
-	isRunning := i.machine.BootID != "" && !step.WasAttempted(ctx, "power-off")
-	if err := i.bmc.CheckNotLocked(ctx); err != nil {
-		return err
-	}
-	if err := i.bmc.CheckUsable(ctx, isRunning); err != nil {
+	if err := i.checkBMC(ctx); err != nil {
 		return err
 	}
 	order := i.order
 	order.Planning = isPlanning(ctx) && order.ID != ""
 	return i.site.Installer.Check(ctx, order)
+}
+
+func (i installSteps) checkBMC(ctx context.Context) error {
+	if i.running.NoBMC {
+		return nil
+	}
+	if err := i.bmc.CheckNotLocked(ctx); err != nil {
+		return err
+	}
+	isRunning := i.machine.BootID != "" && !step.WasAttempted(ctx, "power-off")
+	return i.bmc.CheckUsable(ctx, isRunning)
 }
 
 // canBoot refuses to restart a node that could not boot from the network, as the nodes of some
@@ -233,11 +250,11 @@ func (i installSteps) disarm(ctx context.Context) error {
 	return nil // Disarm has verified itself, and may work although a part of the status does not
 }
 
-// checkArmed refuses a node that was disarmed since its wipe, and would boot without its erased
-// disks.
+// checkArmed refuses a node that was disarmed since the run armed it, and would boot its old
+// system, possibly without its erased disks.
 func (i installSteps) checkArmed(ctx context.Context) error {
 	return i.expectStatus(ctx, func(next BootSettings) bool { return next.Armed },
-		"the node was erased and disarmed before its boot: rebuild it again, with a new plan")
+		"the node was disarmed before the boot that was to install it: rebuild it again, with a new plan")
 }
 
 // checkBootKeepsSystem refuses a node whose next boot from the network would erase its disks or
@@ -263,7 +280,7 @@ func (i installSteps) checkBootKeepsSystem(ctx context.Context) error {
 	case i.machine.BootID != "" && next.System != i.running.RunningSystem:
 		return refuse("its next boot would start the new system %q without its files; set the boot parameters "+
 			"back to %q, or rebuild the node", next.System, i.running.RunningSystem)
-	case runs != next.Image && runs.Path != "" && next.Image.Path != "":
+	case i.site.Platform.Boot != nil && runs != next.Image && runs.Path != "" && next.Image.Path != "":
 		return refuse("the node has the system of %s, and this boot would start it with the kernel of %s; "+
 			"install the new image (operation rebuild), or set the old one (operation boot-parameters)",
 			runs, next.Image)

@@ -5,24 +5,51 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
 // Installer makes a node install a new system at its next network boot. Register it in
-// [Site.Installer]. The run checks its permit and its lease, wipes the node, and controls the
-// power. Implementations are safe for concurrent use.
+// [Site.Installer]. The run checks its permit and its lease, and controls the power. If the node's
+// [Layout] has Disks, the run wipes the node first. Otherwise only the installation erases it.
+// A wrapper of an [AskingInstaller] must keep the method Admit.
+// Implementations are safe for concurrent use. Packages csm, netboot and cmdinstall have one each.
 type Installer interface {
 	// Check refuses an order that could not be carried out now, and changes nothing. Check is
 	// called at planning, and again up to the erasing. A temporary error makes a run wait.
 	Check(context.Context, Order) error
 	// Arm makes the node's next network boot carry out the order, and verifies that. Arm is
 	// idempotent. Without [Platform].Boot, Arm also sets the image, and Status must then show it.
-	// The run calls Arm after its own wipe, so Check must find what could make Arm fail.
+	// The node is out of service by then, so Check must find what could make Arm fail.
 	Arm(context.Context, Order) error
 	// Status tells what the node's next network boot would do.
 	Status(context.Context, lifecycle.Node) (InstallStatus, error)
 	// Disarm undoes every Arm, whoever has called it, and verifies that. Disarm is idempotent.
 	Disarm(context.Context, lifecycle.Node) error
 }
+
+// AskingInstaller is an [Installer] whose boot changes nothing: its program on the node asks before
+// it writes, and gets the disks of the order or a refusal. Only such an installer can guarantee
+// that Order.Keep survives: see the waiver kept-disks in [Waivers].
+//
+// Status must report Order, Stage and Fetched. The installation must announce its host key, and
+// write [StampFile]. After a refusal, and after Disarm, a program that waits must restart the node.
+type AskingInstaller interface {
+	Installer
+	// Admit lets the program that has asked write to the disks of Order.Erase. Admit is idempotent,
+	// and refuses an order that has not reached the stage InstallAsking. The run repeats Admit
+	// until the installation has begun, so the permission may lapse soon.
+	Admit(context.Context, Order) error
+}
+
+// StampFile identifies an installation at a site without [Platform].IdentityFile. Its three lines
+// are the ID of the [Order], and the Path and the Version of its image. A node without this file is
+// known by its root file system, and its image is unknown.
+const StampFile = "/var/lib/lifecycle/installed"
+
+// JoinTaint is the key of a NoSchedule taint with which a new installation can register in
+// Kubernetes, so that it gets no pods before its checks. The run replaces the taint by its cordon.
+const JoinTaint = kubenode.JoinTaint // "lifecycle.ncnkit.io/joining"
 
 // Order is the installation of one node, as its permit allows it.
 type Order struct {
@@ -36,8 +63,11 @@ type Order struct {
 	GlobalData    map[string]any
 	Configuration string
 
-	// UUID is the machine's DMI UUID. Erase are the disks that may be erased, and Keep those that
-	// must survive. All three are empty for a Silent node.
+	// UUID is the machine's DMI UUID. Erase are the disks that may be erased, at an
+	// [AskingInstaller] with the disk for the new system first. Keep are those that
+	// must survive. A Silent node has no Keep, and UUID only if a backup has recorded it. Its Erase
+	// are named by a person or by an earlier permit, and have no Size; only the order of an
+	// [AskingInstaller] has them. In [CanReturn], all three are empty.
 	UUID        string
 	Erase, Keep []Disk
 	// KeepsData means that only the system is replaced, and the node's OSDs must survive. An
@@ -54,18 +84,44 @@ type Order struct {
 type InstallStatus struct {
 	// Next are the settings of the node's next network boot.
 	Next BootSettings
-	// Fetched changes whenever the node boots from the network, as the time of that boot does. No
-	// installation may begin without such a change.
+	// Fetched changes when the node boots from the network, as the time of that boot does. No
+	// installation may begin without such a change, and Arm and Disarm must not cause one. An
+	// installer that cannot tell always reports [FetchUnknown].
 	Fetched int64
 	// HostKeys are the SSH host keys that the node has announced, in authorized_keys form: see
 	// [HostKeyAnnounced].
 	HostKeys []string
+
+	// Order is the ID of the node's newest order at an [AskingInstaller], Stage its progress, and
+	// Reason the cause of InstallRefused or InstallFailed.
+	Order  string
+	Stage  InstallStage
+	Reason string
 }
+
+// FetchUnknown is the [InstallStatus].Fetched of an installer that does not see the boots of nodes.
+const FetchUnknown int64 = boot.FetchUnknown
+
+// InstallStage is the progress of an order at an [AskingInstaller].
+type InstallStage string
+
+// The stages. Next.Armed holds in the first two. From InstallBegun on, disks may have been written.
+const (
+	InstallArmed  InstallStage = "armed"  // the next network boot starts the installer
+	InstallAsking InstallStage = "asking" // the installer has shown the right board and disks, and waits
+	InstallBegun  InstallStage = "begun"  // the installer has got its disks
+	InstallDone   InstallStage = "done"   // the installer has finished, and announced the host key
+	InstallFailed InstallStage = "failed" // the installer has reported a failure after InstallBegun
+	// InstallRefused means that nothing was written, and nothing will be: the board or the disks
+	// differ, the node was disarmed, or the run has ended.
+	InstallRefused InstallStage = "refused"
+)
 
 // BootSettings tell what a network boot does.
 type BootSettings struct {
 	Image ImageRef `json:"image,omitzero"` // zero if unknown
-	// Armed means that the boot erases all disks, and installs Image.
+	// Armed means that the boot starts the installation of Image, which may erase all disks unless
+	// the installer asks.
 	Armed bool `json:"armed,omitempty"`
 	// ResetsSystem means that the boot replaces the system, and keeps the data disks.
 	ResetsSystem bool `json:"resetsSystem,omitempty"`

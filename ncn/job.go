@@ -296,12 +296,12 @@ func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 	for _, host := range spec.hostsWithDecisions() {
 		if nameOf(host) == "" {
 			return spec, lifecycle.Invalid.Errorf(
-				"unreachable, destroyOSDs or backup names %.100q, which is not in hosts; correct the name", host)
+				"unreachable, disks, destroyOSDs or backup names %.100q, which is not in hosts; correct the name", host)
 		}
 	}
 	renamed := spec.withDecisionsRenamed(nameOf)
-	if len(renamed.Backup) != len(spec.Backup) {
-		return spec, lifecycle.Invalid.Errorf("backup names a node twice; name it once")
+	if len(renamed.Backup) != len(spec.Backup) || len(renamed.Disks) != len(spec.Disks) {
+		return spec, lifecycle.Invalid.Errorf("backup or disks names a node twice; name it once")
 	}
 	return renamed, nil
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
@@ -66,14 +68,23 @@ func (k *crashInjector) installHooks(w *fakes.Cluster) {
 	})
 }
 
+// killedSite is the site of a kill enumeration.
+type killedSite struct {
+	fakes.Layout
+	hasBuildFlag bool // its installer does not ask
+}
+
 // rebuildKilledAt kills the job of a rebuild at the given point, resumes it, and returns the
 // injector and the final state.
 func rebuildKilledAt(
-	t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option,
+	t *testing.T, s killedSite, host string, role ncn.Role, at int, opts ...ncn.Option,
 ) (k *crashInjector, end string, breaches []fakes.Violation) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(layout)
+		w := fakes.New(s.Layout)
 		site := w.Site()
+		if s.hasBuildFlag {
+			site.Installer = &flagInstaller{w: w}
+		}
 		site.NewID = func() string { return "job-1" }
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -83,7 +94,14 @@ func rebuildKilledAt(
 		if role == ncn.Storage {
 			path = "ncn-images/ceph"
 		}
-		opts = append(opts, role, ncn.Image(path, "0.1.110"), ncn.DocsPackage(writeDocsPackage(t)))
+		opts = append(opts, role)
+		masters := []string{"master1", "master2", "master3"}
+		if s.Stock {
+			site.PollInterval = 20 * time.Second
+		} else {
+			opts = append(opts, ncn.Image(path, "0.1.110"), ncn.DocsPackage(writeDocsPackage(t)))
+			masters = []string{"ncn-m001", "ncn-m002", "ncn-m003"}
+		}
 
 		k.installHooks(w)
 		site.Journal = first
@@ -96,6 +114,10 @@ func rebuildKilledAt(
 			require.NoError(t, err)
 		}
 
+		wasArmed := slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool { return c.Op == fakes.InstallerArm })
+		if wasArmed && at%3 == 0 { // the installer goes on, or waits, without a driver
+			time.Sleep(7 * time.Minute)
+		}
 		site.Journal = w.Journal().Controller("second")
 		err = newJobService(site).Drive(t.Context(), "job-1")
 		if errors.Is(err, lifecycle.NotFound) { // killed before the job was durable: nothing has happened
@@ -104,8 +126,9 @@ func rebuildKilledAt(
 		require.NoError(t, err, "killed %s", k.where)
 		end, breaches = w.DescribeNodeState(host), w.Check()
 		if role == ncn.Master {
-			requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
+			requireMasters(t, w, masters...)
 		}
+		require.Empty(t, w.JoinTokens(), "killed %s", k.where)
 	})
 	return k, end, breaches
 }
@@ -132,6 +155,27 @@ func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
 		ncn.DestroyOSDs())
 }
 
+// The same holds at a site without CSM, whose installer and kubeadm go on while no driver runs.
+func TestKillEnumerationOfAStockSite(t *testing.T) {
+	for name, site := range map[string]killedSite{
+		"BMC":        {},
+		"no BMC":     {Layout: fakes.Layout{NoBMC: true}},
+		"build flag": {hasBuildFlag: true},
+	} {
+		site.Stock, site.Masters, site.Workers = true, 3, 2
+		var opts []ncn.Option
+		if site.hasBuildFlag {
+			opts = []ncn.Option{waiveKeptDisks()}
+		}
+		for _, role := range []ncn.Role{ncn.Worker, ncn.Master} {
+			t.Run(fmt.Sprint(name, ", ", role), func(t *testing.T) {
+				t.Parallel()
+				site.testEveryKillPoint(t, 22, string(role)+"1", role, opts...)
+			})
+		}
+	}
+}
+
 // killStride returns the distance between the kill points that are tested. The stride is odd, so
 // that kills come both before and after calls.
 func killStride() int {
@@ -142,17 +186,25 @@ func killStride() int {
 }
 
 func testEveryKillPoint(t *testing.T, steps int, layout fakes.Layout, host string, role ncn.Role, opts ...ncn.Option) {
-	k, want, breaches := rebuildKilledAt(t, layout, host, role, 0, opts...)
+	killedSite{Layout: layout}.testEveryKillPoint(t, steps, host, role, opts...)
+}
+
+func (s killedSite) testEveryKillPoint(t *testing.T, steps int, host string, role ncn.Role, opts ...ncn.Option) {
+	k, want, breaches := rebuildKilledAt(t, s, host, role, 0, opts...)
 	require.Empty(t, breaches)
 	points := k.seen
 	require.GreaterOrEqual(t, points, 6*steps)
-	for at := 1; at <= points; at += killStride() {
-		k, got, breaches := rebuildKilledAt(t, layout, host, role, at, opts...)
+	stride := killStride()
+	if s.Stock && stride > 1 { // its variants share most steps
+		stride = 2*stride + 1
+	}
+	for at := 1; at <= points; at += stride {
+		k, got, breaches := rebuildKilledAt(t, s, host, role, at, opts...)
 		require.Empty(t, breaches, "killed %s", k.where)
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Fatalf("killed at point %d, %s: the end differs from the unkilled run's (-want +got):\n%s", at,
 				k.where, diff)
 		}
 	}
-	t.Logf("killed at %d of %d points of %d steps, and resumed", (points+killStride()-1)/killStride(), points, steps)
+	t.Logf("killed at %d of %d points of %d steps, and resumed", (points+stride-1)/stride, points, steps)
 }

@@ -51,7 +51,7 @@ func (p *planner) masterProcedure() procedure {
 			needs:    []string{viaExec, viaKube},
 			optional: []string{viaTests},
 			reads:    []step.Check{r.readKubeStateToRestore},
-			runbook:  lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostRebuildKube),
+			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuildKube),
 		}
 	case OpPostUpgrade:
 		return p.postUpgradeProcedure()
@@ -174,10 +174,8 @@ func (m masterRunbooks) restoreAndReturn(r *runbook) {
 	r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
 	r.addSteps(n.files.RestoreStep())
 	r.phase(Restored, nil, nil)
-	r.addSteps(n.rejoin)
-	r.phase(Booted, nil, nil)
-	n.prove(r)
-	n.returnToService(r, n.files.MarkRebuildCompleteStep())
+	n.joinKubernetes(r)
+	n.proveRebuiltNode(r)
 }
 
 func (m masterRunbooks) addCleanupSteps(r *runbook) {
@@ -239,12 +237,4 @@ func (m masterRunbooks) planWipe(r *runbook) {
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
-}
-
-func (m masterRunbooks) planPostRebuildKube(r *runbook) {
-	n := m.node
-	r.addSteps(n.rejoin)
-	r.phase(Booted, nil, nil)
-	n.prove(r)
-	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }

@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -64,7 +65,7 @@ func (p *planner) newNodeComponents() nodeComponents {
 	if f.Finishes {
 		n.kube.Snapshot.UID = "" // the plan removes no Node
 	}
-	if s.Power != nil && (f.Node.BMC != "" || reinstalls) {
+	if s.Power != nil && (f.Node.BMC != "" || reinstalls && !f.NoBMC) {
 		n.kube.IsOff = n.bmc.IsOff
 	}
 	n.rejoin = n.kube.RejoinAndRestoreLabelsStep(reinstalls || f.NewNode || f.hasPendingAction())
@@ -101,6 +102,11 @@ func (p *planner) newBackup() files.Backup {
 	b.Installs = f.LacksFiles || p.spec.Op == OpRebuild
 	b.Info = backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned}
 	b.Prune = func(ctx context.Context) error { return s.removeOldBackups(ctx, f) }
+	if mounts, _ := f.keptMounts(); b.Installs {
+		for _, m := range mounts {
+			b.Kept = append(b.Kept, strings.TrimPrefix(m.Target, "/"))
+		}
+	}
 	if f.Finishes {
 		b.Prefix = ""
 	}

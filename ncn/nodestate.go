@@ -155,7 +155,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
 		return err
 	})
-	ask("installer", s.requireTransports(viaInstaller) == nil && node.XName != "", func(ctx context.Context) error {
+	ask("installer", s.requireTransports(viaInstaller) == nil && s.mayReinstall(node), func(ctx context.Context) error {
 		status, err := s.Installer.Status(ctx, node)
 		if err == nil {
 			o.state.Armed, o.resetsSystem = status.Next.Armed, status.Next.ResetsSystem
@@ -170,7 +170,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		}
 		return err
 	})
-	ask("backups", s.requireTransports(viaBackups) == nil && node.XName != "", func(ctx context.Context) error {
+	ask("backups", s.requireTransports(viaBackups) == nil && s.mayReinstall(node), func(ctx context.Context) error {
 		err := checkStore()
 		if err != nil {
 			return err
@@ -196,6 +196,9 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		}
 		return err
 	})
+	if s.keepsRunningImage() && !o.state.Armed && o.state.RunningImage != "" {
+		o.state.NextImage = o.state.RunningImage
+	}
 	return o
 }
 

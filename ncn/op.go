@@ -42,7 +42,7 @@ type opInfo struct {
 
 func opTable() []opInfo {
 	const rollback = "paths backup unreachable destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks " +
-		"configuration"
+		"configuration disks"
 	const rebuild = rollback + " image globalData"
 	const prove = "validate bootTimeoutSeconds"
 	return []opInfo{
@@ -80,7 +80,7 @@ func (o Op) Phases() []Phase {
 	case OpUpgrade:
 		return allPhases()
 	case OpRebuild, OpRollback:
-		return []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Booted, AfterJob}
+		return []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Join, Booted, AfterJob}
 	case OpReboot:
 		return []Phase{BeforeJob, BeforeOutage, Drained, Off, Booted, AfterJob}
 	case OpRestore:
@@ -93,8 +93,10 @@ func (o Op) Phases() []Phase {
 		return []Phase{BeforeOutage, Drained}
 	case OpPowerOff, OpPowerCycle:
 		return []Phase{BeforeOutage, Drained, Off}
-	case OpPostRebuild, OpPostRebuildKube:
+	case OpPostRebuild:
 		return []Phase{Booted}
+	case OpPostRebuildKube:
+		return []Phase{Join, Booted}
 	case OpPostUpgrade:
 		return []Phase{Upgraded, AfterJob}
 	default:

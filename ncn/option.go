@@ -64,7 +64,8 @@ const (
 
 func (r Role) apply(o *options) { o.spec.Role = r }
 
-// Image sets the image that the node boots. Default: the image that the node is set to boot.
+// Image sets the image that the node boots. Default: the image that the node is set to boot, or
+// the image in its [StampFile].
 func Image(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.Image = &ImageRef{Path: path, Version: version} })
 }
@@ -139,12 +140,23 @@ func (o *options) setRequest(op Op, hosts ...string) {
 
 // Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase a node that does not answer, or
 // whose host key is unknown. The node gets the files of its last backup, and loses later changes.
-// Its disks cannot be listed, so the armed boot of a master or worker erases all disks except USB
-// disks. A node that does answer is backed up as usual.
+// Its disks cannot be listed, so the armed boot of a master or worker may erase all disks, unless
+// the installer enforces those of [EraseDisks]. A node that does answer is backed up as usual.
+// Without [Platform].Boot, nothing shows that a node has run meanwhile, so consent lasts 4 hours.
 //
 // An [Upgrade] of several nodes must name the hosts. Default: the verb's node.
 func Unreachable(hosts ...string) Option {
 	return optionFunc(func(o *options) { o.spec.Unreachable = append(o.spec.Unreachable, orOnlyHost(hosts)...) })
+}
+
+// EraseDisks names the disks that an [AskingInstaller] erases, by their IDs: "wwn-0x5000c5…" or
+// "serial-S3Z9…", as lsblk shows WWN and SERIAL. All other disks are kept. The list must include
+// the disks under the root file system, which are the default, and get the new system. A node with
+// other data on those disks needs this option. So does a node that does not answer, unless a
+// rebuild has just erased its disks; the first named disk then gets the system. For several nodes,
+// use [Spec.Disks].
+func EraseDisks(ids ...string) Option {
+	return optionFunc(func(o *options) { o.spec.Disks = map[string][]string{onlyHost: ids} })
 }
 
 // FromBackup names the files that a node gets: the prefix of a backup in the store, [CurrentFiles]

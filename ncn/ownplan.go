@@ -276,7 +276,7 @@ func (p *planner) recordActionSteps(a *plannedAction, steps, final []lifecycle.S
 func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 	f := p.facts
 	switch phase {
-	case Restored, Booted:
+	case Restored, Join, Booted:
 		precedesBoot := p.bootsNode() || !p.earlier.sinceLastRestart().hasSucceeded(s.ID)
 		return precedesBoot && (s.Effect != lifecycle.OneShot || s.Done != nil)
 	case BeforeOutage:

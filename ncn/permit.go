@@ -85,9 +85,12 @@ func (s *Site) findRunWithStore(ctx context.Context, op Op) (Facts, error) {
 }
 
 func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {
-	log := permit.Log{Store: s.Backups, Node: node}
+	log := permit.Log{Store: s.Backups, Node: node, MissesBoots: isNil(s.Platform.Boot)}
 	if !isNil(s.Installer) {
 		log.LastFetch = nodeInstaller{s, node}.LastFetch
+	}
+	if _, asks := s.Installer.(AskingInstaller); asks {
+		log.IsRefused = nodeInstaller{s, node}.isRefused
 	}
 	return log
 }
@@ -151,7 +154,7 @@ func (r *factReader) readPermit(ctx context.Context) error {
 func (r *factReader) inspectUnderPermit(ctx context.Context) (machine.Identity, error) {
 	id, err := r.newMachine().ReadVerifiedIdentity(ctx)
 	_, keepsKeys := r.runner.(lifecycle.HostKeyKeeper)
-	source := string(cmp.Or(r.site.HostKeys, HostKeyFirstBoot))
+	source := string(r.site.hostKeySource())
 	hasSameSource := r.permit.HostKey != nil && r.permit.HostKey.Source == source // a permit cannot lower the bar
 	if !errors.Is(err, lifecycle.Denied) || !keepsKeys || !hasSameSource || r.site.Installer == nil {
 		return id, err
@@ -192,6 +195,12 @@ func (r *factReader) planPermit(ctx context.Context) (err error) {
 		Disks: diskIDs(f.WipeTargets, f.disksErasedAtBoot()), Silent: f.Boot == "", HostKey: f.HostKey,
 		Before: record.Image, After: machine.Image(f.nextImage(r.spec.Image)).OrNil(), RollsBack: f.RollsBack,
 		Newest: earlier.Newest, EarlierChange: earlier.LastImageChange(r.inspected),
+	}
+	if p.Silent { // until the step "permit" sets the time of the grant
+		p.Time = r.member.ConsentAt
+	}
+	if f.InstallerErases && len(f.System) > 0 { // the first disk gets the system
+		p.Disks = append([]string{f.System[0].ID}, diskIDs(f.System[1:])...)
 	}
 	if f.OSDs != nil {
 		p.OSDs = f.OSDs.All

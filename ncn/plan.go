@@ -86,6 +86,9 @@ func (p *planner) setNode(node lifecycle.Node) error {
 		p.facts.OwnBoot = p.site.Platform.Boot == nil
 		p.facts.NoInstaller = p.facts.OwnBoot && p.site.Installer == nil
 	}
+	if p.spec.Op.Erases() {
+		p.facts.setInstallation(p.site)
+	}
 	return err
 }
 
@@ -95,7 +98,11 @@ func (p *planner) selectSupportedProcedure() (procedure, error) {
 	if err != nil {
 		return proc, err
 	}
-	return proc, p.site.requireTransports(slices.Concat(proc.needs, p.facts.OptionalTransports)...)
+	missing := p.site.requireTransports(slices.Concat(proc.needs, p.facts.OptionalTransports)...)
+	if missing != nil && isNil(p.site.Installer) {
+		return proc, missing
+	}
+	return proc, cmp.Or(p.checkInstallerFitsNode(), missing) // no transport helps a node that does not fit
 }
 
 // checkSiteSupportsOp refuses, without I/O, a node on which the site cannot run the spec.
@@ -143,7 +150,7 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := step.ChainChecks(proc.reads...)(ctx); err != nil {
 		return nil, err
 	}
-	if p.reader.member.HasLaterConsent && (p.facts.Unreachable || p.spec.destroysOSDs()) {
+	if p.reader.member.HasLaterConsent && (p.facts.Unreachable || p.spec.destroysOSDs() || len(p.spec.Disks) > 0) {
 		p.spec.ExpectedDisks = nil
 	}
 	if err := p.spec.checkExpectedDisks(p.facts); err != nil {

@@ -13,8 +13,7 @@ import (
 
 // Platform is what the nodes' distribution adds to the procedure. Package csm has that of HPE's
 // Cray System Management, and uses nothing but these fields and [Site.Installer]. The zero Platform
-// is plain Kubernetes. To erase nodes, set at least IdentityFile and the Disks of Layout. All
-// functions are called concurrently.
+// is plain Kubernetes. All functions are called concurrently.
 type Platform struct {
 	// Actions and Checks are like those of the site, and come before them in each phase. They must
 	// apply [Always]. Unlike the site's, they are parts of the procedure itself:
@@ -40,19 +39,21 @@ type Platform struct {
 	// storage nodes, and no disks.
 	Layout func(lifecycle.Node) Layout
 	// IdentityFile is the absolute path of a file that has the node's XName, and that each
-	// installation creates anew. Without it, XNames are not compared, and no node can be erased.
+	// installation creates anew. A wipe needs it. Without it, XNames are not compared, and an
+	// installation is known by [StampFile] and its root file system.
 	IdentityFile string
 
 	// Boot is set if nodes boot from the network at every boot. Default: they boot by their own
-	// boot order, except for an installation. A node's image is then unknown, so an [Upgrade]
-	// reinstalls every node.
+	// boot order, except for an installation. Only [StampFile] then tells a node's image, and an
+	// [Upgrade] reinstalls every node without that file.
 	Boot BootService
 	// CheckFirstBoot refuses an installation whose first boot would harm the cluster, such as by
 	// creating a new one. It is called after the actions of [BeforeOutage]: before the erasing, and
 	// again before the boot.
 	CheckFirstBoot func(context.Context, Order) error
 	// EtcdPeers is set if etcd runs on the masters outside Kubernetes, with members named as the
-	// nodes. It returns the peer URL of each master by name. The rebuild of a master needs it.
+	// nodes. It returns the peer URL of each master by name. Default: a rebuild removes the member
+	// that has the master's name, and the phase [Join] must add the new one, as kubeadm does.
 	EtcdPeers func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
 
 	// CheckSpec refuses, without I/O, a spec whose images, Configuration, StorageConfiguration,
@@ -74,6 +75,7 @@ type Layout struct {
 	// BackupOptions accept what the archives may contain, such as links out of Paths.
 	BackupOptions []backup.Option
 	// Disks tell the node's own installation from foreign data, for the wipe of the running node.
+	// Default: the run wipes nothing, and only the [Installer] erases.
 	Disks DiskLayout
 	Ceph  CephLayout // of a storage node
 	// GoesLast puts the node behind all others in a job that rebuilds several roles.
@@ -167,11 +169,8 @@ func (s *Site) diskLayoutOf(node lifecycle.Node) disk.Layout {
 	return disk.Layout(s.layoutOf(node).Disks)
 }
 
-// readCmdline is the ReadCmdline of the site's machines.
+// readCmdline is the ReadCmdline of the machines of a site with Platform.Boot.
 func (s *Site) readCmdline(node lifecycle.Node, cmdline string) machine.Booted {
-	if isNil(s.Platform.Boot) {
-		return machine.Booted{}
-	}
 	b, fromNetwork := s.Platform.Boot.ReadCmdline(node, cmdline)
 	return machine.Booted{
 		FromNetwork: fromNetwork, Image: machine.Image(b.Image), System: b.System, Installs: b.Armed || b.ResetsSystem,

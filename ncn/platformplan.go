@@ -66,6 +66,11 @@ func (p *planner) isLeftToLaterVerb(part selected) bool {
 // allActions returns the actions of the run, those of the platform first.
 func (f Facts) allActions() []plannedAction { return slices.Concat(f.PlatformActions, f.Actions) }
 
+// hasJoinAction reports whether a new installation registers in Kubernetes only by an action.
+func (f Facts) hasJoinAction() bool {
+	return slices.ContainsFunc(f.allActions(), func(a plannedAction) bool { return a.Phase == Join && a.LeftOut == "" })
+}
+
 // allChecks is like allActions.
 func (f Facts) allChecks() []selected { return slices.Concat(f.PlatformChecks, f.Checks) }
 
@@ -96,7 +101,8 @@ func (p *planner) readNote(ctx context.Context) (err error) {
 		return nil
 	}
 	f.Note = nil
-	if r.isKubeLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != "" {
+	isDead := f.Unreachable && f.InstallerErases
+	if isDead || r.isKubeLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != "" {
 		f.Note = r.files.Last.Note
 	}
 	f.Note, err = p.site.Platform.Note(ctx, p.newTask(selected{}))

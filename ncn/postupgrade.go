@@ -95,6 +95,9 @@ func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (c imag
 		status, err := b.site.Installer.Status(ctx, node)
 		c.to = *cmp.Or(b.spec.ImageFor(node.Role), &status.Next.Image)
 		id, _ := b.site.newMachine(node).Inspect(ctx)
+		if b.site.keepsRunningImage() && b.spec.ImageFor(node.Role) == nil && id.Booted.Image.Path != "" {
+			c.to = ImageRef(id.Booted.Image)
+		}
 		if c.from = ImageRef(id.Booted.Image); c.from.Path == "" && status.Next.Image != c.to {
 			c.from = status.Next.Image // the node is down, or has booted from its disk
 		}

@@ -46,8 +46,11 @@ type NodeForecast struct {
 
 	Erases       []Disk `json:"erases,omitempty"`       // disks that are erased while the node runs
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
-	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of a storage node's OSDs
+	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of OSDs and other data
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
+	// DisksNotEnforced reports that the site's installer chooses the disks itself, so that
+	// ErasesAtBoot and KeptDisks are only expectations. See [AskingInstaller].
+	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
 	// ReducesRedundancy reports that Ceph cannot move the data of OSDs first, so that the data lack
 	// a copy until the backfill of the new OSDs ends.
 	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
@@ -65,8 +68,8 @@ type NodeForecast struct {
 	// PodsCannotMove reports that a reboot or a maintenance finds no other node that takes ordinary
 	// pods. Evicted pods then wait for this node. See [NoDrain].
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
-	// Unreachable reports that the node does not answer, so its disks are erased without being
-	// listed.
+	// Unreachable reports that the node does not answer, so its disks cannot be listed. Unless
+	// ErasesAtBoot names some, all of them may be erased.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Alive reports that an unreachable node seems to work: see [UnreachableError].
 	Alive bool `json:"alive,omitempty"`
@@ -145,12 +148,14 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		return err
 	})
 	f := NodeForecast{
-		Node:           m.Host,
-		Role:           m.Role,
-		XName:          facts.Node.XName,
-		RunningImage:   facts.RunningImage.String(),
-		Armed:          facts.Armed,
-		NextImage:      facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.narrowToNode(facts.Node).Image)).String(),
+		Node:         m.Host,
+		Role:         m.Role,
+		XName:        facts.Node.XName,
+		RunningImage: facts.RunningImage.String(),
+		Armed:        facts.Armed,
+		NextImage: facts.nextImage(
+			cmp.Or(facts.RollbackImage, facts.KeptImage, b.spec.narrowToNode(facts.Node).Image),
+		).String(),
 		Erases:         facts.WipeTargets,
 		ErasesAtBoot:   facts.disksErasedAtBoot(),
 		KeptDisks:      facts.disksKept(),
@@ -159,6 +164,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		Idle:           facts.Idle || facts.NotNeeded,
 		PodsCannotMove: facts.PodsCannotMove,
 	}
+	f.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
 	for _, a := range facts.Actions {
 		if a.isPending() {
 			f.Actions = append(f.Actions, a.Name)

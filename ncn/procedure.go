@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -55,6 +56,9 @@ func (p *planner) procedureForRole(role lifecycle.Role) procedure {
 	if byRole[role] == nil {
 		return procedure{}
 	}
+	if p.spec.Op == OpRebuild && p.facts.InstallerErases {
+		return p.reinstallProcedure()
+	}
 	if proc := byRole[role](); proc.runbook != nil {
 		return proc
 	}
@@ -69,8 +73,14 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 	switch op, r, inKube := p.spec.Op, p.reader, role != lifecycle.Storage; {
 	case op == OpBackup:
 		return procedure{
-			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.readBackupState, r.tryReadKubeAndNote, r.planBackup},
+			needs: []string{viaExec, viaBackups},
+			reads: []step.Check{
+				r.readIdentity,
+				r.readBackupState,
+				r.tryReadKubeAndNote,
+				r.tryReadMounts,
+				r.planBackup,
+			},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planBackup),
 		}
 	case op == OpRestore:
@@ -114,14 +124,14 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{
 		r.checkNotLocalNode, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootSettings,
 		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions,
-		r.skipIfAlreadyInstalled(r.selectDisksToWipe), r.readBootOverride,
+		r.skipIfAlreadyInstalled(r.keepRunningImage), r.skipIfAlreadyInstalled(r.selectDisks), r.readBootOverride,
 	}, ofRole, p.lastReadsBeforeErasing())
 }
 
 func (p *planner) lastReadsBeforeErasing() []step.Check {
 	r := p.reader
 	return []step.Check{
-		r.planBackupBeforeErasing, r.planHostKeyChange, r.checkNotJumpHost, r.planPermit,
+		r.planBackupBeforeErasing, r.checkBackupFitsNewSystem, r.planHostKeyChange, r.checkNotJumpHost, r.planPermit,
 	}
 }
 
@@ -130,7 +140,7 @@ func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
 	r := p.reader
 	return slices.Concat(
 		[]step.Check{
-			r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootSettings,
+			r.checkNotLocalNode, r.readIdentity, r.selectDisks, r.readBackupState, r.readBootSettings,
 			r.checkNotRebuiltByOtherJob, r.readBootOverride,
 		},
 		ofRole,
@@ -178,11 +188,51 @@ func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
 func (n nodeComponents) awaitNetworkBoot(r *runbook) {
 	installs := r.isUnderPermit
 	r.isUnderPermit = false
-	r.addSteps(n.restart.WaitBootScriptFetchStep())
-	n.awaitBoot(r)
+	n.awaitBootScriptFetch(r)
 	if installs {
-		r.addHarmlessSteps(r.guard.SpendStep())
+		n.awaitInstalledSystem(r)
+	} else {
+		n.awaitBoot(r)
 	}
+}
+
+func (n nodeComponents) awaitInstalledSystem(r *runbook) {
+	n.awaitBoot(r)
+	r.addHarmlessSteps(r.guard.SpendStep())
+}
+
+// awaitBootScriptFetch adds nothing for an installer that does not see boots.
+func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
+	if n.restart.LastFetch != FetchUnknown {
+		r.addSteps(n.restart.WaitBootScriptFetchStep())
+	}
+}
+
+// joinKubernetes gives a new installation its kept disks, lets it register, and gives its Node the
+// old labels and a cordon.
+func (n nodeComponents) joinKubernetes(r *runbook) {
+	mounts, _ := r.planner.facts.keptMounts()
+	r.addSteps(disk.MountSteps(n.machine, mounts, r.planner.site.isWaived(waiveMounts))...)
+	r.phase(Join, nil, nil)
+	r.addSteps(n.rejoin)
+}
+
+// planPostRebuildKube returns a master or worker that has its files.
+func (n nodeComponents) planPostRebuildKube(r *runbook) {
+	if r.planner.facts.Joins {
+		n.joinKubernetes(r)
+	} else {
+		r.omitPhases(Join)
+		r.addSteps(n.rejoin)
+	}
+	n.proveRebuiltNode(r)
+}
+
+// proveRebuiltNode ends the rebuild of a master or worker.
+func (n nodeComponents) proveRebuiltNode(r *runbook) {
+	r.phase(Booted, nil, nil)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
 func (n nodeComponents) planBackup(r *runbook) {

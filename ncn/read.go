@@ -37,6 +37,7 @@ type factReader struct {
 
 	readNote                             step.Check // of the planner
 	hasReadKube, isKubeLost, hasReadNote bool
+	hasReadMounts                        bool
 }
 
 func (r *factReader) newInstaller() nodeInstaller { return nodeInstaller{r.site, r.facts.Node} }
@@ -113,16 +114,18 @@ func (r *factReader) readRestartState(ctx context.Context) error {
 	}
 }
 
-func (r *factReader) selectDisksToWipe(ctx context.Context) error {
+// selectDisks selects the disks that the plan erases.
+func (r *factReader) selectDisks(ctx context.Context) error {
+	if r.facts.InstallerErases {
+		return r.selectDisksForInstaller(ctx)
+	}
 	if r.facts.Node.XName == "" {
 		return lifecycle.Precondition.Errorf(
-			"only a node with an xname and a DMI UUID can be erased; add its xname to the inventory")
+			"only a node with an xname and a DMI UUID can be wiped; add its xname to the inventory")
 	}
 	layout := r.site.diskLayoutOf(r.facts.Node)
-	if r.site.Platform.IdentityFile == "" || len(layout.SystemMounts) == 0 {
-		return lifecycle.Invalid.Errorf(
-			"a node is erased only with Platform.IdentityFile, and Disks in its layout; set both",
-		)
+	if r.site.Platform.IdentityFile == "" {
+		return lifecycle.Invalid.Errorf("a layout with Disks needs Platform.IdentityFile for its wipe; set it")
 	}
 	if r.facts.Unreachable {
 		return nil
@@ -172,6 +175,7 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 		}
 		return err
 	}
+	f.Kube.Taints = slices.DeleteFunc(f.Kube.Taints, func(t kube.Taint) bool { return t.Key == JoinTaint })
 	n, err := r.site.Kube.Node(ctx, f.Node.Name)
 	if err != nil {
 		return err

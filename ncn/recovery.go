@@ -169,19 +169,28 @@ func (r *factReader) hasReadyKubelet(ctx context.Context) bool {
 func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
-	isImageShown := r.site.Platform.Boot != nil // else the arming has verified it
-	runsNextImage := f.nextImage(nil) == f.nextImage(r.spec.Image) &&
-		(!isImageShown || f.RunningImage == f.nextImage(nil))
-	if f.ReplacesRun == "" || !isInstalled || !runsNextImage || r.spec.destroysOSDs() != (last.OSDs != nil) {
+	if f.ReplacesRun == "" || !isInstalled || !r.runsPlannedImage() || r.spec.destroysOSDs() != (last.OSDs != nil) {
 		return nil
 	}
-	if f.Node.Role == lifecycle.Master {
+	if f.Node.Role == lifecycle.Master && r.site.Platform.EtcdPeers != nil { // else the phase Join adds the member
 		if isMember, err := r.newEtcd().HasHealthyMember(ctx); !isMember {
 			return err
 		}
 	}
 	f.Finishes, f.OSDs = true, last.OSDs
 	return nil
+}
+
+func (r *factReader) runsPlannedImage() bool {
+	f := r.facts
+	isSetToBoot := f.nextImage(nil) == f.nextImage(r.spec.Image)
+	switch {
+	case r.site.Platform.Boot != nil:
+		return isSetToBoot && f.RunningImage == f.nextImage(nil)
+	case f.RunningImage != ImageRef{}:
+		return r.spec.Image == nil || f.RunningImage == *r.spec.Image
+	}
+	return isSetToBoot && !f.InstallerAsks // the arming has verified the image
 }
 
 // skipIfAlreadyInstalled skips a read if the plan only finishes a rebuild, and so erases nothing.
@@ -294,6 +303,9 @@ func (r *factReader) selectBackupToRestore(ctx context.Context) error {
 			"reboot it first, or rebuild it")
 	}
 	r.facts.LacksFiles, r.facts.Record = !r.files.OnNode, r.files.Last
+	if r.facts.LacksFiles {
+		r.facts.Mounts = r.listRecordedMounts(ctx)
+	}
 	if r.files.OnNode && r.spec.backupChoice() == CurrentFiles {
 		r.facts.Source = CurrentFiles
 		return nil
@@ -329,6 +341,10 @@ func (r *factReader) updateBackupRecord(source string) {
 	}
 	if runs := machine.Image(f.RunningImage).OrNil(); !r.files.IsRebuildUnfinished() && runs != nil {
 		record.Image = runs
+	} else if r.site.keepsRunningImage() { // the installer's default tells nothing about the node
+		if id.Boot != "" && !r.files.IsRebuildUnfinished() {
+			record.Image = nil
+		}
 	} else if record.Image == nil || !r.files.IsRebuildUnfinished() && r.spec.Image != nil && id.Wiped == "" {
 		record.Image = cmp.Or(next, record.Image) // a boot from disk names no image
 	}
@@ -342,6 +358,9 @@ func (r *factReader) updateBackupRecord(source string) {
 		if r.isKubeLost {
 			record.Kube.UID = r.files.Last.Kube.UID // stays lost until it is restored
 		}
+	}
+	if r.hasReadMounts {
+		record.Mounts = f.Mounts
 	}
 	if r.hasReadNote {
 		record.Note = f.Note
@@ -390,8 +409,12 @@ func (r *factReader) readKubeStateToRestore(ctx context.Context) error {
 	if err := cmp.Or(r.readBackupState(ctx), r.readKubeNode(ctx)); err != nil {
 		return err
 	}
+	r.facts.NewNode = r.isKubeLost || r.facts.Kube.UID == ""
+	r.facts.Joins = r.facts.NewNode || r.files.IsRebuildUnfinished()
+	if r.facts.Joins {
+		r.facts.Mounts = r.listRecordedMounts(ctx)
+	}
 	r.facts.Kube.UID = "" // this plan removes no Node
-	r.facts.NewNode = r.isKubeLost
 	r.facts.Note = r.files.Last.Note
 	return nil
 }

@@ -281,7 +281,7 @@ func TestRetryOfADisarmedRebuild(t *testing.T) {
 		require.Error(t, site.Run(t.Context(), p))
 		boot := w.Machine("ncn-w001").BootID()
 		err = lifecycle.Retry(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
-		require.ErrorContains(t, err, "erased and disarmed")
+		require.ErrorContains(t, err, "disarmed before the boot")
 		require.Equal(t, boot, w.Machine("ncn-w001").BootID())
 	})
 }

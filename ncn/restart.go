@@ -174,7 +174,7 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.SetPXEAndPowerOnStep(s.mayBoot))
-		r.addSteps(n.restart.WaitBootScriptFetchStep())
+		n.awaitBootScriptFetch(r)
 	}
 	n.awaitBoot(r)
 	r.phase(Booted, nil, nil)

@@ -11,8 +11,8 @@ import (
 )
 
 // runbook collects the steps of a plan, in the order in which a function of worker.go, master.go,
-// storage.go or restart.go lists them. The site's own actions and checks go where that function
-// names their phase or moment.
+// storage.go, reinstall.go or restart.go lists them. The site's own actions and checks go where
+// that function names their phase or moment.
 type runbook struct {
 	planner *planner
 	guard   *permit.Guard // nil if the plan does not use the backup store
@@ -240,7 +240,7 @@ func (r *runbook) omitMoments(moments ...Moment) {
 // leaveReturnToLaterVerb declares that another verb of a rebuild has the phase Booted and the
 // checks for the return. A check that the spec names refuses the plan.
 func (r *runbook) leaveReturnToLaterVerb() {
-	r.omitPhases(Restored, Booted)
+	r.omitPhases(Restored, Join, Booted)
 	r.omitMoments(Return, NextNode)
 	r.returnsLater = true
 }

@@ -56,16 +56,17 @@ type Site struct {
 	// backups stay.
 	Retention *backup.RetentionPolicy
 
-	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A
-	// resumed run keeps the source of its plan.
+	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyAnnounced] with an
+	// [AskingInstaller], else [HostKeyFirstBoot]. A resumed run keeps the source of its plan.
 	HostKeys HostKeySource
 
 	// LegacyBoot makes boot overrides ask for a legacy boot. Also set it for BMCs that keep only
 	// the device of an override, such as VirtualBMC. Default: UEFI.
 	LegacyBoot bool
 	// NetworkFirst says that the boot order of every node begins with the network. A network boot
-	// then needs no boot override, so that Power may be a power strip. If a node boots from its
-	// disk instead, its rebuild fails after the wipe. Default: the BMC selects the network, once.
+	// then needs no boot override, so that Power may be a power strip, and with an
+	// [AskingInstaller] a node needs no BMC. If a node boots from its disk instead, its rebuild
+	// fails, possibly after a wipe. Default: the BMC selects the network, once.
 	NetworkFirst bool
 
 	// Platform has what the nodes' distribution adds to the procedure. Default: plain Kubernetes.
@@ -364,10 +365,14 @@ func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
 }
 
 func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
-	return machine.Machine{
+	m := machine.Machine{
 		Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts(),
-		IdentityFile: s.Platform.IdentityFile, ReadCmdline: s.readCmdline,
+		IdentityFile: s.Platform.IdentityFile,
 	}
+	if !isNil(s.Platform.Boot) {
+		m.ReadCmdline = s.readCmdline
+	}
+	return m
 }
 
 func (s *Site) newCephClient() ceph.Client {

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -52,6 +53,9 @@ type Spec struct {
 	// answer. The consent ends once the node answers a run of the job, shows signs of life, or
 	// boots from the network. [job.Service.Update] gives it anew: see [Spec.WithoutConsent].
 	Unreachable []string `json:"unreachable,omitempty"`
+	// Disks has, by host, the IDs of the disks that an [AskingInstaller] erases: see [EraseDisks].
+	// Default: the disks under the node's root file system.
+	Disks map[string][]string `json:"disks,omitempty"`
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, or for
 	// turning on a storage node despite an [OSDRiskError].
 	Force string `json:"force,omitempty"`
@@ -133,11 +137,32 @@ func (s Spec) checkValues() error {
 	case s.Drain != nil && s.Drain.Seconds < 0:
 		return lifecycle.Invalid.Errorf("the drain has %d seconds; give a positive number", s.Drain.Seconds)
 	case slices.Contains(s.hostsWithDecisions(), ""):
-		return lifecycle.Invalid.Errorf("unreachable, destroyOSDs and backup are for single nodes; name each node")
+		return lifecycle.Invalid.Errorf(
+			"unreachable, disks, destroyOSDs and backup are for single nodes; name each node",
+		)
 	case slices.Contains(slices.Collect(maps.Values(s.Backup)), ""):
 		return lifecycle.Invalid.Errorf("backup has an empty value; name a backup, %s or %s", CurrentFiles, NoFiles)
 	}
-	return checkBackupPaths(s.Paths)
+	return cmp.Or(checkBackupPaths(s.Paths), s.checkDiskIDs())
+}
+
+func (s Spec) checkDiskIDs() error {
+	for _, host := range slices.Sorted(maps.Keys(s.Disks)) {
+		if len(s.Disks[host]) == 0 {
+			return lifecycle.Invalid.Errorf("disks has an empty list; name a disk, or leave the node out")
+		}
+		for i, id := range s.Disks[host] {
+			kind, value, _ := strings.Cut(id, "-")
+			switch {
+			case kind != "wwn" && kind != "serial", value == "", strings.ContainsFunc(id, unicode.IsControl):
+				return lifecycle.Invalid.Errorf("%.100q is not the ID of a disk; write wwn-WWN or serial-SERIAL, "+
+					"with the value that lsblk -d -o WWN,SERIAL shows", id)
+			case slices.Contains(s.Disks[host][:i], id):
+				return lifecycle.Invalid.Errorf("the disk %.100s is named twice; name it once", id)
+			}
+		}
+	}
+	return nil
 }
 
 func checkBackupPaths(paths []string) error {
@@ -221,12 +246,13 @@ func (s Spec) narrowToNode(node lifecycle.Node) Spec {
 	return s
 }
 
-// hostsWithDecisions returns the hosts that Unreachable, DestroyOSDs and Backup name.
+// hostsWithDecisions returns the hosts that Unreachable, DestroyOSDs, Backup and Disks name.
 func (s Spec) hostsWithDecisions() []string {
-	return slices.Concat(s.Unreachable, s.DestroyOSDs, slices.Sorted(maps.Keys(s.Backup)))
+	return slices.Concat(s.Unreachable, s.DestroyOSDs, slices.Sorted(maps.Keys(s.Backup)),
+		slices.Sorted(maps.Keys(s.Disks)))
 }
 
-// withDecisionsFor drops the other hosts from Unreachable, DestroyOSDs and Backup.
+// withDecisionsFor drops the other hosts from Unreachable, DestroyOSDs, Backup and Disks.
 func (s Spec) withDecisionsFor(hosts ...string) Spec {
 	return s.withDecisionsRenamed(func(host string) string {
 		if slices.Contains(hosts, host) {
@@ -236,8 +262,8 @@ func (s Spec) withDecisionsFor(hosts ...string) Spec {
 	})
 }
 
-// withDecisionsRenamed renames the hosts in Unreachable, DestroyOSDs and Backup, and drops those
-// whose new name is empty.
+// withDecisionsRenamed renames the hosts in Unreachable, DestroyOSDs, Backup and Disks, and drops
+// those whose new name is empty.
 func (s Spec) withDecisionsRenamed(rename func(string) string) Spec {
 	renameAll := func(hosts []string) (names []string) {
 		for _, host := range hosts {
@@ -249,14 +275,24 @@ func (s Spec) withDecisionsRenamed(rename func(string) string) Spec {
 	}
 	s.Unreachable = renameAll(s.Unreachable)
 	s.DestroyOSDs = renameAll(s.DestroyOSDs)
-	choices := s.Backup
-	s.Backup = nil
-	for host, choice := range choices {
-		if name := rename(host); name != "" {
-			s.Backup = mergeMaps(s.Backup, map[string]string{name: choice})
-		}
-	}
+	s.Backup = renameKeys(s.Backup, rename)
+	s.Disks = renameKeys(s.Disks, rename)
 	return s
+}
+
+// renameKeys drops the entries whose new key is empty, and returns nil if none is left.
+func renameKeys[V any](entries map[string]V, rename func(string) string) (renamed map[string]V) {
+	for key, value := range entries {
+		name := rename(key)
+		if name == "" {
+			continue
+		}
+		if renamed == nil {
+			renamed = map[string]V{}
+		}
+		renamed[name] = value
+	}
+	return renamed
 }
 
 // destroysOSDs and backupChoice are for the spec of one node.

@@ -53,6 +53,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"paths":                {`["opt/site"]`, rebuilds + "backup wipe"},
 		"destroyOSDs":          {`["ncn-w001"]`, rebuilds},
 		"backup":               {`{"ncn-w001":"current"}`, rebuilds + "wipe restore"},
+		"disks":                {`{"ncn-w001":["wwn-1"]}`, rebuilds},
 		"unreachable":          {`["ncn-w001"]`, rebuilds},
 		"if":                   {`"reboot-required"`, "reboot maintain"},
 		"force":                {`"fire"`, "power-on power-off power-cycle"},

@@ -13,6 +13,9 @@ type Timeouts struct {
 	// Boot limits each wait for a node that boots: until it has fetched its boot script, is up, and
 	// is back. Default: 30 minutes.
 	Boot time.Duration
+	// Install limits an installation that no wipe precedes, from its start to its end, or to the
+	// first boot if the installer reports no end. Default: 1 hour.
+	Install time.Duration
 	// Drain limits the eviction of a node's pods. Default: 15 minutes.
 	Drain time.Duration
 	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
@@ -31,6 +34,8 @@ type Timeouts struct {
 }
 
 func (t Timeouts) bootTimeout() time.Duration { return cmp.Or(max(t.Boot, 0), step.BootTimeout) }
+
+func (t Timeouts) installTimeout() time.Duration { return cmp.Or(max(t.Install, 0), time.Hour) }
 
 func (t Timeouts) outageTimeout() time.Duration { return cmp.Or(max(t.Outage, 0), 24*time.Hour) }
 

@@ -84,7 +84,7 @@ func (r *factReader) checkNotHalfBuilt(ctx context.Context, cordonedBy Op) (err 
 		return lifecycle.Precondition.Errorf("the node is wiped, and cannot run pods; rebuild it")
 	}
 	r.files = files.State{OnNode: true, Stage: r.inspected.Mark.Stage}
-	if !cordonedBy.isRebootOrMaintain() && r.site.Backups != nil && r.facts.Node.XName != "" {
+	if !cordonedBy.isRebootOrMaintain() && r.site.Backups != nil && r.site.mayReinstall(r.facts.Node) {
 		if _, err := r.site.checkBackupStore(ctx, ""); err != nil {
 			return err
 		}

@@ -25,7 +25,8 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	if op == OpRebuild {
 		state, err := b.site.newPermitLog(node).Read(ctx)
 		isInstalled = m.wasRebuiltByOtherJob(b.job, state) || len(earlier) > 0 && state.Newest.Job == b.job
-		hasOwnWishes := b.spec.Backup[host] != "" || slices.Contains(b.spec.DestroyOSDs, host)
+		hasOwnWishes := b.spec.Backup[host] != "" || len(b.spec.Disks[host]) > 0 ||
+			slices.Contains(b.spec.DestroyOSDs, host)
 		if hasOwnWishes && state.Newest.Job != b.job { // another installation does not fulfill them
 			return false, err
 		}
@@ -37,7 +38,8 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	if err != nil {
 		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
 	}
-	isImageShown := b.site.Platform.Boot != nil // else only this job's own installation counts
+	// without a known image, only this job's own installation counts
+	isImageShown := b.site.Platform.Boot != nil || now.Booted.Image.Path != ""
 	wanted := b.spec.narrowToNode(node).Image
 	if wanted != nil && isImageShown && ImageRef(now.Booted.Image) != *wanted {
 		return false, nil
@@ -108,7 +110,7 @@ func (s restartRunbooks) planUpToDate(r *runbook) {
 	if len(p.spec.GlobalData) > 0 {
 		r.addSteps(n.install.setParametersSteps()...)
 	}
-	r.omitPhases(Restored)
+	r.omitPhases(Restored, Join)
 	hasActions := p.facts.hasPendingAction()
 	if hasActions {
 		s.takeOut(r, nil)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
 // Waivers have, by the name of a check, the reason for going on without that check. The journal
@@ -15,25 +16,34 @@ import (
 // site or its [Platform], of one that an earlier job still owes a node (see [Uncordon]), or one of
 // these:
 //
+//	board             a dead node without a BMC has the DMI UUID of its last backup
 //	ceph-health       Ceph may have warnings; it must still be able to do without the node
 //	condition         after a reboot with a condition, the condition no longer holds
 //	daemonsets        after a reboot or a maintenance, the node's pods of DaemonSets are ready again
+//	kept-disks        no other data are at risk from an installer, or from the disks named for a dead node
+//	kept-mounts       every file system of the kept disks can be mounted again; the others still are
 //	postgres          every Postgres is healthy, and no leader stays on the node
 //	validate          the node passes its tests: see [Platform].Tests
 //	workloads         after a reboot or a maintenance, the node's other pods are replaced and ready
 //	test:TITLE        the test of a validation with that title
 //
-// The checks of identity, disks, backups and quorum cannot be waived.
+// The other checks of identity and disks, and those of backups and quorum, cannot be waived.
 type Waivers map[string]string
 
 const (
 	waiveCephHealth = "ceph-health"
+	waiveKeptDisks  = "kept-disks"
+	waiveMounts     = disk.MountWaiver
+	waiveBoard      = "board"
 	waivePostgres   = "postgres"
 	waiveTest       = "test:"
 )
 
 func waivableChecks() []string {
-	return []string{waiveCephHealth, waivePostgres, "validate", checkCondition, checkDaemonSets, checkWorkloads}
+	return []string{
+		waiveCephHealth, waivePostgres, "validate", checkCondition, checkDaemonSets, checkWorkloads, waiveKeptDisks,
+		waiveMounts, waiveBoard,
+	}
 }
 
 // Waive lets an operation go on without a check: see [Waivers]. The reason is required.

@@ -41,7 +41,7 @@ func (p *planner) workerProcedure() procedure {
 			needs:    []string{viaExec, viaKube},
 			optional: []string{viaTests},
 			reads:    []step.Check{r.readKubeStateToRestore},
-			runbook:  lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPostRebuildKube),
+			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuildKube),
 		}
 	}
 	return procedure{}
@@ -128,12 +128,16 @@ func (w workerRunbooks) planFinishRebuild(r *runbook) {
 func (w workerRunbooks) restoreAndReturn(r *runbook) {
 	n := w.node
 	r.addSteps(n.install.disarmStep("disarm"))
-	r.addSteps(n.rejoin)
+	joinsByItself := !r.planner.facts.hasJoinAction()
+	if joinsByItself { // the cordon must not wait for the restore
+		n.joinKubernetes(r)
+	}
 	r.addSteps(n.files.RestoreStep())
 	r.phase(Restored, nil, nil)
-	r.phase(Booted, nil, nil)
-	n.prove(r)
-	n.returnToService(r, n.files.MarkRebuildCompleteStep())
+	if !joinsByItself {
+		n.joinKubernetes(r)
+	}
+	n.proveRebuiltNode(r)
 }
 
 func (w workerRunbooks) addCleanupSteps(r *runbook) {
@@ -175,12 +179,4 @@ func (w workerRunbooks) planWipe(r *runbook) {
 	r.addSteps(n.install.armStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-}
-
-func (w workerRunbooks) planPostRebuildKube(r *runbook) {
-	n := w.node
-	r.addSteps(n.rejoin)
-	r.phase(Booted, nil, nil)
-	n.prove(r)
-	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }

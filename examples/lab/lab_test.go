@@ -644,7 +644,7 @@ func TestViolationsUseTheJournal(t *testing.T) {
 	require.NoError(t, bss.ArmDiskWipe(t.Context(), s.CSM.BSS, other.XName))
 	require.True(t, fetchNode(t, s, other.Name).Armed)
 	want := fakes.Violation{
-		Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it",
+		Invariant: "I7", Detail: "ncn-w002 is armed, and no run is responsible for it",
 	}
 	require.Equal(t, []fakes.Violation{want}, l.Violations())
 	require.Equal(t, []string{want.Invariant + ": " + want.Detail}, fetchViolations(t, s))

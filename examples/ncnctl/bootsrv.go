@@ -29,10 +29,11 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/passhash"
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/ncn/netboot"
 )
 
 type bootsrvCmd struct {
-	Init  bootInitCmd  `cmd:"" help:"Write a small example of nodes and files to serve."`
+	Init  bootInitCmd  `cmd:"" help:"Write a small example to serve, or the templates of an installer."`
 	Serve bootServeCmd `cmd:"" help:"Serve nodes that boot, until Ctrl-C."`
 	Lint  bootLintCmd  `cmd:"" help:"Check the files and configs of all nodes, or show those of one node."`
 	Hash  bootHashCmd  `cmd:"" help:"Print the hash of the password on standard input, for --password-hash."`
@@ -43,6 +44,8 @@ var bootExample embed.FS
 
 type bootInitCmd struct {
 	Dir string `arg:"" help:"New directory for the example." type:"path"`
+
+	Installer string `enum:",fai,kickstart" default:"" placeholder:"KIND" help:"Write templates for fai or kickstart."`
 }
 
 // Run writes the example, and says how to serve it.
@@ -50,6 +53,9 @@ func (c *bootInitCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
 		return errorWithAdvice("bootsrv init",
 			lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
+	}
+	if c.Installer != "" {
+		return errorWithAdvice("bootsrv init", c.writeInstallTemplates(a))
 	}
 	files, _ := fs.Sub(bootExample, "bootsrv_example") // the name is valid
 	if err := os.CopyFS(c.Dir, files); err != nil {
@@ -60,6 +66,20 @@ func (c *bootInitCmd) Run(a *app) error {
 	fmt.Fprintln(a.stdout, "Serve it: ", serve)
 	fmt.Fprintln(a.stdout, "Ask it:    curl http://127.0.0.1:8080/kickstart/node.ks")
 	fmt.Fprintf(a.stdout, "Then write your nodes into %s/nodes.yaml, and serve them with --listen :80\n", nodes)
+	return nil
+}
+
+func (c *bootInitCmd) writeInstallTemplates(a *app) error {
+	files, err := netboot.Templates(c.Installer)
+	if err != nil {
+		return err
+	}
+	if err := os.CopyFS(c.Dir, files); err != nil {
+		return err
+	}
+	fmt.Fprintf(a.stdout, "Add the files that the head of %s/kickstarts/*.ipxe.tmpl lists.\n", c.Dir)
+	fmt.Fprintln(a.stdout, "Name the folder in the site file as installer.netboot.root: see docs/reinstall.md.")
+	fmt.Fprintln(a.stdout, "Check it: ", a.formatNcnctlCommand("doctor"))
 	return nil
 }
 
@@ -264,6 +284,11 @@ func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error
 	if err != nil {
 		return err
 	}
+	ofInstallers, err := netboot.Lint(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	findings = append(findings, ofInstallers...)
 	severe := 0
 	for _, f := range findings {
 		if f.Severe {

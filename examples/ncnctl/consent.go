@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -14,7 +16,9 @@ import (
 
 func (c *continueCmd) decisions() advice.Decisions {
 	r := c.Recovery
-	return advice.Decisions{Unreachable: r.Unreachable, DestroyOSDs: r.DestroyOSDs, Backup: r.From, Waive: c.Waive}
+	return advice.Decisions{
+		Unreachable: r.Unreachable, DestroyOSDs: r.DestroyOSDs, Backup: r.From, Disks: r.Disk, Waive: c.Waive,
+	}
 }
 
 // confirmDecisions shows what the flags give up, and returns the job's new spec once the user has
@@ -26,7 +30,7 @@ func (c *continueCmd) confirmDecisions(
 		return nil, err
 	}
 	nodes := jobNodeNames(s)
-	if err := assignBareBackup(c.Recovery.From, nodes); err != nil {
+	if err := cmp.Or(assignBareBackup(c.Recovery.From, nodes), assignBareDisks(c.Recovery.Disk, nodes)); err != nil {
 		return nil, err
 	}
 	spec, err := c.decisions().AddTo(s)
@@ -41,8 +45,12 @@ func (c *continueCmd) confirmDecisions(
 	printDecisions(a.stderr, spec)
 	for _, n := range forecast.Nodes {
 		isNamed := slices.Contains(spec.Unreachable, n.Node) || slices.Contains(spec.Unreachable, n.XName)
+		if enforcesDisks(a.site.NCN) && (isNamed || spec.Disks[n.Node] != nil) && len(n.ErasesAtBoot) > 0 {
+			printSanitizedLine(a.stderr, "%s", n.Node)
+			printDisksAtBoot(a.stderr, a.site.NCN, n)
+		}
 		if isNamed || n.ReducesRedundancy {
-			warnOfUnreachableNode(a.stderr, n)
+			warnOfUnreachableNode(a.stderr, a.site.NCN, n)
 		}
 	}
 	return &spec, a.askConfirmation(ctx, c.confirmFlag, nodes)
@@ -81,6 +89,9 @@ func printDecisions(w io.Writer, spec ncn.Spec) {
 		default:
 			printSanitizedLine(w, "%s gets the files of %s, and loses later changes.", node, choice)
 		}
+	}
+	for _, node := range slices.Sorted(maps.Keys(spec.Disks)) {
+		printSanitizedLine(w, "%s loses all data on %s.", node, strings.Join(spec.Disks[node], ", "))
 	}
 	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
 		printFieldIfSet(w, "Waived for all nodes of the job", check+" ("+spec.Waive[check]+")")

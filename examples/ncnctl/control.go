@@ -169,6 +169,9 @@ func (a *app) printReopening(s job.Status) {
 	})
 	printFieldIfSet(a.stderr, "Not done, and may be erased", strings.Join(jobNodeNames(s), ", "))
 	printFieldIfSet(a.stderr, "Image", describeImages(spec))
+	if in := a.site.File.Installer; in != nil && in.Commands != nil {
+		printSanitizedLine(a.stderr, "WARNING: disks are not enforced. The site's installer may erase any disk.")
+	}
 }
 
 // describeImages returns the images that a spec installs.

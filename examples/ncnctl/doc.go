@@ -34,7 +34,7 @@
 //
 // These commands change no node:
 //
-//	ncnctl init csm|kubernetes|slurm    write a commented site file
+//	ncnctl init csm|kubernetes|netboot|slurm    write a commented site file
 //	ncnctl init-store               give the backup store of a new site its ID
 //	ncnctl doctor                   check services, credentials, host keys, BMCs and gates
 //	ncnctl nodes                    list role, power, image and state of the nodes
@@ -57,6 +57,15 @@
 // Without a terminal, pass that answer, or the names of all nodes, as --confirm. The job keeps the
 // IDs of the disks that were shown, and refuses a node whose disks have changed since. "continue"
 // asks again before it reopens a job that erases nodes.
+//
+// # Reinstalling without CSM
+//
+// With the key installer in the site file, rebuild, upgrade and rollback work without Cray
+// services: see docs/reinstall.md. With installer.netboot, the command that drives a job also
+// answers the nodes that boot; "ncnctl serve" does so all the time. While nobody answers, an
+// installer waits. It erases the disks under /, or those of --disk, and keeps all others. With
+// installer.commands, disks are not enforced: a node with further disks needs --waive
+// kept-disks=REASON.
 //
 // # The node on which ncnctl runs
 //

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
@@ -275,6 +276,8 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(n.Backups != nil, "backups", "backups, s3, backupStoreID, secrets", func(ctx context.Context) error {
 		return checkBackupStore(ctx, n, c.Write)
 	})
+	add(s.File.Installer != nil && s.File.Installer.Netboot != nil, "netboot", "installer.netboot",
+		func(ctx context.Context) error { return checkNetbootFiles(ctx, s) })
 	add(s.File.Encrypt != nil, "backup key", "encrypt, secrets", func(ctx context.Context) error {
 		return discardValue(n.Credentials.Credential(ctx, "age"))
 	})
@@ -290,6 +293,18 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return err
 	})
 	return checks
+}
+
+// checkNetbootFiles returns the first severe finding, or else the first finding as a warning.
+func checkNetbootFiles(ctx context.Context, s *site.Site) error {
+	findings, err := s.LintNetboot(ctx)
+	if err != nil || len(findings) == 0 {
+		return err
+	}
+	if at := slices.IndexFunc(findings, func(f bootsrv.Finding) bool { return f.Severe }); at >= 0 {
+		return lifecycle.Invalid.Errorf("%s", findings[at])
+	}
+	return doctorWarning(findings[0].String())
 }
 
 func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks []doctorCheck) {

@@ -4,13 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"path"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -70,21 +67,14 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 // imageFlag is the value of a flag that names an image as PATH:VERSION.
 type imageFlag struct{ value *ncn.ImageRef }
 
-// UnmarshalText reads a name such as ncn-images/k8s:0.1.110, or ncn-images/k8s/0.1.110, which is
-// how "ncnctl nodes" shows it.
+// UnmarshalText reads a name such as ncn-images/k8s:0.1.110, or debian/12, which is how "ncnctl
+// nodes" shows it.
 func (i *imageFlag) UnmarshalText(text []byte) error {
-	name := string(text)
-	dir, version := path.Split(name)
-	if shown := (ncn.ImageRef{Path: strings.TrimSuffix(dir, "/"), Version: version}); bss.Image(shown).Check() == nil {
-		i.value = &shown
-		return nil
+	image, err := site.ParseImage(string(text))
+	if err == nil {
+		i.value = &image
 	}
-	at := strings.LastIndexByte(name, ':')
-	if at < 1 || at == len(name)-1 {
-		return fmt.Errorf("%q is not an image: want PATH:VERSION, such as boot-images:ID", name)
-	}
-	i.value = &ncn.ImageRef{Path: name[:at], Version: name[at+1:]}
-	return nil
+	return err
 }
 
 // parseJSONOrTextValues reads each value as JSON, or else as text. Numbers stay as they were

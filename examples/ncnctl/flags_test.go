@@ -14,7 +14,7 @@ func TestImageFlagTakesTheNamesThatAreShown(t *testing.T) {
 		require.NoError(t, flag.UnmarshalText([]byte(name)))
 		require.Equal(t, &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}, flag.value)
 	}
-	for _, name := range []string{"", "k8s", "ncn-images/k8s", "ncn-images/k8s/", "ncn-images/k8s:", ":1"} {
+	for _, name := range []string{"", "k8s", "/k8s", "ncn-images/k8s/", "ncn-images/k8s:", ":1"} {
 		require.Error(t, new(imageFlag).UnmarshalText([]byte(name)), name)
 	}
 }

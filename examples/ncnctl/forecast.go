@@ -14,7 +14,7 @@ import (
 )
 
 // printForecast prints what a request does to each node, and which data is lost.
-func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
+func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
 	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
 	for _, n := range f.Nodes {
 		printSanitizedLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
@@ -38,13 +38,12 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
 		printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
 		printDisks(w, "Erased at once, with all data", n.Erases)
-		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
-		printDisks(w, "Kept", n.KeptDisks)
+		printDisksAtBoot(w, s, n)
 		if len(n.OSDs) > 0 {
 			printSanitizedLine(w, "  Destroyed: the OSDs %v", n.OSDs)
 		}
 		printFieldIfSet(w, "  Gets the files of", n.Backup)
-		warnOfUnreachableNode(w, n)
+		warnOfUnreachableNode(w, s, n)
 		if n.Armed && !spec.Op.Erases() {
 			printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.",
 				n.Node)
@@ -68,8 +67,34 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
 }
 
-func warnOfUnreachableNode(w io.Writer, n ncn.NodeForecast) {
+func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
+	switch {
+	case n.DisksNotEnforced:
+		printDisks(w, "Expected to be erased by the installer", n.ErasesAtBoot)
+		printDisks(w, "Expected to be kept", n.KeptDisks)
+		printSanitizedLine(w, "  WARNING: disks are not enforced. The site's installer may erase any disk of %s.",
+			n.Node)
+	case enforcesDisks(s):
+		printDisks(w, "Erased by the installer, with all data", n.ErasesAtBoot)
+		printDisks(w, "Kept", n.KeptDisks)
+	default:
+		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
+		printDisks(w, "Kept", n.KeptDisks)
+	}
+}
+
+func enforcesDisks(s *ncn.Site) bool {
+	_, asks := s.Installer.(ncn.AskingInstaller)
+	return asks
+}
+
+func warnOfUnreachableNode(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
 	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {
+	case n.Unreachable && enforcesDisks(s):
+		printSanitizedLine(w, "  WARNING: %s does not answer. The installer erases only the disks of --disk, "+
+			"or else those of an unfinished rebuild.", n.Node)
+	case n.Unreachable && n.DisksNotEnforced:
+		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot may erase all its disks unseen.", n.Node)
 	case n.Unreachable && keepsOSDs:
 		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot replaces its system unseen.", n.Node)
 	case n.Unreachable:
@@ -91,7 +116,11 @@ func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
 	fmt.Fprintf(w, "  %s:\n", heading)
 	var rows [][]string
 	for _, d := range disks {
-		rows = append(rows, []string{"    " + d.ID, formatBytes(d.Size), d.Model, "now " + d.Name})
+		row := []string{"    " + d.ID}
+		if d.Name != "" { // a node that does not answer shows no disks
+			row = append(row, formatBytes(d.Size), d.Model, "now "+d.Name)
+		}
+		rows = append(rows, row)
 	}
 	writeTable(w, rows, nil)
 }

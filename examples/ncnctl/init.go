@@ -18,16 +18,18 @@ import (
 const rootKnownHosts = "/root/.ssh/known_hosts"
 
 type initCmd struct {
-	Kind       string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"One of ${enum}. Default: csm."`
+	Kind       string `arg:"" optional:"" enum:"csm,kubernetes,netboot,slurm" default:"csm" help:"One of ${enum}."`
 	Cluster    string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
 	KnownHosts string `placeholder:"FILE" help:"For csm: the host keys to copy. Default: /root/.ssh/known_hosts."`
 }
 
 // Help shows examples.
 func (*initCmd) Help() string {
-	return "The file is that of --site. For csm, the file known_hosts beside it gets a copy of root's host keys, " +
+	return "The file is that of --site. The default is csm; netboot is Kubernetes with an installer. " +
+		"For csm, the file known_hosts beside it gets a copy of root's host keys, " +
 		"because CSM's scripts empty root's file. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
+		"init netboot --cluster lab",
 		"init slurm --site /etc/ncnctl/site.yaml",
 	)
 }
@@ -37,7 +39,12 @@ func (c *initCmd) Run(a *app) error {
 	if err := c.writeFiles(a); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("init", "--help"))
 	}
-	a.printToStderr("wrote %s; read its comments\nnext: %s", a.Site, a.formatNcnctlCommand("doctor"))
+	a.printToStderr("wrote %s; read its comments", a.Site)
+	if c.Kind == "netboot" {
+		a.printToStderr("next: ncnctl bootsrv init --installer fai %s", filepath.Join(filepath.Dir(a.Site), "boot"))
+		a.printToStderr("next: %s", a.formatNcnctlCommand("init-store"))
+	}
+	a.printToStderr("next: %s", a.formatNcnctlCommand("doctor"))
 	return nil
 }
 

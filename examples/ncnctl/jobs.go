@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
@@ -69,8 +71,8 @@ type serveCmd struct{}
 
 // Help says what stops the server.
 func (*serveCmd) Help() string {
-	return "Ctrl-C or a closed pipe (| head) stops the jobs at their next safe point. The next server continues them: " +
-		"they are not paused."
+	return "Ctrl-C or a closed pipe (| head) stops the jobs at their next safe point. The next server continues " +
+		"them: they are not paused. With installer.netboot, the server also answers the nodes that boot."
 }
 
 // Run drives all jobs, also those that other programs made, until the user stops the program.
@@ -78,5 +80,10 @@ func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servic
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
 	a.printToStderr("running the jobs of %s; Ctrl-C stops this server", translateAndSanitizeLine(s.File.Cluster))
-	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Serve(ctx)
+	ctx, end := context.WithCancel(ctx)
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return s.ServeNetboot(ctx) })
+	err := jobs.With(lifecycle.WithObserver(p.handleEvent)).Serve(ctx)
+	end()
+	return cmp.Or(group.Wait(), err)
 }

@@ -28,7 +28,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Hosts, err = c.resolveHosts(ctx, s); err != nil {
 		return err
 	}
-	if err := assignBareBackup(spec.Backup, spec.Hosts); err != nil {
+	if err := cmp.Or(assignBareBackup(spec.Backup, spec.Hosts), assignBareDisks(spec.Disks, spec.Hosts)); err != nil {
 		return err
 	}
 	if err := c.checkFlags.addToSpec(&spec); err != nil {
@@ -52,7 +52,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 
 func reviewForecast(ctx context.Context, s *ncn.Site, spec ncn.Spec, forecast *ncn.Forecast, isDryRun bool) jobReview {
 	r := jobReview{spec: spec, forecast: forecast, describe: func(w io.Writer) {
-		printForecast(w, spec, forecast)
+		printForecast(w, s, spec, forecast)
 		if isDryRun {
 			warnOfUnevictablePods(ctx, w, s, spec, forecast)
 		}
@@ -89,7 +89,7 @@ func (c *rollingJob) submitRestartSpec(ctx context.Context, a *app, spec ncn.Spe
 
 // installFlags has the flags of the commands that install nodes.
 type installFlags struct {
-	Image imageFlag `placeholder:"PATH:VERSION" help:"Image to boot. Default: the one that each node is set to boot."`
+	Image imageFlag `placeholder:"PATH:VERSION" help:"Image to install, also as PATH/VERSION. Default: the node's own."`
 	Docs  string    `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
 
 	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
@@ -108,6 +108,8 @@ func (*rebuildCmd) Help() string {
 		"rebuild ncn-w001 --dry-run",
 		"rebuild ncn-w001 --image ncn-images/k8s:0.1.110",
 		"rebuild ncn-m002 --unreachable ncn-m002",
+		"rebuild n1 --image debian/13",
+		"rebuild n1 --unreachable n1 --disk wwn-0x5000c500a1b2c3d4",
 		"rebuild --all --role worker --max-concurrent 2 --canary 1",
 	) + stopHelp
 }
@@ -134,6 +136,7 @@ func (*upgradeCmd) Help() string {
 		"Storage nodes come first, then masters, one at a time. --max-concurrent is for the workers.\n\n" +
 		formatExamples(
 			"upgrade --all --image boot-images:ID --storage-image boot-images:ID",
+			"upgrade --all --role worker --image debian/13",
 			"upgrade --all --dry-run --duration 40m",
 		) + stopHelp
 }

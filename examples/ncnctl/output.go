@@ -27,6 +27,7 @@ func replaceOptionNamesWithFlags(s string) string {
 	s = strings.NewReplacer(
 		"(option unreachable)", "(--unreachable NODE)", "(option destroyOSDs)", "(--destroy-osds NODE)",
 		"the node (backup)", "the node (--from NODE=BACKUP)", "(option force)", "(--force REASON)",
+		"(option disks)", "(--disk NODE=ID)",
 	).Replace(s)
 	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
 	s = strings.ReplaceAll(s, "Site.NetworkFirst", "bmcs.networkFirst in the site file")
@@ -43,7 +44,7 @@ func replaceOptionNamesWithFlags(s string) string {
 // nameMissingKeys turns a match of missingTransports into the keys of the site file, each once.
 func nameMissingKeys(match string) string {
 	keyOf := map[string]string{
-		"Site.Installer": "gateway", "Site.Platform.Boot": "gateway", "Site.Platform.EtcdPeers": "gateway",
+		"Site.Installer": "installer or gateway", "Site.Platform.Boot": "gateway", "Site.Platform.EtcdPeers": "gateway",
 		"Site.Platform.Tests": "gateway", "Services.IMS": "gateway", "Site.Power": "nodes.NAME.bmc",
 		"Site.Backups": "backups", "Site.Etcd": "etcd", "Site.Credentials": "credentials",
 	}

@@ -16,10 +16,11 @@ type recoveryFlags struct {
 	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it does not answer. It gets its last backup."`
 	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Its files: a backup, current or none. Default: newest."`
 	DestroyOSDs nodesFlag   `name:"destroy-osds" placeholder:"NODE" help:"Destroy its OSDs, once Ceph can spare them."`
+	Disk        disksFlag   `placeholder:"NODE=ID" help:"A disk for netboot to erase. Default: those under /."`
 }
 
 func (f recoveryFlags) toSpec(op ncn.Op) ncn.Spec {
-	return ncn.Spec{Op: op, Unreachable: f.Unreachable, Backup: f.From, DestroyOSDs: f.DestroyOSDs}
+	return ncn.Spec{Op: op, Unreachable: f.Unreachable, Backup: f.From, DestroyOSDs: f.DestroyOSDs, Disks: f.Disk}
 }
 
 // nodesFlag is the value of a repeatable flag that takes a node or a range.
@@ -79,6 +80,44 @@ func assignBareBackup(choices map[string]string, hosts []string) error {
 	return nil
 }
 
+// disksFlag is the value of --disk, by node. A bare ID has the key "" until the command's nodes are
+// known: see assignBareDisks.
+type disksFlag map[string][]string
+
+// Decode adds the disk of one flag. Package kong calls it.
+func (f *disksFlag) Decode(ctx *kong.DecodeContext) error {
+	var text string
+	if err := ctx.Scan.PopValueInto("disk", &text); err != nil {
+		return err
+	}
+	node, id, hasNode := strings.Cut(text, "=")
+	if !hasNode {
+		node, id = "", text
+	}
+	if id == "" || hasNode && node == "" {
+		return errors.New("give ID or NODE=ID, where ID is wwn-WWN or serial-SERIAL")
+	}
+	if *f == nil {
+		*f = disksFlag{}
+	}
+	(*f)[node] = append((*f)[node], id)
+	return nil
+}
+
+// assignBareDisks gives each --disk without a node to the command's only node.
+func assignBareDisks(disks map[string][]string, hosts []string) error {
+	ids, isBare := disks[""]
+	if !isBare {
+		return nil
+	}
+	if len(hosts) != 1 || len(disks) != 1 {
+		return lifecycle.Invalid.Errorf("--disk %s does not say which node has the disk; give NODE=ID", ids[0])
+	}
+	delete(disks, "")
+	disks[hosts[0]] = ids
+	return nil
+}
+
 type rollbackCmd struct {
 	rollingJob
 	Recovery recoveryFlags `embed:"" group:"Recovery:"`
@@ -131,11 +170,19 @@ func (a *app) suggestRefusalOverrides(err error) (next []string) {
 		}
 		return next
 	}
+	if choice, ok := errors.AsType[*ncn.DiskChoiceError](err); ok { // a person must choose among the candidates
+		return []string{formatWithConsent(withoutChoice(a.args, "--disk", choice.Node), "--disk", choice.Node+"=ID") +
+			"   # replace ID; each named disk loses all data"}
+	}
+	if errors.Is(err, ncn.ErrDisksNotEnforced) {
+		return []string{formatWithConsent(a.args, "--waive", "kept-disks=REASON") +
+			"   # only if the installer spares the other disks, or their data may be lost"}
+	}
 	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
 	if !ok {
 		return nil
 	}
-	args := withoutBackupChoice(a.args, choice.Node)
+	args := withoutChoice(a.args, "--from", choice.Node)
 	for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
 		command := formatWithConsent(args, "--from", choice.Node+"="+from)
 		if from == ncn.NoFiles {
@@ -167,14 +214,15 @@ func formatWithConsent(args []string, consent ...string) string {
 	return shellJoin(append(words, consent...))
 }
 
-// withoutBackupChoice returns the arguments without the --from that applies to a node.
-func withoutBackupChoice(args []string, node string) (rest []string) {
+// withoutChoice returns the arguments without each use of a flag, --from or --disk, that applies to
+// a node.
+func withoutChoice(args []string, flag, node string) (rest []string) {
 	isForNode := func(value string) bool { return !strings.Contains(value, "=") || strings.HasPrefix(value, node+"=") }
 	for i := 0; i < len(args); i++ {
-		value, isJoined := strings.CutPrefix(args[i], "--from=")
+		value, isJoined := strings.CutPrefix(args[i], flag+"=")
 		switch {
 		case isJoined && isForNode(value):
-		case args[i] == "--from" && i+1 < len(args) && isForNode(args[i+1]):
+		case args[i] == flag && i+1 < len(args) && isForNode(args[i+1]):
 			i++
 		default:
 			rest = append(rest, args[i])

@@ -45,7 +45,10 @@ func (o operator) run(args ...string) (code int, out, said string) {
 	var stdout, stderr syncBuffer
 	withSite := func(a *app) {
 		own := *o.site // ncnctl sets the actor
-		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, CSM: o.CSM(), Journal: own.Journal}
+		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
+		if own.Platform.Boot != nil {
+			a.site.CSM = o.CSM()
+		}
 	}
 	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr, noEnv, withSite)
 	o.t.Logf("$ ncnctl %s\n%s", strings.Join(args, " "), &stderr)

@@ -85,6 +85,18 @@ func (c config) validate() error {
 	return nil
 }
 
+// checkBootPort refuses a boot server that would get the requests for the site's installer.
+func (c config) checkBootPort(in *site.Installer) error {
+	if c.Boot == nil || in == nil || in.Netboot == nil {
+		return nil
+	}
+	_, own, _ := net.SplitHostPort(c.Boot.Listen)
+	if _, port, _ := net.SplitHostPort(in.Netboot.ListenAddress()); port == own {
+		return errors.New("boot.listen has the port of the site's installer.netboot; choose another port")
+	}
+	return nil
+}
+
 func isLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()

@@ -144,3 +144,28 @@ func TestServerWithTLSAndAPrivateCA(t *testing.T) {
 	assert.Equal(t, http.StatusOK, get(url+"/metrics"))
 	assert.NotEqual(t, http.StatusOK, get(strings.Replace(url, "https", "http", 1)+"/healthz"))
 }
+
+func TestServerAnswersNodesForTheInstallerOfItsSite(t *testing.T) {
+	free, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	require.NoError(t, free.Close())
+	dir, address := t.TempDir(), free.Addr().String()
+	writeFile(t, dir, "site.yaml", `{cluster: c, inventory: file, nodes: {n1: {role: worker, addr: 192.0.2.1}},
+  kubeconfig: k, ssh: {key: k, knownHosts: k}, journal: journal, backups: backups,
+  installer: {join: self, netboot: {url: "http://`+address+`", root: ., image: debian/12, ownLogin: true}}}`)
+	const settings = `site: site.yaml, listen: "127.0.0.1:0", tokens: {issuers: [i], audience: a, keys: "https://k"}`
+	colliding := writeFile(t, dir, "both.yaml", `{`+settings+`, boot: {listen: "`+address+`", root: ., nodes: .}}`)
+	err = runServer(t.Context(), colliding, lifecycle.WithStop(nil))
+	require.ErrorIs(t, err, lifecycle.Invalid)
+	require.ErrorContains(t, err, "boot.listen")
+
+	cmd, _, log := startServer(t, writeFile(t, dir, "server.yaml", `{`+settings+`}`))
+	defer func() { _ = cmd.Process.Kill() }()
+	require.Eventually(t, func() bool {
+		resp, err := http.Get("http://" + address + "/boot/ipxe") //nolint:noctx // a local request
+		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
+	}, time.Minute, 10*time.Millisecond)
+	require.NoError(t, cmd.Process.Signal(os.Interrupt))
+	<-log
+	require.NoError(t, cmd.Wait())
+}

@@ -77,6 +77,9 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 		return err
 	}
 	defer place.Close()
+	if err := c.checkBootPort(place.File.Installer); err != nil {
+		return lifecycle.Invalid.Errorf("%s: %w", path, err)
+	}
 	logs := slog.New(slog.NewJSONHandler(os.Stderr, nil))
 	place.OnOverride = func(o power.Override) {
 		logs.Info("bmcs.locks permits a command", "bmc", o.BMC.String(), "command", o.Write,
@@ -130,6 +133,11 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 			return err
 		}
 	}
+	web.work.Go(func() {
+		if err := place.ServeNetboot(ctx); err != nil {
+			end(err)
+		}
+	})
 	if err := s.Serve(ctx); err != nil {
 		return err
 	}

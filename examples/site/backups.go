@@ -43,8 +43,9 @@ type Encrypt struct {
 }
 
 func (f *File) validateBackupSettings(wrong *fieldErrors) {
+	needsStore := f.Gateway != "" || f.Installer != nil || f.Retain != nil || f.Encrypt != nil
 	switch hasStore := f.Backups != "" || f.S3 != nil; {
-	case f.Backups != "" && f.S3 != nil, !hasStore && (f.Gateway != "" || f.Retain != nil || f.Encrypt != nil):
+	case f.Backups != "" && f.S3 != nil, !hasStore && needsStore:
 		wrong.add("give either backups, a directory, or s3, a bucket")
 	case !hasStore && f.BackupStoreID != "":
 		wrong.add("backupStoreID is used only with backups or s3: remove it")

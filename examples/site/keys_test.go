@@ -313,8 +313,10 @@ func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
 func TestTimeoutsReachTheLibrary(t *testing.T) {
 	s := loadWith(t, startLab(t),
 		"timeouts: {boot: 1ns, drain: 2ns, capacity: 3ns, services: 4ns, configuration: 5ns, validation: 6ns, "+
-			"outage: 7ns}")
-	want := ncn.Timeouts{Boot: 1, Drain: 2, Capacity: 3, Services: 4, Configuration: 5, Validation: 6, Outage: 7}
+			"outage: 7ns, install: 8ns}")
+	want := ncn.Timeouts{
+		Boot: 1, Drain: 2, Capacity: 3, Services: 4, Configuration: 5, Validation: 6, Outage: 7, Install: 8,
+	}
 	require.Equal(t, want, s.NCN.Timeouts)
 }
 

@@ -32,9 +32,9 @@ var moveScript string
 const MovedSiteFile = "site.yaml"
 
 // MoveStateToNode hands the controller's state over to another node, over SSH: the journal with its
-// jobs, the known hosts, a local backup store with its ID and permits, downloads, credentials and
-// keys. They arrive in the new directory dir, an absolute path, with a site file that names them.
-// Only the SSH user can read that directory.
+// jobs, the known hosts, a local backup store with its ID and permits, downloads, the folders of
+// [Netboot], credentials and keys. They arrive in the new directory dir, an absolute path, with a
+// site file that names them. Only the SSH user can read that directory.
 //
 // The local files stay, but their journal refuses all work: see [journal.Dir.Move], also for the
 // errors. A move that was interrupted can be repeated. A journal in etcd is refused as Invalid.
@@ -65,7 +65,7 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	if err != nil {
 		return err
 	}
-	for _, source := range []string{"node", "bss"} {
+	for _, source := range []string{"node", "installer"} {
 		if why := states[0].Errors[source]; why != "" {
 			return lifecycle.Precondition.Errorf("cannot tell whether %s keeps its disks (%s); name another node",
 				to.Name, why)
@@ -100,6 +100,10 @@ func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error 
 	a := checksumArchive{tar: tar.NewWriter(w), dir: strings.TrimPrefix(dir, "/"), time: began}
 	if f.Vault != nil {
 		f.Vault = new(*f.Vault) // its paths are changed
+	}
+	if f.Installer != nil && f.Installer.Netboot != nil { // likewise
+		f.Installer = new(*f.Installer)
+		f.Installer.Netboot = new(*f.Installer.Netboot)
 	}
 	if _, err := os.Stat(f.SSH.Key + "-cert.pub"); err == nil && f.SSH.Key != "" && f.SSH.Certificate == "" {
 		f.SSH.Certificate = f.SSH.Key + "-cert.pub"

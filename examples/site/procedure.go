@@ -13,6 +13,7 @@ import (
 // Timeouts limit the waits for management nodes. See [ncn.Timeouts] for each wait and its default.
 type Timeouts struct {
 	Boot          Duration `json:"boot,omitzero"`
+	Install       Duration `json:"install,omitzero"`
 	Drain         Duration `json:"drain,omitzero"`
 	Capacity      Duration `json:"capacity,omitzero"`
 	Services      Duration `json:"services,omitzero"`
@@ -25,6 +26,7 @@ func (t Timeouts) toNCNTimeouts() ncn.Timeouts {
 	return ncn.Timeouts{
 		Boot: t.Boot.Duration, Drain: t.Drain.Duration, Capacity: t.Capacity.Duration, Services: t.Services.Duration,
 		Configuration: t.Configuration.Duration, Validation: t.Validation.Duration, Outage: t.Outage.Duration,
+		Install: t.Install.Duration,
 	}
 }
 
@@ -134,10 +136,10 @@ const maxTimeout = 8760 * time.Hour
 
 func (f *File) validateProcedure(wrong *fieldErrors) {
 	t := f.Timeouts.toNCNTimeouts()
-	if min(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) < 0 {
+	if min(t.Boot, t.Install, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) < 0 {
 		wrong.add("timeouts has a negative time: want one such as 30m")
 	}
-	if max(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) > maxTimeout {
+	if max(t.Boot, t.Install, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) > maxTimeout {
 		wrong.add("timeouts has a time above a year: want at most 8760h")
 	}
 	if f.isComputeOnly() && (len(f.Actions)+len(f.Checks)+len(f.Conditions) > 0 || f.Timeouts != Timeouts{}) {

@@ -38,6 +38,7 @@ import (
 // File is the content of a site file; docs/site-file.md describes every key. Relative paths start
 // at the directory of the site file, and paths that begin with ~/ at the user's home directory.
 // A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and journal.
+// To reinstall its nodes, it also needs nodes, installer and backups.
 // A Slurm cluster without management nodes needs only cluster, journal and compute.
 type File struct {
 	Cluster string `json:"cluster"` // shown before anything is changed
@@ -63,8 +64,9 @@ type File struct {
 	BMCs        BMCs            `json:"bmcs,omitzero"`
 	Inventory   Inventory       `json:"inventory,omitempty"` // instead of gateway
 	Nodes       map[string]Node `json:"nodes,omitempty"`
-	Settle      Duration        `json:"settle,omitzero"` // see ncn.Site.SettleTime
-	Poll        Duration        `json:"poll,omitzero"`   // polling interval of waits
+	Installer   *Installer      `json:"installer,omitempty"` // not with gateway. Default: no node is rebuilt
+	Settle      Duration        `json:"settle,omitzero"`     // see ncn.Site.SettleTime
+	Poll        Duration        `json:"poll,omitzero"`       // polling interval of waits
 	// how long servers of jobs keep the records of ended runs. Default: 2160h
 	Keep        Duration    `json:"keep,omitzero"`
 	Maintenance Maintenance `json:"maintenance,omitzero"`
@@ -132,9 +134,10 @@ type Site struct {
 	// OnNotifyError is called when the command of [Notify] fails. Default: the standard logger.
 	OnNotifyError func(error)
 
-	exec   *sshrun.Runner
-	tokens lifecycle.TokenSource // for the gateway
-	tls    *tls.Config           // of HTTP
+	exec    *sshrun.Runner
+	netboot *netbootInstaller     // nil without installer.netboot
+	tokens  lifecycle.TokenSource // for the gateway
+	tls     *tls.Config           // of HTTP
 }
 
 // Load reads a site file, and returns the site with its transports. Load makes no connection.
@@ -173,6 +176,9 @@ func parseSite(text []byte, dir string) (*Site, error) {
 			*p = filepath.Join(dir, *p)
 		}
 	}
+	if err := f.Installer.resolvePrograms(dir); err != nil {
+		return nil, err
+	}
 	return f.buildSite()
 }
 
@@ -188,6 +194,9 @@ func (f *File) LocalPathFields() map[string]*string {
 	}
 	if f.Vault != nil {
 		paths["vault_token"], paths["vault_jwt"] = &f.Vault.Token, &f.Vault.JWT
+	}
+	if f.Installer != nil && f.Installer.Netboot != nil {
+		paths["boot"], paths["boot_nodes"] = &f.Installer.Netboot.Root, &f.Installer.Netboot.Nodes
 	}
 	return paths
 }
@@ -254,6 +263,7 @@ func (f *File) validate() error {
 	}
 	f.validateCredentialSources(&wrong)
 	f.validateInventorySettings(&wrong)
+	f.validateInstaller(&wrong)
 	f.validateHSMNodeSettings(&wrong)
 	f.validateComputeSettings(&wrong)
 	f.validateBackupSettings(&wrong)
@@ -309,12 +319,15 @@ func (f File) buildSite() (*Site, error) {
 	}
 	if f.hasBMCs() {
 		s.NCN.Power = f.BMCs.newPowerController(secrets, bmcRoots)
-		s.NCN.LegacyBoot, s.NCN.NetworkFirst = f.BMCs.Firmware == Legacy, f.BMCs.NetworkFirst
 	}
+	s.NCN.LegacyBoot, s.NCN.NetworkFirst = f.BMCs.Firmware == Legacy, f.BMCs.NetworkFirst
 	if f.Gateway == "" {
 		s.NCN.Inventory = f.newInventory(s.NCN.Kube)
 	} else {
 		s.configureCrayClients()
+	}
+	if err := s.configureInstaller(); err != nil {
+		return nil, errors.Join(err, s.Close())
 	}
 	s.configureComputeUpgrades()
 	return s, nil
@@ -335,11 +348,11 @@ func (s *Site) configureCrayClients() {
 	csm.Configure(s.NCN, s.CSM)
 }
 
-// Close closes the connections of the site.
+// Close closes the connections of the site, and the listener of its installer.
 func (s *Site) Close() error {
 	if s.exec == nil { // not made by Load
 		return nil
 	}
 	s.HTTP.CloseIdleConnections()
-	return errors.Join(s.exec.Close(), s.closeJournal())
+	return errors.Join(s.closeInstaller(), s.exec.Close(), s.closeJournal())
 }

@@ -21,11 +21,12 @@ var templates embed.FS
 var clusterName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 // Template returns a commented site file with the defaults of a kind of cluster: "csm",
-// "kubernetes" or "slurm". Another kind, or a cluster's name that is not one word, is Invalid.
+// "kubernetes", "netboot" (Kubernetes with an installer) or "slurm". Another kind, or a cluster's
+// name that is not one word, is Invalid.
 func Template(kind, cluster string) ([]byte, error) {
 	text, err := templates.ReadFile("templates/" + kind + ".yaml")
 	if err != nil {
-		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: want csm, kubernetes or slurm", kind)
+		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: want csm, kubernetes, netboot or slurm", kind)
 	}
 	if !clusterName.MatchString(cluster) {
 		return nil, lifecycle.Invalid.Errorf("%q is no name of a cluster: use letters, digits, '.', '_' and '-'",

@@ -20,7 +20,7 @@ import (
 func TestTemplatesLoad(t *testing.T) {
 	l := startStockLab(t)
 	optional := regexp.MustCompile(`(?m)^(?:( *)#([^ \n])|#(  ))`)
-	for _, kind := range []string{"csm", "kubernetes", "slurm"} {
+	for _, kind := range []string{"csm", "kubernetes", "netboot", "slurm"} {
 		text, err := site.Template(kind, "007")
 		require.NoError(t, err)
 		all := optional.ReplaceAll(text, []byte("$1$2$3"))

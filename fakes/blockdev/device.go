@@ -21,6 +21,7 @@ type Device struct {
 	ReadOnly  bool
 	Signature string // as found by blkid: gpt, LVM2_member, linux_raid_member, xfs; "" means none
 	Label     string // of the file system, array member or LUKS container
+	UUID      string // of the file system; only the disks of a stock machine have one
 	Mount     string
 	Bind      string // a second mount point of the file system; lsblk's MOUNTPOINT shows only Mount
 	Overlay   string // mount point of an overlay with its upper directory on this file system; not shown by lsblk
@@ -54,6 +55,8 @@ type Set struct {
 	ErasedTables []string
 	// OnErase is called after a command has erased a device. Required.
 	OnErase func(*Device)
+	// HasRootOnDisk means that the system runs from a partition, and not from a live image.
+	HasRootOnDisk bool
 
 	inactive      []inactiveVolume
 	diskReport    []byte // the last report, and its cache key
@@ -62,6 +65,9 @@ type Set struct {
 
 // rootDevices returns the roots of lsblk's tree: the image of the running system, and the disks.
 func (s *Set) rootDevices() []*Device {
+	if s.HasRootOnDisk {
+		return s.Disks
+	}
 	image := &Device{
 		Name: "/dev/loop0", Type: "loop", Size: 2_469_606_195, Signature: "squashfs", Mount: "/run/rootfsbase",
 	}

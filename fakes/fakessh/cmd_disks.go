@@ -90,6 +90,25 @@ func runBlockdev(c *invocation) int {
 	return 0
 }
 
+// runFindmnt simulates `findmnt -no UUID,SOURCE DIRECTORY`. The root of a live system is an
+// overlay, which has no UUID.
+func runFindmnt(c *invocation) int {
+	if len(c.args) != 3 || !c.argsStartWith("-no", "UUID,SOURCE") {
+		return c.failUnsupportedArgs()
+	}
+	for _, d := range c.sh.m.ListDevices("") {
+		if d.Mount == c.args[2] {
+			c.printf("%s %s\n", d.UUID, d.Name)
+			return 0
+		}
+	}
+	if c.args[2] != "/" {
+		return 1
+	}
+	c.printf("     LiveOS_rootfs\n")
+	return 0
+}
+
 // runDd reads one sector of a device, to /dev/null.
 func runDd(c *invocation) int {
 	if len(c.args) < 5 || len(c.args) > 6 || !strings.HasPrefix(c.args[0], "if=/dev/") || c.args[1] != "of=/dev/null" {

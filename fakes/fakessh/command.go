@@ -61,6 +61,8 @@ func lookupCommand(name string) func(*invocation) int {
 		return runTar
 	case "lsblk":
 		return runLsblk
+	case "findmnt":
+		return runFindmnt
 	case "blkid":
 		return runBlkid
 	case "blockdev":

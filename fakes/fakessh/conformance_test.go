@@ -98,6 +98,26 @@ func TestReadersAgree(t *testing.T) {
 	}
 }
 
+// A stock machine is known by its root file system, and by its stamp if it has one.
+func TestReadersAgreeOnAStockMachine(t *testing.T) {
+	l := newSSHFixture(t, fakes.Layout{Stock: true, Masters: 1, Workers: 1})
+	m := l.world.Machine("worker1")
+	stamp := fakes.File{Data: []byte("run-1\ndebian\n12\n"), Mode: 0o644, ModTime: time.Now()}
+	require.NoError(t, m.PutFile(ncn.StampFile, stamp))
+	require.NoError(t, m.WriteFile("/root/.ssh/later", fakes.File{Mode: 0o600}))
+	for name, args := range map[string][]string{
+		"ncn.inspect": nil, "ncn.disks": nil, "ncn.changed-files": {"", "1", "root/.ssh"},
+		"kubeadm.state": {""}, "kubeadm.settings": nil,
+	} {
+		for _, node := range []string{"master1", "worker1"} {
+			native := runNamedCommand(t, l.world.Exec(), l.lookupNode(t, node), name, "", args...)
+			wire := runNamedCommand(t, l.exec, l.lookupNode(t, node), name, "", args...)
+			require.Empty(t, native.Kind)
+			require.Empty(t, cmp.Diff(native, wire), "%s on %s", name, node)
+		}
+	}
+}
+
 // truncatingRunner is a Runner that cuts the standard input of a restore after a number of bytes. 0
 // means no cut.
 type truncatingRunner struct {

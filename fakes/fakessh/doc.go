@@ -29,6 +29,7 @@
 //   - Commands: only those that the scripts of this module use, with the options that they use.
 //     Other commands end with status 127, and other options with status 64 and a message that names
 //     this package, so that changes of the scripts are noticed.
+//   - The scripts of kubeadm and of mounts are not interpreted: see [fakes.Machine.RunStockScript].
 //   - crictl pulls at once. Registries have all images, except those of
 //     [fakes.Cluster.FailImagePull]. The sizes of images are generated.
 //   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.

@@ -14,6 +14,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 )
 
 // exitStatus is the error of a command with a non-zero exit status.
@@ -37,7 +39,7 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 		func(*fakes.Call) error {
 			ran = true
 			_ = req.Reply(true, nil)
-			if status := x.runInNewShell(text); status != 0 {
+			if status := x.run(text); status != 0 {
 				return exitStatus(status)
 			}
 			return nil
@@ -81,6 +83,20 @@ type execRequest struct {
 	c            *conn
 	ch           ssh.Channel
 	in, out, err atomic.Int64
+}
+
+// run simulates the scripts of kubeadm and of mounts as a whole, and interprets all others.
+func (x *execRequest) run(text string) int {
+	simulated, core := kubeadm.Scripts(), ncn.Scripts()
+	for _, name := range []string{"ncn.mounts", "ncn.mount"} {
+		simulated[name] = core[name]
+	}
+	for name, script := range simulated {
+		if text == script {
+			return x.c.machine.RunStockScript(x.c.boot.ctx, name, x.ch, x.ch, x.ch.Stderr())
+		}
+	}
+	return x.runInNewShell(text)
 }
 
 // runInNewShell runs the text, and returns its exit status. After the end of the boot, the status

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
+	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
@@ -108,5 +109,6 @@ func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 func allScripts() map[string]string {
 	all := ncn.Scripts()
 	maps.Copy(all, csm.Scripts())
+	maps.Copy(all, kubeadm.Scripts())
 	return all
 }

@@ -64,6 +64,30 @@ func (k *Cluster) handleUncordon(call *simenv.Call, old, changed *kube.Node) {
 	k.cfg.OnUncordon(call.By.Run, *old)
 }
 
+// checkUnprovenNodesTakeNoPods checks the Nodes that a run has joined. The cluster checks the later
+// uncordon.
+func (k *Cluster) checkUnprovenNodesTakeNoPods() {
+	if !k.cfg.Stock {
+		return
+	}
+	for _, it := range k.nodes.items {
+		m := k.machines[it.name]
+		if m == nil || !m.isUnproven {
+			continue
+		}
+		m.isUnproven = !it.rec.Node.Unschedulable
+		if canScheduleOnNode(it.rec.Node, &kube.Pod{}) {
+			k.env.AddViolation("I20", "the new Node of %s accepts pods before it is proven", it.name)
+		}
+	}
+}
+
+// IsNodeReady reports whether a Node of that name exists, and is ready.
+func (k *Cluster) IsNodeReady(name string) bool {
+	it := k.nodes.findItem("", name)
+	return it != nil && hasReadyCondition(it.rec.Node.Conditions)
+}
+
 // LostAdminCordon reports whether the node is schedulable although the administrator by has
 // cordoned it.
 func (k *Cluster) LostAdminCordon(name string) (by string, lost bool) {

@@ -29,6 +29,8 @@ type Config struct {
 	Machines []Machine
 	// Version is the API server's version in a cluster without masters, such as "v1.24.17".
 	Version string
+	// Stock replaces the pods of CSM by those of kubeadm, including etcd, and by one service.
+	Stock bool
 	// Cilium replaces Weave as the network plugin.
 	Cilium bool
 	// CPS gives the first worker the label and the taint of a projector.
@@ -59,6 +61,9 @@ type MachineState struct {
 
 	KubeletVersion   string // such as "v1.24.17"
 	APIServerVersion string // in the manifests of a master's static pods
+	EtcdIsDown       bool   // the static pod of etcd, if there is one, fails
+
+	KubeletTaints []kube.Taint // with which the kubelet registers
 }
 
 // machine is a Machine with the state of its kubelet.
@@ -66,4 +71,6 @@ type machine struct {
 	Machine
 	kubelet      bool // the kubelet runs, and its node is registered
 	kubeletEpoch int  // counts the kubelet's stops and starts, so that an older timer does nothing
+	// isUnproven means that a run has joined the machine, and nobody has cordoned its Node since.
+	isUnproven bool
 }

@@ -1,6 +1,7 @@
 package memkube
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -27,6 +28,10 @@ func (k *Cluster) addDefaultNodesAndWorkloads() {
 				k.addReadyNode(m, len(workers) > 0 && m == workers[0])
 			}
 		}
+		if k.cfg.Stock {
+			k.addStockWorkloads(len(workers))
+			return
+		}
 		if len(k.nodes.items) > 0 {
 			k.addSystemPods()
 		}
@@ -43,7 +48,7 @@ func (k *Cluster) addReadyNode(m *machine, first bool) {
 	m.kubelet = true
 	k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
 	k.updateNode(k.registerNode(m), func(n *kube.Node) {
-		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", m.Node.XName)
+		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", cmp.Or(m.Node.XName, "rack1"))
 		n.Conditions = []kube.Condition{
 			{
 				Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status",
@@ -81,6 +86,38 @@ func (k *Cluster) addSystemPods() {
 		k.addWorkload(Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{
 			"component": name, "tier": "control-plane",
 		}})
+	}
+}
+
+// addStockWorkloads adds the pods of "kubeadm init" and of Flannel, and one service with a budget.
+func (k *Cluster) addStockWorkloads(workers int) {
+	const system = "kube-system"
+	add := func(w Workload, image string) {
+		w.Containers = []kube.Container{{Name: w.Name, Image: image}}
+		k.addWorkload(w)
+	}
+	for _, name := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
+		labels := map[string]string{"component": name, "tier": "control-plane"}
+		k.addWorkload(Workload{Kind: staticPods, Namespace: system, Name: name, Labels: labels})
+	}
+	add(Workload{
+		Kind: daemonSet, Namespace: system, Name: "kube-proxy", Labels: map[string]string{"k8s-app": "kube-proxy"},
+	}, "registry.k8s.io/kube-proxy:"+k.cfg.Version)
+	add(Workload{Kind: daemonSet, Namespace: "kube-flannel", Name: "flannel"}, "ghcr.io/flannel-io/flannel:v0.27.4")
+	if workers == 0 {
+		return
+	}
+	add(Workload{
+		Kind: deployment, Namespace: system, Name: "coredns", Replicas: 2,
+		Labels: map[string]string{"k8s-app": "kube-dns"},
+	}, "registry.k8s.io/coredns/coredns:v1.12.1")
+	add(Workload{Kind: deployment, Namespace: "default", Name: "web", Replicas: min(3, workers)}, "nginx:1.29")
+	if workers > 1 {
+		budget := kube.Budget{
+			Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
+			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}},
+		}
+		k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &budget}}))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -44,13 +45,48 @@ func (k *Cluster) registerNode(m *machine) *item {
 			},
 		},
 		BootID: m.State().BootID, KubeletVersion: m.State().KubeletVersion,
+		Taints: slices.Clone(m.State().KubeletTaints),
 	}
-	if m.Node.Role == lifecycle.Master {
-		n.Labels["node-role.kubernetes.io/control-plane"] = ""
-		n.Labels["node.kubernetes.io/exclude-from-external-load-balancers"] = ""
-		n.Taints = append(n.Taints, kube.Taint{Key: "node-role.kubernetes.io/control-plane", Effect: "NoSchedule"})
+	isMarked := !k.cfg.Stock || k.instant // see HandleControlPlaneJoin
+	if m.Node.Role == lifecycle.Master && isMarked {
+		markControlPlane(&n, kube.Taint{Key: controlPlaneRole, Effect: "NoSchedule"})
 	}
 	return k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
+}
+
+const controlPlaneRole = "node-role.kubernetes.io/control-plane"
+
+// markControlPlane simulates kubeadm's phase mark-control-plane.
+func markControlPlane(n *kube.Node, taints ...kube.Taint) {
+	n.Labels = maps.Clone(n.Labels)
+	n.Labels[controlPlaneRole] = ""
+	n.Labels["node.kubernetes.io/exclude-from-external-load-balancers"] = ""
+	n.Taints = withTaints(n.Taints, taints...)
+}
+
+// HandleJoin simulates the phase kubelet-start of "kubeadm join". If a run has called kubeadm, the
+// Node must get no pods before a cordon (I20).
+func (k *Cluster) HandleJoin(name string, isByRun bool) {
+	k.machines[name].isUnproven = isByRun
+	k.HandleMachineBoot(name)
+}
+
+// HandleControlPlaneJoin simulates the end of "kubeadm join" on a master, whose etcd now runs.
+// kubeadm marks the Node once: a kubelet that registers again does not. nil means the default
+// taint.
+func (k *Cluster) HandleControlPlaneJoin(name string, taints []kube.Taint) {
+	if taints == nil {
+		taints = []kube.Taint{{Key: controlPlaneRole, Effect: "NoSchedule"}}
+	}
+	if n := k.nodes.findItem("", name); n != nil {
+		k.updateNode(n, func(n *kube.Node) { markControlPlane(n, taints...) })
+	}
+	for _, it := range k.podsOn(name) {
+		if !hasReadyCondition(it.rec.Pod.Conditions) && it.rec.Pod.Deleting.IsZero() {
+			k.startPod(it)
+		}
+	}
+	k.runControllers()
 }
 
 // HandleKubeletStop simulates the effects of the end of a machine's operating system.

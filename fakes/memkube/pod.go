@@ -40,6 +40,7 @@ func (k *Cluster) schedulePods() {
 		return
 	}
 	k.needsScheduling = false
+	k.checkUnprovenNodesTakeNoPods()
 	left := k.unbound[:0]
 	for _, it := range slices.Clone(k.unbound) {
 		if !k.isStored(it) {
@@ -117,6 +118,10 @@ func (k *Cluster) startPod(it *item) {
 }
 
 func (k *Cluster) markPodReady(it *item) {
+	isEtcd := it.workload != nil && it.workload.Kind == staticPods && it.workload.Name == "etcd"
+	if isEtcd && k.machines[it.rec.Pod.Node].State().EtcdIsDown {
+		return
+	}
 	k.updatePod(it, func(p *kube.Pod) {
 		p.Phase = kube.Running
 		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: k.now()})

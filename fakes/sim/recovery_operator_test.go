@@ -51,6 +51,7 @@ type request struct {
 type decision struct {
 	unreachable  bool
 	destroysOSDs bool
+	disk         string // to erase
 	backup       string
 	chosen       [2]string // checksums of the files in backup
 
@@ -83,6 +84,9 @@ func (w *recoveryModel) describe(r request) string {
 		}
 		if d.destroysOSDs {
 			words = append(words, "--destroy-osds="+w.hosts[i])
+		}
+		if d.disk != "" {
+			words = append(words, "--disk="+w.hosts[i]+"="+d.disk)
 		}
 		if d.backup != "" {
 			words = append(words, "--backup="+w.hosts[i]+"="+d.backup)
@@ -132,7 +136,11 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 
 func (w *recoveryModel) withDecisions(spec ncn.Spec, r request) ncn.Spec {
 	spec.Unreachable, spec.DestroyOSDs, spec.Backup = nil, nil, map[string]string{}
+	spec.Disks = map[string][]string{}
 	for i, d := range r.decisions {
+		if d.disk != "" {
+			spec.Disks[w.hosts[i]] = []string{d.disk}
+		}
 		if d.unreachable {
 			spec.Unreachable = append(spec.Unreachable, w.hosts[i])
 		}
@@ -156,6 +164,9 @@ func (w *recoveryModel) verbOptions(r request) []ncn.Option {
 	}
 	if d.destroysOSDs {
 		opts = append(opts, ncn.DestroyOSDs())
+	}
+	if d.disk != "" {
+		opts = append(opts, ncn.EraseDisks(d.disk))
 	}
 	if d.backup != "" {
 		opts = append(opts, ncn.FromBackup(d.backup))
@@ -224,8 +235,9 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		silent, isSilent := errors.AsType[*ncn.UnreachableError](err)
 		risk, risksOSDs := errors.AsType[*ncn.OSDRiskError](err)
 		choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
+		disks, needsDisk := errors.AsType[*ncn.DiskChoiceError](err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
-		overtaken := w.findRefusedRebuiltNode(r)
+		overtaken, repaired := w.findRefusedRebuiltNode(r), w.findNodeWithUnnamedNewDisk(r)
 		if r.hesitates && (isSilent || risksOSDs || needsChoice) {
 			r.hesitates = false
 			w.nodes[0].serveMonth()
@@ -261,6 +273,13 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			d := &r.decisions[n.index]
 			d.backup, d.chosen = n.chooseBackup(choice.Candidates, r.guess)
 			r, err = n.sendDecision(r)
+		case needsDisk && isFirst("name the disk", disks.Node):
+			n := w.findNode(disks.Node)
+			r.decisions[n.index].disk = n.findSystemDisk()
+			r, err = n.sendDecision(r)
+		case repaired != nil && errors.Is(err, lifecycle.Precondition) && isFirst("name the new disk", repaired.node):
+			r.decisions[repaired.index].disk = repaired.findSystemDisk()
+			r, err = repaired.sendDecision(r)
 		case w.lacksDocs(r, err) && isFirst("give docs-csm", ""):
 			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
 			require.NoError(w.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
@@ -290,6 +309,23 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		}
 	}
 	return r, err
+}
+
+// findNodeWithUnnamedNewDisk returns a silent stock machine with an outdated disk ID, or nil.
+func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
+	for i, n := range w.nodes {
+		if d := r.decisions[i]; w.layout.Stock && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
+			return n
+		}
+	}
+	return nil
+}
+
+// findSystemDisk is an operator who reads the label on the disk of a stock machine.
+func (w *nodeModel) findSystemDisk() string {
+	devices := w.machine.ListDevices("")
+	at := slices.IndexFunc(devices, func(d blockdev.Device) bool { return d.Type == "disk" && !d.HasData() })
+	return "serial-" + devices[at].Serial
 }
 
 // isArmedStorageNode reports whether a rebuild finds a storage node armed, which it refuses.
@@ -351,7 +387,7 @@ func (w *recoveryModel) recallRequest(id string) request {
 // clearLock ends the run that is in the way, at its controller. An operator who cancels takes the
 // journal of the other controller for lost, and deletes the run's Lease as the refusal says.
 func (w *nodeModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
-	id, _, _ := strings.Cut(locked.Run, "-ncn-") // the job of a host's run
+	id := strings.TrimSuffix(strings.TrimSuffix(locked.Run, "-"+w.hosts[0]), "-"+w.hosts[1]) // the job of a host's run
 	switch {
 	case w.sent[id].at == w.at:
 		w.finishOpenRun(id, cancels)
@@ -389,6 +425,9 @@ func (w *recoveryModel) recoverNodes(r request) {
 	w.logf("-- the last rebuild --")
 	w.otherStore = nil
 	main, peer := w.nodes[0], w.nodes[1]
+	if w.layout.Stock {
+		main.machine.BreakInstaller("")
+	}
 	if peer.refusesLogin() {
 		peer.repairAccess()
 	}

@@ -71,8 +71,11 @@ func sha256Hex(text string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))
 }
 
-func newOracle(role lifecycle.Role) oracle {
-	o := oracle{sums: map[string]map[string]string{}}
+func newOracle(s sequence) oracle {
+	o, role := oracle{sums: map[string]map[string]string{}}, s.role
+	if s.layout.Stock { // all roles have the same paths
+		role = lifecycle.Worker
+	}
 	for i, path := range map[lifecycle.Role][]string{
 		lifecycle.Worker:  {"/root/.ssh/id_rsa", "/root/.ssh/config"},
 		lifecycle.Master:  {"/root/.config/sat/sat.toml", "/root/.config/sat/s3_secret_key"},
@@ -93,6 +96,17 @@ func (w *recoveryModel) recordViolation(rule, format string, args ...any) {
 func (w *nodeModel) readNodeFile(path string) string {
 	text, _ := w.machine.ReadFile(path)
 	return string(text)
+}
+
+// readImage returns the address of the node's image, or its name in the stamp.
+func (w *nodeModel) readImage() string {
+	if w.layout.Stock {
+		_, image, _ := strings.Cut(w.readNodeFile(ncn.StampFile), "\n")
+		return strings.Join(strings.Fields(image), "/")
+	}
+	_, image, _ := strings.Cut(w.readNodeFile("/proc/cmdline"), "metal.server=")
+	image, _, _ = strings.Cut(image, " ")
+	return image
 }
 
 // listBackups returns the prefixes of the node's backups, and fills in w.sums.
@@ -142,6 +156,9 @@ func (w *nodeModel) bootParams() bss.Entry {
 
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
 func (w *nodeModel) isBeingErased() bool {
+	if w.layout.Stock { // no boot erases a node by itself
+		return false
+	}
 	e := w.bootParams()
 	return bss.IsDiskWipeArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") ||
 		w.readNodeFile(wipedMark) != ""
@@ -195,7 +212,7 @@ func (w *nodeModel) observeNode() nodeView {
 		}
 	}
 	if view.isUp {
-		w.ran = append(w.ran, w.readNodeFile("/proc/cmdline"))
+		w.ran = append(w.ran, w.readImage())
 	}
 	return view
 }
@@ -332,9 +349,8 @@ func (w *nodeModel) checkInService(r request) {
 		w.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
 			w.machine.IsUp(), w.isBeingErased(), masters, storage)
 	}
-	_, image, _ := strings.Cut(w.readNodeFile("/proc/cmdline"), "metal.server=")
-	image, _, _ = strings.Cut(image, " ")
-	hasRun := slices.ContainsFunc(w.ran, func(cmdline string) bool { return strings.Contains(cmdline, image) })
+	image := w.readImage()
+	hasRun := slices.ContainsFunc(w.ran, func(earlier string) bool { return strings.Contains(earlier, image) })
 	if r.image != nil && !strings.Contains(image, r.image.Version) || r.op == ncn.OpRollback && !hasRun {
 		w.recordViolation("wrong image", "the node runs %s", image)
 	}

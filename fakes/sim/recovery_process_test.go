@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 type faultKind string
@@ -51,6 +52,7 @@ type operatorProcess struct {
 
 	isBack    map[string]bool   // by node: the run has seen the node back in service, or has completed a restore
 	isIdle    map[string]bool   // by node: the plan leaves the node alone
+	restarted map[string]bool   // by node: the operator has restarted it by hand
 	takenDown map[string]string // by node: the first step that has cordoned the node, or has changed its power
 }
 
@@ -79,6 +81,9 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 		p.step = e.Step
 	}
 	hasEnded := e.Type == lifecycle.EventResult
+	if e.Step == "boot-script" && e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "by hand") {
+		p.restartByHand(e.Node)
+	}
 	isHealthy := e.Step == "wait-healthy" && e.Outcome == lifecycle.OutcomeDone
 	isRestored := e.Operation == string(ncn.OpRestore) && e.Index == e.Total && e.Outcome != lifecycle.OutcomeFailed
 	p.isBack[e.Node] = p.isBack[e.Node] || hasEnded && (isHealthy || isRestored)
@@ -92,6 +97,19 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 		p.fired = true
 		_ = p.site.Journal.Signal(p.ctx, e.Run, // fails after the last step
 			lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "operator", Reason: "test", Time: time.Now()})
+	}
+}
+
+// restartByHand is the operator who is asked to restart a node without a BMC.
+func (p *operatorProcess) restartByHand(node string) {
+	if p.restarted[node] {
+		return
+	}
+	p.restarted[node] = true
+	for i, action := range []power.Action{power.ActionOff, power.ActionOn} {
+		time.AfterFunc(time.Duration(i+1)*7*time.Second, func() {
+			_ = p.w.cluster.Power().Do(p.ctx, p.w.findNode(node).bmc(), action) // fails after the command's end
+		})
 	}
 }
 
@@ -140,11 +158,15 @@ func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) 
 	p := &operatorProcess{
 		w: w, ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
 		isBack: map[string]bool{}, isIdle: map[string]bool{}, takenDown: map[string]string{},
+		restarted: map[string]bool{},
 	}
 	site := p.site
 	site.Journal, site.Observer, site.Retention, site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
 	site.NewID = func() string { return r.id }
 	site.Timeouts.Boot = r.bootTimeout
+	if w.layout.Stock {
+		site.Installer = w.cluster.Netboot(w.audit.journals[w.at])
+	}
 	if w.pinsStore {
 		site.BackupStoreID = w.storeID
 	}
@@ -181,6 +203,9 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	w.cluster.OnCall(p.beforeCall, p.afterCall)
 	err := do(p)
 	w.cluster.OnCall(nil, nil)
+	if !w.servesAlways {
+		w.cluster.ServeBoot(nil)
+	}
 	time.Sleep(time.Second)           // BSS completes the write of a killed process
 	if p.job != "" && p.job != r.id { // a verb goes on with an equal job that is open
 		r.id, what = p.job, what+", as "+p.job

@@ -18,12 +18,17 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 var (
-	recoveries   = flag.Int("sim.recoveries", 12, "the number of sequences of TestRecovery")
+	recoveries = flag.Int(
+		"sim.recoveries",
+		12,
+		"the number of sequences of TestRecovery with CSM; half as many without",
+	)
 	recoverySeed = flag.Uint64("sim.recovery", 0, "the one seed that TestRecovery plays and prints")
 )
 
@@ -38,9 +43,17 @@ func TestRecovery(t *testing.T) {
 		requireRecovered(t, s, o)
 		return
 	}
+	t.Run("CSM", func(t *testing.T) { testRecovery(t, 0, *recoveries) })
+	t.Run("stock", func(t *testing.T) { testRecovery(t, stockSeeds, *recoveries/2) })
+}
+
+// stockSeeds is added to the seeds of the sequences at a site without CSM.
+const stockSeeds = 1_000_000
+
+func testRecovery(t *testing.T, offset, count int) {
 	var mu sync.Mutex
 	counts := map[string]int{}
-	playSeeds(t, *recoveries, func(t *testing.T, s sequence, o outcome) bool {
+	playSeeds(t, offset, offset+count, func(t *testing.T, s sequence, o outcome) bool {
 		mu.Lock()
 		for name, n := range o.counts {
 			counts[name] += n
@@ -78,15 +91,16 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 }
 
 func TestRecoverySequencesReplay(t *testing.T) {
-	for seed := range uint64(3) {
-		first := newSequence(seed + 1).playActions(t)
-		require.Equal(t, first.log, newSequence(seed+1).playActions(t).log)
+	for _, seed := range []uint64{1, 2, 3, stockSeeds + 1, stockSeeds + 2} {
+		first := newSequence(seed).playActions(t)
+		require.Equal(t, first.log, newSequence(seed).playActions(t).log)
 	}
 }
 
-// playSeeds plays the seeds from 1 to last on all processors, until report returns false.
-func playSeeds(t *testing.T, last int, report func(*testing.T, sequence, outcome) bool) {
+// playSeeds plays the seeds after offset up to last on all processors, until report returns false.
+func playSeeds(t *testing.T, offset, last int, report func(*testing.T, sequence, outcome) bool) {
 	var next atomic.Int64
+	next.Store(int64(offset))
 	t.Run("seeds", func(t *testing.T) {
 		for range runtime.GOMAXPROCS(0) {
 			t.Run("", func(t *testing.T) {
@@ -118,14 +132,17 @@ func requireRecovered(t *testing.T, s sequence, o outcome) {
 
 // sequence is what happens to a node and its peer. All random choices are made before it is played.
 type sequence struct {
-	seed      uint64
-	hosts     [2]string // the node, and a peer of its role
-	role      lifecycle.Role
-	images    [3]ncn.ImageRef // the last one does not boot
-	retain    *backup.RetentionPolicy
-	pinsStore bool
-	actions   []action
-	last      request // the rebuild at the end
+	seed   uint64
+	layout fakes.Layout
+	// servesAlways means that the boot server of a stock site outlasts the operator's commands.
+	servesAlways bool
+	hosts        [2]string // the node, and a peer of its role
+	role         lifecycle.Role
+	images       [3]ncn.ImageRef // the last one does not boot
+	retain       *backup.RetentionPolicy
+	pinsStore    bool
+	actions      []action
+	last         request // the rebuild at the end
 }
 
 type action func(*nodeModel)
@@ -160,6 +177,7 @@ func pickOne[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from
 func newSequence(seed uint64) sequence {
 	rng := rand.New(rand.NewPCG(seed, 29))
 	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
+	s.layout = fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4}
 	for i, number := range []int{pickOne(rng, 1, 2), 3} { // the first of a role has duties of its own
 		s.hosts[i] = fmt.Sprintf("ncn-%c00%d", s.role[0], number)
 	}
@@ -173,7 +191,9 @@ func newSequence(seed uint64) sequence {
 	s.images = [3]ncn.ImageRef{
 		{Path: path, Version: "0.1.110"}, {Path: path, Version: "0.1.113"}, {Path: path, Version: "9.9.9"},
 	}
-	if seed/3%2 == 1 { // a new cluster runs the older generation of images
+	if seed >= stockSeeds {
+		s.moveToStockSite(rng)
+	} else if seed/3%2 == 1 { // a new cluster runs the older generation of images
 		s.images = [3]ncn.ImageRef{
 			{Path: "boot-images", Version: "11111111-1111-4111-8111-111111111111"},
 			{Path: "boot-images", Version: "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee"},
@@ -203,9 +223,31 @@ func newSequence(seed uint64) sequence {
 	return s
 }
 
+func (s *sequence) moveToStockSite(rng *rand.Rand) {
+	s.layout = fakes.Layout{Stock: true, NoBMC: s.seed/2%2 == 1, Masters: 3, Workers: 3}
+	s.role = []lifecycle.Role{lifecycle.Worker, lifecycle.Master}[s.seed%2]
+	s.hosts = [2]string{fmt.Sprint(s.role, pickOne(rng, 1, 2)), fmt.Sprint(s.role, 3)}
+	s.servesAlways = rng.IntN(2) == 0
+	for i, version := range []string{"12", "13", "14"} {
+		s.images[i] = ncn.ImageRef{Path: "debian", Version: version}
+	}
+	if rng.IntN(2) == 0 { // the first system has no stamp
+		s.actions = append(s.actions, request{op: ncn.OpRebuild}.sendTo)
+	}
+}
+
+// drawInstallerTrouble returns a fault of a stock machine, and a rebuild that meets it.
+func (s sequence) drawInstallerTrouble(rng *rand.Rand) []action {
+	trouble := pickOne(rng, (*nodeModel).swapDisks, breakInstaller(fakes.InstallerHangsBeforeAsking),
+		breakInstaller(fakes.InstallerHangsAfterBegin), breakInstaller(fakes.InstallerFails))
+	return []action{trouble, s.drawRequest(rng, ncn.OpRebuild).sendTo, drawManualAction(rng), (*nodeModel).continueLast}
+}
+
 // drawActions returns one action, or several that people do in a row.
 func (s sequence) drawActions(rng *rand.Rand) []action {
 	switch n := rng.IntN(130); {
+	case s.layout.Stock && n >= 30 && n < 40: // this site has no rebuild by single verbs
+		return s.drawInstallerTrouble(rng)
 	case n >= 116:
 		return s.drawOvertaking(rng)
 	case n >= 110: // a boot that ends after its timeout
@@ -284,7 +326,12 @@ func (s sequence) drawOvertaking(rng *rand.Rand) []action {
 
 // stepsThatDestroy returns the steps of a rebuild that erase, arm or power.
 func (s sequence) stepsThatDestroy() []string {
-	if s.role == lifecycle.Storage {
+	switch {
+	case s.layout.NoBMC:
+		return []string{"arm", "reboot", "remove", "admit"}
+	case s.layout.Stock:
+		return []string{"power-off", "arm", "power-on", "remove", "admit"}
+	case s.role == lifecycle.Storage:
 		return []string{"wipe", "arm-system", "power-off", "power-on"}
 	}
 	return []string{"wipe", "arm", "power-off", "power-on"}
@@ -310,7 +357,7 @@ func (s sequence) drawInstallationAfterConsent(rng *rand.Rand) []action {
 	r.fault.at /= 2
 	return []action{
 		request{op: ncn.OpBackup}.sendTo, powerAction(power.ActionOff), r.sendTo,
-		(*nodeModel).replaceDisks, powerAction(power.ActionOn), (*nodeModel).serveMonth,
+		(*nodeModel).replaceDisks, (*nodeModel).installByHand, (*nodeModel).serveMonth,
 		pickOne(rng, powerAction(power.ActionOff), powerAction(power.ActionOff), editFile(1)),
 		(*nodeModel).continueLast,
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
@@ -54,7 +55,7 @@ type nodeModel struct {
 }
 
 func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
-	c := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4})
+	c := fakes.New(s.layout)
 	w := &recoveryModel{
 		sequence: s, outcome: outcome{counts: map[string]int{}}, t: t, ctx: t.Context(), cluster: c,
 		sent: map[string]request{},
@@ -70,7 +71,7 @@ func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 	require.NoError(t, err)
 	for i, name := range s.hosts {
 		w.nodes[i] = &nodeModel{
-			recoveryModel: w, oracle: newOracle(s.role), index: i, node: name, machine: c.Machine(name),
+			recoveryModel: w, oracle: newOracle(s), index: i, node: name, machine: c.Machine(name),
 			finishedJobs: map[string]bool{},
 		}
 	}
@@ -78,7 +79,7 @@ func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 		editFile(0)(n)
 		editFile(1)(n)
 		editNode(true)(n)
-		n.ran = []string{n.readNodeFile("/proc/cmdline")}
+		n.ran = []string{n.readImage()}
 	}
 	w.log = nil
 	w.logf("seed %d: %s, retention %+v", s.seed, s.hosts, s.retain)
@@ -156,9 +157,12 @@ func editNode(sets bool) action {
 	}
 }
 
+// bmc is also the power button of a machine without a BMC.
+func (w *nodeModel) bmc() power.BMC { return power.BMC{Name: w.node, Host: w.machine.BMC()} }
+
 func (w *nodeModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
-		require.NoError(w.t, w.cluster.Power().Do(w.ctx, power.BMC{Host: w.machine.BMC()}, a))
+		require.NoError(w.t, w.cluster.Power().Do(w.ctx, w.bmc(), a))
 		time.Sleep(10 * time.Minute)
 		w.cluster.RunDueTimers()
 	}
@@ -188,6 +192,39 @@ func (w *nodeModel) replaceDisks() {
 		require.NoError(w.t, w.machine.ReplaceDisks())
 		w.hasNewDisks = true
 	})
+}
+
+// installByHand turns on a node with blank disks, which a node of CSM answers by an installation.
+func (w *nodeModel) installByHand() {
+	if !w.layout.Stock {
+		powerAction(power.ActionOn)(w)
+		return
+	}
+	if !w.hasNewDisks || w.machine.IsUp() {
+		return
+	}
+	w.takeDownManually("install by hand", true, func() {
+		time.Sleep(5 * time.Hour) // for 4 hours, a run takes a silent node to be as it was
+		w.cluster.AllowArmed(w.node)
+		w.machine.BreakInstaller("")
+		require.NoError(w.t, w.cluster.SetBuildFlag(w.ctx, w.node, w.images[0]))
+		w.pressPower(power.ActionOn)
+	})
+}
+
+func (w *nodeModel) swapDisks() {
+	w.takeDownManually("swap the disks", false, func() {
+		w.pressPower(power.ActionOff)
+		w.machine.ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device { return []*blockdev.Device{d[1], d[0]} })
+		w.pressPower(power.ActionOn)
+	})
+}
+
+func breakInstaller(fault fakes.InstallerFault) action {
+	return func(w *nodeModel) {
+		w.logf("%s: the next installer %s", w.node, fault)
+		w.machine.BreakInstaller(fault)
+	}
 }
 
 func (w *nodeModel) replaceBoard() {

@@ -16,7 +16,7 @@ import (
 // change.
 type Config struct {
 	Seed   uint64
-	Layout fakes.Layout
+	Layout fakes.Layout // of a site with CSM
 
 	// Work is the main function of the program under test. Required.
 	Work Work
@@ -91,6 +91,9 @@ func Run(t *testing.T, cfg Config) Result {
 	t.Helper()
 	if cfg.Work == nil {
 		t.Fatalf("sim.Run: Config.Work is nil; set it to the controller's main function")
+	}
+	if cfg.Layout.Stock {
+		t.Fatalf("sim.Run: the simulator cannot schedule the requests of installers; unset Layout.Stock")
 	}
 	var r Result
 	synctest.Test(t, func(t *testing.T) {

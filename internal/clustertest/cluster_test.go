@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -29,7 +30,7 @@ import (
 )
 
 var (
-	images = flag.String("images", "", "the folder that images.sh prints")
+	images = flag.String("images", "", "the folder that cluster.sh or reinstall.sh prints")
 	ncnctl = flag.String("ncnctl", "", "the program under test")
 )
 
@@ -52,11 +53,12 @@ type cluster struct {
 	ssh    *sshrun.Runner
 }
 
-func startCluster(t *testing.T) *cluster {
-	if *images == "" {
-		t.Skip("run `make cluster`")
+// newCluster makes the network. target is the one of the Makefile that runs the test.
+func newCluster(t *testing.T, target string) *cluster {
+	if !strings.HasPrefix(filepath.Base(*images), target+"-") {
+		t.Skipf("run `make %s`", target)
 	}
-	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make cluster`")
+	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make %s`", target)
 	c := &cluster{dir: t.TempDir()}
 	// QEMU logs the consoles, and the controller manager logs changes of nodes and pods. The disks
 	// tell nothing, because a stuck kubelet goes on writing its log.
@@ -64,6 +66,11 @@ func startCluster(t *testing.T) *cluster {
 		c.filePath("qemu-*.log"), c.filePath("kube-controller-manager-*.log"), c.filePath("ncnctl-*.log"))
 	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
 		"link set br0 up", hostIP)
+	return c
+}
+
+func startCluster(t *testing.T) *cluster {
+	c := newCluster(t, "cluster")
 	seeds, err := net.Listen("tcp", hostIP+":80")
 	require.NoError(t, err)
 	t.Cleanup(func() { seeds.Close() })
@@ -76,28 +83,42 @@ func startCluster(t *testing.T) *cluster {
 		User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute,
 	})
 	t.Cleanup(func() { c.ssh.Close() })
-	c.startControlPlane(t)
+	c.startControlPlane(t, nil, nil)
 	for _, g := range c.guests {
-		c.waitFor(t, g.Name+" to be ready", func() bool {
-			require.False(t, g.qemu.hasEnded(), "QEMU has ended")
-			n, _ := c.kube.Node(t.Context(), g.Name)
-			ready, _ := n.Ready()
-			return ready && len(n.Taints) == 0
-		})
+		c.waitUntilReady(t, g)
 		c.runOn(t, g, "until [ -e /run/cloud-init/result.json ]; do sleep 1; done")
 	}
-	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles", "../../kube/kubeclient/clusterrole.yaml")
-	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "testdata/binding.yaml")
 	c.createObject(t, "/apis/apps/v1/namespaces/default/deployments", "testdata/deployment.yaml")
 	c.createObject(t, "/apis/policy/v1/namespaces/default/poddisruptionbudgets", "testdata/budget.yaml")
 	return c
 }
 
+func (c *cluster) waitUntilReady(t *testing.T, g guest) {
+	c.waitFor(t, g.Name+" to be ready", func() bool {
+		require.False(t, g.qemu.hasEnded(), "QEMU has ended")
+		n, _ := c.kube.Node(t.Context(), g.Name)
+		ready, _ := n.Ready()
+		return ready && len(n.Taints) == 0
+	})
+}
+
+// plugGuest adds the network port of guest number n, and the route to its pods.
+func plugGuest(t *testing.T, n int) (g guest, pods string) {
+	g = guest{Node: lifecycle.Node{Name: fmt.Sprint("n", n), Addr: fmt.Sprint("10.77.0.1", n)}}
+	pods = fmt.Sprintf("10.88.%d.0/24", n)
+	runIP(t, "tuntap add dev %[1]s mode tap\nlink set %[1]s master br0 up\nroute add %s via %s", g.Name, pods, g.Addr)
+	return g, pods
+}
+
+// readKernelParameters returns the parameters that suit QEMU without KVM.
+func readKernelParameters(t *testing.T) string {
+	text := regexp.MustCompile("#.*").ReplaceAllString(readFile(t, "kernel-parameters"), "")
+	return strings.Join(strings.Fields(text), " ")
+}
+
 // startGuest boots guest number n, and returns its line for known_hosts.
 func (c *cluster) startGuest(t *testing.T, n int, loginKey string) string {
-	g := guest{Node: lifecycle.Node{Name: fmt.Sprint("n", n), Addr: fmt.Sprint("10.77.0.1", n)}}
-	pods := fmt.Sprintf("10.88.%d.0/24", n)
-	runIP(t, "tuntap add dev %[1]s mode tap\nlink set %[1]s master br0 up\nroute add %s via %s", g.Name, pods, g.Addr)
+	g, pods := plugGuest(t, n)
 	private, public := newSSHKey(t)
 	c.writeFile(t, g.Name+"/meta-data", fmt.Sprintf("{instance-id: %[1]s, local-hostname: %[1]s}", g.Name))
 	c.writeFile(t, g.Name+"/vendor-data", "")
@@ -118,16 +139,13 @@ write_files:
 		"-netdev", "tap,id=net,script=no,downscript=no,ifname="+g.Name,
 		"-device", fmt.Sprint("virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:00:0", n),
 		"-kernel", *images+"/kernel", "-initrd", *images+"/initrd",
-		// On a loaded host, the kernel's timer checks and systemd's default timeout fail. With
-		// random addresses, QEMU would translate the libraries again for each process.
-		"-append", "root=/dev/vda rw console=ttyS0 mitigations=off cryptomgr.notests no_timer_check tsc=reliable "+
-			"norandmaps nokaslr init_on_alloc=0 "+
-			"systemd.default_timeout_start_sec=600 ds=nocloud-net;s=http://"+hostIP+"/"+g.Name+"/")
+		"-append", "root=/dev/vda rw "+readKernelParameters(t)+" ds=nocloud-net;s=http://"+hostIP+"/"+g.Name+"/")
 	c.guests = append(c.guests, g)
 	return g.Addr + " " + public + "\n"
 }
 
-func (c *cluster) startControlPlane(t *testing.T) {
+// startControlPlane takes further flags for the API server and the controller manager.
+func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
 	c.writeFile(t, "sa.key",
@@ -138,18 +156,20 @@ func (c *cluster) startControlPlane(t *testing.T) {
 	c.kube = kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
 	bin := *images + "/bin/"
 	etcd := c.startProcess(t, bin+"etcd", "--unsafe-no-fsync")
-	api := c.startProcess(t, bin+"kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs",
-		"--advertise-address="+hostIP,
+	api := c.startProcess(t, bin+"kube-apiserver", append(apiFlags,
+		"--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,
 		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24",
 		"--service-account-key-file=sa.key", "--service-account-signing-key-file=sa.key",
-		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")
+		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")...)
 	c.waitFor(t, "the API server", func() bool {
 		require.False(t, etcd.hasEnded() || api.hasEnded(), "the control plane has ended")
 		return callAPI(t.Context(), http.MethodGet, "/readyz", "") == nil
 	})
-	for _, program := range []string{"kube-controller-manager", "kube-scheduler"} {
-		c.startProcess(t, bin+program, "--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0")
-	}
+	common := []string{"--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0"}
+	c.startProcess(t, bin+"kube-controller-manager", append(managerFlags, common...)...)
+	c.startProcess(t, bin+"kube-scheduler", common...)
+	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles", "../../kube/kubeclient/clusterrole.yaml")
+	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "testdata/binding.yaml")
 }
 
 func renderKubeconfig(token string) string {

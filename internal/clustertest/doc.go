@@ -1,13 +1,21 @@
-// Package clustertest runs ncnctl against a Kubernetes cluster of stock software.
+// Package clustertest runs ncnctl against a Kubernetes cluster of stock software. etcd and the
+// control plane run beside the guests, which are Debian 12 in QEMU with systemd, sshd, containerd
+// and kubelet. No program in a guest is ours: cluster-etc and reinstall-etc have only settings.
+// ncnctl has only the rights of kube/kubeclient/clusterrole.yaml.
 //
 //	make cluster
 //
-// Two Debian 12 guests in QEMU run systemd, sshd, sudo, cloud-init, containerd and kubelet. No
-// program in a guest is ours: etc/ has only settings. etcd and the control plane run beside the
-// guests, so they stay up when a guest with the control-plane label reboots. ncnctl logs in as an
-// ordinary user, and has only the rights of kube/kubeclient/clusterrole.yaml.
+// reboots two guests with cloud-init. ncnctl logs in as an ordinary user with sudo. The control
+// plane stays up when a guest with the control-plane label reboots.
 //
-// The test needs root, Debian 12, micromamba, 4 GiB of memory, and no KVM. images.sh installs the
-// rest. The test is the first process of new network and PID namespaces, so no process outlives it.
-// A wait fails when consoles, controller manager and ncnctl have been silent for five minutes.
+//	make reinstall
+//
+// reinstalls one worker with iPXE, dnsmasq, Debian's FAI and kubeadm, from the templates that
+// ncnctl writes. The master is an sshd with kubeadm beside the control plane, so no master is
+// reinstalled here. The firmware is a BIOS.
+//
+// The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. cluster.sh and
+// reinstall.sh install the rest. A test is the first process of new network and PID namespaces, so
+// no process outlives it. A wait fails when consoles, controller manager and ncnctl have been
+// silent for five minutes.
 package clustertest

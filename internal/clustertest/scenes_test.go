@@ -96,19 +96,37 @@ func (c *cluster) runScriptThatReboots(t *testing.T) {
 
 // runNcnctl runs a command that must succeed, and returns its output.
 func (c *cluster) runNcnctl(t *testing.T, args string) string {
-	p := c.startProcess(t, *ncnctl, strings.Fields(args)...)
-	c.waitFor(t, "ncnctl "+args, p.hasEnded)
-	out := readFile(t, p.log)
-	t.Logf("ncnctl %s\n%s", args, out)
+	return c.waitForSuccess(t, c.startNcnctl(t, args))
+}
+
+func (c *cluster) startNcnctl(t *testing.T, args string) *process {
+	return c.startProcess(t, *ncnctl, strings.Fields(args)...)
+}
+
+func (c *cluster) waitForSuccess(t *testing.T, p *process) string {
+	out := c.waitForEnd(t, p)
 	require.Zero(t, p.cmd.ProcessState.ExitCode(), "exit code")
 	return out
 }
 
+// waitForEnd logs and returns the output of ncnctl.
+func (c *cluster) waitForEnd(t *testing.T, p *process) string {
+	command := "ncnctl " + strings.Join(p.cmd.Args[1:], " ")
+	c.waitFor(t, command, p.hasEnded)
+	out := readFile(t, p.log)
+	t.Logf("%s\n%s", command, out)
+	return out
+}
+
 func (c *cluster) killNcnctlWhen(t *testing.T, args, what string, holds func() bool) {
-	p := c.startProcess(t, *ncnctl, strings.Fields(args)...)
+	p := c.startNcnctl(t, args)
 	c.waitFor(t, what, func() bool { return p.hasEnded() || holds() })
+	c.killNcnctl(t, p)
+}
+
+func (c *cluster) killNcnctl(t *testing.T, p *process) {
 	p.kill()
-	t.Logf("ncnctl %s\n%s", args, readFile(t, p.log))
+	c.waitForEnd(t, p)
 	require.False(t, p.cmd.ProcessState.Exited(), "ncnctl ended before the kill")
 }
 

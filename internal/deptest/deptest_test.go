@@ -77,7 +77,7 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/disk":     {"", "ncn/internal/machine", "ncn/internal/step"},
 		"ncn/internal/fence":    {"", "backup", "etcd", "kube", "power"},
 		"ncn/internal/files": {
-			"", "backup", "internal/guard", "kube", "ncn/internal/boot", "ncn/internal/ceph",
+			"", "backup", "internal/guard", "kube", "ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/disk",
 			"ncn/internal/fence", "ncn/internal/machine", "ncn/internal/step",
 		},
 		"ncn/internal/gate": {
@@ -92,6 +92,9 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/script":  {"", "internal/process", "internal/shell"},
 		"ncn/internal/step":    {""},
 		"ncn/sshrun":           {"", "internal/shell"},
+		"ncn/kubeadm":          {"", "kube", "ncn"},
+		"ncn/netboot":          {"", "bootsrv", "ncn", "internal/printable"},
+		"ncn/cmdinstall":       {"", "ncn", "internal/process"},
 		"ncn/csm": {
 			"", "backup", "bss", "kube", "ncn", "power",
 			"internal/cache", "internal/guard", "internal/httpx", "internal/printable", "internal/rpmfile",
@@ -108,7 +111,7 @@ func TestAllowedImports(t *testing.T) {
 			"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/csm", "internal/rpmfile",
 			"fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel",
 			"fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute", "fakes/blockdev",
-			"fakes/internal/memceph", "job/rollout",
+			"fakes/internal/memceph", "job/rollout", "bootsrv", "ncn/netboot", "ncn/kubeadm",
 		},
 
 		"fakes/internal/cmdline":  {},
@@ -124,7 +127,7 @@ func TestAllowedImports(t *testing.T) {
 		"fakes/memetcd":    {"", "etcd"},
 		"fakes/fakehttp":   {"", "power", "bss", "ncn/csm", "fakes", "fakes/membss", "fakes/memcompute"},
 		"fakes/fakekube":   {"", "kube", "fakes", "fakes/memkube"},
-		"fakes/fakessh":    {"", "fakes"},
+		"fakes/fakessh":    {"", "fakes", "ncn", "ncn/kubeadm"},
 		"fakes/fakebmc":    {"", "power"},
 		"fakes/fakeetcd":   {"", "etcd", "fakes"},
 		"fakes/sim": {

@@ -14,17 +14,17 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Run runs a program to completion, with no environment but PATH. name names the program in errors.
-// The program is killed when ctx ends, when this process dies, and when the run of ctx loses its
-// lease, because another controller may then run the program again.
+// Run runs a program to completion, with no environment but PATH and env. name names the program in
+// errors. The program is killed when ctx ends, when this process dies, and when the run of ctx
+// loses its lease, because another controller may then run the program again.
 //
 // Errors: Internal with a [lifecycle.ExitError], Unknown (the program was killed, and may have had
 // its effect), Invalid (it cannot be run).
-func Run(ctx context.Context, name string, command []string, input []byte) (lifecycle.Result, error) {
+func Run(ctx context.Context, name string, command []string, input []byte, env ...string) (lifecycle.Result, error) {
 	ctx, stop := cancelOnLeaseLoss(ctx)
 	defer stop()
 	for busy := 0; ; busy++ {
-		out, err := runOnce(ctx, name, command, input)
+		out, err := runOnce(ctx, name, command, input, env)
 		if !errors.Is(err, syscall.ETXTBSY) || busy == 100 {
 			return out, err
 		}
@@ -33,10 +33,10 @@ func Run(ctx context.Context, name string, command []string, input []byte) (life
 	}
 }
 
-func runOnce(ctx context.Context, name string, command []string, input []byte) (lifecycle.Result, error) {
+func runOnce(ctx context.Context, name string, command []string, input []byte, env []string) (lifecycle.Result, error) {
 	var stdout, stderr limitedBuffer
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	cmd.Env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}, env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &stdout, &stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the program's children end with it
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -107,7 +107,7 @@ func Arguments(spec ncn.Spec) []string {
 			add("--set", key+"="+formatValue(params[key]))
 		}
 	}
-	return append(args, Decisions{spec.Unreachable, spec.DestroyOSDs, spec.Backup, spec.Waive}.flags()...)
+	return append(args, Decisions{spec.Unreachable, spec.DestroyOSDs, spec.Backup, spec.Disks, spec.Waive}.flags()...)
 }
 
 // describeOmissions names the settings of a spec for which [Arguments] has no flags.

@@ -3,6 +3,7 @@ package advice
 import (
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -15,12 +16,13 @@ type Decisions struct {
 	Unreachable []string
 	DestroyOSDs []string
 	Backup      map[string]string
+	Disks       map[string][]string // replace the earlier disks of their nodes
 	Waive       map[string]string
 }
 
 // IsEmpty reports whether d decides nothing.
 func (d Decisions) IsEmpty() bool {
-	return len(d.Unreachable)+len(d.DestroyOSDs)+len(d.Backup)+len(d.Waive) == 0
+	return len(d.Unreachable)+len(d.DestroyOSDs)+len(d.Backup)+len(d.Disks)+len(d.Waive) == 0
 }
 
 // AddTo returns the spec with which [job.Service.Update] gives a job the decisions. The job's
@@ -34,6 +36,7 @@ func (d Decisions) AddTo(s job.Status) (ncn.Spec, error) {
 	spec.Unreachable = d.Unreachable
 	spec.DestroyOSDs = slices.Concat(spec.DestroyOSDs, d.DestroyOSDs)
 	spec.Backup = merge(spec.Backup, d.Backup)
+	spec.Disks = merge(spec.Disks, d.Disks)
 	spec.Waive = merge(spec.Waive, d.Waive)
 	return spec, nil
 }
@@ -58,6 +61,7 @@ func decisionsAdded(old, spec ncn.Spec) Decisions {
 		Unreachable: spec.Unreachable,
 		DestroyOSDs: slices.DeleteFunc(slices.Clone(spec.DestroyOSDs), isKept),
 		Backup:      changedEntries(kept.Backup, spec.Backup),
+		Disks:       changedEntries(kept.Disks, spec.Disks),
 		Waive:       changedEntries(kept.Waive, spec.Waive),
 	}
 }
@@ -73,24 +77,29 @@ func (d Decisions) flags() (args []string) {
 	for _, host := range slices.Sorted(maps.Keys(d.Backup)) {
 		args = append(args, "--from", host+"="+d.Backup[host])
 	}
+	for _, host := range slices.Sorted(maps.Keys(d.Disks)) {
+		for _, id := range d.Disks[host] {
+			args = append(args, "--disk", host+"="+id)
+		}
+	}
 	for _, check := range slices.Sorted(maps.Keys(d.Waive)) {
 		args = append(args, "--waive", check+"="+d.Waive[check])
 	}
 	return args
 }
 
-func merge(old, added map[string]string) map[string]string {
+func merge[V any](old, added map[string]V) map[string]V {
 	if len(added) == 0 {
 		return old
 	}
-	all := map[string]string{}
+	all := map[string]V{}
 	maps.Copy(all, old)
 	maps.Copy(all, added)
 	return all
 }
 
-func changedEntries(old, now map[string]string) map[string]string {
+func changedEntries[V any](old, now map[string]V) map[string]V {
 	changed := maps.Clone(now)
-	maps.DeleteFunc(changed, func(key, value string) bool { return old[key] == value })
+	maps.DeleteFunc(changed, func(key string, value V) bool { return reflect.DeepEqual(old[key], value) })
 	return changed
 }

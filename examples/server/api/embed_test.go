@@ -41,6 +41,10 @@ func newEmbeddedServer(t *testing.T, layout fakes.Layout, actions ...ncn.Action)
 	world := fakes.NewCluster(t, layout)
 	site := world.Site()
 	site.Actions = actions
+	return embedServer(t, world, site)
+}
+
+func embedServer(t *testing.T, world *fakes.Cluster, site *ncn.Site) embeddedServer {
 	jobs := job.New(site.Journal, ncn.Kind(site), maintenance.Kind(maintenance.Config{Site: site}),
 		crus.Kind(crus.Session{Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm()}))
 	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: tokenIsScope, BasePath: "/lifecycle/"})

@@ -79,6 +79,9 @@ type JobRequest struct {
 	DestroyOSDs HostsOrFlag `json:"destroyOSDs,omitzero"`
 	// Backup names, by host, the node's files: a backup's prefix, "current" or "none".
 	Backup map[string]string `json:"backup,omitempty"`
+	// Disks has, by host, the IDs of the disks that the installer netboot erases. Default: those
+	// under the node's root file system.
+	Disks map[string][]string `json:"disks,omitempty"`
 
 	// Configuration is set in CFS together with the image. Default: each node keeps its own.
 	Configuration string `json:"desiredCfsConfig,omitempty"`
@@ -120,10 +123,11 @@ func (h HostsOrFlag) selectFrom(hosts []string) ([]string, error) {
 // canceled. The fields are those of [JobRequest]. A body with decisions ends the job's earlier
 // unreachable, and its choices of "current".
 type JobDecisions struct {
-	Unreachable []string          `json:"unreachable,omitempty"`
-	DestroyOSDs []string          `json:"destroyOSDs,omitempty"`
-	Backup      map[string]string `json:"backup,omitempty"`
-	Waive       map[string]string `json:"waive,omitempty"`
+	Unreachable []string            `json:"unreachable,omitempty"`
+	DestroyOSDs []string            `json:"destroyOSDs,omitempty"`
+	Backup      map[string]string   `json:"backup,omitempty"`
+	Disks       map[string][]string `json:"disks,omitempty"`
+	Waive       map[string]string   `json:"waive,omitempty"`
 }
 
 func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
@@ -132,7 +136,7 @@ func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image),
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{MaxConcurrent: 1},
 			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive,
-			Unreachable: in.Unreachable, Backup: in.Backup, If: in.If,
+			Unreachable: in.Unreachable, Backup: in.Backup, Disks: in.Disks, If: in.If,
 		}
 		if spec.DestroyOSDs, err = in.DestroyOSDs.selectFrom(in.Hosts); err != nil {
 			return job.Status{}, err

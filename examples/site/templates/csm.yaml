@@ -75,7 +75,7 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 
 # A node returns to service only when these scripts pass on it.
 #checks:
-#  - {name: mounts, roles: [worker], run: mountpoint /lus}
+#  - {name: shared-disk, roles: [worker], run: mountpoint /lus}
 
 # For ncnctl crus: a node on which scontrol runs.
 #slurm: uan01

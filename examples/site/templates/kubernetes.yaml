@@ -48,7 +48,7 @@ ssh:
 # A node returns to service only when these scripts pass on it.
 #checks:
 #  - {name: containerd, run: systemctl is-active containerd}
-#  - {name: mounts, roles: [worker], run: mountpoint /data}
+#  - {name: shared-disk, roles: [worker], run: mountpoint /data}
 
 # Which nodes need work: ncnctl reboot --all --if NAME. Status 0 means yes, and 1 means no.
 # The built-in condition reboot-required looks for /run/reboot-required.

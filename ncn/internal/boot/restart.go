@@ -17,6 +17,9 @@ import (
 // operations/node_management/Reboot_NCNs.md).
 const shutdownTimeout = 5 * time.Minute
 
+// FetchUnknown is the LastFetch of an installer that does not see boots.
+const FetchUnknown = -1
+
 // Installer tells what the site's installer knows of one node.
 type Installer interface {
 	// LastFetch returns a number that changes at each network boot.
@@ -47,9 +50,18 @@ type Restart struct {
 	MustErase bool           // no wipe has marked the old system, so the boot's parameters must show that it is gone
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
+	// For an installation that no wipe precedes.
+	Replaces       string        // the installation that must not start again; empty if unknown
+	Order          string        // that the stamp of the new installation must name; empty for no stamp
+	InstallTimeout time.Duration // limit of the installation itself
+	// MayHaveErased reports whether the run's installer may have written to the disks. Default: the
+	// run has turned the node on.
+	MayHaveErased func(context.Context) bool
+
 	BootHelp string // further help for the step "boot", and for its timeout
 
-	seen preShutdownState
+	seen          preShutdownState
+	turnedOnAgain int
 }
 
 // preShutdownState is the state of the node right before this driver turned it off, because the
@@ -149,6 +161,14 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 			"but the node still answers; correct the BMC's address", bmc.Host)
 	// Even if this run is canceled, the other machine must not stay off.
 	return errors.Join(err, power.TurnOn(context.WithoutCancel(ctx), r.BMC.Power, bmc, opts...))
+}
+
+// CyclePower turns the node off at once, and on again.
+func (r *Restart) CyclePower(ctx context.Context) error {
+	if err := r.turnOff(ctx); err != nil {
+		return err
+	}
+	return r.BMC.turnOn(ctx)
 }
 
 // isReachable reports whether the node's machine answers now, identified by its UUID. The result is
@@ -262,6 +282,12 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 			Do:           func(ctx context.Context) error { return r.endBoot(ctx, "ncn.reboot", recordedBootID(ctx)) },
 		},
 	}
+}
+
+// RebootByCommand ends the boot of the plan, unless that has happened. The caller must verify the
+// effect.
+func (r *Restart) RebootByCommand(ctx context.Context) error {
+	return r.endBoot(ctx, "ncn.reboot", r.Machine.BootID)
 }
 
 // recordedBootID returns the boot that the step "reboot" ends, or "" in a plan without that step.

@@ -26,16 +26,17 @@ func (r *Restart) WaitBootScriptFetchStep() lifecycle.Step {
 
 func (r *Restart) hasFetchedBootScript(ctx context.Context) (bool, error) {
 	last, err := r.Installer.LastFetch(ctx)
+	if last == FetchUnknown {
+		return true, err
+	}
 	if r.seen.fetched != nil {
 		return last != *r.seen.fetched, err
 	}
 	return last != r.LastFetch, err
 }
 
-// waitBootScriptFetch also turns the node on again if it went off, up to twice: a slow BMC may
-// execute a repeated off command after the on command.
 func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
-	again, began := 0, time.Now()
+	began := time.Now()
 	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.PollInterval(), r.Timeout,
 		func(ctx context.Context) (bool, string, error) {
 			if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
@@ -45,27 +46,41 @@ func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
 			if err := step.CheckInterrupted(ctx); err != nil && time.Since(began) > step.PowerTimeout {
 				return false, "", err
 			}
-			state, err := r.BMC.Power.State(ctx, r.BMC.Address())
-			if err != nil {
-				return false, "", step.AsTemporary(err)
+			wasOff, err := r.TurnOnAgainIfOff(ctx)
+			if wasOff {
+				return false, "the node was off again", err
 			}
-			if state == power.On || again == 2 {
-				return false, "not fetched since the node was turned on", nil
-			}
-			again++
-			return false, "the node was off again", r.BMC.turnOn(ctx)
+			return false, "not fetched since the node was turned on", err
 		})
+}
+
+// TurnOnAgainIfOff turns the node on again if it went off, up to twice: a slow BMC may execute a
+// repeated off command after the on command.
+func (r *Restart) TurnOnAgainIfOff(ctx context.Context) (wasOff bool, err error) {
+	state, err := r.BMC.Power.State(ctx, r.BMC.Address())
+	if err != nil {
+		return false, step.AsTemporary(err)
+	}
+	if state == power.On || r.turnedOnAgain == 2 {
+		return false, nil
+	}
+	r.turnedOnAgain++
+	return true, r.BMC.turnOn(ctx)
 }
 
 // WaitForBootSteps returns the step "boot", and "host-key" if the boot installs a system.
 func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	node := r.Machine.Node.Name
+	timeout := r.Timeout
+	if r.Order == "" { // no earlier step has waited for the end of an installation
+		timeout += r.InstallTimeout
+	}
 	boot := lifecycle.Step{
-		ID: "boot", Effect: lifecycle.Read, Timeout: r.Timeout,
+		ID: "boot", Effect: lifecycle.Read, Timeout: timeout,
 		Summary: "wait until " + node + " is up on a new boot",
 		Help:    strings.TrimSpace("Check the node's console. " + r.BootHelp),
 		Do: func(ctx context.Context) error {
-			err := r.waitForNewBoot(ctx, r.Timeout, r.checkBootedPlannedSystem)
+			err := r.waitForNewBoot(ctx, timeout, r.checkBootedPlannedSystem)
 			if errors.Is(err, lifecycle.Timeout) && r.BootHelp != "" {
 				return fmt.Errorf("%w. %s", err, r.BootHelp)
 			}
@@ -78,7 +93,9 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
 	}
-	boot.Summary += ", and cloud-init has finished"
+	if r.InstallTimeout == 0 { // a stock system need not have cloud-init
+		boot.Summary += ", and cloud-init has finished"
+	}
 	return []lifecycle.Step{boot, {
 		ID: "host-key", Effect: lifecycle.Idempotent,
 		Summary: "identify " + node + ", and store its new host key",
@@ -93,17 +110,18 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return nil
 	}
+	timeout := 2*r.Timeout + r.InstallTimeout // for the boot script, and for the boot
 	return []lifecycle.Step{{
-		ID: "final-host-key", Effect: lifecycle.Idempotent, Timeout: 2 * r.Timeout,
+		ID: "final-host-key", Effect: lifecycle.Idempotent, Timeout: timeout,
 		Summary: "if " + r.Machine.Node.Name +
 			" is still booting, wait for it, and store its host key; another cancel ends this wait",
 		Help: "Check the node's console. Without its new host key, the node counts as unreachable.",
 		Do: func(ctx context.Context) error {
-			if !step.Succeeded(ctx, "power-on") || step.Succeeded(ctx, "host-key") {
+			if step.Succeeded(ctx, "host-key") || !r.mayHaveInstalled(ctx) {
 				return nil
 			}
-			if !step.HasFailedPermanently(ctx, "boot-script", "boot", "host-key") {
-				return r.waitForNewBoot(ctx, 2*r.Timeout, r.storeHostKey) // for the boot script, and for the boot
+			if !step.HasFailedPermanently(ctx, "boot-script", "admit", "install", "boot", "host-key") {
+				return r.waitForNewBoot(ctx, timeout, r.storeHostKey)
 			}
 			// The run has waited already, and reports the problem. A repair needs the key, even if
 			// cloud-init never finishes.
@@ -113,6 +131,13 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 			return nil
 		},
 	}}
+}
+
+func (r *Restart) mayHaveInstalled(ctx context.Context) bool {
+	if r.MayHaveErased != nil {
+		return r.MayHaveErased(ctx)
+	}
+	return step.Succeeded(ctx, "power-on")
 }
 
 // waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its
@@ -169,6 +194,8 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 		return id, "not ready for commands", nil
 	case err == nil && (id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBootID(ctx)):
 		return id, "still on the old boot", nil
+	case err == nil && r.HostKey != nil && r.Machine.IdentityFile == "" && id.Installed == "":
+		return id, "a live system answers, such as the installer", nil
 	}
 	return id, "", err
 }
@@ -182,6 +209,14 @@ func (r *Restart) checkBootedPlannedSystem(_ context.Context, id machine.Identit
 		}
 		return lifecycle.Precondition.Errorf(
 			"the node booted its old system instead of a new installation%s", advice)
+	}
+	if r.Replaces != "" && id.Installed == r.Replaces {
+		return lifecycle.Precondition.Errorf("the node booted its old system instead of a new installation; " +
+			"check its boot order, and the installer")
+	}
+	if r.Order != "" && id.Order != r.Order {
+		return lifecycle.Precondition.Errorf("the node booted another system than the one that this run has " +
+			"installed; check its boot order, and whether a kept disk has a system")
 	}
 	if r.MustErase && !id.Booted.Installs {
 		return lifecycle.Precondition.Errorf(

@@ -4,6 +4,7 @@ package controlplane
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,8 @@ type Member struct {
 // Etcd is the masters' etcd cluster, and the member of one master.
 type Etcd struct {
 	Cluster etcd.Cluster
-	// Peers returns the peer URLs of the masters, by name.
+	// Peers returns the peer URLs of the masters, by name. nil means that a member is known only by
+	// its name, and that a new system adds its own member, as kubeadm does.
 	Peers     func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
 	Inventory lifecycle.Inventory
 	Machine   machine.Machine
@@ -52,17 +54,12 @@ func (e Etcd) plannedMember() etcd.Member {
 
 // ReadRemovableMember returns the node's member, and refuses if etcd cannot do without the node.
 func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
-	name := e.Machine.Node.Name
-	peers, err := e.readPeerURLs(ctx)
-	if err != nil {
-		return nil, err
-	}
-	members, own, err := e.findMembersOfMasters(ctx, peers, name)
+	members, own, err := e.findMembersOfMasters(ctx, e.Machine.Node.Name)
 	if err != nil {
 		return nil, err
 	}
 	now, while := etcd.ForecastTolerance(members, own)
-	m := &Member{Peer: peers[name], Tolerance: now, Lowest: while[0]}
+	m := &Member{Peer: own[0].Peer, Tolerance: now, Lowest: while[0]}
 	if own[0].Name != "" && own[0].ID != 0 {
 		m.ID = strconv.FormatUint(own[0].ID, 16)
 	}
@@ -72,11 +69,7 @@ func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 // FailureTolerance returns how many members may fail now, and the minimum while the masters are
 // taken out one by one.
 func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, worst int, err error) {
-	peers, err := e.readPeerURLs(ctx)
-	if err != nil {
-		return 0, 0, err
-	}
-	members, out, err := e.findMembersOfMasters(ctx, peers, masters...)
+	members, out, err := e.findMembersOfMasters(ctx, masters...)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -86,22 +79,60 @@ func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, wors
 
 // findMembersOfMasters returns all members, and those of the masters. A master that has left gets
 // the ID 0.
-func (e Etcd) findMembersOfMasters(
-	ctx context.Context, peers map[string]string, masters ...string,
-) (all, found []etcd.Member, err error) {
+func (e Etcd) findMembersOfMasters(ctx context.Context, masters ...string) (all, found []etcd.Member, err error) {
+	peers, err := e.readPeerURLs(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 	if all, err = e.Cluster.Members(ctx); err != nil {
 		return nil, nil, err
 	}
 	for _, name := range masters {
-		m, err := etcd.FindMember(all, name, peers[name])
+		m, err := findMember(all, name, peers[name])
 		if errors.Is(err, lifecycle.NotFound) {
 			m = etcd.Member{Name: name, Peer: peers[name]}
 		} else if err != nil {
 			return nil, nil, err
 		}
+		m.Peer = cmp.Or(peers[name], m.Peer)
 		found = append(found, m)
 	}
 	return all, found, nil
+}
+
+// findMember is etcd.FindMember, and accepts an unknown peer URL.
+func findMember(members []etcd.Member, name, peer string) (etcd.Member, error) {
+	if peer != "" {
+		return etcd.FindMember(members, name, peer)
+	}
+	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
+		return members[at], nil
+	}
+	return etcd.Member{}, lifecycle.NotFound.Errorf("no member of etcd has the name %s", name)
+}
+
+// readPeerURLsOfMembers is readPeerURLs by the names of the members. The one master without a
+// member gets the URL of a member that has not started, which a failed join leaves behind.
+func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Node) (map[string]string, error) {
+	members, err := e.Cluster.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	peers := map[string]string{}
+	for _, m := range members {
+		isOfMaster := slices.ContainsFunc(masters, func(n lifecycle.Node) bool { return n.Name == m.Name })
+		if m.Name != "" && !isOfMaster {
+			return nil, lifecycle.Precondition.Errorf("the member %s of etcd has the name of no master, so the "+
+				"node's member is unknown; list every master in the inventory, or, if the datastore is on "+
+				"other machines, say so (Site.ExternalEtcd)", m.Name)
+		}
+		peers[m.Name] = m.Peer
+	}
+	absent := slices.DeleteFunc(slices.Clone(masters), func(n lifecycle.Node) bool { return peers[n.Name] != "" })
+	if len(absent) == 1 {
+		peers[absent[0].Name] = peers[""]
+	}
+	return peers, nil
 }
 
 // readPeerURLs returns the peer URLs of all masters, by name. A master that boots expects exactly
@@ -113,6 +144,9 @@ func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 	}
 	isOther := func(n lifecycle.Node) bool { return n.Role != lifecycle.Master }
 	masters := slices.DeleteFunc(slices.Clone(nodes), isOther)
+	if e.Peers == nil {
+		return e.readPeerURLsOfMembers(ctx, masters)
+	}
 	peers, err := e.Peers(ctx, masters)
 	if err != nil {
 		return nil, err
@@ -210,7 +244,7 @@ func (e Etcd) CheckMemberRemoved(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m, err := etcd.FindMember(members, e.Machine.Node.Name, e.Member.Peer)
+	m, err := findMember(members, e.Machine.Node.Name, e.Member.Peer)
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return nil
@@ -301,7 +335,7 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 			if err != nil {
 				return err
 			}
-			m, err := etcd.FindMember(members, node, e.Member.Peer)
+			m, err := findMember(members, node, e.Member.Peer)
 			if err != nil && !errors.Is(err, lifecycle.NotFound) || m.Name != "" {
 				return err
 			}

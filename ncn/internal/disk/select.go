@@ -20,7 +20,9 @@ type Disk struct {
 	ID    string `json:"id"` // "wwn-…", or "serial-…" for a disk without a WWN
 	Size  int64  `json:"size"`
 	Model string `json:"model,omitempty"`
-	Name  string `json:"name"` // the kernel's name at the time, for people only: it may change
+	// Serial is set for a disk that an installer must keep, and may know by another WWN.
+	Serial string `json:"serial,omitempty"`
+	Name   string `json:"name"` // the kernel's name at the time, for people only: it may change
 }
 
 // FormatSize returns "480.1 GB".
@@ -29,7 +31,7 @@ func FormatSize(bytes int64) string { return fmt.Sprintf("%.1f GB", float64(byte
 // Selection lists the devices that a wipe would erase, release or keep.
 type Selection struct {
 	WipeTargets []Disk `json:"wipeTargets"`    // disks to erase
-	Kept        []Disk `json:"kept,omitempty"` // disks for the OSDs of a storage node
+	Kept        []Disk `json:"kept,omitempty"` // disks for the OSDs of a storage node, or with other data
 	// disks of the running system, which the armed node erases at its next boot
 	System  []Disk   `json:"system,omitempty"`
 	Umounts []string `json:"umounts,omitempty"`
@@ -54,6 +56,7 @@ type Device struct {
 
 	Signature string   `json:"-"` // signature that a probe found, or "unreadable"
 	Owner     []string `json:"-"` // volume group or array of a member; "-" for none, nil for unknown
+	mounts    []Mount  // set by ListDevicesWithMounts
 	label     string
 	transport string // of an NVMe disk
 	overlay   string // mount point of an overlay whose upper directory is on this device

@@ -35,8 +35,18 @@ type Backup struct {
 	HasExplicitSource bool
 	// Installs means that the restore is for an installation that lacks its files.
 	Installs bool
+	// Kept are the mount points of kept disks, relative to /. Their files are at least as new as
+	// those of any backup, and are not restored.
+	Kept []string
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error
+}
+
+// Covers reports whether the backup has the file or directory at an absolute path.
+func (f Backup) Covers(name string) bool {
+	return slices.ContainsFunc(f.backupPaths(), func(root string) bool {
+		return strings.HasPrefix(name+"/", "/"+root+"/")
+	})
 }
 
 // backupPaths returns the paths to back up, those of the role and the caller's, relative to /.
@@ -73,10 +83,7 @@ const staleAfter = 10 * time.Minute
 // the run was interrupted since its backup, the node's files must be unchanged (I18). In an
 // uninterrupted run they may change, so that a log file among them does not prevent the rebuild.
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
-	m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
-	if err == nil && f.Source != f.Prefix && f.Source != None {
-		_, err = backup.Verify(ctx, f.Store, f.Source, f.Options...)
-	}
+	m, err := f.verifyWithSource(ctx)
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	made := lifecycle.LastRecord(ctx, "backup")
 	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone &&
@@ -92,6 +99,20 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 		return lifecycle.Precondition.Errorf("/%s has changed since the backup; make a new plan", unsaved[0])
 	}
 	return err
+}
+
+// CheckReadable is CheckReadableAndCurrent for a node that the run has shut down.
+func (f Backup) CheckReadable(ctx context.Context) error {
+	_, err := f.verifyWithSource(ctx)
+	return err
+}
+
+func (f Backup) verifyWithSource(ctx context.Context) (backup.Manifest, error) {
+	m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
+	if err == nil && f.Source != f.Prefix && f.Source != None {
+		_, err = backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	}
+	return m, err
 }
 
 // isEncryptedAndUnread reports whether a backup is sealed, and its content unknown.

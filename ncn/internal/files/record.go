@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -45,6 +46,8 @@ type Record struct {
 	Certified bool   `json:"certified,omitempty"` // a host CA had signed the host key
 
 	Image *machine.Image `json:"image,omitempty"` // the image that the node last ran in service
+
+	Mounts []disk.Mount `json:"mounts,omitempty"` // of the disks beside the system, where no run wipes them
 
 	Kube kube.NodeSnapshot `json:"kube,omitzero"`
 	Note json.RawMessage   `json:"note,omitempty"` // of ncn.Platform.Note

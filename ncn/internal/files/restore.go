@@ -50,6 +50,9 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 // RestoreStep puts the files back.
 func (f Backup) RestoreStep() lifecycle.Step {
 	summary := "restore the files of " + f.Source
+	if slices.ContainsFunc(f.Kept, f.overlaps) {
+		summary += ", except for those on the kept disks"
+	}
 	if !f.restoresFromArchive() {
 		summary = "keep the files that " + f.Machine.Node.Name + " has"
 	}
@@ -66,7 +69,7 @@ func (f Backup) RestoreStep() lifecycle.Step {
 				}
 			}
 			if err == nil && f.restoresFromArchive() {
-				err = f.restoreArchive(ctx, nil, func(ctx context.Context, m backup.Manifest) error {
+				err = f.restoreArchive(ctx, f.Kept, func(ctx context.Context, m backup.Manifest) error {
 					if err := f.backUpFilesToOverwrite(ctx, m); err != nil {
 						return err
 					}
@@ -82,6 +85,13 @@ func (f Backup) RestoreStep() lifecycle.Step {
 			return f.markRestoreStageOnNode(ctx, id, Restored)
 		},
 	}
+}
+
+// overlaps reports whether the backup has files at or beneath a directory, which is relative to /.
+func (f Backup) overlaps(dir string) bool {
+	return f.Covers("/"+dir) || slices.ContainsFunc(f.backupPaths(), func(root string) bool {
+		return strings.HasPrefix(root, dir+"/")
+	})
 }
 
 // restoreBesideCephFiles restores the paths that were not on Ceph's volumes. The node gets its mark
@@ -172,6 +182,7 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	if err != nil || isEncryptedAndUnread(m) || !isMarked {
 		return false, err
 	}
+	m = withoutPaths(m, f.Kept)
 	now, err := f.statPaths(ctx, manifestPaths(m))
 	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -26,6 +27,18 @@ type Node struct {
 	MayRemove step.Check
 	// IsOff proves that the node is off. nil means that no proof is possible.
 	IsOff func(context.Context) (bool, error)
+	// AwaitsJoin reports that the machine has a new installation that nothing has told to register.
+	// nil means that an installation registers by itself.
+	AwaitsJoin func(context.Context) bool
+	// JoinSteps are the IDs of the steps that tell a new installation to register.
+	JoinSteps []string
+}
+
+// JoinTaint is ncn.JoinTaint.
+const JoinTaint = "lifecycle.ncnkit.io/joining"
+
+func hasJoinTaint(n kube.Node) bool {
+	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == JoinTaint })
 }
 
 func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
@@ -102,14 +115,14 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 				return false, nil
 			}
 			ok, _, err := kube.HasRejoined(ctx, n.API, n.stateToRestore(ctx))
-			if !ok || !cordons {
-				return ok, err
+			if !ok {
+				return false, err
 			}
 			now, err := n.API.Node(ctx, node)
-			return now.Unschedulable, err
+			return err == nil && !hasJoinTaint(now) && (now.Unschedulable || !cordons), err
 		},
 		Do: func(ctx context.Context) error {
-			if cordons {
+			if now, _ := n.API.Node(ctx, node); cordons || hasJoinTaint(now) {
 				if err := n.waitToCordonNewNode(ctx, step.BootTimeout); err != nil {
 					return err
 				}
@@ -120,13 +133,17 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	}
 }
 
-// cordonNewNode cordons the Node of a new installation, which registers without a cordon. The
+// cordonNewNode cordons the Node of a new installation, which registers without a cordon, and
+// then removes JoinTaint. The
 // Snapshot comes first, because it may have an administrator's cordon.
 func (n Node) cordonNewNode(ctx context.Context) error {
 	if err := kube.RestoreNode(ctx, n.API, n.stateToRestore(ctx), n.kubeOptions()...); err != nil {
 		return err
 	}
-	return kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...)
+	if err := kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...); err != nil {
+		return err
+	}
+	return kube.RemoveTaint(ctx, n.API, n.Machine.Node.Name, JoinTaint, n.kubeOptions()...)
 }
 
 func (n Node) waitToCordonNewNode(ctx context.Context, timeout time.Duration) error {

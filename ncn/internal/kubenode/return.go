@@ -3,6 +3,7 @@ package kubenode
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -115,8 +116,11 @@ func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 	if err == nil && now.UID == n.Snapshot.UID && now.Unschedulable { // the Node from before the erasing
 		return nil
 	}
+	if errors.Is(err, lifecycle.NotFound) && n.AwaitsJoin != nil && n.AwaitsJoin(ctx) {
+		return nil
+	}
 	timeout := undoTimeout
-	if n.mayBeBooting(ctx) {
+	if n.mayBeBooting(ctx) && !n.hasJoinFailed(ctx) {
 		timeout = step.BootTimeout
 	}
 	if err := n.waitToCordonNewNode(ctx, timeout); err != nil {
@@ -131,11 +135,22 @@ func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 	return nil
 }
 
+// hasJoinFailed reports whether a join has ended badly. After a lost connection, it may still run.
+func (n Node) hasJoinFailed(ctx context.Context) bool {
+	return slices.ContainsFunc(n.JoinSteps, func(id string) bool {
+		kind := lifecycle.LastRecord(ctx, id).Kind
+		return step.AnyFailed(ctx, id) && kind != lifecycle.Unknown && kind != lifecycle.Unavailable
+	})
+}
+
 // mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
 func (n Node) mayBeBooting(ctx context.Context) bool {
-	if !step.WasAttempted(ctx, "power-on") ||
-		step.HasFailedPermanently(ctx, "boot-script", "boot", "host-key", "rejoin") {
+	isTurnedOn := step.WasAttempted(ctx, "power-on") || step.MayHaveBooted(ctx)
+	if !isTurnedOn || step.HasFailedPermanently(ctx, "boot-script", "admit", "install", "boot", "host-key", "rejoin") {
 		return false
+	}
+	if n.IsOff == nil {
+		return true
 	}
 	off, _ := n.IsOff(ctx)
 	return !off

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"strconv"
 	"strings"
@@ -13,11 +14,15 @@ import (
 
 // Identity is a machine's own report of its identity.
 type Identity struct {
-	XName     string // content of the identity file; empty without one
-	UUID      string // DMI product UUID; empty on a machine without DMI
-	Boot      string // the kernel's boot ID
-	Booted    Booted
-	Installed string // birth time of the identity file, which differs for each installation
+	XName  string // content of the identity file; empty without one
+	UUID   string // DMI product UUID; empty on a machine without DMI
+	Boot   string // the kernel's boot ID
+	Booted Booted
+	// Installed differs for each installation. It is the birth time of the identity file, or else
+	// has the UUID of the root file system and Order. Empty means unknown, as for a live system.
+	Installed string
+	Born      string // birth time of the installation, if there is no identity file
+	Order     string // that has made the installation, by its stamp
 	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Mark      Mark
@@ -41,9 +46,9 @@ type Mark struct {
 	Image string
 }
 
-// InstalledAt returns Installed as a time, by the node's clock.
+// InstalledAt returns the time of the installation, by the node's clock.
 func (id Identity) InstalledAt() time.Time {
-	seconds, _ := strconv.ParseFloat(id.Installed, 64)
+	seconds, _ := strconv.ParseFloat(cmp.Or(id.Born, id.Installed), 64)
 	return time.Unix(int64(seconds), 0)
 }
 
@@ -119,18 +124,23 @@ func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, 
 }
 
 func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
-	var system, mark string
+	var system, mark, root string
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &cmdline,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
 		"system": &system,
 		"etcd":   &id.Etcd, "files": &mark,
+		"root": &root, "born": &id.Born, "order": &id.Order,
+		"image-path": &id.Booted.Image.Path, "image-version": &id.Booted.Image.Version,
 	}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
 		if f, ok := fields[tag]; ok {
 			*f = strings.TrimSpace(value)
 		}
+	}
+	if id.Installed == "" {
+		id.Installed = strings.Trim(root+"/"+id.Order, "/")
 	}
 	id.Mark.Stage, mark, _ = strings.Cut(mark, " ")
 	id.Mark.Source, id.Mark.Image, _ = strings.Cut(mark, " ")
@@ -144,7 +154,7 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 
 // CheckXNameAndUUID refuses a machine other than the planned one. The runner has checked the host
 // key; CheckXNameAndUUID compares the xname and the DMI UUID, which are independent of the key and
-// of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
+// of each other (I2). Without an xname or an identity file, the second identity is the UUID.
 func (m Machine) CheckXNameAndUUID(id Identity) error {
 	switch {
 	case m.HasXName() && (id.XName == "" || id.UUID == ""):
@@ -193,8 +203,9 @@ func (m Machine) CheckSameBoot(ctx context.Context) error {
 func (m Machine) VerifyIdentityStep(further ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
-		Summary: "check that the machine that answers is " + m.Node.XName + ", as it was when the plan was made",
-		Help:    "If another machine answers, look for a swapped cable or a reused address.",
-		Do:      step.ChainChecks(m.CheckSameBoot, step.ChainChecks(further...)),
+		Summary: "check that the machine that answers is " + cmp.Or(m.Node.XName, m.Node.Name) +
+			", as it was when the plan was made",
+		Help: "If another machine answers, look for a swapped cable or a reused address.",
+		Do:   step.ChainChecks(m.CheckSameBoot, step.ChainChecks(further...)),
 	}
 }

@@ -19,7 +19,7 @@ func (i Image) OrNil() *Image {
 	return &i
 }
 
-// Booted is what the kernel command line of a running system tells.
+// Booted is what the kernel command line of a running system tells, or else its stamp.
 type Booted struct {
 	FromNetwork bool
 	Image       Image

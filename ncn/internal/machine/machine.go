@@ -21,7 +21,7 @@ type Machine struct {
 	UUID, BootID string
 	// IdentityFile has the xname on every node of the site. Empty means that there is none.
 	IdentityFile string
-	// ReadCmdline tells what a node has booted. nil means that command lines do not tell.
+	// ReadCmdline tells what a node has booted. nil means that only its stamp tells.
 	ReadCmdline func(node lifecycle.Node, cmdline string) Booted
 	// SitePollInterval is the site's polling interval; 0 means the default of each wait.
 	SitePollInterval time.Duration

@@ -211,3 +211,32 @@ func TestRewrittenXNameIsTheSameInstallation(t *testing.T) {
 	}
 	require.Equal(t, first, readInstalled(8))
 }
+
+func TestInspectScriptWithoutIdentityFile(t *testing.T) {
+	const stamp = "/var/lib/lifecycle/installed"
+	for _, tt := range []struct{ name, root, sysroot, stamp, want string }{
+		{name: "stock system", root: "u1 /dev/sda1", want: "u1"},
+		{name: "stamped system", root: "u1 /dev/sda1", stamp: "run-1\ndebian\n12\n", want: "u1/run-1"},
+		{name: "ostree", root: "     composefs", sysroot: "u2 /dev/sda4", want: "u2"},
+		{name: "live system on an overlay", root: "     LiveOS_rootfs"},
+		{name: "live system on a snapshot", root: "u3 /dev/mapper/live-rw"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			root := t.TempDir()
+			files := map[string]string{
+				"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c", "/etc/machine-id": "m",
+				"/bin/findmnt": "#!/bin/sh\ncase $3 in *sysroot) echo '" + tt.sysroot + "' ;; *) echo '" + tt.root +
+					"' ;; esac\n",
+			}
+			if tt.stamp != "" {
+				files[stamp] = tt.stamp
+			}
+			writeFilesUnderRoot(t, root, files)
+			got, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "\n")))
+			require.NoError(t, err)
+			require.Equal(t, tt.want, got.Installed)
+			require.Positive(t, got.InstalledAt().Unix())
+			require.Equal(t, tt.stamp != "", got.Booted.Image == Image{Path: "debian", Version: "12"})
+		})
+	}
+}

@@ -75,7 +75,7 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 	isAdopted := g.Spends != "" && p.Run == g.Spends && p.Stage == Spent
 	isAsPlanned := p.Serial == g.Serial || isAdopted
 	switch {
-	case g.hasSpentPermit() && !step.MayHaveActed(ctx, "power-on"):
+	case g.hasSpentPermit() && !step.MayHaveBooted(ctx):
 		return overtakenBy(errLaterInstallation)
 	case g.holdsPermit() && !step.MayHaveActed(ctx, stepGrant): // the journal was restored from a snapshot
 		return overtakenBy(errLaterPermit)
@@ -101,7 +101,7 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	}
 	id, silent := g.Machine.ReadVerifiedIdentity(ctx)
 	answers := silent == nil
-	hasTurnedOn := step.MayHaveActed(ctx, "power-on")
+	hasTurnedOn := step.MayHaveBooted(ctx)
 	hasOtherKey := errors.Is(silent, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""
 	shouldAnswer := g.shouldAnswer(ctx)
 	switch {
@@ -129,7 +129,7 @@ func (g *Guard) shouldAnswer(ctx context.Context) bool {
 	if g.hasSpentPermit() {
 		return true
 	}
-	isTakenDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveActed(ctx, "power-off")
+	isTakenDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveTakenDown(ctx)
 	return g.Installation != "" && g.NewKey == "" && !isTakenDown
 }
 
@@ -143,7 +143,7 @@ func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bo
 		return true
 	case g.hasSpentPermit() && id.Installed != g.newest.Newest.ID:
 		return true
-	case step.MayHaveActed(ctx, "power-on"):
+	case step.MayHaveBooted(ctx):
 		return !isOld && isFinishedByOther
 	}
 	return !isOld && g.Installation != ""
@@ -191,10 +191,16 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	if g.isOutOfSight && p.AcceptedBy == "" {
 		return lifecycle.Precondition.Errorf("the node has not been seen for hours, and may have served since" + advice)
 	}
+	if g.isOutOfSight && g.Log.HasConsentExpired(p.Time) {
+		return lifecycle.Precondition.Errorf("the consent is hours old, and the node may have served since" + advice)
+	}
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
 		return nil
 	}
-	hasBooted, err := g.Log.HasBootedSince(ctx, p.LastFetch)
+	if step.Succeeded(ctx, "boot-script") { // the run's own installer waits for its answer
+		return nil
+	}
+	hasBooted, err := g.Log.IsSightOutdated(ctx, p.LastFetch, p.Time)
 	if err == nil && hasBooted {
 		err = lifecycle.Precondition.Errorf(
 			"the node's boot script was fetched meanwhile, so it may have a new installation" + advice)

@@ -11,9 +11,11 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
 
 const (
@@ -27,6 +29,11 @@ type Log struct {
 	Node  lifecycle.Node
 	// LastFetch asks the installer for the node's last network boot. nil is allowed for reading.
 	LastFetch func(context.Context) (int64, error)
+	// MissesBoots means that the node boots from its disks, which LastFetch does not show.
+	MissesBoots bool
+	// IsRefused reports whether the installer proves that the order of a run has written nothing,
+	// and never will. nil is allowed.
+	IsRefused func(ctx context.Context, run string) bool
 }
 
 // entry is the content of an object. The sum reveals a damaged store.
@@ -64,6 +71,9 @@ func (l Log) Read(ctx context.Context) (State, error) {
 	if err != nil || p.Serial == 0 || p.Stage == Spent {
 		return State{Permit: p}, err
 	}
+	if p.Installation != Unknown && l.IsRefused != nil && l.IsRefused(ctx, p.Run) {
+		return State{Permit: p}, nil
+	}
 	hasBooted, err := l.HasBootedSince(ctx, p.LastFetch)
 	return State{p, hasBooted}, err
 }
@@ -71,11 +81,25 @@ func (l Log) Read(ctx context.Context) (State, error) {
 // HasBootedSince reports whether the node has booted from the network since an earlier fetch of its
 // boot script, or may have.
 func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) {
-	if l.LastFetch == nil {
+	if l.LastFetch == nil || lastFetch == boot.FetchUnknown {
 		return true, nil
 	}
 	last, err := l.LastFetch(ctx)
 	return err != nil || last != lastFetch, err
+}
+
+// IsSightOutdated is HasBootedSince for a permit or a consent that was given at some time. If the
+// installer does not see boots, that decision holds for SightLifetime.
+func (l Log) IsSightOutdated(ctx context.Context, lastFetch int64, at time.Time) (bool, error) {
+	if lastFetch == boot.FetchUnknown {
+		return time.Since(at) > SightLifetime, nil
+	}
+	return l.HasBootedSince(ctx, lastFetch)
+}
+
+// HasConsentExpired reports whether a silent node may have served unseen since a consent.
+func (l Log) HasConsentExpired(at time.Time) bool {
+	return l.MissesBoots && time.Since(at) > SightLifetime
 }
 
 // readNewest returns the newest entry. Entries never change, so known is not read again.

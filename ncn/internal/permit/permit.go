@@ -119,7 +119,8 @@ func (p Permit) SpentBy(id machine.Identity, seenBy string) Permit {
 type State struct {
 	Permit
 	// HasBooted means that the node has booted from the network since the entry, or may have. The
-	// node may then have an installation that nobody has seen.
+	// node may then have an installation that nobody has seen. The boot of an installer that was
+	// refused does not count.
 	HasBooted bool
 }
 

@@ -124,3 +124,14 @@ func AsTemporary(err error) error {
 	}
 	return lifecycle.Unavailable.Errorf("%w", err)
 }
+
+// MayHaveTakenDown reports whether this run has begun to end the node's boot.
+func MayHaveTakenDown(ctx context.Context) bool {
+	return MayHaveActed(ctx, "power-off") || MayHaveActed(ctx, "reboot")
+}
+
+// MayHaveBooted reports whether this run has begun the node's next boot, or waits for a person to
+// do so.
+func MayHaveBooted(ctx context.Context) bool {
+	return MayHaveActed(ctx, "power-on") || MayHaveActed(ctx, "reboot") || MayHaveActed(ctx, "boot-script")
+}

@@ -2,16 +2,44 @@
 # Optional argument: the identity file.
 set -eu
 IFS= read -r identity || identity=
+birth_time() {
+  time=$(stat -c %.9W "$1")
+  case $time in
+    [1-9]*) printf '%s\n' "$time" ;;
+    *) stat -c %.9Y "$1" ;;
+  esac
+}
+stamp=/var/lib/lifecycle/installed
 if [ -e "$identity" ]; then
   printf 'xname %s\n' "$(cat "$identity")"
   # The first boot of each installation creates this file, and a later boot may rewrite it in place.
   # Without a birth time, each such boot counts as a new installation.
-  installed=$(stat -c %.9W "$identity")
-  case $installed in
-    [1-9]*) ;;
-    *) installed=$(stat -c %.9Y "$identity") ;;
-  esac
+  installed=$(birth_time "$identity")
   printf 'installed %s\n' "$installed"
+elif [ -z "$identity" ]; then
+  # A live system, such as an installer, has no UUID, or that of dracut's live-rw. With ostree, / may be an overlay.
+  for at in / /sysroot; do
+    root=$(findmnt -no UUID,SOURCE "$at" 2>/dev/null) || continue
+    case $root in
+      *live-rw) ;;
+      [!\ ]*\ *)
+        printf 'root %s\n' "${root%% *}"
+        break
+        ;;
+    esac
+  done
+  for file in "$stamp" /etc/machine-id; do
+    if [ -e "$file" ]; then
+      printf 'born %s\n' "$(birth_time "$file")"
+      break
+    fi
+  done
+fi
+if [ -e "$stamp" ]; then
+  for key in order image-path image-version; do
+    IFS= read -r value || true
+    printf '%s %s\n' "$key" "$value"
+  done <"$stamp"
 fi
 if [ -e /sys/class/dmi/id/product_uuid ]; then
   printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"

@@ -1,0 +1,93 @@
+package bootsrv
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"net/netip"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Director decides what each node boots, as package ncn/netboot does. A Director answers the paths
+// below /boot, and decides who may use the other endpoints. The server applies Config.Allow,
+// Config.Proxies and its limits first. A Director is safe for concurrent use, and may do I/O.
+type Director interface {
+	// Answer returns the text for a request below /boot. The kind of an error selects the status:
+	// NotFound 404, Denied 403, Invalid 400, and 503 for a failure. The client gets the text of an
+	// error with 4xx. An error that wraps [ErrAskAgain] is a 503 that is not logged.
+	Answer(ctx context.Context, r BootRequest) (body []byte, node string, err error)
+	// Identify returns the node for which templates are rendered, or a Denied error if the client
+	// may fetch nothing now. Config.Gate is asked after Identify.
+	Identify(ctx context.Context, from netip.Addr) (*Node, error)
+}
+
+// ErrAskAgain tells the client of a [Director] to repeat its request.
+var ErrAskAgain error = &httpError{status: http.StatusServiceUnavailable, reason: "not decided yet: ask again"}
+
+// BootRequest is a request below /boot.
+type BootRequest struct {
+	Method string     // GET or POST
+	Path   string     // below /boot/, of one or two plain names: "ipxe"
+	From   netip.Addr // the original client, also behind trusted proxies
+	Body   []byte     // at most 64 KiB
+}
+
+const maxBootRequestBytes = 64 << 10
+
+// handleBoot answers the paths below /boot.
+func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
+	if s.cfg.Director == nil {
+		return nil, notConfiguredError("installations")
+	}
+	sent, err := io.ReadAll(io.LimitReader(r.Body, maxBootRequestBytes+1))
+	if err != nil {
+		return nil, ErrAskAgain
+	}
+	if len(sent) > maxBootRequestBytes {
+		return nil, lifecycle.Invalid.Errorf("the request has more than %d bytes: shorten it", maxBootRequestBytes)
+	}
+	body, node, err := s.cfg.Director.Answer(ctx, BootRequest{Method: r.Method, Path: r.name, From: r.from, Body: sent})
+	if err != nil {
+		return nil, err
+	}
+	return &reply{contentType: textContentType, body: newCachedBody(body), node: node}, nil
+}
+
+// identifyThroughDirector sets the node of a request, if a Director decides about its endpoint.
+func (s *Server) identifyThroughDirector(r *request) (err error) {
+	if s.cfg.Director != nil && r.endpoint != Boot {
+		r.node, err = s.cfg.Director.Identify(r.Context(), r.from)
+	}
+	return err
+}
+
+// Render returns the answer to a node's request for /kickstart/{name}: the file, or its rendered
+// template. Render reads the Content again at each call, and ignores all restrictions of clients.
+// The caller closes the File's Body.
+//
+// Errors: Invalid for a bad configuration or one without Content, NotFound, Precondition for a
+// template that fails, and those of the Content.
+func Render(ctx context.Context, cfg Config, node *Node, name string) (*File, error) {
+	const op = "bootsrv.Render"
+	s := newUnrestrictedSilentServer(cfg)
+	if s.err != nil {
+		return nil, lifecycle.WrapOp(s.err, op)
+	}
+	if cfg.Content == nil || node == nil {
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Content or the node is nil: set both")
+	}
+	if err := checkKickstartName(name); err != nil {
+		return nil, lifecycle.WrapOp(err, op)
+	}
+	f, open, err := s.getCachedOrOpenFile(ctx, "kickstarts/"+name)
+	if err != nil || open != nil {
+		return open, lifecycle.WrapOp(err, op)
+	}
+	text, err := s.renderIfTemplate(ctx, newSimulatedNodeRequest(ctx, node), f, node)
+	if err != nil {
+		return nil, lifecycle.WrapOp(err, op)
+	}
+	return &File{Body: memoryBody{bytes.NewReader(text.data)}, Size: int64(len(text.data)), Version: f.version}, nil
+}

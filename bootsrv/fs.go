@@ -1,0 +1,69 @@
+package bootsrv
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"path"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// NewFS returns a [Content] for small files in memory, such as those of an embed.FS or a
+// fstest.MapFS. Open reads the whole file. For a directory, use [NewDir], which checks links.
+func NewFS(files fs.FS) Content { return fsContent{files} }
+
+type fsContent struct{ files fs.FS }
+
+type memoryBody struct{ *bytes.Reader }
+
+// Close does nothing.
+func (memoryBody) Close() error { return nil }
+
+// Open implements [Content].
+func (c fsContent) Open(ctx context.Context, name string) (*File, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, lifecycle.WrapOp(err, "bootsrv.FS.Open")
+	}
+	if !isServableName(name) {
+		return nil, fileNotFoundError(name)
+	}
+	info, err := fs.Stat(c.files, name)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
+		return nil, fileNotFoundError(name)
+	}
+	var data []byte
+	if err == nil {
+		data, err = fs.ReadFile(c.files, name)
+	}
+	if err != nil {
+		return nil, lifecycle.Unavailable.Errorf("%s cannot be read: %w", name, err)
+	}
+	sum := sha256.Sum256(data)
+	return &File{
+		Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: info.ModTime(),
+		Version: hex.EncodeToString(sum[:]),
+	}, nil
+}
+
+// List implements [Content].
+func (c fsContent) List(ctx context.Context, dir string) ([]string, error) {
+	if info, err := fs.Stat(c.files, dir); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrInvalid) ||
+		err == nil && !info.IsDir() {
+		return nil, ctx.Err()
+	}
+	entries, err := fs.ReadDir(c.files, dir)
+	if err != nil {
+		return nil, lifecycle.Unavailable.Errorf("%s cannot be listed: %w", dir, err)
+	}
+	var names []string
+	for _, e := range entries {
+		if e.Type().IsRegular() && isServableName(path.Join(dir, e.Name())) {
+			names = append(names, e.Name())
+		}
+	}
+	return names, ctx.Err()
+}

@@ -1,0 +1,174 @@
+package site
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/cmdinstall"
+	"github.com/ncnkit/lifecycle/ncn/kubeadm"
+)
+
+// Installer says how a site without a gateway reinstalls its nodes: see docs/reinstall.md. Set
+// either Netboot or Commands.
+type Installer struct {
+	Netboot  *Netboot         `json:"netboot,omitempty"`
+	Commands *InstallCommands `json:"commands,omitempty"`
+	Join     Join             `json:"join"`
+	Kubeadm  *Kubeadm         `json:"kubeadm,omitempty"` // only with JoinByKubeadm
+}
+
+// InstallCommands are the programs of package cmdinstall, each with its arguments.
+type InstallCommands struct {
+	Check   []string `json:"check,omitempty"`
+	Arm     []string `json:"arm"`
+	Status  []string `json:"status"`
+	Disarm  []string `json:"disarm"`
+	Timeout Duration `json:"timeout,omitzero"` // of each command. Default: 2m
+}
+
+// Join tells how a new system becomes a Node of Kubernetes.
+type Join string
+
+// The ways to join.
+const (
+	JoinByKubeadm Join = "kubeadm" // see package kubeadm
+	JoinByAction  Join = "action"  // an action of the phase join
+	JoinByItself  Join = "self"    // the new system joins without help
+)
+
+// Kubeadm configures package kubeadm.
+type Kubeadm struct {
+	IgnorePreflightErrors []string `json:"ignorePreflightErrors,omitempty"`
+}
+
+// ParseImage reads PATH:VERSION, or PATH/VERSION as [ncn.ImageRef] prints it.
+func ParseImage(name string) (ncn.ImageRef, error) {
+	at := strings.LastIndexByte(name, ':')
+	if at < 0 {
+		at = strings.LastIndexByte(name, '/')
+	}
+	if at < 1 || at == len(name)-1 {
+		return ncn.ImageRef{}, fmt.Errorf("%q is not an image: want PATH:VERSION or PATH/VERSION", name)
+	}
+	return ncn.ImageRef{Path: name[:at], Version: name[at+1:]}, nil
+}
+
+// resolvePrograms lets a relative path of a program, such as ./arm, start at dir. A bare name is
+// left to $PATH.
+func (in *Installer) resolvePrograms(dir string) error {
+	if in == nil || in.Commands == nil {
+		return nil
+	}
+	dir, err := filepath.Abs(dir)
+	for _, command := range [][]string{in.Commands.Check, in.Commands.Arm, in.Commands.Status, in.Commands.Disarm} {
+		if len(command) > 0 && strings.Contains(command[0], "/") && !filepath.IsAbs(command[0]) {
+			command[0] = filepath.Join(dir, command[0])
+		}
+	}
+	return err
+}
+
+func (f *File) validateInstaller(wrong *fieldErrors) {
+	in := f.Installer
+	switch {
+	case in == nil:
+		return
+	case f.Gateway != "":
+		wrong.add("installer is set, but CSM installs the nodes behind a gateway: remove installer")
+		return
+	case f.Inventory != FromFile:
+		wrong.add("installer needs inventory: %s, because a rebuild deletes the Node: list all nodes", FromFile)
+	}
+	switch {
+	case (in.Netboot == nil) == (in.Commands == nil):
+		wrong.add("installer needs either netboot or commands")
+	case in.Netboot != nil:
+		in.Netboot.validate(wrong)
+		in.Netboot.validateLogin(f.SSH, wrong)
+	case len(in.Commands.Arm) == 0 || len(in.Commands.Status) == 0 || len(in.Commands.Disarm) == 0:
+		wrong.add("installer.commands needs arm, status and disarm: give each as [PROGRAM, ARGUMENT, ...]")
+	case in.Commands.Timeout.Duration < 0:
+		wrong.add("installer.commands.timeout is %v: want a time such as 2m", in.Commands.Timeout)
+	}
+	f.validateJoin(wrong)
+}
+
+func (f *File) validateJoin(wrong *fieldErrors) {
+	in := f.Installer
+	if in.Kubeadm != nil && in.Join != JoinByKubeadm {
+		wrong.add("installer.kubeadm is used only with join: %s: remove it", JoinByKubeadm)
+	}
+	switch in.Join {
+	case JoinByKubeadm, JoinByItself:
+	case JoinByAction:
+		if !f.hasJoinActionFor(lifecycle.Master) && !f.hasJoinActionFor(lifecycle.Worker) {
+			wrong.add("installer.join is %s, but no action joins a node: add one with phase: join and applies: %s",
+				JoinByAction, ncn.Always)
+		}
+	default:
+		wrong.add("installer.join is %q: want %s, %s (the new system joins by itself) or %s (of the phase join)",
+			in.Join, JoinByKubeadm, JoinByItself, JoinByAction)
+	}
+}
+
+func (f *File) hasJoinActionFor(role lifecycle.Role) bool {
+	return slices.ContainsFunc(f.Actions, func(a Action) bool {
+		fitsOp := len(a.Operations) == 0 || slices.Contains(a.Operations, ncn.OpRebuild)
+		fitsRole := len(a.Roles) == 0 || slices.Contains(a.Roles, role)
+		return ncn.Phase(a.Phase) == ncn.Join && a.Applies == ncn.Always && fitsOp && fitsRole
+	})
+}
+
+// configureInstaller makes the installer and the join of a site without a gateway.
+func (s *Site) configureInstaller() (err error) {
+	in := s.File.Installer
+	if in == nil {
+		return nil
+	}
+	s.NCN.Platform = s.File.platformForJoin()
+	if c := in.Commands; c != nil {
+		s.NCN.Installer = cmdinstall.New(cmdinstall.Config{
+			Check: c.Check, Arm: c.Arm, Status: c.Status, Disarm: c.Disarm, Timeout: c.Timeout.Duration,
+		})
+		return nil
+	}
+	if s.netboot, err = in.Netboot.newInstaller(s.Journal, s.File.SSH); err != nil {
+		return fmt.Errorf("installer.netboot: %s", lifecycle.CauseText(err))
+	}
+	s.NCN.Installer = s.netboot
+	return nil
+}
+
+func (f *File) platformForJoin() (p ncn.Platform) {
+	switch in := f.Installer; in.Join {
+	case JoinByKubeadm:
+		var cfg kubeadm.Config
+		if in.Kubeadm != nil {
+			cfg.IgnorePreflightErrors = in.Kubeadm.IgnorePreflightErrors
+		}
+		p.Actions, p.Note = []ncn.Action{kubeadm.Join(cfg)}, kubeadm.Note
+	case JoinByAction:
+		for _, role := range []lifecycle.Role{lifecycle.Master, lifecycle.Worker} {
+			if !f.hasJoinActionFor(role) {
+				p.Checks = append(p.Checks, refuseRebuildsOf(role))
+			}
+		}
+	}
+	return p
+}
+
+// refuseRebuildsOf returns a check that keeps a node from being erased if nothing would join it.
+func refuseRebuildsOf(role lifecycle.Role) ncn.Check {
+	return ncn.Check{
+		Name: "join-action-" + string(role), Before: ncn.Planning, Applies: ncn.Always,
+		Ops: []ncn.Op{ncn.OpRebuild}, Roles: []lifecycle.Role{role},
+		Run: func(context.Context, ncn.Task) error {
+			return lifecycle.Invalid.Errorf("no action joins a %s; add one with the phase join to the site file", role)
+		},
+	}
+}

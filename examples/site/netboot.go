@@ -1,0 +1,248 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/netboot"
+)
+
+// Netboot configures the installer of package netboot.
+type Netboot struct {
+	URL    string         `json:"url"`              // at which nodes reach this machine
+	Listen string         `json:"listen,omitempty"` // Default: the port of URL, and its host if that is an address
+	Root   string         `json:"root"`             // folder from "ncnctl bootsrv init --installer"
+	Image  string         `json:"image"`            // PATH/VERSION, for a node whose image is unknown
+	Nodes  string         `json:"nodes,omitempty"`  // folder of YAML files with attributes for templates
+	Allow  []netip.Prefix `json:"allow,omitempty"`  // clients that are served. Default: all
+
+	// AuthorizedKeys may log in to a new system as root. Default: the public key of ssh.key.
+	AuthorizedKeys []string `json:"authorizedKeys,omitempty"`
+	// OwnLogin says that the site's templates or image set up the login that [SSH] describes, which
+	// then need not be root's. AuthorizedKeys then has no default.
+	OwnLogin bool `json:"ownLogin,omitempty"`
+}
+
+func (n *Netboot) validate(wrong *fieldErrors) {
+	if u, err := url.Parse(n.URL); err != nil || u.Hostname() == "" || n.URL != "http://"+u.Host {
+		wrong.add("installer.netboot.url is missing or malformed: want http://HOST:PORT, as nodes reach this machine")
+	}
+	if _, _, err := net.SplitHostPort(n.Listen); err != nil && n.Listen != "" {
+		wrong.add("installer.netboot.listen is %q: want an address such as :8080", n.Listen)
+	}
+	if n.Root == "" {
+		wrong.add("installer.netboot.root is missing: want a folder from ncnctl bootsrv init --installer")
+	}
+	if _, err := ParseImage(n.Image); err != nil {
+		wrong.add("installer.netboot.image: %v", err)
+	}
+	for i, line := range n.AuthorizedKeys {
+		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line)); err != nil || strings.ContainsAny(line, "\r\n") {
+			wrong.add("installer.netboot.authorizedKeys[%d] is no public key: want one line of authorized_keys", i)
+		}
+	}
+}
+
+// validateLogin refuses a login that a new system may lack. The shipped templates only authorize
+// keys for root.
+func (n *Netboot) validateLogin(login SSH, wrong *fieldErrors) {
+	const orOwn = "or set up the login in your templates and set installer.netboot.ownLogin"
+	switch {
+	case n.OwnLogin:
+	case login.User != "" && login.User != "root", login.Sudo:
+		wrong.add("a new system has only the user root, and may lack sudo: remove ssh.user and ssh.sudo, %s", orOwn)
+	case login.User == "" && login.Config+login.Credential != "":
+		wrong.add("ssh.config or ssh.credential may name a user that a new system lacks: set ssh.user to root, %s",
+			orOwn)
+	case login.Port != 0 && login.Port != 22:
+		wrong.add("a new system has SSH on port 22: remove ssh.port, %s", orOwn)
+	case len(n.AuthorizedKeys) == 0 && login.Key == "":
+		wrong.add("installer.netboot.authorizedKeys is missing: without ssh.key, list the public key of the login")
+	}
+}
+
+// keysForRoot returns the keys that a new system authorizes. Unless the site sets up its own login,
+// the keys must let ssh.key in.
+func (n *Netboot) keysForRoot(login SSH) ([]string, error) {
+	if n.OwnLogin || login.Key == "" {
+		return n.AuthorizedKeys, nil
+	}
+	key, err := login.readPublicKey()
+	if err != nil {
+		return nil, fmt.Errorf("ssh.key, which a new system must authorize: %w", err)
+	}
+	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
+	certificate, hasCertificate := login.readCertificate()
+	switch {
+	case len(n.AuthorizedKeys) == 0 && hasCertificate: // the bare key would outlive its certificate
+		return nil, errors.New("installer.netboot.authorizedKeys is missing: ssh.key has a certificate, " +
+			`so list its authority as "cert-authority KEY"`)
+	case len(n.AuthorizedKeys) == 0:
+		return []string{line}, nil
+	case listsKey(n.AuthorizedKeys, key, false):
+	case hasCertificate && listsKey(n.AuthorizedKeys, certificate.SignatureKey, true):
+	default:
+		return nil, fmt.Errorf("installer.netboot.authorizedKeys would not let ssh.key in: add %q", line)
+	}
+	return n.AuthorizedKeys, nil
+}
+
+func listsKey(lines []string, key ssh.PublicKey, asAuthority bool) bool {
+	return slices.ContainsFunc(lines, func(line string) bool {
+		listed, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
+		return err == nil && slices.Equal(listed.Marshal(), key.Marshal()) &&
+			slices.Contains(options, "cert-authority") == asAuthority
+	})
+}
+
+// readPublicKey returns the public part of Key, also if Key is encrypted or only in the agent.
+func (s SSH) readPublicKey() (ssh.PublicKey, error) {
+	text, err := os.ReadFile(s.Key)
+	if err != nil {
+		return nil, err
+	}
+	signer, err := ssh.ParsePrivateKey(text)
+	if err == nil {
+		return signer.PublicKey(), nil
+	}
+	if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok && encrypted.PublicKey != nil {
+		return encrypted.PublicKey, nil
+	}
+	return readAuthorizedKey(strings.TrimSuffix(s.Key, ".pub") + ".pub")
+}
+
+func (s SSH) readCertificate() (*ssh.Certificate, bool) {
+	key, _ := readAuthorizedKey(cmp.Or(s.Certificate, strings.TrimSuffix(s.Key, ".pub")+"-cert.pub"))
+	certificate, ok := key.(*ssh.Certificate)
+	return certificate, ok
+}
+
+func readAuthorizedKey(path string) (ssh.PublicKey, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	key, _, _, _, err := ssh.ParseAuthorizedKey(text)
+	return key, err
+}
+
+// ListenAddress returns Listen, or its default. The default prefers the address of URL to all
+// addresses, so that other networks are not served.
+func (n *Netboot) ListenAddress() string {
+	u, err := url.Parse(n.URL)
+	if err != nil || n.Listen != "" {
+		return n.Listen
+	}
+	host := ""
+	if _, err := netip.ParseAddr(u.Hostname()); err == nil {
+		host = u.Hostname()
+	}
+	return net.JoinHostPort(host, cmp.Or(u.Port(), "80"))
+}
+
+// netbootInstaller is a netboot installer whose local files may be unusable. That fault refuses
+// only installations, so that jobs can still be read and canceled, and nodes disarmed.
+type netbootInstaller struct {
+	*netboot.Installer
+	server bootsrv.Config
+	image  ncn.ImageRef
+	nodes  *yamlnodes.Nodes // nil without Netboot.Nodes
+	fault  error
+}
+
+func (n *Netboot) newInstaller(journal lifecycle.Journal, login SSH) (*netbootInstaller, error) {
+	in := &netbootInstaller{server: bootsrv.Config{Content: bootsrv.NewDir(n.Root), BaseURL: n.URL, Allow: n.Allow}}
+	in.image, _ = ParseImage(n.Image) // validated
+	keys, err := n.keysForRoot(login)
+	if err == nil && n.Nodes != "" {
+		in.nodes = yamlnodes.New(yamlnodes.Config{Dir: n.Nodes, Log: slog.Default()})
+		in.server.Nodes = in.nodes
+		if err = in.nodes.Load(context.Background()); err != nil {
+			err = fmt.Errorf("installer.netboot.nodes: %s", lifecycle.CauseText(err))
+		}
+	}
+	if err != nil {
+		in.fault = lifecycle.Invalid.Errorf("%v", err)
+	}
+	cfg := netboot.Config{
+		Journal: journal, Server: in.server, Listen: n.ListenAddress(), Image: in.image,
+		AuthorizedKeys: keys, OwnLogin: n.OwnLogin || in.fault != nil, // with a fault, no node is armed
+	}
+	if err := cfg.Check(); err != nil {
+		return nil, err
+	}
+	in.Installer = netboot.New(cfg)
+	return in, nil
+}
+
+// Check implements [ncn.Installer].
+func (in *netbootInstaller) Check(ctx context.Context, order ncn.Order) error {
+	if in.fault != nil {
+		return in.fault
+	}
+	return in.Installer.Check(ctx, order)
+}
+
+// Arm implements [ncn.Installer].
+func (in *netbootInstaller) Arm(ctx context.Context, order ncn.Order) error {
+	if in.fault != nil {
+		return in.fault
+	}
+	return in.Installer.Arm(ctx, order)
+}
+
+// LintNetboot returns the findings in the folder of [Netboot], for its image. The error is Invalid
+// if the site has no such installer, or cannot use its own files.
+func (s *Site) LintNetboot(ctx context.Context) ([]bootsrv.Finding, error) {
+	switch {
+	case s.netboot == nil:
+		return nil, lifecycle.Invalid.Errorf("the site file has no installer.netboot")
+	case s.netboot.fault != nil:
+		return nil, s.netboot.fault
+	}
+	return netboot.Lint(ctx, s.netboot.server, s.netboot.image)
+}
+
+// ServeNetboot answers nodes that boot until ctx ends, also for the jobs of other processes.
+// Without [Netboot], ServeNetboot returns nil at once.
+func (s *Site) ServeNetboot(ctx context.Context) error {
+	in := s.netboot
+	if in == nil {
+		return nil
+	}
+	if in.fault != nil {
+		return in.fault
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	if in.nodes != nil {
+		group.Go(func() error { return in.nodes.Run(ctx, 2*time.Second) })
+	}
+	group.Go(func() error { return in.Serve(ctx) })
+	return group.Wait()
+}
+
+func (s *Site) closeInstaller() error {
+	if s.netboot == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // for the requests under way
+	defer cancel()
+	return s.netboot.Close(ctx)
+}

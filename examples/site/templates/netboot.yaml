@@ -1,0 +1,42 @@
+# Site file for ncnctl on a Kubernetes cluster whose nodes it reinstalls: see docs/reinstall.md.
+# Once: ncnctl bootsrv init --installer fai boot, and ncnctl init-store. Check it: ncnctl doctor
+# Remove the "#" in front of an optional key to use it. docs/site-file.md describes every key.
+# Relative paths start at the directory of this file.
+
+# Confirmations ask for this name.
+cluster: $CLUSTER
+
+# Records of all jobs, and the files that a new system gets back.
+journal: journal
+backups: backups
+#archive: {paths: {worker: [/etc/site]}}
+
+# Rights: kube/kubeclient/clusterrole.yaml
+kubeconfig: ~/.kube/config
+
+# A new system lets this key in as root. A rebuild writes the new host key into knownHosts.
+ssh: {key: ~/.ssh/id_ed25519, knownHosts: ~/.ssh/known_hosts}
+
+# List all nodes, because a rebuild deletes the Node in Kubernetes. The installer knows a node by addr.
+inventory: file
+nodes:
+  m1: {role: master, addr: 192.0.2.11}
+  n1: {role: worker, addr: 192.0.2.21}
+  #n2: {role: worker, addr: 192.0.2.22, bmc: 198.51.100.22}
+
+# A node without a BMC must try the network before its disks. If all nodes do, say so.
+#bmcs: {networkFirst: true}
+
+installer:
+  # url is this machine, as the nodes reach it. DHCP sends them to URL/boot/ipxe.
+  netboot: {url: "http://192.0.2.1:8080", root: boot, image: debian/12}
+  # Or self, if a new system joins by itself. Or action, for your own action of the phase join.
+  join: kubeadm
+
+# To rebuild a master: the members of etcd, and the credentials etcd-client and etcd-ca.
+# The file also has the passwords of BMCs.
+#etcd: ["https://192.0.2.11:2379"]
+#credentials: credentials.json
+
+# The limits of waits; these are the defaults.
+#timeouts: {boot: 30m, install: 1h, drain: 15m}

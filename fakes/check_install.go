@@ -1,0 +1,83 @@
+package fakes
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// checkInstallerMayErase checks the first write of the installer on a stock machine. It reads the
+// journal and the store, independently of packages ncn and netboot.
+func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool) {
+	c, name := m.c, m.node.Name
+	run, found := m.findInstallingRun()
+	isByHand := !hasAsked && m.stock.armedBy == "" && c.mayStayArmed[name]
+	if !found || isByHand {
+		c.checkArmedBootHasRun(m)
+		return
+	}
+	if hasAsked && run.State != lifecycle.StateOpen {
+		c.addViolation("I14", "%s is erased after run %s has ended", name, run.Run)
+	}
+	if !hasAsked {
+		c.checkArmedBootHasRun(m)
+	}
+	m.checkHasPermit(run.Run, "erases")
+	c.checkNothingDroppedBeforeErasing(m, run.Run)
+	if c.eraseCounts[run.Run]++; hasAsked && c.eraseCounts[run.Run] > 1 {
+		c.addViolation("I5", "the order of run %s erased %s twice", run.Run, name)
+	}
+	if uuid := m.stock.order.UUID; hasAsked && uuid != "" && uuid != m.uuid {
+		c.addViolation("I2", "%s is erased with the board %s, but the plan has %s", name, m.uuid, uuid)
+	}
+	if slices.ContainsFunc(c.etcd.PeekMembers(), func(member etcd.Member) bool { return member.Name == name }) {
+		c.addViolation("I1", "the master %s is erased while it is a member of etcd", name)
+	}
+	permit := append(c.readPermits(name), storedPermit{})[0]
+	if permit.Backup != ncn.NoFiles {
+		if err := c.verifyBackupChecksum(permit.Backup); err != nil {
+			c.addViolation("I4", "erasing began on %s without a backup that can be read back: %v", name, err)
+		}
+	}
+	for _, disk := range disks {
+		m.checkDiskMayBeErased(run, permit, disk, hasAsked)
+	}
+}
+
+// findInstallingRun returns the run that has armed the machine. If a program has its own installer,
+// that is the node's newest rebuild.
+func (m *Machine) findInstallingRun() (run nodeRun, found bool) {
+	for _, r := range slices.Backward(m.c.loadNodeRuns(m.node.Name)) {
+		hasArmStep := slices.ContainsFunc(r.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "arm" })
+		if r.Run == m.stock.armedBy || m.stock.armedBy == "" && hasArmStep && !r.ReadOnly {
+			return r, true
+		}
+	}
+	return nodeRun{}, false
+}
+
+// checkDiskMayBeErased checks I3. Only a person can give up a data disk: by its name, or by the
+// waiver for an installer that does not ask.
+func (m *Machine) checkDiskMayBeErased(run nodeRun, permit storedPermit, disk *blockdev.Device, hasAsked bool) {
+	isDisk := func(id string) bool { return id == diskID(disk) || id == "serial-"+disk.Serial }
+	if hasAsked && !slices.ContainsFunc(permit.Disks, isDisk) {
+		m.c.addViolation("I3", "%s of %s is erased, but the permit does not list it", disk.Name, m.node.Name)
+	}
+	isTwin := func(other *blockdev.Device) bool { return other != disk && diskID(other) == diskID(disk) }
+	if hasAsked && slices.ContainsFunc(m.devices.Disks, isTwin) {
+		m.c.addViolation("I3", "%s of %s is erased, but another disk has the same ID", disk.Name, m.node.Name)
+	}
+	var spec struct{ Disks json.RawMessage }
+	_ = json.Unmarshal(run.records[0].Plan.Args, &spec)
+	isNamed := strings.Contains(string(spec.Disks), diskID(disk)) ||
+		strings.Contains(string(spec.Disks), "serial-"+disk.Serial)
+	isWaived := !hasAsked && run.waivers["kept-disks"] != ""
+	if disk.HasData() && !isNamed && !isWaived {
+		m.c.addViolation("I3", "the data disk %s of %s is erased", disk.Name, m.node.Name)
+	}
+}

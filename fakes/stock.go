@@ -1,0 +1,235 @@
+package fakes
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/memetcd"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/kubeadm"
+	"github.com/ncnkit/lifecycle/ncn/netboot"
+)
+
+// Calls to the installer of a Stock site: [Cluster.Netboot], or the build flag.
+const (
+	InstallerRead   Op = "installer.read" // Call.Name is "check" or "status"
+	InstallerArm    Op = "installer.arm"
+	InstallerAdmit  Op = "installer.admit"
+	InstallerDisarm Op = "installer.disarm"
+)
+
+const (
+	bootServerURL   = "http://10.77.0.1:8080"
+	stockKubernetes = "v1.34.3"
+	operatorKey     = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ops"
+)
+
+// stockSite is what a Stock site has in place of the services of CSM.
+type stockSite struct {
+	server    http.Handler       // that machines ask; nil if none answers
+	installer *netboot.Installer // of the last call of Cluster.Netboot
+	kubeadm   kubeadmState
+}
+
+func (c *Cluster) initStockSite() {
+	c.kubeadmVersion = stockKubernetes
+	nodes := slices.Clone(c.layout.Nodes)
+	for _, group := range []struct {
+		role  lifecycle.Role
+		count int
+	}{{lifecycle.Master, c.layout.Masters}, {lifecycle.Worker, c.layout.Workers}} {
+		for i := range group.count {
+			n := lifecycle.Node{Name: fmt.Sprint(group.role, i+1), Role: group.role}
+			n.Addr = fmt.Sprintf("10.77.%d.%d", len(nodes)/200, 11+len(nodes)%200)
+			if !c.layout.NoBMC {
+				n.BMC = n.Name + "-bmc"
+			}
+			nodes = append(nodes, n)
+		}
+	}
+	for _, n := range nodes {
+		c.addStockMachine(n)
+		if n.Role == lifecycle.Master {
+			peer := "https://" + c.machines[n.Name].ipAddress() + ":2380"
+			c.initialEtcdMembers = append(c.initialEtcdMembers, etcd.Member{Name: n.Name, Peer: peer})
+		}
+	}
+	c.etcd = memetcd.New(c.initialEtcdMembers...)
+	c.initCompute()
+	c.initKubernetes()
+}
+
+func (c *Cluster) configureStockSite(site *ncn.Site) {
+	site.Installer = c.Netboot(site.Journal)
+	site.Platform = ncn.Platform{Actions: []ncn.Action{kubeadm.Join(kubeadm.Config{})}, Note: kubeadm.Note}
+	if c.layout.NoBMC {
+		site.Power, site.NetworkFirst = nil, true
+	}
+}
+
+// ServeBoot sets the boot server of a Stock site. Each request has the node's Addr as its
+// RemoteAddr, and the first is for /boot/ipxe. With nil, no server answers. Default: the server of
+// the last call of [Cluster.Netboot] or [Cluster.Site].
+func (c *Cluster) ServeBoot(server http.Handler) {
+	defer c.wakeGuards()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clock.RunDueTimers()
+	c.stock.server = server
+}
+
+// Netboot returns an installer of package netboot that keeps its orders in the journal, and makes
+// it the boot server. Its calls pass through the cluster's hooks, faults and checks. It has the
+// templates for FAI, and the images debian/12 (the default), debian/13 and debian/14.
+// [Cluster.Site] calls Netboot with [Cluster.Journal].
+func (c *Cluster) Netboot(journal lifecycle.Journal) ncn.AskingInstaller {
+	templates, _ := netboot.Templates("fai") // never fails
+	installer := netboot.New(netboot.Config{
+		Journal:        journal,
+		Server:         bootsrv.Config{Content: bootsrv.NewFS(bootFolder{templates}), BaseURL: bootServerURL},
+		Image:          ncn.ImageRef{Path: "debian", Version: "12"},
+		AuthorizedKeys: []string{operatorKey},
+	})
+	c.ServeBoot(installer.Handler())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stock.installer = installer
+	return netbootClient{c, installer}
+}
+
+// bootFolder has the shipped templates, and the files of the images.
+type bootFolder struct{ templates fs.FS }
+
+var stockImageFile = regexp.MustCompile(`^kickstarts/debian-1[234]\.(linux|initrd|squashfs|base\.tar\.zst)$`)
+
+func (f bootFolder) Open(name string) (fs.File, error) {
+	if stockImageFile.MatchString(name) {
+		return imageFile{strings.NewReader("\x00 binary"), path.Base(name)}, nil
+	}
+	return f.templates.Open(name)
+}
+
+// imageFile is a file, and its own [fs.FileInfo]. Only tests may link testing/fstest.
+type imageFile struct {
+	*strings.Reader
+	name string
+}
+
+func (f imageFile) Stat() (fs.FileInfo, error) { return f, nil }
+func (f imageFile) Close() error               { return nil }
+func (f imageFile) Name() string               { return f.name }
+func (f imageFile) Mode() fs.FileMode          { return 0o644 }
+func (f imageFile) ModTime() time.Time         { return time.Time{} }
+func (f imageFile) IsDir() bool                { return false }
+func (f imageFile) Sys() any                   { return nil }
+
+// netbootClient passes the calls of an installer through the cluster.
+type netbootClient struct {
+	c         *Cluster
+	installer ncn.AskingInstaller
+}
+
+func (n netbootClient) call(ctx context.Context, call Call, do func() error) error {
+	call.By, _ = lifecycle.ExecutionFrom(ctx)
+	call.Writes = call.Op != InstallerRead
+	defer n.c.wakeGuards()
+	return n.c.Intercept(ctx, call, func(*Call) error { return do() })
+}
+
+func (n netbootClient) Check(ctx context.Context, o ncn.Order) error {
+	call := Call{Op: InstallerRead, Host: o.Node.Name, Name: "check"}
+	return n.call(ctx, call, func() error { return n.installer.Check(ctx, o) })
+}
+
+func (n netbootClient) Status(ctx context.Context, node lifecycle.Node) (status ncn.InstallStatus, err error) {
+	err = n.call(ctx, Call{Op: InstallerRead, Host: node.Name, Name: "status"}, func() (err error) {
+		status, err = n.installer.Status(ctx, node)
+		return err
+	})
+	return status, err
+}
+
+func (n netbootClient) Arm(ctx context.Context, o ncn.Order) error {
+	return n.call(ctx, Call{Op: InstallerArm, Host: o.Node.Name}, func() error {
+		n.c.noteOrder(ctx, o)
+		return n.installer.Arm(ctx, o)
+	})
+}
+
+func (n netbootClient) Admit(ctx context.Context, o ncn.Order) error {
+	return n.call(ctx, Call{Op: InstallerAdmit, Host: o.Node.Name}, func() error {
+		n.c.noteOrder(ctx, o)
+		return n.installer.Admit(ctx, o)
+	})
+}
+
+func (n netbootClient) Disarm(ctx context.Context, node lifecycle.Node) error {
+	call := Call{Op: InstallerDisarm, Host: node.Name}
+	return n.call(ctx, call, func() error { return n.installer.Disarm(ctx, node) })
+}
+
+// noteOrder tells the checks which run answers for the node's next installation.
+func (c *Cluster) noteOrder(ctx context.Context, o ncn.Order) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	by, _ := lifecycle.ExecutionFrom(ctx)
+	if m := c.machines[o.Node.Name]; m != nil && m.stock != nil {
+		m.stock.armedBy, m.stock.order = by.Run, o
+	}
+}
+
+// hasOpenOrder reports whether the boot server would start an installer on the machine.
+func (m *Machine) hasOpenOrder() bool {
+	if m.c.stock.installer == nil {
+		return false
+	}
+	status, err := m.c.stock.installer.Status(context.Background(), m.node)
+	return err == nil && status.Next.Armed
+}
+
+// SetBuildFlag arms a node of a Stock site, like the build mode of Foreman. Call it from the Arm of
+// your own [ncn.Installer]. At its next network boot, the node erases its first disk without
+// asking, installs the image without [ncn.StampFile], and clears the flag.
+func (c *Cluster) SetBuildFlag(ctx context.Context, node string, image ncn.ImageRef) error {
+	return c.withStockMachine(ctx, Call{Op: InstallerArm, Host: node, Writes: true}, func(m *Machine, call *Call) {
+		m.stock.buildFlag, m.stock.armedBy = &image, call.By.Run
+	})
+}
+
+// ClearBuildFlag undoes [Cluster.SetBuildFlag].
+func (c *Cluster) ClearBuildFlag(ctx context.Context, node string) error {
+	return c.withStockMachine(ctx, Call{Op: InstallerDisarm, Host: node, Writes: true}, func(m *Machine, _ *Call) {
+		m.stock.buildFlag = nil
+	})
+}
+
+// BuildFlag returns the state of [Cluster.SetBuildFlag].
+func (c *Cluster) BuildFlag(ctx context.Context, node string) (next ncn.BootSettings, err error) {
+	err = c.withStockMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "status"}, func(m *Machine, _ *Call) {
+		if image := m.stock.buildFlag; image != nil {
+			next = ncn.BootSettings{Armed: true, Image: *image}
+		}
+	})
+	return next, err
+}
+
+func (c *Cluster) withStockMachine(ctx context.Context, call Call, effect func(*Machine, *Call)) error {
+	return c.runCallUnderLock(ctx, call, func(call *Call) error {
+		m := c.machines[call.Host]
+		if m == nil || m.stock == nil {
+			return lifecycle.Errorf(lifecycle.NotFound, "fakes.BuildFlag", call.Host, "no stock machine has this name")
+		}
+		effect(m, call)
+		return nil
+	})
+}

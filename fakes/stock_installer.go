@@ -1,0 +1,335 @@
+package fakes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// This file simulates a stock machine's network boot: iPXE, and an installer around guard.sh of
+// package netboot.
+
+// InstallerFault is a fault of the installer on a stock machine.
+type InstallerFault string
+
+// The faults. A machine whose installer hangs or has failed stays on until somebody restarts it.
+const (
+	InstallerHangsBeforeAsking InstallerFault = "hangs before asking" // nothing is written
+	InstallerHangsAfterBegin   InstallerFault = "hangs after begin"   // the old system is erased
+	InstallerFails             InstallerFault = "fails"               // the same, and the failure is reported
+)
+
+// BreakInstaller gives the fault to the next installer that the machine boots. The cluster must be
+// a Stock site.
+func (m *Machine) BreakInstaller(fault InstallerFault) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.clock.RunDueTimers()
+	m.stock.installerFault = fault
+}
+
+// networkLatency is odd, so that requests do not coincide with the polls of a run in a bubble,
+// where the order would be random.
+const networkLatency = 1013 * time.Microsecond
+
+// requestBootServer sends a request without the cluster's lock, and calls then with the lock,
+// unless the boot has ended. An empty body means GET. The status 0 means no answer.
+func (m *Machine) requestBootServer(address, body string, then func(status int, answer string)) {
+	boot := m.boots
+	isSameBoot := func() bool {
+		m.c.clock.RunDueTimers()
+		return boot == m.boots
+	}
+	time.AfterFunc(networkLatency, func() {
+		m.c.mu.Lock()
+		server, isDue := m.c.stock.server, isSameBoot()
+		m.c.mu.Unlock()
+		if !isDue {
+			return
+		}
+		status, answer := m.callHandler(server, address, body)
+		m.c.mu.Lock()
+		defer m.c.mu.Unlock()
+		if isSameBoot() {
+			then(status, answer)
+		}
+	})
+}
+
+func (m *Machine) callHandler(server http.Handler, address, body string) (status int, answer string) {
+	method := http.MethodPost
+	if body == "" {
+		method = http.MethodGet
+	}
+	request, err := http.NewRequestWithContext(context.Background(), method, address, strings.NewReader(body))
+	if server == nil || err != nil {
+		return 0, ""
+	}
+	request.RemoteAddr = net.JoinHostPort(m.ipAddress(), "49152")
+	request.RequestURI = request.URL.RequestURI()
+	response := &httpResponse{header: http.Header{}}
+	server.ServeHTTP(response, request)
+	return cmp.Or(response.status, http.StatusOK), response.String()
+}
+
+// httpResponse replaces httptest.ResponseRecorder, whose package adds flags to a program.
+type httpResponse struct {
+	strings.Builder
+	header http.Header
+	status int
+}
+
+func (r *httpResponse) Header() http.Header    { return r.header }
+func (r *httpResponse) WriteHeader(status int) { r.status = cmp.Or(r.status, status) }
+
+func (m *Machine) ipAddress() string {
+	if host, _, err := net.SplitHostPort(m.node.Addr); err == nil {
+		return host
+	}
+	return m.node.Addr
+}
+
+// bootFromNetwork starts the installer, or else calls giveUp.
+func (m *Machine) bootFromNetwork(giveUp func()) {
+	if m.stock.buildFlag != nil {
+		m.scheduleInThisBoot(m.c.layout.Boot/4, m.installUnasked)
+		return
+	}
+	script := ipxeScript{m: m, giveUp: giveUp, settings: map[string]string{}}
+	script.chain(bootServerURL + "/boot/ipxe") // as DHCP names it
+}
+
+// ipxeScript interprets the commands set, chain, kernel, initrd, boot and exit. As in iPXE, a
+// download that fails ends the script.
+type ipxeScript struct {
+	m        *Machine
+	giveUp   func()
+	settings map[string]string
+	address  string // of the script
+	params   string // of the kernel
+}
+
+func (s *ipxeScript) chain(address string) {
+	s.download(address, func(text string) {
+		s.address = s.resolve(address)
+		s.run(strings.Split(text, "\n"))
+	})
+}
+
+func (s *ipxeScript) resolve(address string) string {
+	base, _ := url.Parse(s.address)
+	if resolved, err := base.Parse(address); err == nil {
+		return resolved.String()
+	}
+	return ""
+}
+
+func (s *ipxeScript) download(address string, then func(text string)) {
+	s.m.requestBootServer(s.resolve(address), "", func(status int, text string) {
+		if status == http.StatusOK {
+			then(text)
+		} else {
+			s.giveUp()
+		}
+	})
+}
+
+func (s *ipxeScript) run(lines []string) {
+	for i, line := range lines {
+		for name, value := range s.settings {
+			line = strings.ReplaceAll(line, "${"+name+"}", value)
+		}
+		words := append(strings.Fields(line), "", "")
+		switch words[0] {
+		case "set":
+			s.settings[words[1]] = strings.TrimSpace(strings.Join(words[2:], " "))
+		case "chain":
+			s.chain(words[1])
+			return
+		case "kernel", "initrd":
+			if words[0] == "kernel" {
+				s.params = strings.Join(words[2:], " ")
+			}
+			s.download(words[1], func(string) { s.run(lines[i+1:]) })
+			return
+		case "boot":
+			s.m.scheduleInThisBoot(s.m.c.layout.Boot/4, func() { s.m.startGuard(s.params) })
+			return
+		case "exit":
+			s.giveUp()
+			return
+		}
+	}
+	s.giveUp()
+}
+
+// guard.sh repeats a request every 3 s, for ever. So that a test can let months pass, the simulated
+// guard slows down after some time, until a run calls the installer.
+const (
+	guardRetryInterval  = 3 * time.Second
+	guardSlowsDownAfter = 5 * time.Minute
+)
+
+// guard is one run of guard.sh, and of the installer around it.
+type guard struct {
+	m           *Machine
+	fault       InstallerFault
+	server      string
+	credentials string // the first lines of each request
+}
+
+func (m *Machine) startGuard(params string) {
+	ticket := cmdline.Value(params, "lifecycle.ticket")
+	secret := stableid.UUID("secret", m.node.Name, m.boots)
+	g := &guard{
+		m: m, fault: m.takeInstallerFault(), server: cmdline.Value(params, "lifecycle.url"),
+		credentials: "ticket " + ticket + "\nsecret " + secret + "\n",
+	}
+	m.c.secrets = append(m.c.secrets, secret, cmp.Or(ticket, secret))
+	if g.fault != InstallerHangsBeforeAsking {
+		g.askForDisks()
+	}
+}
+
+func (m *Machine) takeInstallerFault() InstallerFault {
+	fault := m.stock.installerFault
+	m.stock.installerFault = ""
+	return fault
+}
+
+// post repeats a request until the server decides.
+func (g *guard) post(path, body string, then func(isAccepted bool, answer string)) {
+	m, began := g.m, g.m.c.clock.Now()
+	decisions := []int{http.StatusOK, http.StatusBadRequest, http.StatusForbidden, http.StatusConflict}
+	var send func()
+	send = func() {
+		m.requestBootServer(g.server+path, g.credentials+body, func(status int, answer string) {
+			waited := m.c.clock.Now().Sub(began)
+			switch {
+			case slices.Contains(decisions, status):
+				then(status == http.StatusOK, answer)
+			case waited < guardSlowsDownAfter:
+				m.scheduleInThisBoot(m.c.clock.ScaleByPace(guardRetryInterval), send)
+			default:
+				sendOnce, boot := sync.OnceFunc(send), m.boots
+				m.scheduleInThisBoot(waited, sendOnce)
+				m.stock.wakeGuard = func() {
+					if boot == m.boots {
+						began = m.c.clock.Now()
+						sendOnce()
+					}
+				}
+			}
+		})
+	}
+	send()
+}
+
+// wakeGuards makes the guards that have slowed down ask again.
+func (c *Cluster) wakeGuards() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range c.machines {
+		if m.stock != nil && m.stock.wakeGuard != nil {
+			m.stock.wakeGuard()
+			m.stock.wakeGuard = nil
+		}
+	}
+}
+
+func (g *guard) askForDisks() {
+	body := "uuid " + g.m.uuid + "\n"
+	for _, d := range g.m.devices.Disks {
+		if d.ReadOnly || d.Size == 0 {
+			continue
+		}
+		body += fmt.Sprintf("disk %s %d %s %s\n", d.Name, d.Size, cmp.Or(d.WWN, "-"), cmp.Or(d.Serial, "-"))
+	}
+	g.post("/boot/begin", body, func(isAccepted bool, answer string) {
+		if isAccepted {
+			g.install(answer)
+		} else {
+			g.m.powerOn()
+		}
+	})
+}
+
+func (g *guard) install(answer string) {
+	m, values := g.m, map[string][]string{}
+	for line := range strings.Lines(answer) {
+		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		values[key] = append(values[key], value)
+	}
+	first := func(key string) string { return append(values[key], "")[0] }
+	var disks []*blockdev.Device
+	for _, name := range values["erase"] {
+		disks = append(disks, m.devices.FindDevice(name))
+	}
+	if len(disks) == 0 || slices.Contains(disks, nil) {
+		g.halt("a planned disk is not the disk that was shown; nothing was written")
+		return
+	}
+	m.eraseForInstallation(disks, true)
+	image := ncn.ImageRef{Path: first("image-path"), Version: first("image-version")}
+	m.scheduleInThisBoot(m.c.layout.Boot, func() {
+		switch g.fault {
+		case InstallerHangsAfterBegin:
+		case InstallerFails:
+			g.halt("the task extrbase has failed")
+		default:
+			m.installStockSystem(disks[0], image, values["authorized-key"])
+			m.putFile(ncn.StampFile, first("order")+"\n"+image.Path+"\n"+image.Version+"\n", 0o644)
+			g.post("/boot/done", "hostkey "+m.cachedPublicHostKey()+"\n", func(bool, string) { m.powerOn() })
+		}
+	})
+}
+
+// halt reports a failure. The machine stays in the installer until somebody restarts it.
+func (g *guard) halt(reason string) {
+	g.post("/boot/failed", "reason "+reason+"\n", func(bool, string) {})
+}
+
+// installUnasked simulates an installer without the guard, which takes the first disk. At its end,
+// it clears the build flag, as a host of Foreman does by fetching /unattended/built.
+func (m *Machine) installUnasked() {
+	image, fault := m.stock.buildFlag, m.takeInstallerFault()
+	if image == nil || fault == InstallerHangsBeforeAsking || len(m.devices.Disks) == 0 {
+		return // Foreman serves the installer's configuration only in build mode
+	}
+	disk := m.devices.Disks[0]
+	m.eraseForInstallation([]*blockdev.Device{disk}, false)
+	if fault != "" {
+		return
+	}
+	m.scheduleInThisBoot(m.c.layout.Boot, func() {
+		m.installStockSystem(disk, *image, []string{operatorKey})
+		m.stock.buildFlag = nil
+		m.powerOn()
+	})
+}
+
+// eraseForInstallation simulates the first write of an installer.
+func (m *Machine) eraseForInstallation(disks []*blockdev.Device, hasAsked bool) {
+	m.checkInstallerMayErase(disks, hasAsked)
+	m.stock.erasedAt = m.c.clock.EventTime()
+	for _, d := range disks {
+		d.Signature, d.Label, d.Owner, d.Children = "", "", "", nil
+	}
+	if m.devices.FindFileSystem(m.stock.system.rootUUID) != nil {
+		return
+	}
+	m.clearSystemState()
+	_ = m.c.etcd.Erase(m.node.Name) // a worker has no member
+}

@@ -1,0 +1,39 @@
+package fakes
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+)
+
+// printMounts simulates mounts.sh on a system whose fstab has each mount with its defaults.
+func (m *Machine) printMounts(w io.Writer) {
+	for _, disk := range m.devices.Disks {
+		disk.WalkTree(func(d *blockdev.Device) {
+			if d.Mount != "" {
+				fmt.Fprintf(w, "mounted %s %s / %s %s rw,relatime\n", d.Mount, d.Name, d.UUID, d.Signature)
+				fmt.Fprintf(w, "fstab %s UUID=%s defaults\n",
+					d.Mount, d.UUID)
+			}
+			if d.Bind != "" {
+				fmt.Fprintf(w, "mounted %s %s / %s %s rw,relatime\n", d.Bind, d.Name, d.UUID, d.Signature)
+			}
+		})
+	}
+}
+
+// mountByUUID simulates mount.sh. The mount survives reboots, as one in fstab does.
+func (m *Machine) mountByUUID(target, uuid string, stderr io.Writer) error {
+	disk := m.devices.FindFileSystem(uuid)
+	if disk == nil {
+		fmt.Fprintf(stderr, "mount: %s: can't find UUID=%s.\n", target, uuid)
+		return &exitError{1}
+	}
+	disk.WalkTree(func(d *blockdev.Device) {
+		if d.UUID == uuid {
+			d.Mount = target
+		}
+	})
+	return nil
+}

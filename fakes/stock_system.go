@@ -1,0 +1,147 @@
+package fakes
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+const machineIDFile = "/etc/machine-id"
+
+// stockMachine is what a machine of a Stock site has in place of CSM.
+type stockMachine struct {
+	system         stockSystem
+	installerFault InstallerFault // of the next installer that boots
+	buildFlag      *ncn.ImageRef  // see Cluster.SetBuildFlag
+	armedBy        string         // the run that has armed the machine last, if known
+	order          ncn.Order      // of that run, if it has used Cluster.Netboot
+	erasedAt       time.Time      // when the last installation began
+	wakeGuard      func()         // of a guard that has slowed down, or nil
+}
+
+// stockSystem is the installation on a machine's disk. The zero value means none.
+type stockSystem struct {
+	rootUUID   string
+	isBootable bool
+
+	joinStage     string       // as join.sh records it
+	joiningBoot   string       // the boot in which kubeadm is running, or ""
+	kubeletTaints []kube.Taint // of --register-with-taints
+}
+
+func (c *Cluster) addStockMachine(n lifecycle.Node) {
+	m := &Machine{
+		c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, pid: 1000, stock: &stockMachine{},
+		boot: power.Boot{Device: power.DeviceNone}, isNetworkFirst: c.layout.NoBMC,
+		kubeletVersion: c.kubeadmVersion, apiServerVersion: c.kubeadmVersion,
+	}
+	m.devices = blockdev.Set{
+		Disks: blockdev.NewStockDisks(n.Name), HasRootOnDisk: true, OnErase: func(*blockdev.Device) {},
+	}
+	c.machines[n.Name], c.byBMC[cmp.Or(n.BMC, n.Name)] = m, m
+
+	data := m.devices.Disks[1].Children[0]
+	mount := data.Mount
+	m.installStockSystem(m.devices.Disks[0], ncn.ImageRef{}, []string{operatorKey})
+	data.Mount = mount
+	m.putFile("/root/.ssh/id_rsa", "private key of "+n.Name+"\n", 0o600)
+	m.writeKubeadmFiles(n.Role == lifecycle.Master)
+	m.knownHostKeys = []string{m.cachedPublicHostKey()}
+	m.startStockSystem()
+}
+
+// installStockSystem writes a new system to a disk, without the stamp. Its image has kubeadm and
+// the kubelet, and does not join by itself.
+func (m *Machine) installStockSystem(disk *blockdev.Device, image ncn.ImageRef, authorizedKeys []string) {
+	m.clearSystemState()
+	m.generation++
+	m.image = image.String()
+	m.stock.system = stockSystem{
+		rootUUID:   stableid.UUID("root", m.node.Name, m.generation),
+		isBootable: !slices.Contains(m.c.unbootable, m.image),
+	}
+	m.devices.InstallRoot(disk, m.stock.system.rootUUID)
+	if m.node.Role == lifecycle.Master && m.c.etcd != nil {
+		_ = m.c.etcd.Erase(m.node.Name)
+	}
+	m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
+	machineID := strings.ReplaceAll(stableid.UUID("machine-id", m.node.Name, m.generation), "-", "")
+	m.putFile(machineIDFile, machineID+"\n", 0o444)
+	m.putFile("/etc/hostname", m.node.Name+"\n", 0o644)
+	m.putFile(hostKeyFile, m.cachedPublicHostKey()+"\n", 0o644)
+	m.putFile("/root/.ssh/authorized_keys", strings.Join(authorizedKeys, "\n")+"\n", 0o600)
+}
+
+// bootStockMachine simulates the firmware. A boot device that fails is followed by the next one.
+// After the last one, the machine waits for a person.
+func (m *Machine) bootStockMachine(first power.Device) {
+	m.devices.NameDisksInOrder()
+	switch {
+	case first == power.PXE:
+		m.bootFromNetwork(func() { m.bootFromDisk() })
+	case !m.bootFromDisk():
+		m.bootFromNetwork(func() {})
+	}
+}
+
+// bootFromDisk reports whether a disk has a boot loader.
+func (m *Machine) bootFromDisk() bool {
+	if m.devices.FindFileSystem(m.stock.system.rootUUID) == nil {
+		return false
+	}
+	if m.stock.system.isBootable {
+		m.scheduleInThisBoot(m.c.layout.Boot/8, m.startStockSystem)
+	}
+	return true
+}
+
+// startStockSystem starts the installed system. A kubelet that has joined once registers its Node
+// again, whether or not etcd still has the machine's member.
+func (m *Machine) startStockSystem() {
+	m.startKernel("BOOT_IMAGE=/boot/vmlinuz root=UUID=" + m.stock.system.rootUUID + " ro quiet")
+	m.mountMemoryFileSystems()
+	m.bootFinished, m.hasPods = true, m.files[kubeletConf] != nil
+	if m.files[etcdManifest] != nil {
+		m.startEtcd()
+	}
+	if m.hasPods && m.c.kube != nil {
+		m.c.kube.HandleMachineBoot(m.node.Name)
+	}
+}
+
+// stampOrMachineID returns the file whose birth tells the age of an installation, or nil.
+func (m *Machine) stampOrMachineID() *File {
+	return cmp.Or(m.files[ncn.StampFile], m.files[machineIDFile])
+}
+
+// printStockIdentity simulates inspect.sh without an identity file.
+func (m *Machine) printStockIdentity(w io.Writer) {
+	if m.stock != nil {
+		fmt.Fprintf(w, "root %s\n", m.stock.system.rootUUID)
+	}
+	if f := m.stampOrMachineID(); f != nil {
+		born := cmp.Or(f.BirthTime, f.ModTime)
+		fmt.Fprintf(w, "born %d.%09d\n", born.Unix(), born.Nanosecond())
+	}
+	if stamp := m.files[ncn.StampFile]; stamp != nil {
+		lines := append(strings.Split(string(stamp.Data), "\n"), "", "")
+		fmt.Fprintf(w, "order %s\nimage-path %s\nimage-version %s\n", lines[0], lines[1], lines[2])
+	}
+}
+
+// stockInstallationID returns the name that permits have for the installation.
+func (m *Machine) stockInstallationID() string {
+	stamp, _ := m.readFile(ncn.StampFile)
+	order, _, _ := strings.Cut(string(stamp), "\n")
+	return strings.TrimSuffix(m.stock.system.rootUUID+"/"+order, "/")
+}

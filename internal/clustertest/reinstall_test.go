@@ -1,0 +1,243 @@
+//go:build linux
+
+package clustertest
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	rebuild = "rebuild n1 --confirm n1"
+
+	// Lines on the worker's console.
+	restarting = "reboot: Restarting system"
+	faiStarts  = "Calling task_confdir"
+	faiUnpacks = "Calling task_extrbase" // the disk is partitioned by then
+	doneIsLost = "Failed to connect to " + hostIP
+)
+
+// Each scene begins and ends with the worker in service, so each can run alone.
+func TestReinstall(t *testing.T) {
+	l := startNetbootLab(t)
+	site := readFile(t, "testdata/reinstall-site.yaml")
+	require.LessOrEqual(t, strings.Count(site, "\n"), 25)
+	l.writeFile(t, "site.yaml", site)
+	l.makeBootFolder(t)
+	l.runNcnctl(t, "init-store")
+
+	scene := func(name string, play func(t *testing.T)) {
+		require.True(t, t.Run(name, play), "later scenes need an intact cluster")
+	}
+	scene("rebuild", l.rebuildInOneCommand)
+	scene("missing disk", l.refuseMissingDisk)
+	scene("swapped killed replayed", l.rebuildSwappedKilledAndReplayed)
+	scene("hang", l.rebuildAfterHang)
+}
+
+// makeBootFolder does what the guide asks of a site.
+func (l *netbootLab) makeBootFolder(t *testing.T) {
+	l.runNcnctl(t, "bootsrv init --installer fai boot")
+	for _, file := range []string{"linux", "initrd", "squashfs", "base.tar.zst"} {
+		l.runProgram(t, "", "cp", *images+"/"+file, "boot/kickstarts/debian-12."+file)
+	}
+	const script = "boot/kickstarts/debian.ipxe.tmpl"
+	before, after, found := strings.Cut(readFile(t, l.filePath(script)), "\nset extra")
+	require.True(t, found)
+	l.writeFile(t, script, before+"\nset extra "+readKernelParameters(t)+after)
+}
+
+func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
+	old := l.prepareWorker(t)
+	p := l.startNcnctl(t, rebuild)
+	l.waitForRestart(t, p)
+	require.True(t, l.readNode(t).Unschedulable)
+	pods, err := l.kube.Pods(t.Context(), kube.PodQuery{Node: "n1"})
+	require.NoError(t, err)
+	require.Empty(t, pods.Pods, "the worker was not drained")
+	l.waitForSuccess(t, p)
+	l.requireReinstalled(t, old)
+	require.Equal(t, 2, l.n1.countBoots(t)-old.boots, "boots: the installer, and the new system")
+}
+
+// The system disk is replaced by a clone while the worker restarts. Each disk would suit FAI.
+func (l *netbootLab) refuseMissingDisk(t *testing.T) {
+	old := l.prepareWorker(t)
+	p := l.startNcnctl(t, rebuild)
+	l.waitForRestart(t, p)
+	l.n1.qemu.kill()
+	clone := l.system
+	clone.serial, clone.wwn = "CLONE-1", "0x5000c50000000004"
+	written := l.lastWrite(t, clone)
+	l.powerOn(clone, l.data, l.volume)
+	l.waitForConsole(t, p, faiStarts)
+	l.waitForConsole(t, p, restarting)
+	l.n1.qemu.signal(t, syscall.SIGSTOP)
+	require.Equal(t, written, l.lastWrite(t, clone), "the installer has written to the clone")
+	l.n1.qemu.signal(t, syscall.SIGCONT)
+
+	require.Contains(t, l.waitForFailure(t, p), l.system.wwn, "the refusal names the disk")
+	require.Equal(t, old.hostKey, l.readHostKey(t))
+	l.changeWorker(t, "test -e /var/old")
+	require.Equal(t, 2, l.n1.countBoots(t), "boots: the installer, and the old system")
+	require.Equal(t, old.data, l.fingerprintDisk(t, l.data))
+	node := l.readNode(t)
+	require.Equal(t, old.node.UID, node.UID)
+	require.True(t, node.Unschedulable)
+
+	l.system = clone
+	boot := l.runOn(t, *l.n1, "cat /proc/sys/kernel/random/boot_id")
+	l.waitFor(t, "the old kubelet", func() bool {
+		node := l.readNode(t)
+		isReady, _ := node.Ready()
+		return isReady && node.BootID == boot
+	})
+	l.runNcnctl(t, "uncordon n1 --confirm n1")
+	l.requireInService(t)
+}
+
+// Three mishaps share one installation, because each installation takes minutes.
+func (l *netbootLab) rebuildSwappedKilledAndReplayed(t *testing.T) {
+	old := l.prepareWorker(t)
+	require.Equal(t, "/dev/sda1", l.runOn(t, *l.n1, "findmnt -no SOURCE /"))
+	wire := startEavesdropper(t)
+	p := l.startNcnctl(t, rebuild)
+	l.waitForRestart(t, p)
+	l.n1.qemu.kill()
+	l.powerOn(l.data, l.system, l.volume)
+
+	l.waitForConsole(t, p, faiUnpacks)
+	begin := wire.lastBody(t, "uuid")
+	l.whileImpersonating(t, func() { requireSpentTicketIsUseless(t, begin) })
+	l.killNcnctl(t, p)
+
+	l.waitForConsole(t, nil, doneIsLost)
+	p = l.startNcnctl(t, "continue n1")
+	l.waitForConsole(t, p, restarting)
+	done := wire.lastBody(t, "hostkey")
+	l.whileImpersonating(t, func() {
+		requireSpentTicketIsUseless(t, begin)
+		requireFinishedOrderIsClosed(t, begin, done)
+	})
+	l.waitForSuccess(t, p)
+	l.requireReinstalled(t, old)
+	require.Equal(t, 2, l.n1.countBoots(t), "boots: the installer, and the new system")
+	require.Equal(t, "/dev/sdb1", l.runOn(t, *l.n1, "findmnt -no SOURCE /"))
+}
+
+// The worker freezes with an erased disk. The second rebuild knows its disks from the first. Only
+// this scene has a BMC.
+func (l *netbootLab) rebuildAfterHang(t *testing.T) {
+	old := l.prepareWorker(t)
+	bmc, site := l.addBMC(t)
+	l.writeFile(t, "bmc.yaml", site)
+	p := l.startNcnctl(t, rebuild+" --site bmc.yaml")
+	l.waitFor(t, "the power-on", func() bool { return p.hasEnded() || bmc.countNetworkBoots() == 1 })
+	l.waitForConsole(t, p, faiUnpacks)
+	l.n1.qemu.signal(t, syscall.SIGSTOP)
+
+	// A short limit from the start would also end a sound installation on a slow host.
+	l.killNcnctl(t, p)
+	l.writeFile(t, "impatient.yaml", site+"timeouts: {install: 20s}\n")
+	l.waitForFailure(t, l.startNcnctl(t, "continue n1 --site impatient.yaml"))
+	_, err := l.kube.Node(t.Context(), "n1")
+	require.ErrorIs(t, err, lifecycle.NotFound)
+
+	l.runNcnctl(t, rebuild+" --site bmc.yaml --unreachable n1")
+	require.Equal(t, 2, bmc.countNetworkBoots())
+	l.requireReinstalled(t, old)
+}
+
+// workerState is what a scene knows of the worker before ncnctl runs.
+type workerState struct {
+	node                             kube.Node
+	pod, hostKey, stamp, files, data string
+	boots                            int
+}
+
+// describeFiles prints what a restore must bring back.
+const describeFiles = `cd /etc/site && stat -c '%N %a %u:%g' . * && cat secret`
+
+// prepareWorker waits for the pod, and writes files that must return and one that must not.
+func (l *netbootLab) prepareWorker(t *testing.T) workerState {
+	l.changeWorker(t, `set -e; touch /var/old; install -d -m 750 /etc/site; cd /etc/site; ln -sf secret link
+		cat /proc/sys/kernel/random/uuid >secret; chown 7:8 secret; chmod 640 secret`)
+	return workerState{
+		pod: l.waitForPod(t), node: l.readNode(t), hostKey: l.readHostKey(t), boots: l.n1.countBoots(t),
+		stamp: l.runOn(t, *l.n1, "cat "+ncn.StampFile+" || true"), files: l.runOn(t, *l.n1, describeFiles),
+		data: l.fingerprintDisk(t, l.data),
+	}
+}
+
+func (l *netbootLab) requireReinstalled(t *testing.T, old workerState) {
+	node := l.readNode(t)
+	require.NotEqual(t, old.node.UID, node.UID)
+	require.Equal(t, old.node.Labels, node.Labels)
+	require.False(t, slices.ContainsFunc(node.Taints, func(taint kube.Taint) bool { return taint.Key == ncn.JoinTaint }))
+
+	l.connect(t)
+	require.NotEqual(t, old.hostKey, l.readHostKey(t))
+	require.NotContains(t, readFile(t, l.filePath("known_hosts")), old.hostKey)
+	l.requireInService(t)
+	l.changeWorker(t, "test ! -e /var/old")
+	require.Equal(t, old.files, l.runOn(t, *l.n1, describeFiles+" || true"))
+	stamp := l.runOn(t, *l.n1, "cat "+ncn.StampFile+" || true")
+	require.NotEqual(t, old.stamp, stamp)
+	require.Regexp(t, `^\S+\ndebian\n12$`, stamp)
+	require.Equal(t, l.system.wwn, l.runOn(t, *l.n1, `lsblk -dno WWN "$(findmnt -no SOURCE /)"`))
+	require.Equal(t, old.data, l.fingerprintDisk(t, l.data))
+	l.changeWorker(t, "umount /srv && mount /srv && grep "+l.volume.serial+" /srv/precious") // as the next boot would
+	require.NotEqual(t, old.pod, l.waitForPod(t))
+	require.Empty(t, l.readNode(t).Taints)
+}
+
+// waitForRestart returns between the old system and the installer.
+func (l *netbootLab) waitForRestart(t *testing.T, driver *process) {
+	count := func() int { return strings.Count(readFile(t, l.n1.qemu.log), restarting) }
+	before := count()
+	l.waitFor(t, "the restart", func() bool {
+		require.False(t, driver.hasEnded(), "ncnctl has ended")
+		return count() > before
+	})
+}
+
+func (l *netbootLab) waitForPod(t *testing.T) (uid string) {
+	l.waitFor(t, "the pod", func() bool {
+		uid = strings.Join(l.listReadyPods(t, kube.PodQuery{Node: "n1"}), " ")
+		return uid != ""
+	})
+	return uid
+}
+
+func (l *netbootLab) readNode(t *testing.T) kube.Node {
+	node, err := l.kube.Node(t.Context(), "n1")
+	require.NoError(t, err)
+	return node
+}
+
+// readHostKey logs in with the key that known_hosts has.
+func (l *netbootLab) readHostKey(t *testing.T) string {
+	return l.runOn(t, *l.n1, "cut -d' ' -f2 /etc/ssh/ssh_host_ed25519_key.pub")
+}
+
+// fingerprintDisk also changes if a write leaves the bytes as they were.
+func (l *netbootLab) fingerprintDisk(t *testing.T, d disk) string {
+	return l.runProgram(t, "", "cksum", d.file) + fmt.Sprint(l.lastWrite(t, d))
+}
+
+func (l *netbootLab) lastWrite(t *testing.T, d disk) time.Time {
+	info, err := os.Stat(l.filePath(d.file))
+	require.NoError(t, err)
+	return info.ModTime()
+}

@@ -1,0 +1,41 @@
+package cmdinstall_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/cmdinstall"
+)
+
+// This site's boot server installs each node that has a file in a directory. Put the installer into
+// ncn.Site.Installer. A rebuild then makes the calls below.
+func Example() {
+	dir, err := os.MkdirTemp("", "armed")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	installer := cmdinstall.New(cmdinstall.Config{
+		Arm:    []string{"sh", "-c", `touch "$0/$NODE"`, dir},
+		Disarm: []string{"sh", "-c", `rm -f "$0/$NODE"`, dir},
+		Status: []string{"sh", "-ec", `cd "$0"; if [ -e "$NODE" ]; then echo armed; else echo disarmed; fi`, dir},
+	})
+
+	ctx, order := context.Background(), ncn.Order{Node: lifecycle.Node{Name: "worker1"}}
+	fmt.Println("arm:", installer.Arm(ctx, order))
+	status, err := installer.Status(ctx, order.Node)
+	fmt.Println("armed:", status.Next.Armed, err)
+	fmt.Println("disarm:", installer.Disarm(ctx, order.Node))
+
+	order.Image = &ncn.ImageRef{Path: "rocky", Version: "9"} // these commands know no images
+	fmt.Println("check:", lifecycle.KindOf(installer.Check(ctx, order)))
+	// Output:
+	// arm: <nil>
+	// armed: true <nil>
+	// disarm: <nil>
+	// check: precondition
+}

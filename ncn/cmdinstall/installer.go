@@ -1,0 +1,235 @@
+package cmdinstall
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/process"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Config has the site's commands, each a program and its arguments, which run on the controller.
+type Config struct {
+	Check, Arm, Status, Disarm []string // Check is optional
+	// Timeout limits each command. Default: 2 minutes.
+	Timeout time.Duration
+}
+
+// Installer implements [ncn.Installer].
+type Installer struct {
+	check, arm, status, disarm command
+}
+
+var _ ncn.Installer = (*Installer)(nil)
+
+// New does no I/O. Check refuses a configuration that is incomplete.
+func New(cfg Config) *Installer {
+	named := func(name string, words []string) command {
+		return command{"the installer's " + name + " command", slices.Clone(words), cmp.Or(cfg.Timeout, 2*time.Minute)}
+	}
+	return &Installer{
+		check: named("check", cfg.Check), arm: named("arm", cfg.Arm),
+		status: named("status", cfg.Status), disarm: named("disarm", cfg.Disarm),
+	}
+}
+
+// Check refuses an order that the commands could not carry out: a program is missing, the status or
+// check command fails, or nothing shows that the order's image would be installed.
+func (i *Installer) Check(ctx context.Context, order ncn.Order) error {
+	if err := cmp.Or(checkSupported(order), i.arm.checkRunnable(), i.disarm.checkRunnable()); err != nil {
+		return err
+	}
+	status, err := i.Status(ctx, order.Node)
+	if err != nil {
+		return err
+	}
+	canSetImage, err := i.runCheck(ctx, order)
+	switch shown := status.Next.Image; {
+	case err != nil || order.Image == nil || *order.Image == shown:
+		return err
+	case shown == ncn.ImageRef{}:
+		return lifecycle.Precondition.Errorf("the status command reports no image for %s, so %s could not be "+
+			"verified; leave the image out, or let the command report it", order.Node.Name, order.Image)
+	case !canSetImage:
+		return lifecycle.Precondition.Errorf("%s is set to install %s, and no check command has printed "+
+			"can-set-image; set %s in the provisioning system first", order.Node.Name, shown, order.Image)
+	}
+	return nil
+}
+
+func checkSupported(order ncn.Order) error {
+	switch {
+	case order.KeepsData:
+		return lifecycle.Precondition.Errorf("the site's commands cannot guarantee that the OSDs of %s survive; "+
+			"use another installer for this node", order.Node.Name)
+	case order.Configuration != "" || len(order.GlobalData) > 0:
+		return lifecycle.Invalid.Errorf("the site's commands apply no configuration or global data; leave them out")
+	}
+	return nil
+}
+
+// statusTryLater is EX_TEMPFAIL of sysexits.h.
+const statusTryLater = 75
+
+func (i *Installer) runCheck(ctx context.Context, order ncn.Order) (canSetImage bool, err error) {
+	if len(i.check.words) == 0 {
+		return false, nil
+	}
+	out, err := i.check.run(ctx, orderVariables(order))
+	exit, hasExited := errors.AsType[*lifecycle.ExitError](err)
+	switch {
+	case hasExited && exit.Status != statusTryLater:
+		return false, lifecycle.Precondition.Errorf("%s cannot be installed: %w", order.Node.Name, exit)
+	case err != nil:
+		return false, asUnavailable(ctx, err)
+	}
+	return slices.Contains(strings.Split(string(out), "\n"), "can-set-image"), nil
+}
+
+// Arm runs the arm command. The status command must then show the node as armed, and the order's
+// image if the order has one.
+func (i *Installer) Arm(ctx context.Context, order ncn.Order) error {
+	if err := checkSupported(order); err != nil {
+		return err
+	}
+	next, err := i.change(ctx, i.arm, order.Node, orderVariables(order))
+	switch {
+	case err != nil:
+		return err
+	case !next.Armed:
+		return lifecycle.Internal.Errorf("%s is not armed after the arm command; correct that command", order.Node.Name)
+	case order.Image != nil && next.Image != *order.Image:
+		return lifecycle.Internal.Errorf("%s is armed for the image %q instead of %s; disarm it, and correct the "+
+			"arm command", order.Node.Name, next.Image, order.Image)
+	}
+	return nil
+}
+
+// Disarm runs the disarm command. The status command must then show the node as disarmed.
+func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
+	next, err := i.change(ctx, i.disarm, node, nodeVariables(node))
+	if err == nil && next.Armed {
+		return lifecycle.Internal.Errorf(
+			"%s is still armed after the disarm command; disarm it in the provisioning system", node.Name)
+	}
+	return err
+}
+
+// change runs a command, and returns the status after it.
+func (i *Installer) change(
+	ctx context.Context, c command, node lifecycle.Node, env []string,
+) (ncn.BootSettings, error) {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return ncn.BootSettings{}, err
+	}
+	if _, err := c.run(ctx, env); err != nil {
+		return ncn.BootSettings{}, err
+	}
+	status, err := i.Status(ctx, node)
+	return status.Next, err
+}
+
+// Status runs the status command. Fetched is always [ncn.FetchUnknown]. Errors: Unavailable if the
+// command fails or hangs, Internal for an unknown output, Invalid if the program cannot be run.
+func (i *Installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+	status := ncn.InstallStatus{Fetched: ncn.FetchUnknown}
+	out, err := i.status.run(ctx, nodeVariables(node))
+	if err != nil {
+		return status, asUnavailable(ctx, err)
+	}
+	var ok bool
+	if status.Next, ok = parseStatus(out); !ok {
+		return status, lifecycle.Internal.Errorf(`the status command prints %.100q for %s; let it print "armed", `+
+			`"disarmed", or the JSON that package cmdinstall describes`, bytes.TrimSpace(out), node.Name)
+	}
+	return status, nil
+}
+
+func parseStatus(out []byte) (next ncn.BootSettings, ok bool) {
+	if word := string(bytes.TrimSpace(out)); word == "armed" || word == "disarmed" {
+		return ncn.BootSettings{Armed: word == "armed"}, true
+	}
+	var report struct {
+		Armed *bool        `json:"armed"`
+		Image ncn.ImageRef `json:"image"`
+	}
+	decoder := json.NewDecoder(bytes.NewReader(out))
+	decoder.DisallowUnknownFields()
+	if !json.Valid(out) || decoder.Decode(&report) != nil || report.Armed == nil {
+		return next, false
+	}
+	return ncn.BootSettings{Armed: *report.Armed, Image: report.Image}, true
+}
+
+// asUnavailable returns the error of a command that changes nothing, and so can be repeated.
+func asUnavailable(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, lifecycle.Invalid), errors.Is(err, lifecycle.Conflict):
+		return err
+	}
+	return lifecycle.Unavailable.Errorf("%s", err.Error())
+}
+
+// command is one of the site's commands.
+type command struct {
+	name    string
+	words   []string
+	timeout time.Duration
+}
+
+func (c command) checkRunnable() error {
+	switch {
+	case len(c.words) == 0:
+		return lifecycle.Invalid.Errorf("%s is empty; give a program and its arguments", c.name)
+	case c.timeout < 0:
+		return lifecycle.Invalid.Errorf("the timeout of the commands is %v; give a positive one", c.timeout)
+	}
+	if _, err := exec.LookPath(c.words[0]); err != nil {
+		return lifecycle.Invalid.Errorf("%s cannot be run: %w", c.name, err)
+	}
+	return nil
+}
+
+// run returns the standard output. Errors: those of process.Run.
+func (c command) run(ctx context.Context, env []string) ([]byte, error) {
+	if err := c.checkRunnable(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, errors.New("it ran longer than "+c.timeout.String()))
+	defer cancel()
+	if home, err := os.UserHomeDir(); err == nil { // hammer and others keep their login there
+		env = append(env, "HOME="+home)
+	}
+	out, err := process.Run(ctx, c.name, c.words, nil, env...)
+	return out.Stdout, err
+}
+
+func nodeVariables(node lifecycle.Node) []string {
+	return []string{"NODE=" + node.Name, "NODE_ROLE=" + string(node.Role), "NODE_ADDR=" + node.Addr}
+}
+
+func orderVariables(order ncn.Order) []string {
+	image := cmp.Or(order.Image, &ncn.ImageRef{})
+	return append(nodeVariables(order.Node),
+		"ORDER_ID="+order.ID, "IMAGE_PATH="+image.Path, "IMAGE_VERSION="+image.Version, "NODE_UUID="+order.UUID,
+		"ERASE_DISKS="+joinIDs(order.Erase), "KEEP_DISKS="+joinIDs(order.Keep))
+}
+
+func joinIDs(disks []ncn.Disk) string {
+	var ids []string
+	for _, disk := range disks {
+		ids = append(ids, disk.ID)
+	}
+	return strings.Join(ids, "\n")
+}

@@ -1,0 +1,167 @@
+package cmdinstall_test
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/leasetest"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/cmdinstall"
+)
+
+func sh(script string, args ...string) []string { return append([]string{"sh", "-c", script}, args...) }
+
+func prints(text string) []string { return []string{"printf", "%s", text} }
+
+func newConfig(status string) cmdinstall.Config {
+	return cmdinstall.Config{Arm: []string{"true"}, Disarm: []string{"true"}, Status: prints(status)}
+}
+
+func newOrder() ncn.Order {
+	return ncn.Order{ID: "o1", Node: lifecycle.Node{Name: "n1", Role: lifecycle.Worker, Addr: "10.0.0.1"}}
+}
+
+const rocky9 = `{"armed": true, "image": {"path": "rocky", "version": "9"}}`
+
+func TestStatusIsReadFromAWordOrJSON(t *testing.T) {
+	for text, want := range map[string]ncn.BootSettings{
+		"armed\n": {Armed: true}, "disarmed\r\n": {}, `{"armed": false}`: {},
+		rocky9: {Armed: true, Image: ncn.ImageRef{Path: "rocky", Version: "9"}},
+	} {
+		status, err := cmdinstall.New(newConfig(text)).Status(t.Context(), newOrder().Node)
+		require.NoError(t, err)
+		require.Equal(t, ncn.InstallStatus{Next: want, Fetched: ncn.FetchUnknown}, status)
+	}
+}
+
+func TestUnknownStatusIsNeverDisarmed(t *testing.T) {
+	for _, text := range []string{
+		"", "no", "not armed", "disarmed\narmed", "{}", "null", "false", `{"armed": null}`, `{"armed": "false"}`,
+		`{"armed": false} {"armed": true}`, `{"armed": false, "error": "no such host"}`,
+	} {
+		installer := cmdinstall.New(newConfig(text))
+		_, err := installer.Status(t.Context(), newOrder().Node)
+		require.ErrorIs(t, err, lifecycle.Internal, text)
+		require.Error(t, installer.Disarm(t.Context(), newOrder().Node), text)
+	}
+}
+
+func TestStatusThatFailsOrHangsIsUnavailable(t *testing.T) {
+	for _, script := range []string{"echo disarmed; exit 1", "echo disarmed; sleep 600"} {
+		installer := cmdinstall.New(cmdinstall.Config{Status: sh(script), Timeout: 100 * time.Millisecond})
+		_, err := installer.Status(t.Context(), newOrder().Node)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), err)
+	}
+}
+
+func TestCheckRefusesWhatArmCouldNotDo(t *testing.T) {
+	type config = cmdinstall.Config
+	image := func(version, status string, check []string) func(*config, *ncn.Order) {
+		return func(c *config, o *ncn.Order) {
+			o.Image, c.Status, c.Check = &ncn.ImageRef{Path: "rocky", Version: version}, prints(status), check
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(*config, *ncn.Order)
+		want   lifecycle.Kind
+	}{
+		"all is well":       {func(*config, *ncn.Order) {}, ""},
+		"no disarm":         {func(c *config, _ *ncn.Order) { c.Disarm = nil }, lifecycle.Invalid},
+		"no status":         {func(c *config, _ *ncn.Order) { c.Status = nil }, lifecycle.Invalid},
+		"a missing program": {func(c *config, _ *ncn.Order) { c.Arm = []string{"/no/such"} }, lifecycle.Invalid},
+		"a bad timeout":     {func(c *config, _ *ncn.Order) { c.Timeout = -1 }, lifecycle.Invalid},
+		"a bad status":      {func(c *config, _ *ncn.Order) { c.Status = prints("?") }, lifecycle.Internal},
+		"check refuses":     {func(c *config, _ *ncn.Order) { c.Check = sh("exit 1") }, lifecycle.Precondition},
+		"check says later":  {func(c *config, _ *ncn.Order) { c.Check = sh("exit 75") }, lifecycle.Unavailable},
+		"OSDs":              {func(_ *config, o *ncn.Order) { o.KeepsData = true }, lifecycle.Precondition},
+		"a configuration":   {func(_ *config, o *ncn.Order) { o.Configuration = "x" }, lifecycle.Invalid},
+
+		"the image is set":         {image("9", rocky9, nil), ""},
+		"arm can set the image":    {image("10", rocky9, prints("can-set-image\n")), ""},
+		"check ignores the image":  {image("10", rocky9, []string{"true"}), lifecycle.Precondition},
+		"status reports no images": {image("10", "armed", prints("can-set-image")), lifecycle.Precondition},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg, order := newConfig("disarmed"), newOrder()
+			c.change(&cfg, &order)
+			err := cmdinstall.New(cfg).Check(t.Context(), order)
+			require.Equal(t, c.want, lifecycle.KindOf(err), err)
+		})
+	}
+}
+
+func TestArmAndDisarmAreVerified(t *testing.T) {
+	ctx, order := t.Context(), newOrder()
+	require.Error(t, cmdinstall.New(newConfig("disarmed")).Arm(ctx, order))
+	require.Error(t, cmdinstall.New(newConfig("armed")).Disarm(ctx, order.Node))
+	order.Image = &ncn.ImageRef{Path: "rocky", Version: "9"}
+	require.NoError(t, cmdinstall.New(newConfig(rocky9)).Arm(ctx, order))
+	order.Image.Version = "10"
+	require.Error(t, cmdinstall.New(newConfig(rocky9)).Arm(ctx, order))
+}
+
+func TestOrderIsInTheEnvironment(t *testing.T) {
+	t.Setenv("HOME", "/home/op")
+	t.Setenv("TOKEN", "of the controller")
+	file, cfg, order := filepath.Join(t.TempDir(), "env"), newConfig(rocky9), newOrder()
+	cfg.Arm = sh(`printf '%s|' "$NODE" "$NODE_ROLE" "$NODE_ADDR" "$NODE_UUID" "$ORDER_ID" "$IMAGE_PATH" `+
+		`"$IMAGE_VERSION" "$ERASE_DISKS" "$KEEP_DISKS" "$HOME" "$TOKEN" "$1" >"$0"`, file, "$NODE")
+	order.UUID, order.Image = "u", &ncn.ImageRef{Path: "rocky", Version: "9"}
+	order.Erase, order.Keep = []ncn.Disk{{ID: "wwn-1"}, {ID: "serial-a $(b)"}}, []ncn.Disk{{ID: "wwn-3"}}
+	require.NoError(t, cmdinstall.New(cfg).Arm(t.Context(), order))
+	got, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Equal(t, "n1|worker|10.0.0.1|u|o1|rocky|9|wwn-1\nserial-a $(b)|wwn-3|/home/op||$NODE|", string(got))
+}
+
+func TestDriverWithoutLeaseRunsNoCommand(t *testing.T) {
+	file, cfg := filepath.Join(t.TempDir(), "ran"), newConfig("armed")
+	cfg.Arm, cfg.Disarm = []string{"touch", file}, []string{"touch", file}
+	installer := cmdinstall.New(cfg)
+	for _, call := range []func(context.Context) error{
+		func(ctx context.Context) error { return installer.Arm(ctx, newOrder()) },
+		func(ctx context.Context) error { return installer.Disarm(ctx, newOrder().Node) },
+	} {
+		require.ErrorIs(t, leasetest.RunPaused(t.Context(), call), lifecycle.Conflict)
+		require.NoFileExists(t, file)
+	}
+}
+
+// The outputs are those of hammer-cli-foreman (host.rb, InfoCommand) and Cobbler 3.3 (cli.py,
+// to_string_from_fields).
+func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
+	if _, err := exec.LookPath("jq"); err != nil {
+		t.Skip(err)
+	}
+	doc, err := os.ReadFile("doc.go")
+	require.NoError(t, err)
+	blocks := strings.Split(string(doc), "//\tcommands:\n")[1:]
+	for i, c := range []struct{ program, format, yes, no string }{
+		{"hammer", `{"Managed": true, "Operating system": {"Build": FLAG}}`, "true", "false"},
+		{"cobbler", "Name                           : n1\nNetboot Enabled                : FLAG", "True", "False"},
+	} {
+		block, _, _ := strings.Cut(strings.ReplaceAll(blocks[i], "//\t", ""), "\n//")
+		var cfg cmdinstall.Config
+		require.NoError(t, yaml.Unmarshal([]byte(strings.TrimSuffix(block, "package cmdinstall\n")), &cfg))
+		status := func(body string) (ncn.InstallStatus, error) {
+			command := sh(c.program + "() { " + body + "; }; " + cfg.Status[2])
+			return cmdinstall.New(cmdinstall.Config{Status: command}).Status(t.Context(), newOrder().Node)
+		}
+		for _, flag := range []string{c.yes, c.no} {
+			got, err := status("echo '" + strings.Replace(c.format, "FLAG", flag, 1) + "'")
+			require.NoError(t, err)
+			require.Equal(t, flag == c.yes, got.Next.Armed)
+		}
+		_, err := status("false")
+		require.Error(t, err)
+	}
+}

@@ -1,0 +1,166 @@
+package ncn_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+func (n *stockNode) changeDataPartition(change func(*blockdev.Device)) {
+	n.m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		change(disks[1].Children[0])
+		return disks
+	})
+}
+
+func (n *stockNode) isMounted(at string) bool {
+	return slices.ContainsFunc(n.m.ListDevices(""), func(d blockdev.Device) bool { return d.Mount == at })
+}
+
+func (n *stockNode) die() {
+	n.press(power.ActionOff)
+	time.Sleep(10 * time.Minute)
+}
+
+func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
+	for _, step := range []string{"backup", "arm", "install-request"} {
+		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			n.cancelAfter(step)
+			require.Error(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data))))
+			n.die()
+			require.ErrorAs(n, n.rebuildDeadNode(), new(*ncn.DiskChoiceError), step)
+			require.NoError(n, n.rebuildDeadNode(ncn.EraseDisks(wwnOf(n.system))), step)
+			n.requireInService(2)
+		})
+	}
+}
+
+func TestDataDiskOfADeadNodeNeedsAWaiver(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		require.NoError(n, ncn.Backup(n.Context(), n.host()))
+		n.die()
+		both := ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data))
+		require.ErrorIs(n, n.rebuildDeadNode(both), lifecycle.Precondition)
+		n.requireDataDiskKept()
+
+		require.NoError(n, n.rebuildDeadNode(both, waiveKeptDisks()))
+		require.NotNil(n, n.m.BlockDevice("/dev/sda1"), "the first named disk has the system")
+	})
+}
+
+func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
+	runOnStockNode(t, "worker2", false, func(n *stockNode) {
+		require.NoError(n, ncn.Backup(n.Context(), n.host()))
+		n.die()
+		n.m.ReplaceBoard()
+		disks := ncn.EraseDisks(wwnOf(n.system))
+		require.ErrorIs(n, n.rebuildDeadNode(disks), lifecycle.Precondition)
+		require.Equal(n, 1, n.m.Generation())
+
+		time.Sleep(time.Hour)
+		n.die()
+		require.NoError(n, n.rebuildDeadNode(disks, ncn.Waive("board", "replaced today")))
+		n.requireInService(2)
+	})
+}
+
+func TestNewSystemGoesToTheDiskOfTheOldOne(t *testing.T) {
+	for _, wwn := range []string{"0x0000000000000001", "0xffff000000000001"} {
+		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			n.m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				disks[1].WWN = wwn
+				return disks
+			})
+			require.NoError(n, n.rebuild(ncn.EraseDisks("wwn-"+wwn, wwnOf(n.system))))
+			require.NotNil(n, n.m.BlockDevice("/dev/sda1"))
+		})
+	}
+}
+
+func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
+	for at, isRefused := range map[string]bool{"/var/lib/containerd": false, "/var": true} {
+		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			n.changeDataPartition(func(d *blockdev.Device) { d.Mount = at })
+			if isRefused {
+				require.ErrorIs(n, n.rebuild(), lifecycle.Precondition)
+				require.NoError(n, n.rebuild(ncn.Waive("kept-mounts", "nothing of value")))
+			} else {
+				require.NoError(n, n.rebuild())
+			}
+			require.False(n, n.isMounted(at))
+			n.requireDataDiskKept()
+		})
+	}
+}
+
+func TestWaiverSkipsOnlyTheMountsThatFail(t *testing.T) {
+	waiver := ncn.Waive("kept-mounts", "one disk has died")
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		require.NoError(n, n.rebuild(waiver))
+		n.requireInService(2)
+
+		n.afterStep("install", func(lifecycle.Event) {
+			n.changeDataPartition(func(d *blockdev.Device) { d.UUID = "damaged" })
+		})
+		require.NoError(n, n.rebuild(waiver))
+		require.False(n, n.isMounted("/srv/data"))
+	})
+}
+
+func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		require.NoError(n, n.m.PutFile("/srv/data/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
+		require.NoError(n, n.m.PutFile("/srv/notes", fakes.File{Mode: 0o600, Data: []byte("notes")}))
+		require.NoError(n, n.rebuild(ncn.Paths("srv")))
+		// The fake keeps no files on a data disk, and so shows only what the restore has written.
+		require.NotContains(n, n.m.ListPathsUnder("/srv"), "/srv/data/table")
+		require.Contains(n, n.m.ListPathsUnder("/srv"), "/srv/notes")
+	})
+}
+
+func TestBackupThatWouldBreakTheNewSystemIsRefused(t *testing.T) {
+	for _, path := range []string{"etc", "var/lib"} {
+		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			require.ErrorIs(n, n.rebuild(ncn.Paths(path)), lifecycle.Precondition)
+			require.Empty(n, n.w.Calls())
+		})
+	}
+}
+
+func TestWrapperThatHidesAdmitIsRefused(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		n.site.Installer = struct{ ncn.Installer }{n.site.Installer}
+		require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Invalid)
+		require.Empty(n, n.w.Calls())
+	})
+}
+
+func TestOldSystemKeepsItsNodeUntilTheInstallerIsAdmitted(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		steps := n.planSteps()
+		require.Less(n, slices.Index(steps, "admit"), slices.Index(steps, "remove"))
+
+		n.site.Platform.Actions = nil // a system that joins by itself
+		steps = n.planSteps()
+		require.Less(n, slices.Index(steps, "remove"), slices.Index(steps, "admit"))
+	})
+}
+
+func TestArmedNodeThatRebootsByItselfIsNotInstalled(t *testing.T) {
+	runOnStockNode(t, "worker2", false, func(n *stockNode) {
+		n.afterStep("arm", func(lifecycle.Event) {
+			n.m.Reboot()
+			time.Sleep(10 * time.Minute)
+		})
+		require.ErrorIs(n, n.rebuild(), lifecycle.Precondition)
+		n.requireOldSystem()
+	})
+}

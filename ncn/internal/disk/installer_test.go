@@ -1,0 +1,133 @@
+package disk
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+func sataDisk(name string, children ...Device) Device {
+	return Device{
+		Name: "/dev/" + name, Type: "disk", Tran: "sata", Size: 1 << 40, WWN: "0x" + name, Serial: "S-" + name,
+		Children: children,
+	}
+}
+
+func partition(name, signature, mount string, children ...Device) Device {
+	return Device{
+		Name: "/dev/" + name, Type: "part", Size: 1 << 36, Signature: signature, Mountpoint: mount, Children: children,
+	}
+}
+
+func physicalVolume(name, group string, volumes ...Device) Device {
+	pv := partition(name, "LVM2_member", "", volumes...)
+	pv.Owner = []string{group, "used", "-"}
+	return pv
+}
+
+func changed(d Device, change func(*Device)) Device {
+	change(&d)
+	return d
+}
+
+func TestSelectForInstaller(t *testing.T) {
+	root := partition("sda1", "ext4", "/")
+	system, data := sataDisk("sda", root), sataDisk("sdb", partition("sdb1", "xfs", "/data"))
+	mirror := Device{Name: "/dev/md0", Type: "raid1", Signature: "ext4", Mountpoint: "/"}
+	rootVolume := Device{Name: "/dev/mapper/vg-root", Type: "lvm", Signature: "xfs", Mountpoint: "/"}
+	dataVolume := Device{Name: "/dev/mapper/vg-data", Type: "lvm", Signature: "xfs", Mountpoint: "/data"}
+	oneGroup := []Device{
+		sataDisk(
+			"sda",
+			physicalVolume("sda1", "vg", rootVolume),
+		),
+		sataDisk("sdb", physicalVolume("sdb1", "vg", dataVolume)),
+	}
+	withoutID := func(d *Device) { d.WWN, d.Serial = "", "" }
+	const a, b = "wwn-0xsda", "wwn-0xsdb"
+	type ids = []string
+	for _, tt := range []struct {
+		name                string
+		devices             []Device
+		named               ids
+		erase, keep, choice ids // none of them: refused
+	}{
+		{name: "the disk under / is erased", devices: []Device{data, system}, erase: ids{a}, keep: ids{b}},
+		{name: "one disk", devices: []Device{system}, erase: ids{a}},
+		{name: "both halves of a mirror", erase: ids{a, b}, devices: []Device{
+			sataDisk("sda", partition("sda1", "linux_raid_member", "", mirror)),
+			sataDisk("sdb", partition("sdb1", "linux_raid_member", "", mirror)),
+		}},
+		{name: "disks that an installer may not see are not required", erase: ids{a}, devices: []Device{
+			system, changed(data, withoutID), changed(sataDisk("sdc"), func(d *Device) { d.Tran = "iscsi" }),
+			changed(sataDisk("sdd"), func(d *Device) { d.Tran = "usb" }), sataDisk("rbd0"), sataDisk("zram0"),
+		}},
+		{name: "a system disk without an ID", devices: []Device{changed(system, withoutID)}},
+		{name: "a clone of the system disk", devices: []Device{system, changed(data, func(d *Device) { d.WWN = "0xsda" })}},
+		{name: "no disk under /", devices: []Device{data}, choice: ids{b}},
+		{
+			name: "mounted data beside the system", choice: ids{a},
+			devices: []Device{sataDisk("sda", root, partition("sda2", "xfs", "/srv"))},
+		},
+		{
+			name: "an OSD beside the system", choice: ids{a},
+			devices: []Device{sataDisk("sda", root, partition("sda2", "ceph_bluestore", ""))},
+		},
+		{
+			name: "a raw volume beside the system", choice: ids{a},
+			devices: []Device{sataDisk("sda", root, partition("sda2", "", ""))},
+		},
+		{
+			name: "saved data beside the system", erase: ids{a},
+			devices: []Device{sataDisk("sda", root, partition("sda2", "xfs", "/home"), partition("sda3", "swap", ""))},
+		},
+		{
+			name: "named data beside the system", named: ids{a}, erase: ids{a},
+			devices: []Device{sataDisk("sda", root, partition("sda2", "xfs", "/srv"))},
+		},
+		{name: "a volume group on both disks", devices: oneGroup, choice: ids{a, b}},
+		{name: "half of a volume group is named", devices: oneGroup, named: ids{a}, choice: ids{a, b}},
+		{name: "the system comes first", devices: []Device{data, system}, named: ids{"serial-S-sdb", a}, erase: ids{a, "serial-S-sdb"}},
+		{name: "the system is not named", devices: []Device{system, data}, named: ids{b}, choice: ids{a}},
+		{name: "a named disk is missing", devices: []Device{system, data}, named: ids{a, "wwn-0x1"}, choice: ids{a, b}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s, err := SelectForInstaller(tt.devices, tt.named, func(at string) bool { return at == "/home" })
+			choice, needsChoice := errors.AsType[*ChoiceError](err)
+			require.Equal(t, tt.choice != nil, needsChoice, "%v", err)
+			switch {
+			case needsChoice:
+				require.Equal(t, tt.choice, choice.Candidates)
+			case tt.erase == nil:
+				require.ErrorIs(t, err, lifecycle.Precondition)
+			default:
+				require.NoError(t, err)
+			}
+			require.Equal(t, tt.erase, listIDs(s.System))
+			require.Equal(t, tt.keep, listIDs(s.Kept))
+		})
+	}
+}
+
+func listIDs(disks []Disk) (ids []string) {
+	for _, d := range disks {
+		ids = append(ids, d.ID)
+	}
+	return ids
+}
+
+func TestSurveyForInstallerReportsOtherData(t *testing.T) {
+	root := partition("sda1", "ext4", "/")
+	unnamed := changed(sataDisk("vda", root), func(d *Device) { d.WWN, d.Serial = "", "" })
+	isAtRisk := func(devices ...Device) bool {
+		_, atRisk := SurveyForInstaller(devices, func(string) bool { return false })
+		return atRisk != ""
+	}
+	require.False(t, isAtRisk(unnamed, sataDisk("zram0")))
+	require.True(t, isAtRisk(unnamed, sataDisk("sdb")))
+	require.True(t, isAtRisk(unnamed, changed(sataDisk("sdb"), func(d *Device) { d.Tran = "fc" })))
+	require.True(t, isAtRisk(sataDisk("sda", root, partition("sda2", "xfs", "/srv"))))
+}

@@ -1,0 +1,237 @@
+package disk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Mount is a mounted file system. A new system must mount those of the kept disks again. Otherwise
+// local volumes would start empty, on a disk that the next rebuild erases.
+type Mount struct {
+	Target  string   `json:"target"`
+	UUID    string   `json:"uuid"`
+	Type    string   `json:"type"`
+	Options string   `json:"options"`
+	Bind    string   `json:"bind,omitempty"`  // the source of a bind mount
+	Disks   []string `json:"disks,omitempty"` // every ID of the disks beneath it
+
+	root    string // the mounted directory of the file system
+	inFstab bool
+}
+
+// IsOn reports whether a part of the file system lies on one of the disks.
+func (m Mount) IsOn(ids []string) bool {
+	return slices.ContainsFunc(ids, func(id string) bool { return containsID(m.Disks, id) })
+}
+
+// stateDirs hold the state of one installation, which would break the next one.
+var stateDirs = []string{
+	"/boot", "/efi", "/etc", "/usr", "/tmp", "/var/tmp", "/var/crash", "/var/log", "/var/lib/dpkg", "/var/lib/rpm",
+	"/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker", "/var/lib/etcd",
+	"/var/lib/lifecycle",
+}
+
+func isWithin(name, dir string) bool {
+	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// HasOnlyState reports whether the mount holds state of the old installation, and no other data.
+func (m Mount) HasOnlyState() bool {
+	return slices.ContainsFunc(stateDirs, func(dir string) bool { return isWithin(m.Target, dir) })
+}
+
+// HasStateAndData reports whether the mount lies above such state, as /var does.
+func (m Mount) HasStateAndData() bool {
+	return !m.HasOnlyState() && slices.ContainsFunc(stateDirs, func(dir string) bool { return isWithin(dir, m.Target) })
+}
+
+// IsData reports whether a new system can take the mount over.
+func (m Mount) IsData() bool { return !m.HasOnlyState() && !m.HasStateAndData() }
+
+// isTransient reports whether the mount is a pod's, or of a removable medium.
+func (m Mount) isTransient() bool {
+	isOfPod := strings.Contains(m.Target, "/pods/") && strings.Contains(m.Target, "/volume")
+	isOfPlugin := strings.Contains(m.Target, "/plugins/kubernetes.io/")
+	return !m.inFstab && (isOfPod || isOfPlugin || isWithin(m.Target, "/run") || isWithin(m.Target, "/media"))
+}
+
+// ListDevicesWithMounts is ListBlockDevices with all mounts of each device. lsblk shows only the
+// newest one, which is often a pod's.
+func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, error) {
+	devices, _, err := ListBlockDevices(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	out, err := m.Run(ctx, machine.ScriptCommand("ncn.mounts"))
+	if err != nil {
+		return nil, err
+	}
+	if !strings.Contains("\n"+string(out.Stdout), "\nmounted ") {
+		return nil, newRefusal("findmnt shows no mounted device; check findmnt on the node")
+	}
+	addMounts(devices, string(out.Stdout))
+	return devices, nil
+}
+
+// addMounts adds what mounts.sh has printed to the devices.
+func addMounts(devices []Device, listing string) {
+	byDevice, fstab := map[string][]Mount{}, map[string][]string{}
+	for line := range strings.Lines(listing) {
+		switch f := splitEscaped(line); {
+		case f[0] == "mounted" && len(f) == 7:
+			mount := Mount{Target: f[1], root: f[3], UUID: f[4], Type: f[5], Options: portableOptions(f[6])}
+			byDevice[f[2]] = append(byDevice[f[2]], mount)
+		case f[0] == "fstab" && len(f) == 4:
+			fstab[f[1]] = f[2:]
+		}
+	}
+	for i := range devices {
+		devices[i].Walk(func(d *Device) {
+			for _, mount := range byDevice[d.Name] {
+				if entry, ok := fstab[mount.Target]; ok {
+					mount.setFstabEntry(entry[0], entry[1])
+				}
+				d.mounts = append(d.mounts, mount)
+			}
+		})
+	}
+}
+
+func splitEscaped(line string) []string {
+	fields := strings.Split(strings.TrimSuffix(line, "\n"), " ")
+	for i, f := range fields {
+		if plain, err := strconv.Unquote(`"` + f + `"`); err == nil {
+			fields[i] = plain
+		}
+	}
+	return fields
+}
+
+func (m *Mount) setFstabEntry(source, options string) {
+	m.inFstab = true
+	m.Options = cmp.Or(options, "defaults")
+	if list := strings.Split(options, ","); slices.Contains(list, "bind") || slices.Contains(list, "rbind") {
+		m.Bind = source
+	}
+}
+
+// portableOptions returns the options for a mount that fstab does not list. Another kernel may
+// refuse the defaults that this one shows.
+func portableOptions(shown string) string {
+	kept := slices.DeleteFunc(strings.Split(shown, ","), func(option string) bool {
+		isKept := slices.Contains([]string{"ro", "rw", "nosuid", "nodev", "noexec", "noatime", "prjquota"}, option)
+		return !isKept && !strings.HasPrefix(option, "subvol=")
+	})
+	return strings.Join(append(kept, "nofail"), ",")
+}
+
+// lastingMounts returns the device's entries of fstab, or else its oldest mount that is not
+// transient and not of a mere directory.
+func (d *Device) lastingMounts() []Mount {
+	if listed := slices.DeleteFunc(slices.Clone(d.mounts), func(m Mount) bool { return !m.inFstab }); len(listed) > 0 {
+		return listed
+	}
+	for _, m := range d.mounts {
+		if isWhole := m.root == "/" || m.Type == "btrfs"; isWhole && !m.isTransient() {
+			return []Mount{m}
+		}
+	}
+	return nil
+}
+
+// FindMountsOffRoot returns the lasting mounts of the disks that do not carry the root file system,
+// in an order in which they can be mounted. The devices are those of ListDevicesWithMounts.
+func FindMountsOffRoot(devices []Device) (mounts []Mount) {
+	for _, d := range physicalDisks(devices) {
+		if d.holdsRoot() {
+			continue
+		}
+		d.Walk(func(part *Device) {
+			for _, mount := range part.lastingMounts() {
+				if !mount.inFstab && !d.isLocal() {
+					continue
+				}
+				at := slices.IndexFunc(mounts, func(m Mount) bool { return m.Target == mount.Target })
+				if at < 0 {
+					at = len(mounts)
+					mounts = append(mounts, mount)
+				}
+				mounts[at].Disks = append(mounts[at].Disks, d.listIDs()...)
+			}
+		})
+	}
+	rank := func(m Mount) int { return min(len(m.Bind), 1) } // a bind mount follows its source
+	slices.SortFunc(
+		mounts,
+		func(a, b Mount) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a.Target, b.Target)) },
+	)
+	return mounts
+}
+
+// Targets returns the mount points.
+func Targets(mounts []Mount) (targets []string) {
+	for _, m := range mounts {
+		targets = append(targets, m.Target)
+	}
+	return targets
+}
+
+// scriptArgs returns the arguments of mount.sh.
+func (m Mount) scriptArgs() []string {
+	source, kind := "UUID="+m.UUID, m.Type
+	if m.Bind != "" {
+		source, kind = m.Bind, "none"
+	}
+	escape := strings.NewReplacer(`\`, `\134`, " ", `\040`, "\t", `\011`).Replace
+	entry := fmt.Sprintf("%s %s %s %s 0 0", escape(source), escape(m.Target), kind, escape(m.Options))
+	return []string{m.Target, m.UUID, source, kind, m.Options, entry}
+}
+
+// MountWaiver lets a node return without the mounts that cannot be made.
+const MountWaiver = "kept-mounts"
+
+// MountSteps returns the step that mounts the file systems on a new system, or none. With
+// isWaived, the step passes over a file system that the node cannot mount.
+func MountSteps(m machine.Machine, mounts []Mount, isWaived bool) []lifecycle.Step {
+	if len(mounts) == 0 {
+		return nil
+	}
+	return []lifecycle.Step{
+		{
+			ID:      "mounts",
+			Effect:  lifecycle.Idempotent,
+			Timeout: step.SettleTimeout,
+			Summary: "mount " + strings.Join(
+				Targets(mounts),
+				", ",
+			) + " from the kept disks again, and add what fstab lacks",
+			Help: "Make the file system available, as by installing LVM or unlocking it, then continue the job " +
+				"(waiver: " + MountWaiver + ").",
+			Precondition: m.CheckIdentity,
+			Do: func(ctx context.Context) error {
+				var missing []Mount
+				for _, mount := range mounts {
+					switch err := m.RunScript(ctx, "ncn.mount", mount.scriptArgs()...); {
+					case isWaived && errors.As(err, new(*lifecycle.ExitError)):
+						missing = append(missing, mount)
+					case err != nil:
+						return fmt.Errorf("%s is not mounted: %w", mount.Target, err)
+					}
+				}
+				if len(missing) > 0 {
+					lifecycle.SetStepMessage(ctx, "waived, and not mounted: "+strings.Join(Targets(missing), ", "))
+				}
+				return nil
+			},
+		},
+	}
+}

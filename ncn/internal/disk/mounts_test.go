@@ -1,0 +1,67 @@
+package disk
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestMountsOffRoot(t *testing.T) {
+	const pod = "/var/lib/kubelet/pods/1/volumes/kubernetes.io~local-volume/a"
+	mirror := Device{Name: "/dev/md1", Type: "raid1"}
+	devices := []Device{
+		sataDisk("sda", partition("sda1", "btrfs", "/home")), // lsblk shows the newest mount
+		sataDisk("sdb", partition("sdb1", "linux_raid_member", "", mirror), partition("sdb2", "xfs", "/var/lib/etcd")),
+		sataDisk("sdc", partition("sdc1", "linux_raid_member", "", mirror), partition("sdc2", "swap", "[SWAP]")),
+		sataDisk("sdd", partition("sdd1", "xfs", pod), partition("sdd2", "xfs", "/k/pods/2/volumes/b")),
+		changed(sataDisk("sde", partition("sde1", "xfs", "/mnt/lun")), func(d *Device) { d.Tran = "iscsi" }),
+	}
+	addMounts(devices, `mounted / /dev/sda1 /root u0 btrfs rw,subvol=/root
+mounted /home /dev/sda1 /home u0 btrfs rw,subvol=/home
+mounted /srv /dev/sdd1 / u1 xfs ro,relatime,attr2,inode64
+mounted `+pod+` /dev/sdd1 / u1 xfs ro
+mounted /k/pods/2/volumes/b /dev/sdd2 / u3 xfs rw
+mounted /srv/my\x20data /dev/md1 / u2 ext4 rw,noatime
+mounted /mnt/vol1 /dev/md1 /vol1 u2 ext4 rw,noatime
+mounted /var/lib/etcd /dev/sdb2 / u4 xfs rw
+mounted /mnt/lun /dev/sde1 / u5 xfs rw
+fstab /mnt/vol1 /srv/my\x20data/vol1 bind
+fstab /srv/my\x20data /dev/md1 noatime
+`)
+	var entries []string
+	mounts := FindMountsOffRoot(devices)
+	for _, m := range mounts {
+		entries = append(entries, m.scriptArgs()[5])
+	}
+	require.Equal(t, []string{
+		`UUID=u1 /srv xfs ro,nofail 0 0`,
+		`UUID=u2 /srv/my\040data ext4 noatime 0 0`,
+		`UUID=u4 /var/lib/etcd xfs rw,nofail 0 0`,
+		`/srv/my\040data/vol1 /mnt/vol1 none bind 0 0`,
+	}, entries)
+	require.True(t, mounts[1].IsOn([]string{"serial-S-sdc"}))
+	require.True(t, mounts[1].IsOn([]string{"wwn-0xSDB"}))
+	require.False(t, mounts[0].IsOn([]string{"serial-S-sdc"}))
+
+	s, err := SelectForInstaller(devices, nil, func(string) bool { return false })
+	require.NoError(t, err)
+	require.Equal(t, []string{"wwn-0xsda"}, listIDs(s.System))
+}
+
+func TestStateOfTheOldSystemIsNoData(t *testing.T) {
+	for target, want := range map[string][3]bool{ // only state, state and data, data
+		"/var/lib/etcd/wal": {true}, "/etc/kubernetes": {true}, "/var/lib/containerd": {true},
+		"/var": {false, true}, "/var/lib": {false, true},
+		"/var/lib/longhorn": {false, false, true}, "/etcetera": {false, false, true},
+	} {
+		m := Mount{Target: target}
+		require.Equal(t, want, [3]bool{m.HasOnlyState(), m.HasStateAndData(), m.IsData()}, target)
+	}
+}
+
+// A line with an empty field sent a real node into emergency mode at its next boot.
+func TestFstabEntryWithoutOptions(t *testing.T) {
+	devices := []Device{sataDisk("sdb")}
+	addMounts(devices, "mounted /srv /dev/sdb / u1 ext4 rw,relatime\nfstab /srv /dev/sdb \n")
+	require.Equal(t, "UUID=u1 /srv ext4 defaults 0 0", FindMountsOffRoot(devices)[0].scriptArgs()[5])
+}

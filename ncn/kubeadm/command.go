@@ -1,0 +1,97 @@
+package kubeadm
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// scripts are the programs that run on nodes. Each is constant, and reads its arguments from
+// standard input. The command kubeadm.join runs scripts/join.sh.
+//
+//go:embed scripts/*.sh
+var scripts embed.FS
+
+// Scripts returns all programs that this package runs on nodes, like [ncn.Scripts].
+func Scripts() map[string]string {
+	all := map[string]string{}
+	files, _ := scripts.ReadDir("scripts") // never fails
+	for _, f := range files {
+		name := "kubeadm." + strings.TrimSuffix(f.Name(), ".sh")
+		all[name] = command(name).Script
+	}
+	return all
+}
+
+func command(name string, args ...string) lifecycle.Command {
+	// a runner refuses a command without a script
+	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "kubeadm.") + ".sh")
+	return lifecycle.Command{Name: name, Script: string(script), Args: args}
+}
+
+// commandTimeout limits each command but the join itself.
+const commandTimeout = 2 * time.Minute
+
+// ask is run for a command that changes nothing.
+func ask(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (answer, error) {
+	cmd.ReadOnly = true
+	return run(ctx, host, cmd)
+}
+
+// run runs a short command, which is safe to repeat. A node that hangs is Unavailable.
+func run(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (answer, error) {
+	limited, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	out, err := host.Exec(limited, cmd)
+	switch {
+	case err == nil:
+		return parseAnswer(string(out.Stdout)), nil
+	case ctx.Err() == nil && limited.Err() != nil:
+		return nil, lifecycle.Unavailable.Errorf("%s gives no answer within %v", host.Name, commandTimeout)
+	case ctx.Err() == nil && errors.Is(err, lifecycle.Unknown):
+		return nil, lifecycle.Unavailable.Errorf("%s", err.Error())
+	}
+	return nil, redact(err)
+}
+
+// redact removes tokens and certificate keys from the error of a command that has failed. The
+// result does not wrap err, whose fields have the secrets too.
+func redact(err error, secrets ...lifecycle.Secret) error {
+	exit, hasExited := errors.AsType[*lifecycle.ExitError](err)
+	if !hasExited {
+		return err
+	}
+	text := regexp.MustCompile(tokenPattern+"|"+keyPattern).ReplaceAllString(exit.Stderr, "[redacted]")
+	for _, secret := range secrets {
+		text = secret.Redact(text)
+	}
+	clean := &lifecycle.ExitError{Command: exit.Command, Status: exit.Status, Stderr: text}
+	return lifecycle.Internal.Errorf("%w", clean)
+}
+
+// answer is the output of a script, whose lines are "KEY WORD...". Lines with one key are joined.
+type answer map[string][]string
+
+func parseAnswer(text string) answer {
+	a := answer{}
+	for line := range strings.Lines(text) {
+		if words := strings.Fields(line); len(words) > 1 {
+			a[words[0]] = append(a[words[0]], words[1:]...)
+		}
+	}
+	return a
+}
+
+// last returns the last word of a key, or "".
+func (a answer) last(key string) string {
+	if words := a[key]; len(words) > 0 {
+		return words[len(words)-1]
+	}
+	return ""
+}

@@ -1,0 +1,60 @@
+package kubeadm
+
+import (
+	"encoding/json"
+	"net/netip"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+type object = map[string]any
+
+// configuration returns kubeadm's JoinConfiguration as one line, which has the secrets.
+func (j join) configuration(inv invitation, hasSocket bool) []byte {
+	// nodeRegistration.taints would reach a master only at the end of its join.
+	flags := []object{{"name": "register-with-taints", "value": ncn.JoinTaint + ":NoSchedule"}}
+	for _, flag := range [][2]string{
+		{"node-ip", j.NodeIP}, {"provider-id", j.ProviderID}, {"cloud-provider", j.CloudProvider},
+	} {
+		if flag[1] != "" {
+			flags = append(flags, object{"name": flag[0], "value": flag[1]})
+		}
+	}
+	registration := object{"name": j.task.Node.Name, "kubeletExtraArgs": flags}
+	if len(j.task.Outline.Labels) > 0 { // the run restores the old taints, and kubeadm must add none
+		registration["taints"] = []object{}
+	}
+	if hasSocket {
+		registration["criSocket"] = j.CRISocket
+	}
+	if len(j.cfg.IgnorePreflightErrors) > 0 {
+		registration["ignorePreflightErrors"] = j.cfg.IgnorePreflightErrors
+	}
+	config := object{
+		"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "JoinConfiguration", "nodeRegistration": registration,
+		"discovery": object{"bootstrapToken": object{
+			"apiServerEndpoint": inv.endpoint, "token": inv.token.Reveal(), "caCertHashes": inv.caHashes,
+		}},
+	}
+	if j.task.Node.Role == lifecycle.Master {
+		config["controlPlane"] = object{
+			"certificateKey": inv.certificateKey.Reveal(), "localAPIEndpoint": j.localAPIEndpoint(),
+		}
+	}
+	line, _ := json.Marshal(config) // strings and numbers cannot fail
+	return append(line, '\n')
+}
+
+// localAPIEndpoint is empty if kubeadm must choose the address, by the default route.
+func (s settings) localAPIEndpoint() object {
+	if s.APIServer.IsValid() {
+		return object{"advertiseAddress": s.APIServer.Addr(), "bindPort": s.APIServer.Port()}
+	}
+	first, _, _ := strings.Cut(s.NodeIP, ",")
+	if address, err := netip.ParseAddr(first); err == nil && address.IsGlobalUnicast() {
+		return object{"advertiseAddress": address}
+	}
+	return object{}
+}

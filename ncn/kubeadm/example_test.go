@@ -1,0 +1,21 @@
+package kubeadm_test
+
+import (
+	"fmt"
+
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/kubeadm"
+)
+
+// A site of stock Kubernetes needs no other platform than this.
+func ExampleJoin() {
+	site := &ncn.Site{} // with Inventory, Exec, Installer, Kube, Backups and Journal
+	site.Platform = ncn.Platform{
+		Actions: []ncn.Action{kubeadm.Join(kubeadm.Config{IgnorePreflightErrors: []string{"Swap"}})},
+		Note:    kubeadm.Note,
+	}
+
+	join := site.Platform.Actions[0]
+	fmt.Println(join.Name, join.Phase, join.Roles, site.CheckActionsAndChecks())
+	// Output: kubeadm-join join [master worker] <nil>
+}

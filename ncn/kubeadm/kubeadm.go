@@ -1,0 +1,261 @@
+package kubeadm
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Config configures [Join].
+type Config struct {
+	// IgnorePreflightErrors are the names of kubeadm's checks that may fail, such as "Swap", or
+	// only "all". Default: none.
+	IgnorePreflightErrors []string
+}
+
+func (c Config) validate() error {
+	for _, name := range c.IgnorePreflightErrors {
+		if !regexp.MustCompile(`^[^\s,]+$`).MatchString(name) {
+			return lifecycle.Invalid.Errorf("%.50q is not the name of a check of kubeadm; list each by itself", name)
+		}
+		if strings.EqualFold(name, "all") && len(c.IgnorePreflightErrors) > 1 {
+			return lifecycle.Invalid.Errorf("kubeadm refuses other checks beside %q; leave them out", name)
+		}
+	}
+	return nil
+}
+
+// Join returns the action "kubeadm-join" of the phase [ncn.Join], for [ncn.Platform].Actions. Also
+// set the platform's Note to [Note]: otherwise, the plan refuses a node that has addresses to keep.
+func Join(cfg Config) ncn.Action {
+	cfg.IgnorePreflightErrors = slices.Clone(cfg.IgnorePreflightErrors)
+	return ncn.Action{
+		Name: "kubeadm-join", Phase: ncn.Join, Applies: ncn.Always,
+		Roles: []lifecycle.Role{lifecycle.Master, lifecycle.Worker}, Do: work{cfg},
+	}
+}
+
+type work struct{ cfg Config }
+
+// Plan refuses a node that could not join again, and returns its settings.
+func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
+	site := t.Host.Site()
+	switch {
+	case t.Outline.UpToDate:
+		return nil, ncn.NotNeeded
+	case site.Kube == nil:
+		return nil, errNoKube()
+	}
+	if err := w.cfg.validate(); err != nil {
+		return nil, err
+	}
+	s, err := readSettings(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	if t.Outline.Erases && s.hasIdentity() && site.Platform.Note == nil {
+		return nil, lifecycle.Invalid.Errorf("a failed installation would lose the addresses of %s; "+
+			"set Platform.Note to kubeadm.Note", t.Node.Name)
+	}
+	err = onOtherMaster(ctx, t, func(_ ncn.Host, probe answer) error {
+		if t.Node.Role != lifecycle.Master {
+			return nil
+		}
+		return checkEndpoints(ctx, t, s, probe)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(s)
+}
+
+// The time limits. kubeadm's own waits add up to about 20 minutes, without the pulling of images.
+const (
+	joinTimeout     = time.Hour
+	registerTimeout = 10 * time.Minute
+	masterTimeout   = 10 * time.Minute
+)
+
+// pollInterval has the default of [ncn.Site].
+func pollInterval(t ncn.Task) time.Duration {
+	return cmp.Or(max(t.Host.Site().PollInterval, 0), 5*time.Second)
+}
+
+// Steps returns one idempotent step.
+func (w work) Steps(t ncn.Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
+	j := join{task: t, cfg: w.cfg}
+	_ = json.Unmarshal(facts, &j.settings) // Plan has made the facts
+	summary := "join " + t.Node.Name + " to Kubernetes with kubeadm and a new token"
+	if len(j.OtherFlags) > 0 {
+		summary += ", without the old kubelet's " + strings.Join(j.OtherFlags, ", ")
+	}
+	return []lifecycle.Step{{
+		Effect: lifecycle.Idempotent, Timeout: joinTimeout, Summary: summary, Done: j.isDone, Do: j.do,
+		Help: "Read `journalctl -u kubelet` on the node, and correct what the reason names. Then continue the job.",
+	}}, nil
+}
+
+// join is the join of one node.
+type join struct {
+	settings
+	task ncn.Task
+	cfg  Config
+}
+
+// The stages that state.sh reports.
+const (
+	stageNew      = "new"      // no join has begun
+	stageForeign  = "foreign"  // the kubelet has credentials that join.sh has not made
+	stageRunning  = "running"  // join.sh or its kubeadm is running
+	stageBegun    = "begun"    // kubeadm has failed, or was interrupted
+	stageJoined   = "joined"   // kubeadm has succeeded
+	stageFinished = "finished" // the token and the taint's flag are gone
+)
+
+// state is what the node and the cluster say about a join.
+type state struct {
+	stage     string
+	hasSocket bool // the system has the old CRI socket
+	hasNode   bool
+	// isRegistered means that the kubelet of the node's present boot has reported to the Node.
+	isRegistered bool
+}
+
+func (j join) readState(ctx context.Context) (state, error) {
+	a, err := ask(ctx, j.task.Host, command("kubeadm.state", strings.TrimPrefix(j.CRISocket, "unix://")))
+	if err != nil {
+		return state{}, err
+	}
+	s := state{stage: a.last("stage"), hasSocket: a.last("socket") == "yes"}
+	stages := []string{stageNew, stageForeign, stageRunning, stageBegun, stageJoined, stageFinished}
+	if !slices.Contains(stages, s.stage) || a.last("boot") == "" {
+		return state{}, lifecycle.Internal.Errorf("%s reports no boot ID, or the unknown stage %.50q",
+			j.task.Node.Name, s.stage)
+	}
+	node, err := j.task.Host.Site().Kube.Node(ctx, j.task.Node.Name)
+	s.hasNode = err == nil
+	s.isRegistered = s.hasNode && node.BootID == a.last("boot")
+	return s, ignoreNotFound(err)
+}
+
+func (j join) isDone(ctx context.Context) (bool, error) {
+	if lifecycle.InDryRun(ctx) { // the old system would answer
+		return false, nil
+	}
+	s, err := j.readState(ctx)
+	return s.isRegistered && (s.stage == stageFinished || s.stage == stageForeign), err
+}
+
+func (j join) do(ctx context.Context) error {
+	err := j.joinUnlessJoined(ctx)
+	if errors.As(err, new(*lifecycle.ExitError)) { // kubeadm has ended, and needs its token no more
+		return errors.Join(err, revoke(ctx, j.task))
+	}
+	if err != nil {
+		return err
+	}
+	s, err := j.waitFor(ctx, "the kubelet of "+j.task.Node.Name+" to register", registerTimeout,
+		func(s state) bool { return s.isRegistered })
+	if err != nil || s.stage == stageForeign {
+		return err
+	}
+	if err := awaitMaster(ctx, j.task, func(ctx context.Context) error { return revoke(ctx, j.task) }); err != nil {
+		return fmt.Errorf("the token is not deleted: %w", err)
+	}
+	_, err = run(ctx, j.task.Host, command("kubeadm.finish", ncn.JoinTaint))
+	return err
+}
+
+// statusBusy is the exit status of join.sh while another join runs.
+const statusBusy = 75
+
+// joinUnlessJoined asks the node again if the result of an attempt is unknown.
+func (j join) joinUnlessJoined(ctx context.Context) error {
+	const attempts = 3
+	for attempt := 1; ; attempt++ {
+		s, err := j.waitForEarlierJoin(ctx)
+		if err != nil {
+			return err
+		}
+		// A system that has both credentials and a Node may be in service, and is never touched.
+		if s.hasNode && s.stage != stageNew && s.stage != stageBegun {
+			return nil
+		}
+		err = j.runKubeadm(ctx, s)
+		isOpen := errors.Is(err, lifecycle.Unknown) || errors.Is(err, lifecycle.Unavailable)
+		if !isOpen || attempt == attempts || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// waitForEarlierJoin also gives the kubelet time to create its Node, which kubeadm does not await.
+func (j join) waitForEarlierJoin(ctx context.Context) (state, error) {
+	what := "an earlier join of " + j.task.Node.Name
+	s, err := j.waitFor(ctx, what, joinTimeout, func(s state) bool { return s.stage != stageRunning })
+	if err != nil || s.stage != stageJoined || s.hasNode {
+		return s, err
+	}
+	_, err = j.waitFor(ctx, what, registerTimeout, func(s state) bool { return s.hasNode })
+	if err != nil && !errors.Is(err, lifecycle.Timeout) {
+		return s, err
+	}
+	return j.readState(ctx)
+}
+
+func (j join) runKubeadm(ctx context.Context, s state) error {
+	var inv invitation
+	err := awaitMaster(ctx, j.task, func(ctx context.Context) (err error) {
+		inv, err = invite(ctx, j.task)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	registered := "no"
+	if s.isRegistered {
+		registered = "yes"
+	}
+	cmd := command("kubeadm.join", registered)
+	cmd.Stdin = bytes.NewReader(j.configuration(inv, s.hasSocket))
+	_, err = j.task.Host.Exec(ctx, cmd)
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == statusBusy {
+		return lifecycle.Unavailable.Errorf("another join is running on %s", j.task.Node.Name)
+	}
+	_, tokenSecret, _ := strings.Cut(inv.token.Reveal(), ".")
+	return redact(err, lifecycle.NewSecret(tokenSecret))
+}
+
+func (j join) waitFor(ctx context.Context, what string, limit time.Duration, holds func(state) bool) (state, error) {
+	var s state
+	interval := pollInterval(j.task)
+	err := lifecycle.Wait(ctx, what, interval, limit, func(ctx context.Context) (ok bool, why string, err error) {
+		if s, err = j.readState(ctx); err != nil || holds(s) {
+			return err == nil, "", err
+		}
+		return false, s.describe(), lifecycle.SafePoint(ctx)
+	})
+	return s, err
+}
+
+func (s state) describe() string {
+	switch {
+	case s.stage == stageRunning:
+		return "kubeadm is running"
+	case s.stage == stageForeign && s.hasNode:
+		return "the system has a Node and an older kubelet.conf; start its kubelet, or delete the Node for a new join"
+	case s.hasNode:
+		return "the Node shows another boot"
+	}
+	return "the Node does not exist"
+}

@@ -1,0 +1,162 @@
+package kubeadm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// onOtherMaster calls do for the other masters that could make a token, until one call succeeds.
+// do gets the output of probe.sh. The error is Unavailable if no master has answered.
+func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, probe answer) error) error {
+	site := t.Host.Site()
+	nodes, err := site.Inventory.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	kind := lifecycle.Unavailable
+	var reasons []string
+	for _, node := range nodes {
+		if node.Role != lifecycle.Master || node.Name == t.Node.Name {
+			continue
+		}
+		master := site.Host(node.Name)
+		probe, err := probeMaster(ctx, master, t.Node.Role)
+		if err == nil {
+			err = do(master, probe)
+		}
+		if err == nil || ctx.Err() != nil || lifecycle.CheckLease(ctx) != nil {
+			return err
+		}
+		if !errors.Is(err, lifecycle.Unavailable) {
+			kind = lifecycle.Precondition
+		}
+		reasons = append(reasons, node.Name+": "+err.Error())
+	}
+	if len(reasons) == 0 {
+		return lifecycle.Precondition.Errorf(
+			"the inventory has no other master that could let %s join again; list the masters there", t.Node.Name)
+	}
+	return kind.Errorf("no master can let %s join again (%s); repair one of them",
+		t.Node.Name, strings.Join(reasons, "; "))
+}
+
+// awaitMaster repeats a call of onOtherMaster for a while. An API server can be away for minutes,
+// and the node is erased by now.
+func awaitMaster(ctx context.Context, t ncn.Task, call func(context.Context) error) error {
+	return lifecycle.Wait(ctx, "a working master", pollInterval(t), masterTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			err := call(ctx)
+			if lifecycle.KindOf(err) == lifecycle.Precondition || lifecycle.KindOf(err) == lifecycle.Unavailable {
+				return false, err.Error(), lifecycle.SafePoint(ctx)
+			}
+			return err == nil, "", err
+		})
+}
+
+func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (answer, error) {
+	probe, err := ask(ctx, master, command("kubeadm.probe", string(role)))
+	if err != nil {
+		return nil, err
+	}
+	var minor int
+	if _, err := fmt.Sscanf(probe.last("version"), "v1.%d", &minor); err != nil || minor < 31 {
+		return nil, lifecycle.Precondition.Errorf("its kubeadm is %.50q, and not 1.31 or later", probe.last("version"))
+	}
+	return probe, nil
+}
+
+// checkEndpoints refuses a master without which a new node would not find the API server.
+func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe answer) error {
+	if len(probe["controlPlaneEndpoint"]) == 0 {
+		return lifecycle.Precondition.Errorf("the ConfigMap kubeadm-config has no controlPlaneEndpoint, " +
+			"so kubeadm lets no master join")
+	}
+	node, err := t.Host.Site().Kube.Node(ctx, t.Node.Name)
+	if ignoreNotFound(err) != nil {
+		return err
+	}
+	sshHost, _, err := net.SplitHostPort(t.Node.Addr)
+	if err != nil {
+		sshHost = t.Node.Addr
+	}
+	own := append(strings.Split(s.NodeIP, ","), t.Node.Name, sshHost, node.Address, s.APIServer.Addr().String())
+	isOwn := func(host string) bool {
+		return slices.ContainsFunc(own, func(o string) bool { return strings.EqualFold(o, host) })
+	}
+	isOther := func(host string) bool { return !isOwn(host) }
+	for _, source := range []string{"controlPlaneEndpoint", "cluster-info", "admin.conf"} {
+		if len(probe[source]) == 0 {
+			continue
+		}
+		host, addresses := probe[source][0], probe[source][1:]
+		hasOnlyOwnAddresses := len(addresses) > 0 && !slices.ContainsFunc(addresses, isOther)
+		if isOwn(host) || hasOnlyOwnAddresses {
+			return lifecycle.Precondition.Errorf("%s names %s, which is the node itself, and not an address that "+
+				"all masters share", source, host)
+		}
+	}
+	return nil
+}
+
+// The forms of a bootstrap token and of a certificate key.
+const (
+	tokenPattern = `[a-z0-9]{6}\.[a-z0-9]{16}`
+	keyPattern   = `[0-9a-f]{64}`
+)
+
+// invitation is what a node needs for one join.
+type invitation struct {
+	endpoint              string
+	caHashes              []string
+	token, certificateKey lifecycle.Secret
+}
+
+func invite(ctx context.Context, t ncn.Task) (inv invitation, err error) {
+	err = onOtherMaster(ctx, t, func(master ncn.Host, _ answer) error {
+		a, err := run(ctx, master, command("kubeadm.token", t.Node.Name, string(t.Node.Role)))
+		if err == nil {
+			inv, err = parseInvitation(a, t.Node.Role)
+		}
+		return err
+	})
+	return inv, err
+}
+
+// parseInvitation reads the output of token.sh, which no error may quote.
+func parseInvitation(a answer, role lifecycle.Role) (invitation, error) {
+	joinCommand := regexp.MustCompile(`^join (\S+) --token (` + tokenPattern + `)` +
+		`((?: --discovery-token-ca-cert-hash sha256:[0-9a-f]{64})+)$`)
+	match := joinCommand.FindStringSubmatch(strings.Join(a["kubeadm"], " "))
+	if match == nil {
+		return invitation{}, lifecycle.Internal.Errorf("kubeadm printed no join command with a token and a CA's hash")
+	}
+	inv := invitation{
+		endpoint: match[1], token: lifecycle.NewSecret(match[2]),
+		caHashes: strings.Split(match[3], " --discovery-token-ca-cert-hash ")[1:],
+	}
+	if role != lifecycle.Master {
+		return inv, nil
+	}
+	key := a.last("certificate-key")
+	if !regexp.MustCompile("^" + keyPattern + "$").MatchString(key) {
+		return invitation{}, lifecycle.Internal.Errorf("kubeadm printed no certificate key")
+	}
+	inv.certificateKey = lifecycle.NewSecret(key)
+	return inv, nil
+}
+
+// revoke deletes the node's tokens, also those that a dead driver has left.
+func revoke(ctx context.Context, t ncn.Task) error {
+	return onOtherMaster(ctx, t, func(master ncn.Host, _ answer) error {
+		_, err := run(ctx, master, command("kubeadm.revoke", t.Node.Name, string(t.Node.Role)))
+		return err
+	})
+}

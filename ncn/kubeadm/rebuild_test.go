@@ -1,0 +1,114 @@
+package kubeadm_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// tappedRunner lets a test see and fail the commands of this package.
+type tappedRunner struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+	tap func(node string, cmd *lifecycle.Command, send func() error) error
+}
+
+func (r *tappedRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (out lifecycle.Result, err error) {
+	if !strings.HasPrefix(cmd.Name, "kubeadm.") {
+		return r.Runner.Run(ctx, node, cmd)
+	}
+	err = r.tap(node.Name, &cmd, func() (err error) {
+		out, err = r.Runner.Run(ctx, node, cmd)
+		return err
+	})
+	return out, err
+}
+
+func newStockSite(t *testing.T) (*fakes.Cluster, *ncn.Site, *tappedRunner) {
+	w := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 3, Workers: 3})
+	site := w.Site()
+	runner := &tappedRunner{Runner: site.Exec, HostKeyKeeper: site.Exec.(lifecycle.HostKeyKeeper)}
+	site.Exec = runner
+	time.Sleep(time.Hour)
+	return w, site, runner
+}
+
+func TestRebuildSurvivesALostCommandOrAnswer(t *testing.T) {
+	for _, name := range []string{"state", "probe", "token", "join", "revoke", "finish"} {
+		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unknown} {
+			t.Run(fmt.Sprint(name, " ", kind), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w, site, runner := newStockSite(t)
+					isLost := false
+					runner.tap = func(_ string, cmd *lifecycle.Command, send func() error) error {
+						if isLost || cmd.Name != "kubeadm."+name || w.Machine("master3").Generation() == 1 {
+							return send()
+						}
+						if isLost = true; kind == lifecycle.Unknown {
+							_ = send()
+						}
+						return kind
+					}
+					require.NoError(t, ncn.Rebuild(t.Context(), site.Host("master3"), ncn.Role("master")))
+					require.True(t, isLost)
+					require.Empty(t, w.JoinTokens())
+				})
+			})
+		}
+	}
+}
+
+func TestRebuildErasesNothingWithoutAMasterToJoinThrough(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, site, runner := newStockSite(t)
+		before := w.Machine("worker1").BootID()
+		working := ""
+		runner.tap = func(node string, _ *lifecycle.Command, send func() error) error {
+			if node != "worker1" && node != working {
+				return &lifecycle.ExitError{Status: 127, Stderr: "kubeadm: not found"}
+			}
+			return send()
+		}
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Role("worker")), lifecycle.Precondition)
+		require.Equal(t, before, w.Machine("worker1").BootID())
+
+		working = "master3"
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Role("worker")))
+	})
+}
+
+func TestMasterKeepsItsAddressAcrossAFailedInstallation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, site, runner := newStockSite(t)
+		var config []byte
+		runner.tap = func(_ string, cmd *lifecycle.Command, send func() error) error {
+			if cmd.Name == "kubeadm.join" {
+				config, _ = io.ReadAll(cmd.Stdin)
+				cmd.Stdin = bytes.NewReader(config)
+			}
+			return send()
+		}
+		host, m := site.Host("master3"), w.Machine("master3")
+		m.BreakInstaller(fakes.InstallerFails)
+		require.Error(t, ncn.Rebuild(t.Context(), host, ncn.Role("master")))
+		require.Empty(t, config)
+
+		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Role("master"), ncn.Unreachable()))
+		node, err := w.Node(t.Context(), "master3")
+		require.NoError(t, err)
+		require.Contains(t, string(config), `{"advertiseAddress":"`+node.Addr+`","bindPort":6443}`)
+	})
+}

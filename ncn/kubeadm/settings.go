@@ -1,0 +1,114 @@
+package kubeadm
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/netip"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// settings make a new system the same node. The journal and the backups keep them as JSON.
+type settings struct {
+	NodeIP        string         `json:"nodeIP,omitempty"`
+	ProviderID    string         `json:"providerID,omitempty"`
+	CloudProvider string         `json:"cloudProvider,omitempty"`
+	CRISocket     string         `json:"criSocket,omitempty"`
+	APIServer     netip.AddrPort `json:"apiServer,omitzero"`
+	OtherFlags    []string       `json:"otherFlags,omitempty"` // the names of flags that are not kept
+}
+
+func (s settings) hasIdentity() bool {
+	return s.NodeIP+s.ProviderID+s.CloudProvider != "" || s.APIServer.IsValid()
+}
+
+type note struct {
+	Settings *settings `json:"kubeadm"`
+}
+
+// Note is the [ncn.Platform].Note of a site that uses [Join]. Note puts the node's addresses into
+// its backups, where a job finds them after the old system is gone. The result is a JSON object
+// with the one key "kubeadm", to which a site's own function may add keys.
+func Note(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
+	s, err := readSettings(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(note{&s})
+}
+
+// readSettings asks the note, else the node, else the cluster.
+func readSettings(ctx context.Context, t ncn.Task) (settings, error) {
+	var noted note
+	if json.Unmarshal(t.Outline.Note, &noted) == nil && noted.Settings != nil {
+		return *noted.Settings, nil
+	}
+	if !t.Outline.Answers {
+		return readSettingsFromCluster(ctx, t)
+	}
+	a, err := ask(ctx, t.Host, command("kubeadm.settings"))
+	if err != nil {
+		return settings{}, err
+	}
+	if a.last("joined") != "yes" {
+		return readSettingsFromCluster(ctx, t)
+	}
+	s := settings{
+		NodeIP: a.last("node-ip"), ProviderID: a.last("provider-id"), CloudProvider: a.last("cloud-provider"),
+		CRISocket: a.last("container-runtime-endpoint"), OtherFlags: a["other-flag"],
+	}
+	s.APIServer, err = parseAPIServer(t, a.last("advertise"))
+	return s, err
+}
+
+// advertiseKey is kubeadm's annotation on the pod of an API server.
+const advertiseKey = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
+
+func readSettingsFromCluster(ctx context.Context, t ncn.Task) (s settings, err error) {
+	api := t.Host.Site().Kube
+	if api == nil {
+		return s, errNoKube()
+	}
+	node, err := api.Node(ctx, t.Node.Name)
+	if err != nil {
+		return s, ignoreNotFound(err)
+	}
+	s.NodeIP = node.Address
+	if t.Node.Role != lifecycle.Master {
+		return s, nil
+	}
+	list, err := api.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Node: t.Node.Name})
+	if err != nil {
+		return s, err
+	}
+	for _, pod := range list.Pods {
+		if pod.Name == "kube-apiserver-"+t.Node.Name {
+			s.APIServer, err = parseAPIServer(t, pod.Annotations[advertiseKey])
+		}
+	}
+	return s, err
+}
+
+func parseAPIServer(t ncn.Task, text string) (netip.AddrPort, error) {
+	if text == "" {
+		return netip.AddrPort{}, nil
+	}
+	address, err := netip.ParseAddrPort(text)
+	if err != nil {
+		return address, lifecycle.Precondition.Errorf("the API server of %s advertises %.100q, which is no address "+
+			"with a port; correct the annotation %s in its manifest", t.Node.Name, text, advertiseKey)
+	}
+	return address, nil
+}
+
+func ignoreNotFound(err error) error {
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil
+	}
+	return err
+}
+
+func errNoKube() error { return lifecycle.Invalid.Errorf("Site.Kube is nil; set it") }

@@ -1,0 +1,137 @@
+package netboot
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// scanInterval limits the load that unknown clients can put on the journal.
+const scanInterval = 250 * time.Millisecond
+
+// addressIndex finds live orders by the address of their node. The index only tells which runs to
+// read: each answer comes from the journal. An addressIndex is safe for concurrent use.
+type addressIndex struct {
+	journal orderReader
+	started atomic.Int64 // number of scans that have started
+
+	turn      chan struct{} // a send takes the right to scan, and to use startedAt
+	startedAt time.Time     // of the last scan
+
+	last atomic.Pointer[scanResult]
+}
+
+// scanResult has the runs with a live order for each address. A scanResult never changes.
+type scanResult struct {
+	number int64 // 0 before the first scan
+	runs   map[netip.Addr][]string
+}
+
+func newAddressIndex(j orderReader) *addressIndex {
+	x := &addressIndex{journal: j, turn: make(chan struct{}, 1)}
+	x.last.Store(&scanResult{})
+	return x
+}
+
+// find returns the live order for an address, or the zero order. An address of two nodes has none.
+// Only a scan that has started after the call can show that there is no order.
+func (x *addressIndex) find(ctx context.Context, addr netip.Addr) (_ *order, err error) {
+	var orders []*order
+	for needed := x.started.Load() + 1; ; {
+		scanned := x.last.Load().number
+		if orders, err = x.readLiveOrders(ctx, addr); err != nil {
+			return nil, err
+		}
+		if len(orders) == 1 || scanned >= needed {
+			break
+		}
+		if err := x.awaitScan(ctx, scanned+1, scanInterval); err != nil {
+			return nil, err
+		}
+	}
+	if len(orders) != 1 {
+		return &order{}, nil
+	}
+	return orders[0], nil
+}
+
+// readLiveOrders returns the orders for an address, among the runs of the last scan.
+func (x *addressIndex) readLiveOrders(ctx context.Context, addr netip.Addr) ([]*order, error) {
+	var orders []*order
+	for _, run := range x.last.Load().runs[addr] {
+		o, err := readOrder(ctx, x.journal, run)
+		if lifecycle.KindOf(err) == lifecycle.NotFound { // pruned
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if o.isLive() && slices.Contains(o.Addrs, addr) {
+			orders = append(orders, o)
+		}
+	}
+	return orders, nil
+}
+
+// refresh returns when the index has every order that was armed before the call.
+func (x *addressIndex) refresh(ctx context.Context) error {
+	return x.awaitScan(ctx, x.started.Load()+1, 0)
+}
+
+// awaitScan returns when a scan with at least the needed number has succeeded. Concurrent calls
+// share a scan, which starts at least interval after the last one.
+func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval time.Duration) error {
+	select {
+	case x.turn <- struct{}{}:
+		defer func() { <-x.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if x.last.Load().number >= needed {
+		return nil
+	}
+	select {
+	case <-time.After(interval - time.Since(x.startedAt)):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	x.startedAt = time.Now()
+	number := x.started.Add(1)
+	runs, err := x.scan(ctx)
+	if err != nil {
+		return err
+	}
+	x.last.Store(&scanResult{number, runs})
+	return nil
+}
+
+// scan reads the open runs. An order gets no files after the end of its run.
+func (x *addressIndex) scan(ctx context.Context) (map[netip.Addr][]string, error) {
+	open, err := x.journal.Find(ctx, lifecycle.Query{Open: true})
+	if err != nil {
+		return nil, err
+	}
+	index := map[netip.Addr][]string{}
+	for _, run := range open {
+		if run.ReadOnly || lifecycle.IsJob(run.Kind) || run.Err != nil {
+			continue
+		}
+		o, err := readEvents(ctx, x.journal, run.Run)
+		if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.NotFound {
+			continue // one corrupt run must not stop all nodes; its own Status reports the damage
+		}
+		if err != nil {
+			return nil, err
+		}
+		if o.isLive() {
+			for _, addr := range o.Addrs {
+				index[addr] = append(index[addr], run.Run)
+			}
+		}
+	}
+	return index, nil
+}

@@ -1,0 +1,307 @@
+package netboot
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"net/http"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// The limits of what a node sends.
+const (
+	minSecretBytes  = 32
+	maxReasonBytes  = 2048
+	maxHostKeys     = 8
+	maxHostKeyBytes = 4096
+)
+
+// bootFromDisk makes the firmware try its next boot device.
+const bootFromDisk = "#!ipxe\nexit 1\n"
+
+// director answers the public endpoints. A director has no journal, and so cannot arm or admit a
+// node, or cancel a run.
+type director struct {
+	files  bootsrv.Config
+	reader orderReader
+	report appendFunc
+	index  *addressIndex
+	// turns serialize the requests of a client, so that a flood stores no further events
+	turns [256]chan struct{}
+}
+
+func newDirector(j lifecycle.Journal, files bootsrv.Config) *director {
+	d := &director{
+		files: files, reader: j, index: newAddressIndex(j),
+		report: newAppendFunc(j, "the node's installer", eventFetched, eventAsked, eventBegun, eventDone, eventFailed),
+	}
+	for i := range d.turns {
+		d.turns[i] = make(chan struct{}, 1)
+	}
+	return d
+}
+
+// Answer implements [bootsrv.Director].
+func (d *director) Answer(ctx context.Context, r bootsrv.BootRequest) (body []byte, node string, err error) {
+	if name, ok := faiSourceName(r.Path); ok && r.Method == http.MethodGet {
+		return d.answerFAIConfig(ctx, r.From, name)
+	}
+	m := parseMessage(r.Body)
+	var answer func(context.Context, *order, message) (string, error)
+	switch r.Method + " " + r.Path {
+	case "GET guard.sh":
+		return []byte(guardScript), "", nil
+	case "GET ipxe":
+		return d.answerIPXE(ctx, r.From)
+	case "POST peer":
+		return d.answerPeer(ctx, m)
+	case "POST begin":
+		answer = d.answerBegin
+	case "POST done":
+		answer = d.answerDone
+	case "POST failed":
+		answer = d.answerFailed
+	default:
+		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: see the documentation of package netboot")
+	}
+	release, err := d.takeTurn(ctx, r.From)
+	if err != nil {
+		return nil, "", err
+	}
+	defer release()
+	o, err := d.authenticate(ctx, r.From, m)
+	if err != nil {
+		return nil, "", err
+	}
+	text, err := answer(ctx, o, m)
+	return []byte(text), o.Node, err
+}
+
+func (d *director) takeTurn(ctx context.Context, from netip.Addr) (release func(), err error) {
+	turn := d.turns[crc32.ChecksumIEEE(from.AsSlice())%uint32(len(d.turns))]
+	select {
+	case turn <- struct{}{}:
+		return func() { <-turn }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// Identify implements [bootsrv.Director].
+func (d *director) Identify(ctx context.Context, from netip.Addr) (*bootsrv.Node, error) {
+	o, err := d.index.find(ctx, from)
+	if err != nil {
+		return nil, asServerError(err)
+	}
+	if !o.isLive() {
+		return nil, lifecycle.Denied.Errorf("no installation is ordered for the address %s", from)
+	}
+	node, err := templateNode(ctx, d.files.Nodes, o.terms)
+	return node, asServerError(err)
+}
+
+// templateNode returns the node as templates see it: its entry in the list, if any, and its order.
+func templateNode(ctx context.Context, nodes bootsrv.Nodes, t terms) (*bootsrv.Node, error) {
+	node, err := listedNode(ctx, nodes, t.Node)
+	if err != nil {
+		return nil, err
+	}
+	attributes := map[string]string{}
+	maps.Copy(attributes, node.Attributes)
+	attributes["_order"] = t.ID
+	attributes["_image_path"] = t.Image.Path
+	attributes["_image_version"] = t.Image.Version
+	node.Attributes, node.Addrs, node.UUID = attributes, t.Addrs, cmp.Or(t.UUID, node.UUID)
+	return &node, nil
+}
+
+// listedNode returns a copy of a node's entry, or a node with only a name.
+func listedNode(ctx context.Context, nodes bootsrv.Nodes, name string) (bootsrv.Node, error) {
+	if nodes == nil {
+		return bootsrv.Node{Name: name}, nil
+	}
+	node, err := nodes.Find(ctx, bootsrv.ByName, name)
+	if lifecycle.KindOf(err) == lifecycle.NotFound {
+		return bootsrv.Node{Name: name}, nil
+	}
+	if err != nil {
+		return bootsrv.Node{}, err
+	}
+	return *node, nil
+}
+
+// asServerError makes any error a 503. Otherwise a journal that denies access would look like a
+// refusal, and the client would get its text.
+func asServerError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return lifecycle.Unavailable.Errorf("%w", err)
+}
+
+// answerIPXE gives an armed node a new ticket, which replaces its earlier ones.
+func (d *director) answerIPXE(ctx context.Context, from netip.Addr) (body []byte, node string, err error) {
+	o, err := d.index.find(ctx, from)
+	if err != nil || o.stage != ncn.InstallArmed {
+		return []byte(bootFromDisk), "", asServerError(err)
+	}
+	release, err := d.takeTurn(ctx, from) // not earlier: a scan takes long
+	if err != nil {
+		return nil, "", err
+	}
+	defer release()
+	ticket := rand.Text() + "." + o.run // the run tells each server where to look, also after the run's end
+	if o, err = readEvents(ctx, d.reader, o.run); err == nil && o.stage == ncn.InstallArmed {
+		o, err = d.report(ctx, o.run, event{Type: eventFetched, Ticket: hashOf(ticket)})
+	}
+	if err != nil || o.stage != ncn.InstallArmed {
+		return []byte(bootFromDisk), "", asServerError(err)
+	}
+	const script = "#!ipxe\nset lifecycle lifecycle.url=%[1]s lifecycle.ticket=%[2]s\nchain %[1]s/kickstart/%[3]s\n"
+	return fmt.Appendf(nil, script, d.files.BaseURL, ticket, bootScriptName(o.Image)), o.Node, nil
+}
+
+func bootScriptName(image ncn.ImageRef) string { return image.Path + ".ipxe" }
+
+// message is the body of a request: the values of each key.
+type message map[string][]string
+
+func parseMessage(body []byte) message {
+	m := message{}
+	for line := range strings.Lines(string(body)) {
+		key, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		m[key] = append(m[key], strings.TrimSpace(value))
+	}
+	return m
+}
+
+// only returns the value of a key, or "" unless the key has exactly one.
+func (m message) only(key string) string {
+	if len(m[key]) != 1 {
+		return ""
+	}
+	return m[key][0]
+}
+
+func (m message) secretHash() string { return hashOf(m.only("secret")) }
+
+var errWrongTicket = lifecycle.Denied.Errorf("the ticket or the secret is not valid for this address")
+
+// authenticate returns the order of the request's ticket, without regard to the run's records. Once
+// an installer has asked, only its secret is valid.
+func (d *director) authenticate(ctx context.Context, from netip.Addr, m message) (*order, error) {
+	ticket := m.only("ticket")
+	_, run, _ := strings.Cut(ticket, ".")
+	if lifecycle.CheckRunID(run) != nil || len(m.only("secret")) < minSecretBytes {
+		return nil, errWrongTicket
+	}
+	o, err := readEvents(ctx, d.reader, run)
+	if err != nil {
+		return nil, asServerError(err)
+	}
+	isOtherInstaller := o.secret != "" && o.secret != m.secretHash()
+	if o.ticket != hashOf(ticket) || !slices.Contains(o.Addrs, from) || isOtherInstaller {
+		return nil, errWrongTicket
+	}
+	return o, nil
+}
+
+// answerBegin answers only what the journal says after each event, so that the order of the events
+// decides a race with Disarm, with the run's end, or with another server.
+func (d *director) answerBegin(ctx context.Context, o *order, m message) (_ string, err error) {
+	secret := m.secretHash()
+	if o.stage == ncn.InstallArmed {
+		asked := event{Type: eventAsked, Ticket: o.ticket, Secret: secret}
+		if asked.Devices, err = selectDevices(o.terms, m.only("uuid"), m["disk"]); err != nil {
+			asked.Reason = printable.SanitizeLine(err.Error(), maxReasonBytes)
+		}
+		if o, err = d.report(ctx, o.run, asked); err != nil {
+			return "", asServerError(err)
+		}
+	}
+	o, err = d.beginIfAdmitted(ctx, o.run, secret)
+	switch {
+	case err != nil:
+		return "", asServerError(err)
+	case o.stage == ncn.InstallRefused:
+		return "", lifecycle.Denied.Errorf("%s", o.reason)
+	case o.secret != secret:
+		return "", errWrongTicket
+	case o.stage == ncn.InstallAsking:
+		return "", bootsrv.ErrAskAgain
+	case !o.mayWrite():
+		return "", lifecycle.Denied.Errorf("the order is used up")
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "order %s\nimage-path %s\nimage-version %s\n", o.ID, o.Image.Path, o.Image.Version)
+	for _, path := range o.devices {
+		fmt.Fprintf(&b, "erase %s\n", path)
+	}
+	for _, key := range o.AuthorizedKeys {
+		fmt.Fprintf(&b, "authorized-key %s\n", key)
+	}
+	return b.String(), nil
+}
+
+// beginIfAdmitted returns the order of a run. If the order has begun, the run's records are newer
+// than that event.
+func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*order, error) {
+	o, err := readOrder(ctx, d.reader, run)
+	if err == nil && o.secret == secret && o.isAdmitted(time.Now()) {
+		o, err = d.report(ctx, run, event{Type: eventBegun, Secret: secret})
+	}
+	if err != nil || o.stage != ncn.InstallBegun {
+		return o, err
+	}
+	return readOrder(ctx, d.reader, run)
+}
+
+// hostKeyPattern matches a public key. The first group leaves out the comment.
+var hostKeyPattern = regexp.MustCompile(`^([a-z][a-z0-9@.-]* [A-Za-z0-9+/]+={0,2})(?: .*)?$`)
+
+// answerDone stores the host keys. The first report stands, and may be repeated.
+func (d *director) answerDone(ctx context.Context, o *order, m message) (_ string, err error) {
+	var keys []string
+	for _, line := range m["hostkey"] {
+		if match := hostKeyPattern.FindStringSubmatch(line); match != nil && len(line) <= maxHostKeyBytes {
+			keys = append(keys, match[1])
+		}
+	}
+	if len(keys) == 0 || len(keys) > maxHostKeys || len(keys) != len(m["hostkey"]) {
+		return "", lifecycle.Denied.Errorf("the report needs 1 to %d lines \"hostkey TYPE KEY\"", maxHostKeys)
+	}
+	if o.stage == ncn.InstallBegun {
+		if o, err = d.report(ctx, o.run, event{Type: eventDone, Secret: m.secretHash(), HostKeys: keys}); err != nil {
+			return "", asServerError(err)
+		}
+	}
+	if o.stage != ncn.InstallDone || !slices.Equal(o.hostKeys, keys) {
+		return "", lifecycle.Denied.Errorf("the order is %s, and takes no host key", o.stage)
+	}
+	return "ok\n", nil
+}
+
+func (d *director) answerFailed(ctx context.Context, o *order, m message) (_ string, err error) {
+	if o.stage == ncn.InstallBegun {
+		reason := printable.SanitizeLine(cmp.Or(m.only("reason"), "the installer gave no reason"), maxReasonBytes)
+		if o, err = d.report(ctx, o.run, event{Type: eventFailed, Secret: m.secretHash(), Reason: reason}); err != nil {
+			return "", asServerError(err)
+		}
+	}
+	if o.stage != ncn.InstallFailed {
+		return "", lifecycle.Denied.Errorf("the order is %s, and takes no failure", o.stage)
+	}
+	return "ok\n", nil
+}

@@ -1,0 +1,312 @@
+#!/bin/sh
+# The guard runs in a node's installer, and asks the boot server before anything is written.
+#
+#   guard.sh fetch URL FILE   downloads a file; a refusal reboots the node
+#   guard.sh begin            prints the devices to install on, one a line; a refusal reboots the node
+#   guard.sh done ROOT        completes the system below ROOT and the boot order; reports its keys
+#   guard.sh failed REASON    reports a failure after begin
+#
+# Each command waits while the server is away. If begin fails after the server has admitted it, the
+# node halts. The guard needs curl, lsblk, blockdev and wipefs; for old arrays and volumes also
+# mdadm and dmsetup; with UEFI also od, dd and a mounted efivarfs; and ssh-keygen here or in the new
+# system.
+# shellcheck disable=SC2013,SC2046,SC2086 # lists of devices and parameters are split on purpose
+set -u
+set -f
+LC_ALL=C
+export LC_ALL
+
+top=${LIFECYCLE_GUARD_TOP-} # a directory that stands for /, in tests
+state=$top/tmp/lifecycle
+efivars=$top/sys/firmware/efi/efivars
+efi_global=8be4df61-93ca-11d2-aa0d-00e098032b8c
+
+say() { printf 'guard: %s\n' "$*" >&2; }
+
+# restart never returns, because some installers go on after a script has failed.
+restart() {
+	say "$*; rebooting"
+	sleep 5 # for a person at the console
+	while :; do
+		reboot -f >&2
+		echo b >"$top/proc/sysrq-trigger"
+		sleep 10
+	done
+}
+
+# values KEY FILE prints the value of each line "KEY VALUE".
+values() { sed -n "s/^$1 //p" "$2"; }
+
+contains() { printf '%s\n' "$1" | grep -Fqx -e "$2"; }
+
+# identify writes the URL, the ticket and a new secret, once for each boot.
+identify() {
+	[ ! -s "$state/identity" ] || return 0
+	url='' ticket=''
+	for word in $(cat "$top/proc/cmdline"); do
+		case $word in
+		lifecycle.url=*) url=${word#*=} ;;
+		lifecycle.ticket=*) ticket=${word#*=} ;;
+		esac
+	done
+	secret=$(cat "$top/proc/sys/kernel/random/uuid" "$top/proc/sys/kernel/random/uuid" | tr -d '\n')
+	[ -n "$url" ] && [ -n "$ticket" ] && [ -n "$secret" ] || return 1
+	mkdir -p "$state" && chmod 700 "$state" && echo "$url" >"$state/url" &&
+		printf 'ticket %s\nsecret %s\n' "$ticket" "$secret" >"$state/identity"
+}
+
+# request URL FILE [CURL OPTION]... returns 0 for an answer in FILE, and 1 for a refusal.
+request() {
+	address=$1 file=$2
+	shift 2
+	while :; do
+		status=$(curl -sS --noproxy '*' -g --connect-timeout 20 --speed-limit 1 --speed-time 60 \
+			-o "$file" -w '%{http_code}' "$@" "$address") || status=none
+		case $status in
+		200) return 0 ;;
+		400 | 403 | 409)
+			say "refused: $(cat "$file")"
+			return 1
+			;;
+		esac
+		say "waiting for $address (status: $status)"
+		sleep 3
+	done
+}
+
+# post NAME sends the identity and the file NAME to /boot/NAME, and leaves the answer in NAME.answer.
+post() {
+	cat "$state/identity" "$state/$1" >"$state/request" &&
+		request "$(cat "$state/url")/boot/$1" "$state/$1.answer" --data-binary "@$state/request"
+}
+
+# column NAME DEVICE prints a column of lsblk, or "-" if it is empty.
+column() {
+	value=$(lsblk -dnbo "$1" "$2" | sed 's/^ *//; s/ *$//')
+	printf '%s\n' "${value:--}"
+}
+
+list_all_disks() { lsblk -dnpo NAME,TYPE | sed -n '/^\/dev\/z*ram/d; s/  *disk *$//p'; }
+
+# list_disks leaves out read-only and empty devices, as the plan does. They may have the serial of a
+# real disk, as mmcblk0boot0 has.
+list_disks() {
+	for name in $(list_all_disks); do
+		[ "$(column RO "$name")" = 1 ] || [ "$(column SIZE "$name")" = 0 ] || echo "$name"
+	done
+}
+
+describe() { printf 'disk %s %s %s %s\n' "$1" "$(column SIZE "$1")" "$(column WWN "$1")" "$(column SERIAL "$1")"; }
+
+# list_stack DISK... prints the disks, their partitions, and the arrays and volumes on them. Each
+# device comes before the devices below it.
+list_stack() { for base; do lsblk -alnpo NAME "$base"; done | sed -n '1!G; h; $p'; }
+
+# abort is for failures after the server has handed out the devices. It neither returns nor reboots:
+# the run takes the node out of the cluster, so its old system must not come back by itself.
+abort() {
+	report_failure "$*"
+	say 'halted; rebuild the node as a dead one, and do not boot the old system'
+	while :; do sleep 3600; done
+}
+
+# clear_disks stops the arrays and volumes that the installer has assembled on the planned disks,
+# and removes all signatures. A device that also lies on a kept disk is stopped, but not written.
+clear_disks() {
+	result=0
+	for device in $(list_stack $planned); do
+		contains "$(list_stack $planned)" "$device" || continue # listed twice, and gone by now
+		swapoff "$device" 2>/dev/null
+		case $device in
+		/dev/md* | /dev/mapper/* | /dev/dm-*) contains "$kept_stack" "$device" || wipefs -a "$device" ;;
+		*) continue ;;
+		esac
+		case $device in
+		/dev/md*p[0-9]*) ;; # goes with its array
+		/dev/md*) mdadm --stop "$device" ;;
+		*) dmsetup remove --retry "$device" ;;
+		esac
+	done
+	for device in $(list_stack $planned); do
+		case $device in
+		/dev/md* | /dev/mapper/* | /dev/dm-*) return 1 ;;
+		esac
+		wipefs -a "$device" || result=1
+	done
+	return $result
+}
+
+# read_boot_order prints the numbers in UEFI's BootOrder, one a line. The guard uses efivarfs,
+# because efibootmgr may be missing. Each file there begins with four bytes of attributes.
+read_boot_order() {
+	od -An -v -tx2 "$efivars/BootOrder-$efi_global" | tr a-f A-F | tr -s ' ' '\n' | sed 1,3d
+}
+
+# write_boot_order NUMBER... uses dd, because efivarfs takes a variable only in a single write.
+write_boot_order() {
+	bytes='\0007\0000\0000\0000' # non-volatile, and visible at boot time and later
+	for number; do bytes=$bytes$(printf '\\0%03o\\0%03o' $((0x$number % 256)) $((0x$number / 256))); done
+	printf '%b' "$bytes" >"$state/BootOrder" && dd if="$state/BootOrder" of="$efivars/BootOrder-$efi_global" bs=4096
+}
+
+# list_boot_entries DISK... prints the numbers of the entries for GPT partitions of the disks.
+# An entry has the partition's GUID, with the bytes of three fields reversed, and then 02 02.
+list_boot_entries() {
+	guids=$(for device in $(list_stack "$@"); do column PARTUUID "$device"; done |
+		sed -n 's/^\(..\)\(..\)\(..\)\(..\)-\(..\)\(..\)-\(..\)\(..\)-\(....-.*\)/\4\3\2\1\6\5\8\7\90202/p' | tr -d -)
+	[ -n "$guids" ] || return 0
+	set +f
+	for file in "$efivars"/Boot[0-9A-F][0-9A-F][0-9A-F][0-9A-F]-"$efi_global"; do
+		number=${file##*/Boot}
+		if od -An -v -tx1 "$file" | tr -d ' \n' | grep -Fqi -e "$guids"; then echo "${number%%-*}"; fi
+	done
+	set -f
+}
+
+save_boot_order() {
+	[ -e "$efivars/BootOrder-$efi_global" ] || return 0
+	read_boot_order >"$state/boot-order" && [ -s "$state/boot-order" ] &&
+		list_boot_entries $planned >"$state/old-entries"
+}
+
+# restore_boot_order puts the new system's entries where the old system's first entry was, or else
+# last. Installers put theirs first or nowhere, so that the network or the disk is not booted.
+restore_boot_order() {
+	[ -s "$state/boot-order" ] || return 0
+	udevadm settle
+	old=$(cat "$state/old-entries")
+	new=$(list_boot_entries $(cat "$state/devices"))
+	if [ -z "$new" ]; then
+		say 'the new system has no UEFI boot entry: the firmware must find it by itself'
+		return 0
+	fi
+	wanted=''
+	for number in $(
+		for saved in $(cat "$state/boot-order"); do
+			if contains "$old" "$saved"; then echo "$new"; elif ! contains "$new" "$saved"; then echo "$saved"; fi
+		done
+		echo "$new"
+		for added in $(read_boot_order); do contains "$old" "$added" || echo "$added"; done
+	); do
+		contains "$wanted" "$number" || wanted=$(printf '%s\n' $wanted "$number")
+	done
+	[ "$(read_boot_order)" = "$wanted" ] || write_boot_order $wanted
+	[ "$(read_boot_order)" = "$wanted" ]
+}
+
+begin() {
+	identify || restart 'the kernel command line has no lifecycle.url and lifecycle.ticket'
+	if [ -s "$state/devices" ]; then # a second call must not erase the new partitions
+		cat "$state/devices"
+		return
+	fi
+	udevadm settle >&2
+	[ -s "$state/begin" ] || {
+		echo "uuid $(cat "$top/sys/class/dmi/id/product_uuid")"
+		for disk in $(list_disks); do describe "$disk"; done
+	} >"$state/begin"
+	post begin || restart 'nothing was written'
+
+	planned=$(values erase "$state/begin.answer")
+	[ -n "$planned" ] || abort 'the answer names no device; nothing was written'
+	for disk in $planned; do
+		contains "$(cat "$state/begin")" "$(describe "$disk")" ||
+			abort "$disk is not the disk that was shown; nothing was written"
+	done
+
+	kept_stack=$(for disk in $(list_all_disks); do contains "$planned" "$disk" || list_stack "$disk"; done)
+	planned_stack=$(list_stack $planned)
+	for device in $kept_stack; do
+		contains "$planned_stack" "$device" || blockdev --setro "$device" >&2 ||
+			[ "$(column SIZE "$device")" = 0 ] || # a drive without a medium, or an inactive array
+			abort "$device cannot be made read-only; nothing was written"
+	done
+
+	save_boot_order || abort "UEFI's boot order cannot be read; nothing was written"
+
+	tries=1
+	until clear_disks >&2; do # udev may assemble an array again
+		[ $tries -lt 3 ] || abort 'the old arrays, volumes or signatures of the planned disks cannot be removed'
+		tries=$((tries + 1))
+		udevadm settle >&2
+	done
+	udevadm settle >&2
+	echo "$planned" >"$state/devices"
+	echo "$planned"
+}
+
+# make_host_keys ROOT replaces the keys of the image. The private keys never leave the node. Clients
+# prefer one of these two types to any that the first boot adds.
+make_host_keys() {
+	for type in ed25519 ecdsa rsa dsa; do
+		rm -f "$1/etc/ssh/ssh_host_${type}_key" "$1/etc/ssh/ssh_host_${type}_key.pub" || return
+	done
+	for type in ed25519 ecdsa; do # FIPS mode has no ed25519
+		if command -v ssh-keygen >/dev/null; then
+			ssh-keygen -q -t $type -N '' -C '' -f "$1/etc/ssh/ssh_host_${type}_key"
+		else
+			chroot "$1" ssh-keygen -q -t $type -N '' -C '' -f "/etc/ssh/ssh_host_${type}_key"
+		fi
+	done
+	[ ! -d "$1/etc/cloud" ] || {
+		mkdir -p "$1/etc/cloud/cloud.cfg.d" &&
+			echo 'ssh_deletekeys: false' >"$1/etc/cloud/cloud.cfg.d/99-lifecycle.cfg"
+	}
+}
+
+# complete_system ROOT writes the keys and the stamp. With the ROOT /, the new system is running,
+# and keeps the host keys that its sshd has loaded.
+complete_system() {
+	root=${1%/} answer=$state/begin.answer
+	[ -d "$root/etc/ssh" ] || return
+	mkdir -p "$root/var/lib/lifecycle" "$root/root/.ssh" && chmod 700 "$root/root/.ssh" || return
+	{ echo && values authorized-key "$answer"; } >>"$root/root/.ssh/authorized_keys" || return
+	chmod 600 "$root/root/.ssh/authorized_keys" || return
+	[ -z "$root" ] || make_host_keys "$root" >&2 || return
+	keys=$(for type in ed25519 ecdsa rsa; do
+		sed 's/^/hostkey /' "$root/etc/ssh/ssh_host_${type}_key.pub" 2>/dev/null
+	done)
+	[ -n "$keys" ] || return
+
+	# The stamp is born last: a newer file counts as changed since the installation.
+	rm -f "$root/var/lib/lifecycle/installed" || return
+	printf '%s\n' "$(values order "$answer")" "$(values image-path "$answer")" "$(values image-version "$answer")" \
+		>"$root/var/lib/lifecycle/installed" || return
+	sync && echo "$keys" >"$state/done"
+}
+
+report_done() {
+	if [ ! -s "$state/devices" ]; then
+		say 'begin has not succeeded'
+		return 1
+	fi
+	if ! restore_boot_order >&2; then
+		report_failure "the firmware does not take the boot order: unlock it, or let the template make no UEFI entry"
+		return 1
+	fi
+	if [ ! -s "$state/done" ] && ! complete_system "$1"; then # a second call repeats the report
+		report_failure "the stamp and the SSH keys cannot be written below $1"
+		return 1
+	fi
+	post 'done'
+}
+
+report_failure() {
+	say "failed: $*"
+	echo "reason $(printf '%s' "$*" | tr '\n' ' ')" >"$state/failed" && post failed
+}
+
+case ${1-}:$# in
+fetch:3) request "$2" "$3" || restart "$2 is refused" ;;
+begin:1) begin ;;
+done:2) report_done "${2:?}" ;;
+failed:*)
+	shift
+	restore_boot_order >&2 # the next attempt needs the network first, too
+	report_failure "$*"
+	;;
+*)
+	say 'usage: guard.sh fetch URL FILE | begin | done ROOT | failed REASON'
+	exit 2
+	;;
+esac

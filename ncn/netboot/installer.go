@@ -1,0 +1,452 @@
+package netboot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Config configures an [Installer].
+type Config struct {
+	// Journal keeps the orders. It must be the journal of the site. Required.
+	Journal lifecycle.Journal
+	// Server configures the boot server. Content and BaseURL are required, and Director must be
+	// nil. Nodes gives templates their attributes. A node is known by its addresses in Nodes, or
+	// else by its address for SSH.
+	Server bootsrv.Config
+	// Listen is the address at which the process serves plain HTTP, such as ":8080", from its first
+	// call in a run until [Installer.Close]. Default: the program mounts [Installer.Handler].
+	Listen string
+	// Image is the image of a node whose running image is unknown. Its boot script is the template
+	// kickstarts/PATH.ipxe.tmpl. Required.
+	Image ncn.ImageRef
+	// AuthorizedKeys are the lines of root's authorized_keys in the new system. Required,
+	// unless OwnLogin is set.
+	AuthorizedKeys []string
+	// OwnLogin declares that the image or its templates let the site's SSH user log in.
+	OwnLogin bool
+}
+
+var (
+	// plainName matches the names that are safe in URLs, file names and scripts.
+	plainName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._+-]{0,199}$`)
+	// plainURL matches the URLs that are safe on a kernel's command line.
+	plainURL = regexp.MustCompile(`^[A-Za-z0-9._:/\[\]-]+$`)
+	// authorizedKeyPattern matches a line of authorized_keys, with or without options.
+	authorizedKeyPattern = regexp.MustCompile(
+		`^([^#\n][^\n]* )?(ssh|ecdsa|sk)-[a-z0-9@.-]+ [A-Za-z0-9+/]+=*( [^\n]*)?$`)
+	orderIDPattern = regexp.MustCompile(`^[!-~]{1,255}$`)
+)
+
+// Check returns an Invalid error for a bad configuration. Check does no I/O.
+func (c Config) Check() error {
+	invalid := func(format string, args ...any) error {
+		return lifecycle.OpErrorf(lifecycle.Invalid, "netboot.Config", format, args...)
+	}
+	switch {
+	case c.Journal == nil:
+		return invalid("Config.Journal is nil: set the site's journal")
+	case c.Server.Content == nil:
+		return invalid("Config.Server.Content is nil: set the boot folder")
+	case c.Server.Director != nil:
+		return invalid("Config.Server.Director is set: remove it, because the installer is the director")
+	case c.Server.TrustHeaders:
+		return invalid("Config.Server.TrustHeaders is set: remove it, because only its address identifies a node")
+	case !plainURL.MatchString(c.Server.BaseURL):
+		return invalid("the boot server's URL %q is empty or has special characters: set Config.Server.BaseURL to "+
+			"the URL at which nodes reach the server", c.Server.BaseURL)
+	case len(c.AuthorizedKeys) == 0 && !c.OwnLogin:
+		return invalid("nobody could log in to a new system: set Config.AuthorizedKeys, or Config.OwnLogin")
+	}
+	for i, key := range c.AuthorizedKeys {
+		if !authorizedKeyPattern.MatchString(strings.TrimSpace(key)) { // not quoted: it may be a private key
+			return invalid("authorized key %d is not one public key: use the line of a .pub file", i+1)
+		}
+	}
+	if err := cmp.Or(c.Server.Check(), checkImage(c.Image)); err != nil || c.Listen == "" {
+		return lifecycle.WrapOp(err, "netboot.Config")
+	}
+	if _, port, err := net.SplitHostPort(c.Listen); err != nil || port == "" || port == "0" {
+		return invalid("the listen address %q has no port: use the form :8080 or 10.0.0.1:8080", c.Listen)
+	}
+	base, _ := url.Parse(c.Server.BaseURL) // checked above
+	needsProxy := base.Scheme == "https" || strings.Trim(base.Path, "/") != ""
+	if needsProxy && len(c.Server.Proxies) == 0 {
+		return invalid("the listener serves plain HTTP at /, but nodes would use %s: change the URL, or name your "+
+			"proxy in Config.Server.Proxies", c.Server.BaseURL)
+	}
+	return nil
+}
+
+func checkImage(image ncn.ImageRef) error {
+	if !plainName.MatchString(image.Path) || image.Version != "" && !plainName.MatchString(image.Version) {
+		return lifecycle.Invalid.Errorf("the image %q is not of the form debian/12: name the boot script "+
+			"kickstarts/PATH.ipxe.tmpl as PATH/VERSION", image.String())
+	}
+	return nil
+}
+
+// Installer implements [ncn.AskingInstaller]. An Installer is safe for concurrent use. Several
+// Installers with one journal and equal boot folders can stand in for each other.
+type Installer struct {
+	cfg      Config
+	err      error // the problem of a bad configuration
+	director *director
+	server   *bootsrv.Server
+	listener *listener
+	record   appendFunc
+}
+
+var _ ncn.AskingInstaller = (*Installer)(nil)
+
+// New returns an installer, and does no I/O. With a bad configuration (see [Config.Check]), its
+// methods return that error, and its handler answers 503.
+func New(cfg Config) *Installer {
+	i := &Installer{cfg: cfg, err: cfg.Check()}
+	i.cfg.Server.BaseURL = strings.TrimSuffix(cfg.Server.BaseURL, "/")
+	i.cfg.AuthorizedKeys = nil
+	for _, key := range cfg.AuthorizedKeys {
+		i.cfg.AuthorizedKeys = append(i.cfg.AuthorizedKeys, strings.TrimSpace(key))
+	}
+	i.director = newDirector(cfg.Journal, i.cfg.Server)
+	directed := i.cfg.Server
+	directed.Director = i.director
+	i.server = bootsrv.New(directed)
+	i.listener = &listener{addr: cfg.Listen, baseURL: directed.BaseURL, server: i.server, journal: cfg.Journal}
+	i.record = newAppendFunc(cfg.Journal, "the run's driver", eventArm, eventAdmit, eventDisarm)
+	return i
+}
+
+// Handler serves the boot server's endpoints, and those below /boot. The handler is public: it can
+// neither arm a node nor change a run.
+func (i *Installer) Handler() http.Handler {
+	if i.err != nil {
+		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, "# the server is misconfigured", http.StatusServiceUnavailable)
+		})
+	}
+	return i.server
+}
+
+// Serve serves at Config.Listen also between runs, and returns nil when ctx ends. While another
+// boot server of this package has the port, Serve waits for it. Call [Installer.Close] afterwards.
+func (i *Installer) Serve(ctx context.Context) error {
+	if i.err != nil {
+		return i.err
+	}
+	return lifecycle.WrapOp(i.listener.keepListening(ctx), "netboot.Serve")
+}
+
+// Close ends the listener and the audit. Requests under way get 10 s to end, or until ctx ends.
+func (i *Installer) Close(ctx context.Context) error {
+	return lifecycle.WrapOp(errors.Join(i.listener.close(ctx), i.server.Close(ctx)), "netboot.Close")
+}
+
+// Check refuses an order whose templates fail [Lint] for the node, whose address is not the node's
+// alone, or that nobody would serve. An order without an ID needs no disks.
+func (i *Installer) Check(ctx context.Context, o ncn.Order) error {
+	_, err := i.checkOrder(ctx, o)
+	return lifecycle.Wrap(err, "netboot.Check", o.Node.Name)
+}
+
+func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) {
+	t := terms{
+		ID: o.ID, Node: o.Node.Name, Image: i.cfg.Image, UUID: o.UUID, Erase: o.Erase, Keep: o.Keep,
+		AuthorizedKeys: i.cfg.AuthorizedKeys,
+	}
+	if o.Image != nil {
+		t.Image = *o.Image
+	}
+	err := cmp.Or(i.err, checkImage(t.Image), checkRequest(o))
+	if err == nil {
+		err = i.listener.checkServed(ctx)
+	}
+	if err != nil {
+		return t, err
+	}
+	if t.Addrs, err = i.resolveAddrs(ctx, o.Node); err != nil {
+		return t, err
+	}
+	if err := i.checkAddrs(ctx, o, t.Addrs); err != nil {
+		return t, err
+	}
+	return t, checkTemplates(ctx, i.cfg.Server, t)
+}
+
+// checkRequest refuses an order that no installation can carry out.
+func checkRequest(o ncn.Order) error {
+	switch {
+	case hidesAdmit(o.Host.Site()):
+		return lifecycle.Invalid.Errorf("Site.Installer has no method Admit, so no installation could begin: " +
+			"let the wrapper embed ncn.AskingInstaller")
+	case o.KeepsData:
+		return lifecycle.Precondition.Errorf("this installer cannot keep a node's OSDs: use the operation rebuild")
+	case len(o.GlobalData) > 0 || o.Configuration != "":
+		return lifecycle.Invalid.Errorf("this installer has no global data and no configuration: use the templates")
+	case o.ID == "":
+		return nil
+	case !orderIDPattern.MatchString(o.ID):
+		return lifecycle.Invalid.Errorf("the order's ID %q is not one word: use the ID of the run", o.ID)
+	case len(o.Erase) == 0:
+		return lifecycle.Precondition.Errorf("no disk is chosen for the new system: name one by its WWN or serial")
+	}
+	seen := map[string]bool{}
+	for _, disk := range slices.Concat(o.Erase, o.Keep) {
+		kind, value, _ := strings.Cut(disk.ID, "-")
+		if kind != "wwn" && kind != "serial" || value == "" {
+			return lifecycle.Invalid.Errorf("the disk ID %q is not valid: use wwn-WWN or serial-SERIAL", disk.ID)
+		}
+		if seen[disk.ID] {
+			return lifecycle.Precondition.Errorf("the order has the disk %s twice: give each disk its own ID", disk.ID)
+		}
+		seen[disk.ID] = true
+	}
+	return nil
+}
+
+func hidesAdmit(site *ncn.Site) bool {
+	if site == nil {
+		return false
+	}
+	_, asks := site.Installer.(ncn.AskingInstaller)
+	return !asks
+}
+
+// hostOf returns the host of a node's address for SSH.
+func hostOf(node lifecycle.Node) string {
+	addr := cmp.Or(node.Addr, node.Name)
+	if host, _, err := net.SplitHostPort(addr); err == nil {
+		return host
+	}
+	return strings.Trim(addr, "[]")
+}
+
+// resolveAddrs returns the addresses from which the node's requests come.
+func (i *Installer) resolveAddrs(ctx context.Context, node lifecycle.Node) ([]netip.Addr, error) {
+	listed, err := listedNode(ctx, i.cfg.Server.Nodes, node.Name)
+	if err != nil || len(listed.Addrs) > 0 {
+		return listed.Addrs, err
+	}
+	host := hostOf(node)
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{addr.Unmap().WithZone("")}, nil
+	}
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound {
+		return nil, lifecycle.Precondition.Errorf("the name %s has no address: give the node its IP address", host)
+	}
+	if err != nil {
+		return nil, lifecycle.Unavailable.Errorf("the name %s cannot be resolved: %w", host, err)
+	}
+	for n := range addrs {
+		addrs[n] = addrs[n].Unmap().WithZone("")
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return slices.Compact(addrs), nil
+}
+
+// checkAddrs refuses an address that the server would turn away, or that another node has too.
+func (i *Installer) checkAddrs(ctx context.Context, o ncn.Order, addrs []netip.Addr) error {
+	allow := i.cfg.Server.Allow
+	isAllowed := func(addr netip.Addr) bool {
+		return slices.ContainsFunc(allow, func(p netip.Prefix) bool { return p.Contains(addr) })
+	}
+	if len(allow) > 0 && !slices.ContainsFunc(addrs, isAllowed) {
+		return lifecycle.Precondition.Errorf("the boot server does not answer %s: allow its network", addrs[0])
+	}
+	owners, err := i.findAddrOwners(ctx, o, addrs)
+	if err != nil {
+		return err
+	}
+	for _, addr := range addrs {
+		for _, owner := range owners[addr] {
+			if owner != o.Node.Name {
+				return lifecycle.Precondition.Errorf("%s has the address %s too, and the boot server knows a node by "+
+					"its address: give each node its own", owner, addr)
+			}
+		}
+	}
+	return nil
+}
+
+// findAddrOwners returns the nodes that have one of addrs in a live order, or in the inventory. The
+// inventory's host names are not resolved.
+func (i *Installer) findAddrOwners(
+	ctx context.Context, o ncn.Order, addrs []netip.Addr,
+) (map[netip.Addr][]string, error) {
+	owners := map[netip.Addr][]string{}
+	if err := i.director.index.refresh(ctx); err != nil {
+		return nil, err
+	}
+	for _, addr := range addrs {
+		orders, err := i.director.index.readLiveOrders(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		for _, live := range orders {
+			if !live.runHasEnded {
+				owners[addr] = append(owners[addr], live.Node)
+			}
+		}
+	}
+	site := o.Host.Site()
+	if site == nil || site.Inventory == nil {
+		return owners, nil
+	}
+	nodes, err := site.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, node := range nodes {
+		listed, err := listedNode(ctx, i.cfg.Server.Nodes, node.Name)
+		if err != nil {
+			return nil, err
+		}
+		if addr, err := netip.ParseAddr(hostOf(node)); err == nil && len(listed.Addrs) == 0 {
+			listed.Addrs = []netip.Addr{addr.Unmap().WithZone("")}
+		}
+		for _, addr := range listed.Addrs {
+			owners[addr] = append(owners[addr], node.Name)
+		}
+	}
+	return owners, nil
+}
+
+// Arm stores the order in the run of ctx, which must have locked the node. Arm does not renew an
+// order that an installer has used up, unless the node was disarmed before anything was written.
+func (i *Installer) Arm(ctx context.Context, o ncn.Order) error {
+	return lifecycle.Wrap(i.arm(ctx, o), "netboot.Arm", o.Node.Name)
+}
+
+func (i *Installer) arm(ctx context.Context, o ncn.Order) error {
+	current, err := i.readOwnOrder(ctx, o)
+	if err != nil {
+		return err
+	}
+	wasWithdrawn := current.stage == ncn.InstallRefused && (current.disarmed || current.runHasEnded)
+	if current.ID == o.ID && !wasWithdrawn {
+		return i.listener.checkServed(ctx)
+	}
+	t, err := i.checkOrder(ctx, o)
+	if err != nil {
+		return err
+	}
+	previous, err := readNewestOrder(ctx, i.cfg.Journal, o.Node.Name)
+	if err != nil {
+		return err
+	}
+	t.Fetched = previous.Fetched + previous.fetches
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	armed, err := i.record(ctx, current.run, event{Type: eventArm, Terms: &t, Rev: current.rev})
+	if err == nil && (armed.ID != o.ID || armed.disarmed) {
+		return lifecycle.Conflict.Errorf("the node was disarmed while it was armed: find out who did that")
+	}
+	return err
+}
+
+// readOwnOrder returns the order of the run of ctx.
+func (i *Installer) readOwnOrder(ctx context.Context, o ncn.Order) (*order, error) {
+	if i.err != nil {
+		return nil, i.err
+	}
+	run, inRun := lifecycle.ExecutionFrom(ctx)
+	if !inRun || run.Target != o.Node.Name || o.ID == "" {
+		return nil, lifecycle.Invalid.Errorf("an order needs an ID, and a run on its node: use ncn.Rebuild")
+	}
+	current, err := readOrder(ctx, i.cfg.Journal, run.Run)
+	return current, explainMissingRun(err, run.Run)
+}
+
+func explainMissingRun(err error, run string) error {
+	if lifecycle.KindOf(err) != lifecycle.NotFound {
+		return err
+	}
+	return lifecycle.Precondition.Errorf("the installer's journal has no run %s: give the installer the site's journal",
+		run)
+}
+
+// Admit lets the installer that has asked begin. The admission lapses after two minutes, and when
+// the run changes its driver or begins to end. Until then the installer may begin, even if the
+// driver has died. A further call renews the admission.
+func (i *Installer) Admit(ctx context.Context, o ncn.Order) error {
+	return lifecycle.Wrap(i.admit(ctx, o), "netboot.Admit", o.Node.Name)
+}
+
+func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
+	current, err := i.readOwnOrder(ctx, o)
+	if err != nil {
+		return err
+	}
+	i.listener.tryToListen(ctx)
+	if current.ID != o.ID {
+		return lifecycle.Precondition.Errorf("the order %s is not armed: arm the node first", o.ID)
+	}
+	isFresh := current.isAdmitted(time.Now().Add(admissionLifetime / 2))
+	if current.stage == ncn.InstallAsking && !isFresh {
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			return err
+		}
+		if current, err = i.record(ctx, current.run, event{Type: eventAdmit, Rev: current.rev}); err != nil {
+			return err
+		}
+	}
+	if current.stage == ncn.InstallArmed {
+		return lifecycle.Precondition.Errorf("the installer has not asked yet: wait for its request")
+	}
+	if current.stage == ncn.InstallRefused {
+		return lifecycle.Precondition.Errorf("the installer was refused: %s", current.reason)
+	}
+	return nil
+}
+
+// Status reports the node's newest order, also if its run has ended. Fetched counts the boots of
+// the node while it was armed.
+func (i *Installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+	o, err := i.readNodeOrder(ctx, node)
+	if err != nil {
+		return ncn.InstallStatus{}, lifecycle.Wrap(err, "netboot.Status", node.Name)
+	}
+	status := ncn.InstallStatus{
+		Next: ncn.BootSettings{Image: i.cfg.Image}, Fetched: o.Fetched + o.fetches, HostKeys: o.hostKeys,
+		Order: o.ID, Stage: o.stage, Reason: o.reason,
+	}
+	if o.isArmed() {
+		status.Next = ncn.BootSettings{Image: o.Image, Armed: true}
+	}
+	return status, nil
+}
+
+func (i *Installer) readNodeOrder(ctx context.Context, node lifecycle.Node) (*order, error) {
+	if err := cmp.Or(i.err, lifecycle.CheckName(node.Name)); err != nil {
+		return nil, err
+	}
+	i.listener.tryToListen(ctx)
+	return readNewestOrder(ctx, i.cfg.Journal, node.Name)
+}
+
+// Disarm withdraws the node's order, and needs no run. An installation that has begun gets no more
+// files, but cannot be stopped, and may still report its end: read the Stage after Disarm.
+func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
+	o, err := i.readNodeOrder(ctx, node)
+	if err == nil && (o.isLive() || o.stage == ncn.InstallRefused && !o.disarmed) {
+		o, err = i.record(ctx, o.run, event{Type: eventDisarm})
+	}
+	if err == nil && o.isArmed() {
+		err = lifecycle.Conflict.Errorf("run %s has armed the node again: cancel that run", o.run)
+	}
+	return lifecycle.Wrap(err, "netboot.Disarm", node.Name)
+}

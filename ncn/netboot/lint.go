@@ -1,0 +1,427 @@
+package netboot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Lint checks the boot script of each image, and each file that it names below the server's URL,
+// directly or through other files. All findings are severe, and [Installer.Check] refuses them:
+//
+//   - a file that is missing or empty, or a template that fails;
+//   - a kernel line without ${lifecycle}, or with a variable that is set to several values;
+//   - an install template on another server, or one that does not run the guard's begin and done;
+//   - a fixed device, such as /dev/sda.
+//
+// Without images, Lint checks each kickstarts/*.ipxe that uses ${lifecycle} or the image's version,
+// and skips the files whose names have that version. Lint renders the templates for each of
+// cfg.Nodes, or for a node without attributes. Lint finds mistakes; it cannot prove that a template
+// is harmless.
+//
+// Errors: Invalid for a bad configuration or image, and the errors of Content and Nodes.
+func Lint(ctx context.Context, cfg bootsrv.Config, images ...ncn.ImageRef) ([]bootsrv.Finding, error) {
+	findings, err := lintImages(ctx, cfg, images)
+	return findings, lifecycle.WrapOp(err, "netboot.Lint")
+}
+
+// anyVersion stands for the version of an image that was found by its boot script.
+const anyVersion = "ANY-VERSION"
+
+func lintImages(ctx context.Context, cfg bootsrv.Config, images []ncn.ImageRef) (all []bootsrv.Finding, err error) {
+	if cfg.Content == nil {
+		return nil, lifecycle.Invalid.Errorf("Config.Content is nil: set it")
+	}
+	cfg.BaseURL = cmp.Or(strings.TrimSuffix(cfg.BaseURL, "/"), "http://localhost")
+	if len(images) == 0 {
+		if images, err = findImages(ctx, cfg.Content); err != nil {
+			return nil, err
+		}
+	}
+	nodes, err := listNodes(ctx, cfg.Nodes)
+	if err != nil {
+		return nil, err
+	}
+	for _, image := range images {
+		if err := checkImage(image); err != nil {
+			return nil, err
+		}
+		for _, node := range nodes {
+			findings, err := lintOrder(ctx, cfg, terms{Node: node.Name, Addrs: node.Addrs, Image: image})
+			if err != nil {
+				return nil, err
+			}
+			all = mergeFindings(all, findings, node.Name, cfg.Nodes != nil)
+		}
+	}
+	return all, nil
+}
+
+// listNodes returns the nodes for which Lint renders the templates.
+func listNodes(ctx context.Context, nodes bootsrv.Nodes) (all []*bootsrv.Node, err error) {
+	if nodes != nil {
+		err = nodes.All(ctx, func(n *bootsrv.Node) bool {
+			all = append(all, n)
+			return true
+		})
+	}
+	if len(all) == 0 {
+		all = append(all, &bootsrv.Node{Name: "node", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}})
+	}
+	return all, err
+}
+
+func mergeFindings(all, more []bootsrv.Finding, node string, namesNodes bool) []bootsrv.Finding {
+	const maxNamedNodes = 10
+	for _, f := range more {
+		i := slices.IndexFunc(all, func(old bootsrv.Finding) bool { return old.File == f.File && old.Text == f.Text })
+		if i < 0 {
+			i, all = len(all), append(all, f)
+		}
+		if !namesNodes || slices.Contains(all[i].Nodes, node) {
+			continue
+		}
+		if all[i].Count++; all[i].Count <= maxNamedNodes {
+			all[i].Nodes = append(all[i].Nodes, node)
+		}
+	}
+	return all
+}
+
+// findImages returns the images of the boot scripts that use this package.
+func findImages(ctx context.Context, content bootsrv.Content) ([]ncn.ImageRef, error) {
+	names, err := content.List(ctx, "kickstarts")
+	if err != nil {
+		return nil, err
+	}
+	var images []ncn.ImageRef
+	for _, name := range names {
+		path, isBootScript := strings.CutSuffix(strings.TrimSuffix(name, ".tmpl"), ".ipxe")
+		if !isBootScript || !plainName.MatchString(path) {
+			continue
+		}
+		f, err := content.Open(ctx, "kickstarts/"+name)
+		if err != nil {
+			return nil, err
+		}
+		text, err := readText(f, name)
+		if err != nil {
+			return nil, err
+		}
+		if usesNetboot.MatchString(text) {
+			images = append(images, ncn.ImageRef{Path: path, Version: anyVersion})
+		}
+	}
+	return images, nil
+}
+
+// checkTemplates returns the findings for an order as one refusal.
+func checkTemplates(ctx context.Context, cfg bootsrv.Config, t terms) error {
+	findings, err := lintOrder(ctx, cfg, t)
+	if err != nil || len(findings) == 0 {
+		return err
+	}
+	var problems []string
+	for _, f := range findings {
+		problems = append(problems, f.File+": "+f.Text)
+	}
+	return lifecycle.Precondition.Errorf("the image %s cannot be installed: %s", t.Image, strings.Join(problems, "; "))
+}
+
+const ticketVariable = "${lifecycle}"
+
+var (
+	usesNetboot = regexp.MustCompile(`\$\{lifecycle\}|_image_version|/boot/fai/`)
+	kernelLine  = regexp.MustCompile(
+		`(?m)(?:^|&&|\|\|)[ \t]*(?:kernel|imgselect|imgload|imgexec|chain|boot)[ \t]+[^\s|&].*$`)
+	// relativeFile matches a file that iPXE fetches from beside the script.
+	relativeFile = regexp.MustCompile(
+		`(?m)^[ \t]*(?:kernel|initrd|imgfetch|module|chain)(?:[ \t]+(?:--name|-n|--timeout|-t)[ \t]+\S+|[ \t]+-\S+)*` +
+			`[ \t]+(\w[\w.+-]*)(?:\s|$)`)
+	// templateParameter matches the kernel parameters that name an install template.
+	templateParameter = regexp.MustCompile(
+		`\s(?:FAI_CONFIG_SRC|inst\.ks|ks|preseed/url|ignition\.config\.url|autoyast)=(\S+)`)
+	guardBegin  = regexp.MustCompile(`guard[\w.]*[\\"'}]*[ \t]+begin\b`)
+	guardDone   = regexp.MustCompile(`guard[\w.]*[\\"'}]*[ \t]+done\b`)
+	fixedDevice = regexp.MustCompile(`(?:/dev/|disk_config[ \t]+|install_dev=|` +
+		`--(?:drives|ondisk|ondrive|only-use|boot-drive|onpart|usepart|driveorder)[= ]["']?)` +
+		`(?:(?:[shv]d|xvd)[a-z*]{1,2}\d*\b|nvme\d\w*|mmcblk\d\w*|disk/by-(?:id|path)/[\w.:-]+)`)
+	comment          = regexp.MustCompile(`(?m)(?:^|[ \t])#.*$`)
+	kickstartSection = regexp.MustCompile(`(?ms)^%(?:pre|post)\b.*?^%end`)
+)
+
+// linter checks the files of one order.
+type linter struct {
+	cfg       bootsrv.Config
+	node      *bootsrv.Node
+	reference *regexp.Regexp    // matches a URL of this server; the group is its path
+	texts     map[string]string // by path, as the node gets them; "" for a binary or broken file
+	settings  []setting         // of all iPXE scripts, which share their variables
+	findings  []bootsrv.Finding
+	err       error // the first failure of the Content
+}
+
+func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) ([]bootsrv.Finding, error) {
+	t.ID = cmp.Or(t.ID, "order")
+	node, err := templateNode(ctx, cfg.Nodes, t)
+	if err != nil {
+		return nil, err
+	}
+	l := &linter{
+		cfg: cfg, node: node, texts: map[string]string{},
+		reference: regexp.MustCompile(regexp.QuoteMeta(cfg.BaseURL) + `["']?(?:/api/v1)?(/[\w./+@${}*-]*)`),
+	}
+	script := "/kickstart/" + bootScriptName(t.Image)
+	kernels := 0
+	paths := l.reach(ctx, nil, script)
+	for _, path := range paths {
+		if text := l.texts[path]; strings.HasPrefix(text, "#!ipxe") {
+			l.settings = append(l.settings, parseSettings(withoutComments(text))...)
+		}
+	}
+	for _, path := range paths {
+		text := withoutComments(l.texts[path])
+		// CoreOS makes this link to the disk that it has booted from
+		if device := fixedDevice.FindString(strings.ReplaceAll(text, "by-id/coreos-boot-disk", "")); device != "" {
+			l.report(path, "names the fixed device %q, which may be another disk at the next boot: use the devices "+
+				"that the guard prints", device)
+		}
+		if path == script || strings.HasPrefix(l.texts[path], "#!ipxe") {
+			kernels += l.lintBootScript(ctx, path)
+		}
+	}
+	if kernels == 0 && len(l.findings) == 0 {
+		l.report(script, "boots no kernel: add a line \"kernel URL %s ...\"", ticketVariable)
+	}
+	return l.findings, l.err
+}
+
+func withoutComments(text string) string {
+	if strings.HasPrefix(text, "{") { // JSON has none, and may be a single line
+		return text
+	}
+	return strings.ReplaceAll(comment.ReplaceAllString(text, ""), "\\\n", " ")
+}
+
+// fileOf returns the file of the Content behind a path, or "".
+func (l *linter) fileOf(path string) string {
+	if name, ok := faiSourceName(strings.TrimPrefix(path, "/boot/")); ok {
+		return "kickstarts/" + name
+	}
+	if name, ok := strings.CutPrefix(path, "/kickstart/"); ok {
+		return "kickstarts/" + name
+	}
+	config := l.node.Attributes[bootsrv.AttrIgnition]
+	if path == "/ignition/"+l.node.UID && config != "" && !strings.Contains(config, "://") {
+		return "kickstarts/" + strings.TrimSuffix(config, ".tmpl")
+	}
+	return ""
+}
+
+func (l *linter) report(path, format string, args ...any) {
+	f := bootsrv.Finding{Severe: true, File: cmp.Or(l.fileOf(path), path), Text: fmt.Sprintf(format, args...)}
+	l.findings = mergeFindings(l.findings, []bootsrv.Finding{f}, "", false)
+}
+
+// reach adds path to found, and all paths that its file names, directly or not.
+func (l *linter) reach(ctx context.Context, found []string, path string) []string {
+	if slices.Contains(found, path) {
+		return found
+	}
+	found = append(found, path)
+	text := l.load(ctx, path)
+	for _, next := range l.pathsIn(withoutComments(text), strings.HasPrefix(text, "#!ipxe")) {
+		found = l.reach(ctx, found, next)
+	}
+	return found
+}
+
+// pathsIn returns the paths of this server that a text names, except those with variables.
+func (l *linter) pathsIn(text string, isIPXE bool) []string {
+	var paths []string
+	for _, m := range l.reference.FindAllStringSubmatch(text, -1) {
+		if !strings.ContainsAny(m[1], "$*") && !strings.HasSuffix(m[1], "/") {
+			paths = append(paths, strings.TrimRight(m[1], "}"))
+		}
+	}
+	if isIPXE {
+		for _, m := range relativeFile.FindAllStringSubmatch(text, -1) {
+			paths = append(paths, "/kickstart/"+m[1])
+		}
+	}
+	return paths
+}
+
+// load returns the text behind a path, and reports a file that the node would not get.
+func (l *linter) load(ctx context.Context, path string) string {
+	if text, ok := l.texts[path]; ok {
+		return text
+	}
+	l.texts[path] = ""
+	name, isFile := strings.CutPrefix(l.fileOf(path), "kickstarts/")
+	if !isFile {
+		isEndpoint := path == "/boot/guard.sh" || strings.HasPrefix(path, "/install/") ||
+			strings.HasPrefix(path, "/ignition/")
+		if !isEndpoint {
+			l.report(path, "is not served: put the file into kickstarts/, and request it as /kickstart/NAME")
+		}
+		return ""
+	}
+	if strings.Contains(name, anyVersion) {
+		return ""
+	}
+	text, err := renderText(ctx, l.cfg, l.node, name)
+	switch {
+	case lifecycle.KindOf(err) == lifecycle.NotFound:
+		l.report(path, "is missing, or has several hard links: copy the file into the boot folder")
+	case lifecycle.KindOf(err) == lifecycle.Precondition:
+		l.report(path, "%s", strings.TrimPrefix(err.Error(), l.node.Name+": "))
+	case err != nil:
+		l.err = cmp.Or(l.err, err)
+	case strings.Contains(text, "\r\n"): // a shell would misread the lines that stop the installer
+		l.report(path, "has DOS line endings: convert the file, as with dos2unix")
+	}
+	l.texts[path] = text
+	return text
+}
+
+// lintBootScript checks each kernel that a script boots, and returns their number.
+func (l *linter) lintBootScript(ctx context.Context, path string) (kernels int) {
+	script := l.texts[path]
+	if script != "" && !strings.HasPrefix(script, "#!ipxe") {
+		l.report(path, "is no iPXE script: begin it with #!ipxe")
+	}
+	for _, line := range kernelLine.FindAllString(l.expandSettings(withoutComments(script)), -1) {
+		l.lintVariables(path, line)
+		named := l.pathsIn(line, true)
+		if slices.ContainsFunc(named, func(p string) bool { return strings.HasPrefix(l.load(ctx, p), "#!ipxe") }) {
+			continue // that script is checked by itself
+		}
+		kernels++
+		if !strings.Contains(line, ticketVariable) {
+			l.report(path, "boots a kernel without %[1]s, which the guard needs: add %[1]s to its line", ticketVariable)
+		}
+		parameters := templateParameter.FindAllStringSubmatch(line, -1)
+		for _, m := range parameters {
+			l.lintInstallTemplate(ctx, path, l.pathsIn(m[1], false))
+		}
+		if len(parameters) == 0 { // an installer that this package does not know
+			l.lintInstallTemplate(ctx, path, named)
+		}
+	}
+	return kernels
+}
+
+// setting is a command "set" of an iPXE script.
+type setting struct{ name, value string }
+
+var (
+	commandSeparator = regexp.MustCompile(`&&|\|\||\n`)
+	variable         = regexp.MustCompile(`\$\{([^:{}$]+)(?::\w+)?\}`) // the group is its name
+)
+
+func parseSettings(script string) []setting {
+	var settings []setting
+	for _, command := range commandSeparator.Split(script, -1) {
+		if words := strings.Fields(command); len(words) >= 2 && words[0] == "set" {
+			name, _, _ := strings.Cut(words[1], ":")
+			settings = append(settings, setting{name, strings.Join(words[2:], " ")})
+		}
+	}
+	return settings
+}
+
+func (l *linter) hasSeveralValues(name string) bool {
+	others := slices.DeleteFunc(slices.Clone(l.settings), func(s setting) bool { return s.name != name })
+	return len(slices.Compact(others)) > 1
+}
+
+// expandSettings replaces each variable that has only one value.
+func (l *linter) expandSettings(script string) string {
+	for _, s := range slices.Backward(l.settings) {
+		if l.hasSeveralValues(s.name) {
+			continue
+		}
+		script = variable.ReplaceAllStringFunc(script, func(use string) string {
+			if variable.FindStringSubmatch(use)[1] == s.name {
+				return s.value
+			}
+			return use
+		})
+	}
+	return script
+}
+
+// lintVariables reports the variables with several values that are left in an expanded line.
+func (l *linter) lintVariables(path, line string) {
+	for _, m := range variable.FindAllStringSubmatch(line, -1) {
+		if l.hasSeveralValues(m[1]) {
+			l.report(path, "boots with %s, which has several values and so cannot be checked: set it once, "+
+				"and choose its value in the template", m[0])
+		}
+	}
+}
+
+// lintInstallTemplate checks that the files behind paths, which a boot script names, run the guard.
+func (l *linter) lintInstallTemplate(ctx context.Context, script string, paths []string) {
+	var reached []string
+	for _, path := range paths {
+		reached = l.reach(ctx, reached, path)
+	}
+	var all, template string
+	for _, path := range reached {
+		if text := l.texts[path]; text != "" {
+			all, template = all+withoutComments(text)+"\n", cmp.Or(template, path)
+			l.lintGuardPlace(path, text)
+		}
+	}
+	switch {
+	case template == "" && slices.ContainsFunc(paths, l.isReportedOrSkipped):
+	case template == "":
+		l.report(script, "names no install template that can be checked for the guard: put the template into "+
+			"kickstarts/ as a text, and name it on the kernel's line")
+	case !strings.Contains(all, "/boot/guard.sh") || !guardBegin.MatchString(all):
+		l.report(template, "would erase a disk without asking: fetch /boot/guard.sh, and run \"guard.sh begin\" first")
+	case !guardDone.MatchString(all):
+		l.report(template, "never reports its end: run \"guard.sh done ROOT\" last")
+	}
+}
+
+func (l *linter) isReportedOrSkipped(path string) bool {
+	isAboutPath := func(f bootsrv.Finding) bool { return f.File == l.fileOf(path) }
+	return strings.Contains(path, anyVersion) || slices.ContainsFunc(l.findings, isAboutPath)
+}
+
+// lintGuardPlace reports a guard that the installer would run too late, or pass over.
+func (l *linter) lintGuardPlace(path, text string) {
+	for _, section := range kickstartSection.FindAllString(withoutComments(text), -1) {
+		header, _, _ := strings.Cut(section, "\n")
+		words := strings.Fields(header)
+		if guardBegin.MatchString(section) && (words[0] != "%pre" || !slices.Contains(words, "--erroronfail")) {
+			l.report(path, "would install although the guard has failed: run begin in a section %%pre --erroronfail")
+		}
+	}
+	if !strings.HasPrefix(path, "/boot/fai/") {
+		return
+	}
+	members, err := splitMembers(text)
+	if err != nil {
+		l.report(path, "%s", err.Error())
+		return
+	}
+	const hook = "hooks/partition.DEFAULT.sh"
+	isGuardedHook := func(m member) bool {
+		return m.name == hook && m.isExecutable() && guardBegin.MatchString(withoutComments(m.text))
+	}
+	if guardBegin.MatchString(withoutComments(text)) && !slices.ContainsFunc(members, isGuardedHook) {
+		l.report(path, "would partition without the guard: run begin in %s, whose first line must be #!/bin/bash", hook)
+	}
+}

@@ -1,0 +1,225 @@
+package netboot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+)
+
+const (
+	shutdownGrace = 10 * time.Second
+	probeTimeout  = 10 * time.Second
+)
+
+// listener serves at Config.Listen. The first process that drives a run gets the port, and answers
+// for all processes with the same journal. The others try again at each call, and so take over.
+type listener struct {
+	addr, baseURL string // an empty addr turns the listener off
+	server        *bootsrv.Server
+	journal       orderReader
+
+	mu       sync.Mutex
+	serving  *http.Server  // nil while this process does not have the port
+	stopped  chan struct{} // closed when serving has stopped
+	isClosed bool
+}
+
+// tryToListen takes the port if it is free, and if ctx belongs to a run that changes its node.
+func (l *listener) tryToListen(ctx context.Context) {
+	if l.addr == "" || l.isServing() {
+		return
+	}
+	if first, err := l.readFirstRecord(ctx); err == nil && first != nil {
+		_ = l.listen(ctx) // checkServed reports a port that stays taken
+	}
+}
+
+// keepListening takes the port as soon as it is free, until ctx ends.
+func (l *listener) keepListening(ctx context.Context) error {
+	if l.addr == "" {
+		return lifecycle.Invalid.Errorf("Config.Listen is empty: set it, or mount the Handler")
+	}
+	for ctx.Err() == nil {
+		err := l.listen(ctx)
+		if err != nil && !l.isPeerThere(ctx) {
+			err = l.listen(ctx) // the owner of the port may just have left
+			if err != nil && ctx.Err() == nil {
+				return lifecycle.Precondition.Errorf("the boot server cannot listen: free the port, or choose "+
+					"another: %w", err)
+			}
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// isPeerThere reports whether a server of this package answers the nodes, with any journal.
+func (l *listener) isPeerThere(ctx context.Context) bool {
+	status, body, err := l.askPeer(ctx, "")
+	return err == nil && status == http.StatusOK && body == peerGreeting
+}
+
+// checkServed returns nil if this process or one with the same journal answers the nodes. Outside a
+// run that changes its node, checkServed leaves the port alone, and checks only what it can.
+func (l *listener) checkServed(ctx context.Context) error {
+	first, err := l.readFirstRecord(ctx)
+	switch {
+	case err != nil || l.addr == "" || l.isServing():
+		return err
+	case first == nil:
+		return l.checkCouldListen(ctx)
+	case l.listen(ctx) == nil:
+		return nil
+	}
+	status, body, probeErr := l.askPeer(ctx, fmt.Sprintf("run %s\nproof %s\n", first.Run, proofOf(*first)))
+	if probeErr == nil && status == http.StatusOK && body == peerConfirmation {
+		return nil
+	}
+	if err = l.listen(ctx); err == nil { // the owner of the port may just have left
+		return nil
+	}
+	kind := lifecycle.Precondition
+	if status == http.StatusServiceUnavailable {
+		kind = lifecycle.Unavailable
+	}
+	return kind.Errorf("the boot server cannot listen, and no boot server with this journal answers at %s: free the "+
+		"port, or choose another: %w", l.baseURL, err)
+}
+
+// checkCouldListen refuses an address of another machine, and a port at which a stranger answers.
+func (l *listener) checkCouldListen(ctx context.Context) error {
+	host, _, _ := net.SplitHostPort(l.addr) // Config.Check has checked it
+	anyPort, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
+	if err != nil {
+		return lifecycle.Precondition.Errorf("the boot server cannot listen at %s: use an address of this machine: %w",
+			l.addr, err)
+	}
+	_ = anyPort.Close()
+	conn, err := (&net.Dialer{Timeout: probeTimeout}).DialContext(ctx, "tcp", l.addr)
+	if err != nil {
+		return ctx.Err() // the port is free
+	}
+	_ = conn.Close()
+	if l.isPeerThere(ctx) {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("a program listens at %s, and no boot server answers at %s: free the port, "+
+		"or choose another", l.addr, l.baseURL)
+}
+
+// readFirstRecord returns the plan record of the run of ctx, or nil unless that run changes a node.
+func (l *listener) readFirstRecord(ctx context.Context) (*lifecycle.Record, error) {
+	run, inRun := lifecycle.ExecutionFrom(ctx)
+	if !inRun || lifecycle.InDryRun(ctx) {
+		return nil, nil
+	}
+	records, err := l.journal.Records(ctx, run.Run)
+	if err != nil || len(records) == 0 || records[0].Plan == nil || records[0].Plan.ReadOnly {
+		return nil, explainMissingRun(err, run.Run)
+	}
+	return &records[0], nil
+}
+
+func (l *listener) isServing() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.serving != nil
+}
+
+func (l *listener) listen(ctx context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isClosed {
+		return errors.New("the installer is closed")
+	}
+	if l.serving != nil {
+		return nil
+	}
+	socket, err := new(net.ListenConfig).Listen(ctx, "tcp", l.addr)
+	if err != nil {
+		return err
+	}
+	server, stopped := l.server.HTTPServer(""), make(chan struct{})
+	l.serving, l.stopped = server, stopped
+	go func() {
+		defer close(stopped)
+		_ = server.Serve(socket) // after a failure, the next call listens again
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.serving = nil
+	}()
+	return nil
+}
+
+func (l *listener) close(ctx context.Context) error {
+	l.mu.Lock()
+	server, stopped := l.serving, l.stopped
+	l.isClosed = true
+	l.mu.Unlock()
+	if server == nil {
+		return nil
+	}
+	defer func() { <-stopped }()
+	ctx, cancel := context.WithTimeout(ctx, shutdownGrace)
+	defer cancel()
+	if server.Shutdown(ctx) != nil { // the guard repeats a request that is cut off
+		return server.Close()
+	}
+	return nil
+}
+
+// The answers of /boot/peer: to an empty request, and to a proof that the server can confirm.
+const (
+	peerGreeting     = "netboot\n"
+	peerConfirmation = "netboot with this journal\n"
+)
+
+// proofOf returns a text that only a reader of the record's journal knows.
+func proofOf(first lifecycle.Record) string {
+	return hashOf(fmt.Sprint(first.Run, first.Epoch, first.Time.UnixNano(), first.Actor))
+}
+
+func (l *listener) askPeer(ctx context.Context, question string) (status int, body string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	url := l.baseURL + "/boot/peer"
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(question))
+	if err != nil {
+		return 0, "", err
+	}
+	response, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request) // no proxy, as on a node
+	if err != nil {
+		return 0, "", err
+	}
+	defer response.Body.Close()
+	data, err := io.ReadAll(io.LimitReader(response.Body, 256))
+	return response.StatusCode, string(data), err
+}
+
+// answerPeer tells another process whether this server reads the same journal.
+func (d *director) answerPeer(ctx context.Context, m message) (body []byte, node string, err error) {
+	run := m.only("run")
+	if lifecycle.CheckRunID(run) != nil {
+		return []byte(peerGreeting), "", nil //nolint:nilerr // the caller only asks who listens
+	}
+	records, err := d.reader.Records(ctx, run)
+	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
+		return nil, "", asServerError(err)
+	}
+	if len(records) == 0 || proofOf(records[0]) != m.only("proof") {
+		return []byte(peerGreeting), "", nil
+	}
+	return []byte(peerConfirmation), "", nil
+}

@@ -1,0 +1,250 @@
+package netboot
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	// maxFetches bounds the boots of an installer that never asks, and so the events that a client
+	// can cause without a ticket.
+	maxFetches = 16
+	// admissionLifetime is how long the gates that were checked before Admit count.
+	admissionLifetime = 2 * time.Minute
+	// actionPrefix begins the action of each request that holds an event.
+	actionPrefix = "netboot/"
+)
+
+type eventType string
+
+// The events of the driver.
+const (
+	eventArm    eventType = "arm"
+	eventAdmit  eventType = "admit"
+	eventDisarm eventType = "disarm"
+)
+
+// The events of the node.
+const (
+	eventFetched eventType = "fetched"
+	eventAsked   eventType = "asked"
+	eventBegun   eventType = "begun"
+	eventDone    eventType = "done"
+	eventFailed  eventType = "failed"
+)
+
+// event is one change of an order. An event is stored as a [lifecycle.Request] of the node's run.
+type event struct {
+	Type eventType `json:"-"`
+	Time time.Time `json:"-"`
+
+	Terms    *terms   `json:"terms,omitempty"`    // arm
+	Rev      int64    `json:"rev,omitempty"`      // arm, admit: the last record of the run at that time
+	Ticket   string   `json:"ticket,omitempty"`   // fetched, asked: a hash
+	Secret   string   `json:"secret,omitempty"`   // asked, begun, done, failed: a hash
+	Devices  []string `json:"devices,omitempty"`  // asked
+	Reason   string   `json:"reason,omitempty"`   // asked, if refused; failed
+	HostKeys []string `json:"hostKeys,omitempty"` // done
+}
+
+// terms are the constant part of an order. They hold all that another controller needs to answer.
+type terms struct {
+	ID             string       `json:"id"`
+	Node           string       `json:"node"`
+	Addrs          []netip.Addr `json:"addrs"`
+	Image          ncn.ImageRef `json:"image"`
+	UUID           string       `json:"uuid,omitempty"`
+	Erase          []ncn.Disk   `json:"erase"`
+	Keep           []ncn.Disk   `json:"keep,omitempty"`
+	AuthorizedKeys []string     `json:"authorizedKeys"`
+	Fetched        int64        `json:"fetched"` // the node's InstallStatus.Fetched before this order
+}
+
+// order is the state of the newest order of a run. The zero order means that the run has none.
+type order struct {
+	terms
+	run      string
+	armedRev int64
+	stage    ncn.InstallStage
+	reason   string
+	fetches  int64
+	ticket   string // hash of the newest ticket
+	secret   string // hash of the secret of the installer that has asked
+	devices  []string
+	hostKeys []string
+	admit    event // the newest admission; zero before Admit
+	disarmed bool
+
+	// These fields come from the run's records.
+	rev         int64 // of the last record
+	runHasEnded bool  // since the order was armed; a retry does not revive the order
+	handoverRev int64 // of the last record at which the run changed its driver, or began to end
+}
+
+func (o *order) isArmed() bool { return o.stage == ncn.InstallArmed || o.stage == ncn.InstallAsking }
+
+// isLive reports whether the node gets files.
+func (o *order) isLive() bool { return o.isArmed() || o.mayWrite() }
+
+// isAdmitted reports whether the run's present driver has admitted the order a short while ago.
+func (o *order) isAdmitted(now time.Time) bool {
+	isRecent := now.Sub(o.admit.Time).Abs() < admissionLifetime
+	return o.stage == ncn.InstallAsking && isRecent && o.admit.Rev >= o.handoverRev
+}
+
+// mayWrite reports whether the installer gets its devices.
+func (o *order) mayWrite() bool { return o.stage == ncn.InstallBegun && !o.disarmed && !o.runHasEnded }
+
+func (o *order) refuse(reason string) { o.stage, o.reason = ncn.InstallRefused, reason }
+
+// apply advances the order, and ignores an event that has lost a race.
+func (o *order) apply(e event) {
+	isFromInstaller := o.secret != "" && e.Secret == o.secret
+	switch {
+	case e.Type == eventArm && e.Terms != nil:
+		*o = order{terms: *e.Terms, armedRev: e.Rev, stage: ncn.InstallArmed}
+	case e.Type == eventDisarm:
+		o.disarmed = true
+		if o.isArmed() {
+			o.refuse("the node was disarmed")
+		}
+	case e.Type == eventFetched && o.stage == ncn.InstallArmed:
+		o.fetches, o.ticket = o.fetches+1, e.Ticket
+		if o.fetches > maxFetches {
+			o.refuse(fmt.Sprintf("the installer was booted %d times and never asked: read the console", maxFetches))
+		}
+	case e.Type == eventAsked && o.stage == ncn.InstallArmed && e.Ticket == o.ticket:
+		o.stage, o.secret, o.devices = ncn.InstallAsking, e.Secret, e.Devices
+		if e.Reason != "" {
+			o.refuse(e.Reason)
+		}
+	case e.Type == eventAdmit && o.stage == ncn.InstallAsking:
+		o.admit = e
+	case e.Type == eventBegun && o.stage == ncn.InstallAsking && isFromInstaller && o.admit.Type != "":
+		o.stage = ncn.InstallBegun
+	case e.Type == eventDone && o.stage == ncn.InstallBegun && isFromInstaller:
+		o.stage, o.hostKeys = ncn.InstallDone, e.HostKeys
+	case e.Type == eventFailed && o.stage == ncn.InstallBegun && isFromInstaller:
+		o.stage, o.reason = ncn.InstallFailed, e.Reason
+	}
+}
+
+// applyRecords adds what the run's records say.
+func (o *order) applyRecords(records []lifecycle.Record) {
+	for _, r := range records {
+		o.rev = r.Rev
+		if r.Type == lifecycle.RecordEnd && r.Rev >= o.armedRev {
+			o.runHasEnded = true
+		}
+		if r.Type == lifecycle.RecordResume || r.Type == lifecycle.RecordEnding {
+			o.handoverRev = r.Rev
+		}
+	}
+	if o.runHasEnded && o.isArmed() {
+		o.refuse("the run has ended")
+	}
+}
+
+// orderReader is the part of a journal that changes nothing.
+type orderReader interface {
+	Find(context.Context, lifecycle.Query) ([]lifecycle.RunSummary, error)
+	Records(ctx context.Context, run string) ([]lifecycle.Record, error)
+	Signals(ctx context.Context, run string) ([]lifecycle.Request, error)
+}
+
+// readEvents returns the order of a run, without regard to the run's records.
+func readEvents(ctx context.Context, j orderReader, run string) (*order, error) {
+	requests, err := j.Signals(ctx, run)
+	if err != nil {
+		return nil, err
+	}
+	o := &order{}
+	for _, r := range requests {
+		name, isEvent := strings.CutPrefix(r.Action, actionPrefix)
+		if !isEvent {
+			continue
+		}
+		e := event{Type: eventType(name), Time: r.Time}
+		if err := json.Unmarshal([]byte(r.Reason), &e); err != nil {
+			return nil, lifecycle.Internal.Errorf("run %s has a corrupt request %s: %w", run, r.Action, err)
+		}
+		o.apply(e)
+	}
+	o.run = run
+	return o, nil
+}
+
+// readOrder returns the order of a run. The records are read first: if they show an end, and the
+// later events show no beginning, no server will ever hand out the devices.
+func readOrder(ctx context.Context, j orderReader, run string) (*order, error) {
+	records, err := j.Records(ctx, run)
+	if err != nil {
+		return nil, err
+	}
+	o, err := readEvents(ctx, j, run)
+	if err != nil {
+		return nil, err
+	}
+	o.applyRecords(records)
+	return o, nil
+}
+
+// readNewestOrder returns the newest order of a node, or the zero order.
+func readNewestOrder(ctx context.Context, j orderReader, node string) (*order, error) {
+	runs, err := j.Find(ctx, lifecycle.Query{Target: node})
+	if err != nil {
+		return nil, err
+	}
+	for _, run := range slices.DeleteFunc(runs, func(r lifecycle.RunSummary) bool { return r.ReadOnly }) {
+		o, err := readEvents(ctx, j, run.Run)
+		if err != nil {
+			return nil, err
+		}
+		if o.Node == node {
+			return readOrder(ctx, j, run.Run)
+		}
+	}
+	return &order{}, nil
+}
+
+// appendFunc stores an event, and returns the result of [readEvents] afterwards.
+type appendFunc func(ctx context.Context, run string, e event) (*order, error)
+
+// newAppendFunc returns an appendFunc that can send only the listed events.
+func newAppendFunc(j lifecycle.Journal, actor string, allowed ...eventType) appendFunc {
+	return func(ctx context.Context, run string, e event) (*order, error) {
+		if !slices.Contains(allowed, e.Type) {
+			return nil, lifecycle.Internal.Errorf("%s must not send the event %q", actor, e.Type)
+		}
+		text, err := json.Marshal(e)
+		if err != nil {
+			return nil, err
+		}
+		err = j.Signal(ctx, run, lifecycle.Request{
+			Action: actionPrefix + string(e.Type), Actor: actor, Reason: string(text), Time: time.Now().UTC(),
+		})
+		if lifecycle.KindOf(err) == lifecycle.Unknown { // each caller reads the order before it tries again
+			return nil, lifecycle.Unavailable.Errorf("%s", err.Error())
+		}
+		if err != nil {
+			return nil, err
+		}
+		return readEvents(ctx, j, run)
+	}
+}
+
+// hashOf returns the stored form of a ticket or secret. Both are random, so they need no salt.
+func hashOf(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	return hex.EncodeToString(sum[:])
+}

@@ -1,0 +1,25 @@
+package netboot
+
+import (
+	"embed"
+	"io/fs"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+//go:embed guard.sh
+var guardScript string
+
+//go:embed templates
+var templates embed.FS
+
+// Templates returns the files of a new boot folder for an installer: "fai" (image debian/VERSION)
+// or "kickstart" (image el/VERSION). The head of the boot script, kickstarts/*.ipxe.tmpl, lists the
+// files that the site must add.
+func Templates(installer string) (fs.FS, error) {
+	if installer != "fai" && installer != "kickstart" {
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "netboot.Templates",
+			"there are no templates for the installer %q: use fai or kickstart", installer)
+	}
+	return fs.Sub(templates, "templates/"+installer)
+}

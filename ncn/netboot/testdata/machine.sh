@@ -1,0 +1,42 @@
+#!/bin/sh
+# Stands for each command of the guard that touches a machine, by the name of its link. The commands
+# append themselves to the file "log".
+#
+# Each line of the file "devices" is a device as lsblk of util-linux lists it, parents first:
+# NAME TYPE DISK SIZE WWN SERIAL. A device on two disks has two lines. The file "read-only" lists
+# the devices that are so from the start, and "partitions" has lines NAME PARTUUID.
+cd "$LIFECYCLE_GUARD_TOP" || exit
+name=${0##*/}
+for last; do :; done
+case $name in lsblk | sleep | udevadm | swapoff) ;; *) echo "$name $*" >>log ;; esac
+[ "$name $last" != "$(cat failing)" ] || exit 1
+
+case $name in
+lsblk)
+	while read -r device type disk size wwn serial; do
+		case "$1 $2 $last" in
+		"-dnpo NAME,TYPE "*) [ "$device" != "$disk" ] || printf '%-12s %s\n' "$device" "$type" ;;
+		"-alnpo NAME $disk") echo "$device" ;;
+		"-dnbo SIZE $device") printf '%8s\n' "$size" ;;
+		"-dnbo RO $device") if grep -Fqsx "$device" read-only; then echo ' 1'; else echo ' 0'; fi ;;
+		"-dnbo PARTUUID $device") sed -n "s,^$device ,,p" partitions 2>/dev/null ;;
+		"-dnbo WWN $device") echo "${wwn#-}" ;;
+		"-dnbo SERIAL $device") echo "${serial#-}" ;;
+		esac
+	done <devices
+	;;
+mdadm | dmsetup)
+	sed "\\,^$last ,d" devices >devices.new && cat devices.new >devices
+	;;
+ssh-keygen)
+	echo private >"$last" && echo "ssh-$3 AAAA$3 " >"$last.pub"
+	;;
+sleep) # two long sleeps count as for ever
+	[ "$1" -ge 3600 ] || exit 0
+	[ -e slept ] && echo halted >>log && kill "$PPID"
+	: >slept
+	;;
+reboot)
+	kill "$PPID"
+	;;
+esac

@@ -1,0 +1,411 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file has the rebuild of a master or worker that the run does not wipe. The old system stays
+// intact until the installer writes, and boots again if the run ends before that.
+
+func (p *planner) reinstallProcedure() procedure {
+	r := p.reader
+	proc := procedure{
+		needs:    slices.Concat([]string{viaExec, viaInstaller, viaBackups, viaKube}, p.facts.powerTransports()),
+		optional: []string{viaTests},
+		runbook: selectRebuildRunbook(p, p.newReinstallRunbooks, reinstallRunbooks.planRebuild,
+			reinstallRunbooks.planRebuild, reinstallRunbooks.planFinishRebuild),
+	}
+	reads := []step.Check{r.readMounts, r.skipIfAlreadyInstalled(r.checkMountsCanReturn), r.readKubeNode, p.readNote}
+	if p.facts.Node.Role == lifecycle.Master {
+		reads = append(reads, r.skipIfAlreadyInstalled(r.checkNotOnlyMaster))
+	}
+	if p.facts.Node.Role == lifecycle.Master && !p.site.ExternalEtcd {
+		proc.needs = append(proc.needs, viaEtcd)
+		reads = append(reads, r.skipIfAlreadyInstalled(r.readEtcdMember))
+	}
+	proc.reads = p.factReadsForRebuild(reads...)
+	return proc
+}
+
+// powerTransports returns the transports that the rebuild of the node needs for its boot.
+func (f Facts) powerTransports() []string {
+	if f.NoBMC {
+		return nil
+	}
+	return []string{viaPower}
+}
+
+// checkInstallerFitsNode refuses, without I/O, a node that the site cannot erase as the spec asks.
+func (p *planner) checkInstallerFitsNode() error {
+	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
+	_, asks := s.Installer.(AskingInstaller)
+	switch {
+	case !p.spec.Op.Erases() || f.NotNeeded:
+		return nil
+	case isKubeInventory(s.Inventory):
+		return refuse("a rebuild removes the Node, and kube.Inventory would forget the node; list the nodes in " +
+			"another inventory, such as lifecycle.StaticInventory")
+	case f.InstallerAsks != asks:
+		return refuse("the run was planned for another kind of installer; use the site that has begun it")
+	case len(p.spec.Disks) > 0 && !asks:
+		return refuse("the site's installer cannot be told which disks to erase; leave disks out")
+	case !f.InstallerErases:
+		return nil
+	case len(s.diskLayoutOf(f.Node).SystemMounts) > 0:
+		return refuse("an installer that asks before it writes needs no wipe; remove Disks from the layout")
+	case p.spec.Op == OpWipe:
+		return refuse("at this site, only the installer erases nodes; use the operation rebuild")
+	case f.Node.Role == lifecycle.Storage:
+		return refuse("a storage node is rebuilt only with Disks in its layout; use the platform of its cluster")
+	case f.Node.BMC == "" && !f.NoBMC && asks:
+		return refuse("the node has no BMC; add its address to the inventory, or, if the nodes try the network " +
+			"first, set Site.NetworkFirst")
+	case f.Node.BMC == "" && !f.NoBMC:
+		return refuse("the node has no BMC, which this installer needs; add its address to the inventory")
+	}
+	return nil
+}
+
+func isKubeInventory(inventory lifecycle.Inventory) bool {
+	switch inventory.(type) {
+	case kube.Inventory, *kube.Inventory:
+		return true
+	}
+	return false
+}
+
+// mayReinstall reports whether a run could have erased the node, so that the installer and the
+// backup store know its state.
+func (s *Site) mayReinstall(node lifecycle.Node) bool {
+	return node.XName != "" || !isNil(s.Installer) && s.Platform.IdentityFile == ""
+}
+
+// keepsRunningImage reports whether nodes boot their installed image, whatever the installer's
+// default is.
+func (s *Site) keepsRunningImage() bool {
+	return isNil(s.Platform.Boot) && s.Platform.IdentityFile == ""
+}
+
+// keepRunningImage gives a node the image that it last ran in service, if the spec names none. The
+// installer's default may be older.
+func (r *factReader) keepRunningImage(context.Context) error {
+	f := r.facts
+	if r.spec.Image != nil || !f.InstallerAsks || !r.site.keepsRunningImage() {
+		return nil
+	}
+	switch {
+	case f.Boot == "" && r.permit.Stage == permit.Spent && r.permit.Newest.ID != r.files.Last.Installation:
+		f.KeptImage = (*ImageRef)(r.permit.After) // the newest backup is older than the installation
+	case f.Boot == "" || r.files.IsRebuildUnfinished():
+		f.KeptImage = (*ImageRef)(r.files.Last.Image)
+	case f.RunningImage.Version != "":
+		f.KeptImage = new(f.RunningImage)
+	}
+	r.spec.Image = f.KeptImage
+	return nil
+}
+
+// checkNotOnlyMaster keeps the only copy of the cluster's keys and certificates.
+func (r *factReader) checkNotOnlyMaster(ctx context.Context) error {
+	nodes, err := r.site.Inventory.Nodes(ctx)
+	isOtherMaster := func(n lifecycle.Node) bool { return n.Role == lifecycle.Master && n.Name != r.facts.Node.Name }
+	if err == nil && !slices.ContainsFunc(nodes, isOtherMaster) {
+		return lifecycle.Precondition.Errorf("the node is the only master, and a new system would have no cluster " +
+			"to join; add other masters first")
+	}
+	return err
+}
+
+// reinstallRunbooks lists the steps of a rebuild without a wipe.
+type reinstallRunbooks struct {
+	masterRunbooks // etcd.Member is nil unless the node has a member to replace
+	order          orderSteps
+	facts          Facts
+
+	checkDisks, checkLabels step.Check
+}
+
+func (p *planner) newReinstallRunbooks() reinstallRunbooks {
+	b := reinstallRunbooks{
+		masterRunbooks: p.newMasterRunbooks(), facts: p.facts,
+		checkDisks: p.checkInstallerDisksUnchanged, checkLabels: p.checkLabelsUnchanged,
+	}
+	n := &b.node
+	b.order = orderSteps{
+		installSteps: n.install, lastFetch: p.facts.LastFetch, replaces: p.facts.Installed,
+		bootTimeout: n.restart.Timeout, installTimeout: p.site.Timeouts.installTimeout(),
+	}
+	n.restart.Replaces = p.facts.Installed
+	n.restart.InstallTimeout = b.order.installTimeout
+	if p.facts.InstallerAsks {
+		n.restart.Order = p.facts.Plan
+		n.restart.MayHaveErased = b.order.mayHaveBegun
+	}
+	if p.facts.hasJoinAction() {
+		n.kube.AwaitsJoin, n.kube.JoinSteps = b.awaitsJoin, b.joinSteps()
+	}
+	return b
+}
+
+func (b reinstallRunbooks) planRebuild(r *runbook) {
+	n, outage := b.node, b.node.drain.Outage
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
+
+	// Prepare, while the node serves.
+	r.addSteps(b.identifyStep())
+	b.waitUntilClusterCanSpare(r)
+	if !b.facts.NoBMC {
+		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	}
+	prepareOutage(r)
+
+	// Take the node out, and replace its system.
+	n.takeOut(r, n.install.canReinstall)
+	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.grantPermit()
+	switch {
+	case !b.facts.InstallerAsks:
+		b.installUnasked(r)
+	case b.facts.NoBMC:
+		b.rebootIntoInstaller(r)
+		b.installOnRequest(r)
+	default:
+		b.shutDown(r)
+		b.powerOnArmed(r)
+		b.installOnRequest(r)
+	}
+	b.restoreAndReturn(r)
+	b.addCleanupSteps(r)
+}
+
+func (b reinstallRunbooks) identifyStep() lifecycle.Step {
+	switch n := b.node; {
+	case !b.facts.Unreachable:
+		return n.machine.VerifyIdentityStep(b.checkDisks)
+	case !b.facts.NoBMC:
+		return n.identifyByBMCStep()
+	default:
+		return lifecycle.Step{
+			ID: "identify", Effect: lifecycle.Read, Summary: "check that " + n.machine.Node.Name + " does not answer",
+			Help: "Continue the job to plan the node again.", Do: n.machine.CheckUnreachable,
+		}
+	}
+}
+
+func (b reinstallRunbooks) waitUntilClusterCanSpare(r *runbook) {
+	outage := b.node.drain.Outage
+	switch {
+	case b.facts.Node.Role == lifecycle.Master:
+		r.addSteps(outage.WaitCanSpareStep(), outage.AcquireRoleLockStep())
+	case !b.facts.Unreachable:
+		r.addSteps(outage.WaitCanSpareStep())
+		r.addSteps(b.node.drain.WaitForDatabasesSteps()...)
+	}
+	if b.etcd.Member != nil {
+		r.addSteps(b.etcd.SnapshotStep(b.snapshot))
+	}
+}
+
+// checkMayStop is the last look at the old system, unless an earlier driver has begun its shutdown.
+func (b reinstallRunbooks) checkMayStop(ctx context.Context) error {
+	n := b.node
+	canSpare := step.ChainChecks(n.drain.CheckCordoned, n.drain.Outage.RecheckMayGoDown)
+	if b.isShuttingDown(ctx) {
+		return canSpare(ctx)
+	}
+	isAsPlanned := step.ChainChecks(n.machine.CheckSameBoot, b.checkDisks)
+	if b.facts.Unreachable {
+		isAsPlanned = n.machine.CheckUnreachable
+	}
+	return step.ChainChecks(n.install.canReinstall, isAsPlanned, step.SkipRestInDryRun, n.install.checkFirstBoot,
+		n.checkSaved, canSpare)(ctx)
+}
+
+func (b reinstallRunbooks) isShuttingDown(ctx context.Context) bool {
+	if b.facts.Unreachable || !step.MayHaveTakenDown(ctx) {
+		return false
+	}
+	id, err := b.node.machine.Inspect(ctx)
+	return errors.Is(err, lifecycle.Unavailable) || err == nil && id.Stopping
+}
+
+// checkMayErase is asked while the old system is down.
+func (b reinstallRunbooks) checkMayErase(ctx context.Context) error {
+	n := b.node
+	return step.ChainChecks(step.SkipRestInDryRun, n.install.checkFirstBoot, n.files.CheckReadable)(ctx)
+}
+
+func (b reinstallRunbooks) shutDown(r *runbook) {
+	n := b.node
+	if b.facts.Unreachable {
+		r.addGuardedStep(n.restart.CutPowerStep(b.checkMayStop))
+	} else {
+		r.addGuardedStep(n.restart.ShutdownStep(b.checkMayStop))
+	}
+	n.phaseOff(r)
+}
+
+// powerOnArmed arms a node that is off, and turns it on. The checks in before precede both.
+func (b reinstallRunbooks) powerOnArmed(r *runbook, before ...step.Check) {
+	n := b.node
+	mayErase := step.ChainChecks(b.checkMayErase, step.ChainChecks(before...))
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
+	r.recordPermitStage(permit.Armed)
+	r.addSteps(b.order.describeArming(n.armWhileOffStep(mayErase)))
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.install.checkArmed)))
+	r.deferDryRunChecks()
+}
+
+// rebootIntoInstaller arms a node without a BMC while it runs. A person restarts a dead one.
+func (b reinstallRunbooks) rebootIntoInstaller(r *runbook) {
+	n := b.node
+	arm := b.order.describeArming(n.install.armStep())
+	arm.Precondition = b.checkMayStop
+	r.addSteps(n.install.setParametersSteps()...)
+	r.recordPermitStage(permit.Armed)
+	r.guardWithPendingChecks(arm.ID)
+	r.addHarmlessSteps(arm)
+	if !b.facts.Unreachable {
+		r.addSteps(b.order.rebootStep(n.restart, step.ChainChecks(b.checkMayStop, n.install.checkArmed)))
+	}
+	r.deferDryRunChecks()
+}
+
+// installUnasked takes the node out of the cluster while it is off, because its boot erases it.
+func (b reinstallRunbooks) installUnasked(r *runbook) {
+	n := b.node
+	b.shutDown(r)
+	if b.etcd.Member != nil {
+		r.addSteps(b.etcd.LeaveStep(step.ChainChecks(n.install.canReinstall, b.checkMayErase, n.bmc.CheckOff)))
+	}
+	r.addSteps(n.kube.DeleteNodeObjectStep())
+	b.addEtcdMember(r)
+	b.powerOnArmed(r, b.checkLeftEtcd)
+	n.awaitNetworkBoot(r)
+}
+
+// installOnRequest takes the node out of the cluster once the installer has shown the right machine
+// and disks. Up to then, the old system can return as it was.
+func (b reinstallRunbooks) installOnRequest(r *runbook) {
+	n, outage := b.node, b.node.drain.Outage
+	isReady := step.ChainChecks(b.checkMayErase, b.order.checkInstallerWaits)
+	mayLeave := step.ChainChecks(isReady, n.drain.CheckCordoned, outage.RecheckMayGoDown, b.checkLabels)
+	_, unmounted := b.facts.keptMounts()
+
+	r.isUnderPermit = false // the permit would take the run's own boot for somebody else's
+	r.addSteps(b.order.waitForFetchStep(n.restart), b.order.waitForRequestStep())
+	r.isUnderPermit = true
+	if b.etcd.Member != nil {
+		r.addSteps(b.etcd.LeaveStep(mayLeave))
+	}
+	if b.facts.hasJoinAction() { // an old system that returns then still has its Node, and its cordon
+		r.addSteps(b.order.admitStep(disk.Targets(unmounted), mayLeave, b.checkLeftEtcd))
+		r.addSteps(b.order.removeNodeStep(n.kube, b.checkLabels))
+	} else { // a system that joins by itself must not find the old Node
+		r.addSteps(b.order.removeNodeStep(n.kube, mayLeave))
+		r.addSteps(b.order.admitStep(disk.Targets(unmounted), isReady, b.checkLeftEtcd, outage.PrecheckCapacity))
+	}
+	r.isUnderPermit = false
+	b.addEtcdMember(r)
+	r.addSteps(b.order.waitForEndStep())
+	n.awaitInstalledSystem(r)
+}
+
+func (b reinstallRunbooks) checkLeftEtcd(ctx context.Context) error {
+	if b.etcd.Member == nil {
+		return nil
+	}
+	return b.etcd.CheckMemberRemoved(ctx)
+}
+
+// addEtcdMember adds the member that a platform's own etcd expects at its first boot.
+func (b reinstallRunbooks) addEtcdMember(r *runbook) {
+	if b.etcd.Member != nil && b.etcd.Peers != nil {
+		r.addSteps(b.etcd.JoinStep())
+	}
+}
+
+// planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
+func (b reinstallRunbooks) planFinishRebuild(r *runbook) {
+	b.node.beginFinishing(r)
+	b.restoreAndReturn(r)
+}
+
+func (b reinstallRunbooks) restoreAndReturn(r *runbook) {
+	n := b.node
+	r.addSteps(n.install.disarmStep("disarm"))
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
+	n.joinKubernetes(r)
+	n.proveRebuiltNode(r)
+}
+
+func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
+	n, outage := b.node, b.node.drain.Outage
+	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
+	if !b.facts.Unreachable {
+		b.finallyStartOldSystem(r)
+	}
+	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
+	n.finallyReturnIfUnchanged(r)
+	if !b.facts.NoBMC {
+		r.addFinally(n.bmc.ClearBootOverrideStep())
+	}
+	if b.etcd.Member != nil {
+		reportAbsence := b.etcd.RejoinUnlessErasedStep(outage.Cluster, func(context.Context) bool { return true })
+		reportAbsence.Summary = "if " + b.facts.Node.Name + " has left etcd and is not back, ask for its rebuild"
+		r.addFinally(reportAbsence)
+	}
+	if b.facts.Node.Role == lifecycle.Master {
+		r.addFinalRelease(outage.ReleaseRoleLockStep())
+	}
+}
+
+// finallyStartOldSystem brings back a node that the run has taken down and not erased, unless an
+// action of the phase Off is half done.
+func (b reinstallRunbooks) finallyStartOldSystem(r *runbook) {
+	n := b.node
+	isIntactAndDown := func(ctx context.Context) bool {
+		hasRebootedByItself := step.AnyFailed(ctx, "reboot") && b.order.checkNotFetched(ctx) != nil
+		isDown := step.MayHaveTakenDown(ctx) || hasRebootedByItself
+		return isDown && !b.mayHaveErased(ctx) && !b.facts.hasHalfDoneAction(ctx, Off)
+	}
+	if !b.facts.NoBMC {
+		r.addFinally(skipUnless(n.restart.PowerOnIfLeftOffStep(n.install.checkBootKeepsSystem), isIntactAndDown))
+	}
+	r.addFinally(skipUnless(b.order.waitForOldSystemStep(n.restart), isIntactAndDown))
+}
+
+func (b reinstallRunbooks) mayHaveErased(ctx context.Context) bool {
+	if b.facts.InstallerAsks {
+		return b.order.mayHaveBegun(ctx)
+	}
+	return step.MayHaveBooted(ctx)
+}
+
+func (b reinstallRunbooks) joinSteps() (ids []string) {
+	for _, a := range b.facts.allActions() {
+		for _, s := range a.Steps {
+			if a.Phase == Join {
+				ids = append(ids, s.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// awaitsJoin reports whether the old system is gone, and no action has told the new one to join.
+func (b reinstallRunbooks) awaitsJoin(ctx context.Context) bool {
+	hasBegunJoin := slices.ContainsFunc(b.joinSteps(), func(id string) bool { return step.MayHaveActed(ctx, id) })
+	isReplaced := step.Succeeded(ctx, "admit") || step.Succeeded(ctx, "boot")
+	return isReplaced && !hasBegunJoin && !b.order.isOldSystemUp(ctx)
+}
