@@ -248,7 +248,8 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, r
 		if s.State == lifecycle.StateDone { // within its failure budget, so it cannot be continued
 			own, decided := b.specForNode(n), spec.withDecisionsFor(node)
 			own.Unreachable, own.DestroyOSDs, own.Backup = decided.Unreachable, decided.DestroyOSDs, decided.Backup
-			own.Disks, own.Waive = decided.Disks, decided.Waive
+			own.Disks = decided.Disks
+			own.Waive = decided.Waive
 			return job.SubmitAdvice(own, node, reason)
 		}
 		advice := job.SubmitAdvice(spec, node, reason)

@@ -172,10 +172,7 @@ func (m masterRunbooks) restoreAndReturn(r *runbook) {
 	n := m.node
 	r.addSteps(n.install.disarmStep("disarm"))
 	r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
-	r.addSteps(n.files.RestoreStep())
-	r.phase(Restored, nil, nil)
-	n.joinKubernetes(r)
-	n.proveRebuiltNode(r)
+	n.restoreJoinAndReturn(r)
 }
 
 func (m masterRunbooks) addCleanupSteps(r *runbook) {

@@ -208,6 +208,14 @@ func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
 	}
 }
 
+// restoreJoinAndReturn takes a new installation of a master or worker into service.
+func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
+	n.joinKubernetes(r)
+	n.proveRebuiltNode(r)
+}
+
 // joinKubernetes gives a new installation its kept disks, lets it register, and gives its Node the
 // old labels and a cordon.
 func (n nodeComponents) joinKubernetes(r *runbook) {

@@ -7,7 +7,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -126,16 +128,19 @@ func (r *factReader) checkNotOnlyMaster(ctx context.Context) error {
 
 // reinstallRunbooks lists the steps of a rebuild without a wipe.
 type reinstallRunbooks struct {
-	masterRunbooks // etcd.Member is nil unless the node has a member to replace
-	order          orderSteps
-	facts          Facts
+	node     nodeComponents
+	etcd     controlplane.Etcd // its Member is nil unless the node has a member to replace
+	snapshot files.Backup      // destination of the etcd snapshot
+	order    orderSteps
+	facts    Facts
 
 	checkDisks, checkLabels step.Check
 }
 
 func (p *planner) newReinstallRunbooks() reinstallRunbooks {
+	m := p.newMasterRunbooks()
 	b := reinstallRunbooks{
-		masterRunbooks: p.newMasterRunbooks(), facts: p.facts,
+		node: m.node, etcd: m.etcd, snapshot: m.snapshot, facts: p.facts,
 		checkDisks: p.checkInstallerDisksUnchanged, checkLabels: p.checkLabelsUnchanged,
 	}
 	n := &b.node
@@ -150,7 +155,8 @@ func (p *planner) newReinstallRunbooks() reinstallRunbooks {
 		n.restart.MayHaveErased = b.order.mayHaveBegun
 	}
 	if p.facts.hasJoinAction() {
-		n.kube.AwaitsJoin, n.kube.JoinSteps = b.awaitsJoin, b.joinSteps()
+		n.kube.AwaitsJoin = b.awaitsJoin
+		n.kube.JoinSteps = b.joinSteps()
 	}
 	return b
 }
@@ -341,12 +347,8 @@ func (b reinstallRunbooks) planFinishRebuild(r *runbook) {
 }
 
 func (b reinstallRunbooks) restoreAndReturn(r *runbook) {
-	n := b.node
-	r.addSteps(n.install.disarmStep("disarm"))
-	r.addSteps(n.files.RestoreStep())
-	r.phase(Restored, nil, nil)
-	n.joinKubernetes(r)
-	n.proveRebuiltNode(r)
+	r.addSteps(b.node.install.disarmStep("disarm"))
+	b.node.restoreJoinAndReturn(r)
 }
 
 func (b reinstallRunbooks) addCleanupSteps(r *runbook) {

@@ -128,15 +128,13 @@ func (w workerRunbooks) planFinishRebuild(r *runbook) {
 func (w workerRunbooks) restoreAndReturn(r *runbook) {
 	n := w.node
 	r.addSteps(n.install.disarmStep("disarm"))
-	joinsByItself := !r.planner.facts.hasJoinAction()
-	if joinsByItself { // the cordon must not wait for the restore
-		n.joinKubernetes(r)
+	if r.planner.facts.hasJoinAction() {
+		n.restoreJoinAndReturn(r)
+		return
 	}
+	n.joinKubernetes(r) // the node joins by itself, and its cordon must not wait for the restore
 	r.addSteps(n.files.RestoreStep())
 	r.phase(Restored, nil, nil)
-	if !joinsByItself {
-		n.joinKubernetes(r)
-	}
 	n.proveRebuiltNode(r)
 }
 

@@ -151,7 +151,8 @@ func (f *File) platformForJoin() (p ncn.Platform) {
 		if in.Kubeadm != nil {
 			cfg.IgnorePreflightErrors = in.Kubeadm.IgnorePreflightErrors
 		}
-		p.Actions, p.Note = []ncn.Action{kubeadm.Join(cfg)}, kubeadm.Note
+		p.Actions = []ncn.Action{kubeadm.Join(cfg)}
+		p.Note = kubeadm.Note
 	case JoinByAction:
 		for _, role := range []lifecycle.Role{lifecycle.Master, lifecycle.Worker} {
 			if !f.hasJoinActionFor(role) {

@@ -184,7 +184,8 @@ func (l *netbootLab) requireReinstalled(t *testing.T, old workerState) {
 	node := l.readNode(t)
 	require.NotEqual(t, old.node.UID, node.UID)
 	require.Equal(t, old.node.Labels, node.Labels)
-	require.False(t, slices.ContainsFunc(node.Taints, func(taint kube.Taint) bool { return taint.Key == ncn.JoinTaint }))
+	isJoinTaint := func(taint kube.Taint) bool { return taint.Key == ncn.JoinTaint }
+	require.False(t, slices.ContainsFunc(node.Taints, isJoinTaint))
 
 	l.connect(t)
 	require.NotEqual(t, old.hostKey, l.readHostKey(t))

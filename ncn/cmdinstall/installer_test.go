@@ -140,7 +140,7 @@ func TestDriverWithoutLeaseRunsNoCommand(t *testing.T) {
 // to_string_from_fields).
 func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 	if _, err := exec.LookPath("jq"); err != nil {
-		t.Skip(err)
+		t.Skip("the documented status commands are NOT checked; install jq:", err)
 	}
 	doc, err := os.ReadFile("doc.go")
 	require.NoError(t, err)

@@ -247,7 +247,7 @@ func TestRestoredFilesOfKubeadmAreMovedAside(t *testing.T) {
 func TestSystemThatMayServeIsLeftAlone(t *testing.T) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
-		t.Skip(err)
+		t.Skip("the scripts are NOT checked; they need Linux:", err)
 	}
 	for name, c := range map[string]struct {
 		boot    string

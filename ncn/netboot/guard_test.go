@@ -50,7 +50,7 @@ func withMachine(t *testing.T, devices string, test func(m *machine)) {
 	for _, name := range strings.Fields("sh cat sed grep tr mkdir chmod rm curl od dd") {
 		path, err := exec.LookPath(name)
 		if err != nil {
-			t.Skip(err)
+			t.Skip("the guard is NOT checked:", err)
 		}
 		must(t, os.Symlink(path, filepath.Join(m.top, "bin", name)))
 	}
@@ -273,7 +273,7 @@ func TestGuardFetchesUntilItIsRefused(t *testing.T) {
 func (m *machine) runFAIHook(script string) (output string, log []string, err error) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
-		m.t.Skip(err)
+		m.t.Skip("FAI's hook is NOT checked:", err)
 	}
 	members, err := splitMembers(string(m.folder["kickstarts/debian.fai.tmpl"].Data))
 	must(m.t, err)
