@@ -233,7 +233,7 @@ func TestServeAnswersNodesThatBoot(t *testing.T) {
 	go func() { ended <- serve(ctx) }()
 	defer func() { stop(); <-ended }()
 	require.Eventually(t, func() bool {
-		resp, err := http.Get(url + "/boot/ipxe") //nolint:noctx // a local request
+		resp, err := http.Get(url + "/boot/ipxe")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 	}, patience, 10*time.Millisecond)
 }

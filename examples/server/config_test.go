@@ -162,7 +162,7 @@ func TestServerAnswersNodesForTheInstallerOfItsSite(t *testing.T) {
 	cmd, _, log := startServer(t, writeFile(t, dir, "server.yaml", `{`+settings+`}`))
 	defer func() { _ = cmd.Process.Kill() }()
 	require.Eventually(t, func() bool {
-		resp, err := http.Get("http://" + address + "/boot/ipxe") //nolint:noctx // a local request
+		resp, err := http.Get("http://" + address + "/boot/ipxe")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 	}, time.Minute, 10*time.Millisecond)
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))

@@ -226,7 +226,7 @@ func TestNetbootIsServedUntilTheEnd(t *testing.T) {
 	require.NoError(t, err)
 	require.Implements(t, new(ncn.AskingInstaller), s.NCN.Installer)
 	answers := func() bool {
-		resp, err := http.Get(url + "/boot/ipxe") //nolint:noctx // a local request
+		resp, err := http.Get(url + "/boot/ipxe")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 	}
 	require.False(t, answers())
