@@ -59,15 +59,15 @@ seeds:
 mutants:
 	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/mutant/overlay.sh "$$dir") && \
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
-		./internal/mutant ./journal ./job/rollout ./fakes/sim
+		./internal/mutant ./journal ./job/rollout ./internal/sim
 
 ## schedules: the first SEEDS seeds of the simulator: single nodes, fleets, upgrades, and sequences of recoveries
 SEEDS ?= 1000
 schedules:
-	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run 'TestSeeds|TestReplay' -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) $(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run 'TestRecovery$$' -sim.recoveries=$$(( $(SEEDS) * 2 )) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run 'TestSeeds|TestReplay' -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) $(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run 'TestRecovery$$' -sim.recoveries=$$(( $(SEEDS) * 2 )) | grep -vE '^ *(===|--- PASS)'
 
 ## sim: mutants and schedules, every kill point, large fleets, upgrades of whole labs, and a boot storm, without the race detector
 sim: mutants schedules
@@ -137,7 +137,7 @@ bench:
 	cd internal/itest && $(GO) test -count=1 -v -run TestEtcdJournalCost -timeout 60m -journal.hosts=10000 . | grep -E 'etcd journal|FAIL|panic'
 	cd internal/itest && $(GO) test -count=1 -v -run TestControllers/takeovers -timeout 30m -controllers.expire . | grep -E 'takeovers with|FAIL|panic'
 	cd internal/itest && $(GO) test -count=1 -v -run TestSlurmRebootCost -timeout 60m -slurm.rounds=$(ROUNDS) . | grep -E 'slurm reboot|FAIL|panic'
-	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./fakes/sim -sim.seeds=1000 | grep rebuilds
+	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./internal/sim -sim.seeds=1000 | grep rebuilds
 	$(GO) test -count=1 -v -run TestStorm ./ncn/netboot -storm.nodes=500 | grep -E 'netboot:|FAIL|panic'
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
 	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./job/rollout | grep makespan

@@ -66,7 +66,6 @@
 //	    membss/ memetcd/   its boot parameter store and its etcd, usable on their own
 //	    memkube/ memcompute/ blockdev/   its Kubernetes; its compute nodes with Slurm and BOS; its disks
 //	    internal/   its clock, its Ceph, and small helpers
-//	    sim/        the simulator: seeded schedules, crashes, faults
 //	power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/, etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            conformance suites for implementations of the interfaces
 //	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server

@@ -58,7 +58,7 @@
 //   - I17, back in service: a run neither uncordons a node nor succeeds while a node that it took
 //     down is still down.
 //   - I18, newest files: the newest files of a reachable node are on the node or in a backup, even
-//     if the journal is lost. The recovery model of package sim checks this one.
+//     if the journal is lost. Only the tests of this module check this one.
 //   - I19, nothing is dropped: no node is erased, and no run or job is done, without an action or a
 //     check that the job has recorded for that place. A waiver and "not needed" count as done.
 //   - I20, proven before it serves: after a run has erased, restarted or powered a node, or has

@@ -130,7 +130,7 @@ func TestAllowedImports(t *testing.T) {
 		"fakes/fakessh":    {"", "fakes", "ncn", "ncn/kubeadm"},
 		"fakes/fakebmc":    {"", "power"},
 		"fakes/fakeetcd":   {"", "etcd", "fakes"},
-		"fakes/sim": {
+		"internal/sim": {
 			"", "job", "job/rollout", "journal", "power", "bss", "backup", "ncn", "ncn/csm", "fakes", "fakes/blockdev",
 		},
 
@@ -216,7 +216,7 @@ func TestForbiddenDependencies(t *testing.T) {
 }
 
 var exempt = map[string][]string{
-	"testing":                   {"fakes/sim", "bootsrv/ignconf"}, // a bubble needs one; packages of Butane link it
+	"testing":                   {"internal/sim", "bootsrv/ignconf"}, // a bubble needs one; packages of Butane link it
 	"github.com/bougou/go-ipmi": {"power/ipmi", "fakes/fakebmc"},
 	"golang.org/x/crypto/ssh":   {"ncn/sshrun", "fakes/fakessh", "bootsrv/gitsource"},
 	"mvdan.cc/sh/v3":            {"fakes/fakessh"},

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/sim"
+	"github.com/ncnkit/lifecycle/internal/sim"
 	"github.com/ncnkit/lifecycle/internal/mutant"
 )
 

@@ -127,7 +127,7 @@ func requireRecovered(t *testing.T, s sequence, o outcome) {
 			s, o = shorter, again
 		}
 	}
-	t.Fatalf("%s\nreplay: go test ./fakes/sim -v -run 'TestRecovery$' -sim.recovery=%d", o, s.seed)
+	t.Fatalf("%s\nreplay: go test ./internal/sim -v -run 'TestRecovery$' -sim.recovery=%d", o, s.seed)
 }
 
 // sequence is what happens to a node and its peer. All random choices are made before it is played.

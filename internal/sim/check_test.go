@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/fakes/sim"
+	"github.com/ncnkit/lifecycle/internal/sim"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 

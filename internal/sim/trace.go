@@ -61,7 +61,7 @@ func (r Result) Report() string {
 		fmt.Fprintln(&b, breach)
 	}
 	fmt.Fprintf(&b, "seed %d, %d calls in %v of simulated time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
-	fmt.Fprintf(&b, "replay: go test ./fakes/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed,
+	fmt.Fprintf(&b, "replay: go test ./internal/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed,
 		r.Config.formatSkipFaultsFlag())
 	fmt.Fprintf(&b, "or sim.Config{Seed: %d, SkipFaults: %#v, …}\n", r.Config.Seed, r.Config.SkipFaults)
 	for _, f := range r.Faults {
