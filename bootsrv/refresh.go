@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // firstRetry is the time before the first retry of a failed load. Each further failure doubles the
@@ -35,10 +36,7 @@ func ReloadPeriodically(
 			pause = min(every, retry)
 			retry = min(2*retry, every)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		_ = clock.Sleep(ctx, pause)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Option changes how [Update], [ArmDiskWipe] and [DisarmDiskWipe] work.
@@ -207,12 +208,8 @@ func (u *updater) pendingFieldNames() string { return strings.Join(u.pendingFiel
 
 // sleepOrCancel waits for d, or fails when ctx ends first.
 func (u *updater) sleepOrCancel(ctx context.Context, d time.Duration, why string) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
+	if clock.Sleep(ctx, d) == nil {
 		return nil
-	case <-ctx.Done():
 	}
 	kind := lifecycle.KindOf(ctx.Err())
 	if u.unverified {

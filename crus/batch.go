@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // maxLinger is the longest time for which a call waits for other nodes to join.
@@ -48,7 +49,7 @@ func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func
 		return own, i
 	}
 	defer close(own.done)
-	sleepContext(ctx, b.linger())
+	_ = clock.Sleep(ctx, b.linger())
 	b.mu.Lock()
 	delete(b.open, key)
 	b.mu.Unlock()
@@ -75,11 +76,4 @@ func queryNodeInBatch[T any](
 		return v, lifecycle.Internal.Errorf("%d answers for %d nodes", len(results), len(own.nodes))
 	}
 	return results[i], nil
-}
-
-func sleepContext(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

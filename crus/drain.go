@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // unknownReason stands for the reason of a node that was out of service without one.
@@ -89,7 +90,7 @@ func (n *nodeRun) returnToService(ctx context.Context, state Node) error {
 func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string) {
 	n.scheduler.setNodePhase(n.name, drained)
 	if n.Order != AsFree {
-		sleepContext(ctx, n.linger()) // the other nodes report too, so that a step boots together
+		_ = clock.Sleep(ctx, n.linger()) // the other nodes report too, so that a step boots together
 	}
 	t := turn{Request: n.requestID, Time: time.Now(), LastBoot: state.Booted, WasAsleep: state.Asleep}
 	if !n.hasOurDrain(ctx, state) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 const nodeKind = "crus.node"
@@ -191,7 +192,7 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 		if execution.Step == stepDrain {
 			interval *= n.scheduler.drainPollFactor()
 		}
-		sleepContext(ctx, now.Truncate(interval).Add(interval).Sub(now))
+		_ = clock.Sleep(ctx, now.Truncate(interval).Add(interval).Sub(now))
 		if outage += time.Since(began); err == nil {
 			waited, outage = waited+time.Since(began), 0
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
@@ -212,10 +213,8 @@ func (j *Dir) openAndLockFile(ctx context.Context, name string, flag int, timeou
 		if !errors.Is(err, errFileLocked) || time.Now().After(deadline) {
 			return file, err
 		}
-		select {
-		case <-ctx.Done():
-			return nil, lifecycle.KindOf(ctx.Err()).Errorf("%w", ctx.Err())
-		case <-time.After(2 * time.Millisecond):
+		if err := clock.Sleep(ctx, 2*time.Millisecond); err != nil {
+			return nil, lifecycle.KindOf(err).Errorf("%w", err)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
@@ -38,10 +39,8 @@ func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64,
 		if now != seen {
 			return now, nil
 		}
-		select {
-		case <-ctx.Done():
-			return seen, ctx.Err()
-		case <-time.After(waitInterval):
+		if err := clock.Sleep(ctx, waitInterval); err != nil {
+			return seen, err
 		}
 	}
 	return seen, nil

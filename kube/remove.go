@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // RemoveNode deletes the Node object from which m was read. If that Node is gone already, or has
@@ -61,7 +62,7 @@ func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options
 		}
 		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
-		if sleepContext(ctx, o.retryDelay(tries)) != nil {
+		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {
 			return contextEndedError(ctx, last)
 		}
 	}

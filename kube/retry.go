@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // callTimeout limits one request, so that a server that hangs does not use up the whole wait.
@@ -33,7 +34,7 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 		}
 		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
-		if sleepContext(ctx, o.retryDelay(tries)) != nil {
+		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {
 			return v, contextEndedError(ctx, last)
 		}
 	}
@@ -52,17 +53,6 @@ func isAuthOrInvalidError(err error) bool {
 // retryDelay returns the delay after the given number of attempts: at most 5 polling intervals.
 func (o options) retryDelay(tries int) time.Duration {
 	return time.Duration(min(max(tries, 1), 5)) * o.poll
-}
-
-func sleepContext(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // lastErrorBeforeCancel returns the last error from the server: err, unless ctx has ended, which
@@ -110,7 +100,7 @@ func patchNodeWithRetry(
 		}
 		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
-		if sleepContext(ctx, o.retryDelay(tries)) != nil {
+		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {
 			return n, contextEndedError(ctx, last)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -193,7 +194,7 @@ func (i installSteps) expectStatus(ctx context.Context, holds func(BootSettings)
 		case try == maxTries:
 			return lifecycle.Precondition.Errorf("%s", otherwise)
 		}
-		if err := step.Sleep(ctx, i.machine.PollInterval()); err != nil {
+		if err := clock.Sleep(ctx, i.machine.PollInterval()); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // poller polls one BMC until it reaches a state, and holds the observations so far.
@@ -80,15 +81,12 @@ func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error
 // an error.
 func (w *poller) waitForNextPoll(ctx context.Context, want string) error {
 	w.o.progress(w.bmc.String()+" "+want, w.describeProgress())
-	t := time.NewTimer(w.interval)
-	defer t.Stop()
+	interval := w.interval
 	w.interval = min(2*w.interval, max(w.o.maxPoll, w.o.initialPoll))
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
+	if clock.Sleep(ctx, interval) != nil {
 		return w.timeoutError(want)
 	}
+	return nil
 }
 
 // timeoutError returns the error for a wait that has ended, with the last observations.

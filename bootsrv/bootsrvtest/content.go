@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // ContentHarness is a [bootsrv.Content] under test, empty at first.
@@ -288,10 +289,8 @@ func (s contentSuite) retryUntilTimeout(check func() error) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if clock.Sleep(ctx, 10*time.Millisecond) != nil {
 			return err
-		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }

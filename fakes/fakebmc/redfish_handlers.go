@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -60,7 +61,7 @@ func (s *RedfishServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.calls.Done()
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
 	defer cancel()
-	if !sleepContext(ctx, s.cfg.Personality.ResponseDelay) {
+	if delay := s.cfg.Personality.ResponseDelay; delay > 0 && clock.Sleep(ctx, delay) != nil {
 		return
 	}
 	e := RedfishEvent{BMC: s.cfg.BMC, Method: r.Method, Path: r.URL.Path, IfMatch: r.Header.Get("If-Match")}
@@ -84,20 +85,6 @@ func (s *RedfishServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.WriteHeader(e.Status)
 	_ = json.NewEncoder(w).Encode(a.body)
-}
-
-func sleepContext(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return true
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // dropConnection closes the connection instead of answering.

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Config configures a [Handler]. Only Cluster is required.
@@ -140,14 +141,7 @@ func (h *Handler) simulateLatency(q *request) bool {
 	if h.cfg.Latency <= 0 {
 		return true
 	}
-	timer := time.NewTimer(h.cfg.Latency)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-q.http.Context().Done():
-		return false
-	}
+	return clock.Sleep(q.http.Context(), h.cfg.Latency) == nil
 }
 
 // isAuthenticated reports whether the request has the right token.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Config configures a [Server].
@@ -71,7 +72,7 @@ func Serve(cfg Config) (*Server, error) {
 		cfg.Tick = 10 * time.Millisecond
 	}
 	if cfg.Sleep == nil {
-		cfg.Sleep = func(ctx context.Context, d time.Duration) { sleepContext(ctx, min(d, 5*time.Millisecond)) }
+		cfg.Sleep = func(ctx context.Context, d time.Duration) { _ = clock.Sleep(ctx, min(d, 5*time.Millisecond)) }
 	}
 	s := &Server{
 		cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{},
@@ -123,7 +124,7 @@ func (s *Server) Close() error {
 // advanceClusterLoop calls [fakes.Cluster.RunDueTimers] periodically, so that machines boot and go
 // down without requests.
 func (s *Server) advanceClusterLoop() {
-	for sleepContext(s.base, s.cfg.Tick) {
+	for clock.Sleep(s.base, s.cfg.Tick) == nil {
 		s.cfg.Cluster.RunDueTimers()
 	}
 }
@@ -213,16 +214,4 @@ func (s *Server) holdOpenUntilReleased() (release func(), ok bool) {
 	}
 	s.wg.Add(1)
 	return s.wg.Done, true
-}
-
-// sleepContext waits for d, and returns false if ctx ended.
-func sleepContext(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
 }

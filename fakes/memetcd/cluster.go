@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Call is the operation of a call, for [Cluster.Hook].
@@ -251,14 +252,7 @@ func (c *Cluster) simulatePausedMemberTimeout(ctx context.Context) error {
 	if !paused {
 		return ctx.Err()
 	}
-	t := time.NewTimer(clientTimeout)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return clock.Sleep(ctx, clientTimeout)
 }
 
 func (n *nodeState) isAnswering() bool { return n.running && !n.paused }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -299,14 +300,10 @@ func (k *Cluster) simulateEvictionLatency(ctx context.Context, dryRun bool) erro
 	if k.cfg.EvictTime == 0 {
 		return nil
 	}
-	timer := time.NewTimer(k.cfg.EvictTime)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return lifecycle.OpErrorf(lifecycle.KindOf(ctx.Err()), "fakes.Kube", "the eviction was not sent: %w", ctx.Err())
+	if err := clock.Sleep(ctx, k.cfg.EvictTime); err != nil {
+		return lifecycle.OpErrorf(lifecycle.KindOf(err), "fakes.Kube", "the eviction was not sent: %w", err)
 	}
+	return nil
 }
 
 // Writable reports whether clients can create and delete objects of the resource.

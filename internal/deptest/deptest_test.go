@@ -29,6 +29,7 @@ func listPackages(t *testing.T) map[string]deptest.Package {
 }
 
 // The arrows of the map: each package imports only those that its row names, of this module.
+// Every package may import internal/clock.
 func TestAllowedImports(t *testing.T) {
 	arrows := map[string][]string{
 		"":                          {"internal/guard"},
@@ -158,6 +159,7 @@ func TestAllowedImports(t *testing.T) {
 		"bootsrv/passhash":     {"", "bootsrv"},
 		"internal/httpx":       {"", "internal/printable"},
 		"internal/etcdconn":    {""},
+		"internal/clock":       {},
 		"internal/shell":       {},
 		"internal/stall":       {},
 		"internal/clustertest": {},
@@ -181,7 +183,7 @@ func TestAllowedImports(t *testing.T) {
 		allowed, known := arrows[name]
 		require.True(t, known, "%q is not on the map: give it a row here and a line in doc.go", name)
 		for _, imported := range p.Imports {
-			if !deptest.IsUnder(imported, module) {
+			if !deptest.IsUnder(imported, module) || imported == module+"/internal/clock" {
 				continue
 			}
 			to := strings.TrimPrefix(strings.TrimPrefix(imported, module), "/")

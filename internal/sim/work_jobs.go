@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -104,7 +105,7 @@ func (p *Process) runJob(
 		if err == nil {
 			continue
 		}
-		if err := sleepContext(ctx, retryInterval); err != nil {
+		if err := clock.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Plans returns a [Work] that makes and runs a plan for every worker of the layout, width at a
@@ -78,7 +79,7 @@ func (t *hostTask) runOrResumeUntilDone(ctx context.Context) error {
 		if refusals == maxRefusals {
 			return fmt.Errorf("%s was refused %d times: %w", t.host, maxRefusals, last)
 		}
-		if err := sleepContext(ctx, retryInterval); err != nil {
+		if err := clock.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
@@ -121,15 +122,4 @@ func (t *hostTask) findLatestRun(ctx context.Context) (id string, state lifecycl
 		}
 	}
 	return id, state, ended, nil
-}
-
-func sleepContext(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // limit is how long a guest may leave its files unchanged.
@@ -27,10 +29,8 @@ func Watch(parent context.Context, patterns ...string) context.Context {
 func waitForStall(ctx context.Context, patterns []string) error {
 	last := describeFiles(patterns)
 	for quiet := time.Duration(0); quiet < limit; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Second):
+		if err := clock.Sleep(ctx, time.Second); err != nil {
+			return err
 		}
 		quiet += time.Second
 		if now := describeFiles(patterns); now != last {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -49,17 +50,6 @@ func hostNames(n int) []string {
 	return out
 }
 
-func sleepContext(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}
-
 func (f *testFleet) hostDuration(host string) time.Duration {
 	if f.takes == nil {
 		return 30 * time.Minute
@@ -88,7 +78,7 @@ func (f *testFleet) newPlan(host string) *lifecycle.Plan {
 	work := func(ctx context.Context) error {
 		f.markWorkStarted(host)
 		defer f.markWorkEnded(host)
-		return sleepContext(ctx, third)
+		return clock.Sleep(ctx, third)
 	}
 	args, _ := json.Marshal(host)
 	return &lifecycle.Plan{

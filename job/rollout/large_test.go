@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -65,7 +66,7 @@ func (m *fakeMachines) runStep(ctx context.Context, host, id string) error {
 	m.at[host] = true
 	m.peak = max(m.peak, len(m.at))
 	m.mu.Unlock()
-	err := sleepContext(ctx, time.Until(begun.Add(m.perStep(host))))
+	err := clock.Sleep(ctx, time.Until(begun.Add(m.perStep(host))))
 	m.mu.Lock()
 	delete(m.at, host)
 	m.mu.Unlock()

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/etcdconn"
 )
 
@@ -217,10 +218,8 @@ func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *
 			return outageError("etcd at %s: %v; check it with etcdctl endpoint health",
 				strings.Join(j.cfg.Endpoints, ","), err)
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := clock.Sleep(ctx, retryInterval); err != nil {
+			return err
 		}
 	}
 }

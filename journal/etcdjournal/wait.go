@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
@@ -76,10 +76,7 @@ func (j *Journal) watchForNextWrite(ctx context.Context, prefix string, revision
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if resp := <-client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(revision+1)); len(resp.Events) == 0 {
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryInterval):
-		}
+		_ = clock.Sleep(ctx, retryInterval)
 	}
 	return nil
 }

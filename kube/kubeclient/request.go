@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -82,16 +83,7 @@ func waitForRetryAfter(ctx context.Context, err error) bool {
 	if after <= 0 || ok && time.Until(end) <= after {
 		return false
 	}
-	return sleepContext(ctx, after)
-}
-
-func sleepContext(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
+	return clock.Sleep(ctx, after) == nil
 }
 
 func (r request) sendAndReadBody(ctx context.Context, core rest.Interface) ([]byte, error) {
@@ -114,7 +106,7 @@ var authRetryDelay = time.Second
 func (r request) sendWithAuthRetry(ctx context.Context, core rest.Interface) (io.ReadCloser, error) {
 	for tries := 1; ; tries++ {
 		body, err := r.sendOnce(ctx, core)
-		if tries == maxAuthAttempts || !isAuthError(err) || !sleepContext(ctx, authRetryDelay) {
+		if tries == maxAuthAttempts || !isAuthError(err) || clock.Sleep(ctx, authRetryDelay) != nil {
 			return body, err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -208,10 +209,8 @@ func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 				"rpm did not install %s, %d times %v apart: %s; find the program that holds rpm's lock on the node, "+
 					"such as a configuration run or zypper", i.rpm.NEVRA, maxRPMTries, rpmRetryInterval, why)
 		}
-		select {
-		case <-time.After(min(rpmRetryInterval, pollInterval(i.site))):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := clock.Sleep(ctx, min(rpmRetryInterval, pollInterval(i.site))); err != nil {
+			return err
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // scanInterval limits the load that unknown clients can put on the journal.
@@ -94,10 +95,8 @@ func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval tim
 	if x.last.Load().number >= needed {
 		return nil
 	}
-	select {
-	case <-time.After(interval - time.Since(x.startedAt)):
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := clock.Sleep(ctx, interval-time.Since(x.startedAt)); err != nil {
+		return err
 	}
 	x.startedAt = time.Now()
 	number := x.started.Add(1)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 const (
@@ -57,10 +58,7 @@ func (l *listener) keepListening(ctx context.Context) error {
 					"another: %w", err)
 			}
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-		}
+		_ = clock.Sleep(ctx, time.Second)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // KeepHostKeys implements [lifecycle.HostKeyKeeper]. It rewrites [Config.KnownHosts] so that keys
@@ -157,7 +158,7 @@ func acquireLockFile(ctx context.Context, file string) (unlock func(), err error
 			_ = f.Close()
 			return nil, err
 		}
-		if !sleepOrCancel(ctx, 20*time.Millisecond) {
+		if clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			_ = f.Close()
 			return nil, ctx.Err()
 		}

@@ -156,15 +156,3 @@ func (c *conn) openChannel(ctx context.Context) (ssh.Channel, <-chan *ssh.Reques
 		return nil, nil, ctx.Err()
 	}
 }
-
-// sleepOrCancel waits for d, and reports false if ctx ended first.
-func sleepOrCancel(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

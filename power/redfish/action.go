@@ -134,7 +134,7 @@ func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) er
 	}
 	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
-	for pause := initialBackoff / 4; sleepOrCancel(ctx, pause); pause *= 2 {
+	for pause := initialBackoff / 4; sleepIfTimeRemains(ctx, pause); pause *= 2 {
 		a, err := t.sendAuthenticated(ctx, request{method: http.MethodGet, path: path})
 		switch {
 		case err != nil || a.status == http.StatusNotFound || a.status == http.StatusGone ||

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 const (
@@ -140,7 +141,7 @@ func (t *session) getWithRetry(
 	pause := initialBackoff
 	for n := range maxReadAttempts {
 		a, err = send(ctx, r)
-		if n+1 == maxReadAttempts || !shouldRetryRead(a, err) || !sleepOrCancel(ctx, max(pause, a.retryAfter())) {
+		if n+1 == maxReadAttempts || !shouldRetryRead(a, err) || !sleepIfTimeRemains(ctx, max(pause, a.retryAfter())) {
 			break
 		}
 		pause *= 2
@@ -182,19 +183,12 @@ func (a response) retryAfter() time.Duration {
 	return time.Duration(min(s, int(maxRetryAfter/time.Second))) * time.Second
 }
 
-// sleepOrCancel waits for d, and reports false if ctx ends, or would end, before then.
-func sleepOrCancel(ctx context.Context, d time.Duration) bool {
+// sleepIfTimeRemains waits for d, and reports false if ctx ends, or would end, before then.
+func sleepIfTimeRemains(ctx context.Context, d time.Duration) bool {
 	if end, ok := ctx.Deadline(); ok && time.Until(end) <= d {
 		return false
 	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return clock.Sleep(ctx, d) == nil
 }
 
 // sendCommand sends a command once. If the BMC refuses it, the response is returned with the error.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/database"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -137,7 +138,7 @@ func (d Drain) cordonWhenCapacityAllows(ctx context.Context) error {
 			return kube.CordonedBy(n) != "" && n.Name < d.Outage.Node.Name
 		}) {
 			lifecycle.NotifyWaiting(ctx, d.Outage.DescribeCapacityWait(), "another node is drained first")
-			if err := step.Sleep(ctx, 2*d.Node.Machine.PollInterval()); err != nil {
+			if err := clock.Sleep(ctx, 2*d.Node.Machine.PollInterval()); err != nil {
 				return err
 			}
 		}

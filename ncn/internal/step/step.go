@@ -104,18 +104,6 @@ func CheckInterrupted(ctx context.Context) error {
 	return nil
 }
 
-// Sleep waits for d, or until ctx ends.
-func Sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // AsTemporary makes the error of a read temporary, so that the read is retried. A broken connection
 // or a failed command tells nothing about an effect.
 func AsTemporary(err error) error {
