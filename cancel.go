@@ -20,19 +20,18 @@ const ActionCancel = "cancel"
 // planner cannot restore the run's steps, the run stays [StateOpen]. In both cases the request
 // stays recorded, and ends the run at the next [Resume].
 func Cancel(ctx context.Context, id string, planner Planner, because string, opts ...Option) error {
-	const op = "lifecycle.Cancel"
 	c := NewConfig(opts...)
 	status, err := StatusOf(ctx, c.Journal, id)
 	if err != nil {
-		return WrapOp(err, op)
+		return Wrap(err, "")
 	}
 	if status.State != StateOpen {
-		return Errorf(Precondition, op, status.Target, "run %s has ended %s", id, status.State)
+		return Wrap(Precondition.Errorf("run %s has ended %s", id, status.State), status.Target)
 	}
 	if err := c.Journal.Signal(ctx, id, Request{
 		Action: ActionCancel, Actor: c.Actor, Reason: because, Time: c.Now().UTC(),
 	}); err != nil {
-		return Wrap(err, op, status.Target)
+		return Wrap(err, status.Target)
 	}
 	err = Resume(ctx, id, planner, opts...)
 	var held *LockedError
@@ -40,18 +39,18 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	case errors.As(err, &held) && held.Run == id, StateOf(err) == StateCanceled:
 		return nil
 	case err == nil:
-		return Errorf(Precondition, op, status.Target, "run %s completed before it could be canceled", id)
+		return Wrap(Precondition.Errorf("run %s completed before it could be canceled", id), status.Target)
 	case StateOf(err) == "": // the run was not continued here
 		now, unread := StatusOf(ctx, c.Journal, id)
 		switch {
 		case unread == nil && now.State == StateCanceled: // its driver has just ended it
 			return nil
 		case unread == nil && now.State != StateOpen:
-			return Errorf(Precondition, op, now.Target, "run %s has ended %s", id, now.State)
+			return Wrap(Precondition.Errorf("run %s has ended %s", id, now.State), now.Target)
 		}
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
-		return Errorf(KindOf(err), op, status.Target, "%w", &StateError{id, StateOpen, recorded})
+		return Wrap(KindOf(err).Errorf("%w", &StateError{id, StateOpen, recorded}), status.Target)
 	}
 	return err
 }

@@ -40,14 +40,14 @@ type Command struct {
 // Check returns an [Invalid] error for a command that no runner may send.
 func (c Command) Check() error {
 	if c.Name == "" || c.Script == "" {
-		return OpErrorf(Invalid, "lifecycle.Command", "a command needs a name and a script")
+		return Invalid.Errorf("a command needs a name and a script")
 	}
 	if c.AcceptUnknownHost && (len(c.Args) > 0 || c.Stdin != nil || len(c.HostKeys) > 0) {
-		return OpErrorf(Invalid, "lifecycle.Command", "%s: AcceptUnknownHost excludes Args, Stdin and HostKeys", c.Name)
+		return Invalid.Errorf("%s: AcceptUnknownHost excludes Args, Stdin and HostKeys", c.Name)
 	}
 	for i, arg := range c.Args {
 		if strings.ContainsAny(arg, "\n\x00") {
-			return OpErrorf(Invalid, "lifecycle.Command", "%s: argument %d contains a newline or NUL", c.Name, i+1)
+			return Invalid.Errorf("%s: argument %d contains a newline or NUL", c.Name, i+1)
 		}
 	}
 	return nil

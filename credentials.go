@@ -22,7 +22,7 @@ type StaticCredentials map[string]Credential
 func (c StaticCredentials) Credential(_ context.Context, name string) (Credential, error) {
 	found, ok := c[name]
 	if !ok {
-		return found, OpErrorf(NotFound, "lifecycle.StaticCredentials", "there is no credential %q: add it", name)
+		return found, NotFound.Errorf("there is no credential %q: add it", name)
 	}
 	return found, nil
 }

@@ -30,8 +30,7 @@ type Forecast struct {
 // DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has
 // [VerdictRefused] in its forecast.
 func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
-	const op = "lifecycle.DryRun"
-	if err := p.validate(op); err != nil {
+	if err := p.validate(); err != nil {
 		return nil, err
 	}
 	d := newDriver(NewConfig(opts...), p)
@@ -40,7 +39,7 @@ func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 	changes := false // an earlier step changes something
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		if ctx.Err() != nil {
-			return out, Wrap(ctx.Err(), op, p.Target)
+			return out, Wrap(ctx.Err(), p.Target)
 		}
 		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
 		f.Verdict, f.Detail = d.dryRunStep(ctx, s)

@@ -33,8 +33,7 @@ const (
 // Error makes a Kind usable as the target of [errors.Is].
 func (k Kind) Error() string { return string(k) }
 
-// Errorf returns an [Error] of this kind. The format supports %w. Use [Wrap] to add the operation
-// and the host.
+// Errorf returns an [Error] of this kind. The format supports %w. Use [Wrap] to add the host.
 func (k Kind) Errorf(format string, args ...any) error {
 	return &Error{Kind: k, Err: fmt.Errorf(format, args...)}
 }
@@ -68,7 +67,6 @@ func (k Kind) HTTPStatus() int {
 
 // Error is the error type of this module's public functions.
 type Error struct {
-	Op   string // the function that failed, for programs and logs: "ncn.Wipe", "bss.Update"
 	Host string // the node's name in the inventory; empty if the error concerns no node
 	Step string // the ID of the failed step; empty outside a run
 	Kind Kind
@@ -76,7 +74,7 @@ type Error struct {
 }
 
 // Error formats the error as one line: host, step, cause. The host appears once, even if the cause
-// repeats it. Op is omitted.
+// repeats it.
 func (e *Error) Error() string {
 	var b strings.Builder
 	for _, part := range []string{e.Host, e.Step} {
@@ -105,28 +103,13 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Err, e.Kind}
 }
 
-// Errorf returns an [Error] of the given kind for op and host. The format takes %w.
-func Errorf(kind Kind, op, host, format string, args ...any) error {
-	return &Error{Op: op, Host: host, Kind: kind, Err: fmt.Errorf(format, args...)}
-}
-
-// OpErrorf is [Errorf] for an error that is about no host.
-func OpErrorf(kind Kind, op, format string, args ...any) error {
-	return &Error{Op: op, Kind: kind, Err: fmt.Errorf(format, args...)}
-}
-
-// WrapOp is [Wrap] for an error that is about no host.
-func WrapOp(err error, op string) error { return Wrap(err, op, "") }
-
-// WrapHost is [Wrap] for a function whose caller adds the operation.
-func WrapHost(err error, host string) error { return Wrap(err, "", host) }
-
-// Wrap returns err as an [Error] of op on host that keeps err's kind, and nil for nil.
-func Wrap(err error, op, host string) error {
+// Wrap returns err as an [Error] about host that keeps err's kind, and nil for nil. Pass "" for an
+// error that concerns no node.
+func Wrap(err error, host string) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{Op: op, Host: host, Kind: KindOf(err), Err: err}
+	return &Error{Host: host, Kind: KindOf(err), Err: err}
 }
 
 // KindOf returns the kind of the outermost [Error] or [Kind] in err's tree. KindOf returns

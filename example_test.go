@@ -24,7 +24,7 @@ func ExampleRun() {
 		Steps: []lifecycle.Step{
 			{ID: "open", Summary: "open the door", Effect: lifecycle.Idempotent, Done: is("open"), Do: set("open")},
 			{ID: "enter", Summary: "go in", Effect: lifecycle.OneShot, Do: func(context.Context) error {
-				return lifecycle.Errorf(lifecycle.Denied, "visit.Enter", "hall", "the guard says no; ask for a pass")
+				return lifecycle.Wrap(lifecycle.Denied.Errorf("the guard says no; ask for a pass"), "hall")
 			}},
 		},
 		Finally: []lifecycle.Step{
@@ -85,7 +85,7 @@ func ExampleDryRun() {
 				Do:   func(context.Context) error { return nil }},
 			{ID: "enter", Summary: "go in", Effect: lifecycle.OneShot,
 				Precondition: func(context.Context) error {
-					return lifecycle.Errorf(lifecycle.Precondition, "visit.Enter", "hall", "nobody is at home")
+					return lifecycle.Wrap(lifecycle.Precondition.Errorf("nobody is at home"), "hall")
 				},
 				Do: func(context.Context) error { return nil }},
 		},
@@ -101,8 +101,7 @@ func ExampleDryRun() {
 
 // Programs decide by an error's kind; people read the message.
 func ExampleError() {
-	err := lifecycle.Errorf(lifecycle.NotFound, "site.Node", "ncn-w009",
-		"the inventory has no such node; look at its spelling")
+	err := lifecycle.Wrap(lifecycle.NotFound.Errorf("the inventory has no such node; look at its spelling"), "ncn-w009")
 	fmt.Println(errors.Is(err, lifecycle.NotFound), lifecycle.KindOf(err).HTTPStatus())
 	fmt.Println(err)
 	// Output:

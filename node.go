@@ -46,7 +46,7 @@ func (s StaticInventory) Node(_ context.Context, name string) (Node, error) {
 			return n, nil
 		}
 	}
-	return Node{}, Errorf(NotFound, "lifecycle.StaticInventory", name, "the inventory has no such node: check the name")
+	return Node{}, Wrap(NotFound.Errorf("the inventory has no such node: check the name"), name)
 }
 
 // Nodes returns a copy of the list.
@@ -62,7 +62,7 @@ func CheckName(name string) error {
 	if len(name) <= 253 && nodeNamePattern.MatchString(name) {
 		return nil
 	}
-	return OpErrorf(Invalid, "lifecycle.CheckName", "%q is not a node name: want an RFC 1123 name such as ncn-w001",
+	return Invalid.Errorf("%q is not a node name: want an RFC 1123 name such as ncn-w001",
 		name)
 }
 

@@ -134,11 +134,11 @@ func (noJournal) Signal(_ context.Context, run string, _ Request) error { return
 
 func (noJournal) Wait(ctx context.Context, _ string, seen int64) (int64, error) {
 	<-ctx.Done()
-	return seen, WrapOp(ctx.Err(), "lifecycle.Journal")
+	return seen, Wrap(ctx.Err(), "")
 }
 
 func errNoJournal(run string) error {
-	return OpErrorf(NotFound, "lifecycle.Journal", "run %s: there is no journal", run)
+	return NotFound.Errorf("run %s: there is no journal", run)
 }
 
 // DefaultOwner names this process, for the Owner of a [Lease] and of [LockedError]: "root@ncn-m002

@@ -18,24 +18,23 @@ import (
 // A corrupt run counts as open. Prune then removes the runs that it can, and also returns the
 // corrupt run's error.
 func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, err error) {
-	const op = "lifecycle.Prune"
 	heads, err := j.Find(ctx, Query{})
 	if err != nil {
-		return nil, WrapOp(err, op)
+		return nil, Wrap(err, "")
 	}
 	for _, h := range selectPrunableRuns(heads, before) {
 		switch err := j.Remove(ctx, h); {
 		case err == nil:
 			removed = append(removed, h.Run)
 		case !errors.Is(err, Conflict) && !errors.Is(err, NotFound): // continued or removed meanwhile
-			return removed, WrapOp(err, op)
+			return removed, Wrap(err, "")
 		}
 	}
 	var damage error
 	for _, h := range heads {
 		damage = cmp.Or(damage, h.Err)
 	}
-	return removed, WrapOp(damage, op)
+	return removed, Wrap(damage, "")
 }
 
 // selectPrunableRuns returns the runs that ended before the given time and are no longer needed.

@@ -20,7 +20,7 @@ import (
 // Errors: [Precondition] if the run has ended; [Conflict] with a [LockedError] if the run has
 // another driver; otherwise as for [Run].
 func Resume(ctx context.Context, id string, planner Planner, opts ...Option) error {
-	return resumeOrRetryRun(ctx, "lifecycle.Resume", id, planner, false, opts)
+	return resumeOrRetryRun(ctx, id, planner, false, opts)
 }
 
 // Retry reopens a run that ended in a state other than [StateDone], and continues at the step that
@@ -30,44 +30,44 @@ func Resume(ctx context.Context, id string, planner Planner, opts ...Option) err
 // Errors: [Precondition] if the run is open or done, or if a later run has changed the target and
 // this run is not read-only; otherwise as for [Resume].
 func Retry(ctx context.Context, id string, planner Planner, opts ...Option) error {
-	return resumeOrRetryRun(ctx, "lifecycle.Retry", id, planner, true, opts)
+	return resumeOrRetryRun(ctx, id, planner, true, opts)
 }
 
-func resumeOrRetryRun(ctx context.Context, op, id string, planner Planner, again bool, opts []Option) error {
+func resumeOrRetryRun(ctx context.Context, id string, planner Planner, again bool, opts []Option) error {
 	c := NewConfig(opts...)
 	if planner == nil {
-		return OpErrorf(Invalid, op, "the planner is nil")
+		return Invalid.Errorf("the planner is nil")
 	}
 	records, err := c.Journal.Records(ctx, id)
 	if err != nil {
-		return WrapOp(err, op)
+		return Wrap(err, "")
 	}
 	was := records[0].Plan
 	if records[0].Type != RecordPlan || was == nil {
-		return OpErrorf(Internal, op, "the first record of run %s is not a plan: repair or remove the run", id)
+		return Internal.Errorf("the first record of run %s is not a plan: repair or remove the run", id)
 	}
 	if err := checkCanResumeOrRetry(records, again); err != nil {
-		return Wrap(err, op, was.Target)
+		return Wrap(err, was.Target)
 	}
 	p, err := planner(ctx, was.Kind, was.Args, was.Facts)
 	if err != nil {
-		return Wrap(err, op, was.Target)
+		return Wrap(err, was.Target)
 	}
 	p.ID, p.Target = id, was.Target
-	if err := p.validate(op); err != nil {
+	if err := p.validate(); err != nil {
 		return err
 	}
 	if err := checkSameSteps(was, p.toRecord()); err != nil {
-		return &Error{Op: op, Host: was.Target, Kind: Conflict, Err: err}
+		return &Error{Host: was.Target, Kind: Conflict, Err: err}
 	}
 
 	d := newDriver(c, p)
 	if d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner); err != nil {
-		return Wrap(err, op, was.Target)
+		return Wrap(err, was.Target)
 	}
 	// Another process may have driven the run between the first read and Acquire.
 	if records, err = c.Journal.Records(ctx, id); err != nil {
-		return errors.Join(Wrap(err, op, was.Target), d.releaseLease(ctx))
+		return errors.Join(Wrap(err, was.Target), d.releaseLease(ctx))
 	}
 	next := Record{Type: RecordResume}
 	err = checkCanResumeOrRetry(records, again)
@@ -83,15 +83,15 @@ func resumeOrRetryRun(ctx context.Context, op, id string, planner Planner, again
 		records = append(records, next)
 	}
 	if err != nil {
-		return errors.Join(Wrap(err, op, was.Target), d.releaseLease(ctx))
+		return errors.Join(Wrap(err, was.Target), d.releaseLease(ctx))
 	}
 	d.resumed = true
 	d.replayRecords(records)
 	if err := d.appendRecord(ctx, next); err != nil {
-		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, StateOpen, err}},
+		return errors.Join(&Error{Host: was.Target, Kind: KindOf(err), Err: &StateError{id, StateOpen, err}},
 			d.releaseLease(ctx))
 	}
-	return d.drivePlan(ctx, op)
+	return d.drivePlan(ctx)
 }
 
 // checkTargetUnchangedSince refuses to retry a run when a later run has changed the target. The
@@ -187,20 +187,25 @@ func checkSameSteps(was, is *PlanRecord) error {
 				y = b[i]
 			}
 			if x.ID == y.ID && !bytes.Equal(x.Args, y.Args) {
-				return OpErrorf(Conflict, "lifecycle.Resume",
+				return Conflict.Errorf(
 					"%s %d of the run, %q, has the arguments %s, the planner makes it with %s: resume with the "+
-						"program and options that began the run", where, i+1, x.ID, x.Args, y.Args)
+						"program and options that began the run",
+					where,
+					i+1,
+					x.ID,
+					x.Args,
+					y.Args,
+				)
 			}
 			if x.ID != y.ID || x.Effect != y.Effect {
-				return OpErrorf(Conflict, "lifecycle.Resume",
-					"%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
-						"program and options that began the run", where, i+1, x.ID, x.Effect, y.ID, y.Effect)
+				return Conflict.Errorf("%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
+					"program and options that began the run", where, i+1, x.ID, x.Effect, y.ID, y.Effect)
 			}
 		}
 		return nil
 	}
 	if was.Kind != is.Kind {
-		return OpErrorf(Conflict, "lifecycle.Resume", "the run is a %s, the planner makes a %s", was.Kind, is.Kind)
+		return Conflict.Errorf("the run is a %s, the planner makes a %s", was.Kind, is.Kind)
 	}
 	if err := differ("step", was.Steps, is.Steps); err != nil {
 		return err

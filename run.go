@@ -86,31 +86,30 @@ func StateOf(err error) State {
 // Errors without a StateError: [Invalid] for an invalid plan; [Conflict] if the target is locked or
 // the plan's ID exists.
 func Run(ctx context.Context, p *Plan, opts ...Option) error {
-	const op = "lifecycle.Run"
-	if err := p.validate(op); err != nil {
+	if err := p.validate(); err != nil {
 		return err
 	}
 	d := newDriver(NewConfig(opts...), p)
 	record := p.toRecord()
 	var err error
 	if d.lease, err = d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner); err != nil {
-		return Wrap(err, op, p.Target)
+		return Wrap(err, p.Target)
 	}
 	if _, err := d.Journal.Records(ctx, p.ID); !errors.Is(err, NotFound) {
 		if err == nil {
-			err = Errorf(Conflict, op, p.Target, "run %s exists: resume it, or make a new plan", p.ID)
+			err = Wrap(Conflict.Errorf("run %s exists: resume it, or make a new plan", p.ID), p.Target)
 		}
-		return errors.Join(Wrap(err, op, p.Target), d.releaseLease(ctx))
+		return errors.Join(Wrap(err, p.Target), d.releaseLease(ctx))
 	}
 	if err := d.appendRecord(ctx, Record{Type: RecordPlan, Plan: record}); err != nil {
 		state := StateRefused
 		if KindOf(err) == Unknown { // the plan may have been written: the run is then open
 			state = StateOpen
 		}
-		return errors.Join(&Error{Op: op, Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}},
+		return errors.Join(&Error{Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}},
 			d.releaseLease(ctx))
 	}
-	return d.drivePlan(ctx, op)
+	return d.drivePlan(ctx)
 }
 
 // driver is one execution of a plan under one lease.
@@ -146,7 +145,7 @@ type stopError struct{ error }
 func (s stopError) Unwrap() error { return s.error }
 
 // drivePlan executes the remaining steps, and releases the target.
-func (d *driver) drivePlan(ctx context.Context, op string) error {
+func (d *driver) drivePlan(ctx context.Context) error {
 	start := d.Now()
 	d.emitEvent(Event{Type: EventPlan, Summary: d.plan.Kind})
 	cause := d.runSteps(ctx)
@@ -169,7 +168,7 @@ func (d *driver) drivePlan(ctx context.Context, op string) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{Op: op, Host: d.plan.Target, Kind: KindOf(err), Err: &StateError{d.plan.ID, state, err}}
+	return &Error{Host: d.plan.Target, Kind: KindOf(err), Err: &StateError{d.plan.ID, state, err}}
 }
 
 func (d *driver) runSteps(ctx context.Context) error {
@@ -183,7 +182,7 @@ func (d *driver) runSteps(ctx context.Context) error {
 				continue
 			}
 			// failed before a crash
-			return &Error{Op: "lifecycle.Step", Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)}
+			return &Error{Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)}
 		}
 		if err := d.checkStopOrCancel(ctx); err != nil {
 			var stop stopError
@@ -225,11 +224,11 @@ func (d *driver) repeatInheritedGuards(ctx context.Context, index int) error {
 // checkStopOrCancel returns an error if the run must stop or end here.
 func (d *driver) checkStopOrCancel(ctx context.Context) error {
 	if ctx.Err() != nil {
-		return stopError{OpErrorf(Canceled, "lifecycle.Run", "interrupted: %w", ctx.Err())}
+		return stopError{Canceled.Errorf("interrupted: %w", ctx.Err())}
 	}
 	select {
 	case <-d.Stop:
-		return stopError{OpErrorf(Canceled, "lifecycle.Run", "asked to stop")}
+		return stopError{Canceled.Errorf("asked to stop")}
 	default:
 	}
 	if err := d.observers.FirstPanic(); err != nil {
@@ -244,7 +243,7 @@ func (d *driver) checkStopOrCancel(ctx context.Context) error {
 	}
 	if len(asked) > d.oldRequests {
 		r := asked[d.oldRequests]
-		return OpErrorf(Canceled, "lifecycle.Run", "canceled by %s: %s", r.Actor, r.Reason)
+		return Canceled.Errorf("canceled by %s: %s", r.Actor, r.Reason)
 	}
 	return nil
 }
@@ -269,11 +268,11 @@ func (d *driver) runStep(ctx context.Context, s Step) error {
 		return err
 	}
 	if err != nil && ctx.Err() != nil {
-		return stopError{OpErrorf(Canceled, "lifecycle.Step", "interrupted in step %s: %w", s.ID, err)}
+		return stopError{Canceled.Errorf("interrupted in step %s: %w", s.ID, err)}
 	}
 	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*JournalOutageError))) {
 		return stopError{
-			OpErrorf(Unavailable, "lifecycle.Step", "the journal did not answer in step %s: %w", s.ID, err),
+			Unavailable.Errorf("the journal did not answer in step %s: %w", s.ID, err),
 		}
 	}
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: outcome, Message: d.stepMessage.Load().(string)}
@@ -284,7 +283,7 @@ func (d *driver) runStep(ctx context.Context, s Step) error {
 		return written
 	}
 	if err != nil {
-		return &Error{Op: "lifecycle.Step", Step: s.ID, Kind: rec.Kind, Err: err}
+		return &Error{Step: s.ID, Kind: rec.Kind, Err: err}
 	}
 	return nil
 }
@@ -313,8 +312,7 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause
 	d.stepStart = d.Now()
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
-	looked, done := OpErrorf(Unknown, "lifecycle.Step",
-		"no check can tell whether step %s took effect: look at the target", s.ID), false
+	looked, done := Unknown.Errorf("no check can tell whether step %s took effect: look at the target", s.ID), false
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
 		looked = guard.Call("the step", func() (err error) {
@@ -339,7 +337,7 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause
 		rec = Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFound}
 	case looked != nil && s.Effect == OneShot:
 		rec.Kind, rec.Message = Unknown, looked.Error()
-		cause = &Error{Op: "lifecycle.Step", Step: s.ID, Kind: Unknown, Err: chainErrors(cause, looked)}
+		cause = &Error{Step: s.ID, Kind: Unknown, Err: chainErrors(cause, looked)}
 	}
 	if err := d.recordResult(ctx, s, rec); err != nil {
 		return err
@@ -378,8 +376,11 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 		done, err := d.runCheckWithRetry(ctx, s, s.Done)
 		if err != nil {
 			if begun && s.Effect == OneShot {
-				return "", OpErrorf(Unknown, "lifecycle.Step",
-					"step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
+				return "", Unknown.Errorf(
+					"step %s had begun, and the check whether it took effect failed: %w",
+					s.ID,
+					err,
+				)
 			}
 			return "", err
 		}
@@ -387,8 +388,10 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 			return OutcomeFound, nil
 		}
 	case begun && s.Effect == OneShot:
-		return "", OpErrorf(Unknown, "lifecycle.Step",
-			"step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
+		return "", Unknown.Errorf(
+			"step %s had begun, and no check can tell whether it took effect: look at the target",
+			s.ID,
+		)
 	}
 	if s.Precondition != nil {
 		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
@@ -424,8 +427,11 @@ func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error
 	}
 	if s.Done == nil {
 		if s.Effect == OneShot {
-			return "", OpErrorf(Unknown, "lifecycle.Step",
-				"no check can tell whether step %s took effect: look at the target: %w", s.ID, err)
+			return "", Unknown.Errorf(
+				"no check can tell whether step %s took effect: look at the target: %w",
+				s.ID,
+				err,
+			)
 		}
 		return "", err
 	}
@@ -434,12 +440,11 @@ func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error
 	done, looked := d.runCheckWithRetry(ctx, s, s.Done)
 	switch {
 	case looked != nil && s.Effect == OneShot:
-		return "", OpErrorf(Unknown, "lifecycle.Step",
-			"%w; and the check whether it took effect failed: %w", err, looked)
+		return "", Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, looked)
 	case looked == nil && done:
 		return OutcomeDone, nil
 	case looked == nil && KindOf(err) == Unknown: // the check has answered: no longer unknown
-		return "", OpErrorf(Unavailable, "lifecycle.Step", "step %s did not take effect: %w", s.ID, err)
+		return "", Unavailable.Errorf("step %s did not take effect: %w", s.ID, err)
 	}
 	return "", err
 }
@@ -595,28 +600,28 @@ func (d *driver) emitEvent(e Event) {
 }
 
 // validate returns an error for a plan that cannot be run.
-func (p *Plan) validate(op string) error {
+func (p *Plan) validate() error {
 	switch {
 	case p == nil:
-		return OpErrorf(Invalid, op, "the plan is nil")
+		return Invalid.Errorf("the plan is nil")
 	case p.ID == "" || p.Kind == "" || p.Target == "":
-		return Errorf(Invalid, op, p.Target, "a plan needs an ID, a kind and a target")
+		return Wrap(Invalid.Errorf("a plan needs an ID, a kind and a target"), p.Target)
 	case len(p.Steps) == 0:
-		return Errorf(Invalid, op, p.Target, "the plan %s has no steps", p.Kind)
+		return Wrap(Invalid.Errorf("the plan %s has no steps", p.Kind), p.Target)
 	}
 	seen := map[string]bool{}
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		switch {
 		case s.ID == "" || seen[s.ID]:
-			return Errorf(Invalid, op, p.Target, "the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID)
+			return Wrap(Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID), p.Target)
 		case s.Guards != "" && (s.Effect != Read || s.Guards == s.ID || seen[s.Guards] || !p.hasStep(s.Guards)):
-			return Errorf(Invalid, op, p.Target, "step %s guards %q: only a read step can guard, and only a later step",
-				s.ID, s.Guards)
+			return Wrap(Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
+				s.ID, s.Guards), p.Target)
 		case s.Do == nil:
-			return Errorf(Invalid, op, p.Target, "step %s has no Do: set it", s.ID)
+			return Wrap(Invalid.Errorf("step %s has no Do: set it", s.ID), p.Target)
 		case s.Effect != Read && s.Effect != Idempotent && s.Effect != OneShot:
-			return Errorf(Invalid, op, p.Target, "step %s has the effect %q: want read, idempotent or one-shot",
-				s.ID, s.Effect)
+			return Wrap(Invalid.Errorf("step %s has the effect %q: want read, idempotent or one-shot",
+				s.ID, s.Effect), p.Target)
 		}
 		seen[s.ID] = true
 	}

@@ -296,7 +296,7 @@ func TestCancelWhileAnotherRunHoldsLock(t *testing.T) {
 			return r.Type == lifecycle.RecordResult && r.Step == "b"
 		})
 		in := &faultyJournal{Journal: j, acquire: func(string, string) error {
-			return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w",
+			return lifecycle.Conflict.Errorf("%w",
 				&lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
 		}}
 		err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(in))

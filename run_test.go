@@ -74,7 +74,7 @@ func expectedCalls(ids ...string) []string {
 }
 
 func newTestError(kind lifecycle.Kind) error {
-	return lifecycle.OpErrorf(kind, "test", "%s here", kind)
+	return kind.Errorf("%s here", kind)
 }
 
 func TestRunStates(t *testing.T) {

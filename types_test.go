@@ -17,13 +17,13 @@ import (
 )
 
 func TestErrorUnwrapsToCauseAndKind(t *testing.T) {
-	err := fmt.Errorf("outer: %w", lifecycle.Errorf(lifecycle.NotFound, "op", "ncn-w001", "missing: %w", io.EOF))
+	err := fmt.Errorf("outer: %w", lifecycle.Wrap(lifecycle.NotFound.Errorf("missing: %w", io.EOF), "ncn-w001"))
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.ErrorIs(t, err, io.EOF)
 	var e *lifecycle.Error
 	require.ErrorAs(t, err, &e)
 	require.Equal(t, "ncn-w001: missing: EOF", e.Error())
-	require.NoError(t, lifecycle.WrapOp(nil, "op"))
+	require.NoError(t, lifecycle.Wrap(nil, ""))
 }
 
 func TestKindOf(t *testing.T) {
@@ -33,7 +33,7 @@ func TestKindOf(t *testing.T) {
 		lifecycle.Canceled:     context.Canceled,
 		lifecycle.Timeout:      fmt.Errorf("x: %w", context.DeadlineExceeded),
 		lifecycle.Internal:     io.EOF,
-		lifecycle.Precondition: lifecycle.Wrap(lifecycle.OpErrorf(lifecycle.Precondition, "a", "b"), "c", "d"),
+		lifecycle.Precondition: lifecycle.Wrap(lifecycle.Precondition.Errorf("b"), "d"),
 	} {
 		require.Equal(t, want, lifecycle.KindOf(err))
 	}
@@ -41,12 +41,12 @@ func TestKindOf(t *testing.T) {
 
 // The text names the node once, however many layers name it.
 func TestErrorNamesTheNodeOnce(t *testing.T) {
-	err := lifecycle.Errorf(lifecycle.Timeout, "kube.Drain", "ncn-w001", "one pod is left")
+	err := lifecycle.Wrap(lifecycle.Timeout.Errorf("one pod is left"), "ncn-w001")
 	err = lifecycle.Wrap(&lifecycle.StateError{Run: "r1", State: lifecycle.StateFailed, Err: err},
-		"lifecycle.Run", "ncn-w001")
-	err = lifecycle.Wrap(err, "ncn.Drain", "ncn-w001")
+		"ncn-w001")
+	err = lifecycle.Wrap(err, "ncn-w001")
 	require.EqualError(t, err, "ncn-w001: run r1 failed: one pod is left")
-	err = lifecycle.Wrap(lifecycle.Errorf(lifecycle.Timeout, "a", "ncn-w002", "b"), "c", "ncn-w001")
+	err = lifecycle.Wrap(lifecycle.Wrap(lifecycle.Timeout.Errorf("b"), "ncn-w002"), "ncn-w001")
 	require.EqualError(t, err, "ncn-w001: ncn-w002: b", "another node is still named")
 }
 

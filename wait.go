@@ -48,12 +48,12 @@ func waitTimeoutOrCancelError(ctx context.Context, what, last string, took time.
 	if last == "" {
 		last = "no answer yet"
 	}
-	op, host := "lifecycle.Wait", ""
+	host := ""
 	if e, ok := ExecutionFrom(ctx); ok {
 		host = e.Target
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return Errorf(Timeout, op, host, "waited %v for %s; last seen: %s", took, what, last)
+		return Wrap(Timeout.Errorf("waited %v for %s; last seen: %s", took, what, last), host)
 	}
-	return Errorf(Canceled, op, host, "stopped while waiting for %s: %w", what, ctx.Err())
+	return Wrap(Canceled.Errorf("stopped while waiting for %s: %w", what, ctx.Err()), host)
 }

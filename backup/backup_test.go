@@ -331,7 +331,7 @@ func TestCreateRefuses(t *testing.T) {
 		"the writer fails at the end": {
 			write: func(_ context.Context, w io.Writer) ([]string, error) {
 				_, _ = w.Write(data)
-				return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "ssh", "%w", broken)
+				return nil, lifecycle.Unavailable.Errorf("%w", broken)
 			},
 			kind: lifecycle.Unavailable, text: "connection lost",
 		},

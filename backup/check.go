@@ -46,11 +46,11 @@ const (
 // [Verify], [Restore] and [Extract] before any file is passed on.
 func ValidateTar(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
 	if r == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "backup.ValidateTar", "the reader is nil")
+		return nil, lifecycle.Invalid.Errorf("the reader is nil")
 	}
 	j := newTarValidator(newOptions(opts), io.Discard)
 	if err := j.validateTar(&hashingContextReader{ctx: ctx, r: r}); err != nil {
-		return nil, lifecycle.WrapOp(err, "backup.ValidateTar")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return j.entries, nil
 }

@@ -22,7 +22,7 @@ func CheckStoreRoundTrip(ctx context.Context, store Store) error {
 	if err == nil {
 		err = errors.Join(checkObjectContent(ctx, store, key, text), store.Delete(ctx, key))
 	}
-	return lifecycle.WrapOp(err, "backup.CheckStoreRoundTrip")
+	return lifecycle.Wrap(err, "")
 }
 
 func checkObjectContent(ctx context.Context, store Store, key, want string) error {

@@ -62,7 +62,7 @@ func Create(ctx context.Context, store Store, prefix string, info Info,
 	write func(ctx context.Context, w io.Writer) (absent []string, err error), opts ...Option,
 ) (Manifest, error) {
 	m, err := createBackup(ctx, store, prefix, info, write, newOptions(opts))
-	return m, lifecycle.Wrap(err, "backup.Create", info.Host)
+	return m, lifecycle.Wrap(err, info.Host)
 }
 
 func createBackup(ctx context.Context, store Store, prefix string, info Info,

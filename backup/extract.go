@@ -27,10 +27,10 @@ func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Optio
 		err = lifecycle.Invalid.Errorf("the target directory is not set: pass its path")
 	}
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "backup.Extract", at.host)
+		return nil, lifecycle.Wrap(err, at.host)
 	}
 	written, err := extractBackup(ctx, store, prefix, at, dir, newOptions(opts))
-	return written, lifecycle.Wrap(err, "backup.Extract", at.host)
+	return written, lifecycle.Wrap(err, at.host)
 }
 
 func extractBackup(

@@ -21,7 +21,7 @@ type Summary struct {
 // own.
 func List(ctx context.Context, store Store, host string) ([]Summary, error) {
 	all, err := listBackups(ctx, store, host)
-	return all, lifecycle.Wrap(err, "backup.List", host)
+	return all, lifecycle.Wrap(err, host)
 }
 
 // Latest returns the newest complete backup of host, or a NotFound error. Other errors are those of
@@ -32,7 +32,7 @@ func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 		err = lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", host)
 	}
 	if err != nil {
-		return Summary{}, lifecycle.Wrap(err, "backup.Latest", host)
+		return Summary{}, lifecycle.Wrap(err, host)
 	}
 	return all[0], nil
 }

@@ -119,10 +119,10 @@ type Entry struct {
 func LoadManifest(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
-		return Manifest{}, lifecycle.WrapOp(err, "backup.LoadManifest")
+		return Manifest{}, lifecycle.Wrap(err, "")
 	}
 	m, err := loadManifest(ctx, store, prefix, at, newOptions(opts))
-	return m, lifecycle.Wrap(err, "backup.LoadManifest", at.host)
+	return m, lifecycle.Wrap(err, at.host)
 }
 
 // archiveName returns the name of the archive beneath the prefix.

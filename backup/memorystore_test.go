@@ -45,12 +45,12 @@ func (m *memoryStore) Put(ctx context.Context, key string, r io.Reader) error {
 		err = ctx.Err()
 	}
 	if err != nil {
-		return lifecycle.WrapOp(err, "memory.Put")
+		return lifecycle.Wrap(err, "")
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, ok := m.objects[key]; ok {
-		return lifecycle.OpErrorf(lifecycle.Conflict, "memory.Put", "%s exists", key)
+		return lifecycle.Conflict.Errorf("%s exists", key)
 	}
 	m.objects[key] = data
 	return nil
@@ -64,7 +64,7 @@ func (m *memoryStore) Get(_ context.Context, key string) (io.ReadCloser, error) 
 	defer m.mu.Unlock()
 	data, ok := m.objects[key]
 	if !ok {
-		return nil, lifecycle.OpErrorf(lifecycle.NotFound, "memory.Get", "no object %s", key)
+		return nil, lifecycle.NotFound.Errorf("no object %s", key)
 	}
 	m.gets[key]++
 	if m.changed != nil {
@@ -90,7 +90,7 @@ func (m *memoryStore) Delete(ctx context.Context, key string) error {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
-		return lifecycle.WrapOp(err, "memory.Delete")
+		return lifecycle.Wrap(err, "")
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,7 +116,7 @@ func (f *faultyStore) nextCallBehavior() (effect, answer bool) {
 	return f.calls < f.after || f.late && f.calls == f.after, f.calls < f.after
 }
 
-var errDown = lifecycle.OpErrorf(lifecycle.Unavailable, "faulty", "the store is down")
+var errDown = lifecycle.Unavailable.Errorf("the store is down")
 
 func (f *faultyStore) Put(ctx context.Context, key string, r io.Reader) error {
 	effect, answer := f.nextCallBehavior()

@@ -15,7 +15,7 @@ func Remove(ctx context.Context, store Store, prefix string) error {
 	if err == nil {
 		err = removeBackup(ctx, store, prefix)
 	}
-	return lifecycle.Wrap(err, "backup.Remove", at.host)
+	return lifecycle.Wrap(err, at.host)
 }
 
 func removeBackup(ctx context.Context, store Store, prefix string) error {

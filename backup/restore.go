@@ -34,10 +34,10 @@ func Restore(ctx context.Context, store Store, prefix string,
 		err = lifecycle.Invalid.Errorf("sink is nil: give a function that unpacks the files")
 	}
 	if err != nil {
-		return Manifest{}, lifecycle.Wrap(err, "backup.Restore", at.host)
+		return Manifest{}, lifecycle.Wrap(err, at.host)
 	}
 	m, err := restoreBackup(ctx, store, prefix, at, sink, newOptions(opts))
-	return m, lifecycle.Wrap(err, "backup.Restore", at.host)
+	return m, lifecycle.Wrap(err, at.host)
 }
 
 func restoreBackup(ctx context.Context, store Store, prefix string, at parsedPrefix,

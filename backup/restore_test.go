@@ -150,7 +150,7 @@ func TestRestoreSecondPass(t *testing.T) {
 func TestRestoreSink(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))
-	denied := lifecycle.OpErrorf(lifecycle.Denied, "ssh", "no")
+	denied := lifecycle.Denied.Errorf("no")
 	tests := map[string]struct {
 		sink func(context.Context, io.Reader, backup.Manifest) error
 		want error

@@ -74,7 +74,7 @@ func ApplyRetentionPolicy(
 	ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option,
 ) ([]RetentionResult, error) {
 	all, err := applyRetention(ctx, store, host, keep, newOptions(opts))
-	return all, lifecycle.Wrap(err, "backup.ApplyRetentionPolicy", host)
+	return all, lifecycle.Wrap(err, host)
 }
 
 func applyRetention(

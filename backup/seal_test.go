@@ -65,7 +65,7 @@ func (b *xorWriter) Close() error {
 	return err
 }
 
-var errNoKey = lifecycle.OpErrorf(lifecycle.NotFound, "box", "no key")
+var errNoKey = lifecycle.NotFound.Errorf("no key")
 
 func TestSealed(t *testing.T) {
 	data := buildTar(t, home...)
@@ -156,12 +156,12 @@ func TestSealedErrors(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{
 		lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid, lifecycle.Precondition,
 	} {
-		store := &fakeSealerStore{memoryStore: mem, locked: lifecycle.OpErrorf(kind, "box", "no")}
+		store := &fakeSealerStore{memoryStore: mem, locked: kind.Errorf("no")}
 		_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
 		requireKind(t, kind, err)
 	}
 	store := &fakeSealerStore{
-		memoryStore: newMemoryStore(), noReader: lifecycle.OpErrorf(lifecycle.Invalid, "box", "no recipient"),
+		memoryStore: newMemoryStore(), noReader: lifecycle.Invalid.Errorf("no recipient"),
 	}
 	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Invalid, err)

@@ -44,9 +44,11 @@ func CheckKey(key string) error {
 		bad = bad || !keyPartPattern.MatchString(part)
 	}
 	if bad {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "backup.CheckKey",
+		return lifecycle.Invalid.Errorf(
 			"%.100q is not a key: want parts of letters, digits, '.', '_', '-' between slashes, none "+
-				"beginning with a dot", key)
+				"beginning with a dot",
+			key,
+		)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func InitStore(ctx context.Context, store Store) (string, error) {
 			id, err = readStoreID(ctx, store)
 		}
 	}
-	return id, lifecycle.WrapOp(err, "backup.InitStore")
+	return id, lifecycle.Wrap(err, "")
 }
 
 // StoreID returns the ID that [InitStore] has given to a store. The ID tells a site's own store
@@ -39,7 +39,7 @@ func InitStore(ctx context.Context, store Store) (string, error) {
 // ID is damaged), Invalid (store is nil), and those of the store.
 func StoreID(ctx context.Context, store Store) (string, error) {
 	id, err := readStoreID(ctx, store)
-	return id, lifecycle.WrapOp(err, "backup.StoreID")
+	return id, lifecycle.Wrap(err, "")
 }
 
 func readStoreID(ctx context.Context, store Store) (string, error) {

@@ -30,10 +30,10 @@ const maxDecompressionWindow = 32 << 20
 func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
-		return Manifest{}, lifecycle.WrapOp(err, "backup.Verify")
+		return Manifest{}, lifecycle.Wrap(err, "")
 	}
 	m, err := verifyBackup(ctx, store, prefix, at, newOptions(opts))
-	return m, lifecycle.Wrap(err, "backup.Verify", at.host)
+	return m, lifecycle.Wrap(err, at.host)
 }
 
 func verifyBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, o options) (Manifest, error) {

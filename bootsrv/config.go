@@ -155,19 +155,18 @@ const (
 
 // Check returns an Invalid error for a bad configuration. Check does no I/O.
 func (c Config) Check() error {
-	const op = "bootsrv.Config"
 	if c.BaseURL != "" {
 		u, err := url.Parse(c.BaseURL)
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isPlainHost(u.Host) || u.User != nil ||
 			u.RawQuery != "" || u.Fragment != "" {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op,
-				"Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
+			return lifecycle.Invalid.Errorf(
+				"Config.BaseURL must be of the form https://host[:port][/prefix]: correct it",
+			)
 		}
 	}
 	for _, name := range c.Packages {
 		if !packageName.MatchString(name) {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op,
-				"Config.Packages has the invalid package name %q: correct it", name)
+			return lifecycle.Invalid.Errorf("Config.Packages has the invalid package name %q: correct it", name)
 		}
 	}
 	l := c.Limits
@@ -175,8 +174,9 @@ func (c Config) Check() error {
 		int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
 		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue),
 		int64(l.PasswordBurst), int64(l.PasswordsPerMinute)) < 0 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"a field of Config.Limits is negative: set a positive limit, or 0 for the default")
+		return lifecycle.Invalid.Errorf(
+			"a field of Config.Limits is negative: set a positive limit, or 0 for the default",
+		)
 	}
 	return nil
 }

@@ -500,7 +500,7 @@ func TestConformanceBroken(t *testing.T) {
 // failingContent simulates an unreachable file server.
 type failingContent struct{}
 
-var errAway = lifecycle.OpErrorf(lifecycle.Denied, "open", "nfs7:/export: stale file handle")
+var errAway = lifecycle.Denied.Errorf("nfs7:/export: stale file handle")
 
 func (failingContent) Open(context.Context, string) (*bootsrv.File, error) { return nil, errAway }
 

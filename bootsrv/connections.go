@@ -61,7 +61,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	err = errors.Join(err, srv.Shutdown(grace), srv.Close())
 	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace) // of the audit
 	defer cancel()
-	return lifecycle.WrapOp(errors.Join(err, s.Close(flush)), "bootsrv.Serve")
+	return lifecycle.Wrap(errors.Join(err, s.Close(flush)), "")
 }
 
 // refusedKey marks the context of a connection above the limits.

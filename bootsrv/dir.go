@@ -48,7 +48,7 @@ func NewDir(path string) *Dir { return &Dir{Path: path} }
 func (d *Dir) Open(ctx context.Context, name string) (*File, error) {
 	f, err := d.openFile(ctx, name)
 	if err != nil {
-		return nil, lifecycle.WrapOp(d.classifyError(name, err), "bootsrv.Dir.Open")
+		return nil, lifecycle.Wrap(d.classifyError(name, err), "")
 	}
 	return f, nil
 }
@@ -143,7 +143,7 @@ func (d *Dir) List(ctx context.Context, dir string) ([]string, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "bootsrv.Dir.List")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return names, nil
 }
@@ -219,7 +219,7 @@ func fileNotFoundError(name string) error {
 // file, and returns no error. If name exists from the start, Store does not call write. The
 // returned error wraps that of write. The file system must support hard links.
 func (d *Dir) Store(ctx context.Context, name string, write func(io.Writer) error) error {
-	return lifecycle.WrapOp(d.classifyError(name, d.storeFile(ctx, name, write)), "bootsrv.Dir.Store")
+	return lifecycle.Wrap(d.classifyError(name, d.storeFile(ctx, name, write)), "")
 }
 
 func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) error) error {

@@ -70,24 +70,23 @@ func (s *Server) identifyThroughDirector(r *request) (err error) {
 // Errors: Invalid for a bad configuration or one without Content, NotFound, Precondition for a
 // template that fails, and those of the Content.
 func Render(ctx context.Context, cfg Config, node *Node, name string) (*File, error) {
-	const op = "bootsrv.Render"
 	s := newUnrestrictedSilentServer(cfg)
 	if s.err != nil {
-		return nil, lifecycle.WrapOp(s.err, op)
+		return nil, lifecycle.Wrap(s.err, "")
 	}
 	if cfg.Content == nil || node == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Content or the node is nil: set both")
+		return nil, lifecycle.Invalid.Errorf("Config.Content or the node is nil: set both")
 	}
 	if err := checkKickstartName(name); err != nil {
-		return nil, lifecycle.WrapOp(err, op)
+		return nil, lifecycle.Wrap(err, "")
 	}
 	f, open, err := s.getCachedOrOpenFile(ctx, "kickstarts/"+name)
 	if err != nil || open != nil {
-		return open, lifecycle.WrapOp(err, op)
+		return open, lifecycle.Wrap(err, "")
 	}
 	text, err := s.renderIfTemplate(ctx, newSimulatedNodeRequest(ctx, node), f, node)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, op)
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return &File{Body: memoryBody{bytes.NewReader(text.data)}, Size: int64(len(text.data)), Version: f.version}, nil
 }

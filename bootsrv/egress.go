@@ -40,7 +40,7 @@ const dialTimeout = 10 * time.Second
 // host; Invalid when host, or an entry of Hosts, is not a host name or address. Addresses in octal,
 // in hexadecimal or as a single number are Invalid.
 func (e Egress) CheckHostAllowed(host string) error {
-	return lifecycle.WrapOp(e.checkHostInAllowlist(host), "bootsrv.Egress.CheckHostAllowed")
+	return lifecycle.Wrap(e.checkHostInAllowlist(host), "")
 }
 
 func (e Egress) checkHostInAllowlist(host string) error {
@@ -87,7 +87,7 @@ func canonicalHost(host string) (string, bool) {
 func (e Egress) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := e.dialAllowed(ctx, network, address)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "bootsrv.Egress.DialContext")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return conn, nil
 }

@@ -39,17 +39,16 @@ type Served struct {
 // Errors: Invalid for a bad configuration or one without Nodes, and the errors of Nodes and of
 // listing kickstarts/.
 func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error) {
-	const op = "bootsrv.Explain"
 	if cfg.Nodes == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, node, "Config.Nodes is nil: set it")
+		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("Config.Nodes is nil: set it"), node)
 	}
 	s := newUnrestrictedSilentServer(cfg)
 	if s.err != nil {
-		return nil, lifecycle.Wrap(s.err, op, node)
+		return nil, lifecycle.Wrap(s.err, node)
 	}
 	n, err := cfg.Nodes.Find(ctx, ByName, node)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, op, node)
+		return nil, lifecycle.Wrap(err, node)
 	}
 	e := &Explanation{Node: n}
 	paths := []string{"/ztp/script", "/ignition/bin"}
@@ -59,7 +58,7 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 	if cfg.Content != nil {
 		names, err := cfg.Content.List(ctx, "kickstarts")
 		if err != nil {
-			return nil, lifecycle.Wrap(err, op, node)
+			return nil, lifecycle.Wrap(err, node)
 		}
 		for _, name := range names {
 			path := "/kickstart/" + url.PathEscape(strings.TrimSuffix(name, render.Suffix))
@@ -71,7 +70,7 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 	paths = append(paths, "/install/head/cw-install", "/install/client/installer")
 	for _, path := range paths {
 		if err := ctx.Err(); err != nil {
-			return nil, lifecycle.Wrap(err, op, node)
+			return nil, lifecycle.Wrap(err, node)
 		}
 		e.Served = append(e.Served, s.explainRequest(ctx, n, path))
 	}

@@ -26,7 +26,7 @@ func (memoryBody) Close() error { return nil }
 // Open implements [Content].
 func (c fsContent) Open(ctx context.Context, name string) (*File, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, lifecycle.WrapOp(err, "bootsrv.FS.Open")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	if !isServableName(name) {
 		return nil, fileNotFoundError(name)

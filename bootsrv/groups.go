@@ -33,19 +33,18 @@ const (
 // not an identifier, or more than 32 groups in a chain, 1,000 attributes of a node or 5 million
 // attributes in all.
 func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
-	const op = "bootsrv.ResolveGroups"
 	f := groupResolver{
 		groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{},
 		byGroupList: map[string]map[string]string{},
 	}
 	for _, g := range groups {
 		if err := f.addGroup(g); err != nil {
-			return nil, lifecycle.WrapOp(err, op)
+			return nil, lifecycle.Wrap(err, "")
 		}
 	}
 	for _, g := range groups { // also groups without nodes, to report mistakes early
 		if _, err := f.resolveGroupAttributes(g.Name, nil); err != nil {
-			return nil, lifecycle.WrapOp(err, op)
+			return nil, lifecycle.Wrap(err, "")
 		}
 	}
 	merged := slices.Clone(nodes)
@@ -56,7 +55,7 @@ func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
 			n.Attributes, err = f.resolveNodeAttributes(n)
 		}
 		if err != nil {
-			return nil, lifecycle.Wrap(err, op, validHostNameOrEmpty(n.Name))
+			return nil, lifecycle.Wrap(err, validHostNameOrEmpty(n.Name))
 		}
 	}
 	return merged, nil

@@ -35,7 +35,7 @@ type nodeList struct {
 func NewIndex(nodes []Node) (*Index, error) {
 	l, err := newNodeList(nodes, nil)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "bootsrv.NewIndex")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	x := &Index{}
 	x.list.Store(l)
@@ -51,7 +51,7 @@ func NewIndex(nodes []Node) (*Index, error) {
 func (x *Index) Replace(nodes []Node) error {
 	l, err := newNodeList(nodes, x.list.Load())
 	if err != nil {
-		return lifecycle.WrapOp(err, "bootsrv.Index.Replace")
+		return lifecycle.Wrap(err, "")
 	}
 	x.list.Store(l)
 	return nil
@@ -61,16 +61,14 @@ func (x *Index) Replace(nodes []Node) error {
 func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error) {
 	l := x.list.Load()
 	if l == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.Find",
-			"the nodes are not loaded yet: retry later")
+		return nil, lifecycle.Unavailable.Errorf("the nodes are not loaded yet: retry later")
 	}
 	i, ok, err := l.findIndex(kind, key)
 	switch {
 	case err != nil:
-		return nil, lifecycle.WrapOp(err, "bootsrv.Index.Find")
+		return nil, lifecycle.Wrap(err, "")
 	case !ok:
-		return nil, lifecycle.OpErrorf(lifecycle.NotFound, "bootsrv.Index.Find",
-			"no node has the %s %.80q: check the list of nodes", kind, key)
+		return nil, lifecycle.NotFound.Errorf("no node has the %s %.80q: check the list of nodes", kind, key)
 	}
 	return l.nodes[i], nil
 }
@@ -80,12 +78,11 @@ func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error)
 func (x *Index) All(ctx context.Context, yield func(*Node) bool) error {
 	l := x.list.Load()
 	if l == nil {
-		return lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.All",
-			"the nodes are not loaded yet: retry later")
+		return lifecycle.Unavailable.Errorf("the nodes are not loaded yet: retry later")
 	}
 	for i := range l.nodes {
 		if err := ctx.Err(); err != nil {
-			return lifecycle.WrapOp(err, "bootsrv.Index.All")
+			return lifecycle.Wrap(err, "")
 		}
 		if !yield(l.nodes[i]) {
 			return nil
@@ -143,7 +140,7 @@ func newNodeList(nodes []Node, before *nodeList) (*nodeList, error) {
 			err = checkAttributes(n.Attributes)
 		}
 		if err != nil {
-			return nil, lifecycle.WrapHost(err, validHostNameOrEmpty(n.Name))
+			return nil, lifecycle.Wrap(err, validHostNameOrEmpty(n.Name))
 		}
 		l.nodes[i] = before.reuseNodeIfUnchanged(normal)
 	}
@@ -170,7 +167,7 @@ func (l *nodeList) reuseNodeIfUnchanged(n Node) *Node {
 func (l *nodeList) indexNode(i int32) error {
 	n := l.nodes[i]
 	if i > 0 && l.nodes[i-1].Name == n.Name {
-		return lifecycle.WrapHost(lifecycle.Invalid.Errorf("two nodes are called %s: rename or remove one", n.Name),
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("two nodes are called %s: rename or remove one", n.Name),
 			n.Name)
 	}
 	if err := addUniqueKey(l, l.uid, ByUID, n.UID, i); err != nil {
@@ -203,7 +200,7 @@ func addUniqueKey[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key
 		return nil
 	}
 	if first, taken := keys[key]; taken && first != i {
-		return lifecycle.WrapHost(lifecycle.Invalid.Errorf("%s and %s both claim the %s %v: correct one of them",
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("%s and %s both claim the %s %v: correct one of them",
 			l.nodes[first].Name, l.nodes[i].Name, kind, key), l.nodes[i].Name)
 	}
 	keys[key] = i

@@ -57,25 +57,24 @@ func (f Finding) String() string {
 // Errors: Invalid for a bad configuration or one without Content; the errors of Content and Nodes;
 // Canceled and Timeout when ctx ended.
 func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
-	const op = "bootsrv.Lint"
 	if cfg.Content == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Content is nil: set it")
+		return nil, lifecycle.Invalid.Errorf("Config.Content is nil: set it")
 	}
 	l := configLinter{
 		s: newUnrestrictedSilentServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{},
 		arches: map[string]bool{},
 	}
 	if err := l.s.err; err != nil {
-		return nil, lifecycle.WrapOp(err, op)
+		return nil, lifecycle.Wrap(err, "")
 	}
 	for _, dir := range []string{"kickstarts", "install"} {
 		if err := l.lintDirectory(ctx, dir); err != nil {
-			return nil, lifecycle.WrapOp(err, op)
+			return nil, lifecycle.Wrap(err, "")
 		}
 	}
 	if cfg.Nodes != nil {
 		if err := l.lintNodes(ctx); err != nil {
-			return nil, lifecycle.WrapOp(err, op)
+			return nil, lifecycle.Wrap(err, "")
 		}
 	}
 	return l.sortedFindings(), nil

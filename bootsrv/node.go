@@ -64,7 +64,7 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 		return n, err
 	}
 	refuse := func(format string, args ...any) (Node, error) {
-		return n, lifecycle.WrapHost(lifecycle.Invalid.Errorf(format, args...), n.Name)
+		return n, lifecycle.Wrap(lifecycle.Invalid.Errorf(format, args...), n.Name)
 	}
 	if strings.Contains(n.Name, ".") { // it could be taken for an address
 		return refuse("the name has a dot: want an RFC 1123 label such as ncn-w001")

@@ -21,8 +21,10 @@ func ReloadPeriodically(
 	ctx context.Context, every time.Duration, load func(context.Context) error, report func(error),
 ) error {
 	if every <= 0 || load == nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bootsrv.ReloadPeriodically",
-			"invalid interval %s or nil load function: pass a positive interval and a function", every)
+		return lifecycle.Invalid.Errorf(
+			"invalid interval %s or nil load function: pass a positive interval and a function",
+			every,
+		)
 	}
 	retry := firstRetry
 	for ctx.Err() == nil {

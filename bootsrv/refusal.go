@@ -104,7 +104,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 	return int64(n)
 }
 
-// errorCauseText returns an error's text without the operation and host.
+// errorCauseText returns an error's text without the host.
 func errorCauseText(err error) string {
 	var e *lifecycle.Error
 	if errors.As(err, &e) && e.Err != nil {

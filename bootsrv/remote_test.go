@@ -139,9 +139,9 @@ func TestRemoteFetchIsShared(t *testing.T) {
 }
 
 func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
-	down := lifecycle.OpErrorf(lifecycle.Unavailable, "test", "connection refused")
+	down := lifecycle.Unavailable.Errorf("connection refused")
 	for name, failure := range map[string]error{
-		"unavailable": down, "denied": lifecycle.OpErrorf(lifecycle.Denied, "test", "token expired"),
+		"unavailable": down, "denied": lifecycle.Denied.Errorf("token expired"),
 		"other": errors.New("disk full"),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -216,7 +216,7 @@ func TestRemoteNotFoundIsAnAnswer(t *testing.T) {
 		s := &scriptedSource{data: "one"}
 		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute})
 		get.requireServed(t, remoteURL, "one")
-		s.setResponse("", lifecycle.OpErrorf(lifecycle.NotFound, "test", "gone"), 0)
+		s.setResponse("", lifecycle.NotFound.Errorf("gone"), 0)
 		time.Sleep(time.Minute)
 		get.requireFailure(t, remoteURL, lifecycle.NotFound)
 	})
@@ -224,7 +224,7 @@ func TestRemoteNotFoundIsAnAnswer(t *testing.T) {
 
 func TestRemoteFailuresAreCachedBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &scriptedSource{err: lifecycle.OpErrorf(lifecycle.NotFound, "test", "no such file")}
+		s := &scriptedSource{err: lifecycle.NotFound.Errorf("no such file")}
 		get := newRemoteGetter(s, bootsrv.Limits{})
 		for range 100 {
 			get.requireFailure(t, remoteURL, lifecycle.NotFound)
@@ -315,7 +315,7 @@ func TestRemoteIsBounded(t *testing.T) {
 		require.Equal(t, 21, s.fetchCount(), "the one used longest ago was let go of")
 
 		// Failures take room too.
-		s.setResponse("", lifecycle.OpErrorf(lifecycle.NotFound, "test", "no"), 0)
+		s.setResponse("", lifecycle.NotFound.Errorf("no"), 0)
 		for i := range 100 {
 			get.requireFailure(t, url(1000+i), lifecycle.NotFound)
 		}
@@ -365,7 +365,7 @@ func TestRemoteErrorStatuses(t *testing.T) {
 		lifecycle.NotFound: lifecycle.NotFound, lifecycle.Unavailable: lifecycle.Unavailable,
 		lifecycle.Timeout: lifecycle.Timeout,
 	} {
-		get := newRemoteGetter(&scriptedSource{err: lifecycle.OpErrorf(from, "test", "because")}, bootsrv.Limits{})
+		get := newRemoteGetter(&scriptedSource{err: from.Errorf("because")}, bootsrv.Limits{})
 		err := get.requireFailure(t, remoteURL, to)
 		require.ErrorContains(t, err, "the config https://configs.test/node.ign: because")
 	}

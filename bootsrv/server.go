@@ -175,5 +175,5 @@ func (s *Server) LostAuditRecords() int64 { return s.audit.lost.Load() }
 // queued fetches. Later fetches are counted as lost. Errors: Timeout and Canceled when ctx ends
 // first.
 func (s *Server) Close(ctx context.Context) error {
-	return lifecycle.WrapOp(errors.Join(s.conversions.Close(ctx), s.audit.drainAndClose(ctx)), "bootsrv.Close")
+	return lifecycle.Wrap(errors.Join(s.conversions.Close(ctx), s.audit.drainAndClose(ctx)), "")
 }

@@ -28,7 +28,7 @@ func TestGate(t *testing.T) {
 			case node == nil:
 				return "", lifecycle.Denied.Errorf("unknown node")
 			case token != "open-sesame":
-				return "", lifecycle.WrapHost(lifecycle.Denied.Errorf("no token"), node.Name)
+				return "", lifecycle.Wrap(lifecycle.Denied.Errorf("no token"), node.Name)
 			}
 			return "by token", nil
 		})

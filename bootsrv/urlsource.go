@@ -52,7 +52,7 @@ const (
 func (s *URLSource) Fetch(ctx context.Context, rawURL string, limit int64) (name string, data []byte, err error) {
 	name, data, err = s.fetchURL(ctx, rawURL, limit)
 	if err != nil {
-		return "", nil, lifecycle.WrapOp(err, "bootsrv.URLSource.Fetch")
+		return "", nil, lifecycle.Wrap(err, "")
 	}
 	return name, data, nil
 }
@@ -78,7 +78,7 @@ func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit 
 	if err == nil {
 		err = copyLimitedResponseBody(ctx, resp, w, limit)
 	}
-	return lifecycle.WrapOp(err, "bootsrv.URLSource.Copy")
+	return lifecycle.Wrap(err, "")
 }
 
 // getFollowingRedirects requests a URL, and follows redirects. getFollowingRedirects returns the

@@ -22,9 +22,8 @@ const maxWarmErrors = 100 // maximum number of listed errors
 // Errors: Invalid for a bad configuration; Precondition if nodes have no valid config or script,
 // with the first hundred reasons; and those of Nodes.
 func (s *Server) Warm(ctx context.Context) error {
-	const op = "bootsrv.Warm"
 	if s.err != nil {
-		return lifecycle.WrapOp(s.err, op)
+		return lifecycle.Wrap(s.err, "")
 	}
 	if s.cfg.Nodes == nil {
 		return nil
@@ -56,9 +55,9 @@ func (s *Server) Warm(ctx context.Context) error {
 	close(nodes)
 	workers.Wait()
 	if err != nil {
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
-	return w.combinedError(op)
+	return w.combinedError()
 }
 
 // precacheNodeConfigs makes the Ignition config and ZTP script of one node.
@@ -97,10 +96,13 @@ func (w *warmErrors) recordError(n *Node, err error) {
 	}
 }
 
-func (w *warmErrors) combinedError(op string) error {
+func (w *warmErrors) combinedError() error {
 	if w.n == 0 {
 		return nil
 	}
-	return lifecycle.OpErrorf(lifecycle.Precondition, op,
-		"%d nodes would not get their boot files: correct their attributes and files: %w", w.n, w.errors)
+	return lifecycle.Precondition.Errorf(
+		"%d nodes would not get their boot files: correct their attributes and files: %w",
+		w.n,
+		w.errors,
+	)
 }

@@ -63,7 +63,7 @@ const bootParametersPath = "/boot/v1/bootparameters"
 // Get returns the entry of host, or a NotFound error (GET /boot/v1/bootparameters?name=).
 func (c *Client) Get(ctx context.Context, host string) (Entry, error) {
 	e, err := c.getEntry(ctx, host)
-	return e, lifecycle.Wrap(err, "bss.Get", validHostOrEmpty(host))
+	return e, lifecycle.Wrap(err, validHostOrEmpty(host))
 }
 
 func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
@@ -87,7 +87,7 @@ func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
 // Patch changes parts of the entry of p.Host, or returns a NotFound error (PATCH
 // /boot/v1/bootparameters). The request is sent once.
 func (c *Client) Patch(ctx context.Context, p Patch) error {
-	return lifecycle.Wrap(c.patchEntry(ctx, p), "bss.Patch", validHostOrEmpty(p.Host))
+	return lifecycle.Wrap(c.patchEntry(ctx, p), validHostOrEmpty(p.Host))
 }
 
 func (c *Client) patchEntry(ctx context.Context, p Patch) error {
@@ -113,7 +113,7 @@ func (c *Client) Put(ctx context.Context, e Entry) error {
 	if len(e.Hosts) > 0 {
 		host = e.Hosts[0]
 	}
-	return lifecycle.Wrap(c.putEntry(ctx, e), "bss.Put", validHostOrEmpty(host))
+	return lifecycle.Wrap(c.putEntry(ctx, e), validHostOrEmpty(host))
 }
 
 func (c *Client) putEntry(ctx context.Context, e Entry) error {
@@ -137,7 +137,7 @@ func (c *Client) putEntry(ctx context.Context, e Entry) error {
 // /boot/v1/endpoint-history).
 func (c *Client) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
 	at, err := c.readLastFetchTime(ctx, host, endpoint)
-	return at, lifecycle.Wrap(err, "bss.LastFetch", validHostOrEmpty(host))
+	return at, lifecycle.Wrap(err, validHostOrEmpty(host))
 }
 
 func (c *Client) readLastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {

@@ -27,38 +27,41 @@ func GetUserData(e Entry, dotted string) (any, bool) {
 // key, a parent that is not an object, and a value that is not valid JSON or contains null are
 // Invalid: the service does not store null.
 func SetMetaData(e *Entry, dotted string, value any) error {
-	return setDottedKey("bss.SetMetaData", &e.CloudInit.MetaData, dotted, value)
+	return setDottedKey(&e.CloudInit.MetaData, dotted, value)
 }
 
 // SetUserData sets a dotted key in e's user-data, as [SetMetaData] does for meta-data.
 func SetUserData(e *Entry, dotted string, value any) error {
-	return setDottedKey("bss.SetUserData", &e.CloudInit.UserData, dotted, value)
+	return setDottedKey(&e.CloudInit.UserData, dotted, value)
 }
 
 // DeleteMetaData deletes a dotted key from e's meta-data. A missing key is no error; a malformed
 // key is Invalid.
 func DeleteMetaData(e *Entry, dotted string) error {
-	return deleteDottedKey("bss.DeleteMetaData", e.CloudInit.MetaData, dotted)
+	return deleteDottedKey(e.CloudInit.MetaData, dotted)
 }
 
 // DeleteUserData deletes a dotted key from e's user-data, as [DeleteMetaData] does for meta-data.
 func DeleteUserData(e *Entry, dotted string) error {
-	return deleteDottedKey("bss.DeleteUserData", e.CloudInit.UserData, dotted)
+	return deleteDottedKey(e.CloudInit.UserData, dotted)
 }
 
-func splitDottedKey(op, dotted string) ([]string, error) {
+func splitDottedKey(dotted string) ([]string, error) {
 	parts := strings.Split(dotted, ".")
 	for _, part := range parts {
 		if part == "" || len(parts) > maxDepth {
-			return nil, lifecycle.OpErrorf(lifecycle.Invalid, op,
-				"%q is not a dotted key: want 1 to %d names with single dots between them", dotted, maxDepth)
+			return nil, lifecycle.Invalid.Errorf(
+				"%q is not a dotted key: want 1 to %d names with single dots between them",
+				dotted,
+				maxDepth,
+			)
 		}
 	}
 	return parts, nil
 }
 
 func lookupDottedKey(m map[string]any, dotted string) (any, bool) {
-	parts, err := splitDottedKey("", dotted)
+	parts, err := splitDottedKey(dotted)
 	if err != nil {
 		return nil, false
 	}
@@ -69,19 +72,20 @@ func lookupDottedKey(m map[string]any, dotted string) (any, bool) {
 	return v, ok
 }
 
-func setDottedKey(op string, root *map[string]any, dotted string, value any) error {
-	parts, err := splitDottedKey(op, dotted)
+func setDottedKey(root *map[string]any, dotted string, value any) error {
+	parts, err := splitDottedKey(dotted)
 	if err != nil {
 		return err
 	}
 	value, err = normalizeJSON(value)
 	if err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the value of %s cannot be written as JSON: %w", dotted, err)
+		return lifecycle.Invalid.Errorf("the value of %s cannot be written as JSON: %w", dotted, err)
 	}
 	if hasNull(value) {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+		return lifecycle.Invalid.Errorf(
 			"the value of %s is or contains null, which BSS does not store: leave the null out, or delete the key",
-			dotted)
+			dotted,
+		)
 	}
 	last := len(parts) - 1
 	// Check all parents before creating any.
@@ -89,7 +93,7 @@ func setDottedKey(op string, root *map[string]any, dotted string, value any) err
 	for i, part := range parts[:last] {
 		next, there := m[part]
 		if _, object := next.(map[string]any); there && !object {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op, "%s is not an object, so %s cannot be set in it",
+			return lifecycle.Invalid.Errorf("%s is not an object, so %s cannot be set in it",
 				strings.Join(parts[:i+1], "."), dotted)
 		}
 		m, _ = next.(map[string]any)
@@ -110,8 +114,8 @@ func setDottedKey(op string, root *map[string]any, dotted string, value any) err
 	return nil
 }
 
-func deleteDottedKey(op string, m map[string]any, dotted string) error {
-	parts, err := splitDottedKey(op, dotted)
+func deleteDottedKey(m map[string]any, dotted string) error {
+	parts, err := splitDottedKey(dotted)
 	if err != nil {
 		return err
 	}

@@ -87,8 +87,7 @@ func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, er
 	}
 	raw, err := json.Marshal(patch)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "bss.Update", host,
-			"cloud-init cannot be written as JSON: %w", err)
+		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("cloud-init cannot be written as JSON: %w", err), host)
 	}
 	p.CloudInit = raw
 	return names, nil
@@ -161,5 +160,5 @@ func equalJSONNumbers(a, b json.Number) bool {
 }
 
 func newInvalidUpdateError(host, reason string) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "bss.Update", host, "%s", reason)
+	return lifecycle.Wrap(lifecycle.Invalid.Errorf("%s", reason), host)
 }

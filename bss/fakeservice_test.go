@@ -74,7 +74,7 @@ func (t *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
 	t.gets++
 	e, ok := t.entries[host]
 	if !ok {
-		return bss.Entry{}, lifecycle.Errorf(lifecycle.NotFound, "toy", host, "no entry")
+		return bss.Entry{}, lifecycle.Wrap(lifecycle.NotFound.Errorf("no entry"), host)
 	}
 	e = copyEntry(e)
 	if t.onGet != nil {
@@ -85,7 +85,7 @@ func (t *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
 
 func checkContextAndHost(ctx context.Context, host string) error {
 	if err := ctx.Err(); err != nil {
-		return lifecycle.WrapOp(err, "toy")
+		return lifecycle.Wrap(err, "")
 	}
 	return bss.CheckHostName(host)
 }
@@ -117,7 +117,7 @@ func (t *fakeService) applyPatch(p bss.Patch) error {
 	e, ok := t.entries[p.Host]
 	t.mu.Unlock()
 	if !ok {
-		return lifecycle.Errorf(lifecycle.NotFound, "toy", p.Host, "no entry")
+		return lifecycle.Wrap(lifecycle.NotFound.Errorf("no entry"), p.Host)
 	}
 	e = copyEntry(e)
 	if t.gap != nil {
@@ -133,7 +133,7 @@ func (t *fakeService) applyPatch(p bss.Patch) error {
 		dec := json.NewDecoder(bytes.NewReader(p.CloudInit))
 		dec.UseNumber()
 		if err := dec.Decode(&patch); err != nil {
-			return lifecycle.Errorf(lifecycle.Invalid, "toy", p.Host, "%w", err)
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), p.Host)
 		}
 		e.CloudInit.MetaData = mergeObject(e.CloudInit.MetaData, patch.MetaData)
 		e.CloudInit.UserData = mergeObject(e.CloudInit.UserData, patch.UserData)
@@ -166,7 +166,7 @@ func mergeObject(target, patch map[string]any) map[string]any {
 
 func (t *fakeService) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "toy", "want one host")
+		return lifecycle.Invalid.Errorf("want one host")
 	}
 	if err := checkContextAndHost(ctx, e.Hosts[0]); err != nil {
 		return err
@@ -189,7 +189,7 @@ func (t *fakeService) LastFetchTime(ctx context.Context, host, endpoint string) 
 		return 0, err
 	}
 	if endpoint != bss.BootScript && endpoint != bss.UserData {
-		return 0, lifecycle.Errorf(lifecycle.Invalid, "toy", host, "no such endpoint")
+		return 0, lifecycle.Wrap(lifecycle.Invalid.Errorf("no such endpoint"), host)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -47,14 +47,19 @@ func (i Image) Check() error {
 	case i.Path == imsPath && imageIDPattern.MatchString(i.Version):
 	case older && versionPattern.MatchString(i.Version) && !doubleDotPattern.MatchString(i.Version):
 	case i.Path == imsPath:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image",
-			"the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
+		return lifecycle.Invalid.Errorf(
+			"the version of an image in %s is its IMS identifier, a UUID in lower case; got %q",
+			imsPath,
+			i.Version,
+		)
 	case older:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image",
-			"%q is not an image version: want one such as 0.1.110", i.Version)
+		return lifecycle.Invalid.Errorf("%q is not an image version: want one such as 0.1.110", i.Version)
 	default:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image",
-			"%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images", i.Path, imsPath)
+		return lifecycle.Invalid.Errorf(
+			"%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images",
+			i.Path,
+			imsPath,
+		)
 	}
 	return nil
 }
@@ -87,7 +92,7 @@ func (i Image) MetalServerURL(present string) string {
 // refuses, or that is for another role, such as ceph for a worker, is Invalid, and e is unchanged.
 func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	if err := img.Check(); err != nil {
-		return lifecycle.WrapOp(err, "bss.SetImage")
+		return lifecycle.Wrap(err, "")
 	}
 	want := "k8s"
 	switch role {
@@ -95,17 +100,16 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	case lifecycle.Storage:
 		want = "ceph"
 	default:
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage",
-			"there are no images for the role %q: want master, worker or storage", role)
+		return lifecycle.Invalid.Errorf("there are no images for the role %q: want master, worker or storage", role)
 	}
 	if family, older := imageFamilies[img.Path]; older && family != want {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage", "%s is not for a %s node: want %s/%s", img.Path,
+		return lifecycle.Invalid.Errorf("%s is not for a %s node: want %s/%s", img.Path,
 			role, path.Dir(img.Path), want)
 	}
 	p := ParseParams(e.Params)
 	present, _ := p.Get(metalServer)
 	if err := p.Set(metalServer, img.MetalServerURL(present)); err != nil {
-		return lifecycle.WrapOp(err, "bss.SetImage")
+		return lifecycle.Wrap(err, "")
 	}
 	e.Params, e.Kernel, e.Initrd = p.String(), img.KernelURL(), img.InitrdURL()
 	return nil

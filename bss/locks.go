@@ -29,8 +29,15 @@ func (l *HostLocks) Lock(ctx context.Context, host string) (unlock func(), err e
 	case ch <- struct{}{}:
 		return unlock, nil
 	case <-ctx.Done():
-		return nil, lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "bss.HostLocks.Lock", host,
-			"stopped while waiting for another update of this entry to end: %w", ctx.Err())
+		return nil, lifecycle.Wrap(
+			lifecycle.KindOf(
+				ctx.Err(),
+			).Errorf(
+				"stopped while waiting for another update of this entry to end: %w",
+				ctx.Err(),
+			),
+			host,
+		)
 	}
 }
 

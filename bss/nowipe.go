@@ -29,19 +29,18 @@ func IsDiskWipeArmed(e Entry) bool {
 // After the write, the key occurs exactly once, and the entry is read back. Errors are those of
 // [Update]. An argument that is not the xname of a node is Invalid.
 func ArmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
-	return setNoWipe(ctx, "bss.ArmDiskWipe", api, xname, "0", opts)
+	return setNoWipe(ctx, api, xname, "0", opts)
 }
 
 // DisarmDiskWipe sets metal.no-wipe=1 for the node with that xname: its next boot leaves its disks
 // alone. See [ArmDiskWipe].
 func DisarmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
-	return setNoWipe(ctx, "bss.DisarmDiskWipe", api, xname, "1", opts)
+	return setNoWipe(ctx, api, xname, "1", opts)
 }
 
-func setNoWipe(ctx context.Context, op string, api API, xname, value string, opts []Option) error {
+func setNoWipe(ctx context.Context, api API, xname, value string, opts []Option) error {
 	if !nodeXNamePattern.MatchString(xname) {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
+		return lifecycle.Invalid.Errorf("%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	err := Update(ctx, api, xname, func(e *Entry) error {
 		p := ParseParams(e.Params)
@@ -51,5 +50,5 @@ func setNoWipe(ctx context.Context, op string, api API, xname, value string, opt
 		e.Params = p.String()
 		return nil
 	}, opts...)
-	return lifecycle.Wrap(err, op, xname)
+	return lifecycle.Wrap(err, xname)
 }

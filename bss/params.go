@@ -120,7 +120,7 @@ func (p Params) Has(key string) bool {
 // that is not allowed on a command line, and a line with unbalanced quotes, are Invalid, and p is
 // unchanged.
 func (p *Params) Set(key, value string) error {
-	if err := p.validateParam("bss.Params.Set", key, value); err != nil {
+	if err := p.validateParam(key, value); err != nil {
 		return err
 	}
 	first := slices.IndexFunc(p.words, func(w kernelParam) bool { return w.hasKey(key) })
@@ -141,7 +141,7 @@ func (p *Params) Set(key, value string) error {
 
 // Add appends key=value, whether or not key occurs already. Errors are those of [Params.Set].
 func (p *Params) Add(key, value string) error {
-	if err := p.validateParam("bss.Params.Add", key, value); err != nil {
+	if err := p.validateParam(key, value); err != nil {
 		return err
 	}
 	p.appendWord(key + "=" + value)
@@ -150,7 +150,7 @@ func (p *Params) Add(key, value string) error {
 
 // AddFlag appends a bare key unless it occurs already. Errors are those of [Params.Set].
 func (p *Params) AddFlag(key string) error {
-	if err := p.validateParam("bss.Params.AddFlag", key, ""); err != nil {
+	if err := p.validateParam(key, ""); err != nil {
 		return err
 	}
 	if !p.Has(key) {
@@ -188,17 +188,21 @@ func (p *Params) Remove(key string) bool {
 
 var paramKeyPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.:,@/+-]*$`)
 
-func (p *Params) validateParam(op, key, value string) error {
+func (p *Params) validateParam(key, value string) error {
 	switch {
 	case !paramKeyPattern.MatchString(key):
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
+		return lifecycle.Invalid.Errorf(
+			"%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-",
+			key,
+		)
 	case !isValidParamValue(value):
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+		return lifecycle.Invalid.Errorf(
 			"the value of %s does not fit on a kernel command line: no control characters, and blanks only inside "+
-				"one pair of double quotes", key)
+				"one pair of double quotes",
+			key,
+		)
 	case !p.hasBalancedQuotes():
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the command line ends inside a quoted word: repair it first")
+		return lifecycle.Invalid.Errorf("the command line ends inside a quoted word: repair it first")
 	}
 	return nil
 }

@@ -81,11 +81,11 @@ func (u *updater) validate() error {
 	case u.edit == nil || u.jitter == nil || u.attempts < 1:
 		return u.errorf(lifecycle.Invalid, "edit is nil, or the number of attempts is less than 1: correct the call")
 	}
-	return lifecycle.WrapOp(CheckHostName(u.host), "bss.Update")
+	return lifecycle.Wrap(CheckHostName(u.host), "")
 }
 
 func (u *updater) errorf(kind lifecycle.Kind, format string, args ...any) error {
-	return lifecycle.Errorf(kind, "bss.Update", u.host, format, args...)
+	return lifecycle.Wrap(kind.Errorf(format, args...), u.host)
 }
 
 // patchOnceAndVerify reads the entry, writes what still differs, and reads again after settleTime.
@@ -94,7 +94,7 @@ func (u *updater) patchOnceAndVerify(ctx context.Context) (done bool, err error)
 	if l, ok := u.api.(Locker); ok {
 		unlock, err := l.Lock(ctx, u.host)
 		if err != nil {
-			return false, lifecycle.Wrap(err, "bss.Update", u.host)
+			return false, lifecycle.Wrap(err, u.host)
 		}
 		defer unlock()
 	}
@@ -168,7 +168,7 @@ func (u *updater) wrapError(err error) error {
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return u.errorf(lifecycle.NotFound, "%w: check the xname; for a new node, create the entry first", err)
 	}
-	return lifecycle.Wrap(err, "bss.Update", u.host)
+	return lifecycle.Wrap(err, u.host)
 }
 
 // attemptsExhaustedError returns the error after the last attempt.

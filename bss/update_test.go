@@ -86,7 +86,7 @@ func TestUpdateRefuses(t *testing.T) {
 			return nil
 		},
 		"what is not JSON":  func(e *bss.Entry) error { e.CloudInit.MetaData["n"] = make(chan int); return nil },
-		"what edit refuses": func(*bss.Entry) error { return lifecycle.OpErrorf(lifecycle.Invalid, "mine", "no") },
+		"what edit refuses": func(*bss.Entry) error { return lifecycle.Invalid.Errorf("no") },
 		"null beside a real": func(e *bss.Entry) error {
 			e.Kernel = "k"
 			e.CloudInit.MetaData["mtu"] = nil
@@ -154,7 +154,7 @@ func TestUpdateRepairsOverwrittenFields(t *testing.T) {
 	})
 }
 
-var errLost = lifecycle.Errorf(lifecycle.Unknown, "toy", xname, "the answer was lost")
+var errLost = lifecycle.Wrap(lifecycle.Unknown.Errorf("the answer was lost"), xname)
 
 func TestUpdateReadsBackAfterLostReply(t *testing.T) {
 	for name, kind := range map[string]lifecycle.Kind{
@@ -163,7 +163,7 @@ func TestUpdateReadsBackAfterLostReply(t *testing.T) {
 		runInSynctest(t, name+", it happened", func(t *testing.T) {
 			api := newFakeService(newWorkerEntry())
 			api.onPatch = func(_ int, apply func() error) error {
-				return errors.Join(lifecycle.Errorf(kind, "toy", xname, "lost"), apply())
+				return errors.Join(lifecycle.Wrap(kind.Errorf("lost"), xname), apply())
 			}
 			require.NoError(t, bss.Update(t.Context(), api, xname, setMeta("mine", "here")))
 			require.Len(t, api.writes, 1, "it is not sent again")
@@ -174,7 +174,7 @@ func TestUpdateReadsBackAfterLostReply(t *testing.T) {
 				api.onPatch = func(n int, apply func() error) error {
 					require.Equal(t, 2*n-1, api.gets, "a look precedes each sending")
 					if n == 1 {
-						return lifecycle.Errorf(kind, "toy", xname, "lost")
+						return lifecycle.Wrap(kind.Errorf("lost"), xname)
 					}
 					return apply()
 				}
@@ -186,7 +186,7 @@ func TestUpdateReadsBackAfterLostReply(t *testing.T) {
 		t.Run(name+", for ever", func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				api := newFakeService(newWorkerEntry())
-				api.onPatch = func(int, func() error) error { return lifecycle.Errorf(kind, "toy", xname, "lost") }
+				api.onPatch = func(int, func() error) error { return lifecycle.Wrap(kind.Errorf("lost"), xname) }
 				err := bss.Update(t.Context(), api, xname, setMeta("mine", "here"), bss.WithAttempts(3))
 				require.Equal(t, kind, lifecycle.KindOf(err))
 				require.ErrorContains(t, err, "meta-data.mine")
@@ -196,7 +196,7 @@ func TestUpdateReadsBackAfterLostReply(t *testing.T) {
 	}
 	t.Run("refused", func(t *testing.T) {
 		api := newFakeService(newWorkerEntry())
-		api.onPatch = func(int, func() error) error { return lifecycle.Errorf(lifecycle.Denied, "toy", xname, "no") }
+		api.onPatch = func(int, func() error) error { return lifecycle.Wrap(lifecycle.Denied.Errorf("no"), xname) }
 		require.ErrorIs(t, bss.Update(t.Context(), api, xname, setMeta("mine", "here")), lifecycle.Denied)
 		require.Len(t, api.writes, 1)
 	})
@@ -208,7 +208,7 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 			api := newFakeService(newWorkerEntry())
 			api.onGet = func(n int, e bss.Entry) (bss.Entry, error) {
 				if n > 1 {
-					return e, lifecycle.Errorf(lifecycle.Unavailable, "toy", xname, "down")
+					return e, lifecycle.Wrap(lifecycle.Unavailable.Errorf("down"), xname)
 				}
 				return e, nil
 			}
@@ -222,7 +222,7 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 			api := newFakeService(newWorkerEntry())
 			api.onGet = func(n int, e bss.Entry) (bss.Entry, error) {
 				if n > 1 && n < 5 {
-					return e, lifecycle.Errorf(lifecycle.Unavailable, "toy", xname, "down")
+					return e, lifecycle.Wrap(lifecycle.Unavailable.Errorf("down"), xname)
 				}
 				return e, nil
 			}
@@ -234,7 +234,7 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 		api := newFakeService(newWorkerEntry())
 		api.onGet = func(n int, e bss.Entry) (bss.Entry, error) {
 			if n > 1 {
-				return e, lifecycle.Errorf(lifecycle.Denied, "toy", xname, "expired")
+				return e, lifecycle.Wrap(lifecycle.Denied.Errorf("expired"), xname)
 			}
 			return e, nil
 		}
@@ -385,7 +385,7 @@ func TestUpdateExplainsARefusedPatch(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.NotFound, lifecycle.Invalid} {
 		runInSynctest(t, string(kind), func(t *testing.T) {
 			api := newFakeService(newWorkerEntry())
-			api.onPatch = func(int, func() error) error { return lifecycle.OpErrorf(kind, "test", "refused") }
+			api.onPatch = func(int, func() error) error { return kind.Errorf("refused") }
 			err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error { e.Kernel = "k"; return nil })
 			require.ErrorIs(t, err, kind)
 			require.ErrorContains(t, err, "OpenCHAMI/bss")

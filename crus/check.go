@@ -16,12 +16,11 @@ const shortestBoot = 5 * time.Minute
 // change nodes, and for a setting with which a reboot would fail or be unsafe. Each new session is
 // checked in the same way.
 func Check(ctx context.Context, s Session) (warnings []string, err error) {
-	const op = "crus.Check"
 	if s.WLM == nil || s.Boot == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the session has no %s: set it", s.missingTransportName())
+		return nil, lifecycle.Invalid.Errorf("the session has no %s: set it", s.missingTransportName())
 	}
 	warnings, err = s.checkWLM(ctx)
-	return warnings, lifecycle.WrapOp(err, op)
+	return warnings, lifecycle.Wrap(err, "")
 }
 
 func (s Session) checkWLM(ctx context.Context) (warnings []string, err error) {

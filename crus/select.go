@@ -90,7 +90,7 @@ func (s Selection) Hosts() (nodes []string) {
 // a session as [Kind] describes.
 func Preview(ctx context.Context, s Session) (Selection, error) {
 	selection, err := s.resolve(ctx)
-	return selection, lifecycle.WrapOp(err, "crus.Preview")
+	return selection, lifecycle.Wrap(err, "")
 }
 
 // resolve checks the session against the site, and sorts its nodes.

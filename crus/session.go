@@ -97,7 +97,6 @@ func (e *NodesError) Unwrap() error { return e.Err }
 // and observers get a result with [lifecycle.OutcomeSkipped] for each. But one node must be
 // upgraded, or run the image already: otherwise the session is refused, or its last node fails.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
-	const op = "crus.Run"
 	var config lifecycle.Config // without the defaults, so that Journal can be nil
 	for _, o := range opts {
 		o(&config)
@@ -106,14 +105,14 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	jobs.PollInterval = s.PollInterval
 	id, err := jobs.Submit(ctx, s.Spec, job.WithID(s.ID))
 	if err != nil {
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
 	err = jobs.Run(ctx, s.Spec, job.WithID(id))
 	status, unread := jobs.Get(ctx, id)
 	if failed := filterHosts(status.Hosts, hasHostFailed); len(failed) > 0 {
 		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
 	}
-	return lifecycle.WrapOp(cmp.Or(err, unread, status.Err()), op)
+	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), "")
 }
 
 // Kind returns the kind of job whose specs are [Spec], with the transports and times of template.

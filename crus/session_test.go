@@ -361,7 +361,7 @@ func TestInvalidResponses(t *testing.T) {
 					return nil
 				}
 				refused[part] = true
-				return lifecycle.OpErrorf(lifecycle.Denied, "gateway", "no policy allows this request")
+				return lifecycle.Denied.Errorf("no policy allows this request")
 			}, nil)
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			require.True(t, refused["boot"] && refused["cleanup"], op)
@@ -430,7 +430,7 @@ func TestNodeOfAnotherSession(t *testing.T) {
 type unlistableJournal struct{ lifecycle.Journal }
 
 func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.RunSummary, error) {
-	return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "the disk does not answer")
+	return nil, lifecycle.Unavailable.Errorf("the disk does not answer")
 }
 
 // TestUnknownSessions begins no session while the journal cannot tell whether another one uses the
@@ -694,7 +694,7 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 				}
 				p.kill()
 				startServerProcess(ctx, w, "q")
-				return lifecycle.OpErrorf(lifecycle.Canceled, "test", "the process was killed")
+				return lifecycle.Canceled.Errorf("the process was killed")
 			}
 			w.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error { return point() })
 			change := func(call fakes.Call) error {

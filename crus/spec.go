@@ -88,11 +88,9 @@ func (e FieldErrors) errOrNil() error {
 // [lifecycle.Invalid]. So are fields that are missing, unknown, or of the wrong type; [FieldErrors]
 // then names them.
 func ParseSpec(text []byte) (Spec, error) {
-	const op = "crus.ParseSpec"
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(text, &fields); err != nil || fields == nil {
-		return Spec{}, lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"the body is not a JSON object: send a session's six fields")
+		return Spec{}, lifecycle.Invalid.Errorf("the body is not a JSON object: send a session's six fields")
 	}
 	var s Spec
 	wrong := FieldErrors{}
@@ -115,7 +113,7 @@ func ParseSpec(text []byte) (Spec, error) {
 	if len(wrong) == 0 {
 		s.validateFields(wrong)
 	}
-	return s, lifecycle.WrapOp(wrong.errOrNil(), op)
+	return s, lifecycle.Wrap(wrong.errOrNil(), "")
 }
 
 // groupLabel matches the labels of groups in HSM.

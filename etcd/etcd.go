@@ -56,10 +56,11 @@ func (m Member) isHealthyVoter() bool { return m.Healthy && m.Name != "" && !m.L
 // Errors: NotFound when there is no such member; Conflict when the name and the peer URL belong to
 // different members, or several members have one of them.
 func FindMember(members []Member, name, peer string) (Member, error) {
-	const op = "etcd.FindMember"
 	if name == "" || peer == "" {
-		return Member{}, lifecycle.Errorf(lifecycle.Invalid, op, name,
-			"the member's name or peer URL is empty: set both")
+		return Member{}, lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the member's name or peer URL is empty: set both"),
+			name,
+		)
 	}
 	var found []Member
 	for _, m := range members {
@@ -69,18 +70,34 @@ func FindMember(members []Member, name, peer string) (Member, error) {
 	}
 	switch {
 	case len(found) == 0:
-		return Member{}, lifecycle.Errorf(lifecycle.NotFound, op, name, "no etcd member has the peer URL %s", peer)
+		return Member{}, lifecycle.Wrap(lifecycle.NotFound.Errorf("no etcd member has the peer URL %s", peer), name)
 	case len(found) > 1:
-		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name,
-			"several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
-			peer, formatMembers(found))
+		return Member{}, lifecycle.Wrap(
+			lifecycle.Conflict.Errorf(
+				"several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
+				peer,
+				formatMembers(found),
+			),
+			name,
+		)
 	case !haveCommonPeerURL(found[0].Peer, peer):
-		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name,
-			"the node's etcd member has the peer URL %s, not %s: correct the inventory or the member",
-			found[0].Peer, peer)
+		return Member{}, lifecycle.Wrap(
+			lifecycle.Conflict.Errorf(
+				"the node's etcd member has the peer URL %s, not %s: correct the inventory or the member",
+				found[0].Peer,
+				peer,
+			),
+			name,
+		)
 	case found[0].Name != "" && found[0].Name != name:
-		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name,
-			"the peer URL %s belongs to the etcd member %s: correct the inventory", peer, found[0])
+		return Member{}, lifecycle.Wrap(
+			lifecycle.Conflict.Errorf(
+				"the peer URL %s belongs to the etcd member %s: correct the inventory",
+				peer,
+				found[0],
+			),
+			name,
+		)
 	}
 	return found[0], nil
 }

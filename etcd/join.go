@@ -21,12 +21,11 @@ import (
 // that are down; Unknown when the response was lost and the members could not be read again; and
 // those of [Cluster].
 func AddMemberIfAbsent(ctx context.Context, c Cluster, peer string, old uint64, opts ...Option) (Member, error) {
-	const op = "etcd.AddMemberIfAbsent"
-	if err := validateArgs(op, c, "", peer); err != nil {
+	if err := validateArgs(c, "", peer); err != nil {
 		return Member{}, err
 	}
 	m, err := addMember(ctx, c, peer, old, opts)
-	return m, lifecycle.WrapOp(err, op)
+	return m, lifecycle.Wrap(err, "")
 }
 
 func addMember(ctx context.Context, c Cluster, peer string, old uint64, opts []Option) (joined Member, err error) {

@@ -17,15 +17,16 @@ import (
 // URL now belongs to another member; Unknown when the response was lost and the members could not
 // be read again; and those of [Cluster].
 func RemoveMemberSafely(ctx context.Context, c Cluster, m Member, opts ...Option) error {
-	const op = "etcd.RemoveMemberSafely"
-	if err := validateArgs(op, c, m.Name, m.Peer); err != nil {
+	if err := validateArgs(c, m.Name, m.Peer); err != nil {
 		return err
 	}
 	if m.ID == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, m.Name,
-			"the member has no ID: pass the result of etcd.FindMember")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the member has no ID: pass the result of etcd.FindMember"),
+			m.Name,
+		)
 	}
-	return lifecycle.Wrap(removeMember(ctx, c, m, opts), op, m.Name)
+	return lifecycle.Wrap(removeMember(ctx, c, m, opts), m.Name)
 }
 
 func removeMember(ctx context.Context, c Cluster, m Member, opts []Option) error {

@@ -21,16 +21,17 @@ import (
 func PrepareMemberRejoin(
 	ctx context.Context, c Cluster, name, peer string, stop func(context.Context) error, opts ...Option,
 ) (Member, error) {
-	const op = "etcd.PrepareMemberRejoin"
-	if err := validateArgs(op, c, name, peer); err != nil {
+	if err := validateArgs(c, name, peer); err != nil {
 		return Member{}, err
 	}
 	if stop == nil {
-		return Member{}, lifecycle.Errorf(lifecycle.Invalid, op, name,
-			"the stop function is nil: pass a function that stops etcd on the node")
+		return Member{}, lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the stop function is nil: pass a function that stops etcd on the node"),
+			name,
+		)
 	}
 	m, err := prepareRejoin(ctx, c, name, peer, stop, opts)
-	return m, lifecycle.Wrap(err, op, name)
+	return m, lifecycle.Wrap(err, name)
 }
 
 func prepareRejoin(

@@ -88,13 +88,15 @@ func isTemporary(err error) bool {
 }
 
 // validateArgs refuses a nil Cluster and a missing peer URL.
-func validateArgs(op string, c Cluster, name, peer string) error {
+func validateArgs(c Cluster, name, peer string) error {
 	switch {
 	case c == nil:
-		return lifecycle.Errorf(lifecycle.Invalid, op, name, "the etcd.Cluster is nil: set one, such as etcdv3.New(…)")
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the etcd.Cluster is nil: set one, such as etcdv3.New(…)"), name)
 	case peer == "":
-		return lifecycle.Errorf(lifecycle.Invalid, op, name,
-			"the member has no peer URL: give one, such as https://10.252.1.9:2380")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the member has no peer URL: give one, such as https://10.252.1.9:2380"),
+			name,
+		)
 	}
 	return nil
 }

@@ -15,7 +15,6 @@ import (
 //
 // Errors: Invalid when the snapshot is damaged or incomplete, and those of r.
 func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
-	const op = "etcd.VerifySnapshotChecksum"
 	hash, buf, held := sha256.New(), make([]byte, 64<<10), 0 // held counts the trailing bytes that may be the checksum
 	for {
 		n, err := r.Read(buf[held:])
@@ -29,15 +28,17 @@ func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
 			break
 		}
 		if err != nil {
-			return size, lifecycle.WrapOp(err, op)
+			return size, lifecycle.Wrap(err, "")
 		}
 	}
 	// The database consists of whole pages, so the size reveals a snapshot without its checksum,
 	// whatever its last bytes are.
 	const page = 512
 	if size <= sha256.Size || size%page != sha256.Size || !bytes.Equal(hash.Sum(nil), buf[:held]) {
-		return size, lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)
+		return size, lifecycle.Invalid.Errorf(
+			"the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one",
+			size,
+		)
 	}
 	return size, nil
 }

@@ -48,7 +48,7 @@ func CheckCanLeave(members []Member, m Member) error {
 	if err == nil {
 		err = checkAllHealthy(withoutMember(members, m))
 	}
-	return lifecycle.Wrap(err, "etcd.CheckCanLeave", m.Name)
+	return lifecycle.Wrap(err, m.Name)
 }
 
 // checkMembershipAllowsLeave returns an error for problems that waiting cannot fix: a changed peer

@@ -54,13 +54,13 @@ func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	}
 	data, err := io.ReadAll(r)
 	if err != nil {
-		return lifecycle.WrapOp(err, "fakes.Store")
+		return lifecycle.Wrap(err, "")
 	}
 	return f.c.runCallUnderLock(ctx, Call{
 		Op: StorePut, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key),
 	}, func(*Call) error {
 		if _, ok := f.c.objects[key]; ok {
-			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Store", "%s exists", key)
+			return lifecycle.Conflict.Errorf("%s exists", key)
 		}
 		f.c.objects[key] = storedObject{data, f.c.clock.Now()}
 		return nil
@@ -75,7 +75,7 @@ func (f objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error)
 	err := f.c.runCallUnderLock(ctx, Call{Op: StoreGet, Host: hostOfBackupKey(key)}, func(*Call) error {
 		o, ok := f.c.objects[key]
 		if !ok {
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Store", "there is no object %s", key)
+			return lifecycle.NotFound.Errorf("there is no object %s", key)
 		}
 		data = o.data
 		return nil

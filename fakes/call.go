@@ -86,7 +86,7 @@ func (c *Cluster) runCallUnderLock(ctx context.Context, call Call, effect func(*
 // runWithFaults calls apply, with hooks and faults.
 func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call) error) error {
 	if err := ctx.Err(); err != nil {
-		return lifecycle.Wrap(err, string(call.Op), call.Host)
+		return lifecycle.Wrap(err, call.Host)
 	}
 	call.ctx = ctx
 	before, after := c.currentHooks()
@@ -100,7 +100,7 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 		return err
 	}
 	if call.fault.kind != "" {
-		return lifecycle.Errorf(call.fault.kind, string(call.Op), call.Host, "injected fault")
+		return lifecycle.Wrap(call.fault.kind.Errorf("injected fault"), call.Host)
 	}
 
 	err := apply(&call)
@@ -111,8 +111,10 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 		}
 	}
 	if err == nil && call.fault.loseReply {
-		return lifecycle.Errorf(lifecycle.Unknown, string(call.Op), call.Host,
-			"the connection ended before the answer came (injected fault)")
+		return lifecycle.Wrap(
+			lifecycle.Unknown.Errorf("the connection ended before the answer came (injected fault)"),
+			call.Host,
+		)
 	}
 	return err
 }
@@ -162,8 +164,10 @@ func (c *Cluster) Intercept(ctx context.Context, call Call, effect func(*Call) e
 	}
 	return c.runWithFaults(ctx, call, func(call *Call) error {
 		if call.fault.late > 0 {
-			return lifecycle.Errorf(lifecycle.Invalid, string(call.Op), call.Host,
-				"delayed effects are not supported for network calls")
+			return lifecycle.Wrap(
+				lifecycle.Invalid.Errorf("delayed effects are not supported for network calls"),
+				call.Host,
+			)
 		}
 		return c.applyCallEffectUnlocked(call, effect)
 	})

@@ -315,7 +315,7 @@ func (c *Cluster) Node(ctx context.Context, name string) (lifecycle.Node, error)
 	err := c.runCallUnderLock(ctx, Call{Op: InventoryRead, Host: name}, func(*Call) error {
 		n, ok := c.inventoryNode(name)
 		if !ok {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Inventory", name, "the inventory has no such node")
+			return lifecycle.Wrap(lifecycle.NotFound.Errorf("the inventory has no such node"), name)
 		}
 		node = n
 		return nil

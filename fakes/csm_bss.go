@@ -26,24 +26,24 @@ type bssClient struct {
 
 func (f *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
 	if err := bss.CheckHostName(host); err != nil {
-		return bss.Entry{}, lifecycle.WrapOp(err, "bss.Get")
+		return bss.Entry{}, lifecycle.Wrap(err, "")
 	}
 	var entry bss.Entry
 	err := f.c.runCallUnderLock(ctx, Call{Op: BSSGet, Host: f.c.nodeNameOrXName(host)}, func(call *Call) (err error) {
 		entry, err = f.c.bss.Entry(host, call.fault.stale)
 		return err
 	})
-	return entry, lifecycle.Wrap(err, "bss.Get", host)
+	return entry, lifecycle.Wrap(err, host)
 }
 
 func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 	if err := bss.CheckHostName(p.Host); err != nil {
-		return lifecycle.WrapOp(err, "bss.Patch")
+		return lifecycle.Wrap(err, "")
 	}
 	change := membss.BootParams{Params: p.Params, Kernel: p.Kernel, Initrd: p.Initrd}
 	if p.CloudInit != nil {
 		if err := json.Unmarshal(p.CloudInit, &change.CloudInit); err != nil {
-			return lifecycle.Errorf(lifecycle.Invalid, "bss.Patch", p.Host, "the cloud-init data are not JSON: %w", err)
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("the cloud-init data are not JSON: %w", err), p.Host)
 		}
 	}
 	err := f.c.runCallUnderLock(ctx, Call{
@@ -58,17 +58,16 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 	if err == nil { // answer only after the entry is stored
 		err = fault{slow: bssWriteDelay}.waitForDelay(ctx, Call{Op: BSSPatch, Host: p.Host, Writes: true})
 	}
-	return lifecycle.Wrap(err, "bss.Patch", p.Host)
+	return lifecycle.Wrap(err, p.Host)
 }
 
 func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Put",
-			"an entry is put for exactly one host; got %d", len(e.Hosts))
+		return lifecycle.Invalid.Errorf("an entry is put for exactly one host; got %d", len(e.Hosts))
 	}
 	host := e.Hosts[0]
 	if err := bss.CheckHostName(host); err != nil {
-		return lifecycle.WrapOp(err, "bss.Put")
+		return lifecycle.Wrap(err, "")
 	}
 	var p membss.BootParams
 	text, err := json.Marshal(e)
@@ -76,30 +75,30 @@ func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 		err = json.Unmarshal(text, &p)
 	}
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.Put", host, "the entry cannot be written as JSON: %w", err)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the entry cannot be written as JSON: %w", err), host)
 	}
 	err = f.c.runCallUnderLock(ctx, Call{Op: BSSPut, Host: f.c.nodeNameOrXName(host), Writes: true, Detail: e.Params},
 		func(*Call) error {
 			f.c.bss.Put(host, p, f.c.bss.NewReferralToken())
 			return nil
 		})
-	return lifecycle.Wrap(err, "bss.Put", host)
+	return lifecycle.Wrap(err, host)
 }
 
 func (f *bssClient) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
 	if err := bss.CheckHostName(host); err != nil {
-		return 0, lifecycle.WrapOp(err, "bss.LastFetch")
+		return 0, lifecycle.Wrap(err, "")
 	}
 	if endpoint != bss.BootScript && endpoint != bss.UserData {
-		return 0, lifecycle.Errorf(lifecycle.Invalid, "bss.LastFetch", host, "%q is not recorded: want %s or %s",
-			endpoint, bss.BootScript, bss.UserData)
+		return 0, lifecycle.Wrap(lifecycle.Invalid.Errorf("%q is not recorded: want %s or %s",
+			endpoint, bss.BootScript, bss.UserData), host)
 	}
 	var epoch int64
 	err := f.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: f.c.nodeNameOrXName(host)}, func(*Call) error {
 		epoch = f.c.bss.LastFetch(host, endpoint)
 		return nil
 	})
-	return epoch, lifecycle.Wrap(err, "bss.LastFetch", host)
+	return epoch, lifecycle.Wrap(err, host)
 }
 
 // nodeNameOrXName returns the name of the node with that xname, for faults and records. Unknown

@@ -59,7 +59,7 @@ func (f cfsClient) Component(ctx context.Context, xname string) (csm.Component, 
 	err := f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
 		comp := f.c.components[xname]
 		if comp == nil {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
+			return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
 		}
 		if found = comp.now; call.fault.stale {
 			found = comp.before
@@ -73,7 +73,7 @@ func (f cfsClient) Component(ctx context.Context, xname string) (csm.Component, 
 func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	return f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
 		if !slices.Contains(f.c.configurations, name) {
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.CFS", "Configuration %s could not be found", name)
+			return lifecycle.NotFound.Errorf("Configuration %s could not be found", name)
 		}
 		return nil
 	})
@@ -86,7 +86,7 @@ func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled b
 		func(*Call) error {
 			comp := f.c.components[xname]
 			if comp == nil {
-				return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
+				return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
 			}
 			status := comp.now.Status
 			if name != comp.now.Desired || status == csm.FailedConfig { // the patch clears the error count

@@ -106,7 +106,7 @@ func (f cpsClient) Project(ctx context.Context, node string) error {
 		case c.cps.removed:
 			return cpsMissingError(node)
 		case m == nil || m.node.Role != lifecycle.Worker:
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CPS", node, "there is no worker node %s", node)
+			return lifecycle.Wrap(lifecycle.NotFound.Errorf("there is no worker node %s", node), node)
 		case c.cps.pods[node] != nil:
 			return nil // the service ignores nodes with a projector
 		}
@@ -119,7 +119,7 @@ func (f cpsClient) Project(ctx context.Context, node string) error {
 }
 
 func cpsMissingError(host string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "fakes.CPS", host, "the projection service is not installed")
+	return lifecycle.Wrap(lifecycle.NotFound.Errorf("the projection service is not installed"), host)
 }
 
 // SetCPSPodState sets the state of a node's projector, or removes the projector if the state is "".

@@ -32,8 +32,7 @@ func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Cr
 	err := c.runCallUnderLock(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
 		cred = c.bmcCredentials[xname]
 		if cred.Password.IsZero() {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", host,
-				"no credential is stored for %.64q", xname)
+			return lifecycle.Wrap(lifecycle.NotFound.Errorf("no credential is stored for %.64q", xname), host)
 		}
 		if secret := cred.Password.Reveal(); !slices.Contains(c.secrets, secret) {
 			c.secrets = append(c.secrets, secret)
@@ -62,8 +61,10 @@ type credentialStore struct{ c *Cluster }
 func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Credentials",
-			"unknown credential %.64q: only names of the form bmc/XNAME exist", name)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf(
+			"unknown credential %.64q: only names of the form bmc/XNAME exist",
+			name,
+		)
 	}
 	return f.c.BMCCredential(ctx, xname)
 }

@@ -19,13 +19,11 @@ import (
 func (c *Cluster) LoadBSS(r io.Reader) error {
 	var dump []membss.BootParams
 	if err := json.NewDecoder(r).Decode(&dump); err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadBSS",
-			"want the array that GET /boot/v1/bootparameters prints: %w", err)
+		return lifecycle.Invalid.Errorf("want the array that GET /boot/v1/bootparameters prints: %w", err)
 	}
 	for i, p := range dump {
 		if len(p.Hosts) == 0 && p.Kernel == "" && p.Initrd == "" {
-			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadBSS",
-				"entry %d of %d names neither a host nor an image", i+1, len(dump))
+			return lifecycle.Invalid.Errorf("entry %d of %d names neither a host nor an image", i+1, len(dump))
 		}
 	}
 	c.mu.Lock()
@@ -63,21 +61,19 @@ type SLSHardware struct {
 // are Invalid: a malformed answer, an entry without an alias, an unknown sub-role, or a duplicate
 // name.
 func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
-	const op = "fakes.NodesFromSLS"
 	var answer []SLSHardware
 	if err := json.NewDecoder(r).Decode(&answer); err != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"want the array that the search for management nodes answers: %w", err)
+		return nil, lifecycle.Invalid.Errorf("want the array that the search for management nodes answers: %w", err)
 	}
 	var nodes []lifecycle.Node
 	seen := map[string]bool{}
 	for _, h := range answer {
 		n, err := nodeFromSLS(h)
 		if err != nil {
-			return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "%s: %w", h.XName, err)
+			return nil, lifecycle.Invalid.Errorf("%s: %w", h.XName, err)
 		}
 		if seen[n.Name] || seen[n.XName] {
-			return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "%s (%s) is there twice", n.XName, n.Name)
+			return nil, lifecycle.Invalid.Errorf("%s (%s) is there twice", n.XName, n.Name)
 		}
 		seen[n.Name], seen[n.XName] = true, true
 		nodes = append(nodes, n)
@@ -128,8 +124,7 @@ func (c *Cluster) LoadHSM(r io.Reader) error {
 		IPAddresses map[string]struct{ ComponentID string }
 	}
 	if err := json.NewDecoder(r).Decode(&file); err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.LoadHSM",
-			"want an HSM file with Components and IPAddresses: %w", err)
+		return lifecycle.Invalid.Errorf("want an HSM file with Components and IPAddresses: %w", err)
 	}
 	addresses := map[string]string{}
 	for ip, iface := range file.IPAddresses {

@@ -163,14 +163,15 @@ type locksClient struct {
 // LookupLock implements [power.Locks].
 func (f locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if bmc.Name == "" {
-		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Locks", bmc.String(),
-			"the BMC has no name: HSM needs its xname")
+		return power.Lock{}, lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the BMC has no name: HSM needs its xname"),
+			bmc.String(),
+		)
 	}
 	xnames := []string{bmc.Name, bmc.Name + "n0", bmc.Name + "n1", bmc.Name + "n2", bmc.Name + "n3"}
 	all, err := f.c.ComponentLocks(ctx, xnames, f.keys...)
 	if err == nil && len(all) == 0 {
-		err = lifecycle.Errorf(lifecycle.NotFound, "fakes.Locks", bmc.Name,
-			"HSM knows neither the BMC nor any of its nodes")
+		err = lifecycle.Wrap(lifecycle.NotFound.Errorf("HSM knows neither the BMC nor any of its nodes"), bmc.Name)
 	}
 	if err != nil {
 		return power.Lock{}, err

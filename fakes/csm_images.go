@@ -66,7 +66,7 @@ func (c *Cluster) ImageName(ctx context.Context, id string) (name string, err er
 	err = c.runCallUnderLock(ctx, Call{Op: IMSRead}, func(*Call) error {
 		var ok bool
 		if name, ok = c.bootImages["boot-images/"+id]; !ok {
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.IMS", "there is no image %s", id)
+			return lifecycle.NotFound.Errorf("there is no image %s", id)
 		}
 		return nil
 	})

@@ -61,8 +61,10 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	if cmd.Stdin != nil {
 		var err error
 		if stdin, err = io.ReadAll(cmd.Stdin); err != nil {
-			return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "fakes.Exec", node.Name,
-				"%s: standard input: %w", cmd.Name, err)
+			return lifecycle.Result{}, lifecycle.Wrap(
+				lifecycle.Unknown.Errorf("%s: standard input: %w", cmd.Name, err),
+				node.Name,
+			)
 		}
 	}
 	var stdout, stderr bytes.Buffer
@@ -71,7 +73,7 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	err := f.c.runCallUnderLock(ctx, call, func(call *Call) error {
 		m := f.c.machineAtAddress(node.Name)
 		if m == nil || !m.up {
-			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Exec", node.Name, "%s does not answer", node.Name)
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s does not answer", node.Name), node.Name)
 		}
 		if err := f.checkHostKey(m, node, cmd); err != nil {
 			return err
@@ -89,7 +91,7 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	}
 	var exit *exitError
 	if errors.As(err, &exit) {
-		err = &lifecycle.Error{Op: "fakes.Exec", Host: node.Name, Kind: lifecycle.Internal,
+		err = &lifecycle.Error{Host: node.Name, Kind: lifecycle.Internal,
 			Err: &lifecycle.ExitError{Command: cmd.Name, Status: exit.status, Stderr: stderr.String()}}
 	}
 	return result, err
@@ -101,8 +103,10 @@ func (f commandRunner) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecyc
 		accepted = f.c.machines[node.Name].knownHostKeys
 	}
 	if !cmd.AcceptUnknownHost && !slices.Contains(accepted, m.cachedPublicHostKey()) {
-		return lifecycle.Errorf(lifecycle.Denied, "fakes.Exec", node.Name,
-			"the host key of %s is not the expected one; nothing was run", node.Name)
+		return lifecycle.Wrap(
+			lifecycle.Denied.Errorf("the host key of %s is not the expected one; nothing was run", node.Name),
+			node.Name,
+		)
 	}
 	return nil
 }

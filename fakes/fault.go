@@ -137,7 +137,7 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 		if call.Writes {
 			kind = lifecycle.Unknown
 		}
-		return lifecycle.Errorf(kind, string(call.Op), call.Host, "no answer (injected fault): %w", ctx.Err())
+		return lifecycle.Wrap(kind.Errorf("no answer (injected fault): %w", ctx.Err()), call.Host)
 	}
 }
 

@@ -193,8 +193,7 @@ func (m *Machine) ReplaceDisks() error {
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
 	if m.power != power.Off {
-		return lifecycle.Errorf(lifecycle.Precondition, "fakes.ReplaceDisks", m.node.Name,
-			"the machine is on: turn it off")
+		return lifecycle.Wrap(lifecycle.Precondition.Errorf("the machine is on: turn it off"), m.node.Name)
 	}
 	for i, old := range m.devices.Disks {
 		isOSD := m.node.Role == lifecycle.Storage && i >= 2 // the system is on the first two disks

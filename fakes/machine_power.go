@@ -34,7 +34,7 @@ func (f powerController) withMachine(
 	call.Host = name
 	return f.c.runCallUnderLock(ctx, call, func(call *Call) error {
 		if m == nil {
-			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Power", b.Name, "no BMC answers at %q", b.Host)
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC answers at %q", b.Host), b.Name)
 		}
 		return effect(m, call)
 	})
@@ -67,15 +67,14 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 	switch a {
 	case power.ActionOn, power.ActionOff, power.ActionSoftOff, power.ActionCycle, power.ActionReset:
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Power", b.Name, "there is no action %q", a)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no action %q", a), b.Name)
 	}
 	if err := lifecycle.CheckLease(ctx); err != nil { // as packages ipmi and redfish do
 		return err
 	}
 	return f.withMachine(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
 		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
-			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name,
-				"the chassis is off (completion code 0xd5)")
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the chassis is off (completion code 0xd5)"), b.Name)
 		}
 		m.schedule(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
 		return nil
@@ -188,7 +187,7 @@ func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Bo
 	switch boot.Device {
 	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Power", b.Name, "there is no boot device %q", boot.Device)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no boot device %q", boot.Device), b.Name)
 	}
 	return f.withMachine(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)},
 		func(m *Machine, _ *Call) error {

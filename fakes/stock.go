@@ -227,7 +227,7 @@ func (c *Cluster) withStockMachine(ctx context.Context, call Call, effect func(*
 	return c.runCallUnderLock(ctx, call, func(call *Call) error {
 		m := c.machines[call.Host]
 		if m == nil || m.stock == nil {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.BuildFlag", call.Host, "no stock machine has this name")
+			return lifecycle.Wrap(lifecycle.NotFound.Errorf("no stock machine has this name"), call.Host)
 		}
 		effect(m, call)
 		return nil

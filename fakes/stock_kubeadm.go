@@ -197,9 +197,9 @@ func (m *Machine) runJoinScript(call *Call, isRegistered bool, config string, st
 	select {
 	case <-j.ended:
 	case <-down:
-		return lifecycle.Errorf(lifecycle.Unknown, "fakes.Exec", m.node.Name, "the connection ended")
+		return lifecycle.Wrap(lifecycle.Unknown.Errorf("the connection ended"), m.node.Name)
 	case <-call.ctx.Done():
-		return lifecycle.Errorf(lifecycle.Unknown, "fakes.Exec", m.node.Name, "no answer: %w", call.ctx.Err())
+		return lifecycle.Wrap(lifecycle.Unknown.Errorf("no answer: %w", call.ctx.Err()), m.node.Name)
 	}
 	if j.failure != "" {
 		fmt.Fprintln(stderr, "error execution phase", j.failure)

@@ -23,14 +23,14 @@ func (s *Service) newRolloutControl(id string) rollout.Control {
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Pause(ctx context.Context, id, reason string) error {
-	return lifecycle.WrapOp(s.newRolloutControl(id).Pause(ctx, reason), "job.Pause")
+	return lifecycle.Wrap(s.newRolloutControl(id).Pause(ctx, reason), "")
 }
 
 // Stop is [Service.Pause], and also stops the running hosts at their next safe point, wherever the
 // job runs. Their runs stay open, so a node may stay cordoned, off or armed. No process drives the
 // job until the pause ends, or the job is canceled. Errors are those of Pause.
 func (s *Service) Stop(ctx context.Context, id, reason string) error {
-	return lifecycle.WrapOp(s.newRolloutControl(id).Stop(ctx, reason), "job.Stop")
+	return lifecycle.Wrap(s.newRolloutControl(id).Stop(ctx, reason), "")
 }
 
 // Unpause ends a pause, and keeps held hosts held.
@@ -38,7 +38,7 @@ func (s *Service) Stop(ctx context.Context, id, reason string) error {
 // Errors: Precondition (the job has ended), NotFound.
 func (s *Service) Unpause(ctx context.Context, id string) error {
 	defer s.wakeServeLoop()
-	return lifecycle.WrapOp(s.newRolloutControl(id).Resume(ctx, "resumed"), "job.Unpause")
+	return lifecycle.Wrap(s.newRolloutControl(id).Resume(ctx, "resumed"), "")
 }
 
 // Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may
@@ -47,7 +47,7 @@ func (s *Service) Unpause(ctx context.Context, id string) error {
 // Errors: Precondition (the host has begun; the job has ended), Invalid (the reason is empty),
 // NotFound.
 func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
-	return lifecycle.WrapOp(s.newRolloutControl(id).Hold(ctx, host, reason), "job.Hold")
+	return lifecycle.Wrap(s.newRolloutControl(id).Hold(ctx, host, reason), "")
 }
 
 // Unhold lets a job start a held host.
@@ -59,7 +59,7 @@ func (s *Service) Unhold(ctx context.Context, id, host string) error {
 	if err == nil {
 		err = s.newRolloutControl(id).Unhold(ctx, host, "released")
 	}
-	return lifecycle.WrapOp(err, "job.Unhold")
+	return lifecycle.Wrap(err, "")
 }
 
 // checkHostsUnclaimed applies the admission rule to hosts that a job is about to claim again.
@@ -84,7 +84,7 @@ func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...s
 // Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is
 // empty), NotFound.
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
-	return lifecycle.WrapOp(s.newRolloutControl(id).Skip(ctx, host, reason), "job.Skip")
+	return lifecycle.Wrap(s.newRolloutControl(id).Skip(ctx, host, reason), "")
 }
 
 // Cancel ends a job. No further host starts. Running hosts stop at their next safe point, and their
@@ -93,7 +93,7 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
-	return lifecycle.WrapOp(s.newRolloutControl(id).Cancel(ctx, reason), "job.Cancel")
+	return lifecycle.Wrap(s.newRolloutControl(id).Cancel(ctx, reason), "")
 }
 
 // Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
@@ -102,7 +102,7 @@ func (s *Service) Delete(ctx context.Context, id, reason string) error {
 	if err == nil {
 		err = s.runCleanUpHooks(ctx)
 	}
-	return lifecycle.WrapOp(err, "job.Delete")
+	return lifecycle.Wrap(err, "")
 }
 
 func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
@@ -132,7 +132,7 @@ func (s *Service) reopenUnchanged(ctx context.Context, id string) error {
 // Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
 // that has begun is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
-	return lifecycle.WrapOp(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
 		req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
 		switch {
 		case err != nil:
@@ -149,7 +149,7 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 		}
 		req.replaces = new(statusFromRollout(old))
 		return s.buildRolloutForRequest(ctx, req)
-	}), "job.Update")
+	}), "")
 }
 
 // reopenJob opens an ended job again, with the rollout that replace returns, or unchanged for nil.
@@ -186,7 +186,7 @@ func (s *Service) reopenJob(
 // Errors: Precondition (the job is done), Conflict (see Admission), NotFound (the job; the job has
 // ended, and this program lacks its kind, or something that the job needs).
 func (s *Service) Continue(ctx context.Context, id string) error {
-	return lifecycle.WrapOp(s.unblockJob(ctx, id), "job.Continue")
+	return lifecycle.Wrap(s.unblockJob(ctx, id), "")
 }
 
 func (s *Service) unblockJob(ctx context.Context, id string) error {

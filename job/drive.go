@@ -19,7 +19,7 @@ import (
 // Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
 // (the job, its kind, or something that the job needs: see [Definition].CheckDriver).
 func (s *Service) Drive(ctx context.Context, id string) error {
-	return lifecycle.WrapOp(s.driveJobByID(ctx, id), "job.Drive")
+	return lifecycle.Wrap(s.driveJobByID(ctx, id), "")
 }
 
 func (s *Service) driveJobByID(ctx context.Context, id string) error {

@@ -20,7 +20,7 @@ func (s *Service) CheckDriver(ctx context.Context, id string) error {
 	if err == nil {
 		_, err = s.restoreRunnableRollout(j)
 	}
-	return lifecycle.WrapOp(err, "job.CheckDriver")
+	return lifecycle.Wrap(err, "")
 }
 
 // WaitStopped blocks until a [Service.Stop] has taken effect, so that no process drives the job, or
@@ -31,11 +31,11 @@ func (s *Service) WaitStopped(ctx context.Context, id string) error {
 	for {
 		err := s.checkStopped(ctx, id)
 		if !errors.As(err, new(*lifecycle.LockedError)) {
-			return lifecycle.WrapOp(err, "job.WaitStopped")
+			return lifecycle.Wrap(err, "")
 		}
 		// The caller's own stop channel is usually closed by now, and must not end the wait.
 		if err := s.With(lifecycle.WithStop(nil)).sleepPollInterval(ctx); err != nil {
-			return lifecycle.WrapOp(err, "job.WaitStopped")
+			return lifecycle.Wrap(err, "")
 		}
 	}
 }

@@ -42,13 +42,13 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	l := jobLister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
 	for _, q := range queries {
 		if err := l.addQueryResults(ctx, q); err != nil {
-			return nil, lifecycle.WrapOp(err, "job.List")
+			return nil, lifecycle.Wrap(err, "")
 		}
 	}
 	if err := s.fillDriverNames(ctx, l.jobs); err != nil {
-		return nil, lifecycle.WrapOp(err, "job.List")
+		return nil, lifecycle.Wrap(err, "")
 	}
-	return l.jobs, lifecycle.WrapOp(l.readErr, "job.List")
+	return l.jobs, lifecycle.Wrap(l.readErr, "")
 }
 
 // fillDriverNames sets the Driver of open jobs.
@@ -130,7 +130,7 @@ func (s *Service) jobExists(ctx context.Context, id string) bool {
 // [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
 	id, host, err = s.findJobByIDOrHost(ctx, name)
-	return id, host, lifecycle.WrapOp(err, "job.Locate")
+	return id, host, lifecycle.Wrap(err, "")
 }
 
 func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host string, err error) {

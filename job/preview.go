@@ -14,7 +14,7 @@ import (
 // schedule, but do not run it.
 func (s *Service) Preview(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
 	r, err := s.previewRollout(ctx, spec)
-	return r, lifecycle.WrapOp(err, "job.Preview")
+	return r, lifecycle.Wrap(err, "")
 }
 
 func (s *Service) previewRollout(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
@@ -48,7 +48,7 @@ const maxPlanners = 8
 func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 	r, err := s.previewRollout(ctx, spec)
 	if err != nil {
-		return Status{}, lifecycle.WrapOp(err, "job.DryRun")
+		return Status{}, lifecycle.Wrap(err, "")
 	}
 	status := Status{
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
@@ -63,7 +63,7 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 		})
 	}
 	planners.Wait()
-	return status, lifecycle.WrapOp(ctx.Err(), "job.DryRun")
+	return status, lifecycle.Wrap(ctx.Err(), "")
 }
 
 func dryRunHost(ctx context.Context, r *rollout.Rollout, name string) HostStatus {

@@ -28,7 +28,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	defer ticker.Stop()
 	for !isChannelClosed(c.Stop) {
 		if err := srv.startOpenJobs(ctx); err != nil && ctx.Err() == nil {
-			return lifecycle.WrapOp(err, "job.Serve")
+			return lifecycle.Wrap(err, "")
 		}
 		select {
 		case <-ticker.C:

@@ -155,7 +155,7 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 	if err == nil {
 		id, err = s.submitJob(ctx, req)
 	}
-	return id, lifecycle.WrapOp(err, "job.Submit")
+	return id, lifecycle.Wrap(err, "")
 }
 
 // Resubmit submits the spec and the labels of an earlier job again, as [Service.Submit] does.
@@ -164,7 +164,7 @@ func (s *Service) Resubmit(ctx context.Context, id string) (newID string, err er
 	if err == nil {
 		newID, err = s.submitJob(ctx, submitRequest{kind: old.Job.Kind, spec: old.Job.Args, labels: old.Job.Labels})
 	}
-	return newID, lifecycle.WrapOp(err, "job.Resubmit")
+	return newID, lifecycle.Wrap(err, "")
 }
 
 func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, error) {
@@ -233,7 +233,7 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 			return err
 		}
 		if err = s.sleepPollInterval(ctx); err != nil {
-			err = lifecycle.WrapOp(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "job.Run")
+			err = lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "")
 		}
 	}
 	return err

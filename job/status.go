@@ -109,7 +109,7 @@ func (s Status) Err() error {
 	for _, h := range s.Hosts {
 		for _, step := range h.Steps {
 			if step.Outcome == lifecycle.Outcome(lifecycle.VerdictRefused) {
-				return lifecycle.WrapHost(lifecycle.Precondition.Errorf("%s: %s", step.ID, step.Message), h.Name)
+				return lifecycle.Wrap(lifecycle.Precondition.Errorf("%s: %s", step.ID, step.Message), h.Name)
 			}
 		}
 	}
@@ -160,7 +160,7 @@ func hostStateOf(h rollout.HostState) HostState {
 // and a deleted job that has ended, are [lifecycle.NotFound].
 func (s *Service) Get(ctx context.Context, id string) (Status, error) {
 	status, err := s.getStatus(ctx, id)
-	return status, lifecycle.WrapOp(err, "job.Get")
+	return status, lifecycle.Wrap(err, "")
 }
 
 func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
@@ -180,7 +180,7 @@ func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 // [Definition].Advise.
 func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
 	status, err := s.describeJob(ctx, id)
-	return status, lifecycle.WrapOp(err, "job.Describe")
+	return status, lifecycle.Wrap(err, "")
 }
 
 func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
@@ -194,7 +194,7 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 		}
 		run, err := lifecycle.StatusOf(ctx, s.journal, h.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
-			return status, lifecycle.WrapHost(err, h.Name)
+			return status, lifecycle.Wrap(err, h.Name)
 		}
 		status.Hosts[i].setStepsAndFailedStep(run.Steps)
 		if err != nil && h.State == HostRunning {
@@ -219,7 +219,7 @@ func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
 	if err == nil {
 		status.Advice = s.adviseBriefly(status)
 	}
-	return status, lifecycle.WrapOp(err, "job.Overview")
+	return status, lifecycle.Wrap(err, "")
 }
 
 func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
@@ -288,7 +288,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 		status, err := s.getStatus(ctx, id)
 		if err == nil && !isSameJobStatus(last, status) {
 			if last, err = status, f(status); err != nil || status.State != lifecycle.StateOpen {
-				return lifecycle.WrapOp(err, "job.Watch")
+				return lifecycle.Wrap(err, "")
 			}
 		}
 		if err == nil {
@@ -298,7 +298,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 			err = s.sleepPollInterval(ctx)
 		}
 		if err = cmp.Or(err, ctx.Err()); err != nil {
-			return lifecycle.WrapOp(err, "job.Watch")
+			return lifecycle.Wrap(err, "")
 		}
 	}
 }

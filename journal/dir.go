@@ -103,7 +103,7 @@ type driverInfo struct {
 // Acquire implements [lifecycle.Journal]. The epoch is durable when Acquire returns.
 func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := j.acquireLease(ctx, target, run, owner)
-	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetNameIfValid(target))
+	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 }
 
 func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ lifecycle.Lease, err error) {
@@ -353,7 +353,7 @@ func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 // [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume
 // the run.
 func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
 func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
@@ -378,7 +378,7 @@ func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifec
 // CheckLease implements [lifecycle.Journal].
 func (j *Dir) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	err := j.withValidLease(ctx, lease, func(*dirLease) error { return nil })
-	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 }
 
 // withValidLease calls f if the lease is valid. The lease cannot be released during the call.
@@ -474,8 +474,10 @@ func (j *Dir) Release(_ context.Context, lease lifecycle.Lease) error {
 	}
 	delete(j.held, lease.Run)
 	j.mu.Unlock()
-	return lifecycle.Wrap(j.wrapIOError("the lock ends with this process", l.close()), "journal.Release",
-		contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(
+		j.wrapIOError("the lock ends with this process", l.close()),
+		contract.TargetNameIfValid(lease.Target),
+	)
 }
 
 // close closes the lease's files, and the target's lock last.
@@ -506,7 +508,7 @@ func (j *Dir) findHeldLease(lease lifecycle.Lease) *dirLease {
 // Records implements [lifecycle.Journal].
 func (j *Dir) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := j.readRecords(ctx, run)
-	return recs, lifecycle.WrapOp(err, "journal.Records")
+	return recs, lifecycle.Wrap(err, "")
 }
 
 func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {

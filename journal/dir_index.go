@@ -147,7 +147,7 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 // of the target. With Kind, Find stops reading at the limit.
 func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
-	return heads, lifecycle.WrapOp(err, "journal.Find")
+	return heads, lifecycle.Wrap(err, "")
 }
 
 func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.RunSummary, err error) {
@@ -292,7 +292,7 @@ func (j *Dir) readSummary(run string) (lifecycle.RunSummary, error) {
 
 // Remove implements [lifecycle.Journal]. After a crash, the run has either all its records or none.
 func (j *Dir) Remove(ctx context.Context, h lifecycle.RunSummary) error {
-	return lifecycle.WrapOp(j.removeRun(ctx, h), "journal.Remove")
+	return lifecycle.Wrap(j.removeRun(ctx, h), "")
 }
 
 func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {

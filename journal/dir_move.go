@@ -61,7 +61,7 @@ func (j *Dir) CheckNotMoved() error {
 // Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was
 // moved to another place), and those of transfer.
 func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
-	return lifecycle.WrapOp(j.markMovedAndTransfer(ctx, to, transfer), "journal.Move")
+	return lifecycle.Wrap(j.markMovedAndTransfer(ctx, to, transfer), "")
 }
 
 func (j *Dir) markMovedAndTransfer(

@@ -21,7 +21,7 @@ const signalTimeout = 10 * time.Second
 
 // Signal implements [lifecycle.Journal].
 func (j *Dir) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.WrapOp(j.appendRequest(ctx, run, req), "journal.Signal")
+	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "")
 }
 
 func (j *Dir) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
@@ -96,7 +96,7 @@ func (j *Dir) errRequestOutcomeUnknown(run string, err error) error {
 // Signals implements [lifecycle.Journal].
 func (j *Dir) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	reqs, err := j.readRequests(ctx, run)
-	return reqs, lifecycle.WrapOp(err, "journal.Signals")
+	return reqs, lifecycle.Wrap(err, "")
 }
 
 func (j *Dir) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {

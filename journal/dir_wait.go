@@ -24,7 +24,7 @@ const (
 // driver changes no file, so Wait returns after 5 seconds at the latest.
 func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, err := j.waitForChange(ctx, run, seen)
-	return now, lifecycle.WrapOp(err, "journal.Wait")
+	return now, lifecycle.Wrap(err, "")
 }
 
 func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {

@@ -106,7 +106,7 @@ func (c *Controller) dropLocks() {
 // Acquire implements [lifecycle.Journal].
 func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := c.acquireLease(ctx, target, run, cmp.Or(owner, c.owner))
-	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetNameIfValid(target))
+	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 }
 
 func (c *Controller) acquireLease(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
@@ -158,7 +158,7 @@ func (c *Controller) lockStore() (*Memory, error) {
 
 // Append implements [lifecycle.Journal].
 func (c *Controller) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
 func (c *Controller) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
@@ -240,7 +240,7 @@ func (c *Controller) encodeNextRecord(lease lifecycle.Lease, rec lifecycle.Recor
 func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 	m, err := c.lockStore()
 	if err != nil {
-		return lifecycle.Wrap(err, "journal.Release", contract.TargetNameIfValid(lease.Target))
+		return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 	}
 	defer m.mu.Unlock()
 	if m.targets[lease.Target] == (memTarget{c, lease}) {
@@ -255,7 +255,7 @@ func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 // Records implements [lifecycle.Journal].
 func (c *Controller) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := c.readRecords(ctx, run)
-	return recs, lifecycle.WrapOp(err, "journal.Records")
+	return recs, lifecycle.Wrap(err, "")
 }
 
 func (c *Controller) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
@@ -291,7 +291,7 @@ func (c *Controller) CheckLease(ctx context.Context, lease lifecycle.Lease) erro
 		}
 		return nil
 	})
-	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 }
 
 // withLockedStore calls f with the store locked. A refusal that is not nil is returned instead.
@@ -334,7 +334,7 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 		heads = contract.SortAndPaginate(matches, q, after)
 		return nil
 	})
-	return heads, lifecycle.WrapOp(err, "journal.Find")
+	return heads, lifecycle.Wrap(err, "")
 }
 
 // Remove implements [lifecycle.Journal].
@@ -355,7 +355,7 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 		delete(m.versions, h.Run)
 		return nil
 	})
-	return lifecycle.WrapOp(err, "journal.Remove")
+	return lifecycle.Wrap(err, "")
 }
 
 // Wait implements [lifecycle.Journal] without polling.
@@ -375,7 +375,7 @@ func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, e
 		now = m.versions[run]
 		return ctx.Err()
 	})
-	return now, lifecycle.WrapOp(err, "journal.Wait")
+	return now, lifecycle.Wrap(err, "")
 }
 
 // wakeWaiters ends the calls of Wait for run. The caller holds the store's lock.
@@ -391,7 +391,7 @@ func (m *Memory) wakeWaiters(run string) {
 
 // Signal implements [lifecycle.Journal].
 func (c *Controller) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.WrapOp(c.appendRequest(ctx, run, req), "journal.Signal")
+	return lifecycle.Wrap(c.appendRequest(ctx, run, req), "")
 }
 
 func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
@@ -419,7 +419,7 @@ func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycl
 // Signals implements [lifecycle.Journal].
 func (c *Controller) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	reqs, err := c.readRequests(ctx, run)
-	return reqs, lifecycle.WrapOp(err, "journal.Signals")
+	return reqs, lifecycle.Wrap(err, "")
 }
 
 func (c *Controller) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {

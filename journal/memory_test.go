@@ -71,7 +71,7 @@ func TestMemoryOnAppend(t *testing.T) {
 		written       bool
 	}{
 		"refused": {
-			before: func(*journal.Controller) error { return lifecycle.OpErrorf(lifecycle.Timeout, "x", "%w", lost) },
+			before: func(*journal.Controller) error { return lifecycle.Timeout.Errorf("%w", lost) },
 			kind:   lifecycle.Timeout,
 		},
 		"reply lost": {

@@ -24,15 +24,14 @@ const adminOwner = "an administrator"
 // Errors: Conflict when a later driver of the same run has cordoned the node, NotFound for an
 // unknown node, Timeout when the server could not be reached, and those of the API.
 func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
-	const op = "kube.Cordon"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	_, _, err := cordonNode(ctx, api, node, o)
-	return lifecycle.Wrap(err, op, node)
+	return lifecycle.Wrap(err, node)
 }
 
 // cordonNode returns the updated node, and reports whether this call cordoned it or may have.
@@ -56,14 +55,13 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Nod
 // kept, and Uncordon returns nil, as for a node that does not exist. Options are those of Cordon
 // and [UncordonAnyOwner]; errors are those of Cordon.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
-	const op = "kube.Uncordon"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	return lifecycle.Wrap(uncordonNode(ctx, api, node, o), op, node)
+	return lifecycle.Wrap(uncordonNode(ctx, api, node, o), node)
 }
 
 func uncordonNode(ctx context.Context, api Nodes, node string, o options) error {
@@ -172,8 +170,7 @@ func (o options) newerEpochConflictError(m cordonMark) error {
 // Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of
 // the API.
 func RemoveTaint(ctx context.Context, api Nodes, node, key string, opts ...Option) error {
-	const op = "kube.RemoveTaint"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -186,5 +183,5 @@ func RemoveTaint(ctx context.Context, api Nodes, node, key string, opts ...Optio
 		}
 		return &NodePatch{Taints: &others}, nil
 	})
-	return lifecycle.Wrap(err, op, node)
+	return lifecycle.Wrap(err, node)
 }

@@ -186,7 +186,7 @@ func TestCordonErrors(t *testing.T) {
 		require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w009"))
 		require.ErrorIs(t, kube.Cordon(t.Context(), nil, here), lifecycle.Invalid)
 		require.ErrorIs(t, kube.Uncordon(t.Context(), c, "a b"), lifecycle.Invalid)
-		c.before = failOnVerb("patch", lifecycle.OpErrorf(lifecycle.Denied, "toy", "no"))
+		c.before = failOnVerb("patch", lifecycle.Denied.Errorf("no"))
 		require.ErrorIs(t, kube.Cordon(t.Context(), c, here), lifecycle.Denied)
 		c.before = unavailableError
 		err := kube.Cordon(t.Context(), c, here)
@@ -199,7 +199,7 @@ func TestCordonErrors(t *testing.T) {
 func TestCordonWithoutAnswer(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI()
-		lost := lifecycle.OpErrorf(lifecycle.Unknown, "toy", "the connection broke")
+		lost := lifecycle.Unknown.Errorf("the connection broke")
 		c.after = failOnVerb("patch", lost)
 		require.NoError(t, kube.Cordon(t.Context(), c, here))
 		require.Equal(t, 1, c.countCalls("patch"))

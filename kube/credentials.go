@@ -56,7 +56,7 @@ func NewSecretCredentials(api Objects, refs map[string]SecretRef) *SecretCredent
 // malformed data; and those of the API.
 func (s *SecretCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.readCredential(ctx, name)
-	return cred, lifecycle.WrapOp(err, "kube.SecretCredentials.Credential")
+	return cred, lifecycle.Wrap(err, "")
 }
 
 func (s *SecretCredentials) readCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {

@@ -50,7 +50,7 @@ func TestSecretCredentials(t *testing.T) {
 	}
 	fails := func(kind lifecycle.Kind) objectsFunc {
 		return func(kube.ObjectQuery) ([]kube.Object, error) {
-			return nil, lifecycle.OpErrorf(kind, "test", "no")
+			return nil, kind.Errorf("no")
 		}
 	}
 	good := string(secretJSON(both))

@@ -31,20 +31,19 @@ type Limiter interface {
 // Unauthenticated, at once; Timeout and Canceled with a [*StuckError] that names the pods that are
 // left, and why.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
-	const op = "kube.Drain"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
 	if err := o.policy.Check(); err != nil {
-		return lifecycle.Wrap(err, op, node)
+		return lifecycle.Wrap(err, node)
 	}
 	d := newDrainer(api, node, o)
 	err := d.run(ctx)
 	if err != nil && d.cordoned {
 		err = d.rollbackCordon(ctx, err)
 	}
-	return lifecycle.Wrap(err, op, node)
+	return lifecycle.Wrap(err, node)
 }
 
 // drainer holds the state of one call of Drain. Only the caller's goroutine uses its fields.

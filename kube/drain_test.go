@@ -352,8 +352,7 @@ func TestFencedDriverStops(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
 		c.before = func(verb, _ string) error {
 			if verb == "evict" {
-				return lifecycle.Errorf(lifecycle.Conflict, "lifecycle.CheckLease", here,
-					"another driver has taken run r over")
+				return lifecycle.Wrap(lifecycle.Conflict.Errorf("another driver has taken run r over"), here)
 			}
 			return nil
 		}
@@ -365,7 +364,7 @@ func TestFencedDriverStops(t *testing.T) {
 }
 
 func unavailableError(verb, name string) error {
-	return lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "%s %s: connection refused", verb, name)
+	return lifecycle.Unavailable.Errorf("%s %s: connection refused", verb, name)
 }
 
 func TestServerUnavailableDuringDrain(t *testing.T) {
@@ -479,7 +478,7 @@ func TestLostAnswers(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(5)...)
 		c.ends = 20 * time.Second
 		c.after = func(verb, name string) error {
-			return lifecycle.OpErrorf(lifecycle.Unknown, "toy", "%s %s: the connection broke", verb, name)
+			return lifecycle.Unknown.Errorf("%s %s: the connection broke", verb, name)
 		}
 		require.NoError(t, kube.Drain(t.Context(), c, here))
 		require.Empty(t, c.remainingPodNames())
@@ -509,7 +508,7 @@ func TestRefusedByTheServer(t *testing.T) {
 					c.ends = time.Hour
 					c.before = func(v, name string) error {
 						if v == verb && c.countCalls("patch") < 2 {
-							return lifecycle.OpErrorf(kind, "toy", "no %s for you", verb)
+							return kind.Errorf("no %s for you", verb)
 						}
 						return nil
 					}

@@ -21,26 +21,24 @@ type Inventory struct {
 
 // Node returns the node of that name, or a NotFound error.
 func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
-	const op = "kube.Inventory.Node"
-	if err := validateAPIAndNodeName(op, i.API, name); err != nil {
+	if err := validateAPIAndNodeName(i.API, name); err != nil {
 		return lifecycle.Node{}, err
 	}
 	n, err := i.API.Node(ctx, name)
 	if err != nil {
-		return lifecycle.Node{}, lifecycle.Wrap(err, op, name)
+		return lifecycle.Node{}, lifecycle.Wrap(err, name)
 	}
 	return i.convertNode(n), nil
 }
 
 // Nodes returns all nodes in the order of their names.
 func (i Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
-	const op = "kube.Inventory.Nodes"
 	if i.API == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the kube.API is nil: set one, such as kubeclient.New(…)")
+		return nil, lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)")
 	}
 	all, err := i.API.Nodes(ctx)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, op)
+		return nil, lifecycle.Wrap(err, "")
 	}
 	var nodes []lifecycle.Node
 	for _, n := range all {

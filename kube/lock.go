@@ -28,18 +28,17 @@ type LockHolder struct{ Owner, Node string }
 // still take effect; Unavailable when the lock has just changed hands; and those of the API.
 // Calling Lock again is safe.
 func TryLock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, error) {
-	const op = "kube.TryLock"
 	if h.Owner == "" {
-		return LockHolder{}, lifecycle.Errorf(lifecycle.Invalid, op, h.Node, "the lock's owner is empty: set one")
+		return LockHolder{}, lifecycle.Wrap(lifecycle.Invalid.Errorf("the lock's owner is empty: set one"), h.Node)
 	}
 	holder, _, err := readLockLease(ctx, api, name)
 	if err != nil || holder.Owner != "" {
-		return holder, lifecycle.Wrap(err, op, h.Node)
+		return holder, lifecycle.Wrap(err, h.Node)
 	}
 	createErr := createLockLease(ctx, api, name, h)
 	kind := lifecycle.KindOf(createErr)
 	if createErr != nil && kind != lifecycle.Conflict && kind != lifecycle.Unknown {
-		return LockHolder{}, lifecycle.Wrap(createErr, op, h.Node)
+		return LockHolder{}, lifecycle.Wrap(createErr, h.Node)
 	}
 	holder, _, err = readLockLease(ctx, api, name)
 	switch {
@@ -49,14 +48,14 @@ func TryLock(ctx context.Context, api API, name string, h LockHolder) (LockHolde
 	case err == nil:
 		err = lifecycle.Unavailable.Errorf("lock %s has just been released: try again", name)
 	}
-	return holder, lifecycle.Wrap(err, op, h.Node)
+	return holder, lifecycle.Wrap(err, h.Node)
 }
 
 // ReadLockHolder returns the holder of the named lock, or the zero LockHolder if the lock is free.
 // Errors: Invalid without a name, and those of the API.
 func ReadLockHolder(ctx context.Context, api Objects, name string) (LockHolder, error) {
 	holder, _, err := readLockLease(ctx, api, name)
-	return holder, lifecycle.WrapOp(err, "kube.ReadLockHolder")
+	return holder, lifecycle.Wrap(err, "")
 }
 
 // Unlock releases the named lock if owner holds it, and verifies the result. Unlock changes nothing
@@ -65,10 +64,9 @@ func ReadLockHolder(ctx context.Context, api Objects, name string) (LockHolder, 
 // Errors: Invalid without a name, Unavailable when the Lease outlives its deletion, and those of
 // the API. Calling Unlock again is safe.
 func Unlock(ctx context.Context, api API, name, owner string) error {
-	const op = "kube.Unlock"
 	holder, uid, err := readLockLease(ctx, api, name)
 	if err != nil || uid == "" || holder.Owner != owner {
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
 	_, deleteErr := callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, api.DeleteObject(ctx, leaseQuery(LockNamespace, name), uid)
@@ -78,7 +76,7 @@ func Unlock(ctx context.Context, api API, name, owner string) error {
 		err = cmp.Or[error](deleteErr,
 			lifecycle.Unavailable.Errorf("lock %s still exists after its deletion: try again", name))
 	}
-	return lifecycle.Wrap(err, op, holder.Node)
+	return lifecycle.Wrap(err, holder.Node)
 }
 
 func createLockLease(ctx context.Context, api ObjectWriter, name string, h LockHolder) error {
@@ -114,15 +112,14 @@ func readLockLease(ctx context.Context, api Objects, name string) (holder LockHo
 //
 // Errors: NotFound if the node has no heartbeat, and those of the API.
 func LastHeartbeat(ctx context.Context, api Objects, node string) (time.Time, error) {
-	const op = "kube.LastHeartbeat"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return time.Time{}, err
 	}
 	_, spec, err := readLease(ctx, api, "kube-node-lease", node)
 	if err == nil && spec.Renewed.IsZero() {
 		err = lifecycle.NotFound.Errorf("the node's Lease was never renewed: check its kubelet")
 	}
-	return spec.Renewed, lifecycle.Wrap(err, op, node)
+	return spec.Renewed, lifecycle.Wrap(err, node)
 }
 
 type leaseSpec struct {

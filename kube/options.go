@@ -128,13 +128,12 @@ func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true
 func UncordonAnyOwner() Option { return func(o *options) { o.anyOwner = true } }
 
 // validateAPIAndNodeName rejects a nil API and a node name that is not a DNS subdomain.
-func validateAPIAndNodeName(op string, api any, node string) error {
+func validateAPIAndNodeName(api any, node string) error {
 	if api == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, node, "the kube.API is nil: set one, such as kubeclient.New(…)")
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)"), node)
 	}
 	if lifecycle.CheckName(node) != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"%q is not the name of a node: want a DNS name such as ncn-w001", node)
+		return lifecycle.Invalid.Errorf("%q is not the name of a node: want a DNS name such as ncn-w001", node)
 	}
 	return nil
 }

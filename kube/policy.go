@@ -62,18 +62,19 @@ func (p Policy) gracePeriodOverride() *time.Duration {
 // Check returns an Invalid error if the policy has an unknown action, the action Delete without a
 // Reason, or a grace period below one second.
 func (p Policy) Check() error {
-	const op = "kube.Policy"
 	if p.GraceSeconds != nil && *p.GraceSeconds < 1 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
+		return lifecycle.Invalid.Errorf(
 			"graceSeconds is %d: want 1 or more (a grace period of 0 frees a pod's name while its "+
-				"containers still run)", *p.GraceSeconds)
+				"containers still run)",
+			*p.GraceSeconds,
+		)
 	}
 	if err := p.Default.validate("the default rule"); err != nil {
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
 	for _, ns := range sortedKeys(p.Namespaces) {
 		if err := p.Namespaces[ns].validate("the rule of namespace " + ns); err != nil {
-			return lifecycle.WrapOp(err, op)
+			return lifecycle.Wrap(err, "")
 		}
 	}
 	return nil

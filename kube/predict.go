@@ -58,7 +58,7 @@ func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
 // Precondition, or nil.
 func (p *Prediction) RefusalError() error {
 	if list := p.RefusedPods(); len(list) > 0 {
-		return lifecycle.Wrap(refusedPodsError(list), "kube.PredictDrain", p.Node)
+		return lifecycle.Wrap(refusedPodsError(list), p.Node)
 	}
 	return nil
 }
@@ -74,18 +74,17 @@ func (p *Prediction) RefusalError() error {
 // Errors: Invalid for an invalid policy, NotFound for an unknown node, Timeout when the server
 // could not be reached, and those of the API.
 func PredictDrain(ctx context.Context, api API, node string, opts ...Option) (*Prediction, error) {
-	const op = "kube.PredictDrain"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return nil, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	if err := o.policy.Check(); err != nil {
-		return nil, lifecycle.Wrap(err, op, node)
+		return nil, lifecycle.Wrap(err, node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	p, err := predictDrain(ctx, api, node, o)
-	return p, lifecycle.Wrap(err, op, node)
+	return p, lifecycle.Wrap(err, node)
 }
 
 func predictDrain(ctx context.Context, api API, node string, o options) (*Prediction, error) {

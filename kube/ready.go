@@ -14,8 +14,7 @@ import (
 //
 // Errors: Timeout with the last observation, and those of the API.
 func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) error {
-	const op = "kube.WaitReady"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
@@ -30,7 +29,7 @@ func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) erro
 		ok, why := n.Ready()
 		return ok, why, nil
 	})
-	return lifecycle.Wrap(err, op, node)
+	return lifecycle.Wrap(err, node)
 }
 
 const reasonNotRegistered = "its kubelet has not registered it yet"

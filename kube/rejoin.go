@@ -14,13 +14,12 @@ import (
 // [AwaitAndRestoreNode] restores from m. If not, why gives the reason. If m has a UID, the new Node
 // must have a different one.
 func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why string, err error) {
-	const op = "kube.HasRejoined"
-	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
+	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return false, "", err
 	}
 	n, why, err := findRejoinedNode(ctx, api, m)
 	if err != nil || why != "" {
-		return false, why, lifecycle.Wrap(err, op, m.Node)
+		return false, why, lifecycle.Wrap(err, m.Node)
 	}
 	if _, lacks := m.buildRestorePatch(n); len(lacks) > 0 {
 		return false, "the new Node lacks what the old one had: " + strings.Join(lacks, ", "), nil
@@ -43,8 +42,7 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 //
 // Errors: Timeout with the last observed state, and those of the API.
 func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	const op = "kube.AwaitAndRestoreNode"
-	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
+	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
@@ -65,15 +63,14 @@ func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...O
 		}
 		return ok, why, nil
 	})
-	return lifecycle.Wrap(err, op, m.Node)
+	return lifecycle.Wrap(err, m.Node)
 }
 
 // RestoreNode restores what [AwaitAndRestoreNode] can restore now, and does not wait.
 //
 // Errors: NotFound (the node has not registered again), and those of the API.
 func RestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	const op = "kube.RestoreNode"
-	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
+	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
 	}
 	_, why, err := findRejoinedNode(ctx, api, m)
@@ -83,7 +80,7 @@ func RestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) e
 	if err == nil {
 		_, err = restoreNodeMetadata(ctx, api, m, newOptions(ctx, opts, defaultTimeout))
 	}
-	return lifecycle.Wrap(err, op, m.Node)
+	return lifecycle.Wrap(err, m.Node)
 }
 
 // restoreNodeMetadata patches the new Node. It retries for at most callTimeout, so that the caller

@@ -230,7 +230,7 @@ func TestRemoveNodeRechecksPowerOffProof(t *testing.T) {
 		asked := 0
 		err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffProof(func(context.Context) (bool, error) {
 			if asked++; asked < 3 {
-				return false, lifecycle.Errorf(lifecycle.Unavailable, "power.Status", here, "the BMC does not answer")
+				return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC does not answer"), here)
 			}
 			return true, nil
 		}))
@@ -253,12 +253,12 @@ func TestRemoveErrors(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, ok, "nothing was removed: any registration will do")
 
-		c.before = failOnVerb("delete-node", lifecycle.OpErrorf(lifecycle.Denied, "toy", "no"))
+		c.before = failOnVerb("delete-node", lifecycle.Denied.Errorf("no"))
 		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, m), lifecycle.Denied)
 		c.before = unavailableError
 		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, m), lifecycle.Timeout)
 		c.before, c.calls = nil, nil
-		c.after = failOnVerb("delete-node", lifecycle.OpErrorf(lifecycle.Unknown, "toy", "the connection broke"))
+		c.after = failOnVerb("delete-node", lifecycle.Unknown.Errorf("the connection broke"))
 		require.NoError(t, kube.RemoveNode(t.Context(), c, m))
 		require.Equal(t, 1, c.countCalls("delete-node"), "I9: looked at, not sent again")
 
@@ -266,7 +266,7 @@ func TestRemoveErrors(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "its kubelet has not registered it yet")
 		registerNode(c, "True")
-		c.before = failOnVerb("patch", lifecycle.OpErrorf(lifecycle.Denied, "toy", "no"))
+		c.before = failOnVerb("patch", lifecycle.Denied.Errorf("no"))
 		m.Cordoned = true
 		require.ErrorIs(t, kube.AwaitAndRestoreNode(t.Context(), c, m), lifecycle.Denied)
 	})

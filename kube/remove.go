@@ -21,18 +21,19 @@ import (
 // Errors: Invalid for an empty m, Timeout when the server could not be reached or the proof was not
 // available, and those of the API.
 func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	const op = "kube.RemoveNode"
-	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
+	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
 	}
 	if m.UID == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, op, m.Node,
-			"the node snapshot has no UID: pass the result of kube.SnapshotNode")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the node snapshot has no UID: pass the result of kube.SnapshotNode"),
+			m.Node,
+		)
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	return lifecycle.Wrap(deleteNodeWithRetry(ctx, api, m, o), op, m.Node)
+	return lifecycle.Wrap(deleteNodeWithRetry(ctx, api, m, o), m.Node)
 }
 
 // deleteNodeWithRetry reads the node before each request, so that a request whose answer was lost

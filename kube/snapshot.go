@@ -30,8 +30,7 @@ type NodeSnapshot struct {
 // Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of
 // the API.
 func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (NodeSnapshot, error) {
-	const op = "kube.SnapshotNode"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return NodeSnapshot{}, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -39,7 +38,7 @@ func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (
 	defer cancel()
 	n, err := retryRead(ctx, o, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
 	if err != nil {
-		return NodeSnapshot{}, lifecycle.Wrap(err, op, node)
+		return NodeSnapshot{}, lifecycle.Wrap(err, node)
 	}
 	return newNodeSnapshot(n, o), nil
 }

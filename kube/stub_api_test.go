@@ -182,7 +182,7 @@ func (c *stubAPI) beginCall(ctx context.Context, verb, name string) error {
 	before := c.before
 	c.mu.Unlock()
 	if err := ctx.Err(); err != nil {
-		return lifecycle.WrapOp(err, "toy")
+		return lifecycle.Wrap(err, "")
 	}
 	if before != nil {
 		return before(verb, name)
@@ -201,7 +201,7 @@ func (c *stubAPI) endCall(verb, name string) error {
 }
 
 func notFoundError(name string) error {
-	return lifecycle.OpErrorf(lifecycle.NotFound, "toy", "%s is not there", name)
+	return lifecycle.NotFound.Errorf("%s is not there", name)
 }
 
 func (c *stubAPI) Node(ctx context.Context, name string) (kube.Node, error) {
@@ -248,7 +248,7 @@ func (c *stubAPI) applyNodePatch(name string, p kube.NodePatch) (kube.Node, erro
 	case old == nil:
 		return kube.Node{}, notFoundError(name)
 	case p.Version != "" && p.Version != old.Version:
-		return kube.Node{}, lifecycle.Errorf(lifecycle.Conflict, "toy", name, "it is at version %s", old.Version)
+		return kube.Node{}, lifecycle.Wrap(lifecycle.Conflict.Errorf("it is at version %s", old.Version), name)
 	}
 	n := *old
 	n.Labels, n.Annotations = applyMergePatch(n.Labels, p.Labels), applyMergePatch(n.Annotations, p.Annotations)
@@ -288,7 +288,7 @@ func (c *stubAPI) DeleteNode(ctx context.Context, name, uid string) error {
 		return notFoundError(name)
 	case n.UID != uid:
 		c.mu.Unlock()
-		return lifecycle.Errorf(lifecycle.Conflict, "toy", name, "it has another UID")
+		return lifecycle.Wrap(lifecycle.Conflict.Errorf("it has another UID"), name)
 	}
 	delete(c.nodes, name)
 	c.mu.Unlock()
@@ -355,7 +355,7 @@ func (c *stubAPI) Evict(ctx context.Context, r kube.PodRef, grace *time.Duration
 		select {
 		case <-time.After(c.latency):
 		case <-ctx.Done():
-			return lifecycle.WrapOp(ctx.Err(), "toy")
+			return lifecycle.Wrap(ctx.Err(), "")
 		}
 	}
 	if err := c.evictPod(r); err != nil {
@@ -418,7 +418,7 @@ func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
 	case p == nil:
 		return nil, notFoundError(r.String())
 	case r.UID != "" && r.UID != p.UID:
-		return nil, lifecycle.OpErrorf(lifecycle.Conflict, "toy", "%s has another UID", r)
+		return nil, lifecycle.Conflict.Errorf("%s has another UID", r)
 	}
 	return p, nil
 }

@@ -11,15 +11,13 @@ import (
 // For a node that is only not ready, By is empty. The function reads the API at each call. Errors:
 // Invalid without an API, and those of the API.
 func NewOutageLister(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
-	const op = "kube.NewOutageLister"
 	return func(ctx context.Context) ([]lifecycle.Outage, error) {
 		if api == nil {
-			return nil, lifecycle.OpErrorf(lifecycle.Invalid, op,
-				"the kube.API is nil: set one, such as kubeclient.New(…)")
+			return nil, lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)")
 		}
 		nodes, err := callWithTimeout(ctx, api.Nodes)
 		if err != nil {
-			return nil, lifecycle.WrapOp(err, op)
+			return nil, lifecycle.Wrap(err, "")
 		}
 		return CordonedOrUnreadyNodes(nodes), nil
 	}

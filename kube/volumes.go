@@ -17,12 +17,11 @@ import (
 //
 // Options: [WithPolicy], [SkipStrandedPods]. Errors: those of the API; no read is retried.
 func AttachedVolumes(ctx context.Context, api API, node string, opts ...Option) ([]string, error) {
-	const op = "kube.AttachedVolumes"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return nil, err
 	}
 	names, err := attachedVolumes(ctx, api, node, applyOptions(opts))
-	return names, lifecycle.Wrap(err, op, node)
+	return names, lifecycle.Wrap(err, node)
 }
 
 type volumeAttachment struct {

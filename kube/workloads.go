@@ -65,15 +65,14 @@ func (w Workload) owns(pod Pod) bool {
 // Options: [WithTimeout], [WithPollInterval]. Errors: Invalid, Timeout when the server could not be
 // reached, and those of the API.
 func ReadWorkloads(ctx context.Context, api API, node string, opts ...Option) ([]Workload, error) {
-	const op = "kube.ReadWorkloads"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return nil, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	all, err := retryRead(ctx, o, newPodCensus(api, node).readWorkloads)
-	return all, lifecycle.Wrap(err, op, node)
+	return all, lifecycle.Wrap(err, node)
 }
 
 // CheckWorkloads returns nil if the workloads that [ReadWorkloads] has found on the node have as
@@ -88,8 +87,7 @@ func ReadWorkloads(ctx context.Context, api API, node string, opts ...Option) ([
 //
 // Errors: Precondition (names the workloads), Invalid, and those of the API; no read is retried.
 func CheckWorkloads(ctx context.Context, api API, node string, before []Workload) error {
-	const op = "kube.CheckWorkloads"
-	if err := validateAPIAndNodeName(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
 	}
 	census := newPodCensus(api, node)
@@ -97,7 +95,7 @@ func CheckWorkloads(ctx context.Context, api API, node string, before []Workload
 	for _, w := range before {
 		why, err := census.explainMissingPods(ctx, w)
 		if err != nil {
-			return lifecycle.Wrap(err, op, node)
+			return lifecycle.Wrap(err, node)
 		}
 		if why != "" {
 			lacking = append(lacking, w.String()+" "+why)

@@ -68,39 +68,38 @@ func (t *Time) UnmarshalJSON(text []byte) error {
 // Merge replaces the fields that a JSON object has, and keeps the others. Unknown fields are
 // [lifecycle.Invalid].
 func (s *Session) Merge(body []byte) error {
-	const op = "maintenance.Session.Merge"
 	var change map[string]json.RawMessage
 	if err := json.Unmarshal(body, &change); err != nil || change == nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the body is not a JSON object")
+		return lifecycle.Invalid.Errorf("the body is not a JSON object")
 	}
 	now, err := json.Marshal(s)
 	if err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the session cannot be written as JSON: %w", err)
+		return lifecycle.Invalid.Errorf("the session cannot be written as JSON: %w", err)
 	}
 	all := map[string]json.RawMessage{}
 	if err := json.Unmarshal(now, &all); err != nil {
-		return lifecycle.OpErrorf(lifecycle.Internal, op, "%w", err)
+		return lifecycle.Internal.Errorf("%w", err)
 	}
 	for field, value := range change {
 		if _, known := all[field]; !known {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op, "a session has no field %.40q", field)
+			return lifecycle.Invalid.Errorf("a session has no field %.40q", field)
 		}
 		all[field] = value
 	}
 	merged, err := json.Marshal(all)
 	if err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%w", err)
+		return lifecycle.Invalid.Errorf("%w", err)
 	}
 	var next Session
 	d := newNumberDecoder(merged)
 	d.DisallowUnknownFields()
 	err = d.Decode(&next)
 	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the field %s has the wrong type: found %s, want %s",
+		return lifecycle.Invalid.Errorf("the field %s has the wrong type: found %s, want %s",
 			wrong.Field, strings.Replace(wrong.Value, "array", "list", 1), jsonTypeName(wrong.Type))
 	}
 	if err != nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%w", err)
+		return lifecycle.Invalid.Errorf("%w", err)
 	}
 	*s = next
 	return nil

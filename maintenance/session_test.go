@@ -88,14 +88,13 @@ func (s *testCluster) recordingPlugin(plugin string, phase ncn.Phase) ncn.Action
 				if t.Host.Name != "" {
 					n, err := s.Kube().Node(ctx, t.Host.Name)
 					if err != nil || !strings.HasPrefix(kube.CordonedBy(n), t.Job) {
-						return lifecycle.Errorf(lifecycle.Internal, "note", t.Host.Name,
-							"the host is in service: %v", err)
+						return lifecycle.Wrap(lifecycle.Internal.Errorf("the host is in service: %v", err), t.Host.Name)
 					}
 				}
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				if s.broken[name] {
-					return lifecycle.Errorf(lifecycle.Precondition, "note", t.Host.Name, "no power")
+					return lifecycle.Wrap(lifecycle.Precondition.Errorf("no power"), t.Host.Name)
 				}
 				s.did = append(s.did, name)
 				return nil

@@ -344,8 +344,8 @@ func (r failingTarRunner) Run(
 	if cmd.Name != "ncn.backup" {
 		return r.Runner.Run(ctx, node, cmd)
 	}
-	return lifecycle.Result{Stderr: []byte(r.words)}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w",
-		&lifecycle.ExitError{Command: cmd.Name, Status: 1, Stderr: r.words})
+	return lifecycle.Result{Stderr: []byte(r.words)}, lifecycle.Wrap(lifecycle.Internal.Errorf("%w",
+		&lifecycle.ExitError{Command: cmd.Name, Status: 1, Stderr: r.words}), node.Name)
 }
 
 // When files change during a backup, the error names what to stop.

@@ -34,7 +34,7 @@ func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
 // the drain now. PredictDrain changes nothing. Options: [WithDrain], and a [Role].
 func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction, error) {
 	p, err := predictDrain(ctx, h, newOptions(opts))
-	return p, wrapRefusal(err, "ncn.PredictDrain", h.Name)
+	return p, wrapRefusal(err, h.Name)
 }
 
 func predictDrain(ctx context.Context, h Host, o options) (*kube.Prediction, error) {

@@ -161,7 +161,7 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 			if c.Name == "ncn.wipe-start" {
 				first.Kill()
 				cancel()
-				return lifecycle.OpErrorf(lifecycle.Unknown, "test", "cut")
+				return lifecycle.Unknown.Errorf("cut")
 			}
 			return nil
 		})
@@ -186,7 +186,7 @@ func TestJournalFull(t *testing.T) {
 		full := true
 		w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
 			if before && full && r.Step == "wipe" {
-				return lifecycle.OpErrorf(lifecycle.Unavailable, "test", "no space left on device")
+				return lifecycle.Unavailable.Errorf("no space left on device")
 			}
 			return nil
 		})
@@ -318,14 +318,14 @@ type failOnceJournal struct {
 
 func (j *failOnceJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if j.reads.Add(1) == j.fails.Load() {
-		return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "etcd: leader changed")
+		return nil, lifecycle.Unavailable.Errorf("etcd: leader changed")
 	}
 	return j.Memory.Records(ctx, run)
 }
 
 func (j *failOnceJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	if j.reads.Add(1) == j.fails.Load() {
-		return lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "etcd: leader changed")
+		return lifecycle.Unavailable.Errorf("etcd: leader changed")
 	}
 	return j.Memory.CheckLease(ctx, lease)
 }

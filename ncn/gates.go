@@ -27,7 +27,7 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 	if err == nil {
 		err = h.site.askChecksOfMaintenance(ctx, Outage, node)
 	}
-	return lifecycle.Wrap(err, "ncn.MayGoDown", h.Name)
+	return lifecycle.Wrap(err, h.Name)
 }
 
 // CanReturn returns nil if the node could boot a new system now, and changes nothing. [Image] names
@@ -44,7 +44,7 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 func CanReturn(ctx context.Context, h Host, opts ...Option) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	return lifecycle.Wrap(canReturn(ctx, h, newOptions(opts)), "ncn.CanReturn", h.Name)
+	return lifecycle.Wrap(canReturn(ctx, h, newOptions(opts)), h.Name)
 }
 
 func canReturn(ctx context.Context, h Host, o options) error {
@@ -87,7 +87,7 @@ func IsBack(ctx context.Context, h Host) error {
 	if err == nil {
 		err = h.site.askChecksOfMaintenance(ctx, Return, node)
 	}
-	return lifecycle.Wrap(err, "ncn.IsBack", h.Name)
+	return lifecycle.Wrap(err, h.Name)
 }
 
 func (s *Site) askChecksOfMaintenance(ctx context.Context, moment Moment, node lifecycle.Node) error {
@@ -114,7 +114,7 @@ func (h Host) WaitUntilUp(ctx context.Context) error {
 	if err == nil {
 		err = newFencedSite(h.site).newSafetyGates(nil).WaitNodeStablyUp(ctx, node, h.site.Timeouts.bootTimeout())
 	}
-	return lifecycle.Wrap(err, "ncn.WaitUntilUp", h.Name)
+	return lifecycle.Wrap(err, h.Name)
 }
 
 // resolveNode returns the node of a host whose site can run commands.

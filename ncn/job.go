@@ -52,14 +52,14 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 		Resolve: func(ctx context.Context, spec *Spec) (JobFacts, error) {
 			b, err := resolveJob(ctx, site, *spec)
 			if err != nil {
-				return JobFacts{}, wrapRefusal(err, "ncn.Kind", "")
+				return JobFacts{}, wrapRefusal(err, "")
 			}
 			*spec = b.spec
 			return JobFacts{b.members, b.store, b.isIdle, b.selection}, nil
 		},
 		Update: func(ctx context.Context, old job.Status, spec *Spec, facts JobFacts) (JobFacts, error) {
 			facts, err := updateConsent(ctx, site, old, spec, facts)
-			return facts, wrapRefusal(err, "ncn.Kind", "")
+			return facts, wrapRefusal(err, "")
 		},
 		Rollout: func(id string, spec Spec, facts JobFacts) (*rollout.Rollout, error) {
 			if err := site.requireTransports(viaInventory); err != nil {
@@ -234,7 +234,7 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	isOrdered := putsControlPlaneFirst(site, spec.Op, nodes)
 	for _, node := range nodes {
 		if err := b.checkNodeFitsJob(node, nodes[0], isOrdered); err != nil {
-			return batch{}, lifecycle.WrapHost(err, node.Name)
+			return batch{}, lifecycle.Wrap(err, node.Name)
 		}
 		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
 	}
@@ -401,7 +401,7 @@ func (b batch) newRollout() *rollout.Rollout {
 	}
 	plan := func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
 		p, _, err := b.planMember(ctx, byHost[host], earlier)
-		return p, wrapRefusal(err, "ncn.Plan", host)
+		return p, wrapRefusal(err, host)
 	}
 	r := &rollout.Rollout{
 		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, PollInterval: b.site.PollInterval,
@@ -476,7 +476,7 @@ func (b batch) checkIsBack(ctx context.Context, host string) error {
 	if err == nil {
 		err = site.askChecksOnce(ctx, b.selection.Checks, Return, node, Task{Job: b.job, Op: b.spec.Op})
 	}
-	return lifecycle.WrapHost(err, host)
+	return lifecycle.Wrap(err, host)
 }
 
 // isCanceled reports whether Site.Journal has a request to cancel the job.

@@ -38,7 +38,7 @@ func (s *Site) checkNotJournalEtcdHost(ctx context.Context, op Op, nodes ...life
 	for _, node := range nodes {
 		if node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members) ||
 			slices.ContainsFunc(resolveNamesAndIPs(ctx, node.Name, node.Addr), isMemberHost) {
-			return lifecycle.WrapHost(
+			return lifecycle.Wrap(
 				lifecycle.Precondition.Errorf("the journal's own etcd has a member on this node, "+
 					"so a run could not finish after a second failure; keep the journal in an etcd outside the "+
 					"managed nodes, "+

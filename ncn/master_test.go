@@ -359,7 +359,7 @@ type unreadableRunJournal struct {
 
 func (j unreadableRunJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if run == j.run {
-		return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "etcd: leader changed")
+		return nil, lifecycle.Unavailable.Errorf("etcd: leader changed")
 	}
 	return j.Memory.Records(ctx, run)
 }

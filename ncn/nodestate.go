@@ -74,7 +74,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 		nodes, err = s.findNodes(ctx, hosts)
 	}
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "ncn.NodeStates")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	outages, kubeErr := map[string]lifecycle.Outage{}, error(nil)
 	hasKube := s.requireTransports(viaKube) == nil
@@ -117,7 +117,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 		o.state.Problems = o.listProblems()
 		return o.state
 	})
-	return states, lifecycle.WrapOp(ctx.Err(), "ncn.NodeStates")
+	return states, lifecycle.Wrap(ctx.Err(), "")
 }
 
 func callWithTimeout(ctx context.Context, ask func(context.Context) error) error {

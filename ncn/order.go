@@ -25,7 +25,7 @@ const (
 // Kubernetes and the inventory.
 func (s *Site) SelectHosts(ctx context.Context, selector string) ([]string, error) {
 	hosts, err := s.selectHosts(ctx, selector)
-	return hosts, lifecycle.WrapOp(err, "ncn.SelectHosts")
+	return hosts, lifecycle.Wrap(err, "")
 }
 
 func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string, err error) {

@@ -27,7 +27,7 @@ var ErrNewBackupStore = permit.ErrNewStore
 // site has no store), and those of the store and the journal.
 func (s *Site) CheckBackupStore(ctx context.Context) (string, error) {
 	id, err := s.checkBackupStore(ctx, "")
-	return id, lifecycle.WrapOp(err, "ncn.CheckBackupStore")
+	return id, lifecycle.Wrap(err, "")
 }
 
 // checkBackupStore is CheckBackupStore. recorded is the store of the caller's job, or "".

@@ -21,19 +21,18 @@ import (
 //
 // Errors: Invalid, NotFound, and those of the operation's verb, for the first node that is refused.
 func (s *Site) Plan(ctx context.Context, spec Spec) ([]*lifecycle.Plan, error) {
-	const op = "ncn.Plan"
 	if spec.hasPolicy() {
-		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), op, "")
+		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), "")
 	}
 	b, err := resolveBatch(ctx, s, spec)
 	if err != nil {
-		return nil, wrapRefusal(err, op, "")
+		return nil, wrapRefusal(err, "")
 	}
 	var plans []*lifecycle.Plan
 	for _, m := range b.members {
 		p, _, err := b.planMember(ctx, m, nil)
 		if err != nil {
-			return nil, wrapRefusal(err, op, m.Host)
+			return nil, wrapRefusal(err, m.Host)
 		}
 		plans = append(plans, p)
 	}

@@ -101,7 +101,7 @@ func (f *Forecast) ExpectedDisks() map[string][]string {
 // the inventory, Kubernetes, etcd and Ceph. The refusal of a single node is in its forecast.
 func (s *Site) Preflight(ctx context.Context, spec Spec) (*Forecast, error) {
 	f, err := s.buildForecast(ctx, spec)
-	return f, wrapRefusal(err, "ncn.Preflight", "")
+	return f, wrapRefusal(err, "")
 }
 
 func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) {
@@ -182,7 +182,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		f.Backup = facts.Source
 	}
 	if err != nil {
-		f.Err, f.Refused = wrapRefusal(err, "ncn.Preflight", m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
+		f.Err, f.Refused = wrapRefusal(err, m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
 	}
 	return f
 }

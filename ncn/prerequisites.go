@@ -19,7 +19,7 @@ import (
 func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	return lifecycle.Wrap(checkPrerequisites(ctx, h, newOptions(opts)), "ncn.CheckPrerequisites", h.Name)
+	return lifecycle.Wrap(checkPrerequisites(ctx, h, newOptions(opts)), h.Name)
 }
 
 func checkPrerequisites(ctx context.Context, h Host, o options) error {

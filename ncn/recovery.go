@@ -62,7 +62,7 @@ func (e *BackupChoiceError) Unwrap() error { return lifecycle.Precondition }
 // Errors: NotFound, Invalid, and those of the store.
 func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 	if err := s.requireTransports(viaBackups); err != nil {
-		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
+		return "", lifecycle.Wrap(err, host)
 	}
 	node := lifecycle.Node{Name: host}
 	state, err := s.newBackup(s.newMachine(node)).LocateNodeFiles(ctx, machine.Identity{})
@@ -71,7 +71,7 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 			cmp.Or(state.Ambiguity, "the node was rebuilt without files"))
 	}
 	if err != nil {
-		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
+		return "", lifecycle.Wrap(err, host)
 	}
 	return state.Source, nil
 }

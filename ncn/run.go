@@ -17,14 +17,14 @@ func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) erro
 	o := newOptions(opts)
 	o.setRequest(op, h.Name)
 	if err := cmp.Or(h.checkSiteHasInventory(), o.checkReportApplies(), o.spec.Check()); err != nil {
-		return wrapRefusal(err, verb, h.Name)
+		return wrapRefusal(err, h.Name)
 	}
 	node, err := h.site.findNode(ctx, h.Name)
 	if err == nil {
 		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another driver
 	}
 	if err != nil {
-		return wrapRefusal(err, verb, h.Name)
+		return wrapRefusal(err, h.Name)
 	}
 	jobs := h.site.newJobService(o.report)
 	var submit []job.Option
@@ -32,7 +32,7 @@ func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) erro
 		submit = append(submit, job.WithID(h.site.newRunID()))
 	}
 	err = jobs.Run(ctx, o.spec, submit...)
-	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), verb, node.Name)
+	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), node.Name)
 }
 
 // newJobService returns the service for the job of a verb. Without Site.Journal, that job has a
@@ -55,7 +55,7 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 	case err == nil:
 		return nil
 	case !hasBegun:
-		return wrapRefusal(err, "", "")
+		return wrapRefusal(err, "")
 	case ended.State == lifecycle.StateOpen, ended.State == lifecycle.StateRefused:
 		return err
 	}
@@ -75,10 +75,10 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 }
 
 // wrapRefusal marks an error as a refusal: it occurred before any change.
-func wrapRefusal(err error, op, host string) error {
+func wrapRefusal(err error, host string) error {
 	if err == nil {
 		return nil
 	}
 	cause := &lifecycle.StateError{State: lifecycle.StateRefused, Err: err}
-	return &lifecycle.Error{Op: op, Host: host, Kind: lifecycle.KindOf(err), Err: cause}
+	return &lifecycle.Error{Host: host, Kind: lifecycle.KindOf(err), Err: cause}
 }

@@ -151,17 +151,16 @@ func (h Host) Site() *Site { return h.site }
 // Exec runs a command on the node. Command.Name identifies the command to fakes and in audits.
 // In a step, Exec first calls [lifecycle.CheckLease], unless the command is ReadOnly.
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-	const op = "ncn.Exec"
 	node, err := h.resolveNode(ctx)
 	if err == nil && !cmd.ReadOnly {
 		cmd.Fenced = true
 		err = lifecycle.CheckLease(ctx)
 	}
 	if err != nil {
-		return lifecycle.Result{}, lifecycle.Wrap(err, op, h.Name)
+		return lifecycle.Result{}, lifecycle.Wrap(err, h.Name)
 	}
 	out, err := h.site.Exec.Run(ctx, node, cmd)
-	return out, lifecycle.Wrap(err, op, node.Name)
+	return out, lifecycle.Wrap(err, node.Name)
 }
 
 // Hosts returns the named nodes in the given order, with their names in the inventory. An empty
@@ -173,7 +172,7 @@ func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 	for _, node := range nodes {
 		hosts = append(hosts, s.Host(node.Name))
 	}
-	return hosts, wrapRefusal(err, "ncn.Hosts", "")
+	return hosts, wrapRefusal(err, "")
 }
 
 // checkHostsNonEmptyUnique refuses an empty selection (I10).
@@ -262,18 +261,17 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 		return lifecycle.Node{}, err
 	}
 	node, err := s.Inventory.Node(ctx, name)
-	return node, lifecycle.Wrap(err, "lifecycle.Inventory", name)
+	return node, lifecycle.Wrap(err, name)
 }
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or not in
 // Kubernetes, for [rollout.Rollout.Unavailable].
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
-	const op = "ncn.UnavailableNodes"
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
-		return nil, lifecycle.WrapOp(err, op)
+		return nil, lifecycle.Wrap(err, "")
 	}
 	out, err := s.listOutages(ctx)
-	return out, lifecycle.WrapOp(err, op)
+	return out, lifecycle.Wrap(err, "")
 }
 
 const notInKubernetes = "not in Kubernetes"

@@ -108,7 +108,7 @@ func (v *validation) runUntilPassed(ctx context.Context) (err error) {
 	}
 	return lifecycle.Wrap(&lifecycle.Error{
 		Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.result, RetriedFor: v.retryWindow},
-	}, "ncn.Validate", v.result.Host)
+	}, v.result.Host)
 }
 
 // runFailedSuites runs the suites that have not passed yet.

@@ -12,13 +12,12 @@ import (
 // Errors: NotFound (the site has no storage node), Invalid, and those of the inventory and the
 // nodes.
 func CephTolerance(ctx context.Context, site *Site) (int, error) {
-	const op = "ncn.CephTolerance"
 	if err := site.requireTransports(viaInventory, viaExec); err != nil {
-		return 0, lifecycle.WrapOp(err, op)
+		return 0, lifecycle.Wrap(err, "")
 	}
 	nodes, err := site.Inventory.Nodes(ctx)
 	if err != nil {
-		return 0, lifecycle.WrapOp(err, op)
+		return 0, lifecycle.Wrap(err, "")
 	}
 	var hosts []string
 	for _, n := range nodes {
@@ -27,11 +26,11 @@ func CephTolerance(ctx context.Context, site *Site) (int, error) {
 		}
 	}
 	if hosts == nil {
-		return 0, lifecycle.OpErrorf(lifecycle.NotFound, op, "the inventory has no storage node")
+		return 0, lifecycle.NotFound.Errorf("the inventory has no storage node")
 	}
 	t, err := site.cephFailureTolerance(ctx, hosts)
 	if err != nil {
-		return 0, lifecycle.WrapOp(err, op)
+		return 0, lifecycle.Wrap(err, "")
 	}
 	return t.Now, nil
 }

@@ -43,12 +43,12 @@ const (
 // job claims a host), Unavailable, and those of [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
 	if err := site.requireTransports(viaInventory); err != nil {
-		return wrapRefusal(err, "ncn.Upgrade", "")
+		return wrapRefusal(err, "")
 	}
 	o := newOptions(opts)
 	o.setRequest(OpUpgrade, hosts...)
 	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
-	return lifecycle.WrapOp(site.newJobService(o.report).Run(ctx, o.spec), "ncn.Upgrade")
+	return lifecycle.Wrap(site.newJobService(o.report).Run(ctx, o.spec), "")
 }
 
 // Groups of an upgrade. Each post-upgrade has a group of its own name.

@@ -251,9 +251,9 @@ func (n lateSuiteRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
 	if cmd.Name == "csm.validate" && time.Now().Before(n.until) {
-		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w",
+		return lifecycle.Result{}, lifecycle.Wrap(lifecycle.Internal.Errorf("%w",
 			&lifecycle.ExitError{Command: cmd.Name, Status: 69,
-				Stderr: "/opt/cray/tests/install/ncn/suites/" + cmd.Args[0] + ".yaml is not there\n"})
+				Stderr: "/opt/cray/tests/install/ncn/suites/" + cmd.Args[0] + ".yaml is not there\n"}), node.Name)
 	}
 	return n.Runner.Run(ctx, node, cmd)
 }
@@ -420,8 +420,8 @@ func (l recordingRunner) Run(
 	fmt.Fprintln(l.heard, cmd.Name, cmd.Script, cmd.Args)
 	switch {
 	case l.fails:
-		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w",
-			&lifecycle.ExitError{Command: cmd.Name, Status: 2, Stderr: l.says})
+		return lifecycle.Result{}, lifecycle.Wrap(lifecycle.Internal.Errorf("%w",
+			&lifecycle.ExitError{Command: cmd.Name, Status: 2, Stderr: l.says}), node.Name)
 	case l.says != "":
 		_, err := io.WriteString(cmd.Stdout, l.says)
 		return lifecycle.Result{Stderr: []byte(l.says)}, err

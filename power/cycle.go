@@ -2,9 +2,9 @@ package power
 
 import (
 	"context"
-	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/errcause"
 )
 
 // Cycle turns a machine off and on again, and verifies both states. Between them the machine stays
@@ -25,48 +25,47 @@ import (
 // command, nothing has happened (Invalid, Precondition, Unavailable). Prefer the default wherever
 // both work.
 func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
-	const op = "power.Cycle"
-	if err := validateArgs(op, ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc); err != nil {
 		return err
 	}
 	o := newOptions(opts)
-	before, err := waitForKnownState(ctx, op, ctl, bmc, o)
+	before, err := waitForKnownState(ctx, ctl, bmc, o)
 	if err != nil {
 		return err
 	}
 	if o.native {
-		return cycleWithBMCCommand(ctx, op, ctl, bmc, o, before)
+		return cycleWithBMCCommand(ctx, ctl, bmc, o, before)
 	}
 	ctx = context.WithoutCancel(ctx)
-	if err := turnOffAndSettle(ctx, op, ctl, bmc, o, o.settleTime); err != nil {
+	if err := turnOffAndSettle(ctx, ctl, bmc, o, o.settleTime); err != nil {
 		return err
 	}
-	return driveToState(ctx, op, ctl, bmc, On, o)
+	return driveToState(ctx, ctl, bmc, On, o)
 }
 
-func cycleWithBMCCommand(ctx context.Context, op string, ctl Controller, bmc BMC, o options, before State) error {
+func cycleWithBMCCommand(ctx context.Context, ctl Controller, bmc BMC, o options, before State) error {
 	if before == Off {
-		return driveToState(ctx, op, ctl, bmc, On, o)
+		return driveToState(ctx, ctl, bmc, On, o)
 	}
 	o.maxPoll = o.initialPoll // the machine is off only briefly: poll often
-	if err := sendOnceAndConfirm(ctx, op, ctl, bmc, o, ActionCycle, Off); err != nil {
+	if err := sendOnceAndConfirm(ctx, ctl, bmc, o, ActionCycle, Off); err != nil {
 		return err
 	}
-	return waitForTargetState(ctx, op, ctl, bmc, o, On)
+	return waitForTargetState(ctx, ctl, bmc, o, On)
 }
 
 // sendOnceAndConfirm sends a command that must not be repeated, and waits for the state that proves
 // its effect.
 func sendOnceAndConfirm(
-	ctx context.Context, op string, ctl Controller, bmc BMC, o options, a Action, proof State,
+	ctx context.Context, ctl Controller, bmc BMC, o options, a Action, proof State,
 ) error {
-	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		err := ctl.Do(call, bmc, a)
 		cancel()
 		w.sends, w.lastCommandErr = 1, err
 		if err != nil && errorProvesNoEffect(err) {
-			return lifecycle.Wrap(err, op, bmc.String())
+			return lifecycle.Wrap(err, bmc.String())
 		}
 		sent := err
 		for {
@@ -78,7 +77,7 @@ func sendOnceAndConfirm(
 				err = w.waitForNextPoll(ctx, "to be "+string(proof)+" after "+string(a))
 			}
 			if err != nil {
-				return newUnconfirmedError(op, bmc, a, sent, err)
+				return newUnconfirmedError(bmc, a, sent, err)
 			}
 		}
 	})
@@ -86,23 +85,26 @@ func sendOnceAndConfirm(
 
 // newUnconfirmedError returns the error for a command that was sent but whose effect was not
 // observed.
-func newUnconfirmedError(op string, bmc BMC, a Action, sent, watched error) error {
-	how, cause := "was accepted", watched
-	if e := (*lifecycle.Error)(nil); errors.As(watched, &e) && e.Op == op {
-		cause = e.Err // without op and BMC, which the new error names
-	}
+func newUnconfirmedError(bmc BMC, a Action, sent, watched error) error {
+	how, cause := "was accepted", errcause.Of(watched)
 	if sent != nil {
 		how, cause = "was sent and not answered", sent
 	}
-	return lifecycle.Errorf(lifecycle.Unknown, op, bmc.String(),
-		"the %s command %s, and its effect was not observed; it is not sent again: compare the machine's boot ID, "+
-			"then decide: %w",
-		a, how, cause)
+	return lifecycle.Wrap(
+		lifecycle.Unknown.Errorf(
+			"the %s command %s, and its effect was not observed; it is not sent again: compare the machine's boot ID, "+
+				"then decide: %w",
+			a,
+			how,
+			cause,
+		),
+		bmc.String(),
+	)
 }
 
 // waitForTargetState waits until the machine is in the state, and sends nothing.
-func waitForTargetState(ctx context.Context, op string, ctl Controller, bmc BMC, o options, target State) error {
-	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+func waitForTargetState(ctx context.Context, ctl Controller, bmc BMC, o options, target State) error {
+	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		for {
 			s, err := w.pollState(ctx)
 			if err != nil || s == target {
@@ -116,8 +118,8 @@ func waitForTargetState(ctx context.Context, op string, ctl Controller, bmc BMC,
 }
 
 // waitForKnownState polls until the BMC reports any state.
-func waitForKnownState(ctx context.Context, op string, ctl Controller, bmc BMC, o options) (state State, err error) {
-	err = runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+func waitForKnownState(ctx context.Context, ctl Controller, bmc BMC, o options) (state State, err error) {
+	err = runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		for {
 			s, err := w.pollState(ctx)
 			if err != nil || s != "" {

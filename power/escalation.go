@@ -33,8 +33,8 @@ func (o options) escalationSteps(target State) []escalationStep {
 }
 
 // driveToState brings a machine to target, and returns when the BMC has confirmed the state.
-func driveToState(ctx context.Context, op string, ctl Controller, bmc BMC, target State, o options) error {
-	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+func driveToState(ctx context.Context, ctl Controller, bmc BMC, target State, o options) error {
+	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		rungs := o.escalationSteps(target)
 		var due time.Time      // when the next command may be sent
 		var graceEnd time.Time // deadline for a soft shutdown that the BMC refuses temporarily

@@ -106,7 +106,7 @@ func controllerTypeName(ctl Controller) string {
 
 // State implements [Controller].
 func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
-	err = c.tryControllers(ctx, "power.State", "State", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.tryControllers(ctx, "State", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		state, err = ctl.State(ctx, bmc)
 		return err
 	}, nil)
@@ -115,7 +115,7 @@ func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
 
 // BootOverride implements [Controller].
 func (c *Chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error) {
-	err = c.tryControllers(ctx, "power.Boot", "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.tryControllers(ctx, "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		kept, err = ctl.BootOverride(ctx, bmc)
 		return err
 	}, nil)
@@ -125,7 +125,7 @@ func (c *Chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error
 // CheckWritePermitted implements [Permitter], and asks the Controllers in the order in which a
 // write would try them.
 func (c *Chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
-	if err = c.validate("power.CheckWritePermitted", bmc); err != nil {
+	if err = c.validate(bmc); err != nil {
 		return err
 	}
 	for _, ctl := range c.controllers {
@@ -145,7 +145,7 @@ func (c *Chain) Do(ctx context.Context, bmc BMC, a Action) error {
 			return toWriteOutcome(state == target, err)
 		}
 	}
-	return c.tryControllers(ctx, "power.Do", string(a), bmc, func(ctx context.Context, ctl Controller) error {
+	return c.tryControllers(ctx, string(a), bmc, func(ctx context.Context, ctl Controller) error {
 		return ctl.Do(ctx, bmc, a)
 	}, found)
 }
@@ -153,7 +153,7 @@ func (c *Chain) Do(ctx context.Context, bmc BMC, a Action) error {
 // SetBoot implements [Controller].
 func (c *Chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
 	c.switchControllerOnBootRewrite(bmc, b)
-	return c.tryControllers(ctx, "power.SetBoot", "SetBoot", bmc, func(ctx context.Context, ctl Controller) error {
+	return c.tryControllers(ctx, "SetBoot", bmc, func(ctx context.Context, ctl Controller) error {
 		return ctl.SetBoot(ctx, bmc, b)
 	}, func(ctx context.Context) writeOutcome {
 		kept, err := c.BootOverride(ctx, bmc)
@@ -183,10 +183,10 @@ func toWriteOutcome(reached bool, err error) writeOutcome {
 // tryControllers calls the controllers one by one. For a write, found checks whether the write took
 // effect; for a read, found is nil.
 func (c *Chain) tryControllers(
-	ctx context.Context, op, what string, bmc BMC, call func(context.Context, Controller) error,
+	ctx context.Context, what string, bmc BMC, call func(context.Context, Controller) error,
 	found func(context.Context) writeOutcome,
 ) error {
-	if err := c.validate(op, bmc); err != nil {
+	if err := c.validate(bmc); err != nil {
 		return err
 	}
 	var attempts []Attempt
@@ -214,24 +214,29 @@ func (c *Chain) tryControllers(
 				c.rememberWorkingController(bmc, what, i)
 				return nil
 			case outcomeUnknown:
-				return joinAttemptErrors(op, bmc, attempts, true)
+				return joinAttemptErrors(bmc, attempts, true)
 			}
 		}
 		if !doubt && !shouldTryNextController(ctx, err, found != nil) {
 			break
 		}
 	}
-	return joinAttemptErrors(op, bmc, attempts, found != nil)
+	return joinAttemptErrors(bmc, attempts, found != nil)
 }
 
-func (c *Chain) validate(op string, bmc BMC) error {
+func (c *Chain) validate(bmc BMC) error {
 	if len(c.controllers) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
-			"the power.Chain has no Controller: make it with power.Fallback(…)")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the power.Chain has no Controller: make it with power.Fallback(…)"),
+			bmc.String(),
+		)
 	}
 	for i, ctl := range c.controllers {
 		if ctl == nil {
-			return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "Controller %d of the power.Chain is nil", i+1)
+			return lifecycle.Wrap(
+				lifecycle.Invalid.Errorf("Controller %d of the power.Chain is nil", i+1),
+				bmc.String(),
+			)
 		}
 	}
 	return nil
@@ -258,7 +263,7 @@ func splitDeadline(ctx context.Context, parts int) (context.Context, context.Can
 }
 
 // joinAttemptErrors returns the error for all attempts.
-func joinAttemptErrors(op string, bmc BMC, attempts []Attempt, write bool) error {
+func joinAttemptErrors(bmc BMC, attempts []Attempt, write bool) error {
 	all := &multierror.Error{ErrorFormat: func([]error) string {
 		var said []string
 		for _, a := range attempts {
@@ -270,7 +275,7 @@ func joinAttemptErrors(op string, bmc BMC, attempts []Attempt, write bool) error
 		all.Errors = append(all.Errors, a.Err)
 	}
 	kind := combinedErrorKind(attempts, write)
-	return &lifecycle.Error{Op: op, Host: bmc.String(), Kind: kind, Err: all}
+	return &lifecycle.Error{Host: bmc.String(), Kind: kind, Err: all}
 }
 
 // combinedErrorKind returns the kind of the error for all attempts.

@@ -90,7 +90,7 @@ func failAlways(effect bool, kind lifecycle.Kind, ops ...powertest.Op) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		for _, op := range ops {
 			if c.Op == op {
-				return effect, lifecycle.OpErrorf(kind, "test", "%s of %s", kind, c.Op)
+				return effect, kind.Errorf("%s of %s", kind, c.Op)
 			}
 		}
 		return true, nil
@@ -243,7 +243,7 @@ func TestFallbackPrefersLastWorkingController(t *testing.T) {
 		down := true
 		p := newChainFixture(newMachineOn(), func(_ context.Context, c powertest.Call) (bool, error) {
 			if down && c.Op != powertest.Boot {
-				return false, lifecycle.OpErrorf(lifecycle.Unavailable, "test", "down")
+				return false, lifecycle.Unavailable.Errorf("down")
 			}
 			return true, nil
 		}, nil)
@@ -297,7 +297,7 @@ func TestFallbackConforms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{Delay: 3 * time.Second, OffFor: 2 * time.Second}
 		lame := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-			return false, lifecycle.OpErrorf(lifecycle.Invalid, "test", "not implemented")
+			return false, lifecycle.Invalid.Errorf("not implemented")
 		}}
 		powertest.Run(t, powertest.Harness{Controller: power.Fallback(lame, m), BMC: node, Timeout: 20 * time.Second})
 	})
@@ -324,7 +324,7 @@ func TestFallbackMemoryIsBounded(t *testing.T) {
 
 func ExampleFallback() {
 	broken := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
-		return false, lifecycle.Errorf(lifecycle.Unavailable, "redfish.State", "x3000c0s7b0", "the BMC answers 503")
+		return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC answers 503"), "x3000c0s7b0")
 	}}
 	ctl := power.Fallback(broken, &powertest.Machine{Initial: power.On}) // redfish.New(…), ipmi.New(…)
 	ctl.Observer = func(a power.Attempt) { fmt.Println(a) }

@@ -114,16 +114,17 @@ func AllowUnlisted(because string, names ...string) GuardOption {
 		g.allowUnlistedReason, g.unlistedNames, g.err = because, names,
 			cmp.Or(g.err, requireReason("AllowUnlisted", because))
 		if len(names) == 0 {
-			g.err = cmp.Or(g.err, lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard",
-				"AllowUnlisted names no BMC: name the BMCs that may be unknown"))
+			g.err = cmp.Or(
+				g.err,
+				lifecycle.Invalid.Errorf("AllowUnlisted names no BMC: name the BMCs that may be unknown"),
+			)
 		}
 	}
 }
 
 func requireReason(option, because string) error {
 	if strings.TrimSpace(because) == "" {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard",
-			"the reason of %s is empty: state why the override is needed", option)
+		return lifecycle.Invalid.Errorf("the reason of %s is empty: state why the override is needed", option)
 	}
 	return nil
 }
@@ -221,12 +222,16 @@ func (g *lockCheckingController) SetBoot(ctx context.Context, bmc BMC, b Boot) e
 }
 
 func (g *lockCheckingController) validate(bmc BMC) error {
-	if err := validateArgs(guardOp, g.ctl, bmc); err != nil {
+	if err := validateArgs(g.ctl, bmc); err != nil {
 		return err
 	}
 	if g.locks == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, guardOp, bmc.String(),
-			"the power.Locks is nil: set one, such as csm.NewLocks(…), or leave the Guard out")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf(
+				"the power.Locks is nil: set one, such as csm.NewLocks(…), or leave the Guard out",
+			),
+			bmc.String(),
+		)
 	}
 	return g.err
 }
@@ -247,9 +252,11 @@ func (g *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, wr
 		return err
 	}
 	if err := g.record(ctx, Override{BMC: bmc, Write: write, Refusal: against, Reason: because}); err != nil {
-		return lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(),
-			"%q was not sent, because the override (%s) could not be recorded: %w",
-			write, against, err)
+		return lifecycle.Wrap(
+			lifecycle.Unavailable.Errorf("%q was not sent, because the override (%s) could not be recorded: %w",
+				write, against, err),
+			bmc.String(),
+		)
 	}
 	return nil
 }
@@ -266,8 +273,10 @@ func (g *lockCheckingController) lookUpAndCheckLock(
 	lock, err := g.locks.LookupLock(asked, bmc)
 	cancel()
 	if ended := ctx.Err(); ended != nil {
-		return "", "", lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(),
-			"%q was not sent: stopped while its lock was looked up: %w", write, ended)
+		return "", "", lifecycle.Wrap(
+			lifecycle.Unavailable.Errorf("%q was not sent: stopped while its lock was looked up: %w", write, ended),
+			bmc.String(),
+		)
 	}
 	if err != nil {
 		return g.allowOrRefuseUnknownLock(bmc, write, err)
@@ -301,8 +310,8 @@ func (g *lockCheckingController) checkLockAllowsWrite(
 	default:
 		return "", "", nil
 	}
-	return "", "", lifecycle.Errorf(lifecycle.Conflict, guardOp, bmc.String(), "the BMC is %s, so %q was not sent: %s",
-		lock, write, advice)
+	return "", "", lifecycle.Wrap(lifecycle.Conflict.Errorf("the BMC is %s, so %q was not sent: %s",
+		lock, write, advice), bmc.String())
 }
 
 // allowOrRefuseUnknownLock decides about a write after the lookup of the lock failed.
@@ -324,6 +333,8 @@ func (g *lockCheckingController) allowOrRefuseUnknownLock(
 	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable
 	}
-	return "", "", lifecycle.Errorf(kind, guardOp, bmc.String(),
-		"the BMC's lock is unknown, so %q was not sent; %s: %w", write, advice, cause)
+	return "", "", lifecycle.Wrap(
+		kind.Errorf("the BMC's lock is unknown, so %q was not sent; %s: %w", write, advice, cause),
+		bmc.String(),
+	)
 }

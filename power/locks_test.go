@@ -29,7 +29,7 @@ func fixedLocks(l power.Lock) locksFunc {
 
 func failingLocks(kind lifecycle.Kind) locksFunc {
 	return func(context.Context, power.BMC) (power.Lock, error) {
-		return power.Lock{}, lifecycle.OpErrorf(kind, "test", "the books say nothing")
+		return power.Lock{}, kind.Errorf("the books say nothing")
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 
 // poller polls one BMC until it reaches a state, and holds the observations so far.
 type poller struct {
-	op  string
 	ctl Controller
 	bmc BMC
 	o   options
@@ -30,9 +29,9 @@ type poller struct {
 
 // runWithPoller runs f with a new poller, under the timeout of one wait.
 func runWithPoller(
-	ctx context.Context, op string, ctl Controller, bmc BMC, o options, f func(context.Context, *poller) error,
+	ctx context.Context, ctl Controller, bmc BMC, o options, f func(context.Context, *poller) error,
 ) error {
-	w := &poller{op: op, ctl: ctl, bmc: bmc, o: o, caller: ctx, start: time.Now(), interval: o.initialPoll}
+	w := &poller{ctl: ctl, bmc: bmc, o: o, caller: ctx, start: time.Now(), interval: o.initialPoll}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	return f(ctx, w)
@@ -49,7 +48,7 @@ func (w *poller) pollState(ctx context.Context) (State, error) {
 		return s, nil
 	}
 	if isPermanent(err) {
-		return "", lifecycle.Wrap(err, w.op, w.bmc.String())
+		return "", lifecycle.Wrap(err, w.bmc.String())
 	}
 	return "", nil
 }
@@ -69,7 +68,7 @@ func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error
 			return false, err
 		}
 	case err != nil && isPermanent(err):
-		return false, lifecycle.Wrap(err, w.op, w.bmc.String())
+		return false, lifecycle.Wrap(err, w.bmc.String())
 	case isTemporaryRefusal(err):
 		return false, nil
 	}
@@ -99,8 +98,8 @@ func (w *poller) timeoutError(want string) error {
 	if cause == nil {
 		cause = errors.New("look at the machine's console and at the BMC's event log")
 	}
-	return lifecycle.Errorf(kind, w.op, w.bmc.String(), "%s for the machine of the BMC at %s %s; %s: %w",
-		how, w.bmc.Host, want, w.describeLastState(), cause)
+	return lifecycle.Wrap(kind.Errorf("%s for the machine of the BMC at %s %s; %s: %w",
+		how, w.bmc.Host, want, w.describeLastState(), cause), w.bmc.String())
 }
 
 func (w *poller) describeProgress() string {

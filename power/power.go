@@ -113,13 +113,15 @@ type Controller interface {
 }
 
 // validateArgs refuses a nil Controller and a BMC without address.
-func validateArgs(op string, ctl Controller, bmc BMC) error {
+func validateArgs(ctl Controller, bmc BMC) error {
 	if ctl == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
-			"the power.Controller is nil: set one, such as ipmi.New(…)")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the power.Controller is nil: set one, such as ipmi.New(…)"),
+			bmc.String(),
+		)
 	}
 	if bmc.Host == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.Name, "the BMC has no Host: give its address")
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC has no Host: give its address"), bmc.Name)
 	}
 	return nil
 }

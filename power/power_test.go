@@ -26,7 +26,7 @@ type hook = func(ctx context.Context, c powertest.Call) (bool, error)
 func failFirstCalls(op powertest.Op, n int, effect bool, kind lifecycle.Kind) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N <= n {
-			return effect, lifecycle.OpErrorf(kind, "test", "the %s failed as told", op)
+			return effect, kind.Errorf("the %s failed as told", op)
 		}
 		return true, nil
 	}
@@ -250,7 +250,6 @@ func TestVerbs(t *testing.T) {
 					var e *lifecycle.Error
 					require.ErrorAs(t, err, &e)
 					require.Equal(t, node.Name, e.Host)
-					require.True(t, strings.HasPrefix(e.Op, "power."), e.Op)
 				}
 				if diff := cmp.Diff(tt.sent, m.RecordedActions()); diff != "" {
 					t.Errorf("commands (-want +got):\n%s", diff)
@@ -308,7 +307,7 @@ func TestCanceled(t *testing.T) {
 // controllerVariants returns Controllers for one machine, which must all behave alike.
 func controllerVariants(m *powertest.Machine) map[string]power.Controller {
 	deaf := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
-		return false, lifecycle.OpErrorf(lifecycle.Unavailable, "test", "no Redfish here")
+		return false, lifecycle.Unavailable.Errorf("no Redfish here")
 	}}
 	return map[string]power.Controller{"alone": m, "fallback": power.Fallback(deaf, m)}
 }
@@ -563,7 +562,7 @@ func TestSuiteChecksDeclaredDifferences(t *testing.T) {
 		{"has no cycle and no soft-off",
 			&powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				if c.Action == power.ActionCycle || c.Action == power.ActionSoftOff {
-					return false, lifecycle.OpErrorf(lifecycle.Invalid, "test", "0xcc")
+					return false, lifecycle.Invalid.Errorf("0xcc")
 				}
 				return true, nil
 			}}, powertest.Harness{NoCycle: true, NoSoftOff: true}},
@@ -593,7 +592,7 @@ func newTransitioningMachine() *powertest.Machine {
 		case c.Op == powertest.Do:
 			looks.Store(2)
 		case c.Op == powertest.State && looks.Add(-1) >= 0:
-			return false, lifecycle.OpErrorf(lifecycle.Unavailable, "test", "PoweringOn")
+			return false, lifecycle.Unavailable.Errorf("PoweringOn")
 		}
 		return true, nil
 	}}
@@ -677,7 +676,7 @@ type singleCallerController struct {
 
 func (j *singleCallerController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	if !j.busy.CompareAndSwap(false, true) {
-		return "", lifecycle.OpErrorf(lifecycle.Unavailable, "test", "no session left")
+		return "", lifecycle.Unavailable.Errorf("no session left")
 	}
 	defer j.busy.Store(false)
 	time.Sleep(time.Millisecond)

@@ -15,27 +15,28 @@ import (
 // sent and no answer came; Timeout when the BMC did not report its state, before or after; the
 // BMC's own refusals.
 func Reset(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
-	const op = "power.Reset"
-	if err := validateArgs(op, ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc); err != nil {
 		return err
 	}
 	o := newOptions(opts)
-	before, err := waitForKnownState(ctx, op, ctl, bmc, o)
+	before, err := waitForKnownState(ctx, ctl, bmc, o)
 	if err != nil {
 		return err
 	}
 	if before == Off {
-		return lifecycle.Errorf(lifecycle.Precondition, op, bmc.String(),
-			"the machine is off, nothing was sent: use power.TurnOn")
+		return lifecycle.Wrap(
+			lifecycle.Precondition.Errorf("the machine is off, nothing was sent: use power.TurnOn"),
+			bmc.String(),
+		)
 	}
 	call, cancel := context.WithTimeout(ctx, min(callTimeout, o.timeout))
 	defer cancel()
 	err = ctl.Do(call, bmc, ActionReset)
 	switch {
 	case err != nil && errorProvesNoEffect(err):
-		return lifecycle.Wrap(err, op, bmc.String())
+		return lifecycle.Wrap(err, bmc.String())
 	case err != nil:
-		return newUnconfirmedError(op, bmc, ActionReset, err, nil)
+		return newUnconfirmedError(bmc, ActionReset, err, nil)
 	}
-	return waitForTargetState(ctx, op, ctl, bmc, o, On)
+	return waitForTargetState(ctx, ctl, bmc, o, On)
 }

@@ -22,11 +22,10 @@ import (
 // Other errors: Invalid for a device that the transport does not know; Timeout; Canceled; and the
 // refusals of the BMC.
 func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Option) error {
-	const op = "power.SetBoot"
-	if err := validateArgs(op, ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc); err != nil {
 		return err
 	}
-	return runWithPoller(ctx, op, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {
+	return runWithPoller(ctx, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {
 		for {
 			kept, err := w.writeAndVerifyBootOverride(ctx, b)
 			switch {
@@ -38,11 +37,19 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 			case w.sends < maxSends:
 				continue
 			case w.lastErr != nil:
-				return lifecycle.Wrap(w.lastErr, op, bmc.String())
+				return lifecycle.Wrap(w.lastErr, bmc.String())
 			}
-			return lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(),
-				"asked the BMC for %q, it keeps %q after %d writes%s: %s",
-				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept), adviceForLostOverride(b, kept))
+			return lifecycle.Wrap(
+				lifecycle.Unavailable.Errorf(
+					"asked the BMC for %q, it keeps %q after %d writes%s: %s",
+					b,
+					kept,
+					w.sends,
+					w.clearUnwantedPersistentOverride(ctx, b, kept),
+					adviceForLostOverride(b, kept),
+				),
+				bmc.String(),
+			)
 		}
 	})
 }
@@ -86,7 +93,7 @@ func (w *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept B
 	w.lastErr = err
 	switch {
 	case err != nil && isPermanent(err):
-		return kept, lifecycle.Wrap(err, w.op, w.bmc.String())
+		return kept, lifecycle.Wrap(err, w.bmc.String())
 	case isTemporaryRefusal(err):
 		return kept, w.waitForNextPoll(ctx, want) // nothing was written, so reading back would prove nothing
 	}
@@ -113,7 +120,7 @@ func (w *poller) readBootOverride(ctx context.Context) (Boot, error) {
 	case err == nil:
 		return kept, nil
 	case isPermanent(err):
-		return Boot{}, lifecycle.Wrap(err, w.op, w.bmc.String())
+		return Boot{}, lifecycle.Wrap(err, w.bmc.String())
 	}
 	return Boot{}, nil
 }

@@ -17,34 +17,39 @@ import (
 // on three times. Only a nil error proves that the machine is off: before you fence a node, check
 // for nil.
 func TurnOff(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
-	const op = "power.TurnOff"
-	if err := validateArgs(op, ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc); err != nil {
 		return err
 	}
 	o := newOptions(opts)
-	return turnOffAndSettle(ctx, op, ctl, bmc, o, 2*o.settleTime)
+	return turnOffAndSettle(ctx, ctl, bmc, o, 2*o.settleTime)
 }
 
 // turnOffAndSettle turns a machine off, and returns when it has stayed off for d.
-func turnOffAndSettle(ctx context.Context, op string, ctl Controller, bmc BMC, o options, d time.Duration) error {
+func turnOffAndSettle(ctx context.Context, ctl Controller, bmc BMC, o options, d time.Duration) error {
 	for range maxSends {
-		if err := driveToState(ctx, op, ctl, bmc, Off, o); err != nil {
+		if err := driveToState(ctx, ctl, bmc, Off, o); err != nil {
 			return err
 		}
-		if stayed, err := staysOff(ctx, op, ctl, bmc, o, d); err != nil || stayed {
+		if stayed, err := staysOff(ctx, ctl, bmc, o, d); err != nil || stayed {
 			return err
 		}
 	}
-	return lifecycle.Errorf(lifecycle.Conflict, op, bmc.String(),
-		"the machine was off %d times, and on again each time within %v: find out who else turns it on", maxSends, d)
+	return lifecycle.Wrap(
+		lifecycle.Conflict.Errorf(
+			"the machine was off %d times, and on again each time within %v: find out who else turns it on",
+			maxSends,
+			d,
+		),
+		bmc.String(),
+	)
 }
 
 // staysOff watches a machine that is off, and reports whether it is still off after d.
 func staysOff(
-	ctx context.Context, op string, ctl Controller, bmc BMC, o options, d time.Duration,
+	ctx context.Context, ctl Controller, bmc BMC, o options, d time.Duration,
 ) (stayed bool, err error) {
 	o.timeout += d // the BMC may be out of reach at the end of d
-	err = runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+	err = runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		w.lastState = Off
 		for end := time.Now().Add(d); ; {
 			if left := time.Until(end); left > 0 {

@@ -27,7 +27,7 @@ type Identifier interface {
 // UUID is malformed or a placeholder that many machines share. SystemUUID asks once. Kinds of
 // errors are those of [Controller.State].
 func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
-	if err := validateArgs("power.SystemUUID", ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc); err != nil {
 		return "", err
 	}
 	identifier, ok := ctl.(Identifier)
@@ -70,12 +70,11 @@ func (g *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (strin
 
 // SystemUUID implements [Identifier]. When a Controller has no UUID, the next one is tried.
 func (c *Chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) {
-	const op = "power.SystemUUID"
 	var absent bool
-	err = c.tryControllers(ctx, op, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.tryControllers(ctx, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		if id, err = SystemUUID(ctx, ctl, bmc); err == nil && id == "" {
 			absent = true
-			return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the BMC reports no UUID")
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC reports no UUID"), bmc.String())
 		}
 		return err
 	}, nil)

@@ -48,7 +48,7 @@ type failingIdentifier struct {
 }
 
 func (f failingIdentifier) SystemUUID(context.Context, power.BMC) (string, error) {
-	return "", lifecycle.OpErrorf(f.kind, "test", "injected")
+	return "", f.kind.Errorf("injected")
 }
 
 // lockedEverywhere reports every BMC as locked.

@@ -52,7 +52,7 @@ func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	if err == nil {
 		r, err = s.store.Get(ctx, key)
 	}
-	return r, lifecycle.WrapOp(err, "agecrypt.Get")
+	return r, lifecycle.Wrap(err, "")
 }
 
 // List lists objects. Errors are those of the underlying store.
@@ -62,7 +62,7 @@ func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error
 	if err == nil {
 		objects, err = s.store.List(ctx, prefix)
 	}
-	return objects, lifecycle.WrapOp(err, "agecrypt.List")
+	return objects, lifecycle.Wrap(err, "")
 }
 
 // Delete removes an object. Errors are those of the underlying store.
@@ -71,5 +71,5 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if err == nil {
 		err = s.store.Delete(ctx, key)
 	}
-	return lifecycle.WrapOp(err, "agecrypt.Delete")
+	return lifecycle.Wrap(err, "")
 }

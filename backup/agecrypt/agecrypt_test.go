@@ -47,7 +47,7 @@ func (w *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 	}
 	key, ok := w.keys[name]
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "wallet", "no credential %q", name)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no credential %q", name)
 	}
 	return lifecycle.Credential{Password: lifecycle.NewSecret(key)}, nil
 }
@@ -157,7 +157,7 @@ func TestOpenErrors(t *testing.T) {
 	_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix,
 		info, writeTar)
 	require.NoError(t, err)
-	down := lifecycle.OpErrorf(lifecycle.Unavailable, "vault", "sealed")
+	down := lifecycle.Unavailable.Errorf("sealed")
 	tests := map[string]struct {
 		keys     lifecycle.Credentials
 		kind     lifecycle.Kind // "": it opens
@@ -268,7 +268,7 @@ func TestWrappedStoreNeverStoresPlaintext(t *testing.T) {
 	for _, short := range []string{"", "age", "age-encryption.org/v2\n"} {
 		requireKind(t, lifecycle.Precondition, store.Put(t.Context(), archiveKey, strings.NewReader(short)))
 	}
-	broken := lifecycle.OpErrorf(lifecycle.Unavailable, "ssh", "gone")
+	broken := lifecycle.Unavailable.Errorf("gone")
 	requireKind(t, lifecycle.Unavailable, store.Put(t.Context(), archiveKey, errorReader{broken}))
 	objects, err := disk.List(t.Context(), "")
 	require.NoError(t, err)

@@ -20,7 +20,7 @@ import (
 func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	plain, err := s.newDecryptingReader(ctx, r, sealing)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "agecrypt.Open")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return plain, nil
 }

@@ -28,16 +28,16 @@ func RecipientFingerprint(recipient string) string {
 func (s *Store) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
 	recipients, sealing, err := parseRecipients(s.cfg.Recipients)
 	if err != nil {
-		return nil, backup.Sealing{}, lifecycle.WrapOp(err, "agecrypt.Seal")
+		return nil, backup.Sealing{}, lifecycle.Wrap(err, "")
 	}
 	out, err := age.Encrypt(w, recipients...)
-	return out, sealing, lifecycle.WrapOp(err, "agecrypt.Seal")
+	return out, sealing, lifecycle.Wrap(err, "")
 }
 
 // CheckRecipients returns the Invalid error with which [Store.Seal] would refuse these public keys.
 func CheckRecipients(recipients []string) error {
 	_, _, err := parseRecipients(recipients)
-	return lifecycle.WrapOp(err, "agecrypt.CheckRecipients")
+	return lifecycle.Wrap(err, "")
 }
 
 func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, error) {

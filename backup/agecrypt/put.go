@@ -22,7 +22,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	if err == nil {
 		err = s.store.Put(ctx, key, r)
 	}
-	return lifecycle.WrapOp(err, "agecrypt.Put")
+	return lifecycle.Wrap(err, "")
 }
 
 // isArchiveKey reports whether package backup keeps an archive under key.

@@ -11,7 +11,7 @@ import (
 
 // Delete removes the object under key, durably. Directories that become empty stay.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	return lifecycle.WrapOp(s.classifyError(s.deleteObject(ctx, key)), "dirstore.Delete")
+	return lifecycle.Wrap(s.classifyError(s.deleteObject(ctx, key)), "")
 }
 
 func (s *Store) deleteObject(ctx context.Context, key string) error {

@@ -120,10 +120,10 @@ func TestReaderFails(t *testing.T) {
 	dir := t.TempDir()
 	store := dirstore.New(dirstore.Config{Dir: dir})
 	for err, kind := range map[error]lifecycle.Kind{
-		lifecycle.OpErrorf(lifecycle.Denied, "ssh", "no"): lifecycle.Denied,
-		context.DeadlineExceeded:                          lifecycle.Timeout,
-		errors.New("other"):                               lifecycle.Internal,
-		syscall.ENOSPC:                                    lifecycle.Internal, // of the far side
+		lifecycle.Denied.Errorf("no"): lifecycle.Denied,
+		context.DeadlineExceeded:      lifecycle.Timeout,
+		errors.New("other"):           lifecycle.Internal,
+		syscall.ENOSPC:                lifecycle.Internal, // of the far side
 	} {
 		got := store.Put(t.Context(), "k", io.MultiReader(strings.NewReader("x"), errorReader{err}))
 		requireKind(t, kind, got)

@@ -12,7 +12,7 @@ import (
 func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	f, err := s.openObject(ctx, key)
 	if err != nil {
-		return nil, lifecycle.WrapOp(s.classifyError(err), "dirstore.Get")
+		return nil, lifecycle.Wrap(s.classifyError(err), "")
 	}
 	return f, nil
 }

@@ -17,7 +17,7 @@ import (
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {
-		return nil, lifecycle.WrapOp(s.classifyError(err), "dirstore.List")
+		return nil, lifecycle.Wrap(s.classifyError(err), "")
 	}
 	return objects, nil
 }

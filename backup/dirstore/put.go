@@ -16,7 +16,7 @@ const tempDir = ".tmp" // no key begins with a dot
 // to its name, which fails if the name exists. Temporary files that are left after a crash are
 // removed after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
-	return lifecycle.WrapOp(s.classifyError(s.putObject(ctx, key, r)), "dirstore.Put")
+	return lifecycle.Wrap(s.classifyError(s.putObject(ctx, key, r)), "")
 }
 
 func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {

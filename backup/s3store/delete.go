@@ -19,7 +19,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if err == nil {
 		err = s.deleteObject(ctx, full)
 	}
-	return lifecycle.WrapOp(err, "s3store.Delete")
+	return lifecycle.Wrap(err, "")
 }
 
 func (s *Store) deleteObject(ctx context.Context, full string) error {

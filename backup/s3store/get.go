@@ -15,7 +15,7 @@ import (
 func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	body, err := s.openObject(ctx, key)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "s3store.Get")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return body, nil
 }
@@ -71,7 +71,7 @@ func (o *objectReader) Read(p []byte) (int, error) {
 	case kind == lifecycle.Internal:
 		kind = lifecycle.Unavailable
 	}
-	return n, lifecycle.OpErrorf(kind, "s3store.Get", "%s was cut off: %w; try again", o.key, err)
+	return n, kind.Errorf("%s was cut off: %w; try again", o.key, err)
 }
 
 func (o *objectReader) Close() error { return o.body.Close() }

@@ -21,7 +21,7 @@ import (
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "s3store.List")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return objects, nil
 }

@@ -87,9 +87,9 @@ func TestReaderFails(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	for _, n := range []int64{0, 1, 64 << 10, 5 << 20, 16 << 20} {
 		for err, kind := range map[error]lifecycle.Kind{
-			lifecycle.OpErrorf(lifecycle.Denied, "ssh", "no"): lifecycle.Denied,
-			errors.New("other"): lifecycle.Internal,
-			io.ErrUnexpectedEOF: lifecycle.Internal,
+			lifecycle.Denied.Errorf("no"): lifecycle.Denied,
+			errors.New("other"):           lifecycle.Internal,
+			io.ErrUnexpectedEOF:           lifecycle.Internal,
 		} {
 			got := s.Put(t.Context(), "k", io.MultiReader(newZeroReader(n), errorReader{err}))
 			requireKind(t, kind, got)

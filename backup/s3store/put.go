@@ -25,7 +25,7 @@ import (
 // A public bucket is refused before anything is read from r: see the package documentation. Failed
 // and canceled uploads are aborted. Uploads of killed processes are removed by a Put after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
-	return lifecycle.WrapOp(s.putObject(ctx, key, r), "s3store.Put")
+	return lifecycle.Wrap(s.putObject(ctx, key, r), "")
 }
 
 func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {

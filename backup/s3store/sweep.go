@@ -31,7 +31,7 @@ const abandonedAge = 24 * time.Hour
 // key. MinIO removes old uploads itself.
 func (s *Store) SweepStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
 	n, err := s.abortStaleUploads(ctx, olderThan)
-	return n, lifecycle.WrapOp(err, "s3store.Sweep")
+	return n, lifecycle.Wrap(err, "")
 }
 
 func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {

@@ -418,7 +418,7 @@ func (s contentSuite) testStoreIsAtomic() error {
 
 func (s contentSuite) testFailedStoreLeavesNoFile() error {
 	const name = "clientpkgs/tar/a.tar.gz"
-	bad := lifecycle.OpErrorf(lifecycle.Invalid, "convert", "a hostile rpm")
+	bad := lifecycle.Invalid.Errorf("a hostile rpm")
 	err := s.storeFile(name, func(w io.Writer) error {
 		_, err := io.WriteString(w, strings.Repeat("x", 1<<20))
 		return errors.Join(err, bad)

@@ -29,13 +29,15 @@ func (s *Source) Fetch(ctx context.Context, url string, limit int64) (name strin
 		// The decoders below parse untrusted data, and may panic.
 		if r := recover(); r != nil {
 			name, data = "", nil
-			err = lifecycle.OpErrorf(lifecycle.Unavailable, "gitsource.Fetch",
-				"the decoder panicked on the server's answer: %v; check the repository", r)
+			err = lifecycle.Unavailable.Errorf(
+				"the decoder panicked on the server's answer: %v; check the repository",
+				r,
+			)
 		}
 	}()
 	name, data, err = s.fetchFile(ctx, url, limit)
 	if err != nil {
-		return "", nil, lifecycle.WrapOp(err, "gitsource.Fetch")
+		return "", nil, lifecycle.Wrap(err, "")
 	}
 	return name, data, nil
 }

@@ -20,7 +20,7 @@ import (
 // Load ignores malformed addresses and those that several nodes have, and logs new ones. Duplicates
 // occur because the service keeps old addresses of hardware that was moved.
 func (n *Nodes) Load(ctx context.Context) error {
-	return lifecycle.WrapOp(n.loadFromHSM(ctx), "hsmnodes.Load")
+	return lifecycle.Wrap(n.loadFromHSM(ctx), "")
 }
 
 func (n *Nodes) loadFromHSM(ctx context.Context) error {

@@ -83,10 +83,10 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 // Run calls Load at once and then periodically until ctx ends, as described at
 // [bootsrv.ReloadPeriodically].
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.Load, func(err error) {
+	return lifecycle.Wrap(bootsrv.ReloadPeriodically(ctx, every, n.Load, func(err error) {
 		if n.cfg.OnError != nil {
 			n.cfg.OnError(err)
 		}
 		n.cfg.Log.WarnContext(ctx, "loading nodes failed; the previous list stays in use", "error", err)
-	}), "hsmnodes.Run")
+	}), "")
 }

@@ -240,7 +240,6 @@ func TestLastGoodAnswer(t *testing.T) {
 				require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 				var failure *lifecycle.Error
 				require.ErrorAs(t, err, &failure)
-				require.Equal(t, "hsmnodes.Load", failure.Op)
 				n, err := nodes.Find(t.Context(), bootsrv.ByAddr, "10.252.1.4")
 				require.NoError(t, err)
 				require.Equal(t, "x3000c0s1b0n0", n.Name)

@@ -53,23 +53,23 @@ func positiveOrDefault(value, preset int) int {
 // compact JSON; it checks Ignition, and returns it unchanged. The package documentation tells which
 // files are Butane. Errors are Invalid, and name the line and field.
 func (c *Compiler) Compile(name string, data []byte) ([]byte, error) {
-	compiled, _, err := c.compileWithWarnings("ignconf.Compile", name, data)
+	compiled, _, err := c.compileWithWarnings(name, data)
 	return compiled, err
 }
 
 // Warnings returns the warnings for a config, one line each, such as unused keys. The error is that
 // of [Compiler.Compile].
 func (c *Compiler) Warnings(name string, data []byte) ([]string, error) {
-	_, findings, err := c.compileWithWarnings("ignconf.Warnings", name, data)
+	_, findings, err := c.compileWithWarnings(name, data)
 	return findings, err
 }
 
-func (c *Compiler) compileWithWarnings(op, name string, data []byte) ([]byte, []string, error) {
+func (c *Compiler) compileWithWarnings(name string, data []byte) ([]byte, []string, error) {
 	invalid := func(err error) error {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%s is refused: %w", sanitizeMessage(path.Base(name)), err)
+		return lifecycle.Invalid.Errorf("%s is refused: %w", sanitizeMessage(path.Base(name)), err)
 	}
 	if c == nil || c.cfg.MaxBytes == 0 {
-		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "make a Compiler with ignconf.New")
+		return nil, nil, lifecycle.Invalid.Errorf("make a Compiler with ignconf.New")
 	}
 	if len(data) > c.cfg.MaxBytes {
 		return nil, nil, invalid(c.sizeLimitError(len(data)))

@@ -129,8 +129,7 @@ func (h *argon2Hash) matchesPassword(password lifecycle.Secret) bool {
 // recommends second: 64 MiB, 3 passes, 4 threads. Error: Invalid for an empty password.
 func Hash(password lifecycle.Secret) (lifecycle.Secret, error) {
 	if password.IsZero() {
-		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Invalid, "passhash.Hash",
-			"the password is empty: choose one")
+		return lifecycle.Secret{}, lifecycle.Invalid.Errorf("the password is empty: choose one")
 	}
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails

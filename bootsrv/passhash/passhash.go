@@ -40,17 +40,16 @@ func New(cfg Config) *Checker {
 // same work. Errors: Invalid for a malformed hash; Unavailable when other checks delayed this one
 // for longer than Config.QueueTimeout; Canceled and Timeout when ctx ended first.
 func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, error) {
-	const op = "passhash.Check"
 	h, err := c.parse()
 	if err != nil {
-		return false, lifecycle.WrapOp(err, op)
+		return false, lifecycle.Wrap(err, "")
 	}
 	if err := c.takeSlot(ctx); err != nil {
-		return false, lifecycle.WrapOp(err, op)
+		return false, lifecycle.Wrap(err, "")
 	}
 	defer func() { <-c.slots }()
 	if err := ctx.Err(); err != nil {
-		return false, lifecycle.WrapOp(err, op)
+		return false, lifecycle.Wrap(err, "")
 	}
 	return h.matchesPassword(password), nil
 }

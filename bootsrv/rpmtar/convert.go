@@ -23,12 +23,11 @@ import (
 // Canceled and Timeout when ctx ends (checked at each read and write); otherwise the error of the
 // reader or the writer, with its kind.
 func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
-	const op = "rpmtar.Convert"
 	if c == nil || c.cfg.MaxBytes == 0 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "make a Converter with rpmtar.New")
+		return lifecycle.Invalid.Errorf("make a Converter with rpmtar.New")
 	}
 	if rpm == nil || tarball == nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the reader or the writer is nil")
+		return lifecycle.Invalid.Errorf("the reader or the writer is nil")
 	}
 	in, out := &trackingReader{ctx: ctx, r: rpm}, &trackingWriter{ctx: ctx, w: tarball}
 	err := c.cfg.convertRPM(in, out)
@@ -37,13 +36,13 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return lifecycle.WrapOp(ctx.Err(), op)
+		return lifecycle.Wrap(ctx.Err(), "")
 	case out.err != nil:
-		return lifecycle.WrapOp(out.err, op)
+		return lifecycle.Wrap(out.err, "")
 	case in.err != nil:
-		return lifecycle.WrapOp(in.err, op)
+		return lifecycle.Wrap(in.err, "")
 	}
-	return lifecycle.OpErrorf(lifecycle.Invalid, op, "the package is refused: %w; rebuild the package or copy it again",
+	return lifecycle.Invalid.Errorf("the package is refused: %w; rebuild the package or copy it again",
 		err)
 }
 

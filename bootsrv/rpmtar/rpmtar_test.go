@@ -474,7 +474,7 @@ func TestDamaged(t *testing.T) {
 type failingIO struct{}
 
 func (failingIO) Write([]byte) (int, error) {
-	return 0, lifecycle.OpErrorf(lifecycle.Unavailable, "disk", "it is full")
+	return 0, lifecycle.Unavailable.Errorf("it is full")
 }
 
 // Errors of the reader, the writer and the context keep their kind: the package is not to blame.
@@ -483,7 +483,7 @@ func TestIOErrorsKeepTheirKind(t *testing.T) {
 	c := rpmtar.New(rpmtar.Config{})
 	for at := range len(rpm) {
 		r := io.MultiReader(bytes.NewReader(rpm[:at]),
-			iotest.ErrReader(lifecycle.OpErrorf(lifecycle.Unavailable, "disk", "it is gone")))
+			iotest.ErrReader(lifecycle.Unavailable.Errorf("it is gone")))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), r, io.Discard)))
 	}
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), bytes.NewReader(rpm), failingIO{})))

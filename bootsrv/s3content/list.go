@@ -20,7 +20,7 @@ const maxListedFiles = 100_000 // files in a directory
 func (c *Content) List(ctx context.Context, dir string) ([]string, error) {
 	names, err := c.listCached(ctx, dir)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "s3content.List")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return names, nil
 }

@@ -31,7 +31,7 @@ type cachedObject struct {
 func (c *Content) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	f, err := c.openObject(ctx, name)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "s3content.Open")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return f, nil
 }
@@ -139,7 +139,7 @@ func (s *objectStream) Seek(offset int64, whence int) (int64, error) {
 		offset += s.size
 	}
 	if offset < 0 || whence < io.SeekStart || whence > io.SeekEnd {
-		return 0, lifecycle.OpErrorf(lifecycle.Invalid, "s3content.Seek", "invalid offset or whence")
+		return 0, lifecycle.Invalid.Errorf("invalid offset or whence")
 	}
 	s.pos = offset
 	return offset, nil
@@ -162,7 +162,7 @@ func (s *objectStream) Read(p []byte) (int, error) {
 		}
 		s.closeBody()
 		if s.failed++; s.failed >= maxAttempts || s.ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Conflict {
-			return 0, lifecycle.WrapOp(truncatedReadError(s.ctx, s.key, err), "s3content.Read")
+			return 0, lifecycle.Wrap(truncatedReadError(s.ctx, s.key, err), "")
 		}
 	}
 	return 0, io.EOF

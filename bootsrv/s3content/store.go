@@ -24,7 +24,7 @@ import (
 // lacks this header, the last of two concurrent calls wins. Before the request, Store writes the
 // output to an unnamed temporary file in Config.SpoolDir.
 func (c *Content) Store(ctx context.Context, name string, write func(io.Writer) error) error {
-	return lifecycle.WrapOp(c.storeIfAbsent(ctx, name, write), "s3content.Store")
+	return lifecycle.Wrap(c.storeIfAbsent(ctx, name, write), "")
 }
 
 func (c *Content) storeIfAbsent(ctx context.Context, name string, write func(io.Writer) error) error {

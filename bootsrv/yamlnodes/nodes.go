@@ -61,7 +61,7 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 func (n *Nodes) Load(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
-	return lifecycle.WrapOp(n.loadLocked(ctx), "yamlnodes.Load")
+	return lifecycle.Wrap(n.loadLocked(ctx), "")
 }
 
 // loadLocked is Load for callers that hold n.loading.
@@ -102,8 +102,8 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 // Changed files are loaded when two polls in a row find the same state, so that Run does not load
 // incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated),
-		"yamlnodes.Run")
+	return lifecycle.Wrap(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated),
+		"")
 }
 
 // pollOnce loads changed files when they have settled.
@@ -114,7 +114,7 @@ func (n *Nodes) pollOnce(ctx context.Context) error {
 	if err == nil && n.failure == nil {
 		n.lastReported = ""
 	}
-	return lifecycle.WrapOp(err, "yamlnodes.Load")
+	return lifecycle.Wrap(err, "")
 }
 
 // reloadIfChanged loads the files again after a change, or after a temporary error. Unchanged files

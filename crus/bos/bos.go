@@ -87,7 +87,7 @@ func (*Client) Traits() crus.BootTraits { return crus.BootTraits{PowersOn: true,
 
 // CheckCanBoot implements [crus.Boot].
 func (c *Client) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
-	return lifecycle.WrapOp(c.checkTemplateCoversNodes(ctx, template, xnames), "bos.Check")
+	return lifecycle.Wrap(c.checkTemplateCoversNodes(ctx, template, xnames), "")
 }
 
 type bootSet struct {
@@ -159,7 +159,7 @@ var xnamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.
 func (c *Client) Start(ctx context.Context, id, template string, xnames []string) error {
-	return lifecycle.WrapOp(c.createRebootSession(ctx, id, template, xnames), "bos.Start")
+	return lifecycle.Wrap(c.createRebootSession(ctx, id, template, xnames), "")
 }
 
 func (c *Client) createRebootSession(ctx context.Context, id, template string, xnames []string) error {
@@ -257,7 +257,7 @@ func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus
 		}
 	}
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "bos.Status")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	all := make([]crus.BootStatus, len(xnames))
 	for i, x := range xnames {
@@ -288,7 +288,7 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 // Cancel implements [crus.Boot]. It deletes the pending sessions that have one of the nodes, and
 // disables the components on which BOS works. A power command that BOS has sent is not undone.
 func (c *Client) Cancel(ctx context.Context, id string, xnames []string) error {
-	return lifecycle.WrapOp(c.cancelPendingReboots(ctx, id, xnames), "bos.Cancel")
+	return lifecycle.Wrap(c.cancelPendingReboots(ctx, id, xnames), "")
 }
 
 func (c *Client) cancelPendingReboots(ctx context.Context, id string, xnames []string) error {

@@ -91,7 +91,7 @@ func (c *Client) CheckCanBoot(ctx context.Context, template string, nodes []stri
 			}
 		}
 	}
-	return lifecycle.WrapOp(err, "direct.Check")
+	return lifecycle.Wrap(err, "")
 }
 
 func (c *Client) checkConfig(template string) error {
@@ -133,12 +133,11 @@ func runID(id, node string) string { return id + "-" + node }
 // Start implements [crus.Boot]. Start returns when the commands have run and the nodes are on
 // again. [Client.Status] tells which nodes have failed.
 func (c *Client) Start(ctx context.Context, id, template string, nodes []string) error {
-	const op = "direct.Start"
 	if len(nodes) == 0 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "no nodes are selected")
+		return lifecycle.Invalid.Errorf("no nodes are selected")
 	}
 	if err := c.checkConfig(template); err != nil {
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
 	errs := make([]error, len(nodes))
 	var runs sync.WaitGroup
@@ -146,7 +145,7 @@ func (c *Client) Start(ctx context.Context, id, template string, nodes []string)
 		runs.Go(func() {
 			err := c.runOrResumeReboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
 			if state := lifecycle.StateOf(err); state == "" || state == lifecycle.StateOpen {
-				errs[i] = lifecycle.Errorf(lifecycle.Unavailable, op, node, "%w", err)
+				errs[i] = lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), node)
 			}
 		})
 	}
@@ -184,7 +183,7 @@ func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.
 			all[i], err = c.bootStatusFromRecords(ctx, records)
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
-			return nil, lifecycle.Wrap(err, "direct.Status", node)
+			return nil, lifecycle.Wrap(err, node)
 		}
 	}
 	return all, nil
@@ -232,7 +231,7 @@ func (c *Client) Cancel(ctx context.Context, id string, nodes []string) error {
 			err = c.cfg.Journal.Signal(ctx, runID(id, node), lifecycle.Request{Action: lifecycle.ActionCancel})
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
-			return lifecycle.Wrap(err, "direct.Cancel", node)
+			return lifecycle.Wrap(err, node)
 		}
 	}
 	return nil

@@ -159,7 +159,7 @@ func (c *Client) setBootImageInBSS(ctx context.Context, xname string, image Imag
 	update := func() error {
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {
 			if strings.Contains(e.Params, "metal.") {
-				return lifecycle.WrapHost(lifecycle.Precondition.Errorf(
+				return lifecycle.Wrap(lifecycle.Precondition.Errorf(
 					"this is a management node, by its boot parameters: take it out of the group"), xname)
 			}
 			e.Kernel, e.Initrd, e.Params = image.Kernel, image.Initrd, image.Params

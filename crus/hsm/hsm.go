@@ -56,7 +56,7 @@ func New(cfg Config) *Client {
 // Members implements [crus.Groups].
 func (c *Client) Members(ctx context.Context, label string) ([]string, error) {
 	list, err := c.listMembers(ctx, label)
-	return list, lifecycle.WrapOp(err, "hsm.Members")
+	return list, lifecycle.Wrap(err, "")
 }
 
 func membersPath(label string) string { return "/groups/" + url.PathEscape(label) + "/members" }
@@ -74,12 +74,12 @@ func (c *Client) listMembers(ctx context.Context, label string) ([]string, error
 
 // Add implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Add(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.WrapOp(c.addOrRemoveMembers(ctx, label, xnames, true), "hsm.Add")
+	return lifecycle.Wrap(c.addOrRemoveMembers(ctx, label, xnames, true), "")
 }
 
 // Remove implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Remove(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.WrapOp(c.addOrRemoveMembers(ctx, label, xnames, false), "hsm.Remove")
+	return lifecycle.Wrap(c.addOrRemoveMembers(ctx, label, xnames, false), "")
 }
 
 // addOrRemoveMembers adds nodes to the group, or removes them.
@@ -124,7 +124,7 @@ func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, erro
 	if slices.ContainsFunc(xnames, func(x string) bool { return c.nids[x] == "" }) {
 		all, err := c.listNodes(ctx)
 		if err != nil {
-			return nil, lifecycle.WrapOp(err, "hsm.NodeNames")
+			return nil, lifecycle.Wrap(err, "")
 		}
 		c.nids = map[string]string{}
 		for _, node := range all {
@@ -149,7 +149,7 @@ func (c *Client) RoleMembers(ctx context.Context, role string) (xnames []string,
 			xnames = append(xnames, node.ID)
 		}
 	}
-	return xnames, lifecycle.WrapOp(err, "hsm.RoleMembers")
+	return xnames, lifecycle.Wrap(err, "")
 }
 
 type component struct {

@@ -17,7 +17,7 @@ const probeNode = "lifecycle-permission-probe"
 // that does not exist: slurmctld checks the user first, and logs the attempt.
 func (c *Client) Settings(ctx context.Context) (crus.WLMSettings, error) {
 	settings, err := c.readSettings(ctx)
-	return settings, lifecycle.WrapOp(err, "slurm.Settings")
+	return settings, lifecycle.Wrap(err, "")
 }
 
 func (c *Client) readSettings(ctx context.Context) (s crus.WLMSettings, err error) {

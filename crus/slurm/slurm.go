@@ -83,7 +83,7 @@ const maxListBytes = 100_000
 // NodeStates implements [crus.WLM].
 func (c *Client) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes, err := c.readNodes(ctx, xnames)
-	return nodes, lifecycle.WrapOp(err, "slurm.Nodes")
+	return nodes, lifecycle.Wrap(err, "")
 }
 
 func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) {
@@ -174,13 +174,12 @@ func (c *Client) checkMinSlurmVersion(ctx context.Context) error {
 
 // PartitionNodes implements [crus.WLM]. With Config.Names the error is Invalid.
 func (c *Client) PartitionNodes(ctx context.Context, partition string) (nodes []string, err error) {
-	const op = "slurm.Partition"
 	if c.cfg.Names != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "this site names nodes by xnames: select them by a group")
+		return nil, lifecycle.Invalid.Errorf("this site names nodes by xnames: select them by a group")
 	}
 	out, err := c.scontrolShowNodes(ctx)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, op)
+		return nil, lifecycle.Wrap(err, "")
 	}
 	for line := range strings.Lines(out) {
 		name, _, ok := parseNodeLine(line)
@@ -190,8 +189,7 @@ func (c *Client) PartitionNodes(ctx context.Context, partition string) (nodes []
 		}
 	}
 	if len(nodes) == 0 {
-		return nil, lifecycle.OpErrorf(lifecycle.NotFound, op,
-			"no node is in the partition %q: see sinfo --all", partition)
+		return nil, lifecycle.NotFound.Errorf("no node is in the partition %q: see sinfo --all", partition)
 	}
 	return nodes, nil
 }
@@ -241,22 +239,22 @@ func chunkNodeLists(names []string) []string {
 
 // Drain implements [crus.WLM].
 func (c *Client) Drain(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain")
+	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "")
 }
 
 // Undrain implements [crus.WLM].
 func (c *Client) Undrain(ctx context.Context, xnames []string) error {
-	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain")
+	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=UNDRAIN"), "")
 }
 
 // Fail implements [crus.WLM].
 func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail")
+	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "")
 }
 
 // Wake implements [crus.WLM].
 func (c *Client) Wake(ctx context.Context, xnames []string) error {
-	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=POWER_UP"), "slurm.Wake")
+	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=POWER_UP"), "")
 }
 
 // Resume implements [crus.WLM].
@@ -270,7 +268,7 @@ func (c *Client) Resume(ctx context.Context, xnames []string) error {
 			err = nil
 		}
 	}
-	return lifecycle.WrapOp(err, "slurm.Resume")
+	return lifecycle.Wrap(err, "")
 }
 
 func (c *Client) scontrolUpdateNodes(ctx context.Context, xnames []string, change ...string) error {

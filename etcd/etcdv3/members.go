@@ -15,7 +15,7 @@ import (
 func (c *Client) Members(ctx context.Context) ([]etcd.Member, error) {
 	v, err := c.probeCluster(ctx)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "etcdv3.Members")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	members := make([]etcd.Member, len(v.members))
 	for i, m := range v.members {

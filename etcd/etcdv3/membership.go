@@ -2,7 +2,6 @@ package etcdv3
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -11,15 +10,18 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/errcause"
 )
 
 // Add implements [etcd.Cluster].
 func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
-	const op = "etcdv3.Add"
 	urls := strings.Split(peer, ",")
 	if _, err := types.NewURLs(urls); err != nil {
-		return added, lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"%q is not a peer URL: want one such as https://10.252.1.9:2380: %w", peer, err)
+		return added, lifecycle.Invalid.Errorf(
+			"%q is not a peer URL: want one such as https://10.252.1.9:2380: %w",
+			peer,
+			err,
+		)
 	}
 	err = c.changeMembership(ctx, 0, func(ctx context.Context, client *clientv3.Client) error {
 		answer, err := client.MemberAdd(ctx, urls)
@@ -28,15 +30,15 @@ func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err e
 		}
 		return err
 	})
-	return added, lifecycle.WrapOp(err, op)
+	return added, lifecycle.Wrap(err, "")
 }
 
 // Remove implements [etcd.Cluster].
 func (c *Client) Remove(ctx context.Context, id uint64) error {
-	return lifecycle.WrapOp(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
+	return lifecycle.Wrap(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
 		_, err := client.MemberRemove(ctx, id)
 		return err
-	}), "etcdv3.Remove")
+	}), "")
 }
 
 // changeMembership sends a membership change once, to a healthy member other than the leaving one.
@@ -59,13 +61,5 @@ func (c *Client) changeMembership(
 		return err
 	}
 	return lifecycle.Unknown.Errorf("the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint,
-		unwrapCause(err))
-}
-
-// unwrapCause returns the cause of a lifecycle error, without its kind.
-func unwrapCause(err error) error {
-	if e := (*lifecycle.Error)(nil); errors.As(err, &e) && e.Err != nil {
-		return e.Err
-	}
-	return err
+		errcause.Of(err))
 }

@@ -14,7 +14,7 @@ import (
 // Snapshot implements [etcd.Cluster]. There is no overall time limit. If the member sends no data
 // for [Config].Timeout, the error is Unavailable.
 func (c *Client) Snapshot(ctx context.Context, w io.Writer) error {
-	return lifecycle.WrapOp(c.streamSnapshot(ctx, w), "etcdv3.Snapshot")
+	return lifecycle.Wrap(c.streamSnapshot(ctx, w), "")
 }
 
 func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {

@@ -147,7 +147,7 @@ var (
 // InjectFault arms a fault. The error is Invalid for a fault that cannot happen in a lab.
 func (l *Lab) InjectFault(f Fault) error {
 	if err := l.validateFault(f); err != nil {
-		return lifecycle.WrapOp(err, "lab.InjectFault")
+		return lifecycle.Wrap(err, "")
 	}
 	match := fakes.Match{Op: f.Op, Host: f.Host, Name: f.Name, Count: f.Count, Skip: f.After}
 	switch f.Kind {

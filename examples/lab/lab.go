@@ -85,11 +85,10 @@ type Lab struct {
 // and Conflict when another lab serves Dir. The kind is Denied or Unavailable when Start cannot
 // write to the directory, and Unavailable when no port is free.
 func Start(ctx context.Context, cfg Config) (*Lab, error) {
-	const op = "lab.Start"
 	l := &Lab{cfg: cfg}
 	l.base, l.cancel = context.WithCancel(context.Background())
 	if err := l.start(ctx); err != nil {
-		return nil, lifecycle.WrapOp(errors.Join(err, l.Close()), op)
+		return nil, lifecycle.Wrap(errors.Join(err, l.Close()), "")
 	}
 	l.cfg.Log.Info("the lab is up", "site", l.SiteFile(), "nodes", len(l.nodes), "speed", l.cfg.Speed)
 	return l, nil
@@ -162,7 +161,7 @@ func (l *Lab) Close() error {
 	for i := len(closers) - 1; i >= 0; i-- {
 		errs = append(errs, closers[i]())
 	}
-	return lifecycle.WrapOp(errors.Join(errs...), "lab.Close")
+	return lifecycle.Wrap(errors.Join(errs...), "")
 }
 
 // SiteFile returns the path of the site file, which package site loads.

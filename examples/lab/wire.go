@@ -156,7 +156,7 @@ func ReadEvents(path string) ([]Event, error) {
 		}
 		var e Event
 		if err := json.Unmarshal(line, &e); err != nil {
-			return nil, lifecycle.OpErrorf(lifecycle.Invalid, "lab.ReadEvents", "line %d of %s is no event: %w",
+			return nil, lifecycle.Invalid.Errorf("line %d of %s is no event: %w",
 				len(events)+1, path, err)
 		}
 		events = append(events, e)

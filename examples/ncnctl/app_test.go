@@ -125,10 +125,10 @@ func TestInterrupt(t *testing.T) {
 
 func TestExitCodes(t *testing.T) {
 	in := func(state lifecycle.State, err error) error {
-		return lifecycle.Wrap(&lifecycle.StateError{Run: "r", State: state, Err: err}, "op", "ncn-w001")
+		return lifecycle.Wrap(&lifecycle.StateError{Run: "r", State: state, Err: err}, "ncn-w001")
 	}
-	held := lifecycle.Errorf(lifecycle.Conflict, "op", "ncn-w001", "%w: wait",
-		&lifecycle.LockedError{Resource: "ncn-w001", Run: "r", Owner: "me"})
+	held := lifecycle.Wrap(lifecycle.Conflict.Errorf("%w: wait",
+		&lifecycle.LockedError{Resource: "ncn-w001", Run: "r", Owner: "me"}), "ncn-w001")
 	for name, c := range map[string]struct {
 		err  error
 		want int
@@ -138,12 +138,12 @@ func TestExitCodes(t *testing.T) {
 		"canceled":                  {in(lifecycle.StateCanceled, lifecycle.Canceled), exitFailed},
 		"stopped":                   {in(lifecycle.StateOpen, lifecycle.Canceled), exitFailed},
 		"refused":                   {in(lifecycle.StateRefused, lifecycle.Unavailable), exitRefused},
-		"invalid, no run":           {lifecycle.OpErrorf(lifecycle.Invalid, "op", "no"), exitRefused},
-		"a run that has ended":      {lifecycle.OpErrorf(lifecycle.Precondition, "op", "ended"), exitRefused},
-		"unavailable, no run":       {lifecycle.OpErrorf(lifecycle.Unavailable, "op", "down"), exitFailed},
+		"invalid, no run":           {lifecycle.Invalid.Errorf("no"), exitRefused},
+		"a run that has ended":      {lifecycle.Precondition.Errorf("ended"), exitRefused},
+		"unavailable, no run":       {lifecycle.Unavailable.Errorf("down"), exitFailed},
 		"undecided":                 {in(lifecycle.StateUnknown, lifecycle.Unknown), exitNeedsHuman},
 		"needs a person":            {in(lifecycle.StateNeedsHuman, lifecycle.Denied), exitNeedsHuman},
-		"unknown, no run":           {lifecycle.OpErrorf(lifecycle.Unknown, "op", "lost"), exitNeedsHuman},
+		"unknown, no run":           {lifecycle.Unknown.Errorf("lost"), exitNeedsHuman},
 		"held":                      {held, exitLocked},
 		"held, found when planning": {in(lifecycle.StateRefused, held), exitLocked},
 		"none of ours":              {errors.New("x"), exitFailed},
@@ -154,15 +154,15 @@ func TestExitCodes(t *testing.T) {
 
 // The cause comes first, on one line, without the names of Go functions and the state of the run.
 func TestReportGivesTheCauseFirst(t *testing.T) {
-	step := &lifecycle.Error{Op: "lifecycle.Step", Step: "wipe", Kind: lifecycle.Precondition, Err: errors.Join(
-		lifecycle.OpErrorf(lifecycle.Precondition, "ncn.disks", "a disk is mounted"),
+	step := &lifecycle.Error{Step: "wipe", Kind: lifecycle.Precondition, Err: errors.Join(
+		lifecycle.Precondition.Errorf("a disk is mounted"),
 		errors.New("nobody answers\x1b[2J"),
 	)}
 	var said syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
 	a.name = "rebuild"
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
-	require.Equal(t, exitRefused, a.printErrorReturnExitCode(lifecycle.Wrap(refusal, "lifecycle.Run", "ncn-w001")))
+	require.Equal(t, exitRefused, a.printErrorReturnExitCode(lifecycle.Wrap(refusal, "ncn-w001")))
 	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody answers\uFFFD[2J\n"+
 		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
 }

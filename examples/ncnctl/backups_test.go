@@ -19,7 +19,7 @@ import (
 type unavailableInventory struct{ lifecycle.Inventory }
 
 func (unavailableInventory) Node(context.Context, string) (lifecycle.Node, error) {
-	return lifecycle.Node{}, lifecycle.OpErrorf(lifecycle.Unavailable, "sls", "away")
+	return lifecycle.Node{}, lifecycle.Unavailable.Errorf("away")
 }
 
 // Backups are judged while the inventory is away.

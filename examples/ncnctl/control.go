@@ -47,7 +47,7 @@ func (a *app) sendRequestPerHost(id string, lists []string, send func(host strin
 	var refusals []error
 	for _, host := range hosts {
 		if err := send(host); err != nil {
-			refusals = append(refusals, lifecycle.WrapHost(err, host))
+			refusals = append(refusals, lifecycle.Wrap(err, host))
 			continue
 		}
 		a.printToStderr("%s %s: requested", a.name, translateAndSanitizeLine(host))

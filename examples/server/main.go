@@ -173,7 +173,7 @@ func (l *httpServerGroup) shutdownAndWait() {
 func (l *httpServerGroup) startServer(srv *http.Server) error {
 	listener, err := new(net.ListenConfig).Listen(l.ctx, "tcp", srv.Addr)
 	if err != nil {
-		return lifecycle.OpErrorf(lifecycle.Unavailable, "server", "listen on %s: %w", srv.Addr, err)
+		return lifecycle.Unavailable.Errorf("listen on %s: %w", srv.Addr, err)
 	}
 	scheme := "http"
 	if srv.TLSConfig != nil {

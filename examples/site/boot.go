@@ -49,8 +49,7 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 	if b.Password != "" {
 		hash, err := os.ReadFile(b.Password)
 		if err != nil {
-			return cfg, nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.Boot",
-				"the file with the password's hash: %w", err)
+			return cfg, nil, lifecycle.Invalid.Errorf("the file with the password's hash: %w", err)
 		}
 		cfg.Password = passhash.New(passhash.Config{Hash: lifecycle.NewSecret(strings.TrimSpace(string(hash)))}).Check
 		// now, and not when the first password is tried
@@ -82,8 +81,7 @@ func (f *File) validateHSMNodeSettings(wrong *fieldErrors) {
 func (s *Site) HSMNodes(log *slog.Logger) (*hsmnodes.Nodes, error) {
 	roles := s.File.HSMNodes
 	if roles == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.HSMNodes",
-			"the site file has no hsmNodes: name the roles that boot from here")
+		return nil, lifecycle.Invalid.Errorf("the site file has no hsmNodes: name the roles that boot from here")
 	}
 	return hsmnodes.New(hsmnodes.Config{
 		URL: s.File.Gateway + "/apis/smd/hsm/v2", HTTP: s.HTTP, Tokens: s.tokens, Log: log,

@@ -145,14 +145,14 @@ type Site struct {
 func Load(path string) (*Site, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.Load", "%s does not exist", path)
+		return nil, lifecycle.Invalid.Errorf("%s does not exist", path)
 	}
 	if err != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.Load", "the site file: %w", err)
+		return nil, lifecycle.Invalid.Errorf("the site file: %w", err)
 	}
 	s, err := parseSite(text, filepath.Dir(path))
 	if err != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.Load", "%s: %w", path, err)
+		return nil, lifecycle.Invalid.Errorf("%s: %w", path, err)
 	}
 	return s, nil
 }

@@ -5,12 +5,11 @@ import "net"
 // ServePipe is Serve for one client in testing/synctest. ServePipe also returns the client's
 // connection.
 func ServePipe(cfg Config) (*Server, net.Conn, error) {
-	const op = "fakebmc.ServePipe"
-	if err := cfg.validateAndSetDefaults(op); err != nil {
+	if err := cfg.validateAndSetDefaults(); err != nil {
 		return nil, nil, err
 	}
 	client, server := net.Pipe()
-	s, err := serveOn(op, cfg, pipeSocket{server}, server.LocalAddr().String())
+	s, err := serveOn(cfg, pipeSocket{server}, server.LocalAddr().String())
 	return s, silentlyClosing{client}, err
 }
 

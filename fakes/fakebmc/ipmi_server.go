@@ -74,19 +74,18 @@ type Server struct {
 // Serve starts a BMC. Kinds of errors: Invalid for a bad Config, Unavailable if the address cannot
 // be used.
 func Serve(cfg Config) (*Server, error) {
-	const op = "fakebmc.Serve"
-	if err := cfg.validateAndSetDefaults(op); err != nil {
+	if err := cfg.validateAndSetDefaults(); err != nil {
 		return nil, err
 	}
 	conn, err := udp.Listen(cfg.Addr, udp.WithReadTimeout(0))
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, op, cfg.BMC.String(), "choose another address: %w", err)
+		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("choose another address: %w", err), cfg.BMC.String())
 	}
-	return serveOn(op, cfg, conn, conn.LocalAddr().String())
+	return serveOn(cfg, conn, conn.LocalAddr().String())
 }
 
 // serveOn starts a BMC with a valid Config on conn, whose address is addr.
-func serveOn(op string, cfg Config, conn transport.PacketConn, addr string) (*Server, error) {
+func serveOn(cfg Config, conn transport.PacketConn, addr string) (*Server, error) {
 	s := &Server{cfg: cfg, addr: addr, served: make(chan struct{})}
 	var err error
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -94,7 +93,7 @@ func serveOn(op string, cfg Config, conn transport.PacketConn, addr string) (*Se
 	if err != nil {
 		s.cancel()
 		_ = conn.Close()
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, cfg.BMC.String(), "add user %s: %w", cfg.Username, err)
+		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("add user %s: %w", cfg.Username, err), cfg.BMC.String())
 	}
 	s.wire = newPacketConn(s, conn)
 	s.ipmi = server.NewServer(s.bmc, s.wire, server.WithHandlerRegistry(s.newHandlerRegistry()),
@@ -106,22 +105,26 @@ func serveOn(op string, cfg Config, conn transport.PacketConn, addr string) (*Se
 	return s, nil
 }
 
-func (c *Config) validateAndSetDefaults(op string) error {
+func (c *Config) validateAndSetDefaults() error {
 	switch {
 	case c.Backend == nil:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
-			"Config.Backend is nil: set the power.Controller of the machine")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("Config.Backend is nil: set the power.Controller of the machine"),
+			c.BMC.String(),
+		)
 	case c.Username == "" || len(c.Username) > bmc.MaxUserNameLen:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "Config.Username must have 1 to %d bytes",
-			bmc.MaxUserNameLen)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("Config.Username must have 1 to %d bytes",
+			bmc.MaxUserNameLen), c.BMC.String())
 	case len(c.Password.Reveal()) > bmc.MaxPasswordLen:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "Config.Password must have at most %d bytes",
-			bmc.MaxPasswordLen)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("Config.Password must have at most %d bytes",
+			bmc.MaxPasswordLen), c.BMC.String())
 	}
 	for _, id := range c.Suites {
 		if id != 3 && id != 17 {
-			return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
-				"cipher suite %d cannot be served: want 3 or 17", id)
+			return lifecycle.Wrap(
+				lifecycle.Invalid.Errorf("cipher suite %d cannot be served: want 3 or 17", id),
+				c.BMC.String(),
+			)
 		}
 	}
 	if c.Addr == "" {
@@ -189,7 +192,7 @@ func (s *Server) Close() error {
 	err := s.ipmi.Close()
 	s.calls.Wait()
 	<-s.served
-	return lifecycle.Wrap(err, "fakebmc.Close", s.cfg.BMC.String())
+	return lifecycle.Wrap(err, s.cfg.BMC.String())
 }
 
 // registerCallUnlessClosed registers a call to the backend, and refuses it on a closed server.

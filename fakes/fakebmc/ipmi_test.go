@@ -204,7 +204,7 @@ func TestRetransmissionExecutesTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.N == 1 {
-				return true, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
+				return true, lifecycle.Unknown.Errorf("lost")
 			}
 			return true, nil
 		}}
@@ -235,7 +235,7 @@ func TestBackendErrors(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var s eventRecorder
 				m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-					return true, lifecycle.OpErrorf(kind, "test", "no")
+					return true, kind.Errorf("no")
 				}}
 				_, c := openPipeSession(t, fakebmc.Config{Backend: m, OnEvent: s.recordEvent})
 				_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)

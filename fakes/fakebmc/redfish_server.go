@@ -141,13 +141,12 @@ type delayedWrite struct {
 // NewRedfish returns a BMC without a socket. Call its ServeHTTP, for example inside
 // testing/synctest. Errors: Invalid for a bad RedfishConfig.
 func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
-	const op = "fakebmc.NewRedfish"
-	if err := cfg.validateAndSetDefaults(op); err != nil {
+	if err := cfg.validateAndSetDefaults(); err != nil {
 		return nil, err
 	}
 	cert, err := cfg.certificateOrSelfSigned()
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Internal, op, cfg.BMC.String(), "make a certificate: %w", err)
+		return nil, lifecycle.Wrap(lifecycle.Internal.Errorf("make a certificate: %w", err), cfg.BMC.String())
 	}
 	s := &RedfishServer{
 		cfg: cfg, cert: cert, booting: cfg.Personality.Booting,
@@ -168,8 +167,7 @@ func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", s.cfg.Addr)
 	if err != nil {
 		s.cancel()
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "fakebmc.ServeRedfish", cfg.BMC.String(),
-			"choose another address: %w", err)
+		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("choose another address: %w", err), cfg.BMC.String())
 	}
 	s.addr, s.done = l.Addr().String(), make(chan struct{})
 	s.http = &http.Server{
@@ -184,14 +182,18 @@ func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	return s, nil
 }
 
-func (c *RedfishConfig) validateAndSetDefaults(op string) error {
+func (c *RedfishConfig) validateAndSetDefaults() error {
 	switch {
 	case c.Backend == nil:
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
-			"RedfishConfig.Backend is nil: set the power.Controller of the machine")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("RedfishConfig.Backend is nil: set the power.Controller of the machine"),
+			c.BMC.String(),
+		)
 	case c.Username == "" || c.Password.IsZero():
-		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(),
-			"RedfishConfig.Username and Password must not be empty")
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("RedfishConfig.Username and Password must not be empty"),
+			c.BMC.String(),
+		)
 	}
 	if c.Addr == "" {
 		c.Addr = defaultAddr
@@ -313,7 +315,7 @@ func (s *RedfishServer) Close() error {
 	err := s.http.Close()
 	s.calls.Wait()
 	<-s.done
-	return lifecycle.Wrap(err, "fakebmc.RedfishServer.Close", s.cfg.BMC.String())
+	return lifecycle.Wrap(err, s.cfg.BMC.String())
 }
 
 // registerRequestUnlessClosed registers a request, and refuses it on a closed server.

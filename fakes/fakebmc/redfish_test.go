@@ -217,7 +217,7 @@ func TestRedfishErrors(t *testing.T) {
 	} {
 		t.Run(string(kind), func(t *testing.T) {
 			m := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
-				return true, lifecycle.OpErrorf(kind, "test", "no")
+				return true, kind.Errorf("no")
 			}}
 			var seen []fakebmc.RedfishEvent
 			s := newRedfishFixture(t, m, fakebmc.Personality{}, func(c *fakebmc.RedfishConfig) {

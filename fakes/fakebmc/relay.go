@@ -52,14 +52,13 @@ type relayClient struct {
 // NewRelay starts a relay in front of the BMC at target, "host:port". The rule is called for every
 // datagram, from several goroutines; nil lets everything pass. Errors are of kind Unavailable.
 func NewRelay(target string, rule func(Packet) Verdict) (*Relay, error) {
-	const op = "fakebmc.NewRelay"
 	back, err := net.ResolveUDPAddr("udp", target)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, op, target, "give the BMC's address as host:port: %w", err)
+		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("give the BMC's address as host:port: %w", err), target)
 	}
 	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, op, target, "listen on loopback: %w", err)
+		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("listen on loopback: %w", err), target)
 	}
 	if rule == nil {
 		rule = func(Packet) Verdict { return Verdict{} }
@@ -88,7 +87,7 @@ func (r *Relay) Close() error {
 	}
 	r.mu.Unlock()
 	r.work.Wait()
-	return lifecycle.Wrap(errors.Join(errs...), "fakebmc.Relay.Close", r.back.String())
+	return lifecycle.Wrap(errors.Join(errs...), r.back.String())
 }
 
 func (r *Relay) forwardToBMC() {

@@ -68,7 +68,7 @@ func startServers(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption
 		}
 		l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 		if err != nil {
-			return nil, errors.Join(lifecycle.Errorf(lifecycle.Unavailable, "fakeetcd.Serve", n.Name, "%w", err),
+			return nil, errors.Join(lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), n.Name),
 				s.Close())
 		}
 		served := &memberServer{s: s, name: n.Name, url: scheme + l.Addr().String(), grpc: grpc.NewServer(opts...)}

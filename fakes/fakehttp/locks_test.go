@@ -26,7 +26,7 @@ type keys map[string]string
 func (k keys) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	key, ok := k[strings.TrimPrefix(name, "deputy/")]
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "test", "no %q", name)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %q", name)
 	}
 	return lifecycle.Credential{Password: lifecycle.NewSecret(key)}, nil
 }

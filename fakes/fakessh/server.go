@@ -60,7 +60,7 @@ type Server struct {
 // that cannot be used.
 func Serve(cfg Config) (*Server, error) {
 	if cfg.Cluster == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakessh.Serve", "Config.Cluster is nil")
+		return nil, lifecycle.Invalid.Errorf("Config.Cluster is nil")
 	}
 	if cfg.Addr == "" {
 		cfg.Addr = "127.0.0.1:0"
@@ -83,7 +83,7 @@ func Serve(cfg Config) (*Server, error) {
 		l, err := (&net.ListenConfig{}).Listen(s.base, "tcp", cfg.Addr)
 		if err != nil {
 			_ = s.Close()
-			return nil, lifecycle.Errorf(lifecycle.Unavailable, "fakessh.Serve", m.Name(), "%w", err)
+			return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), m.Name())
 		}
 		s.listeners = append(s.listeners, l)
 		s.addrs[m.Name()] = l.Addr().String()

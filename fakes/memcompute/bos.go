@@ -62,7 +62,7 @@ func (st Store) TemplateGroupsAndValidity(
 		var ok bool
 		verdict = cmp.Or(c.templateErrors[name], "Valid")
 		if groups, ok = c.templates[name]; !ok {
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.BOS", "Session template '%s' does not exist", name)
+			return lifecycle.NotFound.Errorf("Session template '%s' does not exist", name)
 		}
 		return nil
 	})
@@ -76,13 +76,13 @@ func (st Store) CreateRebootSession(ctx context.Context, name, template, limit s
 	var s BOSSession
 	err := c.env.RunCall(ctx, simenv.Call{Op: OpBOSStart, Writes: true, Detail: name}, func(*simenv.Call) error {
 		if _, ok := c.templates[template]; !ok {
-			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.BOS", "Session Template Name invalid: %s", template)
+			return lifecycle.Invalid.Errorf("Session Template Name invalid: %s", template)
 		}
 		if why := c.templateErrors[template]; why != "" {
 			return lifecycle.Invalid.Errorf("%s", why)
 		}
 		if c.sessions[name] != nil {
-			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.BOS", "Session '%s' already exists", name)
+			return lifecycle.Conflict.Errorf("Session '%s' already exists", name)
 		}
 		b := &bosSession{BOSSession: BOSSession{Name: name, Operation: "reboot", Template: template, Limit: limit}}
 		b.Status.Start, b.Status.Status = c.env.Now().UTC().Format(bosTimeFormat), "pending"
@@ -287,7 +287,7 @@ func (f bosClient) CheckCanBoot(ctx context.Context, template string, xnames []s
 // Start implements [crus.Boot].
 func (f bosClient) Start(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.BOS", "no nodes are selected")
+		return lifecycle.Invalid.Errorf("no nodes are selected")
 	}
 	_, err := f.c.Store().CreateRebootSession(ctx, id+"-"+stableid.UUID(xnames)[:8], template,
 		strings.Join(xnames, ","))

@@ -284,5 +284,5 @@ func (w *Admin) PeakDrainedNodes() (most int) {
 }
 
 func (c *Cluster) unknownNodeError(xname string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "fakes.Compute", xname, "there is no such compute node")
+	return lifecycle.Wrap(lifecycle.NotFound.Errorf("there is no such compute node"), xname)
 }

@@ -20,7 +20,7 @@ func (f groupsClient) Members(ctx context.Context, label string) ([]string, erro
 	err := f.c.env.RunCall(ctx, simenv.Call{Op: OpGroupRead, Name: label}, func(*simenv.Call) error {
 		members, ok := f.c.groups[label]
 		if !ok {
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "No such group: %s", label)
+			return lifecycle.NotFound.Errorf("No such group: %s", label)
 		}
 		list = slices.Clone(members)
 		return nil
@@ -39,14 +39,13 @@ func (st Store) SetGroupMembership(ctx context.Context, label, xname string, in 
 			has := slices.Contains(members, xname)
 			switch {
 			case !ok:
-				return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "No such group: %s", label)
+				return lifecycle.NotFound.Errorf("No such group: %s", label)
 			case in && has:
-				return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Groups",
-					"operation would conflict with an existing member in the same group.")
+				return lifecycle.Conflict.Errorf("operation would conflict with an existing member in the same group.")
 			case in:
 				c.groups[label] = append(members, xname)
 			case !has:
-				return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "group has no such member.")
+				return lifecycle.NotFound.Errorf("group has no such member.")
 			default:
 				c.groups[label] = slices.DeleteFunc(members, func(x string) bool { return x == xname })
 			}

@@ -24,7 +24,7 @@ func (f powerController) withNode(
 	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
 		n := f.c.byID[b.Name]
 		if n == nil || b.Host != b.Name+"-bmc" {
-			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Power", b.Name, "no BMC answers at %q", b.Host)
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC answers at %q", b.Host), b.Name)
 		}
 		return effect(n)
 	})
@@ -61,7 +61,7 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 				}
 			})
 		default:
-			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name, "the BMC knows no %s", a)
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the BMC knows no %s", a), b.Name)
 		}
 		return nil
 	})

@@ -334,8 +334,7 @@ func (f slurmClient) forEachNode(
 	}
 	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
 		if f.c.env.Now().Before(f.c.slurmDownUntil) {
-			return lifecycle.OpErrorf(lifecycle.Unavailable, "fakes.Slurm",
-				"Unable to contact slurm controller (connect failure)")
+			return lifecycle.Unavailable.Errorf("Unable to contact slurm controller (connect failure)")
 		}
 		if call.Writes && f.c.slurmConfig.IsUnprivileged {
 			return deniedError()
@@ -351,7 +350,7 @@ func (f slurmClient) forEachNode(
 				n = &computeNode{xname: x}
 			}
 			if said := effect(n); said != "" {
-				err = lifecycle.Errorf(lifecycle.Internal, "fakes.Slurm", x, "%s", said)
+				err = lifecycle.Wrap(lifecycle.Internal.Errorf("%s", said), x)
 			}
 		}
 		return err

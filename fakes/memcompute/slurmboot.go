@@ -148,5 +148,5 @@ func (n *computeNode) appendRebootNote(note string) {
 const deniedText = "slurm_update error: Invalid user id"
 
 func deniedError() error {
-	return lifecycle.OpErrorf(lifecycle.Denied, "fakes.Slurm", "%s", deniedText)
+	return lifecycle.Denied.Errorf("%s", deniedText)
 }

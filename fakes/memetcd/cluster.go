@@ -90,7 +90,7 @@ func (c *Cluster) Start(node string) error {
 	}
 	i := slices.IndexFunc(c.members, func(m etcd.Member) bool { return m.Peer == n.peer })
 	refuse := func(kind lifecycle.Kind, format string, args ...any) error {
-		return lifecycle.Errorf(kind, "memetcd.Start", node, format, args...)
+		return lifecycle.Wrap(kind.Errorf(format, args...), node)
 	}
 	switch {
 	case n.data != 0 && !slices.ContainsFunc(c.members, func(m etcd.Member) bool { return m.ID == n.data }):
@@ -154,8 +154,8 @@ func (c *Cluster) findNode(name string) (*nodeState, error) {
 	if n := c.nodes[name]; n != nil {
 		return n, nil
 	}
-	return nil, lifecycle.Errorf(lifecycle.NotFound, "memetcd", name, "there is no such node; there are %v",
-		slices.Sorted(maps.Keys(c.nodes)))
+	return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("there is no such node; there are %v",
+		slices.Sorted(maps.Keys(c.nodes))), name)
 }
 
 // Members implements [etcd.Cluster].
@@ -173,16 +173,16 @@ func (c *Cluster) Members(ctx context.Context) (members []etcd.Member, err error
 // Add implements [etcd.Cluster].
 func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
 	if !strings.HasPrefix(peer, "http://") && !strings.HasPrefix(peer, "https://") {
-		return added, lifecycle.OpErrorf(lifecycle.Invalid, "memetcd.Add", "%q is not a peer URL", peer)
+		return added, lifecycle.Invalid.Errorf("%q is not a peer URL", peer)
 	}
 	err = c.runIfQuorum(ctx, CallAdd, func() error {
 		started, voters := c.countStartedMembers(0), len(c.members)+1
 		if (started < voters/2+1 && voters != 2) || voters > 2 && c.countConnectedMembers() < voters/2+1 {
-			return lifecycle.OpErrorf(lifecycle.Precondition, "memetcd.Add", "etcdserver: unhealthy cluster")
+			return lifecycle.Precondition.Errorf("etcdserver: unhealthy cluster")
 		}
 		for _, m := range c.members {
 			if m.Peer == peer {
-				return lifecycle.OpErrorf(lifecycle.Conflict, "memetcd.Add", "etcdserver: Peer URLs already exists")
+				return lifecycle.Conflict.Errorf("etcdserver: Peer URLs already exists")
 			}
 		}
 		added = etcd.Member{ID: c.newMemberID(), Peer: peer}
@@ -197,11 +197,11 @@ func (c *Cluster) Remove(ctx context.Context, id uint64) error {
 	return c.runIfQuorum(ctx, CallRemove, func() error {
 		i := slices.IndexFunc(c.members, func(m etcd.Member) bool { return m.ID == id })
 		if i < 0 {
-			return lifecycle.OpErrorf(lifecycle.NotFound, "memetcd.Remove", "etcdserver: member not found")
+			return lifecycle.NotFound.Errorf("etcdserver: member not found")
 		}
 		n, quorum := c.nodes[c.members[i].Name], (len(c.members)-1)/2+1
 		if c.countStartedMembers(id) < quorum || n != nil && n.isAnswering() && c.countConnectedMembers()-1 < quorum {
-			return lifecycle.OpErrorf(lifecycle.Precondition, "memetcd.Remove", "etcdserver: unhealthy cluster")
+			return lifecycle.Precondition.Errorf("etcdserver: unhealthy cluster")
 		}
 		if n != nil {
 			n.running = false
@@ -230,12 +230,12 @@ func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() erro
 	}
 	return hook(ctx, call, func() error {
 		if err := c.simulatePausedMemberTimeout(ctx); err != nil {
-			return lifecycle.WrapOp(err, "memetcd")
+			return lifecycle.Wrap(err, "")
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if down := c.listDownMembers(); len(c.members)-len(down) < len(c.members)/2+1 {
-			return lifecycle.OpErrorf(lifecycle.Unavailable, "memetcd", "etcd has no quorum; no answer from %s",
+			return lifecycle.Unavailable.Errorf("etcd has no quorum; no answer from %s",
 				strings.Join(down, ", "))
 		}
 		return effect()

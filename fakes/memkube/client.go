@@ -26,7 +26,7 @@ func (f client) Node(ctx context.Context, name string) (kube.Node, error) {
 	case err != nil:
 		return kube.Node{}, err
 	case node == nil:
-		return kube.Node{}, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", name, "nodes %q not found", name)
+		return kube.Node{}, lifecycle.Wrap(lifecycle.NotFound.Errorf("nodes %q not found", name), name)
 	}
 	return *node, nil
 }
@@ -43,8 +43,10 @@ func (f client) Nodes(ctx context.Context) ([]kube.Node, error) {
 // PatchNode implements [kube.Nodes].
 func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	if p.Taints != nil && p.Version == "" {
-		return kube.Node{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", name,
-			"a patch that replaces the taints needs a resource version")
+		return kube.Node{}, lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("a patch that replaces the taints needs a resource version"),
+			name,
+		)
 	}
 	return f.s.updateNode(ctx, name, p.Version, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
@@ -110,7 +112,7 @@ type podFilter struct {
 func newPodFilter(q kube.PodQuery) (podFilter, error) {
 	labels, err := labelsel.Parse(q.Labels)
 	if err != nil {
-		return podFilter{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node, "%w", err)
+		return podFilter{}, lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), q.Node)
 	}
 	return podFilter{q.Namespace, q.Node, labels}, nil
 }
@@ -145,8 +147,10 @@ func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, 
 	}
 	from, err := strconv.ParseInt(version, 10, 64)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node,
-			"invalid resource version %q: use the version of a list", version)
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("invalid resource version %q: use the version of a list", version),
+			q.Node,
+		)
 	}
 	return f.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node,
 		func(c Change) error {
@@ -183,11 +187,11 @@ func (f client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, e
 // Objects implements [kube.Objects].
 func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Resource == "" {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the query has no resource")
+		return nil, lifecycle.Invalid.Errorf("the query has no resource")
 	}
 	labels, err := labelsel.Parse(q.Labels)
 	if err != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "%w", err)
+		return nil, lifecycle.Invalid.Errorf("%w", err)
 	}
 	var objects []kube.Object
 	query := Query{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
@@ -206,7 +210,7 @@ func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 		}
 	})
 	if err == nil && q.Name != "" && len(objects) == 0 {
-		return nil, lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "%s %q not found", q.Resource, q.Name)
+		return nil, lifecycle.NotFound.Errorf("%s %q not found", q.Resource, q.Name)
 	}
 	return objects, err
 }

@@ -125,8 +125,7 @@ func (k *Cluster) checkAPIServerUp(host string) error {
 	if up && !k.env.Now().Before(k.downUntil) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Kube", host,
-		"the API server does not answer: connection refused")
+	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("the API server does not answer: connection refused"), host)
 }
 
 // notifyControllers notifies the controllers of a change. old is nil for an added object, and rec

@@ -80,7 +80,6 @@ func toObjectMetaJSON(m kube.Meta) objectMetaJSON {
 
 // parseObject parses an object's JSON, and merges its metadata with those of o.
 func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
-	const op = "fakes.Kubernetes.SetObject"
 	var body map[string]json.RawMessage
 	var head struct {
 		APIVersion string         `json:"apiVersion"`
@@ -88,11 +87,10 @@ func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 		Metadata   objectMetaJSON `json:"metadata"`
 	}
 	if err := json.Unmarshal(o.JSON, &body); err != nil {
-		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the object's JSON: %w", err)
+		return nil, nil, lifecycle.Invalid.Errorf("the object's JSON: %w", err)
 	}
 	if err := json.Unmarshal(o.JSON, &head); err != nil || head.Kind == "" || head.APIVersion == "" {
-		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"the object's JSON needs apiVersion and kind (%v)", err)
+		return nil, nil, lifecycle.Invalid.Errorf("the object's JSON needs apiVersion and kind (%v)", err)
 	}
 	m, d := o.Meta, head.Metadata
 	set := func(to *string, from string) {
@@ -109,7 +107,7 @@ func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 		m.Annotations = d.Annotations
 	}
 	if m.Name == "" {
-		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the object has no name")
+		return nil, nil, lifecycle.Invalid.Errorf("the object has no name")
 	}
 	for _, key := range []string{"apiVersion", "kind", "metadata"} {
 		delete(body, key)

@@ -119,8 +119,7 @@ func (s Store) forEachObject(
 }
 
 func unknownResourceError(q Query) error {
-	return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube",
-		"the server could not find the requested resource (%s %s)", q.Group, q.Resource)
+	return lifecycle.NotFound.Errorf("the server could not find the requested resource (%s %s)", q.Group, q.Resource)
 }
 
 // UpdateNode applies change to the node, and returns the changed node, or the error of change.
@@ -143,10 +142,9 @@ func (s Store) updateNode(
 			old := it.rec.Node
 			node = *old
 			if version != "" && version != old.Version {
-				return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", name,
-					"Operation cannot be fulfilled on nodes %q: the object has been modified; please apply "+
-						"your changes "+
-						"to the latest version and try again", name)
+				return lifecycle.Wrap(lifecycle.Conflict.Errorf("Operation cannot be fulfilled on nodes %q: the object has been modified; please apply "+
+					"your changes "+
+					"to the latest version and try again", name), name)
 			}
 			n := cloneNode(*old)
 			if err := change(&n); err != nil {
@@ -181,7 +179,7 @@ func (k *Cluster) getNode(name string) (*item, error) {
 	}
 	it := k.nodes.findItem("", name)
 	if it == nil {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", name, "nodes %q not found", name)
+		return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("nodes %q not found", name), name)
 	}
 	return it, nil
 }
@@ -208,9 +206,8 @@ func checkUIDPrecondition(want, is, resource, name, host string) error {
 	if want == "" || want == is {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host,
-		"Operation cannot be fulfilled on %s %q: Precondition failed: UID in precondition: %s, UID in object meta: %s",
-		resource, name, want, is)
+	return lifecycle.Wrap(lifecycle.Conflict.Errorf("Operation cannot be fulfilled on %s %q: Precondition failed: UID in precondition: %s, UID in object meta: %s",
+		resource, name, want, is), host)
 }
 
 // Evict evicts a pod if its budgets allow that, like the API server. Otherwise, the error is a
@@ -228,7 +225,7 @@ func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, d
 		}
 		if why := k.evictionRefusalReason(it); why != "" {
 			return &lifecycle.Error{
-				Op: "fakes.Kube", Host: call.Host, Kind: lifecycle.Precondition,
+				Host: call.Host, Kind: lifecycle.Precondition,
 				Err: &kube.BlockedError{Pod: p, Message: why},
 			}
 		}
@@ -278,7 +275,7 @@ func (k *Cluster) getPod(p kube.PodRef, host string) (*item, error) {
 	}
 	it := k.pods.findItem(p.Namespace, p.Name)
 	if it == nil {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", host, "pods %q not found", p.Name)
+		return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("pods %q not found", p.Name), host)
 	}
 	return it, checkUIDPrecondition(p.UID, it.rec.Pod.UID, "pods", p.Name, host)
 }
@@ -301,7 +298,7 @@ func (k *Cluster) simulateEvictionLatency(ctx context.Context, dryRun bool) erro
 		return nil
 	}
 	if err := clock.Sleep(ctx, k.cfg.EvictTime); err != nil {
-		return lifecycle.OpErrorf(lifecycle.KindOf(err), "fakes.Kube", "the eviction was not sent: %w", err)
+		return lifecycle.KindOf(err).Errorf("the eviction was not sent: %w", err)
 	}
 	return nil
 }
@@ -319,10 +316,10 @@ func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 		case err != nil:
 			return err
 		case kind != t || rec.objectMeta().Name != q.Name:
-			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the manifest does not describe the %s %q",
+			return lifecycle.Invalid.Errorf("the manifest does not describe the %s %q",
 				t.Kind, q.Name)
 		case t.findItem(q.Namespace, q.Name) != nil:
-			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Kube", "%s %q already exists", q.Resource, q.Name)
+			return lifecycle.Conflict.Errorf("%s %q already exists", q.Resource, q.Name)
 		}
 		it := k.insertRecord(t, rec)
 		for _, p := range k.patroni {
@@ -335,12 +332,12 @@ func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 // DeleteObject deletes an object of a writable resource. uid must be the object's UID.
 func (s Store) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	if q.Name == "" || uid == "" {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the object's name or UID is empty")
+		return lifecycle.Invalid.Errorf("the object's name or UID is empty")
 	}
 	return s.writeObject(ctx, OpDeleteObject, q, func(k *Cluster, t *table) error {
 		it := t.findItem(q.Namespace, q.Name)
 		if it == nil {
-			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "%s %q not found", q.Resource, q.Name)
+			return lifecycle.NotFound.Errorf("%s %q not found", q.Resource, q.Name)
 		}
 		if err := checkUIDPrecondition(uid, it.rec.objectMeta().UID, q.Resource, q.Name, ""); err != nil {
 			return err

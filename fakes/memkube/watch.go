@@ -52,7 +52,7 @@ func (s Store) Watch(ctx context.Context, q Query, from int64, host string, on f
 			continue
 		}
 		if err := next.waitForChange(ctx); err != nil {
-			return lifecycle.Wrap(err, OpWatch, host)
+			return lifecycle.Wrap(err, host)
 		}
 	}
 }
@@ -100,8 +100,8 @@ func (s Store) nextChanges(t *table, q Query, from *int64, host string, ends int
 		k.renewPatroniLeaderRecords()
 	}
 	if *from < k.oldest {
-		return nil, watchWaiter{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w",
-			&kube.GoneError{Version: fmt.Sprint(*from)})
+		return nil, watchWaiter{}, lifecycle.Wrap(lifecycle.Conflict.Errorf("%w",
+			&kube.GoneError{Version: fmt.Sprint(*from)}), host)
 	}
 	changes := k.changesSince(t, q, *from)
 	*from = max(*from, k.version)

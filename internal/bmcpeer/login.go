@@ -24,14 +24,14 @@ type Check func(name string, c lifecycle.Credential) error
 // Load begins an operation by looking up the credential "bmc/<name>", unless it is cached. Errors:
 // Invalid for an error of check, and those of the source.
 func (l *CachedCredential) Load(
-	ctx context.Context, source lifecycle.Credentials, op string, bmc power.BMC, check Check,
+	ctx context.Context, source lifecycle.Credentials, bmc power.BMC, check Check,
 ) error {
 	name := "bmc/" + bmc.String()
 	if l.wasCached = l.valid && l.name == name; l.wasCached {
 		return nil
 	}
 	*l = CachedCredential{source: source, check: check, name: name}
-	return lifecycle.Wrap(l.fetchCredential(ctx), op, bmc.String())
+	return lifecycle.Wrap(l.fetchCredential(ctx), bmc.String())
 }
 
 func (l *CachedCredential) fetchCredential(ctx context.Context) error {

@@ -30,24 +30,24 @@ type Peer[S any] struct {
 
 // Acquire waits for earlier operations on the BMC to end. port is the default port. Errors: Invalid
 // for a bad address or a closed table, and those of [InterruptedError].
-func (t *PeerTable[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port int) (*Peer[S], error) {
+func (t *PeerTable[S]) Acquire(ctx context.Context, bmc power.BMC, port int) (*Peer[S], error) {
 	addr, err := JoinHostPort(bmc.Host, port)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
+		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), bmc.String())
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, InterruptedError(err, op, bmc, "ask the BMC")
+		return nil, InterruptedError(err, bmc, "ask the BMC")
 	}
 	found, _ := t.peers.LoadOrStore(addr, &Peer[S]{Addr: addr, lock: make(chan struct{}, 1)})
 	p := found.(*Peer[S])
 	select {
 	case p.lock <- struct{}{}:
 	case <-ctx.Done():
-		return nil, InterruptedError(ctx.Err(), op, bmc, "wait for the end of another operation on this BMC")
+		return nil, InterruptedError(ctx.Err(), bmc, "wait for the end of another operation on this BMC")
 	}
 	if t.closed.Load() {
 		p.Release()
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the controller is closed: make a new one")
+		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("the controller is closed: make a new one"), bmc.String())
 	}
 	return p, nil
 }
@@ -69,10 +69,10 @@ func (t *PeerTable[S]) Close(disconnect func(*S)) {
 
 // InterruptedError returns the error for a context that ended before a command was sent: Canceled,
 // or else Unavailable.
-func InterruptedError(err error, op string, bmc power.BMC, action string) error {
+func InterruptedError(err error, bmc power.BMC, action string) error {
 	kind := lifecycle.Unavailable
 	if errors.Is(err, context.Canceled) {
 		kind = lifecycle.Canceled
 	}
-	return lifecycle.Errorf(kind, op, bmc.String(), "no time left to %s: %w", action, err)
+	return lifecycle.Wrap(kind.Errorf("no time left to %s: %w", action, err), bmc.String())
 }

@@ -308,7 +308,7 @@ func (f staticToken) Token(context.Context, bool) (lifecycle.Secret, error) {
 type failingTokens struct{}
 
 func (failingTokens) Token(context.Context, bool) (lifecycle.Secret, error) {
-	return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Unauthenticated, "csm", "the client is not known")
+	return lifecycle.Secret{}, lifecycle.Unauthenticated.Errorf("the client is not known")
 }
 
 func TestTokens(t *testing.T) {

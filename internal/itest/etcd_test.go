@@ -81,7 +81,7 @@ func (s secrets) Credential(_ context.Context, name string) (lifecycle.Credentia
 	if c, ok := s[name]; ok {
 		return c, nil
 	}
-	return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "secrets", "%s", name)
+	return lifecycle.Credential{}, lifecycle.NotFound.Errorf("%s", name)
 }
 
 // etcdNode is a machine with etcd. Clients with certificates use its https URL, and the test's

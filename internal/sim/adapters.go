@@ -26,8 +26,7 @@ func (r repeatingRunner) Run(
 	if cmd.Stdin != nil {
 		var err error
 		if stdin, err = io.ReadAll(cmd.Stdin); err != nil {
-			return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "sim.Run", node.Name,
-				"standard input: %w", err)
+			return lifecycle.Result{}, lifecycle.Wrap(lifecycle.Unknown.Errorf("standard input: %w", err), node.Name)
 		}
 		cmd.Stdin = bytes.NewReader(stdin)
 	}

@@ -266,17 +266,19 @@ func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 		return v
 	case JournalLost:
 		return callOutcome{
-			lost: lifecycle.Errorf(lifecycle.Unknown, "journal.Append", g.host,
-				"the record was written, and the reply was lost (injected fault)"),
+			lost: lifecycle.Wrap(
+				lifecycle.Unknown.Errorf("the record was written, and the reply was lost (injected fault)"),
+				g.host,
+			),
 		}
 	case AcquireHeld:
 		held := &lifecycle.LockedError{Resource: g.host, Run: "another", Owner: "another"}
 		return callOutcome{
-			err: lifecycle.Errorf(lifecycle.Conflict, "journal.Acquire", g.host, "%w (injected fault)", held),
+			err: lifecycle.Wrap(lifecycle.Conflict.Errorf("%w (injected fault)", held), g.host),
 		}
 	case JournalRead:
 		return callOutcome{
-			err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Records", g.host, "no answer (injected fault)"),
+			err: lifecycle.Wrap(lifecycle.Unavailable.Errorf("no answer (injected fault)"), g.host),
 		}
 	case Panic:
 		f.Detail = g.step
@@ -365,8 +367,7 @@ func (s *simulator) applyPartitionsToCall(g *blockedCall) (callOutcome, string) 
 			continue
 		case c.journal:
 			return callOutcome{
-				err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Append", g.host,
-					"no space left on device (injected fault)"),
+				err: lifecycle.Wrap(lifecycle.Unavailable.Errorf("no space left on device (injected fault)"), g.host),
 			}, "journal full"
 		case !strings.HasPrefix(g.op, c.prefix) || c.host != "" && c.host != g.host:
 			continue

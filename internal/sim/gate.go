@@ -135,7 +135,7 @@ func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOut
 	if g.writes {
 		kind = lifecycle.Unknown
 	}
-	return callOutcome{}, lifecycle.Errorf(kind, g.op, g.host, "no answer: %w", ctx.Err())
+	return callOutcome{}, lifecycle.Wrap(kind.Errorf("no answer: %w", ctx.Err()), g.host)
 }
 
 func (s *simulator) removeBlockedCall(g *blockedCall) {

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/sim"
 	"github.com/ncnkit/lifecycle/internal/mutant"
+	"github.com/ncnkit/lifecycle/internal/sim"
 )
 
 var mutantFlag = flag.String("sim.mutant", "", "the one mutant that TestMutants looks for")

@@ -202,7 +202,7 @@ func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.qemu.isRunning() && a != power.ActionOn && a != power.ActionOff {
-		return lifecycle.OpErrorf(lifecycle.Precondition, "vmtest", "the chassis is off")
+		return lifecycle.Precondition.Errorf("the chassis is off")
 	}
 	if a != power.ActionOff && !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone} // the firmware has used it
@@ -219,7 +219,7 @@ func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	case power.ActionReset:
 		return m.qemu.sendCommand("system_reset", nil)
 	}
-	return lifecycle.OpErrorf(lifecycle.Invalid, "vmtest", "this chassis knows no %s", a)
+	return lifecycle.Invalid.Errorf("this chassis knows no %s", a)
 }
 
 // BootOverride implements [power.Controller].

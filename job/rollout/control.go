@@ -81,15 +81,14 @@ func (c Control) Skip(ctx context.Context, host, because string) error {
 }
 
 func (c Control) recordRequestInJournal(ctx context.Context, action, host, because string) error {
-	const op = "rollout.Control"
 	switch {
 	case c.Journal == nil:
-		return lifecycle.Errorf(lifecycle.Invalid, op, host, "the Control has no Journal: set it")
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the Control has no Journal: set it"), host)
 	case strings.TrimSpace(because) == "":
-		return lifecycle.Errorf(lifecycle.Invalid, op, host, "the reason is empty: give one, for the records")
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the reason is empty: give one, for the records"), host)
 	}
 	if err := c.checkActionApplicable(ctx, action, host); err != nil {
-		return lifecycle.Wrap(err, op, host)
+		return lifecycle.Wrap(err, host)
 	}
 	now := time.Now
 	if c.Now != nil {
@@ -99,7 +98,7 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, becau
 		action += " " + host
 	}
 	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout,
-		lifecycle.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), op, host)
+		lifecycle.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), host)
 }
 
 // checkActionApplicable refuses a request that can have no effect.

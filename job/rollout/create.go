@@ -14,7 +14,7 @@ func (r *Rollout) Check() error {
 	if err == nil {
 		_, err = newScheduler(a.Policy, a.initialState().Hosts)
 	}
-	return lifecycle.WrapOp(err, "rollout.Check")
+	return lifecycle.Wrap(err, "")
 }
 
 // Create records the rollout without running it. [Rollout.Run] with the same ID then drives it.
@@ -27,7 +27,7 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 			err = &lifecycle.StateError{Run: r.ID, State: lifecycle.StateOpen, Err: err}
 		}
 	}
-	return lifecycle.WrapOp(err, "rollout.Create")
+	return lifecycle.Wrap(err, "")
 }
 
 // Reopen reopens an ended rollout whose status is old. Its failed hosts then start again (see
@@ -39,7 +39,6 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 func Reopen(
 	ctx context.Context, old Status, replacement *Rollout, admit func(Status) error, opts ...lifecycle.Option,
 ) error {
-	const op = "rollout.Reopen"
 	d := (&Rollout{ID: old.Run}).newDriver(opts)
 	err := lifecycle.Wait(ctx, "the last driver of job "+old.Run, time.Second, 10*time.Second,
 		func(ctx context.Context) (_ bool, _ string, err error) {
@@ -52,9 +51,9 @@ func Reopen(
 			return err == nil, "", err
 		})
 	if err != nil {
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.WrapOp(errors.Join(d.reopenRollout(ctx, old, replacement, admit), d.releaseLease(ctx)), op)
+	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, replacement, admit), d.releaseLease(ctx)), "")
 }
 
 func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error) error {

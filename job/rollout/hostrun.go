@@ -125,20 +125,22 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	defer cancel()
 	p, err := h.makePlan(planning)
 	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok { // without StateRefused
-		return true, lifecycle.Errorf(lifecycle.Unavailable, "rollout.Plan", h.name, "%w", outage)
+		return true, lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", outage), h.name)
 	}
 	if err != nil {
 		if held := h.checkLockedByOtherRun(ctx); held != nil { // that run may be why the host cannot be planned
 			return false, held
 		}
-		return false, lifecycle.Wrap(err, "rollout.Plan", h.name)
+		return false, lifecycle.Wrap(err, h.name)
 	}
 	if p == nil {
-		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name, "Rollout.Plan returned no plan")
+		return false, lifecycle.Wrap(lifecycle.Invalid.Errorf("Rollout.Plan returned no plan"), h.name)
 	}
 	if p.Target != h.name { // an alias: the rollout may also contain the host's real name
-		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name,
-			"the plan is for %s: use the name %s in Rollout.Hosts", p.Target, p.Target)
+		return false, lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("the plan is for %s: use the name %s in Rollout.Hosts", p.Target, p.Target),
+			h.name,
+		)
 	}
 	p.ID = h.id
 	err = lifecycle.Run(ctx, p, h.runOptions()...)
@@ -161,7 +163,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 	case errors.Is(err, lifecycle.NotFound):
 		return h.planAndRun(ctx)
 	case err != nil:
-		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, "rollout", h.name)
+		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, h.name)
 	case status.State == lifecycle.StateDone:
 		return false, nil
 	case status.State != lifecycle.StateOpen && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil:
@@ -170,12 +172,14 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 	case status.State != lifecycle.StateOpen:
 		return false, lifecycle.Wrap(&lifecycle.StateError{
 			Run: h.id, State: status.State, Err: errors.New(status.Message),
-		}, "rollout", h.name)
+		}, h.name)
 	}
 	if h.d.rollout.Planner == nil {
-		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout", h.name,
-			"run %s was interrupted, and the rollout has no Planner: resume that run "+
-				"by itself", h.id)
+		return false, lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("run %s was interrupted, and the rollout has no Planner: resume that run "+
+				"by itself", h.id),
+			h.name,
+		)
 	}
 	h.isBegun = true
 	err = take(ctx, h.id, h.d.rollout.Planner, h.runOptions()...)
@@ -279,7 +283,7 @@ func (j *hostJournal) cancelCause() error {
 	if len(j.requests) == 0 {
 		return nil
 	}
-	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "canceled by %s: %s", j.requests[0].Actor,
+	return lifecycle.Canceled.Errorf("canceled by %s: %s", j.requests[0].Actor,
 		j.requests[0].Reason)
 }
 

@@ -67,8 +67,10 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 		}
 		n, err := strconv.ParseUint(number, 10, 31)
 		if err != nil || *field != 0 {
-			return IntOrPercent{}, lifecycle.OpErrorf(lifecycle.Invalid, "rollout.ParseIntOrPercent",
-				"%q is not an amount of hosts: want 3, 25%% or 3,25%%", text)
+			return IntOrPercent{}, lifecycle.Invalid.Errorf(
+				"%q is not an amount of hosts: want 3, 25%% or 3,25%%",
+				text,
+			)
 		}
 		*field = int(n)
 	}
@@ -77,8 +79,7 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 
 func (a IntOrPercent) validate(what string) error {
 	if a.Count < 0 || a.Percent < 0 || a.Percent > 100 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "rollout.IntOrPercent",
-			"%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
+		return lifecycle.Invalid.Errorf("%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
 			fmt.Sprintf("%d hosts and %d percent", a.Count, a.Percent))
 	}
 	return nil

@@ -104,7 +104,6 @@ func (p Policy) MayStartAt(t time.Time) bool {
 }
 
 func (p Policy) validate() error {
-	const op = "rollout.Policy"
 	for what, n := range map[string]int64{
 		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup),
 		"Budget.MinTried": int64(p.Budget.MinTried),
@@ -112,12 +111,12 @@ func (p Policy) validate() error {
 		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutageDeadline),
 	} {
 		if n < 0 {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op, "%s is negative", what)
+			return lifecycle.Invalid.Errorf("%s is negative", what)
 		}
 	}
 	for group, n := range p.MaxByGroup {
 		if n < 0 {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op, "MaxByGroup of %q is negative", group)
+			return lifecycle.Invalid.Errorf("MaxByGroup of %q is negative", group)
 		}
 	}
 	for what, a := range map[string]IntOrPercent{
@@ -129,7 +128,7 @@ func (p Policy) validate() error {
 		}
 	}
 	if g := p.Waves.Growth; g != 0 && (math.IsNaN(g) || math.IsInf(g, 0) || g < 1) {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "Waves.Growth is %v: want 1 or more, or 0 for 1", g)
+		return lifecycle.Invalid.Errorf("Waves.Growth is %v: want 1 or more, or 0 for 1", g)
 	}
 	return nil
 }

@@ -53,14 +53,14 @@ type Moment struct {
 func (r *Rollout) Preview(
 	durations func(host string) time.Duration, start time.Time, out ...lifecycle.Outage,
 ) (Schedule, error) {
-	const op = "rollout.Preview"
 	if durations == nil {
-		return Schedule{}, lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"durations is nil: give a function that returns how long each host takes")
+		return Schedule{}, lifecycle.Invalid.Errorf(
+			"durations is nil: give a function that returns how long each host takes",
+		)
 	}
 	a, err := r.buildPlanArgs()
 	if err != nil {
-		return Schedule{}, lifecycle.WrapOp(err, op)
+		return Schedule{}, lifecycle.Wrap(err, "")
 	}
 	if start.IsZero() {
 		start = time.Now()
@@ -69,7 +69,7 @@ func (r *Rollout) Preview(
 		state: a.initialState(), durations: durations, now: start, Schedule: Schedule{Start: start, End: start},
 	}
 	if p.rules, err = newScheduler(a.Policy, p.state.Hosts); err != nil {
-		return Schedule{}, lifecycle.WrapOp(err, op)
+		return Schedule{}, lifecycle.Wrap(err, "")
 	}
 	p.index = p.state.indexByHost()
 	p.state.Healthy = p.rules.waves

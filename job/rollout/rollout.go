@@ -141,24 +141,23 @@ type Rollout struct {
 //
 // Observers are told of the rollout, of its hosts and of their runs; one event at a time.
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
-	const op = "rollout.Run"
 	if r.Plan == nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "Rollout.Plan is nil: set the function that plans a host")
+		return lifecycle.Invalid.Errorf("Rollout.Plan is nil: set the function that plans a host")
 	}
 	d := r.newDriver(opts)
 	switch _, err := d.Journal.Records(ctx, r.ID); {
 	case err == nil:
 		if err := d.acquireAndRestoreState(ctx); err != nil {
-			return lifecycle.WrapOp(err, op)
+			return lifecycle.Wrap(err, "")
 		}
 	case errors.Is(err, lifecycle.NotFound):
 		if err := d.createRollout(ctx); err != nil {
-			return lifecycle.WrapOp(err, op)
+			return lifecycle.Wrap(err, "")
 		}
 	default:
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
-	return d.driveRollout(ctx, op)
+	return d.driveRollout(ctx)
 }
 
 func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
@@ -181,19 +180,19 @@ type planArgs struct {
 
 // buildPlanArgs checks the rollout, and sorts its hosts into the order of their start.
 func (r *Rollout) buildPlanArgs() (planArgs, error) {
-	const op = "rollout"
 	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if len(a.Hosts) == 0 {
-		return a, lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"no hosts are selected: name at least one; an empty selection never means all")
+		return a, lifecycle.Invalid.Errorf(
+			"no hosts are selected: name at least one; an empty selection never means all",
+		)
 	}
 	seen := make(map[string]bool, len(a.Hosts))
 	for i, h := range a.Hosts {
 		if h == BeforeJob && i > 0 || h == AfterJob && i < len(a.Hosts)-1 {
-			return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "the host name %s is reserved: rename the host", h)
+			return a, lifecycle.Invalid.Errorf("the host name %s is reserved: rename the host", h)
 		}
 		if h == "" || seen[h] {
-			return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "Rollout.Hosts has a duplicate or empty name: %q", h)
+			return a, lifecycle.Invalid.Errorf("Rollout.Hosts has a duplicate or empty name: %q", h)
 		}
 		seen[h] = true
 		if r.Replan != nil && strings.Contains(h, "_") {
@@ -234,7 +233,7 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 func (a planArgs) toPlanRecord(id string) (*lifecycle.PlanRecord, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "rollout", "the policy cannot be written as JSON: %w", err)
+		return nil, lifecycle.Invalid.Errorf("the policy cannot be written as JSON: %w", err)
 	}
 	p := &lifecycle.PlanRecord{Kind: planKindOfJob(a.Job), Target: "rollout-" + id, Args: text}
 	for _, h := range a.Hosts {
@@ -298,8 +297,10 @@ func (d *driver) createRollout(ctx context.Context) error {
 	}
 	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
-			err = lifecycle.OpErrorf(lifecycle.Conflict, "rollout",
-				"another process has begun rollout %s: run this one again to resume it", d.rollout.ID)
+			err = lifecycle.Conflict.Errorf(
+				"another process has begun rollout %s: run this one again to resume it",
+				d.rollout.ID,
+			)
 		}
 		return errors.Join(err, d.releaseLease(ctx))
 	}
@@ -309,8 +310,8 @@ func (d *driver) createRollout(ctx context.Context) error {
 			state = lifecycle.StateOpen
 		}
 		err = &lifecycle.Error{
-			Op: "rollout", Kind: lifecycle.KindOf(err),
-			Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+			Kind: lifecycle.KindOf(err),
+			Err:  &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
 		}
 		return errors.Join(err, d.releaseLease(ctx))
 	}
@@ -337,8 +338,8 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 	if err == nil {
 		if err = d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordResume}); err != nil {
 			err = &lifecycle.Error{
-				Op: "rollout", Kind: lifecycle.KindOf(err),
-				Err: &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err},
+				Kind: lifecycle.KindOf(err),
+				Err:  &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err},
 			}
 		}
 	}
@@ -350,8 +351,11 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 
 func (d *driver) replayRecords(records []lifecycle.Record) error {
 	if end := records[len(records)-1]; end.Type == lifecycle.RecordEnd {
-		return lifecycle.OpErrorf(lifecycle.Precondition, "rollout",
-			"rollout %s has ended %s: make a new one, with another ID", d.rollout.ID, end.State)
+		return lifecycle.Precondition.Errorf(
+			"rollout %s has ended %s: make a new one, with another ID",
+			d.rollout.ID,
+			end.State,
+		)
 	}
 	a, err := decodePlanArgs(records)
 	if err != nil {
@@ -391,7 +395,7 @@ func (d *driver) initState(a planArgs, s State) (err error) {
 }
 
 // driveRollout runs the rest of the rollout.
-func (d *driver) driveRollout(ctx context.Context, op string) error {
+func (d *driver) driveRollout(ctx context.Context) error {
 	start := d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
 	d.pollControlRequests(ctx) // a request to cancel must take effect before any further step
@@ -421,7 +425,7 @@ func (d *driver) driveRollout(ctx context.Context, op string) error {
 		return nil
 	}
 	return &lifecycle.Error{
-		Op: op, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+		Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
 	}
 }
 
@@ -733,11 +737,11 @@ func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
 }
 
 func errInterrupted(ctx context.Context) error {
-	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "interrupted: %w", ctx.Err())
+	return lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())
 }
 
 func errAskedToStop() error {
-	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "asked to stop")
+	return lifecycle.Canceled.Errorf("asked to stop")
 }
 
 // drainHostResults handles the results of other hosts that have ended in the meantime.
@@ -776,7 +780,7 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	h := &d.state.Hosts[res.host]
 	if res.open {
 		if res.err != nil {
-			d.stopRollout(lifecycle.Wrap(res.err, "rollout", h.Host))
+			d.stopRollout(lifecycle.Wrap(res.err, h.Host))
 		}
 		return
 	}
@@ -872,10 +876,10 @@ func (d *driver) finalError(state lifecycle.State) error {
 		return nil
 	case lifecycle.StateCanceled:
 		text := fmt.Sprintf("canceled %s; %s", d.state.Canceled, d.formatSummary())
-		return &lifecycle.Error{Op: "rollout", Kind: lifecycle.Canceled, Err: d.newEndError(text)}
+		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: d.newEndError(text)}
 	default:
 		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
-		return &lifecycle.Error{Op: "rollout", Kind: d.firstHostErrorKind(), Err: d.newEndError(text)}
+		return &lifecycle.Error{Kind: d.firstHostErrorKind(), Err: d.newEndError(text)}
 	}
 }
 

@@ -274,7 +274,7 @@ func TestRolloutBudget(t *testing.T) {
 					return 30*time.Minute + time.Duration(host[3]-'0')*time.Second
 				}
 				for _, i := range c.fail {
-					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.OpErrorf(lifecycle.Denied, "wipe", "no")
+					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.Denied.Errorf("no")
 				}
 				err := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: c.budget,
 					Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
@@ -301,7 +301,7 @@ func TestRolloutStaysHalted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		f.takes = func(host string) time.Duration { return time.Duration(host[3]-'0') * 30 * time.Minute }
-		f.fail["w001"] = lifecycle.OpErrorf(lifecycle.Denied, "wipe", "no")
+		f.fail["w001"] = lifecycle.Denied.Errorf("no")
 		p := rollout.Policy{MaxConcurrent: 4, Budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}}
 		ctx, die := context.WithCancel(t.Context())
 		first := j.Controller("first")
@@ -532,7 +532,7 @@ func TestRolloutOutlivesAJournalFault(t *testing.T) {
 		j.OnAppend(func(before bool, l lifecycle.Lease, rec lifecycle.Record) error {
 			if before && l.Run == "r1-w001" && rec.Type == lifecycle.RecordResult && faults > 0 {
 				faults--
-				return lifecycle.OpErrorf(lifecycle.Unavailable, "test", "the disk is full")
+				return lifecycle.Unavailable.Errorf("the disk is full")
 			}
 			return nil
 		})
@@ -556,7 +556,7 @@ func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 					return nil
 				}
 				failed = true
-				return lifecycle.OpErrorf(lifecycle.Unavailable, "test", "here")
+				return lifecycle.Unavailable.Errorf("here")
 			}}
 			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)),
 				lifecycle.WithJournal(in))())
@@ -729,7 +729,7 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 						if target != "w001" || !time.Now().Before(free) {
 							return nil
 						}
-						return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w",
+						return lifecycle.Conflict.Errorf("%w",
 							&lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
 					}}))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
@@ -759,7 +759,7 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 				plan := r.Plan
 				r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 					if since := time.Since(began); host == "w001" && since > time.Hour && since < 4*time.Hour {
-						return nil, lifecycle.Errorf(lifecycle.Unavailable, "test", host, "the node is being rebooted")
+						return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the node is being rebooted"), host)
 					}
 					return plan(ctx, host)
 				}

@@ -49,7 +49,7 @@ func RunID(rollout, host string, earlier ...string) string {
 // that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 	s, err := loadStatus(ctx, j, id)
-	return s, lifecycle.WrapOp(err, "rollout.Load")
+	return s, lifecycle.Wrap(err, "")
 }
 
 // checkNotDeleted returns an error if somebody has deleted the rollout.
@@ -104,21 +104,20 @@ func statusFromRecords(records []lifecycle.Record, asked []lifecycle.Request) (S
 }
 
 func decodePlanArgs(records []lifecycle.Record) (planArgs, error) {
-	const op = "rollout"
 	var a planArgs
 	plan := records[0].Plan
 	for _, rec := range records { // Reopen may have changed the plan
 		plan = cmp.Or(rec.Plan, plan)
 	}
 	if plan == nil || !lifecycle.IsJob(plan.Kind) {
-		return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "run %s is not a rollout: use another ID", records[0].Run)
+		return a, lifecycle.Invalid.Errorf("run %s is not a rollout: use another ID", records[0].Run)
 	}
 	if err := json.Unmarshal(plan.Args, &a); err != nil {
-		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the policy of rollout %s is damaged: %w",
+		return a, lifecycle.Internal.Errorf("the policy of rollout %s is damaged: %w",
 			records[0].Run, err)
 	}
 	if len(a.Groups) > 0 && len(a.Groups) != len(a.Hosts) {
-		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the record of rollout %s is damaged: %d hosts, %d groups",
+		return a, lifecycle.Internal.Errorf("the record of rollout %s is damaged: %d hosts, %d groups",
 			records[0].Run, len(a.Hosts), len(a.Groups))
 	}
 	return a, nil

@@ -25,17 +25,18 @@ type parsedWindow struct {
 }
 
 func (w Window) parseWindow() (parsedWindow, error) {
-	const op = "rollout.Window"
 	var out parsedWindow
 	var err error
 	if out.zone, err = time.LoadLocation(w.Location); err != nil || w.Location == "Local" {
-		return out, lifecycle.OpErrorf(lifecycle.Invalid, op,
+		return out, lifecycle.Invalid.Errorf(
 			"%q is not a known time zone: want an IANA name such as Europe/Zurich, and "+
-				"the zone data installed (or the program built with the package time/tzdata)", w.Location)
+				"the zone data installed (or the program built with the package time/tzdata)",
+			w.Location,
+		)
 	}
 	for _, d := range w.Days {
 		if d < time.Sunday || d > time.Saturday {
-			return out, lifecycle.OpErrorf(lifecycle.Invalid, op, "day %d: want 0 (Sunday) to 6", d)
+			return out, lifecycle.Invalid.Errorf("day %d: want 0 (Sunday) to 6", d)
 		}
 		out.days[d] = true
 	}
@@ -53,7 +54,7 @@ func (w Window) parseWindow() (parsedWindow, error) {
 func parseTimeOfDay(text string) (int, error) {
 	clock, err := time.Parse("15:04", text)
 	if err != nil {
-		return 0, lifecycle.OpErrorf(lifecycle.Invalid, "rollout.Window", "%q is not a time of day: want 22:00", text)
+		return 0, lifecycle.Invalid.Errorf("%q is not a time of day: want 22:00", text)
 	}
 	return clock.Hour()*60 + clock.Minute(), nil
 }

@@ -29,9 +29,8 @@ type heldLock struct {
 
 // Acquire implements [lifecycle.Journal].
 func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	const op = "etcdjournal.Acquire"
 	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
-		return lifecycle.Lease{}, lifecycle.Wrap(err, op, contract.TargetNameIfValid(target))
+		return lifecycle.Lease{}, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 	}
 	l := &heldLock{Lease: lifecycle.Lease{Target: target, Run: run, Owner: owner}, nonce: rand.Text()}
 	j.mu.Lock()
@@ -44,7 +43,7 @@ func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifec
 	defer j.mu.Unlock()
 	if err != nil {
 		delete(j.nonces, l.nonce)
-		return lifecycle.Lease{}, lifecycle.Wrap(err, op, target)
+		return lifecycle.Lease{}, lifecycle.Wrap(err, target)
 	}
 	j.held[l.Lease] = l
 	return l.Lease, nil
@@ -213,7 +212,7 @@ func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 			return nil
 		})
 	}
-	return lifecycle.Wrap(err, "etcdjournal.CheckLease", contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 }
 
 // Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns
@@ -237,5 +236,5 @@ func (j *Journal) Release(ctx context.Context, lease lifecycle.Lease) error {
 	if lifecycle.KindOf(err).Temporary() {
 		return nil
 	}
-	return lifecycle.Wrap(err, "etcdjournal.Release", lease.Target)
+	return lifecycle.Wrap(err, lease.Target)
 }

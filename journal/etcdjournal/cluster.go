@@ -29,7 +29,7 @@ func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error
 		}
 		return nil
 	})
-	return members, lifecycle.WrapOp(err, "etcdjournal.Members")
+	return members, lifecycle.Wrap(err, "")
 }
 
 // defaultQuota is the default of etcd's --quota-backend-bytes.
@@ -55,5 +55,5 @@ func (j *Journal) SizeAndQuota(ctx context.Context) (size, quota int64, err erro
 		}
 		return err
 	})
-	return size, quota, lifecycle.WrapOp(err, "etcdjournal.Usage")
+	return size, quota, lifecycle.Wrap(err, "")
 }

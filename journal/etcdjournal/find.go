@@ -16,7 +16,7 @@ const pageSize = 5000
 // Find implements [lifecycle.Journal].
 func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
-	return heads, lifecycle.WrapOp(err, "etcdjournal.Find")
+	return heads, lifecycle.Wrap(err, "")
 }
 
 func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {

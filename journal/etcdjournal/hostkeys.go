@@ -18,14 +18,14 @@ func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []
 		_, _, err = j.commitTxn(ctx, clientv3.OpTxn(nil,
 			[]clientv3.Op{clientv3.OpPut(j.keys.hostKeysKey(node.Name), strings.Join(keys, "\n"))}, nil))
 	}
-	return lifecycle.Wrap(err, "etcdjournal.KeepHostKeys", node.Name)
+	return lifecycle.Wrap(err, node.Name)
 }
 
 // HostKeys returns the keys of the last [Journal.KeepHostKeys] for the node, or none.
 func (j *Journal) HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error) {
 	resp, err := j.getWithRetry(ctx, j.keys.hostKeysKey(node.Name))
 	if err != nil || len(resp.Kvs) == 0 {
-		return nil, lifecycle.Wrap(err, "etcdjournal.HostKeys", node.Name)
+		return nil, lifecycle.Wrap(err, node.Name)
 	}
 	return strings.FieldsFunc(string(resp.Kvs[0].Value), func(r rune) bool { return r == '\n' }), nil
 }

@@ -123,7 +123,7 @@ func (j *Journal) Close() error {
 		defer cancel()
 		_, _ = client.Revoke(ctx, session)
 	}
-	return lifecycle.WrapOp(client.Close(), "etcdjournal.Close")
+	return lifecycle.Wrap(client.Close(), "")
 }
 
 // ensureClient returns the client, and makes it at the first call.

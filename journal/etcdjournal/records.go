@@ -11,8 +11,7 @@ import (
 
 // Append implements [lifecycle.Journal].
 func (j *Journal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "etcdjournal.Append",
-		contract.TargetNameIfValid(lease.Target))
+	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
 func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
@@ -92,7 +91,7 @@ func (j *Journal) buildSummaryUpdateOps(l *heldLock, head lifecycle.RunSummary) 
 // Records implements [lifecycle.Journal].
 func (j *Journal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := j.readRecords(ctx, run)
-	return recs, lifecycle.WrapOp(err, "etcdjournal.Records")
+	return recs, lifecycle.Wrap(err, "")
 }
 
 func (j *Journal) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {

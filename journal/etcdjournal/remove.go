@@ -17,7 +17,7 @@ func (j *Journal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	if err == nil {
 		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemoveRun(ctx, c, h) })
 	}
-	return lifecycle.WrapOp(err, "etcdjournal.Remove")
+	return lifecycle.Wrap(err, "")
 }
 
 func (j *Journal) tryRemoveRun(ctx context.Context, c *clientv3.Client, h lifecycle.RunSummary) error {

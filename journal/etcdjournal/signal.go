@@ -12,7 +12,7 @@ import (
 
 // Signal implements [lifecycle.Journal].
 func (j *Journal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.WrapOp(j.appendRequest(ctx, run, req), "etcdjournal.Signal")
+	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "")
 }
 
 func (j *Journal) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
@@ -38,7 +38,7 @@ func (j *Journal) appendRequest(ctx context.Context, run string, req lifecycle.R
 // Signals implements [lifecycle.Journal].
 func (j *Journal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	requests, err := j.readRequests(ctx, run)
-	return requests, lifecycle.WrapOp(err, "etcdjournal.Signals")
+	return requests, lifecycle.Wrap(err, "")
 }
 
 func (j *Journal) readRequests(ctx context.Context, run string) (requests []lifecycle.Request, err error) {

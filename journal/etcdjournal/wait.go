@@ -19,7 +19,7 @@ func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, erro
 	if err != nil {
 		now = seen
 	}
-	return now, lifecycle.WrapOp(err, "etcdjournal.Wait")
+	return now, lifecycle.Wrap(err, "")
 }
 
 func (j *Journal) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {

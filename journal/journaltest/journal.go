@@ -685,8 +685,8 @@ func (s *journalSuite) expectErrorKind(err error, want lifecycle.Kind) {
 		s.Errorf("no error, want %q", want)
 	case lifecycle.KindOf(err) != want:
 		s.Errorf("error of kind %q, want %q: %v", lifecycle.KindOf(err), want, err)
-	case !errors.As(err, &e) || e.Op == "" || strings.Contains(err.Error(), "\n"):
-		s.Errorf("not an *Error of one line that names the operation: %q", err.Error())
+	case !errors.As(err, &e) || strings.Contains(err.Error(), "\n"):
+		s.Errorf("not an *Error of one line: %q", err.Error())
 	}
 }
 

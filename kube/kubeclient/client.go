@@ -178,6 +178,6 @@ func (cfg Config) loadBaseConfig() (*rest.Config, error) {
 }
 
 // invalidError returns the error for a call that cannot be sent.
-func invalidError(op, host, format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Invalid, op, host, format, args...)
+func invalidError(host, format string, args ...any) error {
+	return lifecycle.Wrap(lifecycle.Invalid.Errorf(format, args...), host)
 }

@@ -15,16 +15,15 @@ import (
 // node that has joined again has the same name. NotFound: there is no node of that name. Conflict:
 // the node has another UID.
 func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
-	const op = "kubeclient.DeleteNode"
 	p, err := nodePath(name)
 	if err != nil {
-		return invalidError(op, name, "%w", err)
+		return invalidError(name, "%w", err)
 	}
 	if uid == "" {
-		return invalidError(op, name, "the node's UID is empty: read the node, and give its UID")
+		return invalidError(name, "the node's UID is empty: read the node, and give its UID")
 	}
 	r := request{
-		op: op, host: name, action: "delete node " + name,
+		host: name, action: "delete node " + name,
 		method: http.MethodDelete, path: p, body: newDeleteOptions(uid, nil),
 	}
 	return c.doRequest(ctx, r, nil)
@@ -34,13 +33,12 @@ func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
 // removes the object even if its containers still run; nil means the pod's own grace period.
 // NotFound and Conflict as for [Client.Evict].
 func (c *Client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	const op = "kubeclient.DeletePod"
 	where, err := podPath(p, "")
 	if err != nil {
-		return invalidError(op, "", "%w", err)
+		return invalidError("", "%w", err)
 	}
 	r := request{
-		op: op, action: "delete pod " + p.String(),
+		action: "delete pod " + p.String(),
 		method: http.MethodDelete, path: where, body: newDeleteOptions(p.UID, grace),
 	}
 	return c.doRequest(ctx, r, nil)

@@ -94,7 +94,7 @@ func (r request) statusError(s metav1.Status) error {
 
 // errorf returns the error of a call.
 func (r request) errorf(kind lifecycle.Kind, format string, args ...any) error {
-	return lifecycle.Errorf(kind, r.op, r.host, "cannot %s: %w", r.action, fmt.Errorf(format, args...))
+	return lifecycle.Wrap(kind.Errorf("cannot %s: %w", r.action, fmt.Errorf(format, args...)), r.host)
 }
 
 // isAuthError reports whether the client lacks credentials or a permission. Refusals by a webhook,
@@ -147,7 +147,7 @@ func isHTTPGone(err error) bool {
 func wrapGoneError(err error, version string) error {
 	var e *lifecycle.Error
 	if isHTTPGone(err) && errors.As(err, &e) {
-		return lifecycle.Errorf(e.Kind, e.Op, e.Host, "%w", &kube.GoneError{Version: version})
+		return lifecycle.Wrap(e.Kind.Errorf("%w", &kube.GoneError{Version: version}), e.Host)
 	}
 	return err
 }

@@ -218,7 +218,6 @@ func TestErrorKinds(t *testing.T) {
 				require.ErrorContains(t, err, tt.say, name)
 				var failure *lifecycle.Error
 				require.ErrorAs(t, err, &failure)
-				require.Contains(t, failure.Op, "kubeclient.", name)
 			}
 		})
 	}
@@ -245,7 +244,6 @@ func TestErrorDetails(t *testing.T) {
 
 	var e *lifecycle.Error
 	require.ErrorAs(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), &e)
-	require.Equal(t, "kubeclient.Node", e.Op)
 	require.Equal(t, "w1", e.Host)
 }
 

@@ -22,10 +22,9 @@ import (
 // webhook refuses it with any status, or if the namespace is being deleted, because the pod is then
 // about to terminate anyway.
 func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	const op = "kubeclient.Evict"
 	where, err := podPath(p, "eviction")
 	if err != nil {
-		return invalidError(op, "", "%w", err)
+		return invalidError("", "%w", err)
 	}
 	form := evictionV1
 	if c.betaEvictions.Load() {
@@ -37,7 +36,7 @@ func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration)
 		DeleteOptions: newDeleteOptions(p.UID, grace),
 	}
 	r := request{
-		op: op, action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body,
+		action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body,
 	}
 	err = c.doRequest(ctx, r, nil)
 	if form == evictionV1 && isBadRequest(err) && c.serverUsesBetaEvictions(ctx) {
@@ -58,7 +57,7 @@ const (
 // serverUsesBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
 func (c *Client) serverUsesBetaEvictions(ctx context.Context) bool {
 	r := request{
-		op: "kubeclient.Evict", action: "read the resources of the server", method: http.MethodGet, path: "/api/v1",
+		action: "read the resources of the server", method: http.MethodGet, path: "/api/v1",
 	}
 	var served metav1.APIResourceList
 	return c.doRequest(ctx, r, &served) == nil &&

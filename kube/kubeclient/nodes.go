@@ -13,13 +13,12 @@ import (
 
 // Node returns the current state of a node. An unknown node is NotFound.
 func (c *Client) Node(ctx context.Context, name string) (kube.Node, error) {
-	const op = "kubeclient.Node"
 	p, err := nodePath(name)
 	if err != nil {
-		return kube.Node{}, invalidError(op, name, "%w", err)
+		return kube.Node{}, invalidError(name, "%w", err)
 	}
 	var n corev1.Node
-	r := request{op: op, host: name, action: "read node " + name, method: http.MethodGet, path: p}
+	r := request{host: name, action: "read node " + name, method: http.MethodGet, path: p}
 	if err := c.doRequest(ctx, r, &n); err != nil {
 		return kube.Node{}, err
 	}
@@ -28,7 +27,7 @@ func (c *Client) Node(ctx context.Context, name string) (kube.Node, error) {
 
 // Nodes returns all nodes, in the order of their names.
 func (c *Client) Nodes(ctx context.Context) ([]kube.Node, error) {
-	r := request{op: "kubeclient.Nodes", action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
+	r := request{action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
 	var all []kube.Node
 	_, err := listAllPages(ctx, c, r, true, func() { all = nil }, func(n corev1.Node) {
 		all = append(all, convertNode(n))

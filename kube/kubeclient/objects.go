@@ -13,13 +13,12 @@ import (
 // Objects returns the objects that match the query. If the query has a Name and there is no such
 // object, the error is NotFound. A resource that the server does not serve is NotFound too.
 func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
-	const op = "kubeclient.Objects"
 	t := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
 	p, err := t.urlPath()
 	if err != nil {
-		return nil, invalidError(op, "", "%w", err)
+		return nil, invalidError("", "%w", err)
 	}
-	r := request{op: op, action: "read " + q.Resource, method: http.MethodGet, path: p, mayBeUnserved: true}
+	r := request{action: "read " + q.Resource, method: http.MethodGet, path: p, mayBeUnserved: true}
 	if q.Name != "" {
 		r.action += " " + q.Namespace + "/" + q.Name
 		var raw json.RawMessage
@@ -41,16 +40,15 @@ func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 
 // CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
 func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	const op = "kubeclient.CreateObject"
 	p, err := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource}.urlPath()
 	if err != nil {
-		return invalidError(op, "", "%w", err)
+		return invalidError("", "%w", err)
 	}
 	if q.Name == "" || convertObject(manifest).Name != q.Name {
-		return invalidError(op, "", "the query and the manifest need the same name: set both")
+		return invalidError("", "the query and the manifest need the same name: set both")
 	}
 	return c.doRequest(ctx, request{
-		op: op, action: "create " + q.Resource + " " + q.Namespace + "/" + q.Name,
+		action: "create " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodPost, path: p, body: manifest, params: map[string]string{"fieldManager": kube.FieldManager},
 	}, nil)
 }
@@ -58,18 +56,17 @@ func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 // DeleteObject deletes the object with that UID. An empty name or UID is Invalid. NotFound: there
 // is no object of that name. Conflict: the object has another UID.
 func (c *Client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
-	const op = "kubeclient.DeleteObject"
 	p, err := resourceRef{
 		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,
 	}.urlPath()
 	if err != nil {
-		return invalidError(op, "", "%w", err)
+		return invalidError("", "%w", err)
 	}
 	if q.Name == "" || uid == "" {
-		return invalidError(op, "", "the object's name or UID is empty: read the object, and give both")
+		return invalidError("", "the object's name or UID is empty: read the object, and give both")
 	}
 	return c.doRequest(ctx, request{
-		op: op, action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
+		action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodDelete, path: p, body: newDeleteOptions(uid, nil),
 	}, nil)
 }

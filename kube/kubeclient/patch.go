@@ -29,13 +29,12 @@ type mergePatch struct {
 // just set could be lost. The timeAdded of taints is not kept. Conflict: the node's version is no
 // longer p.Version.
 func (c *Client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
-	const op = "kubeclient.PatchNode"
 	where, err := nodePath(name)
 	if err != nil {
-		return kube.Node{}, invalidError(op, name, "%w", err)
+		return kube.Node{}, invalidError(name, "%w", err)
 	}
 	if p.Taints != nil && p.Version == "" {
-		return kube.Node{}, invalidError(op, name,
+		return kube.Node{}, invalidError(name,
 			"a change of taints replaces all of them: read the node, and give its Version")
 	}
 	var body mergePatch
@@ -49,7 +48,7 @@ func (c *Client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 		body.Spec.Taints = &taints
 	}
 	r := request{
-		op: op, host: name, action: "change node " + name,
+		host: name, action: "change node " + name,
 		method: http.MethodPatch, path: where, body: body, contentType: string(types.MergePatchType),
 		params: map[string]string{"fieldManager": kube.FieldManager},
 	}

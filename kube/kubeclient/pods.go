@@ -17,8 +17,7 @@ import (
 //
 // Pods of one node are read in one answer, all others in pages of 500.
 func (c *Client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	const op = "kubeclient.Pods"
-	r, err := newPodListRequest(op, "list pods", q)
+	r, err := newPodListRequest("list pods", q)
 	if err != nil {
 		return kube.PodList{}, err
 	}
@@ -47,14 +46,13 @@ func (c *Client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, 
 }
 
 func (c *Client) listBudgets(ctx context.Context, namespace, version string) ([]kube.Budget, error) {
-	const op = "kubeclient.Budgets"
 	p, err := resourceRef{
 		group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets",
 	}.urlPath()
 	if err != nil {
-		return nil, invalidError(op, "", "%w", err)
+		return nil, invalidError("", "%w", err)
 	}
-	r := request{op: op, action: "list disruption budgets", method: http.MethodGet, path: p, mayBeUnserved: true}
+	r := request{action: "list disruption budgets", method: http.MethodGet, path: p, mayBeUnserved: true}
 	var all []kube.Budget
 	_, err = listAllPages(ctx, c, r, true,
 		func() { all = nil }, func(b policyv1.PodDisruptionBudget) { all = append(all, convertBudget(b)) })
@@ -64,12 +62,12 @@ func (c *Client) listBudgets(ctx context.Context, namespace, version string) ([]
 	return all, nil
 }
 
-func newPodListRequest(op, about string, q kube.PodQuery) (request, error) {
+func newPodListRequest(about string, q kube.PodQuery) (request, error) {
 	p, err := resourceRef{version: "v1", namespace: q.Namespace, resource: "pods"}.urlPath()
 	if err != nil {
-		return request{}, invalidError(op, q.Node, "%w", err)
+		return request{}, invalidError(q.Node, "%w", err)
 	}
-	r := request{op: op, host: q.Node, action: about, method: http.MethodGet, path: p}
+	r := request{host: q.Node, action: about, method: http.MethodGet, path: p}
 	r.params = map[string]string{"labelSelector": q.Labels}
 	if q.Node != "" {
 		r.action += " of node " + q.Node

@@ -22,7 +22,6 @@ import (
 
 // A request is one API call, with the context for its error messages.
 type request struct {
-	op     string // "kubeclient.Evict"
 	host   string // the node, if any
 	action string // "evict pod default/web-0": completes "cannot …"
 
@@ -51,7 +50,7 @@ var (
 func (c *Client) doRequest(ctx context.Context, r request, into any) error {
 	core, err := c.restClient()
 	if err != nil {
-		return invalidError(r.op, r.host, "%w", err)
+		return invalidError(r.host, "%w", err)
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w (%s)", errNoAnswer, c.cfg.Timeout))
 	defer cancel()
@@ -227,8 +226,13 @@ func listAllPages[T any](
 			return version, nil
 		}
 		if p.Metadata.Continue == params["continue"] {
-			return "", lifecycle.Errorf(lifecycle.Unavailable, r.op, r.host,
-				"cannot %s: the server keeps returning the same page: check the server and any proxies", r.action)
+			return "", lifecycle.Wrap(
+				lifecycle.Unavailable.Errorf(
+					"cannot %s: the server keeps returning the same page: check the server and any proxies",
+					r.action,
+				),
+				r.host,
+			)
 		}
 		params["continue"] = p.Metadata.Continue
 	}

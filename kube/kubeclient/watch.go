@@ -28,17 +28,16 @@ var errIdle = errors.New("the watch received no events")
 // latest, or has been silent for [Config].WatchIdleTimeout: then list the pods again. A broken
 // connection is Unavailable.
 func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
-	const op = "kubeclient.WatchPods"
-	r, err := newPodListRequest(op, "watch pods", q)
+	r, err := newPodListRequest("watch pods", q)
 	if err != nil {
 		return err
 	}
 	if version == "" {
-		return invalidError(op, q.Node, "the version is empty: give the version of a list")
+		return invalidError(q.Node, "the version is empty: give the version of a list")
 	}
 	core, err := c.restClient()
 	if err != nil {
-		return invalidError(op, q.Node, "%w", err)
+		return invalidError(q.Node, "%w", err)
 	}
 	r.params["watch"], r.params["allowWatchBookmarks"] = "true", "true"
 	r.params["resourceVersion"] = version

@@ -48,7 +48,7 @@ func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 // caller asks for the same name.
 func (c *Cache) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
-	return cred, lifecycle.WrapOp(err, "csm.Cache.Credential")
+	return cred, lifecycle.Wrap(err, "")
 }
 
 func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {

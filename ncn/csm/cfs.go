@@ -42,7 +42,7 @@ func NewCFS(cfg Config) *CFS {
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *CFS) Component(ctx context.Context, xname string) (Component, error) {
 	comp, err := c.getComponent(ctx, xname)
-	return comp, lifecycle.WrapOp(err, "csm.CFS.Component")
+	return comp, lifecycle.Wrap(err, "")
 }
 
 func (c *CFS) getComponent(ctx context.Context, xname string) (Component, error) {
@@ -164,23 +164,21 @@ func (a componentV3) toComponent(xname string) (Component, error) {
 // CheckConfiguration returns nil if CFS has the configuration (GET /configurations/NAME).
 // Errors: NotFound, and those of [CFS.Component].
 func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
-	const op = "csm.CFS.CheckConfiguration"
 	if !configurationName.MatchString(name) {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%.100q is not the name of a configuration", name)
+		return lifecycle.Invalid.Errorf("%.100q is not the name of a configuration", name)
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/configurations/" + name}, nil)
 	if errors.Is(err, lifecycle.NotFound) {
 		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v2/configurations/" + name}, nil)
 	}
-	return lifecycle.WrapOp(err, op)
+	return lifecycle.Wrap(err, "")
 }
 
 // SetDesired sets the desired configuration of a node, and enables or disables the node (PATCH
 // /components/XNAME). A boot enables it too. Errors: those of [CFS.Component].
 func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
-	const op = "csm.CFS.SetDesired"
 	if _, err := c.getComponent(ctx, xname); err != nil { // detects the API version
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
 	path, body := "/v3/components/", map[string]any{"enabled": enabled, "desired_config": name}
 	if c.detectedVersion.Load() == 2 {
@@ -188,5 +186,5 @@ func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) 
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true},
 		nil)
-	return lifecycle.WrapOp(err, op)
+	return lifecycle.Wrap(err, "")
 }

@@ -129,7 +129,6 @@ func TestComponentVersions(t *testing.T) {
 				require.Equal(t, csm.Component{}, got)
 				var e *lifecycle.Error
 				require.ErrorAs(t, err, &e)
-				require.Equal(t, "csm.CFS.Component", e.Op)
 				require.ErrorContains(t, err, tt.wantWords)
 			}
 			require.Equal(t, tt.asked, asked)

@@ -27,7 +27,7 @@ var (
 // and the errors of the sources.
 func (c Chain) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
-	return cred, lifecycle.WrapOp(err, "csm.Chain.Credential")
+	return cred, lifecycle.Wrap(err, "")
 }
 
 func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {

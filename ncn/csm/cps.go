@@ -30,14 +30,13 @@ func NewCPS(cfg Config) *CPS {
 // left out. NotFound: the service is not installed. Other kinds: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout, and Internal for an entry that names a pod and no node.
 func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]Projector, error) {
-	const op = "csm.CPS.Projectors"
 	host := ""
 	if len(nodes) == 1 {
 		host = nodes[0]
 	}
 	for _, node := range nodes {
 		if err := lifecycle.CheckName(node); err != nil {
-			return nil, lifecycle.WrapOp(err, op)
+			return nil, lifecycle.Wrap(err, "")
 		}
 	}
 	r := httpx.Request{Method: http.MethodGet, Path: "/deployment"}
@@ -46,10 +45,10 @@ func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]Projector, err
 	}
 	var answer []cpsWorkerEntry
 	if _, err := c.http.Do(ctx, r, &answer); err != nil {
-		return nil, lifecycle.Wrap(err, op, host)
+		return nil, lifecycle.Wrap(err, host)
 	}
 	list, err := filterProjectors(answer, nodes)
-	return list, lifecycle.Wrap(err, op, host)
+	return list, lifecycle.Wrap(err, host)
 }
 
 // cpsWorkerEntry is one entry of the deployment (CPS API, "WokerNodeData").
@@ -99,13 +98,12 @@ func (w cpsWorkerEntry) podState() string {
 // request was sent and its answer lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled,
 // Timeout.
 func (c *CPS) Project(ctx context.Context, node string) error {
-	const op = "csm.CPS.Project"
 	if err := lifecycle.CheckName(node); err != nil {
-		return lifecycle.WrapOp(err, op)
+		return lifecycle.Wrap(err, "")
 	}
 	body := struct {
 		Nodes []string `json:"nodes"`
 	}{[]string{node}}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPut, Path: "/deployment", JSON: body}, nil)
-	return lifecycle.Wrap(err, op, node)
+	return lifecycle.Wrap(err, node)
 }

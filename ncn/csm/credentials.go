@@ -34,7 +34,7 @@ func NewCredentialsFile(path string) *CredentialsFile { return &CredentialsFile{
 // Unavailable when the file cannot be read; Invalid when the file has another form.
 func (c *CredentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
-	return cred, lifecycle.WrapOp(err, "csm.CredentialsFile.Credential")
+	return cred, lifecycle.Wrap(err, "")
 }
 
 func (c *CredentialsFile) lookupCredential(ctx context.Context, name string) (lifecycle.Credential, error) {

@@ -257,7 +257,7 @@ func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if name != "admin-client" {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "test", "no %q", name)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %q", name)
 	}
 	return c.cred, c.err
 }
@@ -329,7 +329,7 @@ func TestTokensFailures(t *testing.T) {
 		kind lifecycle.Kind
 	}{
 		{
-			"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.OpErrorf(lifecycle.Denied, "test", "no")},
+			"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.Denied.Errorf("no")},
 			lifecycle.Denied,
 		},
 		{

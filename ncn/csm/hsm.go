@@ -38,7 +38,7 @@ func (c *HSM) ManagedNodes(ctx context.Context) (nodes []ManagedNode, err error)
 		Query: url.Values{"type": {"Node"}, "role": {"Compute", "Application"}},
 	}
 	if _, err := c.http.Do(ctx, r, &answer); err != nil {
-		return nil, lifecycle.WrapOp(err, "csm.HSM.ManagedNodes")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	for _, n := range answer.Components {
 		if n.State != "Empty" {

@@ -20,9 +20,8 @@ func NewIMS(cfg Config) *IMS { return &IMS{cfg.newServiceClient("IMS", "/apis/im
 // deleted, or its upload has not finished. Other kinds: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout.
 func (c *IMS) ImageName(ctx context.Context, id string) (string, error) {
-	const op = "csm.IMS.ImageName"
 	if err := (bss.Image{Path: "boot-images", Version: id}).Check(); err != nil {
-		return "", lifecycle.WrapOp(err, op)
+		return "", lifecycle.Wrap(err, "")
 	}
 	var image struct {
 		Name string `json:"name"`
@@ -31,10 +30,10 @@ func (c *IMS) ImageName(ctx context.Context, id string) (string, error) {
 		} `json:"link"` // link to the manifest, which an upload sets last
 	}
 	if _, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/images/" + id}, &image); err != nil {
-		return "", lifecycle.WrapOp(err, op)
+		return "", lifecycle.Wrap(err, "")
 	}
 	if image.Link.Path == "" {
-		return "", lifecycle.OpErrorf(lifecycle.NotFound, op, "the image %s has no files: finish its upload", id)
+		return "", lifecycle.NotFound.Errorf("the image %s has no files: finish its upload", id)
 	}
 	return image.Name, nil
 }

@@ -61,30 +61,36 @@ func NewInventory(cfg Config) *Inventory {
 
 // Node returns the node of that name or alias, or a NotFound error. A malformed name is Invalid.
 func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
-	const op = "csm.Inventory.Node"
 	if err := lifecycle.CheckName(name); err != nil {
-		return lifecycle.Node{}, lifecycle.WrapOp(err, op)
+		return lifecycle.Node{}, lifecycle.Wrap(err, "")
 	}
 	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
-		return lifecycle.Node{}, lifecycle.Wrap(err, op, name)
+		return lifecycle.Node{}, lifecycle.Wrap(err, name)
 	}
 	if at, ok := k.byAlias[name]; ok {
 		return k.nodes[at], nil
 	}
 	if subRole, ok := k.otherSubRoles[name]; ok {
-		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.NotFound, op, name,
-			"SLS gives it the sub-role %q: only Master, Worker and Storage nodes can be maintained", subRole)
+		return lifecycle.Node{}, lifecycle.Wrap(
+			lifecycle.NotFound.Errorf(
+				"SLS gives it the sub-role %q: only Master, Worker and Storage nodes can be maintained",
+				subRole,
+			),
+			name,
+		)
 	}
-	return lifecycle.Node{}, lifecycle.Errorf(lifecycle.NotFound, op, name,
-		"no management node in SLS has this alias: check the name")
+	return lifecycle.Node{}, lifecycle.Wrap(
+		lifecycle.NotFound.Errorf("no management node in SLS has this alias: check the name"),
+		name,
+	)
 }
 
 // Nodes returns all nodes, sorted by name. An empty inventory is a NotFound error.
 func (i *Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
-		return nil, lifecycle.WrapOp(err, "csm.Inventory.Nodes")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	return slices.Clone(k.nodes), nil
 }

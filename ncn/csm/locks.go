@@ -58,7 +58,7 @@ func NewLocks(cfg Config) *Locks {
 //     somebody else.
 func (l *Locks) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	lock, err := l.queryHSMLock(ctx, bmc)
-	return lock, lifecycle.Wrap(err, "csm.Locks.Locked", bmc.String())
+	return lock, lifecycle.Wrap(err, bmc.String())
 }
 
 // bmcXNamePattern matches the BMCs of nodes, as HMS writes them: without leading zeros.

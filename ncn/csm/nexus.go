@@ -367,7 +367,7 @@ func pullImage(ctx context.Context, node machine, image string) error {
 	case ctx.Err() != nil:
 		kind, said = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("not done after %v", pullTimeout)
 	}
-	return &lifecycle.Error{Op: "csm.pull-image", Host: node.Name, Kind: kind,
+	return &lifecycle.Error{Host: node.Name, Kind: kind,
 		Err: &pullError{image: image, reason: said, err: err}}
 }
 

@@ -34,7 +34,7 @@ func NewSCSD(cfg Config) *SCSD {
 // another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
 func (s *SCSD) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.lookupCredential(ctx, name)
-	return cred, lifecycle.WrapOp(err, "csm.SCSD.Credential")
+	return cred, lifecycle.Wrap(err, "")
 }
 
 func (s *SCSD) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {

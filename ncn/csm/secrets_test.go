@@ -23,7 +23,7 @@ import (
 func (n credentialMap) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	cred, ok := n[name]
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "test", "no %q", name)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %q", name)
 	}
 	return cred, nil
 }
@@ -35,7 +35,7 @@ func newDeputyKeys(xname, key string) credentialMap {
 type brokenKeys struct{}
 
 func (brokenKeys) Credential(context.Context, string) (lifecycle.Credential, error) {
-	return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.Unavailable, "test", "away")
+	return lifecycle.Credential{}, lifecycle.Unavailable.Errorf("away")
 }
 
 // tokenSourceFunc is a TokenSource.
@@ -316,7 +316,7 @@ func TestVault(t *testing.T) {
 		assertNoSecretInError(t, err)
 	}
 	broken := tokenSourceFunc(func(bool) (lifecycle.Secret, error) {
-		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Denied, "test", "no")
+		return lifecycle.Secret{}, lifecycle.Denied.Errorf("no")
 	})
 	_, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", Role: "ncn", JWT: broken}).Token(
 		t.Context(), false)

@@ -56,7 +56,7 @@ func NewTokens(cfg TokensConfig) *Tokens {
 // credentials.
 func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := t.cached.Get(ctx, fresh, "a token", t.requestTokenWithRetry)
-	return token, lifecycle.WrapOp(err, "csm.Tokens.Token")
+	return token, lifecycle.Wrap(err, "")
 }
 
 // requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache,

@@ -30,7 +30,7 @@ func NewTokenFile(path string) *TokenFile { return &TokenFile{path} }
 // printable word, or is too large.
 func (t *TokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
 	token, err := t.readToken(ctx)
-	return token, lifecycle.WrapOp(err, "csm.TokenFile.Token")
+	return token, lifecycle.Wrap(err, "")
 }
 
 func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err error) {

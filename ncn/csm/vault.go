@@ -57,7 +57,7 @@ func NewVault(cfg VaultConfig) *Vault {
 // Canceled, Timeout, and those of the tokens.
 func (v *Vault) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := v.lookupCredential(ctx, name)
-	return cred, lifecycle.WrapOp(err, "csm.Vault.Credential")
+	return cred, lifecycle.Wrap(err, "")
 }
 
 func (v *Vault) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
@@ -159,7 +159,7 @@ func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 // the login; Invalid, Unavailable, Canceled, Timeout, and those of the JWT.
 func (l *VaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.logInWithJWT)
-	return token, lifecycle.WrapOp(err, "csm.VaultLogin.Token")
+	return token, lifecycle.Wrap(err, "")
 }
 
 func (l *VaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {

@@ -53,7 +53,7 @@ var (
 // Check returns an Invalid error for a bad configuration. Check does no I/O.
 func (c Config) Check() error {
 	invalid := func(format string, args ...any) error {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "netboot.Config", format, args...)
+		return lifecycle.Invalid.Errorf(format, args...)
 	}
 	switch {
 	case c.Journal == nil:
@@ -76,7 +76,7 @@ func (c Config) Check() error {
 		}
 	}
 	if err := cmp.Or(c.Server.Check(), checkImage(c.Image)); err != nil || c.Listen == "" {
-		return lifecycle.WrapOp(err, "netboot.Config")
+		return lifecycle.Wrap(err, "")
 	}
 	if _, port, err := net.SplitHostPort(c.Listen); err != nil || port == "" || port == "0" {
 		return invalid("the listen address %q has no port: use the form :8080 or 10.0.0.1:8080", c.Listen)
@@ -146,19 +146,19 @@ func (i *Installer) Serve(ctx context.Context) error {
 	if i.err != nil {
 		return i.err
 	}
-	return lifecycle.WrapOp(i.listener.keepListening(ctx), "netboot.Serve")
+	return lifecycle.Wrap(i.listener.keepListening(ctx), "")
 }
 
 // Close ends the listener and the audit. Requests under way get 10 s to end, or until ctx ends.
 func (i *Installer) Close(ctx context.Context) error {
-	return lifecycle.WrapOp(errors.Join(i.listener.close(ctx), i.server.Close(ctx)), "netboot.Close")
+	return lifecycle.Wrap(errors.Join(i.listener.close(ctx), i.server.Close(ctx)), "")
 }
 
 // Check refuses an order whose templates fail [Lint] for the node, whose address is not the node's
 // alone, or that nobody would serve. An order without an ID needs no disks.
 func (i *Installer) Check(ctx context.Context, o ncn.Order) error {
 	_, err := i.checkOrder(ctx, o)
-	return lifecycle.Wrap(err, "netboot.Check", o.Node.Name)
+	return lifecycle.Wrap(err, o.Node.Name)
 }
 
 func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) {
@@ -327,7 +327,7 @@ func (i *Installer) findAddrOwners(
 // Arm stores the order in the run of ctx, which must have locked the node. Arm does not renew an
 // order that an installer has used up, unless the node was disarmed before anything was written.
 func (i *Installer) Arm(ctx context.Context, o ncn.Order) error {
-	return lifecycle.Wrap(i.arm(ctx, o), "netboot.Arm", o.Node.Name)
+	return lifecycle.Wrap(i.arm(ctx, o), o.Node.Name)
 }
 
 func (i *Installer) arm(ctx context.Context, o ncn.Order) error {
@@ -383,7 +383,7 @@ func explainMissingRun(err error, run string) error {
 // the run changes its driver or begins to end. Until then the installer may begin, even if the
 // driver has died. A further call renews the admission.
 func (i *Installer) Admit(ctx context.Context, o ncn.Order) error {
-	return lifecycle.Wrap(i.admit(ctx, o), "netboot.Admit", o.Node.Name)
+	return lifecycle.Wrap(i.admit(ctx, o), o.Node.Name)
 }
 
 func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
@@ -418,7 +418,7 @@ func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
 func (i *Installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	o, err := i.readNodeOrder(ctx, node)
 	if err != nil {
-		return ncn.InstallStatus{}, lifecycle.Wrap(err, "netboot.Status", node.Name)
+		return ncn.InstallStatus{}, lifecycle.Wrap(err, node.Name)
 	}
 	status := ncn.InstallStatus{
 		Next: ncn.BootSettings{Image: i.cfg.Image}, Fetched: o.Fetched + o.fetches, HostKeys: o.hostKeys,
@@ -448,5 +448,5 @@ func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	if err == nil && o.isArmed() {
 		err = lifecycle.Conflict.Errorf("run %s has armed the node again: cancel that run", o.run)
 	}
-	return lifecycle.Wrap(err, "netboot.Disarm", node.Name)
+	return lifecycle.Wrap(err, node.Name)
 }

@@ -30,7 +30,7 @@ import (
 // Errors: Invalid for a bad configuration or image, and the errors of Content and Nodes.
 func Lint(ctx context.Context, cfg bootsrv.Config, images ...ncn.ImageRef) ([]bootsrv.Finding, error) {
 	findings, err := lintImages(ctx, cfg, images)
-	return findings, lifecycle.WrapOp(err, "netboot.Lint")
+	return findings, lifecycle.Wrap(err, "")
 }
 
 // anyVersion stands for the version of an image that was found by its boot script.

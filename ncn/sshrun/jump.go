@@ -38,7 +38,7 @@ func (r *Runner) newJumpHost(route string) *jumpHost {
 	j.jumpDepth = r.jumpDepth + 1
 	j.jumpUser = cmp.Or(r.cfg.User, r.jumpUser)
 	var err error
-	j.peer, err = j.peerFromNode("", j.node)
+	j.peer, err = j.peerFromNode(j.node)
 	j.peer.name = j.peer.host
 	if err != nil || address == "" {
 		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: %s", spec,

@@ -37,7 +37,7 @@ import (
 // key that the file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends
 // while waiting for the lock. In all these cases the file is unchanged.
 func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	p, err := r.peerFromNode("sshrun.KeepHostKeys", node)
+	p, err := r.peerFromNode(node)
 	if err != nil {
 		return err
 	}

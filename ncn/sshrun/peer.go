@@ -16,7 +16,6 @@ import (
 
 // peer is the checked name and address of a node, for one call.
 type peer struct {
-	op   string // the operation, for errors
 	name string
 	host string
 	port string
@@ -27,11 +26,11 @@ type peer struct {
 var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
 
 // peerFromNode checks the node. A malformed name, address or port is Invalid.
-func (r *Runner) peerFromNode(op string, node lifecycle.Node) (peer, error) {
+func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
-		return peer{}, lifecycle.WrapOp(err, op)
+		return peer{}, lifecycle.Wrap(err, "")
 	}
-	p := peer{op: op, name: node.Name, host: node.Addr}
+	p := peer{name: node.Name, host: node.Addr}
 	if r.cfg.Port != 0 {
 		p.port = strconv.Itoa(r.cfg.Port)
 	}
@@ -55,7 +54,7 @@ func (r *Runner) peerFromNode(op string, node lifecycle.Node) (peer, error) {
 }
 
 func (p peer) errorf(kind lifecycle.Kind, format string, args ...any) error {
-	return lifecycle.Errorf(kind, p.op, p.name, format, args...)
+	return lifecycle.Wrap(kind.Errorf(format, args...), p.name)
 }
 
 // dialAddress returns the host and port to dial.

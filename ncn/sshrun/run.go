@@ -38,7 +38,7 @@ import (
 // and closes when the other commands on it have ended. A blocked Read from cmd.Stdin may outlive
 // Run, but no new Read begins.
 func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	p, err := r.peerFromNode("sshrun.Run", node)
+	p, err := r.peerFromNode(node)
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
@@ -47,7 +47,7 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	}
 	defer r.wg.Done()
 	if err := cmd.Check(); err != nil {
-		return lifecycle.Result{}, lifecycle.Wrap(err, p.op, p.name)
+		return lifecycle.Result{}, lifecycle.Wrap(err, p.name)
 	}
 	pins, err := parseHostKeys(p, cmd.HostKeys)
 	if err != nil {

@@ -189,7 +189,7 @@ func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *
 		if o.signal != "" {
 			text = strings.TrimSuffix(text, "\n") + "\nended by signal " + o.signal
 		}
-		return &lifecycle.Error{Op: s.p.op, Host: s.p.name, Kind: lifecycle.Internal,
+		return &lifecycle.Error{Host: s.p.name, Kind: lifecycle.Internal,
 			Err: &lifecycle.ExitError{Command: cmd.Name, Status: o.status, Stderr: text}}
 	case !o.outputComplete:
 		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: look at the node",

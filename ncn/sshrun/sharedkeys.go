@@ -52,7 +52,7 @@ func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.Pub
 		lines = append(lines, formatAuthorizedKey(key))
 	}
 	err = r.cfg.SharedKeys.KeepHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()}, lines)
-	return lifecycle.Wrap(err, p.op, p.name)
+	return lifecycle.Wrap(err, p.name)
 }
 
 func (t *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {

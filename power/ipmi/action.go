@@ -22,12 +22,11 @@ var chassisControls = map[power.Action]chassis.ChassisControl{
 // that the BMC does not have, Unavailable when the command was not sent, Unknown when the command
 // was sent and no answer came.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	const op = "ipmi.Do"
 	control, ok := chassisControls[a]
 	if !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "unknown action %q", string(a))
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown action %q", string(a)), bmc.String())
 	}
-	return c.withSession(ctx, op, bmc, func(ctx context.Context, s *session) error {
+	return c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
 		if err := lifecycle.CheckLease(ctx); err != nil { // the login may have taken long
 			return err
 		}
@@ -35,6 +34,6 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 			_, err := s.client.ChassisControl(ctx, control)
 			return err
 		})
-		return wrapCommandError(op, bmc, "the command "+string(a), sent, err)
+		return wrapCommandError(bmc, "the command "+string(a), sent, err)
 	})
 }

@@ -32,12 +32,11 @@ const (
 // "No override" is written as flags that are not valid. Valid flags would select a firmware, also
 // without a device.
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	const op = "ipmi.SetBoot"
 	flags, err := encodeBootFlags(b)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), bmc.String())
 	}
-	return c.withSession(ctx, op, bmc, func(ctx context.Context, s *session) error {
+	return c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
 		for _, option := range []func(context.Context) error{
 			s.newBootOptionSetter(paramClear, []byte{dontClearOnTimeout}),
 			// BIOS and POST have not handled the flags yet; 0 would mean that they have
@@ -45,7 +44,7 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 		} {
 			err := s.queryWithRetry(ctx, option) // safe to repeat: this does not write the override yet
 			if _, answered := completionCodeOf(err); err != nil && !answered {
-				return wrapCommandError(op, bmc, "the boot override", false, err)
+				return wrapCommandError(bmc, "the boot override", false, err)
 			}
 		}
 		sent, err := s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
@@ -62,7 +61,7 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 				sent, err = s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
 			}
 		}
-		return wrapCommandError(op, bmc, "the boot override", sent, err)
+		return wrapCommandError(bmc, "the boot override", sent, err)
 	})
 }
 
@@ -78,12 +77,11 @@ func (s *session) newBootOptionSetter(param types.BootOptionParamSelector, data 
 // valid mean no override. Devices without a constant in package power are named as in the
 // standard's table, such as "cdrom", or by number. Kinds as for [Controller.State].
 func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
-	const op = "ipmi.Boot"
 	var kept power.Boot
-	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {
+	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
 		var err error
 		kept, err = s.readBootFlags(within)
-		return wrapQueryError(op, bmc, "report its boot override", ctx.Err(), err)
+		return wrapQueryError(bmc, "report its boot override", ctx.Err(), err)
 	})
 	return kept, err
 }

@@ -52,34 +52,47 @@ func (c completionCode) errorKind(command bool) lifecycle.Kind {
 }
 
 // wrapQueryError returns the error for a failed query.
-func wrapQueryError(op string, bmc power.BMC, what string, ended, err error) error {
+func wrapQueryError(bmc power.BMC, what string, ended, err error) error {
 	code, ok := completionCodeOf(err)
 	switch {
 	case err == nil:
 		return nil
 	case ok:
-		return lifecycle.Errorf(code.errorKind(false), op, bmc.String(), "the BMC refuses to %s: %s", what, code)
+		return lifecycle.Wrap(code.errorKind(false).Errorf("the BMC refuses to %s: %s", what, code), bmc.String())
 	case ended != nil:
-		return lifecycle.Errorf(lifecycle.KindOf(ended), op, bmc.String(), "stopped before the BMC answered: %w", ended)
+		return lifecycle.Wrap(
+			lifecycle.KindOf(ended).Errorf("stopped before the BMC answered: %w", ended),
+			bmc.String(),
+		)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(),
-		"the BMC opened a session, and did not answer when asked to %s: %w", what, err)
+	return lifecycle.Wrap(
+		lifecycle.Unavailable.Errorf("the BMC opened a session, and did not answer when asked to %s: %w", what, err),
+		bmc.String(),
+	)
 }
 
 // wrapCommandError returns the error for a failed command.
-func wrapCommandError(op string, bmc power.BMC, what string, sent bool, err error) error {
+func wrapCommandError(bmc power.BMC, what string, sent bool, err error) error {
 	code, ok := completionCodeOf(err)
 	switch {
 	case err == nil:
 		return nil
 	case ok && code.errorKind(true) == lifecycle.Unknown:
-		return lifecycle.Errorf(lifecycle.Unknown, op, bmc.String(),
-			"the BMC does not say whether it did %s: %s; look before you send it again", what, code)
+		return lifecycle.Wrap(
+			lifecycle.Unknown.Errorf(
+				"the BMC does not say whether it did %s: %s; look before you send it again",
+				what,
+				code,
+			),
+			bmc.String(),
+		)
 	case ok:
-		return lifecycle.Errorf(code.errorKind(true), op, bmc.String(), "the BMC refuses %s: %s", what, code)
+		return lifecycle.Wrap(code.errorKind(true).Errorf("the BMC refuses %s: %s", what, code), bmc.String())
 	case sent:
-		return lifecycle.Errorf(lifecycle.Unknown, op, bmc.String(),
-			"%s was sent and not answered; look before you send it again: %w", what, err)
+		return lifecycle.Wrap(
+			lifecycle.Unknown.Errorf("%s was sent and not answered; look before you send it again: %w", what, err),
+			bmc.String(),
+		)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(), "%s was not sent: %w", what, err)
+	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s was not sent: %w", what, err), bmc.String())
 }

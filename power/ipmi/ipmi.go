@@ -89,28 +89,33 @@ func New(cfg Config) *Controller {
 }
 
 func (cfg Config) validate() error {
-	const op = "ipmi.New"
 	if cfg.Credentials == nil {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"Config.Credentials is nil: give the source of the BMCs' passwords")
+		return lifecycle.Invalid.Errorf("Config.Credentials is nil: give the source of the BMCs' passwords")
 	}
 	for _, id := range cfg.CipherSuites {
 		if id != 17 && id != 3 {
-			return lifecycle.OpErrorf(lifecycle.Invalid, op,
+			return lifecycle.Invalid.Errorf(
 				"cipher suite %d is not supported: without good authentication, integrity and encryption anyone can "+
-					"control the BMC; want 17 or 3", id)
+					"control the BMC; want 17 or 3",
+				id,
+			)
 		}
 	}
 	if _, ok := privileges[cfg.Privilege]; !ok {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"unknown privilege level %q: want user, operator or administrator", string(cfg.Privilege))
+		return lifecycle.Invalid.Errorf(
+			"unknown privilege level %q: want user, operator or administrator",
+			string(cfg.Privilege),
+		)
 	}
 	if cfg.Timeout < 0 || cfg.Timeout > maxTimeout {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"the timeout of an operation must be positive and at most %v, not %v", maxTimeout, cfg.Timeout)
+		return lifecycle.Invalid.Errorf(
+			"the timeout of an operation must be positive and at most %v, not %v",
+			maxTimeout,
+			cfg.Timeout,
+		)
 	}
 	if cfg.Port < 1 || cfg.Port > 65535 {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%d is not a UDP port", cfg.Port)
+		return lifecycle.Invalid.Errorf("%d is not a UDP port", cfg.Port)
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	defer v.mu.Unlock()
 	v.asked++
 	if what != "bmc/"+name {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "vault", "no %s", what)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", what)
 	}
 	if v.answer != nil {
 		return v.answer(v.asked)
@@ -602,7 +602,7 @@ func TestCompletionCodes(t *testing.T) {
 	} {
 		t.Run(string(kind), func(t *testing.T) {
 			m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-				return false, lifecycle.OpErrorf(kind, "test", "no")
+				return false, kind.Errorf("no")
 			}}
 			r := newBMCFixture(t, m, ipmi.Config{})
 			synctest.Test(t, func(t *testing.T) {

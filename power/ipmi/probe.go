@@ -59,14 +59,13 @@ func ProbeCipherSuites(ctx context.Context, addr string) (CipherSuiteReport, err
 }
 
 func probeCipherSuites(ctx context.Context, dial dialFunc, addr string) (CipherSuiteReport, error) {
-	const op = "ipmi.ProbeCipherSuites"
 	target, err := bmcpeer.JoinHostPort(addr, defaultPort)
 	if err != nil {
-		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Invalid, op, addr, "%w", err)
+		return CipherSuiteReport{}, lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), addr)
 	}
 	conn, err := dial(ctx, "udp", target)
 	if err != nil {
-		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr, "reach the BMC: %w", err)
+		return CipherSuiteReport{}, lifecycle.Wrap(lifecycle.Unavailable.Errorf("reach the BMC: %w", err), addr)
 	}
 	defer func() { _ = conn.Close() }()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
@@ -76,11 +75,18 @@ func probeCipherSuites(ctx context.Context, dial dialFunc, addr string) (CipherS
 	if found.AcceptsCipherZero, err = acceptsCipherZero(ctx, conn); err != nil &&
 		(found.Offered == nil || ctx.Err() != nil) {
 		if end := ctx.Err(); errors.Is(end, context.Canceled) {
-			return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Canceled, op, addr,
-				"stopped while waiting for an answer: %w", end)
+			return CipherSuiteReport{}, lifecycle.Wrap(
+				lifecycle.Canceled.Errorf("stopped while waiting for an answer: %w", end),
+				addr,
+			)
 		}
-		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr,
-			"no answer: check the address, its network, and whether IPMI over LAN is enabled: %w", err)
+		return CipherSuiteReport{}, lifecycle.Wrap(
+			lifecycle.Unavailable.Errorf(
+				"no answer: check the address, its network, and whether IPMI over LAN is enabled: %w",
+				err,
+			),
+			addr,
+		)
 	}
 	return found, nil
 }

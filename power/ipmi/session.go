@@ -29,12 +29,12 @@ type session struct {
 
 // withSession runs f in a session with the BMC, after earlier operations on the BMC.
 func (c *Controller) withSession(
-	ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error,
+	ctx context.Context, bmc power.BMC, f func(context.Context, *session) error,
 ) error {
 	if c.configErr != nil {
 		return c.configErr
 	}
-	p, err := c.peers.Acquire(ctx, op, bmc, c.cfg.Port)
+	p, err := c.peers.Acquire(ctx, bmc, c.cfg.Port)
 	if err != nil {
 		return err
 	}
@@ -43,10 +43,10 @@ func (c *Controller) withSession(
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 
-	s, err := c.loginWithRetry(ctx, op, bmc, p)
+	s, err := c.loginWithRetry(ctx, bmc, p)
 	if err != nil {
 		if caller.Err() != nil {
-			return bmcpeer.InterruptedError(caller.Err(), op, bmc, "open a session")
+			return bmcpeer.InterruptedError(caller.Err(), bmc, "open a session")
 		}
 		return err
 	}
@@ -56,15 +56,15 @@ func (c *Controller) withSession(
 
 // loginWithRetry opens a session with the cached credential, or with a newer one if the BMC refuses
 // that.
-func (c *Controller) loginWithRetry(ctx context.Context, op string, bmc power.BMC, p *peer) (*session, error) {
-	if err := p.Login.Load(ctx, c.cfg.Credentials, op, bmc, checkCredentialLength); err != nil {
+func (c *Controller) loginWithRetry(ctx context.Context, bmc power.BMC, p *peer) (*session, error) {
+	if err := p.Login.Load(ctx, c.cfg.Credentials, bmc, checkCredentialLength); err != nil {
 		return nil, err
 	}
-	s, err := c.openSession(ctx, op, bmc, p, p.Login.Credential)
+	s, err := c.openSession(ctx, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) != lifecycle.Unauthenticated || !p.Login.RefetchAfterRejection(ctx) {
 		return s, err
 	}
-	s, err = c.openSession(ctx, op, bmc, p, p.Login.Credential)
+	s, err = c.openSession(ctx, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		p.Login.Invalidate()
 	}
@@ -73,7 +73,7 @@ func (c *Controller) loginWithRetry(ctx context.Context, op string, bmc power.BM
 
 // openSession opens a session with the suite that worked last, or the first that the BMC accepts.
 func (c *Controller) openSession(
-	ctx context.Context, op string, bmc power.BMC, p *peer, cred lifecycle.Credential,
+	ctx context.Context, bmc power.BMC, p *peer, cred lifecycle.Credential,
 ) (*session, error) {
 	suites := c.cfg.CipherSuites
 	if last := p.State.suite; last != 0 {
@@ -86,10 +86,10 @@ func (c *Controller) openSession(
 		var refusal error
 		last = nil
 		for _, suite := range suites {
-			s, err := c.tryOpenSession(ctx, op, bmc, p.Addr, cred, suite, d)
+			s, err := c.tryOpenSession(ctx, bmc, p.Addr, cred, suite, d)
 			if again && errors.Is(err, errStaleSession) && ctx.Err() == nil {
 				again = false // a BMC may count more attempts as wrong passwords, and lock the user out
-				s, err = c.tryOpenSession(ctx, op, bmc, p.Addr, cred, suite, d)
+				s, err = c.tryOpenSession(ctx, bmc, p.Addr, cred, suite, d)
 			}
 			var refused suiteRefusedError
 			switch {
@@ -102,8 +102,10 @@ func (c *Controller) openSession(
 			case errors.Is(err, errStaleSession):
 				// a repeated failure is not caused by the network, so the caller must not retry
 				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 {
-					err = lifecycle.Errorf(lifecycle.Denied, op, bmc.String(),
-						"each session is refused in the last step of its setup: %w", err)
+					err = lifecycle.Wrap(
+						lifecycle.Denied.Errorf("each session is refused in the last step of its setup: %w", err),
+						bmc.String(),
+					)
 				}
 				return nil, err
 			case !errors.Is(err, errNoResponse) || ctx.Err() != nil:
@@ -136,21 +138,21 @@ var (
 // tryOpenSession makes one attempt to open a session. After a failure, no socket and no goroutine
 // is left.
 func (c *Controller) tryOpenSession(
-	ctx context.Context, op string, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, d time.Duration,
+	ctx context.Context, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, d time.Duration,
 ) (*session, error) {
 	conn, err := c.dial(ctx, "udp", addr)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(), "reach the BMC at %s: %w", addr, err)
+		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("reach the BMC at %s: %w", addr, err), bmc.String())
 	}
 	s, err := newSession(conn, cred, suite, privileges[c.cfg.Privilege])
 	if err != nil {
 		_ = conn.Close()
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
+		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), bmc.String())
 	}
 	s.client.WithTimeout(d)
 	if err := s.callWithRecover(ctx, s.client.Connect); err != nil {
 		s.close(ctx)
-		err = s.conn.sessionSetupError(op, bmc, addr, cred.Username, suite, err)
+		err = s.conn.sessionSetupError(bmc, addr, cred.Username, suite, err)
 		// Invalid: a BMC may also refuse the algorithms later than at Open Session.
 		if s.conn.wasSuiteRefused() || lifecycle.KindOf(err) == lifecycle.Invalid {
 			err = suiteRefusedError{err}

@@ -21,10 +21,10 @@ func (e suiteRefusedError) Unwrap() error { return e.error }
 
 // sessionSetupError returns the error for a session that could not be opened. The reason comes from
 // the packets, because go-ipmi drops the status code when a BMC sends nothing else.
-func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user string, suite int, err error) error {
+func (w *sessionConn) sessionSetupError(bmc power.BMC, addr, user string, suite int, err error) error {
 	fail := func(kind lifecycle.Kind, format string, args ...any) error {
-		return lifecycle.Errorf(kind, op, bmc.String(), "the BMC at "+strings.ReplaceAll(addr, "%", "%%")+" "+format,
-			args...)
+		return lifecycle.Wrap(kind.Errorf("the BMC at "+strings.ReplaceAll(addr, "%", "%%")+" "+format,
+			args...), bmc.String())
 	}
 	status, proved := w.handshakeRefusalStatus()
 	if proved && staleSessionStatuses[status] {

@@ -10,9 +10,8 @@ import (
 // address; Unauthenticated and Denied for the user; Unavailable when the BMC does not answer or has
 // no free session; Timeout and Canceled when ctx ends before the answer.
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
-	const op = "ipmi.State"
 	state := power.Off
-	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {
+	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
 		err := s.queryWithRetry(within, func(ctx context.Context) error {
 			status, err := s.client.GetChassisStatus(ctx)
 			if err == nil && status.PowerIsOn {
@@ -20,7 +19,7 @@ func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, err
 			}
 			return err
 		})
-		return wrapQueryError(op, bmc, "report its power state", ctx.Err(), err)
+		return wrapQueryError(bmc, "report its power state", ctx.Err(), err)
 	})
 	if err != nil {
 		return "", err

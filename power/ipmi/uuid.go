@@ -15,9 +15,8 @@ var _ power.Identifier = (*Controller)(nil)
 // optional command. The bytes are read in the order of SMBIOS, which most BMCs use in spite of the
 // standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Kinds as for [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
-	const op = "ipmi.SystemUUID"
 	var id string
-	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {
+	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
 		err := s.queryWithRetry(within, func(ctx context.Context) error {
 			answer, err := s.client.GetSystemGUID(ctx)
 			if err == nil {
@@ -28,7 +27,7 @@ func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, err
 		if code, ok := completionCodeOf(err); ok && code.errorKind(false) == lifecycle.Invalid {
 			return nil
 		}
-		return wrapQueryError(op, bmc, "report its machine's UUID", ctx.Err(), err)
+		return wrapQueryError(bmc, "report its machine's UUID", ctx.Err(), err)
 	})
 	if err != nil {
 		return "", err

@@ -86,13 +86,13 @@ func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 		m.pending = append(m.pending, stateChange{at, power.Off})
 	case power.ActionCycle, power.ActionReset:
 		if m.currentState() == power.Off {
-			return lifecycle.Errorf(lifecycle.Precondition, "powertest.Do", bmc.String(), "the machine is off")
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the machine is off"), bmc.String())
 		}
 		if a == power.ActionCycle {
 			m.pending = append(m.pending, stateChange{at, power.Off}, stateChange{at.Add(m.OffFor), power.On})
 		}
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "powertest.Do", bmc.String(), "unknown action %q", string(a))
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown action %q", string(a)), bmc.String())
 	}
 	return err
 }
@@ -119,8 +119,8 @@ func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) erro
 	switch b.Device {
 	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "powertest.SetBoot", bmc.String(), "unknown device %q",
-			string(b.Device))
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown device %q",
+			string(b.Device)), bmc.String())
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -34,12 +34,11 @@ var resetTypes = map[power.Action][]string{
 // command was not sent, or the BMC is busy; Unknown when the command was sent and no answer came,
 // or its task has failed.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	const op = "redfish.Do"
 	words, ok := resetTypes[a]
 	if !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "unknown action %q", string(a))
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown action %q", string(a)), bmc.String())
 	}
-	return c.withSession(ctx, op, bmc, func(ctx context.Context, t *session) error {
+	return c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
 		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err

@@ -26,7 +26,7 @@ var bootTargets = map[power.Device]string{
 // case. Kinds as for [Controller.State], and Invalid for a BMC without a boot override.
 func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
-	err := c.withSession(ctx, "redfish.Boot", bmc, func(ctx context.Context, t *session) error {
+	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
 		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err
@@ -144,12 +144,13 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 // error means that the BMC accepted the override; use power.SetBoot to verify that the BMC keeps
 // it. Kinds as for [Controller.Do]; an Invalid error quotes the BMC's refusal of each form.
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	const op = "redfish.SetBoot"
 	if _, ok := bootTargets[b.Device]; !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
-			"cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device)),
+			bmc.String(),
+		)
 	}
-	return c.withSession(ctx, op, bmc, func(ctx context.Context, t *session) error {
+	return c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
 		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err

@@ -18,7 +18,7 @@ type passwords map[string]lifecycle.Credential
 func (p passwords) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	c, ok := p[name]
 	if !ok {
-		return c, lifecycle.OpErrorf(lifecycle.NotFound, "passwords", "no credential %s", name)
+		return c, lifecycle.NotFound.Errorf("no credential %s", name)
 	}
 	return c, nil
 }

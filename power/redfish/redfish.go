@@ -99,7 +99,7 @@ func New(cfg Config) *Controller {
 
 func (cfg Config) validate() error {
 	invalid := func(format string, args ...any) error {
-		return lifecycle.OpErrorf(lifecycle.Invalid, "redfish.New", format, args...)
+		return lifecycle.Invalid.Errorf(format, args...)
 	}
 	switch {
 	case cfg.Credentials == nil:

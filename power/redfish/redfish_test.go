@@ -50,7 +50,7 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	defer v.mu.Unlock()
 	v.asked++
 	if !strings.HasPrefix(what, "bmc/x3000c0s") {
-		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "vault", "no %s", what)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", what)
 	}
 	if v.answer != nil {
 		return v.answer(v.asked)
@@ -524,7 +524,7 @@ func TestLostAnswer(t *testing.T) {
 	runInBubble(t, "of a question", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.N == 1 {
-				return false, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
+				return false, lifecycle.Unknown.Errorf("lost")
 			}
 			return true, nil
 		}}
@@ -539,7 +539,7 @@ func TestLostAnswer(t *testing.T) {
 func dropFirstResponse(op powertest.Op) func(context.Context, powertest.Call) (bool, error) {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N == 1 {
-			return true, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
+			return true, lifecycle.Unknown.Errorf("lost")
 		}
 		return true, nil
 	}
@@ -557,7 +557,7 @@ func TestErrorKinds(t *testing.T) {
 		runInBubble(t, string(backend), func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				if c.Op == powertest.Do {
-					return false, lifecycle.OpErrorf(backend, "test", "no")
+					return false, backend.Errorf("no")
 				}
 				return true, nil
 			}}

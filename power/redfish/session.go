@@ -23,7 +23,6 @@ type session struct {
 	*peer
 	cred *bmcpeer.CachedCredential
 	cfg  Config
-	op   string
 	bmc  power.BMC
 
 	renewed     bool   // authentication was renewed after a 401
@@ -33,12 +32,12 @@ type session struct {
 
 // withSession runs f after earlier operations on the BMC.
 func (c *Controller) withSession(
-	ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error,
+	ctx context.Context, bmc power.BMC, f func(context.Context, *session) error,
 ) error {
 	if c.configErr != nil {
 		return c.configErr
 	}
-	p, err := c.peers.Acquire(ctx, op, bmc, c.cfg.Port)
+	p, err := c.peers.Acquire(ctx, bmc, c.cfg.Port)
 	if err != nil {
 		return err
 	}
@@ -48,20 +47,20 @@ func (c *Controller) withSession(
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 
-	t := &session{peer: &p.State, cred: &p.Login, cfg: c.cfg, op: op, bmc: bmc}
-	if err := t.cred.Load(ctx, c.cfg.Credentials, op, bmc, validateUsername); err != nil {
+	t := &session{peer: &p.State, cred: &p.Login, cfg: c.cfg, bmc: bmc}
+	if err := t.cred.Load(ctx, c.cfg.Credentials, bmc, validateUsername); err != nil {
 		return err
 	}
 	defer t.logout(ctx)
 	err = f(ctx, t)
 	if end := caller.Err(); end != nil && lifecycle.KindOf(err) == lifecycle.Unavailable {
-		return lifecycle.Errorf(lifecycle.KindOf(end), op, bmc.String(), "stopped before the BMC answered: %w", end)
+		return lifecycle.Wrap(lifecycle.KindOf(end).Errorf("stopped before the BMC answered: %w", end), bmc.String())
 	}
 	return err
 }
 
 func (t *session) errorf(kind lifecycle.Kind, format string, args ...any) error {
-	return lifecycle.Errorf(kind, t.op, t.bmc.String(), format, args...)
+	return lifecycle.Wrap(kind.Errorf(format, args...), t.bmc.String())
 }
 
 func validateUsername(name string, c lifecycle.Credential) error {

@@ -15,7 +15,7 @@ import (
 // before the answer.
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	var state power.State
-	err := c.withSession(ctx, "redfish.State", bmc, func(ctx context.Context, t *session) error {
+	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
 		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ var _ power.Identifier = (*Controller)(nil)
 // leaves this optional property out. Kinds as for [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
-	err := c.withSession(ctx, "redfish.SystemUUID", bmc, func(ctx context.Context, t *session) error {
+	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
 		m, err := t.readComputerSystem(ctx)
 		if err == nil {
 			id = sanitizeLine(m.getString("UUID"))

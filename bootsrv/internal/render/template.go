@@ -274,7 +274,7 @@ func (t *Template) sanitizeError(err error, n *Node, v Vars) error {
 		host = n.Name
 	}
 	refuse := func(format string, args ...any) error {
-		return lifecycle.WrapHost(lifecycle.Precondition.Errorf(format, args...), host)
+		return lifecycle.Wrap(lifecycle.Precondition.Errorf(format, args...), host)
 	}
 	line := "?"
 	if m := lineNumberPattern.FindStringSubmatch(err.Error()); m != nil {

@@ -144,12 +144,16 @@ func (s *Server) CheckInventory(ctx context.Context) error {
 	defer cancel()
 	nodes, err := s.Site.Inventory.Nodes(ctx)
 	if err != nil {
-		return lifecycle.WrapOp(err, "api.Check")
+		return lifecycle.Wrap(err, "")
 	}
 	for _, n := range nodes {
 		if n.Name == "reboot" || n.Name == "rebuild" {
-			return lifecycle.Errorf(lifecycle.Invalid, "api.Check", n.Name,
-				"a node cannot have this name, which is a word of the routes: rename it in the inventory")
+			return lifecycle.Wrap(
+				lifecycle.Invalid.Errorf(
+					"a node cannot have this name, which is a word of the routes: rename it in the inventory",
+				),
+				n.Name,
+			)
 		}
 	}
 	return nil

@@ -158,7 +158,7 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 	for _, n := range nodes {
 		status, err := c.site.Installer.Status(ctx, n)
 		if err != nil {
-			return nil, lifecycle.WrapHost(err, n.Name)
+			return nil, lifecycle.Wrap(err, n.Name)
 		}
 		if status.Next.Armed {
 			count++

@@ -83,10 +83,9 @@ func isPodServing(p kube.Pod) (ok bool, why string) {
 	return true, ""
 }
 
-func checkKubeAPINotNil(op string, missing bool) error {
+func checkKubeAPINotNil(missing bool) error {
 	if missing {
-		return lifecycle.OpErrorf(lifecycle.Invalid, op,
-			"the Kubernetes API is nil; give one, such as kubeclient.New(…)")
+		return lifecycle.Invalid.Errorf("the Kubernetes API is nil; give one, such as kubeclient.New(…)")
 	}
 	return nil
 }

@@ -24,11 +24,10 @@ const (
 // The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil api), Timeout (names the
 // incomplete clusters and the pods that are not ready), and the errors of api.
 func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
-	const op = "database.WaitForEtcdPods"
-	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(api == nil); err != nil {
 		return err
 	}
-	return lifecycle.WrapOp(waitForEtcdPods(ctx, api, newOptions(opts)), op)
+	return lifecycle.Wrap(waitForEtcdPods(ctx, api, newOptions(opts)), "")
 }
 
 func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
@@ -47,12 +46,11 @@ func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
 // A Kubernetes cluster without such pods and EtcdClusters passes. Option: [IgnoreFaultsOf].
 // Errors: Invalid (nil api), and the errors of api.
 func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
-	const op = "database.CheckEtcdPods"
-	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(api == nil); err != nil {
 		return false, "", err
 	}
 	ok, why, err = checkEtcdPods(ctx, api, newOptions(opts))
-	return ok, why, lifecycle.WrapOp(err, op)
+	return ok, why, lifecycle.Wrap(err, "")
 }
 
 func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {

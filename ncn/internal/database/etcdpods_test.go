@@ -94,7 +94,7 @@ func TestEtcdPodsErrors(t *testing.T) {
 	_, _, err := database.CheckEtcdPods(t.Context(), s)
 	require.ErrorContains(t, err, "services/cray-odd cannot be read")
 
-	s.fails = lifecycle.OpErrorf(lifecycle.Denied, "toy", "no")
+	s.fails = lifecycle.Denied.Errorf("no")
 	_, _, err = database.CheckEtcdPods(t.Context(), s)
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.ErrorIs(t, database.WaitForEtcdPods(t.Context(), s), lifecycle.Denied)
@@ -109,7 +109,7 @@ func TestEtcdPodsErrors(t *testing.T) {
 func TestEtcdPodsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newWorkerSite()
-		s.fails = lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "restarting")
+		s.fails = lifecycle.Unavailable.Errorf("restarting")
 		s.scheduleChange(time.Minute, func() { s.fails = nil })
 		start := time.Now()
 		require.NoError(t, database.WaitForEtcdPods(t.Context(), s))

@@ -35,11 +35,10 @@ const (
 // is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api),
 // Timeout (names the unhealthy clusters and the reasons), and the errors of api.
 func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
-	const op = "database.WaitForPostgres"
-	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(api == nil); err != nil {
 		return err
 	}
-	return lifecycle.WrapOp(waitForPostgres(ctx, api, newOptions(opts)), op)
+	return lifecycle.Wrap(waitForPostgres(ctx, api, newOptions(opts)), "")
 }
 
 func waitForPostgres(ctx context.Context, api kube.API, o options) error {
@@ -65,12 +64,11 @@ func waitForPostgres(ctx context.Context, api kube.API, o options) error {
 // A cluster of 0 instances is switched off, and is ignored. A site without Postgres clusters
 // passes. Errors: Invalid (nil api), and the errors of api. Option: [IgnoreFaultsOf].
 func CheckPostgres(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
-	const op = "database.CheckPostgres"
-	if err := checkKubeAPINotNil(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(api == nil); err != nil {
 		return false, "", err
 	}
 	ok, why, err = checkPostgresHealthy(ctx, api, newOptions(opts))
-	return ok, why, lifecycle.WrapOp(err, op)
+	return ok, why, lifecycle.Wrap(err, "")
 }
 
 func checkPostgresHealthy(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {

@@ -256,7 +256,7 @@ func TestPostgresErrors(t *testing.T) {
 	_, _, err := database.CheckPostgres(t.Context(), s)
 	require.ErrorContains(t, err, "postgresql services/odd cannot be read")
 
-	s.fails = lifecycle.OpErrorf(lifecycle.Denied, "toy", "no")
+	s.fails = lifecycle.Denied.Errorf("no")
 	require.ErrorIs(t, database.WaitForPostgres(t.Context(), s), lifecycle.Denied)
 	_, _, err = database.CheckPostgres(t.Context(), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)

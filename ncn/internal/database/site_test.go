@@ -76,7 +76,7 @@ func (s *workerSite) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Obje
 	if list, ok := s.objects[kube.ObjectQuery{Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}]; ok {
 		return list, nil
 	}
-	return nil, lifecycle.OpErrorf(lifecycle.NotFound, "toy", "no %s %s/%s", q.Resource, q.Namespace, q.Name)
+	return nil, lifecycle.NotFound.Errorf("no %s %s/%s", q.Resource, q.Namespace, q.Name)
 }
 
 // newWorkerSite returns a healthy cluster with an etcd and a Postgres cluster on three workers.

@@ -16,8 +16,7 @@ import (
 // [MovePostgresLeaders] would move away from the node. Errors: Invalid (nil api, invalid name), and
 // the errors of api.
 func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string, error) {
-	const op = "database.PostgresLeadersOn"
-	if err := cmp.Or(checkKubeAPINotNil(op, api == nil), lifecycle.CheckName(node)); err != nil {
+	if err := cmp.Or(checkKubeAPINotNil(api == nil), lifecycle.CheckName(node)); err != nil {
 		return nil, err
 	}
 	clusters, nodes, err := listPostgresAndNodes(ctx, api)
@@ -27,7 +26,7 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 			names = append(names, c.String())
 		}
 	}
-	return names, lifecycle.Wrap(err, op, node)
+	return names, lifecycle.Wrap(err, node)
 }
 
 // MovePostgresLeaders switches every Patroni leader on the node over to a healthy replica on
@@ -44,14 +43,13 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 // The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil API, invalid name), Timeout
 // (names the clusters and the reasons), and the errors of the API.
 func MovePostgresLeaders(ctx context.Context, api kube.API, node string, opts ...Option) error {
-	const op = "database.MovePostgresLeaders"
-	if err := cmp.Or(checkKubeAPINotNil(op, api == nil), lifecycle.CheckName(node)); err != nil {
+	if err := cmp.Or(checkKubeAPINotNil(api == nil), lifecycle.CheckName(node)); err != nil {
 		return err
 	}
 	s := switchover{api: api, node: node, requests: map[string]int{}}
 	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move",
 		"run patronictl switchover in a pod of the cluster", s.requestAndCheckSwitchovers)
-	return lifecycle.Wrap(err, op, node)
+	return lifecycle.Wrap(err, node)
 }
 
 // switchover is one call of MovePostgresLeaders.
