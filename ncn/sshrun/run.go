@@ -9,6 +9,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/shell"
 )
 
@@ -112,7 +113,7 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 		switch {
 		case err == nil:
 			return &session{r: r, p: p, c: c, ch: ch, reqs: reqs}, nil
-		case errors.As(err, &refused) && len(c.slots) > 1 && sleepOrCancel(opening, 20*time.Millisecond):
+		case errors.As(err, &refused) && len(c.slots) > 1 && clock.Sleep(opening, 20*time.Millisecond) == nil:
 			continue // OpenSSH counts a session for a moment after its end
 		}
 		<-c.slots
