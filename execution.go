@@ -1,6 +1,10 @@
 package lifecycle
 
-import "context"
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle/internal/runenv"
+)
 
 // Execution identifies the run and the step that change a target. Run and Epoch form a fencing
 // token: a target that can store the token keeps it with the change, and rejects an older epoch.
@@ -15,21 +19,15 @@ type Execution struct {
 	Request string
 }
 
-type (
-	executionKey struct{}
-	driverKey    struct{}
-	dryRunKey    struct{}
-)
-
 // ExecutionFrom returns the execution that ctx belongs to, or false outside a run.
 func ExecutionFrom(ctx context.Context) (Execution, bool) {
-	e, ok := ctx.Value(executionKey{}).(Execution)
+	e, ok := ctx.Value(runenv.ExecutionKey{}).(Execution)
 	return e, ok
 }
 
-// InDryRun reports whether ctx belongs to a [DryRun].
+// InDryRun reports whether ctx belongs to a dry run.
 func InDryRun(ctx context.Context) bool {
-	on, _ := ctx.Value(dryRunKey{}).(bool)
+	on, _ := ctx.Value(runenv.DryRunKey{}).(bool)
 	return on
 }
 
@@ -39,11 +37,11 @@ func InDryRun(ctx context.Context) bool {
 // Temporary failures of the journal are retried for 10 seconds. If the step then fails, the run
 // stops and can be resumed. Outside a run, CheckLease returns nil.
 func CheckLease(ctx context.Context) error {
-	d, ok := ctx.Value(driverKey{}).(*driver)
+	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
 	if !ok {
 		return nil
 	}
-	return d.checkLease(ctx)
+	return d.CheckLease(ctx)
 }
 
 // SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for
@@ -53,38 +51,24 @@ func CheckLease(ctx context.Context) error {
 // A Finally step does not see the cancellation that has ended the run, but only further ones.
 // Outside a run, SafePoint returns nil.
 func SafePoint(ctx context.Context) error {
-	d, ok := ctx.Value(driverKey{}).(*driver)
+	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
 	if !ok {
 		return nil
 	}
-	return d.checkStopOrCancel(ctx)
-}
-
-// LastRecord returns the last intent or result record of another step of the current run. Finally
-// steps use LastRecord to find out how far the run got. The Record is zero if the step has no
-// records, and outside a run.
-func LastRecord(ctx context.Context, step string) Record {
-	d, ok := ctx.Value(driverKey{}).(*driver)
-	if ok && d.intents[step] {
-		return Record{Type: RecordIntent, Run: d.plan.ID, Step: step}
-	}
-	if !ok {
-		return Record{}
-	}
-	return d.results[step]
+	return d.SafePoint(ctx)
 }
 
 // StepBegan reports whether the current run has ever recorded the intent of a step, so that the
 // step may have changed the target. A step whose precondition failed has not begun.
 func StepBegan(ctx context.Context, step string) bool {
-	d, ok := ctx.Value(driverKey{}).(*driver)
-	return ok && d.begun[step]
+	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
+	return ok && d.StepBegan(step)
 }
 
 // NotifyWaiting tells the run's observers which condition a step is waiting for, and why the
 // condition does not hold yet. Outside a run, NotifyWaiting does nothing.
 func NotifyWaiting(ctx context.Context, waitingFor, why string) {
-	d, ok := ctx.Value(driverKey{}).(*driver)
+	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
 	if !ok {
 		return
 	}
@@ -93,7 +77,7 @@ func NotifyWaiting(ctx context.Context, waitingFor, why string) {
 	if why != "" {
 		detail += ": " + why
 	}
-	d.emitEvent(Event{Type: EventWait, Step: e.Step, Detail: detail})
+	d.NotifyWaiting(e.Step, detail)
 }
 
 // SetStepMessage attaches a text to the result of the current step, in the journal and in events.
@@ -101,7 +85,7 @@ func NotifyWaiting(ctx context.Context, waitingFor, why string) {
 // last call wins, and a step that fails has its error text instead. Outside a run, SetStepMessage
 // does nothing.
 func SetStepMessage(ctx context.Context, text string) {
-	if d, ok := ctx.Value(driverKey{}).(*driver); ok {
-		d.stepMessage.Store(text)
+	if d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver); ok {
+		d.SetStepMessage(text)
 	}
 }

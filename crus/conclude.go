@@ -7,10 +7,11 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // concludeNode is [rollout.Rollout.Conclude]: it reads a node's result from the records of its run.
-func (d *sessionDriver) concludeNode(all *rollout.State, run lifecycle.Status) rollout.Conclusion {
+func (d *sessionDriver) concludeNode(all *rollout.State, run journal.Status) rollout.Conclusion {
 	if left := stepResultOf[turn](run, stepDrain).Left; left != nil {
 		c := rollout.Conclusion{Skipped: true, Note: left.String()}
 		if !d.hasCurrentNode && areOthersSkipped(all, run.Target) {
@@ -38,7 +39,7 @@ func areOthersSkipped(all *rollout.State, node string) bool {
 
 // haltReason returns why a session gives up its proof after this run, or "". A node that went down
 // and failed may be broken itself, so a second node is tried.
-func (s Session) haltReason(all *rollout.State, run lifecycle.Status) string {
+func (s Session) haltReason(all *rollout.State, run journal.Status) string {
 	hasFailedBoot := run.State != lifecycle.StateDone && slices.ContainsFunc(run.Steps, isBegunReboot)
 	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasProof(all) {
 		return ""
@@ -64,7 +65,7 @@ func hasProof(s *rollout.State) bool {
 }
 
 // stepResultOf is [loadStepResult] for a run that has ended.
-func stepResultOf[T any](run lifecycle.Status, step string) (v T) {
+func stepResultOf[T any](run journal.Status, step string) (v T) {
 	for _, s := range run.Steps {
 		if s.ID == step && s.Outcome == lifecycle.OutcomeDone {
 			_ = json.Unmarshal([]byte(s.Message), &v)

@@ -6,7 +6,7 @@
 //		Spec: crus.Spec{Partition: "batch", UpgradeTemplateID: "rocky-9.6", UpgradeStepSize: 30,
 //			Order: crus.AsFree, WorkloadManagerType: "slurm"},
 //		WLM: slurm.New(…), Boot: direct.New(…),
-//	}, lifecycle.WithJournal(journal))
+//	}, engine.WithJournal(journal))
 //
 // [Run] returns when the session has ended. For sessions that outlive the program that asked for
 // them, register [Kind] with a [job.Service]; [Summarize] shows them as the Compute Rolling Upgrade

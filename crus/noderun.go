@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 const nodeKind = "crus.node"
@@ -133,7 +134,7 @@ func saveStepResult(ctx context.Context, v any) {
 // loadStepResult returns the value that a step has saved, or the zero value if the step has not
 // succeeded.
 func loadStepResult[T any](ctx context.Context, step string) (v T) {
-	_ = json.Unmarshal([]byte(lifecycle.LastRecord(ctx, step).Message), &v)
+	_ = json.Unmarshal([]byte(journal.LastRecord(ctx, step).Message), &v)
 	return v
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // reconcileUntilStable calls fix until fix has had nothing to do for the duration settle.
@@ -90,8 +91,8 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if left := loadStepResult[turn](ctx, stepDrain).Left; left != nil {
 		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupUnlessCurrent(ctx, *left))
 	}
-	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
-	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
+	isUpgraded := journal.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
+	isRequested := journal.LastRecord(ctx, stepReboot).Type != ""
 	isTouched, cause := false, firstFailureKind(ctx)
 	if isRequested {
 		n.scheduler.setNodePhase(n.name, booting)
@@ -123,7 +124,7 @@ func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, left Except
 // firstFailureKind returns the kind of the step that failed. Without one, the run was canceled.
 func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	for _, step := range []string{stepRecord, stepDrain, stepReboot, stepBoot, stepVerify, stepResume} {
-		if r := lifecycle.LastRecord(ctx, step); r.Outcome == lifecycle.OutcomeFailed {
+		if r := journal.LastRecord(ctx, step); r.Outcome == lifecycle.OutcomeFailed {
 			return r.Kind
 		}
 	}
@@ -137,7 +138,7 @@ func (n *nodeRun) failureMark(ctx context.Context) string {
 	if firstFailureKind(ctx) == lifecycle.Timeout {
 		mark = reasonLate + n.ID
 	}
-	if verify := lifecycle.LastRecord(ctx, stepVerify); verify.Outcome == lifecycle.OutcomeFailed {
+	if verify := journal.LastRecord(ctx, stepVerify); verify.Outcome == lifecycle.OutcomeFailed {
 		mark += formatCheckForReason(verify.Message)
 	}
 	return mark
@@ -148,7 +149,7 @@ func (n *nodeRun) failureMark(ctx context.Context) string {
 func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error {
 	earlier := loadStepResult[turn](ctx, stepDrain).Reason
 	first := loadStepResult[firstState](ctx, stepRecord)
-	isRequested := lifecycle.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
+	isRequested := journal.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
 	mark, isMarked := n.failureMark(ctx), false
 	return n.reconcileUntilStable(ctx, "the node's final state", n.SettleTime,
 		func(ctx context.Context) (string, error) {

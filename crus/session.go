@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // JobKind is the kind of a session in a [job.Service].
@@ -43,6 +44,9 @@ type Session struct {
 	Groups Groups // needed only for a Spec with labels
 	Boot   Boot
 	WLM    WLM
+	// Journal records the session, so that it can be resumed. Default for [Run]: memory; for
+	// [Kind]: the journal of the service, which must otherwise be this one.
+	Journal journal.Journal
 
 	// Image returns the name of the image that a node runs. A node that runs UpgradeTemplateID when
 	// it is selected is left alone: see Spec.RebootCurrent. After the boot, any other name fails
@@ -97,11 +101,7 @@ func (e *NodesError) Unwrap() error { return e.Err }
 // and observers get a result with [lifecycle.OutcomeSkipped] for each. But one node must be
 // upgraded, or run the image already: otherwise the session is refused, or its last node fails.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
-	var config lifecycle.Config // without the defaults, so that Journal can be nil
-	for _, o := range opts {
-		o(&config)
-	}
-	jobs := job.New(config.Journal, Kind(s)).With(opts...)
+	jobs := job.New(s.Journal, Kind(s)).With(opts...)
 	jobs.PollInterval = s.PollInterval
 	id, err := jobs.Submit(ctx, s.Spec, job.WithID(s.ID))
 	if err != nil {
@@ -130,6 +130,7 @@ func Kind(template Session) job.Kind {
 			s.Spec = *spec
 			return s.resolve(ctx)
 		},
+		Journal: template.Journal,
 		Rollout: func(id string, spec Spec, selection Selection) (*rollout.Rollout, error) {
 			s := template
 			s.ID, s.Spec = id, spec

@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 var spec = crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
@@ -41,7 +42,7 @@ func newTestSession(w *fakes.Cluster) crus.Session {
 
 func runSession(t *testing.T, w *fakes.Cluster, s crus.Session, opts ...lifecycle.Option) error {
 	t.Helper()
-	return crus.Run(t.Context(), s, append(opts, lifecycle.WithJournal(w.Journal()))...)
+	return crus.Run(t.Context(), withJournal(s, w.Journal()), opts...)
 }
 
 // requireFailed checks that an error of Run lists exactly these nodes.
@@ -427,9 +428,9 @@ func TestNodeOfAnotherSession(t *testing.T) {
 }
 
 // unlistableJournal cannot list its runs.
-type unlistableJournal struct{ lifecycle.Journal }
+type unlistableJournal struct{ journal.Journal }
 
-func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (unlistableJournal) Find(context.Context, journal.Query) ([]journal.RunSummary, error) {
 	return nil, lifecycle.Unavailable.Errorf("the disk does not answer")
 }
 
@@ -438,7 +439,7 @@ func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.Run
 func TestUnknownSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 4)
-		err := crus.Run(t.Context(), newTestSession(w), lifecycle.WithJournal(unlistableJournal{w.Journal()}))
+		err := crus.Run(t.Context(), withJournal(newTestSession(w), unlistableJournal{w.Journal()}))
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.Zero(t, c.PeakDrainedNodes())
 	})
@@ -446,10 +447,10 @@ func TestUnknownSessions(t *testing.T) {
 
 // slowJournal takes a second to answer which runs there are.
 type slowJournal struct {
-	lifecycle.Journal
+	journal.Journal
 }
 
-func (j slowJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (j slowJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	runs, err := j.Journal.Find(ctx, q)
 	time.Sleep(time.Second)
 	return runs, err
@@ -458,14 +459,14 @@ func (j slowJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.R
 // TestSharedGroup begins two sessions at the same time that share only the failed group. One of
 // them is refused.
 func TestSharedGroup(t *testing.T) {
-	create := func(ctx context.Context, s crus.Session, j lifecycle.Journal) error {
+	create := func(ctx context.Context, s crus.Session, j journal.Journal) error {
 		_, err := job.New(j, crus.Kind(s)).Submit(ctx, s.Spec)
 		return err
 	}
-	run := func(ctx context.Context, s crus.Session, j lifecycle.Journal) error {
-		return crus.Run(ctx, s, lifecycle.WithJournal(j))
+	run := func(ctx context.Context, s crus.Session, j journal.Journal) error {
+		return crus.Run(ctx, withJournal(s, j))
 	}
-	for name, begin := range map[string][2]func(context.Context, crus.Session, lifecycle.Journal) error{
+	for name, begin := range map[string][2]func(context.Context, crus.Session, journal.Journal) error{
 		"two runs": {run, run}, "a run and a job": {run, create}, "two jobs": {create, create},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -696,7 +697,7 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 				startServerProcess(ctx, w, "q")
 				return lifecycle.Canceled.Errorf("the process was killed")
 			}
-			w.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error { return point() })
+			w.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error { return point() })
 			change := func(call fakes.Call) error {
 				if !call.Writes {
 					return nil
@@ -740,4 +741,9 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 		scene(kill)
 	}
 	t.Logf("%d kill points", total/step)
+}
+
+func withJournal(s crus.Session, j journal.Journal) crus.Session {
+	s.Journal = j
+	return s
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // The states of a session.
@@ -147,7 +148,7 @@ func hasBegunReboot(h job.HostStatus) bool { return slices.ContainsFunc(h.Steps,
 
 // isBegunReboot reports whether the step may have requested a reboot. The steps of a node that is
 // left alone have the outcome "found".
-func isBegunReboot(s lifecycle.StepStatus) bool {
+func isBegunReboot(s journal.StepStatus) bool {
 	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeFound
 	return s.ID == stepReboot && (s.Begun || hasRun)
 }

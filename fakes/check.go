@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Violation reports that the program under test has broken an invariant. The package documentation
@@ -75,7 +76,7 @@ func (c *Cluster) Check() []Violation {
 // use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10,
 // I14 and I20 are not checked for them, and I21 only for wipes, which are identified by their
 // tokens.
-func (c *Cluster) SetStoresForChecks(journal lifecycle.Journal, backups backup.Store) {
+func (c *Cluster) SetStoresForChecks(journal journal.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.watchedJournal, c.watchedBackups = journal, backups
@@ -83,13 +84,13 @@ func (c *Cluster) SetStoresForChecks(journal lifecycle.Journal, backups backup.S
 
 // runRecords is a run's state when the checks last read the journal.
 type runRecords struct {
-	lifecycle.Status
-	records []lifecycle.Record
+	journal.Status
+	records []journal.Record
 }
 
 // loadRuns returns all runs, or those for one node.
 func (c *Cluster) loadRuns(node string) []runRecords {
-	heads, _ := c.watchedJournal.Find(context.Background(), lifecycle.Query{Target: node})
+	heads, _ := c.watchedJournal.Find(context.Background(), journal.Query{Target: node})
 	var all []runRecords
 	for _, h := range slices.Backward(heads) {
 		last := c.runCache[h.Run]
@@ -101,7 +102,7 @@ func (c *Cluster) loadRuns(node string) []runRecords {
 			if err != nil {
 				continue
 			}
-			last = runRecords{lifecycle.Summarize(records), records}
+			last = runRecords{journal.Summarize(records), records}
 			c.runCache[h.Run] = last
 		}
 		all = append(all, last)
@@ -136,7 +137,7 @@ func (c *Cluster) checkRunJournalInvariants(s runRecords) {
 	before, acted := c.generationAtStart[s.Run]
 	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && s.Kind == "ncn.rebuild" && acted &&
 		m.generation == before &&
-		slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "power-on" || s.ID == "arm" }) {
+		slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool { return s.ID == "power-on" || s.ID == "arm" }) {
 		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", s.Target)
 	}
 	if len(c.secrets) == 0 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -137,7 +138,7 @@ func (c *Cluster) loadJobEntries(job string) (entries []ownEntry, isOriginal boo
 		return nil, false
 	}
 	records, err := c.watchedJournal.Records(context.Background(), job)
-	isUpdate := func(r lifecycle.Record) bool { return r.Plan != nil }
+	isUpdate := func(r journal.Record) bool { return r.Plan != nil }
 	isOriginal = err == nil && !slices.ContainsFunc(records[1:], isUpdate)
 	return slices.Concat(facts.Actions, facts.Checks, facts.Session.Actions, facts.Session.Checks), isOriginal
 }
@@ -191,7 +192,7 @@ func (c *Cluster) checkNothingDroppedWhenDone(r runRecords) {
 	if m := c.machines[r.Target]; m != nil && r.Kind != ncn.OpPostUpgrade.Kind() {
 		c.checkNothingDropped(m, r.Run, "is done", nodeRun.hasPassedThrough)
 	}
-	if !lifecycle.IsJob(r.Kind) {
+	if !journal.IsJob(r.Kind) {
 		return
 	}
 	entries, _ := c.loadJobEntries(r.Run)

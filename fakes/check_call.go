@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -65,7 +66,7 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	begun := false
 	for _, r := range records {
 		if r.Step == call.By.Step {
-			begun = r.Type == lifecycle.RecordIntent
+			begun = r.Type == journal.RecordIntent
 		}
 	}
 	if m != nil && m.pendingPower != "" && m.pendingPowerBy.Run == call.By.Run {
@@ -79,7 +80,7 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 
 // checkPowerStateVerified reports a violation if a power command's step was recorded as done before
 // the new power state was read.
-func (c *Cluster) checkPowerStateVerified(m *Machine, records []lifecycle.Record) {
+func (c *Cluster) checkPowerStateVerified(m *Machine, records []journal.Record) {
 	for _, r := range records {
 		if r.Step == m.pendingPowerBy.Step && r.Epoch == m.pendingPowerBy.Epoch && r.Outcome == lifecycle.OutcomeDone {
 			c.addViolation("I9", "step %s of the run for %s was recorded as done without verifying that the "+

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // planFacts has the facts of a run that the checks need. All plans that erase disks have these
@@ -42,7 +43,7 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	if err != nil || len(records) == 0 || records[0].Plan == nil {
 		return
 	}
-	if last := records[len(records)-1]; last.Type == lifecycle.RecordEnd {
+	if last := records[len(records)-1]; last.Type == journal.RecordEnd {
 		c.addViolation("I14", "%s of %s is erased after the requesting run has ended", d.Name, m.node.Name)
 	}
 	plan := records[0].Plan
@@ -79,7 +80,7 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 // checkDisksAndBackupBeforeWipe checks the state of the machine and the backup at the first write
 // of a wipe.
 func (c *Cluster) checkDisksAndBackupBeforeWipe(
-	m *Machine, p *wipeProcess, plan *lifecycle.PlanRecord, victims map[string]bool, prefix string,
+	m *Machine, p *wipeProcess, plan *journal.PlanRecord, victims map[string]bool, prefix string,
 ) {
 	for _, disk := range m.devices.Disks {
 		if !victims[diskID(disk)] {
@@ -95,7 +96,7 @@ func (c *Cluster) checkDisksAndBackupBeforeWipe(
 			}
 		})
 	}
-	hasBackup := slices.ContainsFunc(plan.Steps, func(s lifecycle.StepRecord) bool { return s.ID == "backup" })
+	hasBackup := slices.ContainsFunc(plan.Steps, func(s journal.StepRecord) bool { return s.ID == "backup" })
 	if hasBackup {
 		if err := c.verifyBackupChecksum(prefix); err != nil {
 			c.addViolation("I4", "erasing began on %s without a backup that can be read back: %v", m.node.Name, err)
@@ -183,7 +184,7 @@ func (m *Machine) findRunningWipe() *wipeProcess {
 }
 
 // checkCanBootAgain checks I16 at the first write of a wipe.
-func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
+func (c *Cluster) checkCanBootAgain(m *Machine, plan *journal.PlanRecord) {
 	name := m.node.Name
 	params, _ := c.bss.KernelCommandLine(m.node.XName)
 	image := cmdline.Value(params, "metal.server")

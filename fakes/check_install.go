@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -53,7 +54,7 @@ func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool
 // that is the node's newest rebuild.
 func (m *Machine) findInstallingRun() (run nodeRun, found bool) {
 	for _, r := range slices.Backward(m.c.loadNodeRuns(m.node.Name)) {
-		hasArmStep := slices.ContainsFunc(r.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "arm" })
+		hasArmStep := slices.ContainsFunc(r.Steps, func(s journal.StepStatus) bool { return s.ID == "arm" })
 		if r.Run == m.stock.armedBy || m.stock.armedBy == "" && hasArmStep && !r.ReadOnly {
 			return r, true
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -22,17 +23,17 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 // hasRunEnded reports whether the run exists and has ended.
 func (c *Cluster) hasRunEnded(run string) bool {
 	records, err := c.watchedJournal.Records(context.Background(), run)
-	return err == nil && len(records) > 0 && lifecycle.Summarize(records).State != lifecycle.StateOpen
+	return err == nil && len(records) > 0 && journal.Summarize(records).State != lifecycle.StateOpen
 }
 
 // kindOfRun returns the kind of the run's plan, or "" for an unknown run.
 func (c *Cluster) kindOfRun(run string) string {
-	status, _ := lifecycle.StatusOf(context.Background(), c.watchedJournal, run)
+	status, _ := journal.StatusOf(context.Background(), c.watchedJournal, run)
 	return status.Kind
 }
 
 // checkAdminCordonKept checks that a completed run has kept an administrator's cordon (I8).
-func (c *Cluster) checkAdminCordonKept(s lifecycle.Status) {
+func (c *Cluster) checkAdminCordonKept(s journal.Status) {
 	if by, lost := c.kube.LostAdminCordon(s.Target); lost && s.State == lifecycle.StateDone {
 		c.addViolation("I8", "the run %s is done, but the cordon of %s by %s was lost", s.Run, s.Target, by)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -79,8 +80,8 @@ func (m *Machine) checkOutageRunStillOpen() {
 	if m.outage.downBy == "" {
 		return
 	}
-	s, err := lifecycle.StatusOf(context.Background(), m.c.watchedJournal, m.outage.downBy)
-	returns := slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "wait-healthy" })
+	s, err := journal.StatusOf(context.Background(), m.c.watchedJournal, m.outage.downBy)
+	returns := slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool { return s.ID == "wait-healthy" })
 	if err == nil && s.State == lifecycle.StateDone && returns {
 		m.c.addViolation("I17", "run %s is done, but %s is still down", s.Run, m.node.Name)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -42,7 +43,7 @@ func (c *Cluster) lastChangeOf(r nodeRun) int {
 		isOfAction := func(a ownEntry) bool { return a.Phase != ncn.BeforeOutage && a.ownsStep(record.Step) }
 		isChange := slices.Contains(c.activity[r.Run].changedIn, record.Step) ||
 			slices.ContainsFunc(r.facts.Actions, isOfAction)
-		if record.Type == lifecycle.RecordIntent && isChange {
+		if record.Type == journal.RecordIntent && isChange {
 			return i
 		}
 	}

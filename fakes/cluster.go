@@ -106,8 +106,8 @@ type Cluster struct {
 	bmcCredentials map[string]lifecycle.Credential // of BMCs, by xname
 
 	commands          map[string]CommandFunc
-	watchedJournal    lifecycle.Journal // journal for the checks; by default the cluster's own
-	watchedBackups    backup.Store      // backup store for the checks; nil means the cluster's own
+	watchedJournal    journal.Journal // journal for the checks; by default the cluster's own
+	watchedBackups    backup.Store    // backup store for the checks; nil means the cluster's own
 	secrets           []string
 	runCache          map[string]runRecords // of the journal, by run
 	confined          bool                  // only the nodes in confinedTo may be changed

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
 	"github.com/ncnkit/lifecycle/power"
@@ -670,7 +671,7 @@ func TestKubeJudges(t *testing.T) {
 					Done: func(context.Context) (bool, error) { return false, nil },
 					Do:   func(ctx context.Context) error { tt.do(ctx, t, w, w.Kubernetes()); return nil },
 				}}}
-				require.NoError(t, lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(w.Journal())))
+				require.NoError(t, engine.Run(t.Context(), plan, engine.WithJournal(w.Journal())))
 				got := ""
 				for _, b := range w.Check() {
 					if !strings.HasPrefix(got, b.Invariant) {

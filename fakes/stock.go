@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes/memetcd"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 	"github.com/ncnkit/lifecycle/ncn/netboot"
@@ -92,7 +93,7 @@ func (c *Cluster) ServeBoot(server http.Handler) {
 // it the boot server. Its calls pass through the cluster's hooks, faults and checks. It has the
 // templates for FAI, and the images debian/12 (the default), debian/13 and debian/14.
 // [Cluster.Site] calls Netboot with [Cluster.Journal].
-func (c *Cluster) Netboot(journal lifecycle.Journal) ncn.AskingInstaller {
+func (c *Cluster) Netboot(journal journal.Journal) ncn.AskingInstaller {
 	templates, _ := netboot.Templates("fai") // never fails
 	installer := netboot.New(netboot.Config{
 		Journal:        journal,

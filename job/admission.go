@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // claimSet is the part of a job that the admission rule checks.
@@ -59,18 +61,18 @@ func withoutJobPhases(hosts []string) []string {
 // openWork is the open jobs and runs of a journal at one moment.
 type openWork struct {
 	jobs    []rollout.Status
-	runs    []lifecycle.RunSummary
+	runs    []journal.RunSummary
 	readErr error // set if a job cannot be read: its claims are unknown, and its driver may still be running
 }
 
-func readOpenJobsAndRuns(ctx context.Context, j lifecycle.Journal) (openWork, error) {
+func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, error) {
 	var w openWork
-	heads, err := j.Find(ctx, lifecycle.Query{Open: true})
+	heads, err := j.Find(ctx, journal.Query{Open: true})
 	if err != nil {
 		return w, err
 	}
 	for _, head := range heads {
-		if !lifecycle.IsJob(head.Kind) {
+		if !journal.IsJob(head.Kind) {
 			w.runs = append(w.runs, head)
 			continue
 		}
@@ -130,7 +132,7 @@ func (w openWork) checkConflicts(d claimSet, now time.Time) error {
 
 // isRunOfJob reports whether a run on host belongs to the job.
 func isRunOfJob(job, run, host string) bool {
-	parent, ok := lifecycle.JobOfRun(run, host)
+	parent, ok := journal.JobOfRun(run, host)
 	return ok && parent == job
 }
 
@@ -143,7 +145,7 @@ func toSet(names []string) map[string]bool {
 }
 
 // checkClaimConflicts applies the admission rule to the journal as it is now.
-func checkClaimConflicts(ctx context.Context, c lifecycle.Config, d claimSet) error {
+func checkClaimConflicts(ctx context.Context, c engine.Config, d claimSet) error {
 	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second,
 		func(ctx context.Context) (bool, string, error) {
 			open, err := readOpenJobsAndRuns(ctx, c.Journal)
@@ -189,7 +191,7 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	var lease lifecycle.Lease
+	var lease journal.Lease
 	var refusal error
 	const what, interval = "another program to submit its job", 50 * time.Millisecond
 	err = lifecycle.Wait(ctx, what, interval, admissionTimeout, func(ctx context.Context) (bool, string, error) {

@@ -11,7 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 func TestAdmission(t *testing.T) {
@@ -125,7 +127,7 @@ func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
 		s := newTestSite()
 		ran := make(chan error, 1)
 		j := &hookedJournal{Journal: s.store.Controller("slow"), afterFind: func() {
-			go func() { ran <- lifecycle.Run(t.Context(), s.newPlan("w1"), lifecycle.WithJournal(s.store)) }()
+			go func() { ran <- engine.Run(t.Context(), s.newPlan("w1"), engine.WithJournal(s.store)) }()
 			time.Sleep(time.Minute)
 		}}
 		id, err := job.New(j, s.jobKind()).Submit(t.Context(), newFlashSpec("w1"))
@@ -159,10 +161,10 @@ func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 }
 
 // fullJournal has no space for a lease.
-type fullJournal struct{ lifecycle.Journal }
+type fullJournal struct{ journal.Journal }
 
-func (fullJournal) Acquire(context.Context, string, string, string) (lifecycle.Lease, error) {
-	return lifecycle.Lease{}, lifecycle.Unavailable.Errorf("no space left on device")
+func (fullJournal) Acquire(context.Context, string, string, string) (journal.Lease, error) {
+	return journal.Lease{}, lifecycle.Unavailable.Errorf("no space left on device")
 }
 
 func TestSubmitToAFullJournalFailsAtOnce(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -64,7 +65,7 @@ func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
 		single := make(chan error, 1)
 		j := &hookedJournal{Journal: s.store}
 		j.afterFind = func() {
-			go func() { single <- lifecycle.Run(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
+			go func() { single <- engine.Run(ctx, s.newPlan("a"), engine.WithJournal(s.store)) }()
 			time.Sleep(time.Second)
 		}
 		require.NoError(t, job.New(j, s.jobKind()).Unhold(ctx, id, "a"))
@@ -75,18 +76,18 @@ func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
 }
 
 type faultyJournal struct {
-	lifecycle.Journal
-	before, after func(lifecycle.Record)
+	journal.Journal
+	before, after func(journal.Record)
 	find          error
 }
 
-func (j *faultyJournal) Append(ctx context.Context, l lifecycle.Lease, r lifecycle.Record) error {
+func (j *faultyJournal) Append(ctx context.Context, l journal.Lease, r journal.Record) error {
 	j.before(r)
 	defer j.after(r)
 	return j.Journal.Append(ctx, l, r)
 }
 
-func (j *faultyJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (j *faultyJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	if j.find != nil {
 		return nil, j.find
 	}
@@ -101,13 +102,13 @@ func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
 		request, hangUp := context.WithCancel(ctx)
 		defer hangUp()
 		j := &faultyJournal{Journal: s.store}
-		j.before = func(r lifecycle.Record) {
-			if r.Type == lifecycle.RecordRetry {
-				go func() { _ = lifecycle.Run(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
+		j.before = func(r journal.Record) {
+			if r.Type == journal.RecordRetry {
+				go func() { _ = engine.Run(ctx, s.newPlan("a"), engine.WithJournal(s.store)) }()
 				time.Sleep(time.Second)
 			}
 		}
-		j.after = func(lifecycle.Record) { hangUp() }
+		j.after = func(journal.Record) { hangUp() }
 		require.NoError(t, job.New(j, s.jobKind()).Continue(request, id))
 		s.startServer(t)
 		time.Sleep(time.Hour)
@@ -201,7 +202,7 @@ func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
 		cut := time.Now().Add(-time.Minute)
 		time.Sleep(time.Hour)
 		require.NoError(t, p.Run(ctx, newFlashSpec("b"), job.WithID("new")))
-		_, err := lifecycle.Prune(ctx, s.store, cut)
+		_, err := journal.Prune(ctx, s.store, cut)
 		require.NoError(t, err)
 		require.NoError(t, p.Continue(ctx, "old"))
 		require.ErrorIs(t, p.Drive(ctx, "old"), lifecycle.Precondition, "a later job has changed b")
@@ -238,10 +239,10 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 		j := journal.NewDir(dir)
 		jobs := job.New(j, s.jobKind())
 		check := func() {
-			all, err := j.Find(ctx, lifecycle.Query{})
+			all, err := j.Find(ctx, journal.Query{})
 			require.NoError(t, err)
-			for _, q := range []lifecycle.Query{{Open: true}, {Target: "a"}, {Kind: "job/"}, {Kind: "flash.host"}} {
-				var want []lifecycle.RunSummary
+			for _, q := range []journal.Query{{Open: true}, {Target: "a"}, {Kind: "job/"}, {Kind: "flash.host"}} {
+				var want []journal.RunSummary
 				for _, h := range all {
 					if q.Matches(h) {
 						want = append(want, h)
@@ -268,7 +269,7 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 			}
 			check()
 			require.NoError(t, jobs.Drive(ctx, id))
-			_, err := lifecycle.Prune(ctx, j, time.Now().Add(-20*time.Minute))
+			_, err := journal.Prune(ctx, j, time.Now().Add(-20*time.Minute))
 			require.NoError(t, err)
 			check()
 		}

@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Drive runs a job in this process until it has ended. Drive returns nil for a job that is
@@ -78,7 +80,7 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(now))
 	}
 	opts := s.runOptions()
-	if lifecycle.NewConfig(s.options...).Actor == "" { // a server acts on behalf of the submitter
+	if engine.NewConfig(s.options...).Actor == "" { // a server acts on behalf of the submitter
 		opts = append(opts, lifecycle.WithActor(j.Actor), lifecycle.WithRequestID(j.Request))
 	}
 	return r.Run(ctx, opts...)
@@ -114,7 +116,7 @@ func (s *Service) newCancelOnlyRollout(ctx context.Context, j rollout.Status, ca
 		if h.State != HostRunning {
 			continue
 		}
-		run, err := lifecycle.StatusOf(ctx, s.journal, h.Run)
+		run, err := journal.StatusOf(ctx, s.journal, h.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // CheckDriver returns nil if this program has all that it needs to drive the job, and changes
@@ -50,8 +51,8 @@ func (s *Service) checkStopped(ctx context.Context, id string) error {
 	case !status.Stopped || status.Canceled != "":
 		return lifecycle.Precondition.Errorf("job %s is not stopped; somebody has continued or canceled it", id)
 	}
-	heads, err := s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
-	i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return h.Run == id })
+	heads, err := s.journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix, Open: true})
+	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id })
 	if err != nil || i < 0 { // the job has just ended
 		return err
 	}

@@ -13,11 +13,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 func (s *testSite) countRecords(t *testing.T) (n int64) {
 	t.Helper()
-	runs, err := s.store.Find(t.Context(), lifecycle.Query{})
+	runs, err := s.store.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	for _, r := range runs {
 		n += r.Rev
@@ -27,7 +28,7 @@ func (s *testSite) countRecords(t *testing.T) (n int64) {
 
 func (s *testSite) stateOfRun(t *testing.T, id string) lifecycle.State {
 	t.Helper()
-	status, err := lifecycle.StatusOf(t.Context(), s.store, id)
+	status, err := journal.StatusOf(t.Context(), s.store, id)
 	require.NoError(t, err)
 	return status.State
 }

@@ -190,7 +190,7 @@ func requireLockedBy(t *testing.T, id string, err error) {
 
 // hookedJournal calls afterRead once, right after the next read of a run or of the open runs.
 type hookedJournal struct {
-	lifecycle.Journal
+	journal.Journal
 	afterRecords, afterFind func()
 }
 
@@ -201,12 +201,12 @@ func callOnce(f *func()) {
 	}
 }
 
-func (j *hookedJournal) Records(ctx context.Context, id string) ([]lifecycle.Record, error) {
+func (j *hookedJournal) Records(ctx context.Context, id string) ([]journal.Record, error) {
 	defer callOnce(&j.afterRecords)
 	return j.Journal.Records(ctx, id)
 }
 
-func (j *hookedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (j *hookedJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	defer callOnce(&j.afterFind)
 	return j.Journal.Find(ctx, q)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Spec describes a requested job. The journal stores a Spec as JSON, so a Spec must contain no
@@ -59,7 +60,7 @@ type Definition[S Spec, F any] struct {
 	Options func() []lifecycle.Option
 	// Journal is the journal that the kind's plans read. A service with another journal refuses to
 	// submit and to drive the kind's jobs, as [lifecycle.Invalid]. Optional.
-	Journal lifecycle.Journal
+	Journal journal.Journal
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
@@ -76,7 +77,7 @@ type Kind struct {
 	checkDriver func(j rollout.Job) error
 	advise      func(ctx context.Context, s Status) []Advice
 	options     func() []lifecycle.Option
-	journal     lifecycle.Journal
+	journal     journal.Journal
 }
 
 // Define returns the Kind for a definition. A panic in one of the definition's functions becomes an

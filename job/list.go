@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Filter selects jobs for [Service.List]. The zero Filter selects all jobs.
@@ -32,12 +33,12 @@ func (f Filter) matchesJob(s Status) bool {
 // plus Driver. Unreadable jobs are omitted from the result and named in the error. After any other
 // error, the result is nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
-	queries := []lifecycle.Query{{Kind: lifecycle.JobKindPrefix + f.Kind, Limit: f.Limit}}
+	queries := []journal.Query{{Kind: journal.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {
 	case f.Open:
-		queries = []lifecycle.Query{{Open: true}}
+		queries = []journal.Query{{Open: true}}
 	case f.Host != "":
-		queries = []lifecycle.Query{{Open: true}, {Target: f.Host, Limit: f.Limit}}
+		queries = []journal.Query{{Open: true}, {Target: f.Host, Limit: f.Limit}}
 	}
 	l := jobLister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
 	for _, q := range queries {
@@ -56,7 +57,7 @@ func (s *Service) fillDriverNames(ctx context.Context, jobs []Status) error {
 	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.StateOpen }) {
 		return nil
 	}
-	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
+	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
 	owners := map[string]string{}
 	for _, h := range heads {
 		owners[h.Run] = h.Owner
@@ -79,7 +80,7 @@ type jobLister struct {
 }
 
 // addQueryResults adds the selected jobs among the results of a query, page by page.
-func (l *jobLister) addQueryResults(ctx context.Context, q lifecycle.Query) error {
+func (l *jobLister) addQueryResults(ctx context.Context, q journal.Query) error {
 	for {
 		heads, err := l.journal.Find(ctx, q)
 		if err != nil {
@@ -102,9 +103,9 @@ func (l *jobLister) addQueryResults(ctx context.Context, q lifecycle.Query) erro
 	}
 }
 
-func (l *jobLister) addJobOfRun(ctx context.Context, head lifecycle.RunSummary) error {
+func (l *jobLister) addJobOfRun(ctx context.Context, head journal.RunSummary) error {
 	id := head.Run
-	if parent, ok := lifecycle.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.jobExists(ctx, parent)) {
+	if parent, ok := journal.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.jobExists(ctx, parent)) {
 		id = parent
 	}
 	if l.seen[id] {
@@ -119,8 +120,8 @@ func (l *jobLister) addJobOfRun(ctx context.Context, head lifecycle.RunSummary) 
 }
 
 func (s *Service) jobExists(ctx context.Context, id string) bool {
-	run, err := lifecycle.StatusOf(ctx, s.journal, id)
-	return err == nil && lifecycle.IsJob(run.Kind)
+	run, err := journal.StatusOf(ctx, s.journal, id)
+	return err == nil && journal.IsJob(run.Kind)
 }
 
 // Locate resolves a name that a user typed to a job. The name is the ID of a job, the ID of
@@ -141,8 +142,8 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 	case !errors.Is(err, lifecycle.NotFound) || lifecycle.CheckRunID(name) != nil:
 		return "", "", err
 	}
-	if run, err := lifecycle.StatusOf(ctx, s.journal, name); err == nil {
-		if parent, ok := lifecycle.JobOfRun(name, run.Target); ok && s.jobExists(ctx, parent) {
+	if run, err := journal.StatusOf(ctx, s.journal, name); err == nil {
+		if parent, ok := journal.JobOfRun(name, run.Target); ok && s.jobExists(ctx, parent) {
 			return parent, run.Target, nil
 		}
 	}
@@ -167,7 +168,7 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 func (s *Service) findNewestJobWithHost(ctx context.Context, host string) ([]Status, error) {
 	const pageSize = 50
 	l := jobLister{Service: s, filter: Filter{Host: host, Limit: 1}, seen: map[string]bool{}}
-	err := l.addQueryResults(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Limit: pageSize})
+	err := l.addQueryResults(ctx, journal.Query{Kind: journal.JobKindPrefix, Limit: pageSize})
 	if err == nil && len(l.jobs) == 0 && l.readErr != nil { // report only damage that concerns the host
 		return s.List(ctx, l.filter)
 	}

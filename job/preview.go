@@ -5,8 +5,10 @@ import (
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Preview returns the rollout that [Service.Submit] would record, or the error with which Submit
@@ -68,14 +70,14 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 
 func dryRunHost(ctx context.Context, r *rollout.Rollout, name string) HostStatus {
 	h := HostStatus{Name: name, State: HostWaiting}
-	var forecasts []lifecycle.Forecast
+	var forecasts []engine.Forecast
 	err := guard.Call("the planning", func() error {
 		if r.Group != nil {
 			h.Group = r.Group(name)
 		}
 		plan, err := r.Plan(ctx, name)
 		if err == nil {
-			forecasts, err = lifecycle.DryRun(ctx, plan)
+			forecasts, err = engine.DryRun(ctx, plan)
 		}
 		return err
 	})
@@ -83,8 +85,8 @@ func dryRunHost(ctx context.Context, r *rollout.Rollout, name string) HostStatus
 		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(err), lifecycle.CauseText(err)
 	}
 	for _, f := range forecasts {
-		h.Steps = append(h.Steps, lifecycle.StepStatus{
-			StepRecord: lifecycle.StepRecord{ID: f.Step, Summary: f.Summary, Effect: f.Effect},
+		h.Steps = append(h.Steps, journal.StepStatus{
+			StepRecord: journal.StepRecord{ID: f.Step, Summary: f.Summary, Effect: f.Effect},
 			Outcome:    lifecycle.Outcome(f.Verdict), Message: f.Detail,
 		})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Serve drives every open job that has no other driver. Serve returns nil when ctx ends or the
@@ -63,7 +64,7 @@ type jobServer struct {
 }
 
 func (s *jobServer) startOpenJobs(ctx context.Context) error {
-	heads, err := s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
+	heads, err := s.journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix, Open: true})
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -131,7 +132,7 @@ func (s *jobServer) pruneIfDue(ctx context.Context) (err error) {
 	}
 	s.lastPrune = now
 	if s.Retention > 0 {
-		_, err = lifecycle.Prune(ctx, s.journal, now.Add(-s.Retention))
+		_, err = journal.Prune(ctx, s.journal, now.Add(-s.Retention))
 	}
 	return errors.Join(err, s.runCleanUpHooks(ctx))
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -25,11 +26,11 @@ type Service struct {
 	// PollInterval is the polling interval of Serve and Watch. Default:
 	// [rollout.DefaultPollInterval].
 	PollInterval time.Duration
-	// Retention is how long Serve keeps ended jobs and runs; see [lifecycle.Prune]. Default:
+	// Retention is how long Serve keeps ended jobs and runs; see [journal.Prune]. Default:
 	// forever.
 	Retention time.Duration
 
-	journal   lifecycle.Journal
+	journal   journal.Journal
 	kinds     []Kind
 	options   []lifecycle.Option
 	wake      chan struct{} // tells Serve that this process has opened a job
@@ -39,7 +40,7 @@ type Service struct {
 // New returns a service for jobs of the given kinds. If j is nil, the service uses a journal in
 // memory, and its jobs are lost when the process ends. The service can also show and cancel jobs of
 // other kinds. If two kinds have the same name, the first wins.
-func New(j lifecycle.Journal, kinds ...Kind) *Service {
+func New(j journal.Journal, kinds ...Kind) *Service {
 	if j == nil {
 		j = journal.NewMemory()
 	}
@@ -50,7 +51,7 @@ func New(j lifecycle.Journal, kinds ...Kind) *Service {
 
 // With returns a copy of the service that applies additional options to its records and runs, such
 // as [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop]. The observer
-// of a kind (see [Definition].Options) gets the events too. [lifecycle.WithJournal] is ignored.
+// of a kind (see [Definition].Options) gets the events too. [engine.WithJournal] is ignored.
 func (s *Service) With(opts ...lifecycle.Option) *Service {
 	with := *s
 	with.options = slices.Concat(s.options, opts)
@@ -62,10 +63,10 @@ func (s *Service) runOptions() []lifecycle.Option {
 	if i := slices.IndexFunc(s.kinds, func(k Kind) bool { return k.options != nil }); i >= 0 {
 		ofKind = s.kinds[i].options()
 	}
-	return append(slices.Concat(ofKind, s.options), lifecycle.WithJournal(s.journal))
+	return append(slices.Concat(ofKind, s.options), engine.WithJournal(s.journal))
 }
 
-func (s *Service) runConfig() lifecycle.Config { return lifecycle.NewConfig(s.runOptions()...) }
+func (s *Service) runConfig() engine.Config { return engine.NewConfig(s.runOptions()...) }
 
 func (s *Service) pollInterval() time.Duration {
 	if s.PollInterval > 0 {

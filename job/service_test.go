@@ -11,8 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
@@ -83,7 +85,7 @@ func TestSubmitRefuses(t *testing.T) {
 	}
 	_, err = jobs.Submit(t.Context(), otherSpec{Explode: true})
 	require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
-	heads, err := s.store.Find(t.Context(), lifecycle.Query{})
+	heads, err := s.store.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Empty(t, heads)
 }
@@ -163,7 +165,7 @@ func TestDryRunChangesNothing(t *testing.T) {
 	status, err = p.DryRun(t.Context(), newFlashSpec("w1"))
 	require.NoError(t, err)
 	require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(status.Err()))
-	heads, err := s.store.Find(t.Context(), lifecycle.Query{})
+	heads, err := s.store.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Empty(t, heads)
 	require.Empty(t, s.flashed)
@@ -224,7 +226,7 @@ func TestJobsKilledAnywhere(t *testing.T) {
 				alive[p.name] = p
 				return p
 			}
-			s.store.OnAppend(func(now bool, lease lifecycle.Lease, _ lifecycle.Record) error {
+			s.store.OnAppend(func(now bool, lease journal.Lease, _ journal.Record) error {
 				mu.Lock()
 				if now {
 					writes++
@@ -298,7 +300,7 @@ func TestRetryAfterHostWasRetriedAlone(t *testing.T) {
 		p := s.startServer(t)
 		id := p.mustSubmit(t, newFlashSpec("w1"))
 		run := p.waitForJob(t, id).Hosts[0].Run
-		require.ErrorContains(t, lifecycle.Retry(ctx, run, s.restorePlan, lifecycle.WithJournal(s.store)), "no DHCP")
+		require.ErrorContains(t, engine.Retry(ctx, run, s.restorePlan, engine.WithJournal(s.store)), "no DHCP")
 		s.repairHosts()
 		require.NoError(t, p.Continue(ctx, id))
 		require.Equal(t, lifecycle.StateDone, p.waitForJob(t, id).State)
@@ -315,8 +317,8 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 		id := p.mustSubmit(t, newFlashSpec("w1"))
 		require.Equal(t, []job.HostState{job.HostRefused}, hostStates(p.waitForJob(t, id)))
 		s.withLock(func() { s.unplanned = false })
-		s.store.OnAppend(func(before bool, _ lifecycle.Lease, rec lifecycle.Record) error {
-			if before && rec.Run == id && rec.Type == lifecycle.RecordResult {
+		s.store.OnAppend(func(before bool, _ journal.Lease, rec journal.Record) error {
+			if before && rec.Run == id && rec.Type == journal.RecordResult {
 				p.kill()
 			}
 			return nil
@@ -328,7 +330,7 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 		records, err := s.store.Records(ctx, rollout.RunID(id, "w1"))
 		require.NoError(t, err)
 		for _, rec := range records {
-			require.NotEqual(t, lifecycle.RecordRetry, rec.Type)
+			require.NotEqual(t, journal.RecordRetry, rec.Type)
 		}
 	})
 }

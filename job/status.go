@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Status is the state of a job of any kind.
@@ -66,7 +67,7 @@ type HostStatus struct {
 	// final steps. Message then has the step's error. Only [Service.Describe] sets FailedStep.
 	FailedStep string `json:"failedStep,omitempty"`
 	// Steps are those of the host's run. Only [Service.Describe] and [Service.DryRun] set them.
-	Steps []lifecycle.StepStatus `json:"steps,omitempty"`
+	Steps []journal.StepStatus `json:"steps,omitempty"`
 }
 
 // HostState is the progress of a job on one host.
@@ -192,7 +193,7 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 		if h.Run == "" {
 			continue
 		}
-		run, err := lifecycle.StatusOf(ctx, s.journal, h.Run)
+		run, err := journal.StatusOf(ctx, s.journal, h.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
 			return status, lifecycle.Wrap(err, h.Name)
 		}
@@ -227,8 +228,8 @@ func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (St
 	if status.State != lifecycle.StateOpen {
 		return status, nil
 	}
-	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
-	if i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return h.Run == id }); i >= 0 {
+	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
+	if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id }); i >= 0 {
 		status.Driver = heads[i].Owner
 	}
 	if err == nil {
@@ -237,9 +238,9 @@ func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (St
 	return status, err
 }
 
-func (h *HostStatus) setStepsAndFailedStep(steps []lifecycle.StepStatus) {
+func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
 	h.Steps = steps
-	i := slices.IndexFunc(steps, func(s lifecycle.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
+	i := slices.IndexFunc(steps, func(s journal.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
 	if i < 0 {
 		return
 	}

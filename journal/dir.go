@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Dir is a [lifecycle.Journal] of plain files in one directory, for one machine. A Dir needs no
+// Dir is a [Journal] of plain files in one directory, for one machine. A Dir needs no
 // cluster, and people can read the files with cat.
 //
 //	runs/<run>.jsonl      the records, one a line: CRC-32C of the JSON in 8 hex digits, a space, the JSON
@@ -31,7 +31,7 @@ import (
 //	                      complete: exists when the index has all runs
 //	moved                 exists once the journal was moved to another place; see [Dir.Move]
 //
-// A run that only reads has a target of its own here; see [lifecycle.PlanRecord.LeaseTarget].
+// A run that only reads has a target of its own here; see [PlanRecord.LeaseTarget].
 //
 // The kernel frees a lock when its process dies. Never remove a lock file: the file alone locks
 // nothing.
@@ -54,7 +54,7 @@ import (
 // directory.
 // Files have mode 0600, directories 0700.
 //
-// Besides what [lifecycle.Journal] says, errors have the Kinds [lifecycle.Invalid] for names that
+// Besides what [Journal] says, errors have the Kinds [lifecycle.Invalid] for names that
 // cannot be names of files, for an empty path, and for a run that belongs to another target;
 // [lifecycle.Denied] where the file system refuses permission; [lifecycle.Unavailable] where the
 // file system fails or is full, and nothing was written; [lifecycle.Unknown] where the record may
@@ -71,7 +71,7 @@ type Dir struct {
 	rootDir file                 // the directory at the first Acquire, kept open to notice a replacement
 }
 
-var _ lifecycle.Journal = (*Dir)(nil)
+var _ Journal = (*Dir)(nil)
 
 // NewDir returns the journal in the directory path, and does no I/O. The first write creates
 // missing directories. With an empty path, every call is [lifecycle.Invalid].
@@ -79,7 +79,7 @@ func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{}} }
 
 // dirLease is a lease that this process holds.
 type dirLease struct {
-	lifecycle.Lease
+	Lease
 	lock file // targets/<target>/lock, locked
 
 	mu     sync.Mutex
@@ -100,28 +100,28 @@ type driverInfo struct {
 	Since  time.Time `json:"since"`
 }
 
-// Acquire implements [lifecycle.Journal]. The epoch is durable when Acquire returns.
-func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+// Acquire implements [Journal]. The epoch is durable when Acquire returns.
+func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
 	lease, err := j.acquireLease(ctx, target, run, owner)
 	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 }
 
-func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ lifecycle.Lease, err error) {
+func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ Lease, err error) {
 	if err := cmp.Or(j.checkPathIsSet(), contract.ValidateAcquireArgs(ctx, target, run, owner)); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	if err := j.prepareDirs(target); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	if err := j.ensureIndex(ctx); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	door, err := j.lockAcquireGate(ctx, target)
 	if err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	defer door.Close()
-	l := &dirLease{Lease: lifecycle.Lease{Target: target, Run: run, Owner: owner}}
+	l := &dirLease{Lease: Lease{Target: target, Run: run, Owner: owner}}
 	defer func() {
 		if err != nil {
 			_ = l.close()
@@ -129,22 +129,22 @@ func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ li
 	}()
 	last, err := j.readLastDriver(target)
 	if err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	if err := j.lockTarget(l, last); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	if err := j.CheckNotMoved(); err != nil { // with the lock held: Move sees the lock, or this call sees the mark
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	if err := j.checkLastRunFinished(l, last); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	if err := j.openAndRepairRunFile(l, last); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	if err := j.incrementEpoch(l, last); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -242,7 +242,7 @@ func (j *Dir) checkLastRunFinished(l *dirLease, last driverInfo) error {
 	if err != nil {
 		return err
 	}
-	if !contract.IsFinished(recs) {
+	if !isFinished(recs) {
 		return contract.UnfinishedRunError(l.Target, last.Run, cmp.Or(last.Owner, recs[len(recs)-1].Actor))
 	}
 	return nil
@@ -348,15 +348,15 @@ func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 	return who, nil
 }
 
-// Append implements [lifecycle.Journal]. If the disk is full, Append removes the partial record,
+// Append implements [Journal]. If the disk is full, Append removes the partial record,
 // and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is
 // [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume
 // the run.
-func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (j *Dir) Append(ctx context.Context, lease Lease, rec Record) error {
 	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
-func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (j *Dir) appendRecord(ctx context.Context, lease Lease, rec Record) error {
 	return j.withValidLease(ctx, lease, func(l *dirLease) error {
 		rec, line, err := encodeRecord(lease, l.rev+1, rec)
 		if err != nil {
@@ -375,25 +375,25 @@ func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifec
 	})
 }
 
-// CheckLease implements [lifecycle.Journal].
-func (j *Dir) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+// CheckLease implements [Journal].
+func (j *Dir) CheckLease(ctx context.Context, lease Lease) error {
 	err := j.withValidLease(ctx, lease, func(*dirLease) error { return nil })
 	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 }
 
 // withValidLease calls f if the lease is valid. The lease cannot be released during the call.
-func (j *Dir) withValidLease(ctx context.Context, lease lifecycle.Lease, f func(*dirLease) error) error {
+func (j *Dir) withValidLease(ctx context.Context, lease Lease, f func(*dirLease) error) error {
 	if err := cmp.Or(j.checkPathIsSet(), ctx.Err()); err != nil {
 		return err
 	}
 	l := j.findHeldLease(lease)
 	if l == nil {
-		return contract.LeaseLostError(lease)
+		return contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.file == nil { // released in the meantime
-		return contract.LeaseLostError(lease)
+		return contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
 	if l.broken != nil {
 		return lifecycle.Unavailable.Errorf(
@@ -411,18 +411,18 @@ func (j *Dir) withValidLease(ctx context.Context, lease lifecycle.Lease, f func(
 
 // checkLeaseNotSuperseded reads the driver file again, and so detects another driver even if
 // somebody has removed the lock files.
-func (j *Dir) checkLeaseNotSuperseded(lease lifecycle.Lease) error {
+func (j *Dir) checkLeaseNotSuperseded(lease Lease) error {
 	who, err := j.readLastDriver(lease.Target)
 	if err != nil {
 		return err
 	}
 	if who.Run != lease.Run || who.Epoch != lease.Epoch {
-		return contract.LeaseLostError(lease)
+		return contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
 	return nil
 }
 
-func (j *Dir) writeRecordLine(l *dirLease, rec lifecycle.Record, line []byte) error {
+func (j *Dir) writeRecordLine(l *dirLease, rec Record, line []byte) error {
 	if err := writeAll(l.file, line); err != nil {
 		return j.truncatePartialRecord(l, rec, err)
 	}
@@ -442,7 +442,7 @@ func (l *dirLease) syncFile() error {
 }
 
 // truncatePartialRecord removes the partial record that a failed write left.
-func (j *Dir) truncatePartialRecord(l *dirLease, rec lifecycle.Record, cause error) error {
+func (j *Dir) truncatePartialRecord(l *dirLease, rec Record, cause error) error {
 	err := l.file.Truncate(l.size)
 	if err == nil {
 		err = l.file.Sync()
@@ -451,13 +451,13 @@ func (j *Dir) truncatePartialRecord(l *dirLease, rec lifecycle.Record, cause err
 		return j.markLeaseBroken(l, rec, fmt.Errorf("%w, and removing the partial record failed: %w", cause, err))
 	}
 	what := fmt.Sprintf("the %s record was not written", rec.Type)
-	if rec.Type == lifecycle.RecordIntent {
+	if rec.Type == RecordIntent {
 		what = "the step was not started"
 	}
 	return j.wrapIOError(what, cause)
 }
 
-func (j *Dir) markLeaseBroken(l *dirLease, rec lifecycle.Record, cause error) error {
+func (j *Dir) markLeaseBroken(l *dirLease, rec Record, cause error) error {
 	l.broken = cause
 	return lifecycle.Unknown.Errorf("the %s record may or may not be in %s: check the file system and resume the run, "+
 		"which checks the node: %w", rec.Type, j.runFilePath(l.Run), cause)
@@ -465,7 +465,7 @@ func (j *Dir) markLeaseBroken(l *dirLease, rec lifecycle.Record, cause error) er
 
 // Release releases the target, also when ctx is canceled, so that a program that is being stopped
 // can release its targets.
-func (j *Dir) Release(_ context.Context, lease lifecycle.Lease) error {
+func (j *Dir) Release(_ context.Context, lease Lease) error {
 	j.mu.Lock()
 	l := j.held[lease.Run]
 	if l == nil || l.Lease != lease {
@@ -496,7 +496,7 @@ func (l *dirLease) close() error {
 	return err
 }
 
-func (j *Dir) findHeldLease(lease lifecycle.Lease) *dirLease {
+func (j *Dir) findHeldLease(lease Lease) *dirLease {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if l := j.held[lease.Run]; l != nil && l.Lease == lease {
@@ -505,13 +505,13 @@ func (j *Dir) findHeldLease(lease lifecycle.Lease) *dirLease {
 	return nil
 }
 
-// Records implements [lifecycle.Journal].
-func (j *Dir) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+// Records implements [Journal].
+func (j *Dir) Records(ctx context.Context, run string) ([]Record, error) {
 	recs, err := j.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "")
 }
 
-func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *Dir) readRecords(ctx context.Context, run string) ([]Record, error) {
 	if err := cmp.Or(j.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -524,7 +524,7 @@ func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, 
 
 // readRunFile returns the records of a run. A run that never began has none. For a corrupt run, the
 // intact records come with the error.
-func (j *Dir) readRunFile(run string) ([]lifecycle.Record, int64, error) {
+func (j *Dir) readRunFile(run string) ([]Record, int64, error) {
 	data, err := j.readFile(j.runFilePath(run))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, nil

@@ -40,7 +40,7 @@ func indexDirName(name string) string {
 	return key
 }
 
-func kindIndexFileName(h lifecycle.RunSummary) string {
+func kindIndexFileName(h RunSummary) string {
 	return h.Began.UTC().Format(entryTimeLayout) + h.Run
 }
 
@@ -48,14 +48,14 @@ func runIDFromIndexFile(entry string) string { return entry[min(len(entry), len(
 
 // isIndexFileOfRun distinguishes a run's entry from a stale entry of an earlier run with the same
 // ID. Without a readable first record, only the ID is compared.
-func isIndexFileOfRun(entry string, h lifecycle.RunSummary) bool {
+func isIndexFileOfRun(entry string, h RunSummary) bool {
 	return runIDFromIndexFile(entry) == h.Run && (h.Rev == 0 || entry == kindIndexFileName(h))
 }
 
 func (j *Dir) openRunMarkerPath(run string) string { return j.indexPath("open", run) }
 
 // indexPathsOfRun returns the files that list the run.
-func (j *Dir) indexPathsOfRun(h lifecycle.RunSummary) []string {
+func (j *Dir) indexPathsOfRun(h RunSummary) []string {
 	entries := []string{
 		j.indexPath("kinds", indexDirName(h.Kind), kindIndexFileName(h)),
 		j.indexPath("targets", indexDirName(h.Target), h.Run),
@@ -93,8 +93,8 @@ func (j *Dir) createIndexFiles(names []string) error {
 }
 
 // updateIndexForRecord creates the entries that the run needs once rec is written.
-func (j *Dir) updateIndexForRecord(l *dirLease, rec lifecycle.Record) error {
-	h := contract.Summarize([]lifecycle.Record{rec})
+func (j *Dir) updateIndexForRecord(l *dirLease, rec Record) error {
+	h := SummaryOf([]Record{rec})
 	var entries []string
 	switch {
 	case rec.Rev == 1:
@@ -129,7 +129,7 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	heads, err := j.readSummaries(ctx, runs, lifecycle.Query{})
+	heads, err := j.readSummaries(ctx, runs, Query{})
 	if err != nil {
 		return err
 	}
@@ -143,18 +143,18 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 	return j.wrapIOError("nothing was started", err)
 }
 
-// Find implements [lifecycle.Journal]. With Open or Target, Find reads only the open runs, or those
+// Find implements [Journal]. With Open or Target, Find reads only the open runs, or those
 // of the target. With Kind, Find stops reading at the limit.
-func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (j *Dir) Find(ctx context.Context, q Query) ([]RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "")
 }
 
-func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.RunSummary, err error) {
-	if err := cmp.Or(j.checkPathIsSet(), contract.ValidateQuery(ctx, q)); err != nil {
+func (j *Dir) findRuns(ctx context.Context, q Query) (_ []RunSummary, err error) {
+	if err := cmp.Or(j.checkPathIsSet(), cmp.Or(q.Check(), ctx.Err())); err != nil {
 		return nil, err
 	}
-	var after lifecycle.RunSummary
+	var after RunSummary
 	if q.After != "" {
 		if after, err = j.readSummary(q.After); err != nil {
 			return nil, err
@@ -166,7 +166,7 @@ func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Ru
 	}
 	var runs []string
 	switch {
-	case !indexed || q == lifecycle.Query{}:
+	case !indexed || q == Query{}:
 		runs, err = j.listRunIDs()
 	case q.Open:
 		runs, err = j.listIndex("open", ".")
@@ -182,7 +182,7 @@ func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Ru
 	if err != nil {
 		return nil, err
 	}
-	return contract.SortAndPaginate(heads, q, after), nil
+	return q.Page(heads, after), nil
 }
 
 // listIndex returns the names in the given subdirectories of a part of the index.
@@ -205,7 +205,7 @@ func (j *Dir) listKindIndex(kind string) ([]string, error) {
 	}
 	keys = slices.DeleteFunc(keys, func(key string) bool {
 		name, _ := url.PathUnescape(key)
-		return key != unknownKey && !lifecycle.Query{Kind: kind}.Matches(lifecycle.RunSummary{Kind: name})
+		return key != unknownKey && !Query{Kind: kind}.Matches(RunSummary{Kind: name})
 	})
 	entries, err := j.listIndex("kinds", keys...)
 	slices.Sort(entries)
@@ -215,8 +215,8 @@ func (j *Dir) listKindIndex(kind string) ([]string, error) {
 
 // findByKind reads runs in the order of the index, and stops at the limit.
 func (j *Dir) findByKind(
-	ctx context.Context, q lifecycle.Query, after lifecycle.RunSummary,
-) ([]lifecycle.RunSummary, error) {
+	ctx context.Context, q Query, after RunSummary,
+) ([]RunSummary, error) {
 	entries, err := j.listKindIndex(q.Kind)
 	if err != nil {
 		return nil, err
@@ -228,7 +228,7 @@ func (j *Dir) findByKind(
 		}
 		entries = slices.DeleteFunc(entries, func(entry string) bool { return entry >= cursor })
 	}
-	var heads []lifecycle.RunSummary
+	var heads []RunSummary
 	for _, entry := range entries {
 		found, err := j.readSummaries(ctx, []string{runIDFromIndexFile(entry)}, q)
 		if err != nil {
@@ -244,8 +244,8 @@ func (j *Dir) findByKind(
 }
 
 // readSummaries returns the runs that exist and match q.
-func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
-	var heads []lifecycle.RunSummary
+func (j *Dir) readSummaries(ctx context.Context, runs []string, q Query) ([]RunSummary, error) {
+	var heads []RunSummary
 	for _, run := range slices.Compact(slices.Sorted(slices.Values(runs))) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
@@ -265,23 +265,23 @@ func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Quer
 }
 
 // readSummary reports corruption in the summary's Err, and failures of the file system as an error.
-func (j *Dir) readSummary(run string) (lifecycle.RunSummary, error) {
+func (j *Dir) readSummary(run string) (RunSummary, error) {
 	recs, _, err := j.readRunFile(run)
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.Precondition {
-		h := lifecycle.RunSummary{Run: run}
+		h := RunSummary{Run: run}
 		if len(recs) > 0 {
-			h = contract.Summarize(recs)
+			h = SummaryOf(recs)
 		}
 		h.State, h.Ended, h.Err = lifecycle.StateOpen, time.Time{}, err
 		return h, nil
 	}
 	if err != nil {
-		return lifecycle.RunSummary{}, err
+		return RunSummary{}, err
 	}
 	if len(recs) == 0 {
-		return lifecycle.RunSummary{}, contract.RunNotFoundError(run)
+		return RunSummary{}, contract.RunNotFoundError(run)
 	}
-	h := contract.Summarize(recs)
+	h := SummaryOf(recs)
 	if plan := recs[0].Plan; h.State == lifecycle.StateOpen && plan != nil {
 		if last, _ := j.readLastDriver(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged driver file
 			h.Owner = last.Owner
@@ -290,12 +290,12 @@ func (j *Dir) readSummary(run string) (lifecycle.RunSummary, error) {
 	return h, nil
 }
 
-// Remove implements [lifecycle.Journal]. After a crash, the run has either all its records or none.
-func (j *Dir) Remove(ctx context.Context, h lifecycle.RunSummary) error {
+// Remove implements [Journal]. After a crash, the run has either all its records or none.
+func (j *Dir) Remove(ctx context.Context, h RunSummary) error {
 	return lifecycle.Wrap(j.removeRun(ctx, h), "")
 }
 
-func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
+func (j *Dir) removeRun(ctx context.Context, h RunSummary) error {
 	recs, err := j.readRecords(ctx, h.Run)
 	if err != nil {
 		return err
@@ -331,14 +331,14 @@ func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
 		err = j.fs.Remove(j.runFilePath(h.Run))
 	}
 	if err == nil {
-		j.removeIndexFiles(contract.Summarize(recs))
+		j.removeIndexFiles(SummaryOf(recs))
 	}
 	return j.wrapIOError("the run was kept", err)
 }
 
 // removeIndexFiles removes a run from the index, once the run cannot come back after a crash.
 // Errors are ignored, because readers skip stale entries.
-func (j *Dir) removeIndexFiles(h lifecycle.RunSummary) {
+func (j *Dir) removeIndexFiles(h RunSummary) {
 	if j.syncDir(filepath.Join(j.path, "runs")) != nil {
 		return
 	}

@@ -16,14 +16,14 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-func runIDs(heads []lifecycle.RunSummary) (ids []string) {
+func runIDs(heads []journal.RunSummary) (ids []string) {
 	for _, h := range heads {
 		ids = append(ids, h.Run)
 	}
 	return ids
 }
 
-func mustFind(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.RunSummary {
+func mustFind(t *testing.T, j journal.Journal, q journal.Query) []journal.RunSummary {
 	t.Helper()
 	heads, err := j.Find(t.Context(), q)
 	require.NoError(t, err)
@@ -32,7 +32,7 @@ func mustFind(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.
 
 // findAndCount returns the runs that a new process finds, and the number of run files that it
 // opens.
-func findAndCount(t *testing.T, dir string, q lifecycle.Query) (ids []string, opened int) {
+func findAndCount(t *testing.T, dir string, q journal.Query) (ids []string, opened int) {
 	t.Helper()
 	disk := newFaultFS()
 	disk.setFaults(func(f *faultConfig) { f.readOnly = syscall.EROFS })
@@ -50,7 +50,7 @@ func TestDirFindReadsOnlyItsResults(t *testing.T) {
 	writeEndedRuns(t, dir, 10)
 	j, _ := beginTestRun(t, journal.OSFS(), dir)
 	check := func(onlyResults bool) {
-		for q, want := range map[lifecycle.Query][]string{
+		for q, want := range map[journal.Query][]string{
 			{Open: true}:             {"r1"},
 			{Target: "node-3"}:       {"old-3"},
 			{Kind: "test", Limit: 2}: {"r1", "old-9"},
@@ -74,8 +74,8 @@ func TestDirFindReadsOnlyItsResults(t *testing.T) {
 
 // Whichever file operation fails, every query finds a run exactly when its records say so.
 func TestDirIndexSurvivesFaults(t *testing.T) {
-	records := []lifecycle.Record{
-		newPlanRecord(host), {Type: lifecycle.RecordEnd, State: lifecycle.StateFailed}, {Type: lifecycle.RecordRetry},
+	records := []journal.Record{
+		newPlanRecord(host), {Type: journal.RecordEnd, State: lifecycle.StateFailed}, {Type: journal.RecordRetry},
 	}
 	for n := 1; ; n++ {
 		dir, disk := t.TempDir(), newFaultFS()
@@ -95,9 +95,9 @@ func TestDirIndexSurvivesFaults(t *testing.T) {
 		next := journal.NewDir(dir)
 		recs, _ := next.Records(t.Context(), "r1")
 		begun, at := min(len(recs), 1), fmt.Sprintf("call %d, %d records", n, len(recs))
-		require.Len(t, mustFind(t, next, lifecycle.Query{Open: true}), len(recs)%2, at)
-		require.Len(t, mustFind(t, next, lifecycle.Query{Target: host}), begun, at)
-		require.Len(t, mustFind(t, next, lifecycle.Query{Kind: "test"}), begun+1, at)
+		require.Len(t, mustFind(t, next, journal.Query{Open: true}), len(recs)%2, at)
+		require.Len(t, mustFind(t, next, journal.Query{Target: host}), begun, at)
+		require.Len(t, mustFind(t, next, journal.Query{Kind: "test"}), begun+1, at)
 		if !disk.hasFaultFired() {
 			require.Len(t, recs, 3)
 			require.Empty(t, disk.unsyncedFiles())
@@ -118,7 +118,7 @@ func TestDirFindReportsDamage(t *testing.T) {
 			text := damage(readTestFile(t, dir, "runs/r1.jsonl"))
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte(text), 0o600))
 			for range 2 {
-				for _, q := range []lifecycle.Query{
+				for _, q := range []journal.Query{
 					{}, {Open: true}, {Target: host}, {Kind: "test"}, {Kind: "test", Open: true},
 				} {
 					heads := mustFind(t, j, q)
@@ -143,7 +143,7 @@ func TestDirPagesSurviveDamage(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "old-2.jsonl"), []byte("damaged\n"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "index/kinds/test/20200101T000000.000000000Z-old-3"), nil,
 		0o600))
-	j, q := journal.NewDir(dir), lifecycle.Query{Kind: "test", Limit: 2}
+	j, q := journal.NewDir(dir), journal.Query{Kind: "test", Limit: 2}
 	for _, page := range [][]string{{"old-3", "old-2"}, {"old-1", "old-0"}} {
 		require.Equal(t, page, runIDs(mustFind(t, j, q)))
 		q.After = page[1]

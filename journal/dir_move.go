@@ -139,6 +139,6 @@ func (j *Dir) checkTargetNotLocked(ctx context.Context, target string) error {
 	}
 	defer door.Close()
 	last, _ := j.readLastDriver(target) // only for the error's text
-	probe := &dirLease{Lease: lifecycle.Lease{Target: target}}
+	probe := &dirLease{Lease: Lease{Target: target}}
 	return cmp.Or(j.lockTarget(probe, last), probe.close())
 }

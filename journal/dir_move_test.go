@@ -25,8 +25,8 @@ func TestMovedJournalRefusesWork(t *testing.T) {
 	}
 	lease, err := other.Acquire(ctx, "n1", "r1", "other")
 	require.NoError(t, err)
-	plan := &lifecycle.PlanRecord{Kind: "test", Target: "n1"}
-	require.NoError(t, other.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordPlan, Plan: plan}))
+	plan := &journal.PlanRecord{Kind: "test", Target: "n1"}
+	require.NoError(t, other.Append(ctx, lease, journal.Record{Type: journal.RecordPlan, Plan: plan}))
 	require.ErrorAs(t, move("there", nil), new(*lifecycle.LockedError))
 	require.Empty(t, began)
 	require.NoError(t, other.Release(ctx, lease))
@@ -42,6 +42,6 @@ func TestMovedJournalRefusesWork(t *testing.T) {
 
 	_, err = other.Acquire(ctx, "n1", "r1", "other")
 	require.ErrorAs(t, err, new(*journal.MovedError))
-	require.ErrorAs(t, other.Signal(ctx, "r1", lifecycle.Request{Action: lifecycle.ActionCancel}),
+	require.ErrorAs(t, other.Signal(ctx, "r1", journal.Request{Action: journal.ActionCancel}),
 		new(*journal.MovedError))
 }

@@ -19,12 +19,12 @@ import (
 // which usually takes milliseconds.
 const signalTimeout = 10 * time.Second
 
-// Signal implements [lifecycle.Journal].
-func (j *Dir) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+// Signal implements [Journal].
+func (j *Dir) Signal(ctx context.Context, run string, req Request) error {
 	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "")
 }
 
-func (j *Dir) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
+func (j *Dir) appendRequest(ctx context.Context, run string, req Request) error {
 	if err := cmp.Or(j.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return err
 	}
@@ -93,13 +93,13 @@ func (j *Dir) errRequestOutcomeUnknown(run string, err error) error {
 		j.requestFilePath(run), err)
 }
 
-// Signals implements [lifecycle.Journal].
-func (j *Dir) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+// Signals implements [Journal].
+func (j *Dir) Signals(ctx context.Context, run string) ([]Request, error) {
 	reqs, err := j.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "")
 }
 
-func (j *Dir) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *Dir) readRequests(ctx context.Context, run string) ([]Request, error) {
 	if err := cmp.Or(j.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}

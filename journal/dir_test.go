@@ -48,8 +48,8 @@ func TestDirConforms(t *testing.T) {
 	journaltest.Run(run, func(journaltest.TB) journaltest.Store {
 		dir := filepath.Join(t.TempDir(), "deep", "journal")
 		return journaltest.Store{
-			Open:  func() lifecycle.Journal { return journal.NewDir(dir) },
-			Crash: func(j lifecycle.Journal) { j.(*journal.Dir).Die() },
+			Open:  func() journal.Journal { return journal.NewDir(dir) },
+			Crash: func(j journal.Journal) { j.(*journal.Dir).Die() },
 		}
 	})
 }
@@ -64,14 +64,14 @@ func TestDirWithoutPath(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 		_, err = j.Records(t.Context(), "r1")
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
-		_, err = j.Find(t.Context(), lifecycle.Query{})
+		_, err = j.Find(t.Context(), journal.Query{})
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
-		require.ErrorIs(t, j.Append(t.Context(), lifecycle.Lease{}, lifecycle.Record{}), lifecycle.Invalid, name)
-		require.ErrorIs(t, j.Signal(t.Context(), "r1", lifecycle.Request{}), lifecycle.Invalid, name)
+		require.ErrorIs(t, j.Append(t.Context(), journal.Lease{}, journal.Record{}), lifecycle.Invalid, name)
+		require.ErrorIs(t, j.Signal(t.Context(), "r1", journal.Request{}), lifecycle.Invalid, name)
 	}
 	dir := filepath.Join(t.TempDir(), "new")
 	j := journal.NewDir(dir)
-	runs, err := j.Find(t.Context(), lifecycle.Query{})
+	runs, err := j.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Empty(t, runs)
 	require.NoDirExists(t, dir, "reading must create nothing")
@@ -82,7 +82,7 @@ func TestDirFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "journal")
 	j, lease := beginTestRun(t, journal.OSFS(), dir)
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
-	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: "bob", Time: noon}))
+	require.NoError(t, j.Signal(t.Context(), "r1", journal.Request{Action: "cancel", Actor: "bob", Time: noon}))
 
 	require.Equal(t, `c240dba2 {"v":1,"run":"r1","rev":1,"epoch":1,"time":"2026-03-01T12:00:00Z","type":"plan",`+
 		`"plan":{"kind":"test","target":"ncn-w001","steps":null}}
@@ -147,7 +147,7 @@ func TestDirTornFirstRecord(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte(data[:cut]), 0o600))
 		_, err := j.Records(t.Context(), "r1")
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		runs, err := j.Find(t.Context(), lifecycle.Query{})
+		runs, err := j.Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs)
 		lease, err := j.Acquire(t.Context(), host, "r2", owner)
@@ -214,15 +214,15 @@ func TestDirDamage(t *testing.T) {
 	lease, err := j.Acquire(t.Context(), "ncn-w002", "r3", owner)
 	require.NoError(t, err, "damage in one run stops no other target")
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("other")))
-	runs, err := j.Find(t.Context(), lifecycle.Query{})
+	runs, err := j.Find(t.Context(), journal.Query{})
 	require.NoError(t, err, "damage in one run must not hide the others")
 	require.Equal(t, []string{"r3", "r1"}, runIDs(runs))
 }
 
 // Malformed lines with a correct checksum are refused.
 func TestDirRefusesMalformedLines(t *testing.T) {
-	good := lifecycle.Record{Version: 1, Run: "r1", Rev: 1, Epoch: 2, Type: lifecycle.RecordPlan}
-	change := func(f func(*lifecycle.Record)) lifecycle.Record {
+	good := journal.Record{Version: 1, Run: "r1", Rev: 1, Epoch: 2, Type: journal.RecordPlan}
+	change := func(f func(*journal.Record)) journal.Record {
 		rec := good
 		rec.Rev = 2
 		f(&rec)
@@ -233,13 +233,13 @@ func TestDirRefusesMalformedLines(t *testing.T) {
 		kind   lifecycle.Kind
 		says   string
 	}{
-		"rev gap":    {change(func(r *lifecycle.Record) { r.Rev = 3 }), lifecycle.Internal, "rev 3"},
-		"rev twice":  {change(func(r *lifecycle.Record) { r.Rev = 1 }), lifecycle.Internal, "rev 1"},
-		"wrong run":  {change(func(r *lifecycle.Record) { r.Run = "r2" }), lifecycle.Internal, `run "r2"`},
-		"epoch back": {change(func(r *lifecycle.Record) { r.Epoch = 1 }), lifecycle.Internal, "two drivers"},
-		"no version": {change(func(r *lifecycle.Record) { r.Version = 0 }), lifecycle.Internal, "format 0"},
+		"rev gap":    {change(func(r *journal.Record) { r.Rev = 3 }), lifecycle.Internal, "rev 3"},
+		"rev twice":  {change(func(r *journal.Record) { r.Rev = 1 }), lifecycle.Internal, "rev 1"},
+		"wrong run":  {change(func(r *journal.Record) { r.Run = "r2" }), lifecycle.Internal, `run "r2"`},
+		"epoch back": {change(func(r *journal.Record) { r.Epoch = 1 }), lifecycle.Internal, "two drivers"},
+		"no version": {change(func(r *journal.Record) { r.Version = 0 }), lifecycle.Internal, "format 0"},
 		"newer": {
-			change(func(r *lifecycle.Record) { r.Version = 2 }), lifecycle.Precondition, "written by a newer version",
+			change(func(r *journal.Record) { r.Version = 2 }), lifecycle.Precondition, "written by a newer version",
 		},
 		"newer, other": {
 			map[string]any{"v": 7, "run": []int{1}}, lifecycle.Precondition, "written by a newer version",
@@ -288,7 +288,7 @@ func TestDirDiskFull(t *testing.T) {
 	disk.setFaults(func(f *faultConfig) { f.writeAt = size })
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")), "there is space again")
 	disk.setFaults(func(f *faultConfig) { f.write, f.writeAt = syscall.ENOSPC, 3 })
-	result := lifecycle.Record{Type: lifecycle.RecordResult, Step: "wipe"}
+	result := journal.Record{Type: journal.RecordResult, Step: "wipe"}
 	require.ErrorContains(t, j.Append(t.Context(), lease, result), "the result record was not written")
 	require.Equal(t, []string{"", "wipe"}, recordedSteps(t, j))
 }
@@ -335,7 +335,7 @@ func TestDirSyncs(t *testing.T) {
 	j, lease := beginTestRun(t, disk, dir)
 	require.Empty(t, disk.unsyncedFiles())
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
-	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
+	require.NoError(t, j.Signal(t.Context(), "r1", journal.Request{Action: "cancel"}))
 	require.Empty(t, disk.unsyncedFiles())
 	for _, path := range []string{
 		filepath.Dir(dir), dir, filepath.Join(dir, "runs"), filepath.Join(dir, "runs", "r1.jsonl"),
@@ -385,7 +385,7 @@ func TestDirNotJSON(t *testing.T) {
 	rec := newPlanRecord(host)
 	rec.Plan.Facts = json.RawMessage("{")
 	require.ErrorIs(t, j.Append(t.Context(), lease, rec), lifecycle.Invalid)
-	require.ErrorIs(t, j.Signal(t.Context(), "r1", lifecycle.Request{Time: noon.AddDate(10_000, 0, 0)}),
+	require.ErrorIs(t, j.Signal(t.Context(), "r1", journal.Request{Time: noon.AddDate(10_000, 0, 0)}),
 		lifecycle.Invalid)
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("x")))
 	require.Equal(t, []string{"", "x"}, recordedSteps(t, j))
@@ -403,15 +403,15 @@ func TestDirSignalWaitIsBounded(t *testing.T) {
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		require.ErrorIs(t, j.Signal(ctx, "r1", lifecycle.Request{}), lifecycle.Timeout)
+		require.ErrorIs(t, j.Signal(ctx, "r1", journal.Request{}), lifecycle.Timeout)
 		require.Equal(t, time.Second, time.Since(start))
 
-		err := j.Signal(t.Context(), "r1", lifecycle.Request{})
+		err := j.Signal(t.Context(), "r1", journal.Request{})
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 		require.ErrorContains(t, err, "requests/r1.jsonl for 10s: find it")
 	})
 	require.NoError(t, other.Close())
-	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{}))
+	require.NoError(t, j.Signal(t.Context(), "r1", journal.Request{}))
 }
 
 // When any file operation fails in Acquire, nothing stays locked and no epoch is used twice.
@@ -451,7 +451,7 @@ func TestDirReadOnly(t *testing.T) {
 	disk.setFaults(func(f *faultConfig) { f.readOnly = syscall.EROFS })
 	j := journal.NewDirOn(disk, dir)
 	require.Equal(t, []string{""}, recordedSteps(t, j))
-	runs, err := j.Find(t.Context(), lifecycle.Query{})
+	runs, err := j.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Equal(t, []string{"r1"}, runIDs(runs))
 	reqs, err := j.Signals(t.Context(), "r1")
@@ -459,7 +459,7 @@ func TestDirReadOnly(t *testing.T) {
 	require.Empty(t, reqs)
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(j.Signal(t.Context(), "r1", lifecycle.Request{})))
+	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(j.Signal(t.Context(), "r1", journal.Request{})))
 	disk.setFaults(func(f *faultConfig) { f.readOnly = syscall.EACCES })
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
@@ -532,7 +532,7 @@ func TestDirDamagedDriverFile(t *testing.T) {
 	dir := t.TempDir()
 	j, lease := beginTestRun(t, journal.OSFS(), dir)
 	require.NoError(t, j.Append(t.Context(), lease,
-		lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone}))
+		journal.Record{Type: journal.RecordEnd, State: lifecycle.StateDone}))
 	require.NoError(t, j.Release(t.Context(), lease))
 	file := filepath.Join(dir, "targets", host, "driver")
 	for _, text := range []string{"", "{", "{}", `{"target":"ncn-w002","run":"r1"}`} {
@@ -599,27 +599,27 @@ func TestDirPruneFails(t *testing.T) {
 			rec := newPlanRecord(host)
 			rec.Time = noon.AddDate(0, 0, i)
 			require.NoError(t, j.Append(t.Context(), lease, rec))
-			require.NoError(t, j.Signal(t.Context(), run, lifecycle.Request{Action: "cancel"}))
-			end := lifecycle.Record{Type: lifecycle.RecordEnd, Time: rec.Time, State: lifecycle.StateDone}
+			require.NoError(t, j.Signal(t.Context(), run, journal.Request{Action: "cancel"}))
+			end := journal.Record{Type: journal.RecordEnd, Time: rec.Time, State: lifecycle.StateDone}
 			require.NoError(t, j.Append(t.Context(), lease, end))
 			require.NoError(t, j.Release(t.Context(), lease))
 		}
 		disk.setFaults(func(f *faultConfig) { f.countdown = n })
-		first, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
+		first, err := journal.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
 		fired := disk.hasFaultFired()
 		// Only the cleanup after a removal may fail silently: it leaves a stale index entry.
 		at := disk.faults.firedAt
 		cleanup := err == nil && (at == filepath.Join(dir, "runs") && len(first) > 0 || strings.Contains(at, "/index/"))
 		require.Equal(t, fired && !cleanup, err != nil, "call %d at %s: %v", n, at, err)
 		disk.setFaults(func(f *faultConfig) {})
-		left, err := j.Find(t.Context(), lifecycle.Query{})
+		left, err := j.Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		for _, run := range runIDs(left) {
 			recs, err := j.Records(t.Context(), run)
 			require.NoError(t, err)
 			require.Len(t, recs, 2, "call %d: %s", n, run)
 		}
-		second, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
+		second, err := journal.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
 		require.NoError(t, err)
 		require.Equal(t, []string{"r1", "r2"}, append(first, second...), "call %d", n)
 		asked, err := os.ReadDir(filepath.Join(dir, "requests"))
@@ -637,7 +637,7 @@ func TestDirPruneDamage(t *testing.T) {
 	dir := t.TempDir()
 	j := journal.NewDir(dir)
 	for i, run := range []string{"r1", "r2", "r3", "r4"} {
-		first, last := newPlanRecord(host), lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone}
+		first, last := newPlanRecord(host), journal.Record{Type: journal.RecordEnd, State: lifecycle.StateDone}
 		first.Time, last.Time = noon.AddDate(0, 0, i), noon.AddDate(0, 0, i)
 		lease, err := j.Acquire(t.Context(), host, run, owner)
 		require.NoError(t, err)
@@ -648,7 +648,7 @@ func TestDirPruneDamage(t *testing.T) {
 	text := []byte(readTestFile(t, dir, "runs/r2.jsonl"))
 	text[len(text)-3] ^= 1
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r2.jsonl"), text, 0o600))
-	pruned, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
+	pruned, err := journal.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
 	require.ErrorContains(t, err, "r2.jsonl, line 2")
 	require.Equal(t, []string{"r1"}, pruned)
 }
@@ -658,7 +658,7 @@ func TestDirTornRequest(t *testing.T) {
 	disk := newFaultFS()
 	j, _ := beginTestRun(t, disk, dir)
 	ask := func(actor string) error {
-		return j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: actor})
+		return j.Signal(t.Context(), "r1", journal.Request{Action: "cancel", Actor: actor})
 	}
 	require.NoError(t, ask("a"))
 	disk.setFaults(func(f *faultConfig) { f.write, f.writeAt = syscall.ENOSPC, 9 })
@@ -735,11 +735,11 @@ func TestDefaultOwner(t *testing.T) {
 }
 
 func FuzzJournalLines(f *testing.F) {
-	first := mustEncodeLine(f, lifecycle.Record{
-		Version: 1, Run: "r1", Rev: 1, Epoch: 1, Time: noon, Type: lifecycle.RecordPlan,
+	first := mustEncodeLine(f, journal.Record{
+		Version: 1, Run: "r1", Rev: 1, Epoch: 1, Time: noon, Type: journal.RecordPlan,
 	})
-	second := mustEncodeLine(f, lifecycle.Record{
-		Version: 1, Run: "r1", Rev: 2, Epoch: 3, Type: lifecycle.RecordEnd, Message: "\n<ü>",
+	second := mustEncodeLine(f, journal.Record{
+		Version: 1, Run: "r1", Rev: 2, Epoch: 3, Type: journal.RecordEnd, Message: "\n<ü>",
 	})
 	f.Add([]byte{})
 	f.Add(first)
@@ -764,8 +764,8 @@ func FuzzJournalLines(f *testing.F) {
 		if err != nil || whole != size || cmp.Diff(recs, again) != "" {
 			t.Fatalf("without its tail: %d of %d bytes, %v\n%s", whole, size, err, cmp.Diff(recs, again))
 		}
-		next := lifecycle.Record{
-			Version: 1, Run: "r1", Rev: int64(len(recs)) + 1, Epoch: 1 << 62, Type: lifecycle.RecordEnd,
+		next := journal.Record{
+			Version: 1, Run: "r1", Rev: int64(len(recs)) + 1, Epoch: 1 << 62, Type: journal.RecordEnd,
 		}
 		if len(recs) > 0 {
 			next.Epoch = recs[len(recs)-1].Epoch
@@ -804,7 +804,7 @@ func BenchmarkDirBegin(b *testing.B) {
 				}
 				b.StopTimer()
 				_ = j.Append(b.Context(), lease,
-					lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone})
+					journal.Record{Type: journal.RecordEnd, State: lifecycle.StateDone})
 				_ = j.Release(b.Context(), lease)
 				b.StartTimer()
 			}
@@ -824,18 +824,18 @@ func writeEndedRuns(tb testing.TB, dir string, n int) {
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-func newPlanRecord(target string) lifecycle.Record {
-	return lifecycle.Record{
-		Type: lifecycle.RecordPlan, Time: noon, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target},
+func newPlanRecord(target string) journal.Record {
+	return journal.Record{
+		Type: journal.RecordPlan, Time: noon, Plan: &journal.PlanRecord{Kind: "test", Target: target},
 	}
 }
 
-func newIntentRecord(step string) lifecycle.Record {
-	return lifecycle.Record{Type: lifecycle.RecordIntent, Time: noon, Step: step}
+func newIntentRecord(step string) journal.Record {
+	return journal.Record{Type: journal.RecordIntent, Time: noon, Step: step}
 }
 
 // beginTestRun returns a journal in dir with the open run r1 of ncn-w001, whose plan is recorded.
-func beginTestRun(tb testing.TB, disk journal.FS, dir string) (*journal.Dir, lifecycle.Lease) {
+func beginTestRun(tb testing.TB, disk journal.FS, dir string) (*journal.Dir, journal.Lease) {
 	tb.Helper()
 	j := journal.NewDirOn(disk, dir)
 	lease, err := j.Acquire(tb.Context(), host, "r1", owner)
@@ -845,17 +845,17 @@ func beginTestRun(tb testing.TB, disk journal.FS, dir string) (*journal.Dir, lif
 }
 
 // writeWholeRun writes a whole run.
-func writeWholeRun(tb testing.TB, j lifecycle.Journal, target, run string) {
+func writeWholeRun(tb testing.TB, j journal.Journal, target, run string) {
 	tb.Helper()
 	lease, err := j.Acquire(tb.Context(), target, run, owner)
 	require.NoError(tb, err)
 	require.NoError(tb, j.Append(tb.Context(), lease, newPlanRecord(target)))
 	require.NoError(tb, j.Append(tb.Context(), lease,
-		lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: lifecycle.StateDone}))
+		journal.Record{Type: journal.RecordEnd, Time: noon, State: lifecycle.StateDone}))
 	require.NoError(tb, j.Release(tb.Context(), lease))
 }
 
-func recordedSteps(t *testing.T, j lifecycle.Journal) []string {
+func recordedSteps(t *testing.T, j journal.Journal) []string {
 	t.Helper()
 	recs, err := j.Records(t.Context(), "r1")
 	require.NoError(t, err)

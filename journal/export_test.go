@@ -1,7 +1,5 @@
 package journal
 
-import "github.com/ncnkit/lifecycle"
-
 // Names for dir_test.go.
 type (
 	FS   = fileSystem
@@ -29,7 +27,7 @@ func (j *Dir) Die() {
 }
 
 // ParseRecords decodes a journal file.
-func ParseRecords(run string, data []byte) ([]lifecycle.Record, int64, error) {
+func ParseRecords(run string, data []byte) ([]Record, int64, error) {
 	return parseRecords("file", run, data)
 }
 

@@ -103,8 +103,8 @@ func decodeVersionedJSON(payload []byte, v any) error {
 	if err := json.Unmarshal(payload, &head); err != nil {
 		return newCorruptionError("the JSON is malformed: %v", err)
 	}
-	if head.Version > lifecycle.JournalVersion {
-		return contract.NewerFormatError(head.Version)
+	if head.Version > Version {
+		return contract.NewerFormatError(head.Version, Version)
 	}
 	if head.Version < 1 {
 		return newCorruptionError("format %d is invalid", head.Version)
@@ -121,11 +121,11 @@ func decodeVersionedJSON(payload []byte, v any) error {
 }
 
 // parseRecords returns the records of run in data, and how many bytes they take.
-func parseRecords(file, run string, data []byte) ([]lifecycle.Record, int64, error) {
-	var recs []lifecycle.Record
+func parseRecords(file, run string, data []byte) ([]Record, int64, error) {
+	var recs []Record
 	epoch := int64(1)
 	size, err := parseLines(file, data, func(n int64, payload []byte) error {
-		var rec lifecycle.Record
+		var rec Record
 		if err := decodeVersionedJSON(payload, &rec); err != nil {
 			return err
 		}
@@ -145,8 +145,8 @@ func parseRecords(file, run string, data []byte) ([]lifecycle.Record, int64, err
 }
 
 // encodeRecord fills in the fields that the journal sets, and returns rec with its line.
-func encodeRecord(lease lifecycle.Lease, rev int64, rec lifecycle.Record) (lifecycle.Record, []byte, error) {
-	rec.Version, rec.Run, rec.Rev, rec.Epoch = lifecycle.JournalVersion, lease.Run, rev, lease.Epoch
+func encodeRecord(lease Lease, rev int64, rec Record) (Record, []byte, error) {
+	rec.Version, rec.Run, rec.Rev, rec.Epoch = Version, lease.Run, rev, lease.Epoch
 	line, err := encodeChecksummedLine(rec)
 	if err != nil {
 		return rec, nil, lifecycle.Invalid.Errorf("the %s record of run %s cannot be written as JSON: %w",
@@ -159,19 +159,19 @@ func encodeRecord(lease lifecycle.Lease, rev int64, rec lifecycle.Record) (lifec
 type requestLine struct {
 	Version int    `json:"v"`
 	Run     string `json:"run"`
-	lifecycle.Request
+	Request
 }
 
-func encodeRequest(run string, req lifecycle.Request) ([]byte, error) {
-	line, err := encodeChecksummedLine(requestLine{lifecycle.JournalVersion, run, req})
+func encodeRequest(run string, req Request) ([]byte, error) {
+	line, err := encodeChecksummedLine(requestLine{Version, run, req})
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the request about run %s cannot be written as JSON: %w", run, err)
 	}
 	return line, nil
 }
 
-func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, error) {
-	var reqs []lifecycle.Request
+func parseRequests(file, run string, data []byte) ([]Request, int64, error) {
+	var reqs []Request
 	size, err := parseLines(file, data, func(_ int64, payload []byte) error {
 		var line requestLine
 		if err := decodeVersionedJSON(payload, &line); err != nil {
@@ -188,9 +188,9 @@ func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, e
 
 // checkRemovable refuses to remove a run that has no records, has changed since h was read, or is
 // open.
-func checkRemovable(h lifecycle.RunSummary, recs []lifecycle.Record) error {
+func checkRemovable(h RunSummary, recs []Record) error {
 	if len(recs) == 0 {
 		return contract.RunNotFoundError(h.Run)
 	}
-	return contract.CheckRemovable(h, contract.Summarize(recs))
+	return h.CheckRemovable(SummaryOf(recs))
 }

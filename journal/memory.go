@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Memory is a [lifecycle.Journal] in memory, for tests and for runs that need not outlive the
+// Memory is a [Journal] in memory, for tests and for runs that need not outlive the
 // program. Records are encoded and decoded as in a [Dir]. Do not change the data that a returned
 // record points to.
 //
@@ -25,7 +25,7 @@ type Memory struct {
 	mu      sync.Mutex
 	runs    map[string]*memRun
 	targets map[string]memTarget
-	hook    func(before bool, lease lifecycle.Lease, rec lifecycle.Record) error
+	hook    func(before bool, lease Lease, rec Record) error
 
 	versions map[string]int64         // by run, and "" for the set of open runs; see Wait
 	waiters  map[chan struct{}]string // the run that each call of Wait waits for
@@ -34,14 +34,14 @@ type Memory struct {
 type memRun struct {
 	target   string
 	rev      int64
-	records  []lifecycle.Record // each decoded from the line that a Dir would write
-	requests []byte             // lines
+	records  []Record // each decoded from the line that a Dir would write
+	requests []byte   // lines
 }
 
 // memTarget is a target and its driver. Only the last run of a target can be open.
 type memTarget struct {
 	driver *Controller // nil if the target has no driver
-	last   lifecycle.Lease
+	last   Lease
 }
 
 // Controller simulates one process that uses a [Memory]: see [Memory.Controller]. A Controller is
@@ -53,8 +53,8 @@ type Controller struct {
 }
 
 var (
-	_ lifecycle.Journal = (*Memory)(nil)
-	_ lifecycle.Journal = (*Controller)(nil)
+	_ Journal = (*Memory)(nil)
+	_ Journal = (*Controller)(nil)
 )
 
 // NewMemory returns an empty journal.
@@ -71,7 +71,7 @@ func (m *Memory) Controller(owner string) *Controller {
 // error as [lifecycle.Unknown], as when a reply is lost. f may call methods of the journal and its
 // controllers; killing the controller that appends simulates a crash at that point. nil removes the
 // hook.
-func (m *Memory) OnAppend(f func(before bool, lease lifecycle.Lease, rec lifecycle.Record) error) {
+func (m *Memory) OnAppend(f func(before bool, lease Lease, rec Record) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hook = f
@@ -103,27 +103,27 @@ func (c *Controller) dropLocks() {
 	}
 }
 
-// Acquire implements [lifecycle.Journal].
-func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+// Acquire implements [Journal].
+func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
 	lease, err := c.acquireLease(ctx, target, run, cmp.Or(owner, c.owner))
 	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 }
 
-func (c *Controller) acquireLease(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (c *Controller) acquireLease(ctx context.Context, target, run, owner string) (Lease, error) {
 	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	m, err := c.lockStore()
 	if err != nil {
-		return lifecycle.Lease{}, err
+		return Lease{}, err
 	}
 	defer m.mu.Unlock()
 	t := m.targets[target]
 	if t.driver != nil {
-		return lifecycle.Lease{}, contract.LockedByOwnerError(target, t.last.Run, t.last.Owner)
+		return Lease{}, contract.LockedByOwnerError(target, t.last.Run, t.last.Owner)
 	}
-	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !contract.IsFinished(last.records) {
-		return lifecycle.Lease{}, contract.UnfinishedRunError(target, t.last.Run, t.last.Owner)
+	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !isFinished(last.records) {
+		return Lease{}, contract.UnfinishedRunError(target, t.last.Run, t.last.Owner)
 	}
 	r := m.runs[run]
 	if r == nil {
@@ -131,9 +131,9 @@ func (c *Controller) acquireLease(ctx context.Context, target, run, owner string
 		m.runs[run] = r
 	}
 	if r.target != target {
-		return lifecycle.Lease{}, contract.TargetMismatchError(run, r.target, target)
+		return Lease{}, contract.TargetMismatchError(run, r.target, target)
 	}
-	lease := lifecycle.Lease{Target: target, Run: run, Owner: owner, Epoch: t.last.Epoch + 1}
+	lease := Lease{Target: target, Run: run, Owner: owner, Epoch: t.last.Epoch + 1}
 	m.targets[target] = memTarget{c, lease}
 	return lease, nil
 }
@@ -156,12 +156,12 @@ func (c *Controller) lockStore() (*Memory, error) {
 	return m, nil
 }
 
-// Append implements [lifecycle.Journal].
-func (c *Controller) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+// Append implements [Journal].
+func (c *Controller) Append(ctx context.Context, lease Lease, rec Record) error {
 	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
-func (c *Controller) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (c *Controller) appendRecord(ctx context.Context, lease Lease, rec Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (c *Controller) appendRecord(ctx context.Context, lease lifecycle.Lease, re
 
 // callAppendHook calls the hook without the store's lock, so that the hook can use the journal.
 // Before the write, callAppendHook checks the lease, and completes the record for the hook.
-func (c *Controller) callAppendHook(before bool, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (c *Controller) callAppendHook(before bool, lease Lease, rec Record) error {
 	m, err := c.lockStore()
 	if err != nil {
 		return err
@@ -202,7 +202,7 @@ func (c *Controller) callAppendHook(before bool, lease lifecycle.Lease, rec life
 	return err
 }
 
-func (c *Controller) storeRecord(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, error) {
+func (c *Controller) storeRecord(lease Lease, rec Record) (Record, error) {
 	m, err := c.lockStore()
 	if err != nil {
 		return rec, err
@@ -212,13 +212,13 @@ func (c *Controller) storeRecord(lease lifecycle.Lease, rec lifecycle.Record) (l
 	if err != nil {
 		return rec, err
 	}
-	var kept lifecycle.Record
+	var kept Record
 	if err := decodeVersionedJSON(line[checksumLen:len(line)-1], &kept); err != nil {
 		return rec, err
 	}
 	r := m.runs[lease.Run]
 	r.rev = rec.Rev
-	wasOpen := !contract.IsFinished(r.records)
+	wasOpen := !isFinished(r.records)
 	r.records = append(r.records, kept)
 	m.wakeWaiters(lease.Run)
 	if !wasOpen {
@@ -229,15 +229,15 @@ func (c *Controller) storeRecord(lease lifecycle.Lease, rec lifecycle.Record) (l
 
 // encodeNextRecord checks the lease and returns rec with its line. The caller holds the store's
 // lock.
-func (c *Controller) encodeNextRecord(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, []byte, error) {
+func (c *Controller) encodeNextRecord(lease Lease, rec Record) (Record, []byte, error) {
 	if c.store.targets[lease.Target] != (memTarget{c, lease}) {
-		return rec, nil, contract.LeaseLostError(lease)
+		return rec, nil, contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
 	return encodeRecord(lease, c.store.runs[lease.Run].rev+1, rec)
 }
 
 // Release releases the target, also when ctx is canceled.
-func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
+func (c *Controller) Release(_ context.Context, lease Lease) error {
 	m, err := c.lockStore()
 	if err != nil {
 		return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
@@ -245,20 +245,20 @@ func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 	defer m.mu.Unlock()
 	if m.targets[lease.Target] == (memTarget{c, lease}) {
 		m.targets[lease.Target] = memTarget{last: lease}
-		if !contract.IsFinished(m.runs[lease.Run].records) {
+		if !isFinished(m.runs[lease.Run].records) {
 			m.wakeWaiters("")
 		}
 	}
 	return nil
 }
 
-// Records implements [lifecycle.Journal].
-func (c *Controller) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+// Records implements [Journal].
+func (c *Controller) Records(ctx context.Context, run string) ([]Record, error) {
 	recs, err := c.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "")
 }
 
-func (c *Controller) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (c *Controller) readRecords(ctx context.Context, run string) ([]Record, error) {
 	r, err := c.copyRun(ctx, run)
 	if err != nil {
 		return nil, err
@@ -283,11 +283,11 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 	return *r, nil
 }
 
-// CheckLease implements [lifecycle.Journal].
-func (c *Controller) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+// CheckLease implements [Journal].
+func (c *Controller) CheckLease(ctx context.Context, lease Lease) error {
 	err := c.withLockedStore(ctx.Err(), func(m *Memory) error {
 		if m.targets[lease.Target] != (memTarget{c, lease}) {
-			return contract.LeaseLostError(lease)
+			return contract.LeaseLostError(lease.Run, lease.Epoch)
 		}
 		return nil
 	})
@@ -307,16 +307,16 @@ func (c *Controller) withLockedStore(refusal error, f func(*Memory) error) error
 	return f(m)
 }
 
-// Find implements [lifecycle.Journal].
-func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.RunSummary, err error) {
-	err = c.withLockedStore(contract.ValidateQuery(ctx, q), func(m *Memory) error {
-		var matches []lifecycle.RunSummary
-		var after lifecycle.RunSummary
+// Find implements [Journal].
+func (c *Controller) Find(ctx context.Context, q Query) (heads []RunSummary, err error) {
+	err = c.withLockedStore(cmp.Or(q.Check(), ctx.Err()), func(m *Memory) error {
+		var matches []RunSummary
+		var after RunSummary
 		for run, r := range m.runs {
 			if r.rev == 0 {
 				continue
 			}
-			h := contract.Summarize(r.records)
+			h := SummaryOf(r.records)
 			if run == q.After {
 				after = h
 			}
@@ -331,14 +331,14 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 		if after.Run != q.After {
 			return contract.RunNotFoundError(q.After)
 		}
-		heads = contract.SortAndPaginate(matches, q, after)
+		heads = q.Page(matches, after)
 		return nil
 	})
 	return heads, lifecycle.Wrap(err, "")
 }
 
-// Remove implements [lifecycle.Journal].
-func (c *Controller) Remove(ctx context.Context, h lifecycle.RunSummary) error {
+// Remove implements [Journal].
+func (c *Controller) Remove(ctx context.Context, h RunSummary) error {
 	err := c.withLockedStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
 		r := m.runs[h.Run]
 		if r == nil {
@@ -358,7 +358,7 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	return lifecycle.Wrap(err, "")
 }
 
-// Wait implements [lifecycle.Journal] without polling.
+// Wait implements [Journal] without polling.
 func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, changed := seen, make(chan struct{})
 	err := c.withLockedStore(contract.ValidateWaitArgs(ctx, run), func(m *Memory) error {
@@ -389,12 +389,12 @@ func (m *Memory) wakeWaiters(run string) {
 	}
 }
 
-// Signal implements [lifecycle.Journal].
-func (c *Controller) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+// Signal implements [Journal].
+func (c *Controller) Signal(ctx context.Context, run string, req Request) error {
 	return lifecycle.Wrap(c.appendRequest(ctx, run, req), "")
 }
 
-func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
+func (c *Controller) appendRequest(ctx context.Context, run string, req Request) error {
 	line, err := encodeRequest(run, req)
 	if err != nil {
 		return err
@@ -416,13 +416,13 @@ func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycl
 	return nil
 }
 
-// Signals implements [lifecycle.Journal].
-func (c *Controller) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+// Signals implements [Journal].
+func (c *Controller) Signals(ctx context.Context, run string) ([]Request, error) {
 	reqs, err := c.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "")
 }
 
-func (c *Controller) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (c *Controller) readRequests(ctx context.Context, run string) ([]Request, error) {
 	r, err := c.copyRun(ctx, run)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil
@@ -441,37 +441,37 @@ func (m *Memory) defaultController() *Controller {
 }
 
 // Acquire is [Controller.Acquire] of the journal's own controller.
-func (m *Memory) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (m *Memory) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
 	return m.defaultController().Acquire(ctx, target, run, owner)
 }
 
 // Append is [Controller.Append] of the journal's own controller.
-func (m *Memory) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (m *Memory) Append(ctx context.Context, lease Lease, rec Record) error {
 	return m.defaultController().Append(ctx, lease, rec)
 }
 
 // Release is [Controller.Release] of the journal's own controller.
-func (m *Memory) Release(ctx context.Context, lease lifecycle.Lease) error {
+func (m *Memory) Release(ctx context.Context, lease Lease) error {
 	return m.defaultController().Release(ctx, lease)
 }
 
 // Records is [Controller.Records] of the journal's own controller.
-func (m *Memory) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (m *Memory) Records(ctx context.Context, run string) ([]Record, error) {
 	return m.defaultController().Records(ctx, run)
 }
 
 // CheckLease is [Controller.CheckLease] of the journal's own controller.
-func (m *Memory) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+func (m *Memory) CheckLease(ctx context.Context, lease Lease) error {
 	return m.defaultController().CheckLease(ctx, lease)
 }
 
 // Find is [Controller.Find] of the journal's own controller.
-func (m *Memory) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (m *Memory) Find(ctx context.Context, q Query) ([]RunSummary, error) {
 	return m.defaultController().Find(ctx, q)
 }
 
 // Remove is [Controller.Remove] of the journal's own controller.
-func (m *Memory) Remove(ctx context.Context, h lifecycle.RunSummary) error {
+func (m *Memory) Remove(ctx context.Context, h RunSummary) error {
 	return m.defaultController().Remove(ctx, h)
 }
 
@@ -481,11 +481,11 @@ func (m *Memory) Wait(ctx context.Context, run string, seen int64) (int64, error
 }
 
 // Signal is [Controller.Signal] of the journal's own controller.
-func (m *Memory) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+func (m *Memory) Signal(ctx context.Context, run string, req Request) error {
 	return m.defaultController().Signal(ctx, run, req)
 }
 
 // Signals is [Controller.Signals] of the journal's own controller.
-func (m *Memory) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (m *Memory) Signals(ctx context.Context, run string) ([]Request, error) {
 	return m.defaultController().Signals(ctx, run)
 }

@@ -15,9 +15,9 @@ func TestMemoryConforms(t *testing.T) {
 	journaltest.Run(subtestRunner(t), func(journaltest.TB) journaltest.Store {
 		store := journal.NewMemory()
 		return journaltest.Store{
-			Open:   func() lifecycle.Journal { return store.Controller("test") },
-			Crash:  func(j lifecycle.Journal) { j.(*journal.Controller).Kill() },
-			Expire: func(j lifecycle.Journal) { j.(*journal.Controller).ExpireLeases() },
+			Open:   func() journal.Journal { return store.Controller("test") },
+			Crash:  func(j journal.Journal) { j.(*journal.Controller).Kill() },
+			Expire: func(j journal.Journal) { j.(*journal.Controller).ExpireLeases() },
 		}
 	})
 }
@@ -28,7 +28,7 @@ func TestMemoryZeroValue(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, lease.Owner)
 	require.NoError(t, m.Append(t.Context(), lease, newPlanRecord(host)))
-	require.NoError(t, m.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
+	require.NoError(t, m.Signal(t.Context(), "r1", journal.Request{Action: "cancel"}))
 	reqs, err := m.Signals(t.Context(), "r1")
 	require.NoError(t, err)
 	require.Len(t, reqs, 1)
@@ -37,8 +37,8 @@ func TestMemoryZeroValue(t *testing.T) {
 	require.NoError(t, m.Release(t.Context(), lease))
 	lease, err = m.Controller("other").Acquire(t.Context(), host, "r1", "")
 	require.NoError(t, err)
-	require.Equal(t, lifecycle.Lease{Target: host, Run: "r1", Owner: "other", Epoch: 2}, lease)
-	runs, err := m.Find(t.Context(), lifecycle.Query{})
+	require.Equal(t, journal.Lease{Target: host, Run: "r1", Owner: "other", Epoch: 2}, lease)
+	runs, err := m.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Equal(t, []string{"r1"}, runIDs(runs))
 	require.Equal(t, []string{""}, recordedSteps(t, &m))
@@ -56,9 +56,9 @@ func TestMemoryKill(t *testing.T) {
 	require.ErrorIs(t, c.Release(t.Context(), lease), lifecycle.Unavailable)
 	_, err = c.Records(t.Context(), "r1")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	_, err = c.Find(t.Context(), lifecycle.Query{})
+	_, err = c.Find(t.Context(), journal.Query{})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorIs(t, c.Signal(t.Context(), "r1", lifecycle.Request{}), lifecycle.Unavailable)
+	require.ErrorIs(t, c.Signal(t.Context(), "r1", journal.Request{}), lifecycle.Unavailable)
 	_, err = c.Signals(t.Context(), "r1")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
@@ -98,7 +98,7 @@ func TestMemoryOnAppend(t *testing.T) {
 			lease, err := c.Acquire(t.Context(), host, "r1", owner)
 			require.NoError(t, err)
 			require.NoError(t, c.Append(t.Context(), lease, newPlanRecord(host)))
-			m.OnAppend(func(before bool, got lifecycle.Lease, rec lifecycle.Record) error {
+			m.OnAppend(func(before bool, got journal.Lease, rec journal.Record) error {
 				require.Equal(t, lease, got)
 				require.Equal(t, int64(2), rec.Rev)
 				require.Equal(t, "r1", rec.Run)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/mutant"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -98,10 +99,10 @@ func TestMutantFsyncSkipped(t *testing.T) {
 			plans, err := w.Site().Plan(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
 			require.NoError(t, err)
 			p := plans[0]
-			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(j)))
+			require.Error(t, engine.Run(ctx, p, engine.WithJournal(j)))
 			j.Die()
 			disk.simulatePowerFailure(t, dir)
-			status, err := lifecycle.StatusOf(t.Context(), journal.NewDir(dir), p.ID)
+			status, err := journal.StatusOf(t.Context(), journal.NewDir(dir), p.ID)
 			lost = true
 			for _, s := range status.Steps {
 				if err == nil && s.ID == "wipe" && s.Begun {
@@ -135,7 +136,7 @@ func TestMutantTornTailAccepted(t *testing.T) {
 			ID: "run-1", Kind: "test", Target: "node", Steps: []lifecycle.Step{step("a"), step("b"), step("c")},
 		}
 		j := journal.NewDir(dir)
-		err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(j), lifecycle.WithStop(stop))
+		err := engine.Run(t.Context(), plan, engine.WithJournal(j), lifecycle.WithStop(stop))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		file := filepath.Join(dir, "runs", "run-1.jsonl")
 		text, err := os.ReadFile(file)
@@ -144,10 +145,10 @@ func TestMutantTornTailAccepted(t *testing.T) {
 		require.NotEqual(t, text, damaged)
 		require.NoError(t, os.WriteFile(file, damaged, 0o600))
 		calls = []string{"resumed", "again"}
-		err = lifecycle.Resume(t.Context(), "run-1",
+		err = engine.Resume(t.Context(), "run-1",
 			func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 				return plan, nil
-			}, lifecycle.WithJournal(j))
+			}, engine.WithJournal(j))
 		return err == nil && !slices.Contains(calls, "c")
 	}
 	require.False(t, breached(""), "a damaged result is refused")

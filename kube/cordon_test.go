@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -20,7 +21,7 @@ func runAsStep(t *testing.T, f func(context.Context) error) error {
 	p := &lifecycle.Plan{ID: "r-1", Kind: "test", Target: here, Steps: []lifecycle.Step{{
 		ID: "s", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error { err = f(ctx); return nil },
 	}}}
-	require.NoError(t, lifecycle.Run(t.Context(), p)) // epoch 1
+	require.NoError(t, engine.Run(t.Context(), p)) // epoch 1
 	return err
 }
 

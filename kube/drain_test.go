@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -905,7 +906,7 @@ func TestDrainInRunOwnsCordon(t *testing.T) {
 				return kube.Drain(ctx, c, here)
 			},
 		}}}
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
+		require.NoError(t, engine.Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
 				details = append(details, e.Detail)
 			}

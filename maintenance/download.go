@@ -22,6 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -227,7 +228,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 		if id == "" {
 			continue
 		}
-		run, err := lifecycle.StatusOf(ctx, t.Site.Journal, id)
+		run, err := journal.StatusOf(ctx, t.Site.Journal, id)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}

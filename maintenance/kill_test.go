@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // A session fails, is continued, and its process dies before or after any of its durable writes:
@@ -35,7 +36,7 @@ func TestKilledAnywhere(t *testing.T) {
 				alive[name] = func() { c.Kill(); cancel() }
 				return m
 			}
-			s.Journal().OnAppend(func(now bool, lease lifecycle.Lease, _ lifecycle.Record) error {
+			s.Journal().OnAppend(func(now bool, lease journal.Lease, _ journal.Record) error {
 				mu.Lock()
 				defer mu.Unlock()
 				if now {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -37,11 +38,11 @@ func planFromWork(work ncn.Work, params map[string]any) *lifecycle.Plan {
 }
 
 // runPluginSteps runs the step of a plug-in, as a session does.
-func runPluginSteps(t *testing.T, work ncn.Work, params map[string]any) (lifecycle.Status, error) {
+func runPluginSteps(t *testing.T, work ncn.Work, params map[string]any) (journal.Status, error) {
 	t.Helper()
 	j := journal.NewMemory()
-	err := lifecycle.Run(t.Context(), planFromWork(work, params), lifecycle.WithJournal(j))
-	status, lost := lifecycle.StatusOf(t.Context(), j, "r1")
+	err := engine.Run(t.Context(), planFromWork(work, params), engine.WithJournal(j))
+	status, lost := journal.StatusOf(t.Context(), j, "r1")
 	require.NoError(t, lost)
 	return status, err
 }

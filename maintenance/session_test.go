@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -126,7 +127,7 @@ type sessionService struct {
 
 // newSessionService returns a process that serves sessions, from its first call until ctx ends.
 func (s *testCluster) newSessionService(
-	ctx context.Context, j lifecycle.Journal, opts ...lifecycle.Option,
+	ctx context.Context, j journal.Journal, opts ...lifecycle.Option,
 ) *sessionService {
 	site := s.Site()
 	site.Journal, site.Inventory = j, fqdnInventory{site.Inventory}

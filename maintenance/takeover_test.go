@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -71,11 +72,11 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 
 // cutOffJournal cannot confirm a lease once it is cut off.
 type cutOffJournal struct {
-	lifecycle.Journal
+	journal.Journal
 	isCutOff atomic.Bool
 }
 
-func (j *cutOffJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+func (j *cutOffJournal) CheckLease(ctx context.Context, lease journal.Lease) error {
 	if j.isCutOff.Load() {
 		return errors.New("no answer")
 	}
@@ -94,7 +95,7 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 				sleep 300 >"$0"`, alive), nil)
 			controller := journal.NewMemory().Controller("first")
 			j, ended := &cutOffJournal{Journal: controller}, make(chan error, 1)
-			go func() { ended <- lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(j)) }()
+			go func() { ended <- engine.Run(t.Context(), plan, engine.WithJournal(j)) }()
 			pipe, err := os.Open(alive) // waits for the program
 			require.NoError(t, err)
 			defer pipe.Close()

@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -458,7 +459,7 @@ func TestOneShotActionsRunOnceAcrossKills(t *testing.T) {
 			first, site := w.Journal().Controller("first"), *w.site
 			site.Journal = first
 			var mu sync.Mutex
-			w.Journal().OnAppend(func(isBefore bool, _ lifecycle.Lease, _ lifecycle.Record) error {
+			w.Journal().OnAppend(func(isBefore bool, _ journal.Lease, _ journal.Record) error {
 				mu.Lock()
 				defer mu.Unlock()
 				if isBefore {

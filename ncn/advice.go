@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // maxAdvisedNodes is the number of nodes that are asked for the advice on one job.
@@ -87,7 +88,7 @@ func warnOfRepeatedActions(s job.Status) []job.Advice {
 	var warnings []job.Advice
 	rest := slices.Clone(s.Advice)
 	for _, h := range s.Hosts {
-		at := slices.IndexFunc(h.Steps, func(step lifecycle.StepStatus) bool {
+		at := slices.IndexFunc(h.Steps, func(step journal.StepStatus) bool {
 			return step.Begun || step.Outcome == lifecycle.OutcomeFailed
 		})
 		if h.State != job.HostUnknown || at < 0 || !strings.HasPrefix(h.Steps[at].ID, actionPrefix) {

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -34,7 +35,7 @@ func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
 		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		var second error
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal()),
 			lifecycle.WithObserver(func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventStep && e.Step == "wipe" {
 					second = ncn.Wipe(t.Context(), site.Host("ncn-w001-nmn"), ncn.Worker)
@@ -92,7 +93,7 @@ func TestRolloutRefusesAliases(t *testing.T) {
 				return site.Host(h).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			},
 		}
-		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, r.Run(t.Context(), engine.WithJournal(w.Journal())))
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation(), "rebuilt once")
 		loaded, err := rollout.Load(t.Context(), w.Journal(), "r1")
 		state := loaded.Hosts

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -235,7 +236,7 @@ func TestSiteBackupOptions(t *testing.T) {
 			site.BackupOptions = opts
 			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Paths("opt/site"))
 			require.NoError(t, err)
-			return lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+			return engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 		}
 		require.ErrorContains(t, all(), "backup.AllowSetID")
 		require.ErrorContains(t, all(backup.AllowSetID("/opt/site")), "backup.AllowLinksTo")

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -66,8 +67,8 @@ func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) 
 	if isNil(s.Journal) {
 		return "", nil
 	}
-	heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node})
-	at := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool {
+	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
+	at := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
 		return opOfKind(h.Kind).isOneOf(OpRebuild, OpReboot) && h.State != lifecycle.StateRefused
 	})
 	if at < 0 || heads[at].State == lifecycle.StateDone {

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -198,11 +199,11 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 			})
 			p, err := s.Host(node).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
-			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
+			require.Error(t, engine.Run(ctx, p, engine.WithJournal(first)))
 			w.OnCall(nil, nil)
 			if then == "cancel" {
-				require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(s), "test",
-					lifecycle.WithJournal(w.Journal())))
+				require.NoError(t, engine.Cancel(t.Context(), p.ID, ncn.Planner(s), "test",
+					engine.WithJournal(w.Journal())))
 			} else {
 				removeFirstImages(w)
 				require.ErrorIs(t, s.Resume(t.Context(), p.ID), lifecycle.Precondition)

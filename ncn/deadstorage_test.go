@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -51,7 +52,7 @@ func TestDeadStorageNodeWithNewDisksComesBackInAClusterOfThree(t *testing.T) {
 					require.True(t, forecast.Nodes[0].ReducesRedundancy)
 					plans, err := p.site.Plan(t.Context(), p.specWithoutOSDs())
 					require.NoError(t, err)
-					_, err = lifecycle.DryRun(t.Context(), plans[0])
+					_, err = engine.DryRun(t.Context(), plans[0])
 					require.NoError(t, err)
 
 					p.site.Timeouts.Services = 10 * time.Minute // the backfill takes 40

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // A run whose program has died keeps its node until somebody continues or cancels it. The node may
@@ -16,8 +17,8 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 	if isNil(s.Journal) {
 		return "", nil
 	}
-	heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node, Open: true})
-	i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool {
+	heads, err := s.Journal.Find(ctx, journal.Query{Target: node, Open: true})
+	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
 		return !h.ReadOnly && h.Target == node && h.Kind != OpDisarm.Kind()
 	})
 	if i < 0 {

@@ -13,6 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -141,18 +143,18 @@ func TestCancelWhileWaitingForCapacity(t *testing.T) {
 		ended := make(chan error, 1)
 		stop := make(chan struct{})
 		go func() {
-			ended <- lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithStop(stop))
+			ended <- engine.Run(t.Context(), p, engine.WithJournal(w.Journal()), lifecycle.WithStop(stop))
 		}()
 		time.Sleep(5 * time.Minute)
 		close(stop)
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-ended), "a run that is stopped can be resumed")
 		go func() {
-			ended <- lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
+			ended <- engine.Resume(t.Context(), p.ID, ncn.Planner(site), engine.WithJournal(w.Journal()))
 		}()
 		time.Sleep(5 * time.Minute)
 		asked := time.Now()
-		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now",
-			lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now",
+			engine.WithJournal(w.Journal())))
 		err = <-ended
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 		require.LessOrEqual(t, time.Since(asked), 10*time.Second)
@@ -195,7 +197,7 @@ func TestDrainRefused(t *testing.T) {
 				require.ErrorContains(t, err, tt.says)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.Empty(t, w.Calls())
-				runs, err := w.Journal().Find(t.Context(), lifecycle.Query{Target: tt.host})
+				runs, err := w.Journal().Find(t.Context(), journal.Query{Target: tt.host})
 				require.NoError(t, err)
 				require.Empty(t, runs)
 			})
@@ -214,7 +216,7 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 			ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{
 				EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Reason: because}},
 			}})))
-		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
+		runs, err := w.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		records, err := w.Journal().Records(t.Context(), runs[0].Run)
 		require.NoError(t, err)
@@ -236,7 +238,7 @@ func TestAdministratorsCordonStays(t *testing.T) {
 
 		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
 		after := kubeNode(t, k, "ncn-w001")
 		require.NotEqual(t, before.UID, after.UID)
 		require.True(t, after.Unschedulable)
@@ -276,7 +278,7 @@ func TestCordonAfterThePlan(t *testing.T) {
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		k.Cordon("ncn-w001", "ops")
-		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+		err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "after the plan was made")
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
@@ -291,7 +293,7 @@ func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
 		run := func() error {
 			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
-			return lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+			return engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 		}
 		w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides), lifecycle.Denied)
 		require.Error(t, run())
@@ -331,7 +333,7 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
 				tt.fault(w)
-				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 				require.ErrorIs(t, err, tt.kind)
 				require.Equal(t, tt.cordoned, kubeNode(t, k, "ncn-w001").Unschedulable)
 			})
@@ -354,7 +356,7 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 		time.Sleep(time.Minute)
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
 		evicted := 0
 		for _, c := range w.Calls() {
 			if c.Op == fakes.KubeEvict && strings.Contains(c.Name, "operator") {
@@ -392,7 +394,7 @@ func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 			wg.Go(func() {
 				p, err := site.Host(name).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				if err == nil {
-					err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+					err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 				}
 				errs[i] = err
 			})
@@ -458,7 +460,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 				tt.spoil(w, k)
 				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
-				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 				require.ErrorContains(t, err, tt.says)
 				for _, c := range w.Calls() {
 					require.NotContains(t, []fakes.Op{fakes.KubePatchNode, fakes.KubeEvict}, c.Op)
@@ -475,7 +477,7 @@ func TestRebuildOfARemovedNode(t *testing.T) {
 		k.RemoveNode("ncn-w001")
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
 		ready, why := kubeNode(t, k, "ncn-w001").Ready()
 		require.True(t, ready, why)
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -31,7 +32,7 @@ func ExampleRebuild() {
 	for _, step := range plan.Steps {
 		fmt.Println(step.ID)
 	}
-	err = lifecycle.Run(ctx, plan, lifecycle.WithJournal(w.Journal()))
+	err = engine.Run(ctx, plan, engine.WithJournal(w.Journal()))
 	fmt.Println("error:", err)
 	fmt.Println("installations:", w.Machine("ncn-w001").Generation())
 	// Output:
@@ -104,10 +105,10 @@ func ExamplePlanner() {
 
 	stop := make(chan struct{})
 	close(stop) // as Ctrl-C does
-	err := lifecycle.Run(ctx, plan, lifecycle.WithJournal(w.Journal()), lifecycle.WithStop(stop))
+	err := engine.Run(ctx, plan, engine.WithJournal(w.Journal()), lifecycle.WithStop(stop))
 	fmt.Println(lifecycle.StateOf(err))
 
-	err = lifecycle.Resume(ctx, plan.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
+	err = engine.Resume(ctx, plan.ID, ncn.Planner(site), engine.WithJournal(w.Journal()))
 	fmt.Println(lifecycle.StateOf(err))
 	// Output:
 	// open

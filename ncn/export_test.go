@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 )
 
 // These functions let tests change the cluster between the planning and the run of one node, which
@@ -25,7 +26,7 @@ func Planner(site *Site) lifecycle.Planner { return batch{site: site}.restorePla
 
 // Run runs a plan outside a job.
 func (s *Site) Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
-	return lifecycle.Run(ctx, p, append(opts, lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer))...)
+	return engine.Run(ctx, p, append(opts, engine.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer))...)
 }
 
 // Resume continues an interrupted run. The run of a verb goes on with its job, and has the verb's
@@ -35,7 +36,7 @@ func (s *Site) Resume(ctx context.Context, run string) error {
 	if id, _, err := jobs.Locate(ctx, run); err == nil {
 		return errorOfFailedHost(ctx, jobs, jobs.Drive(ctx, id))
 	}
-	return lifecycle.Resume(ctx, run, Planner(s), lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer))
+	return engine.Resume(ctx, run, Planner(s), engine.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer))
 }
 
 // WithObserver returns the host in a copy of its site that has a further observer.

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -165,12 +166,12 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 			}
 			return nil
 		})
-		require.Error(t, planAndRunRebuild(ctx, w, site, nil, lifecycle.WithJournal(first)))
+		require.Error(t, planAndRunRebuild(ctx, w, site, nil, engine.WithJournal(first)))
 		time.Sleep(5 * time.Minute)
 		require.NotEmpty(t, w.Machine("ncn-w001").ProbeSignature("/dev/sdc"), "not erased yet")
 		began := time.Now()
-		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site),
-			lifecycle.WithJournal(w.Journal().Controller("second"))))
+		require.NoError(t, engine.Resume(t.Context(), "run-1", ncn.Planner(site),
+			engine.WithJournal(w.Journal().Controller("second"))))
 		require.Greater(t, time.Since(began), 5*time.Minute, "it waited for the erasing to end")
 		require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 	})
@@ -184,7 +185,7 @@ func TestJournalFull(t *testing.T) {
 		site := w.Site()
 		site.NewID = func() string { return "run-1" }
 		full := true
-		w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
+		w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 			if before && full && r.Step == "wipe" {
 				return lifecycle.Unavailable.Errorf("no space left on device")
 			}
@@ -196,8 +197,8 @@ func TestJournalFull(t *testing.T) {
 		require.ErrorContains(t, err, "can be resumed")
 		require.Zero(t, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 		full = false
-		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site),
-			lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Resume(t.Context(), "run-1", ncn.Planner(site),
+			engine.WithJournal(w.Journal())))
 	})
 }
 
@@ -219,11 +220,11 @@ func TestStopThenCancel(t *testing.T) {
 		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check())
 
-		err = lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "changed our minds",
-			lifecycle.WithJournal(w.Journal()), lifecycle.WithActor("ops"))
+		err = engine.Cancel(t.Context(), "run-1", ncn.Planner(site), "changed our minds",
+			engine.WithJournal(w.Journal()), lifecycle.WithActor("ops"))
 		require.NoError(t, err)
 		require.False(t, isArmed(t, w, "ncn-w001"))
-		status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
+		status, err := journal.StatusOf(t.Context(), w.Journal(), "run-1")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateCanceled, status.State)
 		require.Contains(t, status.Message, "changed our minds")
@@ -254,11 +255,11 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 					}
 					took = true
 					first.ExpireLeases()
-					return lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(second))
+					return engine.Resume(t.Context(), "run-1", ncn.Planner(site), engine.WithJournal(second))
 				})
-				require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
+				require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, engine.WithJournal(first)))
 				require.True(t, took)
-				status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
+				status, err := journal.StatusOf(t.Context(), w.Journal(), "run-1")
 				require.NoError(t, err)
 				require.Equal(t, lifecycle.StateDone, status.State)
 				require.Equal(t, 2, w.Machine("ncn-w001").Generation(), "rebuilt once")
@@ -278,12 +279,12 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 		inService := ""
 		pauseInWipe(w, func() error {
 			first.ExpireLeases()
-			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs",
-				lifecycle.WithJournal(second)))
+			require.NoError(t, engine.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs",
+				engine.WithJournal(second)))
 			inService = w.Machine("ncn-w001").ProbeSignature("/dev/sdc")
 			return nil
 		})
-		require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
+		require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, engine.WithJournal(first)))
 		time.Sleep(time.Hour)
 		require.NotEmpty(t, inService)
 		require.Equal(t, inService, w.Machine("ncn-w001").ProbeSignature("/dev/sdc"))
@@ -292,8 +293,8 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 
 func pauseAfterIntent(step string) func(*fakes.Cluster, func() error) {
 	return func(w *fakes.Cluster, takeOver func() error) {
-		w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-			if !before && r.Type == lifecycle.RecordIntent && r.Step == step {
+		w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
+			if !before && r.Type == journal.RecordIntent && r.Step == step {
 				return takeOver()
 			}
 			return nil
@@ -316,14 +317,14 @@ type failOnceJournal struct {
 	reads, fails atomic.Int64
 }
 
-func (j *failOnceJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *failOnceJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	if j.reads.Add(1) == j.fails.Load() {
 		return nil, lifecycle.Unavailable.Errorf("etcd: leader changed")
 	}
 	return j.Memory.Records(ctx, run)
 }
 
-func (j *failOnceJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+func (j *failOnceJournal) CheckLease(ctx context.Context, lease journal.Lease) error {
 	if j.reads.Add(1) == j.fails.Load() {
 		return lifecycle.Unavailable.Errorf("etcd: leader changed")
 	}
@@ -340,7 +341,7 @@ func TestRebuildOutlivesOneFailedRead(t *testing.T) {
 			require.NoError(t, err)
 			j := &failOnceJournal{Memory: w.Journal()}
 			j.fails.Store(read)
-			require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j)), "read %d", read)
+			require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(j)), "read %d", read)
 			total = j.reads.Load()
 		})
 	}

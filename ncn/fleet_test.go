@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -38,7 +38,7 @@ func TestFleet(t *testing.T) {
 				p, err := site.Host(fmt.Sprintf("ncn-w%03d", i+1)).Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
 					ncn.Image("ncn-images/k8s", "0.1.110"))
 				if err == nil {
-					err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+					err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 				}
 				errs[i] = err
 			})

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 )
@@ -171,7 +172,7 @@ func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
 	if run == "" || isNil(s.Journal) {
 		return ""
 	}
-	status, err := lifecycle.StatusOf(ctx, s.Journal, run)
+	status, err := journal.StatusOf(ctx, s.Journal, run)
 	if err != nil || status.State == lifecycle.StateOpen {
 		return ""
 	}
@@ -183,6 +184,6 @@ func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
 }
 
 func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {
-	status, err := lifecycle.StatusOf(ctx, s.Journal, run)
+	status, err := journal.StatusOf(ctx, s.Journal, run)
 	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).isRebootOrMaintain()
 }

@@ -8,11 +8,12 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // pastRun is a run of this package, as the journal has it.
 type pastRun struct {
-	lifecycle.Status
+	journal.Status
 	facts Facts
 }
 
@@ -32,7 +33,7 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 		if err != nil {
 			return nil, err
 		}
-		run := pastRun{Status: lifecycle.Summarize(records)}
+		run := pastRun{Status: journal.Summarize(records)}
 		if plan := records[0].Plan; plan != nil && len(plan.Facts) > 0 {
 			if err := decodeKeepingNumbers(plan.Facts, &run.facts); err != nil {
 				return nil, lifecycle.Internal.Errorf("the plan of run %s cannot be read: %w", id, err)
@@ -56,12 +57,12 @@ func (s *Site) loadRunsSince(ctx context.Context, node, first string) (history, 
 	if isNil(s.Journal) {
 		return nil, nil
 	}
-	heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node})
+	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
 	if err != nil {
 		return nil, err
 	}
 	if first != "" {
-		heads = heads[:slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return h.Run == first })+1]
+		heads = heads[:slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == first })+1]
 	}
 	var ids []string
 	for _, h := range slices.Backward(heads) {
@@ -73,7 +74,7 @@ func (s *Site) loadRunsSince(ctx context.Context, node, first string) (history, 
 }
 
 // lastAttempt returns the last record of a step, or the zero value if no run has reached the step.
-func (h history) lastAttempt(id string) lifecycle.StepStatus {
+func (h history) lastAttempt(id string) journal.StepStatus {
 	for _, run := range slices.Backward(h) {
 		for _, s := range run.Steps {
 			if s.ID == id && (s.Begun || s.Outcome != "") {
@@ -81,7 +82,7 @@ func (h history) lastAttempt(id string) lifecycle.StepStatus {
 			}
 		}
 	}
-	return lifecycle.StepStatus{}
+	return journal.StepStatus{}
 }
 
 func (h history) wasAttempted(id string) bool { return h.lastAttempt(id).ID != "" }
@@ -91,12 +92,12 @@ func (h history) hasSucceeded(id string) bool {
 	return outcome == lifecycle.OutcomeDone || outcome == lifecycle.OutcomeFound
 }
 
-func (h history) hasBegunAny(steps []lifecycle.StepRecord) bool {
-	return slices.ContainsFunc(steps, func(s lifecycle.StepRecord) bool { return h.wasAttempted(s.ID) })
+func (h history) hasBegunAny(steps []journal.StepRecord) bool {
+	return slices.ContainsFunc(steps, func(s journal.StepRecord) bool { return h.wasAttempted(s.ID) })
 }
 
-func (h history) hasCompletedAll(steps []lifecycle.StepRecord) bool {
-	return !slices.ContainsFunc(steps, func(s lifecycle.StepRecord) bool { return !h.hasSucceeded(s.ID) })
+func (h history) hasCompletedAll(steps []journal.StepRecord) bool {
+	return !slices.ContainsFunc(steps, func(s journal.StepRecord) bool { return !h.hasSucceeded(s.ID) })
 }
 
 func (h history) hasBegunAnyAction() bool {
@@ -159,7 +160,7 @@ func (h history) listDebts() (debts []debt) {
 		own := h[i : i+1]
 		hasChanged := slices.ContainsFunc(run.facts.Changes, own.wasAttempted)
 		for _, a := range run.facts.Actions {
-			isOpen := func(s lifecycle.StepRecord) bool { return !own.hasSucceeded(s.ID) && !slices.Contains(a.Done, s.ID) }
+			isOpen := func(s journal.StepRecord) bool { return !own.hasSucceeded(s.ID) && !slices.Contains(a.Done, s.ID) }
 			switch {
 			case !a.isPending() || !slices.ContainsFunc(a.Steps, isOpen):
 				debts = slices.DeleteFunc(debts, func(d debt) bool { return d.Name == a.Name })

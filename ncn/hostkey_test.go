@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -101,7 +102,7 @@ func (s *hostKeyFixture) hostKeyFingerprint() string {
 }
 
 func (s *hostKeyFixture) lastRun() string {
-	runs, err := s.Journal().Find(s.t.Context(), lifecycle.Query{Target: s.host.Name})
+	runs, err := s.Journal().Find(s.t.Context(), journal.Query{Target: s.host.Name})
 	require.NoError(s.t, err)
 	return runs[0].Run
 }
@@ -218,7 +219,7 @@ func TestNewHostKey(t *testing.T) {
 		}
 		s.beforeStep("boot-script", func() {
 			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(),
-				lifecycle.Request{Action: lifecycle.ActionCancel}))
+				journal.Request{Action: journal.ActionCancel}))
 		})
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 		require.Equal(t, []string{s.machine.PublicHostKey()}, s.stored)

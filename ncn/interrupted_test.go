@@ -10,7 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -38,7 +40,7 @@ func cancelVerbAfter(
 	err = w.Site().Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
 			require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
-				lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Time: time.Now()}))
+				journal.Request{Action: journal.ActionCancel, Actor: "boss", Time: time.Now()}))
 		}
 	}))
 	time.Sleep(time.Hour)
@@ -143,8 +145,8 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 		var run *lifecycle.StateError
 		require.ErrorAs(t, ncn.Reboot(t.Context(), h), &run)
 		w.OnCall(nil, nil)
-		require.ErrorContains(t, lifecycle.Retry(t.Context(), rollout.RunID(run.Run, h.Name), ncn.Planner(w.Site()),
-			lifecycle.WithJournal(w.Journal())), "booted its old system")
+		require.ErrorContains(t, engine.Retry(t.Context(), rollout.RunID(run.Run, h.Name), ncn.Planner(w.Site()),
+			engine.WithJournal(w.Journal())), "booted its old system")
 	})
 }
 
@@ -203,8 +205,8 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
 				run, _ := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				before := len(w.Calls())
-				require.NoError(t, lifecycle.Retry(t.Context(), run, ncn.Planner(w.Site()),
-					lifecycle.WithJournal(w.Journal())))
+				require.NoError(t, engine.Retry(t.Context(), run, ncn.Planner(w.Site()),
+					engine.WithJournal(w.Journal())))
 				for _, c := range w.Calls()[before:] {
 					require.False(t, step == "restore" && c.By.Step == "arm-system",
 						"the reset is set for a node that has its files again")

@@ -10,11 +10,12 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 type journalInEtcd struct {
-	lifecycle.Journal
+	journal.Journal
 	member etcd.Member
 	err    error
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -63,7 +64,7 @@ func (k *crashInjector) installHooks(w *fakes.Cluster) {
 		func(c fakes.Call) error { return k.killPoint("before %s %s %s", c.Op, c.Name, c.Detail) },
 		func(c fakes.Call) error { return k.killPoint("after %s %s %s", c.Op, c.Name, c.Detail) },
 	)
-	w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
+	w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 		return k.killPoint("journal, before=%v: %s %s", before, r.Type, r.Step)
 	})
 }

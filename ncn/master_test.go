@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -357,7 +358,7 @@ type unreadableRunJournal struct {
 	run string
 }
 
-func (j unreadableRunJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j unreadableRunJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	if run == j.run {
 		return nil, lifecycle.Unavailable.Errorf("etcd: leader changed")
 	}
@@ -463,7 +464,7 @@ func TestInvariantsDetectLossOfRequiredMasters(t *testing.T) {
 							Do: func(ctx context.Context) error {
 								return power.TurnOff(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
 							}}}}
-					require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
+					require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
 				}
 				breaches := w.Check()
 				require.Len(t, breaches, 1)

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -188,8 +189,8 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		return err
 	})
 	ask("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
-		heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node.Name})
-		if i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool {
+		heads, err := s.Journal.Find(ctx, journal.Query{Target: node.Name})
+		if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
 			return !h.ReadOnly && opOfKind(h.Kind) != ""
 		}); i >= 0 {
 			o.state.LastRun, o.state.LastRunState = heads[i].Run, heads[i].State

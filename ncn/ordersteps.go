@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -303,6 +304,6 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 
 func (orderSteps) hasTimedOut(ctx context.Context, ids ...string) bool {
 	return slices.ContainsFunc(ids, func(id string) bool {
-		return lifecycle.LastRecord(ctx, id).Kind == lifecycle.Timeout
+		return journal.LastRecord(ctx, id).Kind == lifecycle.Timeout
 	})
 }

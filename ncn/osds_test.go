@@ -12,7 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -26,7 +28,7 @@ func TestDestroyOSDs(t *testing.T) {
 		w := newFourStorageCluster(t)
 		plan, err := w.Site().Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
 		require.NoError(t, err)
-		_, err = lifecycle.DryRun(t.Context(), plan)
+		_, err = engine.DryRun(t.Context(), plan)
 		require.NoError(t, err)
 		w.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "arm" && w.Machine("ncn-s001").IsUp() {
@@ -117,8 +119,8 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 		t.Run(step, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newFourStorageCluster(t)
-				w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-					if !before && r.Type == lifecycle.RecordResult && r.Step == step {
+				w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
+					if !before && r.Type == journal.RecordResult && r.Step == step {
 						w.RunCeph("osd", "in", "0") // somebody needs it
 					}
 					return nil
@@ -165,8 +167,8 @@ func TestCancelDuringTheMove(t *testing.T) {
 		go func() { ended <- site.Run(t.Context(), p) }()
 		time.Sleep(time.Hour)
 		asked := time.Now()
-		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now",
-			lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now",
+			engine.WithJournal(w.Journal())))
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(<-ended))
 		require.LessOrEqual(t, time.Since(asked), time.Minute)
 		dump, _, _ := w.RunCeph("osd", "dump")
@@ -210,11 +212,11 @@ func TestRetryOfDestroyOSDs(t *testing.T) {
 		require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), &failed)
 		turnOff(t, w, "ncn-s002")
 		w.OnCall(nil, newStorageQuorumCheck(t, w))
-		err := lifecycle.Retry(
+		err := engine.Retry(
 			t.Context(),
 			rollout.RunID(failed.Run, "ncn-s001"),
 			ncn.Planner(w.Site()),
-			lifecycle.WithJournal(w.Journal()),
+			engine.WithJournal(w.Journal()),
 		)
 		w.OnCall(nil, nil)
 		require.ErrorContains(t, err, "started again")
@@ -243,15 +245,15 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 			}
 			return nil
 		})
-		require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
+		require.Error(t, engine.Run(ctx, p, engine.WithJournal(first)))
 		// not all daemons run yet
 		stop := lifecycle.Command{
 			Name: "ncn.ceph-service", Script: ncn.Scripts()["ncn.ceph-service"], Args: []string{"disable"},
 		}
 		_, err = w.Exec().Run(t.Context(), lifecycle.Node{Name: "ncn-s001"}, stop)
 		require.NoError(t, err)
-		require.NoError(t, lifecycle.Resume(t.Context(), p.ID, ncn.Planner(w.Site()),
-			lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Resume(t.Context(), p.ID, ncn.Planner(w.Site()),
+			engine.WithJournal(w.Journal())))
 		require.True(t, returned)
 	})
 }

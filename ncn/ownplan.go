@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // ownFacts are the site's own actions and checks in one run. The journal keeps them as JSON.
@@ -37,8 +38,8 @@ type plannedAction struct {
 	// LeftOut tells why the action has no steps: it is waived, or not needed.
 	LeftOut string `json:"leftOut,omitempty"`
 	// Steps and Final let a program that lacks the action end the run.
-	Steps []lifecycle.StepRecord `json:"steps,omitempty"`
-	Final []lifecycle.StepRecord `json:"final,omitempty"`
+	Steps []journal.StepRecord `json:"steps,omitempty"`
+	Final []journal.StepRecord `json:"final,omitempty"`
 
 	// The earlier runs of the job have completed all steps (Complete), or those in Done, which are
 	// not repeated. OwesFinal means that they have begun a step, and not completed the final steps.
@@ -288,9 +289,9 @@ func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 	}
 }
 
-func toStepRecords(steps []lifecycle.Step) (records []lifecycle.StepRecord) {
+func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {
 	for _, s := range steps {
-		records = append(records, lifecycle.StepRecord{ID: s.ID, Effect: s.Effect, Args: s.Args})
+		records = append(records, journal.StepRecord{ID: s.ID, Effect: s.Effect, Args: s.Args})
 	}
 	return records
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -94,7 +95,7 @@ func (p *planner) remainingSteps(a plannedAction) (steps, final []lifecycle.Step
 	return steps, final
 }
 
-func (p *planner) standInSteps(missing selected, records []lifecycle.StepRecord) (steps []lifecycle.Step) {
+func (p *planner) standInSteps(missing selected, records []journal.StepRecord) (steps []lifecycle.Step) {
 	for _, r := range records {
 		steps = append(steps, lifecycle.Step{
 			ID: r.ID, Effect: r.Effect, Args: r.Args, Summary: "fail: this program lacks " + missing.String(),
@@ -123,7 +124,7 @@ func (r *runbook) addFinalStepsOfActions() {
 		_, final := p.remainingSteps(a)
 		for _, s := range final {
 			r.addFinalRelease(skipUnless(s, func(ctx context.Context) bool {
-				hasBegun := func(r lifecycle.StepRecord) bool { return step.MayHaveActed(ctx, r.ID) }
+				hasBegun := func(r journal.StepRecord) bool { return step.MayHaveActed(ctx, r.ID) }
 				return a.OwesFinal || lifecycle.InDryRun(ctx) || slices.ContainsFunc(a.Steps, hasBegun)
 			}))
 		}
@@ -134,8 +135,8 @@ func (r *runbook) addFinalStepsOfActions() {
 // completed it.
 func (f ownFacts) hasHalfDoneAction(ctx context.Context, phase Phase) bool {
 	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
-		hasBegun := func(s lifecycle.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
-		isOpen := func(s lifecycle.StepRecord) bool { return !step.Succeeded(ctx, s.ID) && !slices.Contains(a.Done, s.ID) }
+		hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
+		isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) && !slices.Contains(a.Done, s.ID) }
 		return a.Phase == phase && slices.ContainsFunc(a.Steps, hasBegun) && slices.ContainsFunc(a.Steps, isOpen)
 	})
 }
@@ -199,7 +200,7 @@ func (p *planner) checkSteps(moment Moment) (steps []lifecycle.Step) {
 			steps = append(steps, p.spec.Waive.waivedStep(id, c.Name))
 			continue
 		}
-		s := p.standInSteps(c, []lifecycle.StepRecord{{Effect: lifecycle.Read}})[0]
+		s := p.standInSteps(c, []journal.StepRecord{{Effect: lifecycle.Read}})[0]
 		if check, ok := p.site.findCheck(c); ok {
 			if moment == Shutdown {
 				check.Timeout = cmp.Or(check.Timeout, p.site.Timeouts.stepTimeouts().ForCapacity())
@@ -233,8 +234,8 @@ func (p *planner) checkReturnScriptsCanRun(ctx context.Context) error {
 }
 
 // hasFailedToSettle reports whether a run has failed in a check before the next node.
-func hasFailedToSettle(run lifecycle.Status) bool {
-	return slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool {
+func hasFailedToSettle(run journal.Status) bool {
+	return slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool {
 		return s.Outcome == lifecycle.OutcomeFailed && strings.HasPrefix(s.ID, settlePrefix)
 	})
 }

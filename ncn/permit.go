@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
@@ -68,7 +69,7 @@ func (s *Site) findLastUsedStore(ctx context.Context) (string, error) {
 // run of a node that a rollback has left alone names none.
 func (s *Site) findRunWithStore(ctx context.Context, op Op) (Facts, error) {
 	const maxRuns = 3 // a journal may have thousands
-	heads, err := s.Journal.Find(ctx, lifecycle.Query{Kind: op.Kind(), Limit: maxRuns})
+	heads, err := s.Journal.Find(ctx, journal.Query{Kind: op.Kind(), Limit: maxRuns})
 	for _, h := range heads {
 		if h.Err != nil {
 			continue

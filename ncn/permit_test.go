@@ -277,7 +277,7 @@ func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
 				said = append(said, e.Detail)
 			}
 			if e.Type == lifecycle.EventResult && e.Step == "power-off" {
-				cancel := lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "operator", Time: time.Now()}
+				cancel := journal.Request{Action: journal.ActionCancel, Actor: "operator", Time: time.Now()}
 				require.NoError(t, p.site.Journal.Signal(t.Context(), e.Run, cancel))
 			}
 		}

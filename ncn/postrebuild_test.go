@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -163,7 +164,7 @@ func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.DocsPackage(file))
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(file, fakes.BuildEmptyRPM("docs-csm", "1.5.13", "1", "noarch"), 0o600))
-		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
+		err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "docs-csm-1.5.13-1.noarch")
 		_, ok := w.Machine("ncn-w001").InstalledPackage("docs-csm")
@@ -191,14 +192,14 @@ func TestRebuildInstallsDocs(t *testing.T) {
 		require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
 		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker, docs)
 		require.NoError(t, err)
-		forecast, err := lifecycle.DryRun(t.Context(), p)
+		forecast, err := engine.DryRun(t.Context(), p)
 		require.NoError(t, err)
 		got := map[string]lifecycle.Verdict{}
 		for _, f := range forecast {
 			got[f.Step] = f.Verdict
 		}
 		require.Empty(t, cmp.Diff(lifecycle.VerdictWouldRun, got["docs"]))
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
 		nevra, _ := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 		require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)
 		require.Equal(t, 2, countCalls(w, fakes.Exec, "csm.docs"))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -124,17 +125,17 @@ func (p *planner) postUpgradeProcedure() procedure {
 // target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the
 // node.
 func (p *planner) withNodeLock(s lifecycle.Step) lifecycle.Step {
-	node, journal, do := p.facts.Node.Name, p.site.Journal, s.Do
+	node, locks, do := p.facts.Node.Name, p.site.Journal, s.Do
 	s.Timeout = step.CapacityTimeout + max(s.Timeout, lifecycle.DefaultStepTimeout)
 	s.Do = func(ctx context.Context) error {
 		e, _ := lifecycle.ExecutionFrom(ctx)
-		if e.Target == node || isNil(journal) {
+		if e.Target == node || isNil(locks) {
 			return do(ctx)
 		}
-		var lease lifecycle.Lease
+		var lease journal.Lease
 		err := lifecycle.Wait(ctx, "the other run on "+node, p.site.pollInterval(), step.CapacityTimeout,
 			func(ctx context.Context) (_ bool, _ string, err error) {
-				lease, err = journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
+				lease, err = locks.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
 				if errors.As(err, new(*lifecycle.LockedError)) {
 					return false, err.Error(), lifecycle.SafePoint(ctx)
 				}
@@ -144,7 +145,7 @@ func (p *planner) withNodeLock(s lifecycle.Step) lifecycle.Step {
 			return err
 		}
 		// A failed Release must not fail the step. The lock then ends with this process.
-		defer func() { _ = journal.Release(context.WithoutCancel(ctx), lease) }()
+		defer func() { _ = locks.Release(context.WithoutCancel(ctx), lease) }()
 		return do(ctx)
 	}
 	return s

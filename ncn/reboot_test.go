@@ -10,6 +10,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -24,11 +26,11 @@ func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 				site := w.Site()
 				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
-				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()),
 					lifecycle.WithObserver(func(e lifecycle.Event) {
 						if e.Type == lifecycle.EventStep && e.Step == step {
 							require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
-								lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
+								journal.Request{Action: journal.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
 						}
 					}))
 				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
@@ -60,8 +62,8 @@ func TestCanceledRebuildThatNobodyDrove(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		first := w.Journal().Controller("first")
-		w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-			if before || r.Type != lifecycle.RecordIntent || r.Step != "boot-script" {
+		w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
+			if before || r.Type != journal.RecordIntent || r.Step != "boot-script" {
 				return nil
 			}
 			first.Kill()
@@ -70,10 +72,10 @@ func TestCanceledRebuildThatNobodyDrove(t *testing.T) {
 		})
 		p, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
+		require.Error(t, engine.Run(ctx, p, engine.WithJournal(first)))
 		w.Journal().OnAppend(nil)
-		second := lifecycle.WithJournal(w.Journal().Controller("second"))
-		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "no time", second))
+		second := engine.WithJournal(w.Journal().Controller("second"))
+		require.NoError(t, engine.Cancel(t.Context(), p.ID, ncn.Planner(site), "no time", second))
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 	})
 }
@@ -161,11 +163,11 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 				require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
 				p, err := host.Plan(t.Context(), ncn.OpReboot)
 				require.NoError(t, err)
-				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()),
 					lifecycle.WithObserver(func(e lifecycle.Event) {
 						if e.Type == lifecycle.EventStep && e.Step == step {
 							require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
-								lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
+								journal.Request{Action: journal.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
 						}
 					}))
 				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -20,7 +21,7 @@ func TestRebuild(t *testing.T) {
 		p, err := site.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
 			ncn.Image("ncn-images/k8s", "0.1.110"))
 		require.NoError(t, err)
-		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()),
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal()),
 			lifecycle.WithObserver(func(e lifecycle.Event) {
 				t.Log(e.Time.Format("15:04:05"), e.Type, e.Index, e.Total, e.Step, e.Outcome, e.State, e.Detail)
 			})))

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -197,7 +198,7 @@ func TestRebuildOfADeadNode(t *testing.T) {
 		}
 		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.AnyRole)...)
 		require.NoError(t, err)
-		_, err = lifecycle.DryRun(t.Context(), plan)
+		_, err = engine.DryRun(t.Context(), plan)
 		require.NoError(t, err)
 		require.NoError(t, p.site.Run(t.Context(), plan))
 		p.requireInService("mine")
@@ -476,7 +477,7 @@ func TestCancelEndsTheWaitsForABoot(t *testing.T) {
 			if e.Type == lifecycle.EventStep && (e.Step == "boot" || e.Step == "final-host-key") {
 				booting = cmp.Or(booting, time.Now())
 				require.NoError(t, p.Journal().Signal(t.Context(), e.Run,
-					lifecycle.Request{Action: lifecycle.ActionCancel}))
+					journal.Request{Action: journal.ActionCancel}))
 			}
 		}
 		require.ErrorIs(t, p.runVerb(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Canceled)

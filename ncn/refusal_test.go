@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -25,7 +26,7 @@ func planAndRunRebuild(
 	if between != nil {
 		between()
 	}
-	return lifecycle.Run(ctx, p, append([]lifecycle.Option{lifecycle.WithJournal(w.Journal())}, opts...)...)
+	return engine.Run(ctx, p, append([]lifecycle.Option{engine.WithJournal(w.Journal())}, opts...)...)
 }
 
 func changeDisks(c *fakes.Cluster, change func([]*blockdev.Device) []*blockdev.Device) func() {
@@ -292,11 +293,11 @@ func TestSecondDriverIsRefused(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				other = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(second), lifecycle.WithOwner("second"))
+				other = engine.Run(t.Context(), p, engine.WithJournal(second), lifecycle.WithOwner("second"))
 			}
 			return nil
 		}, nil)
-		require.NoError(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first),
+		require.NoError(t, planAndRunRebuild(t.Context(), w, site, nil, engine.WithJournal(first),
 			lifecycle.WithOwner("first")))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, other, &held)

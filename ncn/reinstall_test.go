@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -118,7 +119,7 @@ func (n *stockNode) afterStep(step string, do func(lifecycle.Event)) {
 
 func (n *stockNode) cancelAfter(step string) {
 	n.afterStep(step, func(e lifecycle.Event) {
-		cancel := lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Time: time.Now()}
+		cancel := journal.Request{Action: journal.ActionCancel, Actor: "boss", Time: time.Now()}
 		require.NoError(n, n.w.Journal().Signal(n.Context(), e.Run, cancel))
 	})
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -27,7 +29,7 @@ func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role ncn.
 	err = site.Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
 			_ = w.Journal().Signal(t.Context(), p.ID,
-				lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: time.Now()})
+				journal.Request{Action: journal.ActionCancel, Actor: "ops", Time: time.Now()})
 		}
 	}))
 	require.Error(t, err)
@@ -280,7 +282,7 @@ func TestRetryOfADisarmedRebuild(t *testing.T) {
 		w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides), lifecycle.Denied)
 		require.Error(t, site.Run(t.Context(), p))
 		boot := w.Machine("ncn-w001").BootID()
-		err = lifecycle.Retry(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
+		err = engine.Retry(t.Context(), p.ID, ncn.Planner(site), engine.WithJournal(w.Journal()))
 		require.ErrorContains(t, err, "disarmed before the boot")
 		require.Equal(t, boot, w.Machine("ncn-w001").BootID())
 	})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -108,7 +109,7 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 // hours: see [OSDRiskError].
 func (s restartRunbooks) checkBootErasesNothing(ctx context.Context) error {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	offSince := lifecycle.LastRecord(ctx, "power-off").Time
+	offSince := journal.LastRecord(ctx, "power-off").Time
 	isOutOfSight := e.Resumed && !offSince.IsZero() && time.Since(offSince) > permit.SightLifetime
 	if isOutOfSight && s.node.state.RisksOSDs {
 		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: s.node.machine.Node.Name, IsRestart: true})

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -257,7 +258,7 @@ func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(s.Run(ctx, p)))
 			if canceled {
-				_ = lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(s), "test", lifecycle.WithJournal(s.Journal))
+				_ = engine.Cancel(t.Context(), p.ID, ncn.Planner(s), "test", engine.WithJournal(s.Journal))
 			} else {
 				w.Machine(neighbourOf(node)).Reboot()
 				time.Sleep(5 * time.Second)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -50,7 +51,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 			w.ReturnToService(hosts...)
 		})
 		var why []string
-		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal()),
+		require.NoError(t, r.Run(t.Context(), engine.WithJournal(w.Journal()),
 			lifecycle.WithObserver(func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventWait && e.Run == "" {
 					why = append(why, e.Detail)

@@ -22,6 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -92,12 +93,12 @@ func (w *ownWorld) firmwareSpec(script ncn.Script, params map[string]any) ncn.Sp
 }
 
 // firmwareStep returns the state of ownJob's first host, and the step of its action "firmware".
-func (w *ownWorld) firmwareStep() (job.HostState, lifecycle.StepStatus) {
+func (w *ownWorld) firmwareStep() (job.HostState, journal.StepStatus) {
 	w.t.Helper()
 	status, err := w.jobs().Describe(w.t.Context(), ownJob)
 	require.NoError(w.t, err)
 	host := status.Hosts[0]
-	at := slices.IndexFunc(host.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "action-firmware" })
+	at := slices.IndexFunc(host.Steps, func(s journal.StepStatus) bool { return s.ID == "action-firmware" })
 	require.GreaterOrEqual(w.t, at, 0, host.Message)
 	return host.State, host.Steps[at]
 }
@@ -351,7 +352,7 @@ func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
 			defer die()
 			first, site := w.Journal().Controller("first"), *w.site
 			site.Journal = first
-			w.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error {
+			w.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error {
 				if ownReadFile(dir, "log") != "" {
 					first.Kill()
 					die()

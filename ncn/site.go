@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/randid"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
@@ -93,7 +94,7 @@ type Site struct {
 
 	// Journal records the jobs, also those of the verbs, so that they can be continued. With nil,
 	// nothing is recorded, and nothing keeps two verbs from working on one node.
-	Journal lifecycle.Journal
+	Journal journal.Journal
 	// Observer receives the events of every verb, and of every job of a service that has [Kind],
 	// also of other kinds. Several jobs may call it concurrently. nil is allowed.
 	Observer lifecycle.Observer

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -52,7 +53,7 @@ func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
 		opts := []ncn.Option{ncn.Unreachable(), ncn.Configuration(nextConfiguration)}
 		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, roleByName(p.name))...)
 		require.NoError(t, err)
-		forecasts, err := lifecycle.DryRun(t.Context(), plan)
+		forecasts, err := engine.DryRun(t.Context(), plan)
 		require.NoError(t, err)
 		for _, f := range forecasts {
 			require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%+v", f)

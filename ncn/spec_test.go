@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -33,7 +34,7 @@ func TestPlanNeverExecutes(t *testing.T) {
 		}
 		require.Greater(t, planned, 2*len(ncn.Ops()))
 		require.Empty(t, w.Calls())
-		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
+		runs, err := w.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs)
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -312,8 +313,8 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 				turnOff(t, w, "ncn-s003")
 				var run *lifecycle.StateError
 				require.ErrorAs(t, err, &run)
-				require.Error(t, lifecycle.Retry(t.Context(), rollout.RunID(run.Run, "ncn-s001"), ncn.Planner(w.Site()),
-					lifecycle.WithJournal(w.Journal())))
+				require.Error(t, engine.Retry(t.Context(), rollout.RunID(run.Run, "ncn-s001"), ncn.Planner(w.Site()),
+					engine.WithJournal(w.Journal())))
 				requireNoCall(t, w, "ncn.wipe-start")
 			})
 		})
@@ -330,7 +331,7 @@ func TestStorageNodeFailsBeforeResume(t *testing.T) {
 				run := stopStorageRebuildAfter(t, w, after)
 				turnOff(t, w, "ncn-s002")
 				w.OnCall(nil, newStorageQuorumCheck(t, w))
-				err := lifecycle.Resume(t.Context(), run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal()))
+				err := engine.Resume(t.Context(), run, ncn.Planner(w.Site()), engine.WithJournal(w.Journal()))
 				w.OnCall(nil, nil)
 				require.ErrorContains(t, err, "Ceph cannot do without")
 				require.NotContains(t, cephHealth(w), "noout")

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -288,7 +289,7 @@ var backupTime = regexp.MustCompile(`\d{8}T\d{6}Z`)
 func upgradeKilledAt(t *testing.T, at int) (k *crashInjector, end string) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
-		run := func(ctx context.Context, j lifecycle.Journal) error {
+		run := func(ctx context.Context, j journal.Journal) error {
 			site := w.Site()
 			site.Journal = j
 			return newJobService(site).Run(ctx, upgradeSpec(nineNodes...), job.WithID("upgrade"))

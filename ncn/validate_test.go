@@ -16,6 +16,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
@@ -513,7 +515,7 @@ func TestRebuildValidates(t *testing.T) {
 				require.NoError(t, err)
 				last := p.Steps[slices.Index(planStepIDs(p), "wait-healthy")-1]
 				require.Equal(t, hasTests, last.ID == "validate")
-				forecast, err := lifecycle.DryRun(t.Context(), p)
+				forecast, err := engine.DryRun(t.Context(), p)
 				require.NoError(t, err)
 				for _, f := range forecast {
 					require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
@@ -564,7 +566,7 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 			if c.By.Step == "validate" && asked.IsZero() {
 				asked = time.Now()
 				return w.Journal().Signal(t.Context(), c.By.Run,
-					lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: asked})
+					journal.Request{Action: journal.ActionCancel, Actor: "ops", Time: asked})
 			}
 			return nil
 		}, nil)

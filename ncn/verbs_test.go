@@ -15,6 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -68,7 +70,7 @@ func TestVerbs(t *testing.T) {
 		require.NoError(t, ncn.Restore(t.Context(), host))
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
 
-		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{Target: host.Name})
+		runs, err := w.Journal().Find(t.Context(), journal.Query{Target: host.Name})
 		require.NoError(t, err)
 		var kinds []string
 		for _, s := range runs {
@@ -288,7 +290,7 @@ func TestDryRun(t *testing.T) {
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
 			ncn.Image("ncn-images/k8s", "0.1.110"))
 		require.NoError(t, err)
-		forecast, err := lifecycle.DryRun(t.Context(), p)
+		forecast, err := engine.DryRun(t.Context(), p)
 		require.NoError(t, err)
 		got := map[string]lifecycle.Verdict{}
 		for _, f := range forecast {
@@ -301,7 +303,7 @@ func TestDryRun(t *testing.T) {
 		require.Equal(t, lifecycle.VerdictDeferred, got["restore"])
 		require.Equal(t, lifecycle.VerdictWouldRun, got["disarm"], "the node is armed before")
 		require.Empty(t, w.Calls())
-		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
+		runs, err := w.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs)
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -46,7 +47,7 @@ type Config struct {
 	WLM crus.WLM
 
 	// Journal records the reboots; use the journal of the sessions. Default: in memory.
-	Journal lifecycle.Journal
+	Journal journal.Journal
 }
 
 // Image is what a node boots, a plain value. The kernel command line replaces that of the node.
@@ -155,10 +156,10 @@ func (c *Client) Start(ctx context.Context, id, template string, nodes []string)
 
 // runOrResumeReboot begins or continues the run of a node.
 func (c *Client) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
-	status, err := lifecycle.StatusOf(ctx, c.cfg.Journal, run)
+	status, err := journal.StatusOf(ctx, c.cfg.Journal, run)
 	switch {
 	case err == nil && status.State == lifecycle.StateOpen:
-		return lifecycle.Resume(ctx, run, c.planFromJournalArgs, lifecycle.WithJournal(c.cfg.Journal))
+		return engine.Resume(ctx, run, c.planFromJournalArgs, engine.WithJournal(c.cfg.Journal))
 	case !errors.Is(err, lifecycle.NotFound):
 		return err
 	}
@@ -170,7 +171,7 @@ func (c *Client) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	}
 	plan := c.buildRebootPlan(args)
 	plan.ID = run
-	return lifecycle.Run(ctx, plan, lifecycle.WithJournal(c.cfg.Journal))
+	return engine.Run(ctx, plan, engine.WithJournal(c.cfg.Journal))
 }
 
 // Status implements [crus.Boot]. A reboot that was interrupted is [crus.BootNone], or
@@ -189,8 +190,8 @@ func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.
 	return all, nil
 }
 
-func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.Record) (crus.BootStatus, error) {
-	run := lifecycle.Summarize(records)
+func (c *Client) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
+	run := journal.Summarize(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
 	case run.State == lifecycle.StateOpen && slices.ContainsFunc(run.Steps, stepMayHaveRebooted):
@@ -218,17 +219,17 @@ func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.
 	return crus.BootStatus{State: crus.BootDone}, err
 }
 
-func stepMayHaveRebooted(s lifecycle.StepStatus) bool {
+func stepMayHaveRebooted(s journal.StepStatus) bool {
 	return (s.ID == stepCommand || s.ID == stepPowerOff) && (s.Begun || s.Outcome != "")
 }
 
 // Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.
 func (c *Client) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
-		err := lifecycle.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn",
-			lifecycle.WithJournal(c.cfg.Journal))
+		err := engine.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn",
+			engine.WithJournal(c.cfg.Journal))
 		if errors.Is(err, lifecycle.Precondition) { // the run has ended: only Status still waits for the node
-			err = c.cfg.Journal.Signal(ctx, runID(id, node), lifecycle.Request{Action: lifecycle.ActionCancel})
+			err = c.cfg.Journal.Signal(ctx, runID(id, node), journal.Request{Action: journal.ActionCancel})
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return lifecycle.Wrap(err, node)

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -71,7 +72,7 @@ func TestSession(t *testing.T) {
 		b := direct.New(newTestConfig(w))
 		s.Boot = b
 		s.MaxFailed = 4
-		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
+		require.ErrorAs(t, crus.Run(t.Context(), withJournal(s, w.Journal())), new(*crus.NodesError))
 		require.Equal(t, []string{nodes[1], nodes[4], nodes[8]}, c.GroupMembers("failed"))
 		require.Empty(t, c.KilledJobs())
 		require.LessOrEqual(t, c.PeakDrainedNodes(), 3)
@@ -115,7 +116,7 @@ func TestKilledAnywhere(t *testing.T) {
 			defer cancel()
 			first := w.Journal().Controller("first")
 			isInCommand := false
-			w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
+			w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 				if points.Add(1) == kill {
 					first.Kill()
 					cancel()
@@ -124,19 +125,19 @@ func TestKilledAnywhere(t *testing.T) {
 			})
 			cfg.Journal = first
 			s.Boot = direct.New(cfg)
-			_ = crus.Run(ctx, s, lifecycle.WithJournal(first))
-			open, err := w.Journal().Find(t.Context(), lifecycle.Query{Open: true})
+			_ = crus.Run(ctx, withJournal(s, first))
+			open, err := w.Journal().Find(t.Context(), journal.Query{Open: true})
 			require.NoError(t, err)
 			for _, head := range open {
-				run, err := lifecycle.StatusOf(t.Context(), w.Journal(), head.Run)
+				run, err := journal.StatusOf(t.Context(), w.Journal(), head.Run)
 				require.NoError(t, err)
-				isInCommand = isInCommand || slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool {
+				isInCommand = isInCommand || slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool {
 					return s.ID == "command" && s.Begun
 				})
 			}
 			cfg.Journal = w.Journal().Controller("second")
 			s.Boot = direct.New(cfg)
-			err = crus.Run(t.Context(), s, lifecycle.WithJournal(cfg.Journal))
+			err = crus.Run(t.Context(), withJournal(s, cfg.Journal))
 			require.LessOrEqual(t, commands.Load(), int64(2), "killed at %d", kill)
 			if isInCommand { // nobody knows whether the image was selected
 				require.ErrorAs(t, err, new(*crus.NodesError))
@@ -171,14 +172,14 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 			cfg.Journal = first
 			b := direct.New(cfg)
 			s.Boot = b
-			w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-				if !before && r.Type == lifecycle.RecordPlan && r.Plan.Kind == "crus.direct" {
+			w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
+				if !before && r.Type == journal.RecordPlan && r.Plan.Kind == "crus.direct" {
 					first.Kill()
 					cancel()
 				}
 				return nil
 			})
-			require.Error(t, crus.Run(ctx, s, lifecycle.WithJournal(first)))
+			require.Error(t, crus.Run(ctx, withJournal(s, first)))
 			w.Journal().OnAppend(nil)
 			time.Sleep(20 * time.Minute)
 			require.NoError(t, w.Slurm().Resume(t.Context(), c.Nodes()))
@@ -189,7 +190,7 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 			cfg.Journal = w.Journal().Controller("second")
 			b = direct.New(cfg)
 			s.Boot = b
-			err := crus.Run(t.Context(), s, lifecycle.WithJournal(cfg.Journal))
+			err := crus.Run(t.Context(), withJournal(s, cfg.Journal))
 			require.Empty(t, c.KilledJobs())
 			require.NoError(t, err)
 		})
@@ -221,7 +222,7 @@ func testUpgradesAllNodes(t *testing.T, change func(*direct.Config)) {
 		cfg := newTestConfig(w)
 		change(&cfg)
 		s.Boot = direct.New(cfg)
-		require.NoError(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())))
+		require.NoError(t, crus.Run(t.Context(), withJournal(s, w.Journal())))
 		for _, x := range w.Compute().Nodes() {
 			require.Equal(t, 1, w.Compute().BootCount(x))
 		}
@@ -278,7 +279,7 @@ func TestReplacedReasonDoesNotDrainTheWholeMachine(t *testing.T) {
 			return w.Slurm().Drain(ctx, []string{node}, "new kernel")
 		}
 		s.Boot = direct.New(cfg)
-		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
+		require.ErrorAs(t, crus.Run(t.Context(), withJournal(s, w.Journal())), new(*crus.NodesError))
 		for i, x := range w.Compute().Nodes() {
 			state, _ := w.Compute().SlurmState(x)
 			require.Equal(t, i >= s.UpgradeStepSize, state == "IDLE", x)
@@ -330,4 +331,9 @@ func TestBootDeviceAndFirmwareAreSettings(t *testing.T) {
 		cfg.BootDevice = device
 		require.ErrorIs(t, direct.New(cfg).CheckCanBoot(t.Context(), "cos", nil), lifecycle.Invalid)
 	}
+}
+
+func withJournal(s crus.Session, j journal.Journal) crus.Session {
+	s.Journal = j
+	return s
 }

@@ -97,13 +97,14 @@ func upgradeCluster(ctx context.Context, site *ncn.Site, hosts []string) error {
 	return ncn.Upgrade(ctx, site, hosts, kubernetes, ceph)
 }
 
-func upgradeComputeNodes(ctx context.Context, groups *hsm.Client, boot crus.Boot, j lifecycle.Journal) error {
+func upgradeComputeNodes(ctx context.Context, groups *hsm.Client, boot crus.Boot, j journal.Journal) error {
 	spec := crus.Spec{
 		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 		UpgradeStepSize: 30, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
 	}
 	session := crus.Session{Spec: spec, Groups: groups, Boot: boot, WLM: slurm.New(slurm.Config{Names: groups})}
-	return crus.Run(ctx, session, lifecycle.WithJournal(j))
+	session.Journal = j
+	return crus.Run(ctx, session)
 }
 
 func serveBootFiles(ctx context.Context) error {

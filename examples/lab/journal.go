@@ -20,7 +20,7 @@ type labJournal struct {
 
 func openJournal(ctx context.Context, dir string) *labJournal {
 	j := &labJournal{Dir: journal.NewDir(dir)}
-	heads, _ := j.Dir.Find(ctx, lifecycle.Query{}) // the verdict reports a failure
+	heads, _ := j.Dir.Find(ctx, journal.Query{}) // the verdict reports a failure
 	for _, h := range heads {
 		if h.State != lifecycle.StateOpen {
 			j.endedRuns = append(j.endedRuns, h.Run)
@@ -29,17 +29,17 @@ func openJournal(ctx context.Context, dir string) *labJournal {
 	return j
 }
 
-// Find implements [lifecycle.Journal].
-func (j *labJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+// Find implements [journal.Journal].
+func (j *labJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	heads, err := j.Dir.Find(ctx, q)
-	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool {
+	return slices.DeleteFunc(heads, func(h journal.RunSummary) bool {
 		return slices.Contains(j.endedRuns, h.Run)
 	}), err
 }
 
 // unreadableRunViolations returns a breach of I14 for each run whose records cannot be read.
 func (j *labJournal) unreadableRunViolations(ctx context.Context) []fakes.Violation {
-	heads, err := j.Find(ctx, lifecycle.Query{})
+	heads, err := j.Find(ctx, journal.Query{})
 	if err != nil {
 		return []fakes.Violation{newJournalViolation(err)}
 	}

@@ -31,6 +31,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -104,7 +105,7 @@ func rebuildWorker(ctx context.Context, s *site.Site, node string, opts ...lifec
 		return nil, err
 	}
 	p := plans[0]
-	return p, lifecycle.Run(ctx, p, append([]lifecycle.Option{lifecycle.WithJournal(s.Journal)}, opts...)...)
+	return p, engine.Run(ctx, p, append([]lifecycle.Option{engine.WithJournal(s.Journal)}, opts...)...)
 }
 
 // A worker is rebuilt over the real protocols, by a program that knows nothing but the site file;

@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -97,7 +98,7 @@ func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host 
 	if err != nil || len(states) != 1 { // the host of a job may be no node
 		return ""
 	}
-	id, _ := lifecycle.JobOfRun(states[0].CordonedBy, host)
+	id, _ := journal.JobOfRun(states[0].CordonedBy, host)
 	for _, p := range states[0].Problems {
 		id = cmp.Or(p.Job, id)
 	}

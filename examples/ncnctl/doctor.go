@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -282,7 +283,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return discardValue(n.Credentials.Credential(ctx, "age"))
 	})
 	add(true, "journal", "journal, journalEtcd", func(ctx context.Context) error {
-		return discardValue(s.Journal.Find(ctx, lifecycle.Query{Open: true}))
+		return discardValue(s.Journal.Find(ctx, journal.Query{Open: true}))
 	})
 	shared, isEtcd := s.Journal.(*etcdjournal.Journal)
 	add(isEtcd, "journal quota", "keep", func(ctx context.Context) error {

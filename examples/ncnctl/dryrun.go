@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each
@@ -109,7 +110,7 @@ func (a *app) printDryRunVerdicts(status job.Status) {
 	a.printTable(rows)
 }
 
-func wouldBeRefused(step lifecycle.StepStatus) bool {
+func wouldBeRefused(step journal.StepStatus) bool {
 	return string(step.Outcome) == string(lifecycle.VerdictRefused)
 }
 

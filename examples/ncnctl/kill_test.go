@@ -261,15 +261,15 @@ func readUntil(t *testing.T, r io.Reader, text string) {
 }
 
 // runStatus returns the state of the victim's run, or the zero Status before its first record.
-func (r *killFixture) runStatus() lifecycle.Status {
+func (r *killFixture) runStatus() journal.Status {
 	j := journal.NewDir(filepath.Join(r.dir, "journal"))
-	runs, err := j.Find(r.Context(), lifecycle.Query{Target: victim})
+	runs, err := j.Find(r.Context(), journal.Query{Target: victim})
 	require.NoError(r, err)
 	if len(runs) == 0 {
-		return lifecycle.Status{}
+		return journal.Status{}
 	}
 	require.Len(r, runs, 1)
-	s, err := lifecycle.StatusOf(r.Context(), j, runs[0].Run)
+	s, err := journal.StatusOf(r.Context(), j, runs[0].Run)
 	require.NoError(r, err)
 	return s
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 type logsCmd struct {
@@ -70,18 +71,18 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 
 // listStepAttempts pairs the intents of a run with their results. A step that only reads has no
 // intent, and starts with the record before its result.
-func listStepAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEntry) {
+func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []logEntry) {
 	summaries := map[string]string{}
-	for _, step := range lifecycle.Summarize(records).Steps {
+	for _, step := range journal.Summarize(records).Steps {
 		summaries[step.ID] = step.Summary
 	}
 	var previous time.Time
 	for _, r := range records {
 		entry := logEntry{Host: h.Name, Step: r.Step, Summary: summaries[r.Step], Started: r.Time, Outcome: "begun"}
 		switch last := len(entries) - 1; r.Type {
-		case lifecycle.RecordIntent:
+		case journal.RecordIntent:
 			entries = append(entries, entry)
-		case lifecycle.RecordResult:
+		case journal.RecordResult:
 			entry.Started, entry.Ended, entry.Outcome, entry.Message = previous, r.Time, string(r.Outcome), r.Message
 			if last >= 0 && entries[last].Step == r.Step && entries[last].Ended.IsZero() {
 				entry.Started, entries = entries[last].Started, entries[:last]

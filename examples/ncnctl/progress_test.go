@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // On a terminal, the job and each running host have a bar. Messages and ended hosts go above them.
@@ -152,7 +153,7 @@ func TestFailureIsShownWhileTheHostCleansUp(t *testing.T) {
 		require.Equal(t, !quiet, strings.Contains(out.String(), "flash FAILED; tidy"))
 	}
 	h := job.HostStatus{
-		State: job.HostRunning, FailedStep: "flash", Message: "flash: no power", Steps: []lifecycle.StepStatus{{}},
+		State: job.HostRunning, FailedStep: "flash", Message: "flash: no power", Steps: []journal.StepStatus{{}},
 	}
 	require.Contains(t, describeHostProgress(h), h.Message)
 }

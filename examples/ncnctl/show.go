@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -239,8 +240,8 @@ func formatStepProgress(h job.HostStatus) string {
 	return fmt.Sprintf("%d/%d", len(h.Steps)-len(listUnfinishedSteps(h)), len(h.Steps))
 }
 
-func listUnfinishedSteps(h job.HostStatus) []lifecycle.StepStatus {
-	return slices.DeleteFunc(slices.Clone(h.Steps), func(s lifecycle.StepStatus) bool {
+func listUnfinishedSteps(h job.HostStatus) []journal.StepStatus {
+	return slices.DeleteFunc(slices.Clone(h.Steps), func(s journal.StepStatus) bool {
 		return s.Outcome != "" && s.Outcome != lifecycle.OutcomeFailed
 	})
 }

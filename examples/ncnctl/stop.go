@@ -15,8 +15,8 @@ import (
 // and then stops the jobs of this process at their next safe point. A command without a job ends at
 // once. A later SIGINT or SIGTERM interrupts jobs.
 func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
-	ctx, option, done := lifecycle.StopOnInterrupt(ctx)
-	signaled, stop := lifecycle.NewConfig(option).Stop, make(chan struct{})
+	ctx, signaled, done := lifecycle.StopOnInterrupt(ctx)
+	stop := make(chan struct{})
 	a.stop = stop
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -78,12 +79,12 @@ func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
 
 // hookedJournal calls functions around the writes of one process. The functions may be nil.
 type hookedJournal struct {
-	lifecycle.Journal
-	beforeSignal func(lifecycle.Request) error
-	afterRelease func(lifecycle.Lease)
+	journal.Journal
+	beforeSignal func(journal.Request) error
+	afterRelease func(journal.Lease)
 }
 
-func (j *hookedJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+func (j *hookedJournal) Signal(ctx context.Context, run string, req journal.Request) error {
 	if j.beforeSignal != nil {
 		if err := j.beforeSignal(req); err != nil {
 			return err
@@ -92,7 +93,7 @@ func (j *hookedJournal) Signal(ctx context.Context, run string, req lifecycle.Re
 	return j.Journal.Signal(ctx, run, req)
 }
 
-func (j *hookedJournal) Release(ctx context.Context, lease lifecycle.Lease) error {
+func (j *hookedJournal) Release(ctx context.Context, lease journal.Lease) error {
 	err := j.Journal.Release(ctx, lease)
 	if j.afterRelease != nil {
 		j.afterRelease(lease)
@@ -171,13 +172,13 @@ func TestCtrlCIsAPauseBeforeTheLeaseIsReleased(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		var c backgroundCommand
 		var wasReleasedEarly atomic.Bool
-		c.journal.beforeSignal = func(lifecycle.Request) error {
+		c.journal.beforeSignal = func(journal.Request) error {
 			time.Sleep(time.Second) // a slow journal
 			return nil
 		}
 		soon := time.Now().Add(time.Minute).Format(time.RFC3339)
 		c.start(o, rebuildOne+" --not-before "+soon) // a job that only waits can let go at once
-		c.journal.afterRelease = func(lifecycle.Lease) {
+		c.journal.afterRelease = func(journal.Lease) {
 			if !o.newestJob().Stopped {
 				wasReleasedEarly.Store(true)
 			}
@@ -192,7 +193,7 @@ func TestCtrlCIsAPauseBetweenSubmitAndDrive(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		var c backgroundCommand
 		proceed := make(chan struct{})
-		c.journal.afterRelease = func(lifecycle.Lease) { <-proceed } // first called by Submit
+		c.journal.afterRelease = func(journal.Lease) { <-proceed } // first called by Submit
 		c.start(o, rebuildOne)
 		c.closePipe()
 		synctest.Wait()
@@ -207,7 +208,7 @@ func TestCtrlCIsAPauseIfAServerWasQuicker(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		held, release := holdFirstCordon(o.t, o.Cluster)
 		var c backgroundCommand
-		c.journal.afterRelease = func(lifecycle.Lease) { <-held } // first called by Submit
+		c.journal.afterRelease = func(journal.Lease) { <-held } // first called by Submit
 		c.start(o, rebuildOne)
 		o.serve()
 		<-held
@@ -238,7 +239,7 @@ func TestUnrecordedPauseIsNotCalledStopped(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		held, release := holdFirstCordon(o.t, o.Cluster)
 		var c backgroundCommand
-		c.journal.beforeSignal = func(req lifecycle.Request) error {
+		c.journal.beforeSignal = func(req journal.Request) error {
 			require.Equal(o.t, rollout.ActionStop, req.Action)
 			return lifecycle.Unavailable.Errorf("the disk is full")
 		}

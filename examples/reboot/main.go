@@ -22,7 +22,7 @@ func main() {
 		log.Fatal("usage: reboot SITE.yaml [NODE…]")
 	}
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	err := runOrResumeRebootJob(ctx, os.Args[1], os.Args[2:], stop)
+	err := runOrResumeRebootJob(ctx, os.Args[1], os.Args[2:], lifecycle.WithStop(stop))
 	done()
 	if err != nil {
 		log.Fatal(err)

@@ -67,7 +67,7 @@ func main() {
 
 // runServer serves until somebody interrupts the program. Jobs then stop at their next safe point,
 // and continue when the server is started again.
-func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
+func runServer(ctx context.Context, path string, stop <-chan struct{}) error {
 	c, err := loadConfig(path)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 		return err
 	}
 	figures := metrics.New(place.NCN, place.Jobs(), logs)
-	jobs := place.Jobs(stop, tell, lifecycle.WithObserver(figures.Observe))
+	jobs := place.Jobs(lifecycle.WithStop(stop), tell, lifecycle.WithObserver(figures.Observe))
 	s := api.New(api.Config{
 		Site: place.NCN, Jobs: jobs, Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
 		BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs, Log: logs,
@@ -115,7 +115,7 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 	defer web.shutdownAndWait()
 	web.work.Go(func() {
 		select {
-		case <-lifecycle.NewConfig(stop).Stop:
+		case <-stop:
 			logs.Info("stopping at the next safe point of each job; a second signal interrupts the running steps")
 		case <-ctx.Done():
 		}

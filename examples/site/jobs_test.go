@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -112,7 +113,7 @@ func TestOldRecordsAreRemoved(t *testing.T) {
 				}, nil
 			}}
 		now := func() time.Time { return time.Now().Add(-age) }
-		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(s.Journal), lifecycle.WithClock(now)))
+		require.NoError(t, r.Run(t.Context(), engine.WithJournal(s.Journal), lifecycle.WithClock(now)))
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

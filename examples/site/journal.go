@@ -44,7 +44,7 @@ func (f *File) validateJournalSettings(wrong *fieldErrors) {
 }
 
 // newJournal returns the journal, and for etcd also the store of the host keys.
-func (f *File) newJournal(secrets lifecycle.Credentials) (lifecycle.Journal, sshrun.HostKeyStore) {
+func (f *File) newJournal(secrets lifecycle.Credentials) (journal.Journal, sshrun.HostKeyStore) {
 	if f.JournalEtcd == nil {
 		return journal.NewDir(f.Journal), nil
 	}

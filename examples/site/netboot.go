@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/netboot"
 )
@@ -167,7 +168,7 @@ type netbootInstaller struct {
 	fault  error
 }
 
-func (n *Netboot) newInstaller(journal lifecycle.Journal, login SSH) (*netbootInstaller, error) {
+func (n *Netboot) newInstaller(journal journal.Journal, login SSH) (*netbootInstaller, error) {
 	in := &netbootInstaller{server: bootsrv.Config{Content: bootsrv.NewDir(n.Root), BaseURL: n.URL, Allow: n.Allow}}
 	in.image, _ = ParseImage(n.Image) // validated
 	keys, err := n.keysForRoot(login)

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -33,8 +34,8 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 			require.NoError(t, err, verb)
 			return rollout.RunID(id, node)
 		}
-		status := func(run string) lifecycle.Status {
-			s, err := lifecycle.StatusOf(ctx, n.Journal, run)
+		status := func(run string) journal.Status {
+			s, err := journal.StatusOf(ctx, n.Journal, run)
 			require.NoError(t, err)
 			return s
 		}

@@ -28,6 +28,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -124,7 +125,7 @@ type Site struct {
 	NCN     *ncn.Site
 	CSM     csm.Services // behind the gateway; zero without one
 	Compute crus.Session // transports for upgrades of compute nodes
-	Journal lifecycle.Journal
+	Journal journal.Journal
 	S3      *s3store.Store // nil unless backups are kept in a bucket
 	HTTP    *http.Client   // trusts File.CA
 

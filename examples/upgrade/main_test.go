@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 const jobID, version = "firmware-2.1", "2.1"
@@ -111,7 +112,7 @@ func (h *hardware) upgradeAndDie(t *testing.T, point int64) (isKilled bool) {
 	}
 	h.OnCall(onCall, onCall)
 	defer h.OnCall(nil, nil)
-	h.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error { return pass() })
+	h.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error { return pass() })
 	defer h.Journal().OnAppend(nil)
 
 	s := h.Site()

@@ -78,7 +78,8 @@ func TestSessionOverTheWire(t *testing.T) {
 		w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 3})
 		w.LoseReply(fakes.Exec.Command(slurm.Update).Times(2))
 		w.Fail(fakes.Exec.Command(slurm.Show).After(5).Times(9), lifecycle.Unavailable)
-		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
+		s.Journal = w.Journal()
+		require.ErrorAs(t, crus.Run(t.Context(), s), new(*crus.NodesError))
 		require.Equal(t, site.Nodes[1:2], c.GroupMembers("failed"))
 		require.Equal(t, 2, c.BootSessionCount())
 		for _, x := range site.Nodes {

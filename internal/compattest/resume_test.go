@@ -35,7 +35,7 @@ type scenario struct {
 	layout fakes.Layout
 	// The process dies just before it writes the first record of this host, step and type.
 	host, step string
-	record     lifecycle.RecordType
+	record     journal.RecordType
 	setUp      func(t *testing.T, c *fakes.Cluster) job.Spec
 	verify     func(t *testing.T, c *fakes.Cluster)
 }
@@ -45,16 +45,16 @@ func newScenarios() map[string]scenario {
 	workers := fakes.Layout{Release: fakes.CSM12, Workers: 2}
 	storage := fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3}
 	return map[string]scenario{
-		"worker-wiped":      newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", lifecycle.RecordResult),
-		"master-off":        newRebuild(masters, "ncn-m002", ncn.Master, "etcd-join", lifecycle.RecordResult),
-		"storage-installed": newRebuild(storage, "ncn-s002", ncn.Storage, "restore", lifecycle.RecordIntent),
+		"worker-wiped":      newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", journal.RecordResult),
+		"master-off":        newRebuild(masters, "ncn-m002", ncn.Master, "etcd-join", journal.RecordResult),
+		"storage-installed": newRebuild(storage, "ncn-s002", ncn.Storage, "restore", journal.RecordIntent),
 		"compute-drained":   newComputeUpgrade(),
 		"maintenance-begun": newMaintenance(workers),
 		"action-begun":      newRebootWithAction(workers),
 	}
 }
 
-func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, record lifecycle.RecordType) scenario {
+func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, record journal.RecordType) scenario {
 	image := &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 	if role == ncn.Storage {
 		image.Path = "ncn-images/ceph"
@@ -93,7 +93,7 @@ func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, re
 func newComputeUpgrade() scenario {
 	layout := fakes.Layout{Compute: 3}
 	return scenario{
-		layout: layout, host: fakes.New(layout).Compute().Nodes()[1], step: "reboot", record: lifecycle.RecordIntent,
+		layout: layout, host: fakes.New(layout).Compute().Nodes()[1], step: "reboot", record: journal.RecordIntent,
 		setUp: func(_ *testing.T, c *fakes.Cluster) job.Spec {
 			compute := c.Compute()
 			compute.CreateGroup("to-upgrade", compute.Nodes()...)
@@ -123,7 +123,7 @@ func newComputeUpgrade() scenario {
 func newMaintenance(layout fakes.Layout) scenario {
 	hosts := []string{"ncn-w001", "ncn-w002"}
 	return scenario{
-		layout: layout, host: hosts[0], step: "action-patch", record: lifecycle.RecordResult,
+		layout: layout, host: hosts[0], step: "action-patch", record: journal.RecordResult,
 		setUp: func(t *testing.T, _ *fakes.Cluster) job.Spec {
 			var session maintenance.Session
 			require.NoError(t, session.Merge([]byte(`{"hosts": [], "state": "MAINTENANCE", "workflow": "default",
@@ -173,7 +173,7 @@ func newPatchAction(c *fakes.Cluster) ncn.Action {
 	return ncn.Action{Name: "patch", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: ncn.Steps(steps)}
 }
 
-func newService(c *fakes.Cluster, j lifecycle.Journal, owner string) *job.Service {
+func newService(c *fakes.Cluster, j journal.Journal, owner string) *job.Service {
 	site := c.Site()
 	site.Journal = j
 	announce := func(context.Context, ncn.Task) error { return nil }
@@ -195,13 +195,13 @@ func newService(c *fakes.Cluster, j lifecycle.Journal, owner string) *job.Servic
 
 // dyingJournal simulates the death of its process at the scenario's record.
 type dyingJournal struct {
-	lifecycle.Journal
+	journal.Journal
 	at     scenario
 	cancel context.CancelFunc
 	dead   atomic.Bool
 }
 
-func (j *dyingJournal) Append(ctx context.Context, lease lifecycle.Lease, r lifecycle.Record) error {
+func (j *dyingJournal) Append(ctx context.Context, lease journal.Lease, r journal.Record) error {
 	if !j.dead.Load() && lease.Target == j.at.host && r.Step == j.at.step && r.Type == j.at.record {
 		synctest.Wait() // all other goroutines come to rest, so the state is the same in each run
 		j.dead.Store(true)

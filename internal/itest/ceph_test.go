@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -326,7 +327,7 @@ func TestCeph(t *testing.T) {
 	l.takeHostDown(3)
 	reboot, err := site.Plan(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-s001"}})
 	require.NoError(t, err)
-	steps, err := lifecycle.DryRun(ctx, reboot[0])
+	steps, err := engine.DryRun(ctx, reboot[0])
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(steps), "host ncn-s003 (root=default) (2 osds) is down")
 	l.mustRunCeph("osd", "out", "4", "5") // as Ceph does after ten minutes

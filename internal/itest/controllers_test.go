@@ -27,6 +27,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 )
 
@@ -126,7 +127,7 @@ func testAdmissionAndLostQuorum(c *controllers) {
 	release()
 	outage, cancel := context.WithTimeout(c.Context(), 30*time.Second)
 	defer cancel()
-	_, err := c.journal.Find(outage, lifecycle.Query{Open: true}) // retries for all of the outage
+	_, err := c.journal.Find(outage, journal.Query{Open: true}) // retries for all of the outage
 	require.ErrorIs(c, err, context.DeadlineExceeded)
 	for _, name := range []string{"etcd-1", "etcd-2"} {
 		require.NoError(c, c.etcd.Start(name))
@@ -295,8 +296,8 @@ func (c *controllers) awaitDone(ids ...string) {
 }
 
 // findRun returns the only run of a host.
-func (c *controllers) findRun(host string) lifecycle.RunSummary {
-	heads, err := c.journal.Find(c.Context(), lifecycle.Query{Target: host})
+func (c *controllers) findRun(host string) journal.RunSummary {
+	heads, err := c.journal.Find(c.Context(), journal.Query{Target: host})
 	require.NoError(c, err)
 	require.Len(c, heads, 1)
 	return heads[0]
@@ -312,7 +313,7 @@ func (c *controllers) countFirstRecords(host string) int64 {
 	for _, r := range records {
 		key := fmt.Sprint(r.Type, " ", r.Step)
 		epochs[key] = cmp.Or(epochs[key], r.Epoch)
-		if r.Type != lifecycle.RecordResume && epochs[key] == r.Epoch {
+		if r.Type != journal.RecordResume && epochs[key] == r.Epoch {
 			count++
 		}
 	}
@@ -332,7 +333,7 @@ func (c *controllers) holdAt(host string, records int64, fits func(fakes.Call) b
 		if call.Host != host || !fits(call) {
 			return false
 		}
-		heads, _ := c.journal.Find(c.Context(), lifecycle.Query{Target: host, Open: true})
+		heads, _ := c.journal.Find(c.Context(), journal.Query{Target: host, Open: true})
 		return len(heads) > 0 && heads[0].Rev >= records
 	}
 	c.hold.Store(h)
@@ -378,8 +379,8 @@ func (c *controllers) replaceDriver(host string, moment *hold, signal syscall.Si
 	c.waitUntil("the takeover", func() bool {
 		records, err := c.journal.Records(c.Context(), run.Run)
 		require.NoError(c, err)
-		i := slices.IndexFunc(records, func(r lifecycle.Record) bool {
-			return r.Type == lifecycle.RecordResume && r.Rev > run.Rev
+		i := slices.IndexFunc(records, func(r journal.Record) bool {
+			return r.Type == journal.RecordResume && r.Rev > run.Rev
 		})
 		if i >= 0 {
 			took = records[i].Time.Sub(signaled).Round(time.Millisecond)

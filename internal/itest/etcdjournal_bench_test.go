@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 var benchHosts = flag.Int("journal.hosts", 0, "size of the job that TestEtcdJournalCost measures; 0 skips the test")
@@ -75,7 +76,7 @@ func TestEtcdJournalCost(t *testing.T) {
 	})
 	measure("drive the job", func() error { return jobs.Drive(ctx, id) })
 	measure("get the job", func() error { _, err := jobs.Get(ctx, id); return err })
-	for what, q := range map[string]lifecycle.Query{
+	for what, q := range map[string]journal.Query{
 		"open runs": {Open: true}, "one host": {Target: "nid000001"}, "the newest 20 runs": {Limit: 20}, "all runs": {},
 	} {
 		measure("find "+what, func() error { _, err := j.Find(ctx, q); return err })

@@ -20,7 +20,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 	"github.com/ncnkit/lifecycle/journal/journaltest"
 )
@@ -88,14 +90,14 @@ func (e *etcdNodes) waitUnlocked(t *testing.T, cfg etcdjournal.Config) {
 	})
 }
 
-func planRecord(target string, facts ...byte) lifecycle.Record {
-	return lifecycle.Record{
-		Type: lifecycle.RecordPlan, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target, Facts: facts},
+func planRecord(target string, facts ...byte) journal.Record {
+	return journal.Record{
+		Type: journal.RecordPlan, Plan: &journal.PlanRecord{Kind: "test", Target: target, Facts: facts},
 	}
 }
 
 // beginRun acquires a target for the run of the same name, and writes the plan.
-func beginRun(t *testing.T, j lifecycle.Journal, name string) lifecycle.Lease {
+func beginRun(t *testing.T, j journal.Journal, name string) journal.Lease {
 	t.Helper()
 	lease, err := j.Acquire(t.Context(), name, name, "first")
 	require.NoError(t, err)
@@ -103,7 +105,7 @@ func beginRun(t *testing.T, j lifecycle.Journal, name string) lifecycle.Lease {
 	return lease
 }
 
-func countRecords(t *testing.T, j lifecycle.Journal, run string) int {
+func countRecords(t *testing.T, j journal.Journal, run string) int {
 	t.Helper()
 	records, err := j.Records(t.Context(), run)
 	require.NoError(t, err)
@@ -142,12 +144,12 @@ func testJournalConformance(t *testing.T, e *etcdNodes) {
 	journaltest.Run(run, func(tb journaltest.TB) journaltest.Store {
 		t, cfg := tb.(*testing.T), e.journalConfig()
 		return journaltest.Store{
-			Open: func() lifecycle.Journal { return openJournal(t, cfg) },
-			Crash: func(j lifecycle.Journal) { // TestControllers kills processes
+			Open: func() journal.Journal { return openJournal(t, cfg) },
+			Crash: func(j journal.Journal) { // TestControllers kills processes
 				require.NoError(t, j.(*etcdjournal.Journal).Close())
 				e.waitUnlocked(t, cfg) // Close waits only a second for the end of its lease
 			},
-			Expire: func(lifecycle.Journal) { e.expireLease(t, cfg, "") },
+			Expire: func(journal.Journal) { e.expireLease(t, cfg, "") },
 		}
 	})
 }
@@ -245,19 +247,19 @@ func testLostAnswers(t *testing.T, e *etcdNodes) {
 	r, j, other := openRelayed(t, e)
 	ctx := testContext(t)
 	require.NoError(t, other.Release(ctx, beginRun(t, other, "r1")))
-	head := func() lifecycle.RunSummary {
-		heads, _ := other.Find(ctx, lifecycle.Query{})
-		return append(heads, lifecycle.RunSummary{})[0]
+	head := func() journal.RunSummary {
+		heads, _ := other.Find(ctx, journal.Query{})
+		return append(heads, journal.RunSummary{})[0]
 	}
 
-	var lease lifecycle.Lease
+	var lease journal.Lease
 	require.NoError(t, r.loseAnswer(t, "second", func() (err error) {
 		lease, err = j.Acquire(ctx, "r1", "r1", "second")
 		return err
 	}, func() bool { return head().Owner == "second" }, r.closeConnections))
 	require.EqualValues(t, 2, lease.Epoch)
 
-	intent := lifecycle.Record{Type: lifecycle.RecordIntent, Step: "wipe"}
+	intent := journal.Record{Type: journal.RecordIntent, Step: "wipe"}
 	require.NoError(t, r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
 		func() bool { return head().Rev == 2 }, r.closeConnections))
 	require.NoError(t, j.Append(ctx, lease, intent))
@@ -265,7 +267,7 @@ func testLostAnswers(t *testing.T, e *etcdNodes) {
 
 	countRequests := func() int { requests, _ := other.Signals(ctx, "r1"); return len(requests) }
 	require.NoError(t, r.loseAnswer(t, "lunch", func() error {
-		return j.Signal(ctx, "r1", lifecycle.Request{Reason: "lunch"})
+		return j.Signal(ctx, "r1", journal.Request{Reason: "lunch"})
 	},
 		func() bool { return countRequests() > 0 }, r.closeConnections))
 	require.Equal(t, 1, countRequests())
@@ -273,7 +275,7 @@ func testLostAnswers(t *testing.T, e *etcdNodes) {
 
 func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 	r, j, other := openRelayed(t, e)
-	lease, intent := beginRun(t, j, "r1"), lifecycle.Record{Type: lifecycle.RecordIntent, Step: "wipe"}
+	lease, intent := beginRun(t, j, "r1"), journal.Record{Type: journal.RecordIntent, Step: "wipe"}
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	err := r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
@@ -305,7 +307,7 @@ func testFailedRelease(t *testing.T, e *etcdNodes) {
 	require.NoError(t, j.Release(t.Context(), released))
 	wg.Wait()
 	require.ErrorIs(t, outage, lifecycle.Unavailable)
-	require.ErrorAs(t, outage, new(*lifecycle.JournalOutageError))
+	require.ErrorAs(t, outage, new(*journal.OutageError))
 	_, err := other.Acquire(t.Context(), "r1", "r1", "second")
 	require.ErrorIs(t, err, lifecycle.Conflict)
 
@@ -348,7 +350,7 @@ func hostNames(n int) []string {
 func testLargePlans(t *testing.T, e *etcdNodes) {
 	j := openJournal(t, e.journalConfig())
 	r := &rollout.Rollout{ID: "large", Hosts: hostNames(50_000)}
-	require.NoError(t, r.Create(t.Context(), lifecycle.WithJournal(j)))
+	require.NoError(t, r.Create(t.Context(), engine.WithJournal(j)))
 	status, err := rollout.Load(t.Context(), j, r.ID)
 	require.NoError(t, err)
 	require.Len(t, status.Hosts.Hosts, len(r.Hosts))
@@ -366,7 +368,7 @@ func testDamagedKeys(t *testing.T, e *etcdNodes) {
 	cfg, c, ctx := e.journalConfig(), e.newClient(t), testContext(t)
 	j := openJournal(t, cfg)
 	lease := beginRun(t, j, "r1")
-	require.NoError(t, j.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordResume}))
+	require.NoError(t, j.Append(ctx, lease, journal.Record{Type: journal.RecordResume}))
 	first := cfg.Prefix + "run/r1/record/0000000001"
 	for value, kind := range map[string]lifecycle.Kind{
 		`{`: lifecycle.Internal, `{"v":1,"run":"r1","rev":1,"new":1}`: lifecycle.Internal,
@@ -378,7 +380,7 @@ func testDamagedKeys(t *testing.T, e *etcdNodes) {
 		_, err := j.Records(ctx, "r1")
 		require.ErrorIs(t, err, kind)
 		require.ErrorContains(t, err, first)
-		for _, q := range []lifecycle.Query{{}, {Open: true}, {Target: "r1"}} {
+		for _, q := range []journal.Query{{}, {Open: true}, {Target: "r1"}} {
 			heads, err := j.Find(ctx, q)
 			require.NoError(t, err)
 			require.Len(t, heads, 1)
@@ -393,7 +395,7 @@ func testDamagedKeys(t *testing.T, e *etcdNodes) {
 
 	_, err = c.Delete(ctx, cfg.Prefix+"run/r1/record/0000000002") // as after the restore of a snapshot
 	require.NoError(t, err)
-	require.ErrorIs(t, j.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordResume}), lifecycle.Conflict)
+	require.ErrorIs(t, j.Append(ctx, lease, journal.Record{Type: journal.RecordResume}), lifecycle.Conflict)
 }
 
 func testSharedHostKeys(t *testing.T, e *etcdNodes) {
@@ -414,7 +416,7 @@ func testWrongCertificate(t *testing.T, e *etcdNodes) {
 	cfg.Credentials.(secrets)[etcdjournal.CACredential] = lifecycle.Credential{
 		Password: lifecycle.NewSecret(newAuthority(t).pem),
 	}
-	_, err := openJournal(t, cfg).Find(t.Context(), lifecycle.Query{})
+	_, err := openJournal(t, cfg).Find(t.Context(), journal.Query{})
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.ErrorContains(t, err, etcdjournal.CACredential)
 }
@@ -436,7 +438,7 @@ func testMemberHangs(t *testing.T, e *etcdNodes) {
 	require.NoError(t, e.Pause("etcd-3"))
 	defer func() { require.NoError(t, e.Resume("etcd-3")) }()
 	for range len(e.nodes) { // the client takes the members in turn
-		require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordResume}))
+		require.NoError(t, j.Append(t.Context(), lease, journal.Record{Type: journal.RecordResume}))
 	}
 	require.Equal(t, 1+len(e.nodes), countRecords(t, j, "r1"))
 }
@@ -447,17 +449,17 @@ func testFullQuota(t *testing.T, e *etcdNodes) {
 	for err == nil {
 		err = j.Append(ctx, lease, planRecord("r1", randomFacts(50_000)...))
 	}
-	require.ErrorAs(t, err, new(*lifecycle.JournalOutageError))
+	require.ErrorAs(t, err, new(*journal.OutageError))
 	require.ErrorContains(t, err, "quota")
 	_, err = j.Acquire(ctx, "r2", "r2", "first")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 
 	require.Greater(t, countRecords(t, j, "r1"), 10, "reading still works")
-	heads, err := j.Find(ctx, lifecycle.Query{})
+	heads, err := j.Find(ctx, journal.Query{})
 	require.NoError(t, err)
 	require.Len(t, heads, 1)
 	size, quota, err := j.SizeAndQuota(ctx)
-	require.ErrorAs(t, err, new(*lifecycle.JournalOutageError))
+	require.ErrorAs(t, err, new(*journal.OutageError))
 	require.EqualValues(t, 2_000_000, quota)
 	require.Greater(t, size, quota/2)
 }

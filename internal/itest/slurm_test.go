@@ -84,7 +84,8 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 		if life <= 10 {
 			time.AfterFunc(time.Duration(700+life*470)*time.Millisecond, func() { controller.Kill(); kill() })
 		}
-		err = crus.Run(living, session, lifecycle.WithJournal(controller),
+		session.Journal = controller
+		err = crus.Run(living, session,
 			lifecycle.WithObserver(func(e lifecycle.Event) {
 				fmt.Fprintf(&events, "%5.1fs life %d %s %s %s %s\n", time.Since(began).Seconds(), life,
 					e.Type, e.Node,

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -17,6 +18,6 @@ func RunPaused(ctx context.Context, do func(context.Context) error) (err error) 
 		return err
 	}}
 	plan := &lifecycle.Plan{ID: "paused", Kind: "test", Target: "n1", Steps: []lifecycle.Step{step}}
-	_ = lifecycle.Run(ctx, plan, lifecycle.WithJournal(old)) // the run cannot record its end
+	_ = engine.Run(ctx, plan, engine.WithJournal(old)) // the run cannot record its end
 	return err
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/mutant"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -162,7 +163,7 @@ var knownBugs = []knownBug{
 			w.OnCall(nil, func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
 					return other.Signal(t.Context(), rollout.RunID(jobID, node),
-						lifecycle.Request{Action: lifecycle.ActionCancel, Reason: "in a hurry"})
+						journal.Request{Action: journal.ActionCancel, Reason: "in a hurry"})
 				}
 				return nil
 			})
@@ -290,7 +291,7 @@ func rebuildSpec() ncn.Spec {
 }
 
 // newJobs returns the service of a controller that sees the journal as j.
-func newJobs(site *ncn.Site, j lifecycle.Journal) *job.Service {
+func newJobs(site *ncn.Site, j journal.Journal) *job.Service {
 	site.Journal = j
 	return job.New(j, ncn.Kind(site))
 }
@@ -340,8 +341,8 @@ func runPlainRebuild(t *testing.T, w *fakes.Cluster) {
 }
 
 func onIntent(w *fakes.Cluster, step string, f func()) {
-	w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-		if !before && r.Type == lifecycle.RecordIntent && r.Step == step {
+	w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
+		if !before && r.Type == journal.RecordIntent && r.Step == step {
 			f()
 		}
 		return nil

@@ -11,13 +11,14 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
 // AddEndedRuns adds n ended runs to a journal. Half of them are jobs, each with one run of 2.7 KB
 // on a host that no test uses.
-func AddEndedRuns(ctx context.Context, j lifecycle.Journal, n int) error {
+func AddEndedRuns(ctx context.Context, j journal.Journal, n int) error {
 	step := lifecycle.Step{ID: "work", Summary: strings.Repeat("x", 2000), Effect: lifecycle.Idempotent}
 	step.Do = func(context.Context) error { return nil }
 	plan := func(_ context.Context, host string) (*lifecycle.Plan, error) {
@@ -25,7 +26,7 @@ func AddEndedRuns(ctx context.Context, j lifecycle.Journal, n int) error {
 	}
 	for i := range n / 2 {
 		r := rollout.Rollout{ID: fmt.Sprint("old-", i), Hosts: []string{fmt.Sprint("retired-", i%100)}, Plan: plan}
-		if err := r.Run(ctx, lifecycle.WithJournal(j), lifecycle.WithOwner("test")); err != nil {
+		if err := r.Run(ctx, engine.WithJournal(j), lifecycle.WithOwner("test")); err != nil {
 			return err
 		}
 	}
@@ -40,7 +41,7 @@ func CreateJournalWithOldRuns(ctx context.Context, dir string, n int) error {
 	if err := AddEndedRuns(ctx, source, n); err != nil {
 		return err
 	}
-	heads, err := source.Find(ctx, lifecycle.Query{})
+	heads, err := source.Find(ctx, journal.Query{})
 	if err != nil {
 		return err
 	}
@@ -57,7 +58,7 @@ func CreateJournalWithOldRuns(ctx context.Context, dir string, n int) error {
 	if err != nil {
 		return err
 	}
-	if ended, err := j.Find(ctx, lifecycle.Query{Kind: "ncn.old", Limit: 1}); err != nil {
+	if ended, err := j.Find(ctx, journal.Query{Kind: "ncn.old", Limit: 1}); err != nil {
 		return err
 	} else if n > 1 && (len(ended) == 0 || ended[0].State != lifecycle.StateDone) {
 		return fmt.Errorf("the journal cannot read the files in %s: %+v", dir, ended)
@@ -83,7 +84,7 @@ func PointSiteAtOldJournal(ctx context.Context, file string, n int) error {
 }
 
 // writeRunFile writes a run in the format that [journal.Dir] documents.
-func writeRunFile(ctx context.Context, source lifecycle.Journal, run, dir string) error {
+func writeRunFile(ctx context.Context, source journal.Journal, run, dir string) error {
 	records, err := source.Records(ctx, run)
 	if err != nil {
 		return err

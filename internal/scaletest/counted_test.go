@@ -5,23 +5,23 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 // countedJournal counts the records and heads that a journal hands out.
 type countedJournal struct {
-	lifecycle.Journal
+	journal.Journal
 	items atomic.Int64
 }
 
-func (c *countedJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (c *countedJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	records, err := c.Journal.Records(ctx, run)
 	c.items.Add(int64(len(records)))
 	return records, err
 }
 
-func (c *countedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (c *countedJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	heads, err := c.Journal.Find(ctx, q)
 	c.items.Add(int64(len(heads)))
 	return heads, err

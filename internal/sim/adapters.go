@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -141,7 +142,7 @@ func (j gatedJournal) callWhenReleased(
 	return err
 }
 
-func (j gatedJournal) Acquire(ctx context.Context, target, run, owner string) (lease lifecycle.Lease, err error) {
+func (j gatedJournal) Acquire(ctx context.Context, target, run, owner string) (lease journal.Lease, err error) {
 	err = j.callWhenReleased(ctx, "acquire", target, run, "", "", func() error {
 		lease, err = j.p.mem.Acquire(ctx, target, run, owner)
 		return err
@@ -149,20 +150,20 @@ func (j gatedJournal) Acquire(ctx context.Context, target, run, owner string) (l
 	return lease, err
 }
 
-func (j gatedJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (j gatedJournal) Append(ctx context.Context, lease journal.Lease, rec journal.Record) error {
 	what := string(rec.Type) + " " + string(rec.Outcome) + string(rec.State) + " " + string(rec.Kind)
 	return j.callWhenReleased(ctx, "append", lease.Target, lease.Run, what, rec.Step, func() error {
 		return j.p.mem.Append(ctx, lease, rec)
 	})
 }
 
-func (j gatedJournal) Release(ctx context.Context, lease lifecycle.Lease) error {
+func (j gatedJournal) Release(ctx context.Context, lease journal.Lease) error {
 	return j.callWhenReleased(ctx, "release", lease.Target, lease.Run, "", "", func() error {
 		return j.p.mem.Release(ctx, lease)
 	})
 }
 
-func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecycle.Record, err error) {
+func (j gatedJournal) Records(ctx context.Context, run string) (records []journal.Record, err error) {
 	err = j.callWhenReleased(ctx, "records", "", run, "", "", func() error {
 		records, err = j.p.mem.Records(ctx, run)
 		return err
@@ -170,13 +171,13 @@ func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecy
 	return records, err
 }
 
-func (j gatedJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+func (j gatedJournal) CheckLease(ctx context.Context, lease journal.Lease) error {
 	return j.callWhenReleased(ctx, "holds", "", lease.Run, "", "", func() error {
 		return j.p.mem.CheckLease(ctx, lease)
 	})
 }
 
-func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.RunSummary, err error) {
+func (j gatedJournal) Find(ctx context.Context, q journal.Query) (heads []journal.RunSummary, err error) {
 	err = j.callWhenReleased(ctx, "find", q.Target, "", q.Kind, "", func() error {
 		heads, err = j.p.mem.Find(ctx, q)
 		return err
@@ -184,7 +185,7 @@ func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []life
 	return heads, err
 }
 
-func (j gatedJournal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
+func (j gatedJournal) Remove(ctx context.Context, h journal.RunSummary) error {
 	return j.callWhenReleased(ctx, "remove", h.Target, h.Run, "", "", func() error { return j.p.mem.Remove(ctx, h) })
 }
 
@@ -193,13 +194,13 @@ func (j gatedJournal) Wait(ctx context.Context, run string, seen int64) (int64, 
 	return j.p.mem.Wait(ctx, run, seen)
 }
 
-func (j gatedJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+func (j gatedJournal) Signal(ctx context.Context, run string, req journal.Request) error {
 	return j.callWhenReleased(ctx, "signal", "", run, req.Action, "", func() error {
 		return j.p.mem.Signal(ctx, run, req)
 	})
 }
 
-func (j gatedJournal) Signals(ctx context.Context, run string) (asked []lifecycle.Request, err error) {
+func (j gatedJournal) Signals(ctx context.Context, run string) (asked []journal.Request, err error) {
 	err = j.callWhenReleased(ctx, "signals", "", run, "", "", func() error {
 		asked, err = j.p.mem.Signals(ctx, run)
 		return err

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // collectViolations copies the cluster's violations into the result.
@@ -36,11 +37,11 @@ func (s *simulator) addViolation(invariant, format string, args ...any) {
 func (s *simulator) checkFinalState() {
 	s.collectViolations()
 	ctx := context.Background()
-	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{})
+	runs, _ := s.cluster.Journal().Find(ctx, journal.Query{})
 	done := map[string]bool{} // by target
 	for _, h := range slices.Backward(runs) {
 		id := h.Run
-		status, err := lifecycle.StatusOf(ctx, s.cluster.Journal(), id)
+		status, err := journal.StatusOf(ctx, s.cluster.Journal(), id)
 		if err != nil {
 			s.addViolation("I12", "the journal of run %s cannot be read: %v", id, err)
 			continue
@@ -71,13 +72,13 @@ func (s *simulator) findStepAfterFinally(ctx context.Context, run string) string
 	records, _ := s.cluster.Journal().Records(ctx, run)
 	ending := false
 	for _, r := range records {
-		if r.Type == lifecycle.RecordRetry {
+		if r.Type == journal.RecordRetry {
 			ending = false
 		}
-		switch isStep := func(step lifecycle.StepRecord) bool { return step.ID == r.Step }; {
+		switch isStep := func(step journal.StepRecord) bool { return step.ID == r.Step }; {
 		case slices.ContainsFunc(records[0].Plan.Finally, isStep):
 			ending = true
-		case ending && r.Type == lifecycle.RecordIntent:
+		case ending && r.Type == journal.RecordIntent:
 			return r.Step
 		}
 	}
@@ -152,7 +153,7 @@ func (s *simulator) describeStalledRun(run string) string {
 
 func (s *simulator) describeOpenRuns() string {
 	ctx := context.Background()
-	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{Open: true})
+	runs, _ := s.cluster.Journal().Find(ctx, journal.Query{Open: true})
 	var open []string
 	for _, h := range slices.Backward(runs) {
 		open = append(open, fmt.Sprintf("%s of %s (%s)", h.Run, h.Target, s.describeStalledRun(h.Run)))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Kind is a kind of fault.
@@ -226,7 +227,7 @@ func faultCanAffectCall(k Kind, g *blockedCall) bool {
 	case JournalRead:
 		return g.op == "journal.records" || g.op == "journal.signals" || g.op == "journal.holds"
 	case Panic: // not for the records by which a rollout starts its hosts
-		return g.op == "journal.append" && strings.HasPrefix(g.name, string(lifecycle.RecordIntent)) &&
+		return g.op == "journal.append" && strings.HasPrefix(g.name, string(journal.RecordIntent)) &&
 			!strings.HasPrefix(g.host, "rollout-")
 	case Refuse, LoseReply, Hang, Slow:
 		return g.isClusterCall()

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -46,7 +47,7 @@ func (s *simulator) startDueFaults(g *blockedCall) {
 			s.advanceClockPastDeadline(f, g)
 		case AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel, Misroute, AdminCordon,
 			AdminUncordon, KubeletStop, KubeDown, KubeCompact:
-			if f.begins && (g.op != "journal.append" || !strings.HasPrefix(g.name, string(lifecycle.RecordIntent))) {
+			if f.begins && (g.op != "journal.append" || !strings.HasPrefix(g.name, string(journal.RecordIntent))) {
 				continue
 			}
 			if f.begins && f.skip > 0 {
@@ -121,7 +122,7 @@ func (s *simulator) injectStopInFinally(f *Fault, g *blockedCall) {
 	}
 	records, err := s.cluster.Journal().Records(context.Background(), g.run)
 	if err != nil || !slices.ContainsFunc(records[0].Plan.Finally,
-		func(step lifecycle.StepRecord) bool { return step.ID == g.step }) {
+		func(step journal.StepRecord) bool { return step.ID == g.step }) {
 		return
 	}
 	d := f.randomDuration(0, 15*time.Minute)
@@ -262,11 +263,11 @@ func mountLastDisk(m *fakes.Machine) string {
 // cancelOpenRun requests the cancellation of a node's open run.
 func (s *simulator) cancelOpenRun(m *fakes.Machine) string {
 	ctx := context.Background()
-	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{Target: m.Name(), Open: true})
+	runs, _ := s.cluster.Journal().Find(ctx, journal.Query{Target: m.Name(), Open: true})
 	if len(runs) > 0 {
 		id := runs[len(runs)-1].Run
-		req := lifecycle.Request{
-			Action: lifecycle.ActionCancel, Actor: "administrator", Reason: "in a hurry", Time: time.Now(),
+		req := journal.Request{
+			Action: journal.ActionCancel, Actor: "administrator", Reason: "in a hurry", Time: time.Now(),
 		}
 		if err := s.cluster.Journal().Signal(ctx, id, req); err != nil {
 			return err.Error()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -23,7 +24,7 @@ type Process struct {
 	Name    string // "c1" for the first process, "c2" for the second
 	Cluster *fakes.Cluster
 	Site    *ncn.Site
-	Journal lifecycle.Journal
+	Journal journal.Journal
 
 	s      *simulator
 	work   Work
@@ -48,7 +49,7 @@ type Process struct {
 // Options returns the options for runs of this process: its journal, owner and clock.
 func (p *Process) Options() []lifecycle.Option {
 	return []lifecycle.Option{
-		lifecycle.WithJournal(p.Journal), lifecycle.WithOwner(p.Name), lifecycle.WithClock(p.Now),
+		engine.WithJournal(p.Journal), lifecycle.WithOwner(p.Name), lifecycle.WithClock(p.Now),
 		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.s.recordWaitReason),
 	}
 }

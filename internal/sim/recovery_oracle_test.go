@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -265,7 +266,7 @@ func (w *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
 func (w *recoveryModel) hasOpenRebuildAt(at int) bool {
 	for id, r := range w.sent {
 		if r.at == at && r.isReinstall() {
-			s, err := lifecycle.StatusOf(w.ctx, w.audit.journals[at], id)
+			s, err := journal.StatusOf(w.ctx, w.audit.journals[at], id)
 			if err == nil && s.State == lifecycle.StateOpen {
 				return true
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -96,7 +97,7 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	case p.fault.kind == cancelAfter && hasEnded:
 		p.fired = true
 		_ = p.site.Journal.Signal(p.ctx, e.Run, // fails after the last step
-			lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "operator", Reason: "test", Time: time.Now()})
+			journal.Request{Action: journal.ActionCancel, Actor: "operator", Reason: "test", Time: time.Now()})
 	}
 }
 

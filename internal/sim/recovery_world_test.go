@@ -61,7 +61,7 @@ func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 		sent: map[string]request{},
 		audit: &auditJournal{
 			Journal: c.Journal(), journals: [2]*journal.Memory{c.Journal(), journal.NewMemory()},
-			records: map[string][]lifecycle.Record{},
+			records: map[string][]journal.Record{},
 		},
 	}
 	c.SetStoresForChecks(w.audit, nil)
@@ -293,24 +293,24 @@ func (w *nodeModel) applyRetention() {
 
 // auditJournal shows the cluster's checks all runs: those of both controllers, and pruned ones.
 type auditJournal struct {
-	lifecycle.Journal
+	journal.Journal
 	journals [2]*journal.Memory
-	heads    []lifecycle.RunSummary // of pruned runs
-	records  map[string][]lifecycle.Record
+	heads    []journal.RunSummary // of pruned runs
+	records  map[string][]journal.Record
 }
 
 func (a *auditJournal) pruneRuns(ctx context.Context, at int) error {
-	heads, err := a.journals[at].Find(ctx, lifecycle.Query{})
+	heads, err := a.journals[at].Find(ctx, journal.Query{})
 	if err != nil {
 		return err
 	}
-	before := map[string][]lifecycle.Record{}
+	before := map[string][]journal.Record{}
 	for _, h := range heads {
 		if before[h.Run], err = a.journals[at].Records(ctx, h.Run); err != nil {
 			return err
 		}
 	}
-	removed, err := lifecycle.Prune(ctx, a.journals[at], time.Now())
+	removed, err := journal.Prune(ctx, a.journals[at], time.Now())
 	for _, h := range heads {
 		if slices.Contains(removed, h.Run) {
 			a.heads, a.records[h.Run] = append(a.heads, h), before[h.Run]
@@ -319,13 +319,13 @@ func (a *auditJournal) pruneRuns(ctx context.Context, at int) error {
 	return err
 }
 
-func (a *auditJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+func (a *auditJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	first, err := a.journals[0].Find(ctx, q)
 	second, err2 := a.journals[1].Find(ctx, q)
 	return slices.Concat(first, second, a.heads), errors.Join(err, err2)
 }
 
-func (a *auditJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (a *auditJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	if records, ok := a.records[run]; ok {
 		return records, nil
 	}

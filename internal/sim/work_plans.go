@@ -10,6 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Plans returns a [Work] that makes and runs a plan for every worker of the layout, width at a
@@ -62,7 +64,7 @@ func (t *hostTask) runOrResumeUntilDone(ctx context.Context) error {
 		case err != nil:
 			last = err
 		case id != "" && state == lifecycle.StateOpen:
-			last = lifecycle.Resume(ctx, id, t.planner, t.p.Options()...)
+			last = engine.Resume(ctx, id, t.planner, t.p.Options()...)
 			if lifecycle.StateOf(last) == "" && !isRetryableError(last) {
 				return last // not temporary
 			}
@@ -104,12 +106,12 @@ func (t *hostTask) planAndRun(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return lifecycle.Run(ctx, plan, t.p.Options()...)
+	return engine.Run(ctx, plan, t.p.Options()...)
 }
 
 // findLatestRun returns the host's open or else latest run, and the number of ended runs.
 func (t *hostTask) findLatestRun(ctx context.Context) (id string, state lifecycle.State, ended int, err error) {
-	runs, err := t.p.Journal.Find(ctx, lifecycle.Query{Target: t.host})
+	runs, err := t.p.Journal.Find(ctx, journal.Query{Target: t.host})
 	if err != nil {
 		return "", "", 0, err
 	}

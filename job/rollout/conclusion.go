@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Conclusion is the result of [Rollout.Conclude]. The zero Conclusion changes nothing.
@@ -22,7 +23,7 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 		return res
 	}
 	var err error
-	res.run, err = lifecycle.StatusOf(ctx, h.journal, h.id)
+	res.run, err = journal.StatusOf(ctx, h.journal, h.id)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) { // the next driver reads the run again
 		return hostResult{host: res.host, err: err, open: true}
 	}
@@ -30,7 +31,7 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 }
 
 // applyConclusion completes the result record of a host, and reports whether to write the record.
-func (d *driver) applyConclusion(ctx context.Context, run lifecycle.Status, rec *lifecycle.Record) bool {
+func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
 	if run.Run == "" {
 		return true
 	}

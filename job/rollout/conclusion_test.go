@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -19,7 +20,7 @@ func TestConclusionsAreRecorded(t *testing.T) {
 	}
 	r := rollout.Rollout{Hosts: []string{"noted", "left", "failed", "broken", "last"}}
 	r.Policy.Budget.Total.Count = 3
-	r.Conclude = func(_ *rollout.State, run lifecycle.Status) rollout.Conclusion { return conclusions[run.Target] }
+	r.Conclude = func(_ *rollout.State, run journal.Status) rollout.Conclusion { return conclusions[run.Target] }
 	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
 		work := func(context.Context) error {
 			if host == "broken" {
@@ -31,7 +32,7 @@ func TestConclusionsAreRecorded(t *testing.T) {
 		return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
 	}
 	j := journal.NewMemory()
-	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j))))
+	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j))))
 
 	status, err := rollout.Load(t.Context(), j, r.ID)
 	require.NoError(t, err)

@@ -6,9 +6,10 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
-// The actions of requests to a rollout, besides [lifecycle.ActionCancel]. The last three are
+// The actions of requests to a rollout, besides [journal.ActionCancel]. The last three are
 // followed by a space and the host's name.
 const (
 	ActionPause  = "pause"
@@ -28,7 +29,7 @@ const (
 // [lifecycle.Precondition] (the rollout has ended).
 type Control struct {
 	Rollout string // the rollout's ID
-	Journal lifecycle.Journal
+	Journal journal.Journal
 	Actor   string           // the person or program that sends the requests
 	Now     func() time.Time // default: time.Now
 }
@@ -53,7 +54,7 @@ func (c Control) Resume(ctx context.Context, because string) error {
 // safe point, which is between two steps, or where a step waits before its effect
 // ([lifecycle.SafePoint]), and their Finally steps run.
 func (c Control) Cancel(ctx context.Context, because string) error {
-	return c.recordRequestInJournal(ctx, lifecycle.ActionCancel, "", because)
+	return c.recordRequestInJournal(ctx, journal.ActionCancel, "", because)
 }
 
 // Delete cancels the rollout, and hides it from [Load] once it has ended. Its records stay. A
@@ -98,7 +99,7 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, becau
 		action += " " + host
 	}
 	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout,
-		lifecycle.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), host)
+		journal.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), host)
 }
 
 // checkActionApplicable refuses a request that can have no effect.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Check returns a [lifecycle.Invalid] error for an invalid policy or list of hosts.
@@ -64,12 +66,12 @@ func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rol
 	if len(records) != old.rev || old.State == lifecycle.StateOpen {
 		return lifecycle.Conflict.Errorf("job %s was continued by another process", old.Run)
 	}
-	requests, err := lifecycle.Signals(ctx, d.Journal, old.Run)
+	requests, err := engine.Signals(ctx, d.Journal, old.Run)
 	if err == nil {
 		err = checkNotDeleted(old.Run, requests)
 	}
 	// One record does both, so that a crash cannot leave a new plan that is halted.
-	retry := lifecycle.Record{Type: lifecycle.RecordRetry, OldRequests: len(requests)}
+	retry := journal.Record{Type: journal.RecordRetry, OldRequests: len(requests)}
 	if err == nil && replacement != nil {
 		retry.Plan, err = replacement.replacementPlanRecord(old)
 	}
@@ -87,7 +89,7 @@ func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rol
 }
 
 // replacementPlanRecord returns the plan record with which r replaces a recorded rollout.
-func (r *Rollout) replacementPlanRecord(old Status) (*lifecycle.PlanRecord, error) {
+func (r *Rollout) replacementPlanRecord(old Status) (*journal.PlanRecord, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}

@@ -3,7 +3,7 @@
 // starts to time windows, and halts the rollout when too many hosts fail.
 //
 //	r := &rollout.Rollout{Hosts: hosts, Policy: rollout.Policy{MaxConcurrent: 5, Canary: 1}, Plan: plan, Planner: planner}
-//	err := r.Run(ctx, lifecycle.WithJournal(journal))
+//	err := r.Run(ctx, engine.WithJournal(journal))
 //
 // A host is any name with a plan: a node, a group of nodes that boot together, an action between
 // two groups.

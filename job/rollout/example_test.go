@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -36,10 +37,10 @@ func ExampleRollout() {
 		// ask the cluster who is down or cordoned
 		Unavailable: func(context.Context) ([]lifecycle.Outage, error) { return nil, nil },
 	}
-	journal := journal.NewMemory()
-	fmt.Println(r.Run(context.Background(), lifecycle.WithJournal(journal), lifecycle.WithActor("ops")))
+	j := journal.NewMemory()
+	fmt.Println(r.Run(context.Background(), engine.WithJournal(j), lifecycle.WithActor("ops")))
 
-	status, _ := lifecycle.StatusOf(context.Background(), journal, "greetings-1")
+	status, _ := journal.StatusOf(context.Background(), j, "greetings-1")
 	fmt.Println(status.State, status.Message)
 	// Output:
 	// <nil>
@@ -89,8 +90,8 @@ func ExampleDecide() {
 
 // Another process holds one host, and skips another.
 func ExampleControl() {
-	ctx, journal := context.Background(), journal.NewMemory()
-	ask := rollout.Control{Rollout: "greetings-1", Journal: journal, Actor: "ops"}
+	ctx, j := context.Background(), journal.NewMemory()
+	ask := rollout.Control{Rollout: "greetings-1", Journal: j, Actor: "ops"}
 	fmt.Println(lifecycle.KindOf(ask.Hold(ctx, "w003", "its DIMM is being replaced"))) // nobody has begun it yet
 	// Output: not found
 }

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // maxHostAttempts limits how often a host's run is resumed after it stopped by itself, for example
@@ -40,7 +42,7 @@ type hostResult struct {
 	err  error
 	open bool // the run is open: it was stopped, or failed to continue when err is set
 
-	run lifecycle.Status // for Rollout.Conclude
+	run journal.Status // for Rollout.Conclude
 }
 
 // launchHostRun starts or resumes the run of a host.
@@ -124,7 +126,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
 	p, err := h.makePlan(planning)
-	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok { // without StateRefused
+	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // without StateRefused
 		return true, lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", outage), h.name)
 	}
 	if err != nil {
@@ -143,7 +145,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 		)
 	}
 	p.ID = h.id
-	err = lifecycle.Run(ctx, p, h.runOptions()...)
+	err = engine.Run(ctx, p, h.runOptions()...)
 	return lifecycle.KindOf(err).Temporary(), err
 }
 
@@ -157,8 +159,8 @@ func (h *hostRun) makePlan(ctx context.Context) (*lifecycle.Plan, error) {
 // resumeRetryOrStart resumes the host's run, which may have ended, or may not have a plan yet.
 func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error) {
 	records, err := h.journal.Records(ctx, h.id)
-	status := lifecycle.Summarize(records)
-	take := lifecycle.Resume
+	status := journal.Summarize(records)
+	take := engine.Resume
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return h.planAndRun(ctx)
@@ -168,7 +170,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 		return false, nil
 	case status.State != lifecycle.StateOpen && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil:
 		// it ended before this start
-		take = lifecycle.Retry
+		take = engine.Retry
 	case status.State != lifecycle.StateOpen:
 		return false, lifecycle.Wrap(&lifecycle.StateError{
 			Run: h.id, State: status.State, Err: errors.New(status.Message),
@@ -188,7 +190,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 
 func (h *hostRun) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
-		lifecycle.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts),
+		engine.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts),
 		lifecycle.WithObserver(h.d.notifyObservers), lifecycle.WithClock(h.d.Now),
 		lifecycle.WithActor(h.d.Actor), lifecycle.WithRequestID(h.d.Request), lifecycle.WithOwner(h.d.Owner),
 	}
@@ -223,7 +225,7 @@ func (h *hostRun) isUnfinishedAndLockedElsewhere(err error) bool {
 
 // mayBeUnfinished reports whether the run is open, or may be.
 func (h *hostRun) mayBeUnfinished(ctx context.Context) bool {
-	status, err := lifecycle.StatusOf(ctx, h.journal, h.id)
+	status, err := journal.StatusOf(ctx, h.journal, h.id)
 	return err == nil && status.State == lifecycle.StateOpen || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
@@ -251,17 +253,17 @@ func (h *hostRun) sleepBeforeRetry(ctx context.Context, attempt int) {
 // hostJournal is the journal for the run of one host. A hostJournal adds the rollout's own requests
 // to the run, and is safe for concurrent use.
 type hostJournal struct {
-	lifecycle.Journal
-	rollout lifecycle.Lease
+	journal.Journal
+	rollout journal.Lease
 
 	mu       sync.Mutex
-	requests []lifecycle.Request
+	requests []journal.Request
 }
 
 // Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to
 // its end.
-func (j *hostJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	if rec.Type == lifecycle.RecordPlan {
+func (j *hostJournal) Append(ctx context.Context, lease journal.Lease, rec journal.Record) error {
+	if rec.Type == journal.RecordPlan {
 		if err := j.CheckLease(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {
 			return err
 		}
@@ -273,7 +275,7 @@ func (j *hostJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lif
 func (j *hostJournal) requestCancel(actor, because string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.requests = append(j.requests, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: actor, Reason: because})
+	j.requests = append(j.requests, journal.Request{Action: journal.ActionCancel, Actor: actor, Reason: because})
 }
 
 // cancelCause returns why the run was canceled, or nil.
@@ -288,7 +290,7 @@ func (j *hostJournal) cancelCause() error {
 }
 
 // Signals returns the journal's requests, and the rollout's.
-func (j *hostJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *hostJournal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
 	asked, err := j.Journal.Signals(ctx, run)
 	if err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -91,22 +92,22 @@ func (j timedJournal) startTimer() func() {
 	return func() { j.spent.Add(int64(realTime() - began)); j.calls.Add(1) }
 }
 
-func (j timedJournal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (j timedJournal) Acquire(ctx context.Context, target, run, owner string) (journal.Lease, error) {
 	defer j.startTimer()()
 	return j.Controller.Acquire(ctx, target, run, owner)
 }
 
-func (j timedJournal) Append(ctx context.Context, l lifecycle.Lease, rec lifecycle.Record) error {
+func (j timedJournal) Append(ctx context.Context, l journal.Lease, rec journal.Record) error {
 	defer j.startTimer()()
 	return j.Controller.Append(ctx, l, rec)
 }
 
-func (j timedJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j timedJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	defer j.startTimer()()
 	return j.Controller.Records(ctx, run)
 }
 
-func (j timedJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j timedJournal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
 	defer j.startTimer()()
 	return j.Controller.Signals(ctx, run)
 }
@@ -183,7 +184,7 @@ func TestRolloutLarge(t *testing.T) {
 			ctx, die := context.WithCancel(t.Context())
 			c := j.Controller("controller")
 			timer := time.AfterFunc(preview/(kills+2), func() { c.Kill(); die() })
-			if rollout().Run(ctx, lifecycle.WithJournal(timedJournal{c, &spent, &calls})) != nil {
+			if rollout().Run(ctx, engine.WithJournal(timedJournal{c, &spent, &calls})) != nil {
 				killed++
 			}
 			timer.Stop()
@@ -191,7 +192,7 @@ func TestRolloutLarge(t *testing.T) {
 		}
 		require.Equal(t, kills, killed)
 		require.NoError(t, rollout().Run(t.Context(),
-			lifecycle.WithJournal(timedJournal{j.Controller("last"), &spent, &calls})))
+			engine.WithJournal(timedJournal{j.Controller("last"), &spent, &calls})))
 		makespan = time.Since(start)
 		require.Equal(t, width, m.peak)
 		require.Zero(t, m.redone, "effects that were had twice")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/mutant"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -43,8 +44,8 @@ func TestMutantResumeLosesWidth(t *testing.T) {
 			stop := make(chan struct{})
 			time.AfterFunc(15*time.Minute, func() { close(stop) })
 			r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6))
-			require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
-			require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(j)))
+			require.Error(t, r.Run(t.Context(), engine.WithJournal(j), lifecycle.WithStop(stop)))
+			require.NoError(t, r.Run(t.Context(), engine.WithJournal(j)))
 			require.Equal(t, want, f.peak, name)
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -40,7 +41,7 @@ func TestFailedJobPhaseHaltsDespiteTheBudget(t *testing.T) {
 			f, j := newTestFleet(), journal.NewMemory()
 			f.fail[phase] = lifecycle.Denied.Errorf("no ticket")
 			r := f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: unlimitedFailures}, withJobPhases(hostNames(2)))
-			err := f.startRollout(t, r, lifecycle.WithJournal(j))()
+			err := f.startRollout(t, r, engine.WithJournal(j))()
 			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err), phase)
 			require.ErrorIs(t, err, lifecycle.Denied)
 			require.Equal(t, started, f.countStartedHosts(), phase)
@@ -58,7 +59,7 @@ func TestAfterJobWaitsForAHeldHostAndCannotBeSkipped(t *testing.T) {
 		ended := f.startRollout(
 			t,
 			f.newRollout(rollout.Policy{}, withJobPhases(hostNames(2))),
-			lifecycle.WithJournal(j),
+			engine.WithJournal(j),
 		)
 		synctest.Wait()
 		require.NoError(t, ask.Hold(ctx, "w002", "DIMM"))
@@ -128,8 +129,8 @@ func TestFatalFailureHaltsDespiteTheBudget(t *testing.T) {
 		f.fail["w001"] = errors.New("no DHCP")
 		f.fail["w002"] = errors.New("the OSDs are down")
 		r := f.newRollout(rollout.Policy{Budget: unlimitedFailures}, hostNames(3))
-		r.IsFatal = func(failed lifecycle.Status) bool { return failed.Target == "w002" }
-		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
+		r.IsFatal = func(failed journal.Status) bool { return failed.Target == "w002" }
+		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.Equal(t, 2, f.countStartedHosts())
 		var end *rollout.EndError
@@ -152,7 +153,7 @@ func TestHostLeftBehindFailsTheRollout(t *testing.T) {
 				asked[host] = runs
 				return problem
 			}
-			ended := f.startRollout(t, r, lifecycle.WithJournal(j))
+			ended := f.startRollout(t, r, engine.WithJournal(j))
 			synctest.Wait()
 			require.NoError(t, rollout.Control{Rollout: r.ID, Journal: j}.Skip(t.Context(), "w003", "never started"))
 			require.Equal(t, want, lifecycle.StateOf(ended()))

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -273,13 +274,13 @@ func TestRolloutInFiles(t *testing.T) {
 		stop := make(chan struct{})
 		time.AfterFunc(15*time.Minute, func() { close(stop) })
 		j := journal.NewDir(dir)
-		err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)).Run(t.Context(), lifecycle.WithJournal(j),
+		err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)).Run(t.Context(), engine.WithJournal(j),
 			lifecycle.WithStop(stop))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		other := journal.NewDir(dir)
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004",
 			"it is gone"))
-		require.NoError(t, f.newRollout(rollout.Policy{}, nil).Run(t.Context(), lifecycle.WithJournal(other)))
+		require.NoError(t, f.newRollout(rollout.Policy{}, nil).Run(t.Context(), engine.WithJournal(other)))
 		require.Equal(t, 2, f.peak)
 		f.assertEachHostRanOnce(t, hostNames(3))
 		require.Zero(t, f.wiped["w004"])
@@ -291,16 +292,16 @@ func TestRolloutInFiles(t *testing.T) {
 func TestRolloutRefusesJournals(t *testing.T) {
 	ctx, f, j := t.Context(), newTestFleet(), journal.NewMemory()
 	step := lifecycle.Step{ID: "a", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}
-	require.NoError(t, lifecycle.Run(ctx, &lifecycle.Plan{
+	require.NoError(t, engine.Run(ctx, &lifecycle.Plan{
 		ID: "r1", Kind: "toy", Target: "x", Steps: []lifecycle.Step{step},
-	}, lifecycle.WithJournal(j)))
-	require.ErrorIs(t, f.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, lifecycle.WithJournal(j)),
+	}, engine.WithJournal(j)))
+	require.ErrorIs(t, f.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, engine.WithJournal(j)),
 		lifecycle.Invalid)
 	_, err := rollout.Load(ctx, j, "r1")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = rollout.Load(ctx, j, "r2")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.ErrorIs(t, rollout.Control{Rollout: "r1"}.Pause(ctx, "x"), lifecycle.Invalid)
-	require.ErrorIs(t, rollout.Control{Rollout: "r1", Journal: struct{ lifecycle.Journal }{j}}.Pause(ctx, "x"),
+	require.ErrorIs(t, rollout.Control{Rollout: "r1", Journal: struct{ journal.Journal }{j}}.Pause(ctx, "x"),
 		lifecycle.Invalid)
 }

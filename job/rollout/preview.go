@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Schedule is the expected course of a rollout, if every host takes its expected time and none
@@ -166,9 +167,9 @@ func (p *simulation) advanceClock(until time.Time) bool {
 	p.now = next.In(p.Start.Location()) // windows have their own zones
 	for len(p.ends) > 0 && !p.ends[0].time.After(p.now) {
 		h := &p.state.Hosts[heap.Pop(&p.ends).(hostEnd).host]
-		rec := lifecycle.Record{Outcome: lifecycle.OutcomeDone}
+		rec := journal.Record{Outcome: lifecycle.OutcomeDone}
 		if h.Overdue {
-			rec = lifecycle.Record{
+			rec = journal.Record{
 				Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Timeout,
 				Message: "the host would exceed its deadline",
 			}

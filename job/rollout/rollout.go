@@ -13,13 +13,15 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/randid"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // planKindOfJob returns the plan kind of a rollout's own run, whose steps are the hosts.
-func planKindOfJob(job Job) string { return lifecycle.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
+func planKindOfJob(job Job) string { return journal.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
 
 // DefaultPollInterval is the default of [Rollout.PollInterval].
 const DefaultPollInterval = 10 * time.Second
@@ -41,7 +43,7 @@ const pollTimeout = 30 * time.Second
 
 // Rollout runs a plan on each of many hosts, under a [Policy]. Each host is planned when it starts,
 // and has its own run: see [RunID]. The rollout itself is a run too, whose kind is "job/" plus
-// Job.Kind (default: "job/rollout"). [lifecycle.StatusOf] and [Load] return its state. [Control]
+// Job.Kind (default: "job/rollout"). [journal.StatusOf] and [Load] return its state. [Control]
 // pauses, resumes and cancels it, and holds or skips hosts.
 //
 // If another run has locked the next host, the rollout waits, and tells its observers the ID of
@@ -50,13 +52,13 @@ const pollTimeout = 30 * time.Second
 // A Rollout must not be copied or changed while it runs. Its functions are called concurrently,
 // except Unavailable and Health, which a single goroutine calls.
 //
-// [Rollout.Preview] computes the schedule. [lifecycle.DryRun] checks the plan of one host.
+// [Rollout.Preview] computes the schedule. [engine.DryRun] checks the plan of one host.
 type Rollout struct {
 	// ID identifies the rollout's run, and must be unique and usable as a file name. If ID is
 	// empty, Run generates and sets it.
 	ID string
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host; see
-	// [lifecycle.Status]. A plan that writes still locks its host.
+	// [journal.Status]. A plan that writes still locks its host.
 	ReadOnly bool
 	// Job is set by package job.
 	Job Job
@@ -71,12 +73,12 @@ type Rollout struct {
 	Plan func(ctx context.Context, host string) (*lifecycle.Plan, error)
 	// Replan makes a new plan for a host whose run has failed or was canceled, after [Reopen].
 	// earlier has the IDs of the host's runs, oldest first. The plan gets a new run, so no name in
-	// Hosts may have an underscore: see [lifecycle.JobOfRun]. Default: the old run continues at the
-	// step that failed, as with [lifecycle.Retry].
+	// Hosts may have an underscore: see [journal.JobOfRun]. Default: the old run continues at the
+	// step that failed, as with [engine.Retry].
 	Replan func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error)
 	// IsFatal reports whether the failure of a host's run halts the rollout, whatever its failure
 	// budget. Default: false.
-	IsFatal func(failed lifecycle.Status) bool
+	IsFatal func(failed journal.Status) bool
 	// CheckLeftBehind is called at the end for each host that was started, and has failed or was
 	// skipped since. runs has the IDs of the host's runs; a run may not exist. An error, which
 	// describes the host's state, makes the rollout end with [lifecycle.StateFailed]. Default: such
@@ -110,7 +112,7 @@ type Rollout struct {
 	Admit func(ctx context.Context, s *State)
 	// Conclude interprets the run of a host that has ended, before the result is recorded in s.
 	// Conclude does no I/O, and must not change s. Default: the state of the run is the result.
-	Conclude func(s *State, run lifecycle.Status) Conclusion
+	Conclude func(s *State, run journal.Status) Conclusion
 	// Confirm is called right before the first host starts, and again after a retry and after a
 	// hold has ended. An error halts the rollout; a temporary one stops it. Package job sets
 	// Confirm.
@@ -161,7 +163,7 @@ func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 }
 
 func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
-	c := lifecycle.NewConfig(slices.Concat(r.Options, opts)...)
+	c := engine.NewConfig(slices.Concat(r.Options, opts)...)
 	if r.ID == "" {
 		r.ID = "rollout-" + randid.New(c.Now())
 	}
@@ -230,14 +232,14 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 }
 
 // toPlanRecord returns the journal's plan record for the rollout.
-func (a planArgs) toPlanRecord(id string) (*lifecycle.PlanRecord, error) {
+func (a planArgs) toPlanRecord(id string) (*journal.PlanRecord, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the policy cannot be written as JSON: %w", err)
 	}
-	p := &lifecycle.PlanRecord{Kind: planKindOfJob(a.Job), Target: "rollout-" + id, Args: text}
+	p := &journal.PlanRecord{Kind: planKindOfJob(a.Job), Target: "rollout-" + id, Args: text}
 	for _, h := range a.Hosts {
-		p.Steps = append(p.Steps, lifecycle.StepRecord{ID: h, Effect: lifecycle.Idempotent})
+		p.Steps = append(p.Steps, journal.StepRecord{ID: h, Effect: lifecycle.Idempotent})
 	}
 	return p, nil
 }
@@ -255,9 +257,9 @@ func (a planArgs) initialState() State {
 
 // driver is one execution of a rollout under one lease. Only the goroutine that drives changes it.
 type driver struct {
-	lifecycle.Config
+	engine.Config
 	rollout         *Rollout
-	lease           lifecycle.Lease
+	lease           journal.Lease
 	rules           *scheduler
 	state           State
 	index           map[string]int
@@ -304,7 +306,7 @@ func (d *driver) createRollout(ctx context.Context) error {
 		}
 		return errors.Join(err, d.releaseLease(ctx))
 	}
-	if err := d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordPlan, Plan: plan}); err != nil {
+	if err := d.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: plan}); err != nil {
 		state := lifecycle.StateRefused
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the rollout is then open
 			state = lifecycle.StateOpen
@@ -336,7 +338,7 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 	}
 	err = d.replayRecords(records)
 	if err == nil {
-		if err = d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordResume}); err != nil {
+		if err = d.appendRecord(ctx, journal.Record{Type: journal.RecordResume}); err != nil {
 			err = &lifecycle.Error{
 				Kind: lifecycle.KindOf(err),
 				Err:  &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err},
@@ -349,8 +351,8 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 	return nil
 }
 
-func (d *driver) replayRecords(records []lifecycle.Record) error {
-	if end := records[len(records)-1]; end.Type == lifecycle.RecordEnd {
+func (d *driver) replayRecords(records []journal.Record) error {
+	if end := records[len(records)-1]; end.Type == journal.RecordEnd {
 		return lifecycle.Precondition.Errorf(
 			"rollout %s has ended %s: make a new one, with another ID",
 			d.rollout.ID,
@@ -365,7 +367,7 @@ func (d *driver) replayRecords(records []lifecycle.Record) error {
 	s.replayRecords(records)
 	d.oldRequests = countRequestsBeforeRetry(records)
 	for _, rec := range records {
-		d.isConfirmed = rec.Type == lifecycle.RecordIntent || d.isConfirmed && rec.Type != lifecycle.RecordRetry
+		d.isConfirmed = rec.Type == journal.RecordIntent || d.isConfirmed && rec.Type != journal.RecordRetry
 	}
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.isRunning() {
@@ -376,7 +378,7 @@ func (d *driver) replayRecords(records []lifecycle.Record) error {
 	return d.initState(a, s)
 }
 
-func (d *driver) acquireLease(ctx context.Context, plan *lifecycle.PlanRecord) (err error) {
+func (d *driver) acquireLease(ctx context.Context, plan *journal.PlanRecord) (err error) {
 	d.lease, err = d.Journal.Acquire(ctx, plan.Target, d.rollout.ID, d.Owner)
 	return err
 }
@@ -572,8 +574,8 @@ func (d *driver) callConfirmHookOnce(ctx context.Context) bool {
 
 // recordHalt records that the rollout halted, so that no further host starts after a resume either.
 func (d *driver) recordHalt(ctx context.Context, why string) {
-	if d.appendRecordOrStop(ctx, lifecycle.Record{
-		Type: lifecycle.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why,
+	if d.appendRecordOrStop(ctx, journal.Record{
+		Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why,
 	}) {
 		d.state.Halted = why
 		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + why})
@@ -582,7 +584,7 @@ func (d *driver) recordHalt(ctx context.Context, why string) {
 
 func (d *driver) startHost(ctx context.Context, i int) bool {
 	h := &d.state.Hosts[i]
-	intent := lifecycle.Record{Type: lifecycle.RecordIntent, Run: d.rollout.ID, Step: h.Host}
+	intent := journal.Record{Type: journal.RecordIntent, Run: d.rollout.ID, Step: h.Host}
 	if h.Attempts > 0 {
 		records, err := d.Journal.Records(ctx, h.Run)
 		if lifecycle.KindOf(err).Temporary() { // decide again after a poll
@@ -616,15 +618,15 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 }
 
 // needsNewPlan reports whether the host of a run gets a new run.
-func (r *Rollout) needsNewPlan(records []lifecycle.Record) bool {
-	run := lifecycle.Summarize(records)
+func (r *Rollout) needsNewPlan(records []journal.Record) bool {
+	run := journal.Summarize(records)
 	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
 	return r.Replan != nil && hasFailed
 }
 
 // appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
 // resumed.
-func (d *driver) appendRecordOrStop(ctx context.Context, rec lifecycle.Record) bool {
+func (d *driver) appendRecordOrStop(ctx context.Context, rec journal.Record) bool {
 	err := d.appendRecord(ctx, rec)
 	if err != nil {
 		d.stopRollout(err)
@@ -677,7 +679,7 @@ func (r *Rollout) fetchOutages(ctx context.Context, p Policy, s *State, index ma
 	s.OutageError = ""
 	out = slices.Clone(out)
 	for i := range out { // a host that an earlier attempt of this rollout took out may be started again
-		if job, ok := lifecycle.JobOfRun(out[i].By, out[i].Host); ok && job == r.ID {
+		if job, ok := journal.JobOfRun(out[i].By, out[i].Host); ok && job == r.ID {
 			out[i].By = ""
 		}
 	}
@@ -784,7 +786,7 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 		}
 		return
 	}
-	rec := lifecycle.Record{Type: lifecycle.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
+	rec := journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
 	delete(d.failures, res.host)
 	if err := res.err; err != nil {
 		d.failures[res.host] = err
@@ -810,7 +812,7 @@ func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) 
 	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
 		return true
 	}
-	run, err := lifecycle.StatusOf(ctx, d.Journal, h.Run)
+	run, err := journal.StatusOf(ctx, d.Journal, h.Run)
 	switch {
 	case errors.Is(err, lifecycle.NotFound): // refused at planning
 		return true
@@ -825,7 +827,7 @@ func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) 
 }
 
 // recordHostResult records the result of a host.
-func (d *driver) recordHostResult(ctx context.Context, rec lifecycle.Record) {
+func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 	isLeftOut := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
 	if isLeftOut && slices.Contains(d.rollout.Required, rec.Step) {
 		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
@@ -848,7 +850,7 @@ func (d *driver) recordHostResult(ctx context.Context, rec lifecycle.Record) {
 }
 
 // markStarted applies the intent with which the rollout starts the host.
-func (h *HostState) markStarted(intent lifecycle.Record, now time.Time) {
+func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 	h.Run = cmp.Or(h.Run, RunID(intent.Run, h.Host))
 	if intent.HostRun != "" && intent.HostRun != h.Run {
 		h.EarlierRuns, h.Run = append(slices.Clip(h.EarlierRuns), h.Run), intent.HostRun
@@ -857,12 +859,12 @@ func (h *HostState) markStarted(intent lifecycle.Record, now time.Time) {
 	h.Attempts++
 }
 
-func (h *HostState) markEnded(rec lifecycle.Record, now time.Time) {
+func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
 }
 
 func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
-	rec := lifecycle.Record{Type: lifecycle.RecordEnd, State: state, Message: d.formatSummary()}
+	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: d.formatSummary()}
 	if cause != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
 	}
@@ -966,7 +968,7 @@ func (d *driver) notifyObservers(e lifecycle.Event) {
 }
 
 // appendRecord makes the next record of the rollout durable.
-func (d *driver) appendRecord(ctx context.Context, rec lifecycle.Record) error {
+func (d *driver) appendRecord(ctx context.Context, rec journal.Record) error {
 	rec.Time, rec.Actor, rec.Request = d.Now().UTC(), d.Actor, d.Request
 	return d.Journal.Append(ctx, d.lease, rec)
 }
@@ -989,7 +991,7 @@ func (d *driver) pollControlRequests(ctx context.Context) {
 		return
 	default:
 	}
-	asked, err := lifecycle.Signals(ctx, d.Journal, d.rollout.ID)
+	asked, err := engine.Signals(ctx, d.Journal, d.rollout.ID)
 	if err != nil {
 		d.stopRollout(err)
 		return
@@ -1004,7 +1006,7 @@ func (d *driver) pollControlRequests(ctx context.Context) {
 	}
 }
 
-func (d *driver) applyControlRequest(ctx context.Context, req lifecycle.Request) {
+func (d *driver) applyControlRequest(ctx context.Context, req journal.Request) {
 	s := &d.state
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := d.index[host]
@@ -1023,8 +1025,8 @@ func (d *driver) applyControlRequest(ctx context.Context, req lifecycle.Request)
 	case action == ActionUnhold:
 		d.isConfirmed = false
 	case action == ActionSkip && s.Hosts[i].canSkip():
-		d.recordHostResult(ctx, lifecycle.Record{
-			Type: lifecycle.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped,
+		d.recordHostResult(ctx, journal.Record{
+			Type: journal.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped,
 			Message: "skipped " + formatActorAndReason(req),
 		})
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -25,12 +26,12 @@ func TestRolloutRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j, began := newTestFleet(), journal.NewMemory(), time.Now()
 		r := f.newRollout(rollout.Policy{MaxConcurrent: 3}, hostNames(10))
-		require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j), lifecycle.WithActor("ops"))())
+		require.NoError(t, f.startRollout(t, r, engine.WithJournal(j), lifecycle.WithActor("ops"))())
 		require.Equal(t, 3, f.peak)
 		require.Equal(t, 2*time.Hour, time.Since(began))
 		f.assertEachHostRanOnce(t, hostNames(10))
 
-		status, err := lifecycle.StatusOf(t.Context(), j, "r1")
+		status, err := journal.StatusOf(t.Context(), j, "r1")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateDone, status.State)
 		require.Equal(t, "job/rollout", status.Kind)
@@ -38,12 +39,12 @@ func TestRolloutRuns(t *testing.T) {
 		require.Len(t, status.Steps, 10)
 		for _, s := range status.Steps {
 			require.Equal(t, lifecycle.OutcomeDone, s.Outcome)
-			host, err := lifecycle.StatusOf(t.Context(), j, "r1-"+s.ID)
+			host, err := journal.StatusOf(t.Context(), j, "r1-"+s.ID)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateDone, host.State)
 			require.Equal(t, "ops", host.Actor)
 		}
-		require.ErrorIs(t, r.Run(t.Context(), lifecycle.WithJournal(j)), lifecycle.Precondition, "it has ended")
+		require.ErrorIs(t, r.Run(t.Context(), engine.WithJournal(j)), lifecycle.Precondition, "it has ended")
 	})
 }
 
@@ -95,8 +96,8 @@ func TestRolloutRefuses(t *testing.T) {
 		},
 	} {
 		j := journal.NewMemory()
-		require.ErrorIs(t, r.Run(t.Context(), lifecycle.WithJournal(j)), lifecycle.Invalid, name)
-		runs, err := j.Find(t.Context(), lifecycle.Query{})
+		require.ErrorIs(t, r.Run(t.Context(), engine.WithJournal(j)), lifecycle.Invalid, name)
+		runs, err := j.Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs, name)
 	}
@@ -110,7 +111,7 @@ func TestRolloutCountsOutages(t *testing.T) {
 		r := f.newRollout(rollout.Policy{
 			MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 3}, Stagger: 7 * time.Minute,
 		}, hostNames(10))
-		ended := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))
+		ended := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, 2, f.countStartedHosts())
 		f.markUnavailable("ops", "cordoned", hostNames(10)[:7]...) // two of which run
@@ -153,7 +154,7 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 		f.outErr = errors.New("connection refused")
 		r := f.newRollout(rollout.Policy{OutageDeadline: time.Hour}, hostNames(2))
 		began := time.Now()
-		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
+		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err,
 			"nothing could be started for 1h0m0s: cannot determine which hosts are out of service: connection refused")
@@ -171,7 +172,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		ctx := t.Context()
 		require.ErrorIs(t, ask.Pause(ctx, "x"), lifecycle.NotFound)
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)),
-			lifecycle.WithJournal(j.Controller("driver")))
+			engine.WithJournal(j.Controller("driver")))
 		time.Sleep(time.Minute)
 
 		require.ErrorIs(t, ask.Pause(ctx, ""), lifecycle.Invalid, "no reason")
@@ -216,7 +217,7 @@ func TestRolloutCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5)),
-			lifecycle.WithJournal(j))
+			engine.WithJournal(j))
 		time.Sleep(5 * time.Minute) // in the first step of three
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		err := ended()
@@ -226,7 +227,7 @@ func TestRolloutCancel(t *testing.T) {
 		require.Equal(t, map[string]int{"w001": 1, "w002": 1}, f.tidied)
 		require.Empty(t, f.wiped)
 		for _, h := range []string{"w001", "w002"} {
-			status, err := lifecycle.StatusOf(t.Context(), j, "r1-"+h)
+			status, err := journal.StatusOf(t.Context(), j, "r1-"+h)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateCanceled, status.State)
 			require.Equal(t, lifecycle.OutcomeDone, status.Steps[0].Outcome, "not in the middle of a step")
@@ -277,8 +278,8 @@ func TestRolloutBudget(t *testing.T) {
 					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.Denied.Errorf("no")
 				}
 				err := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: c.budget,
-					Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
-				status, read := lifecycle.StatusOf(t.Context(), j, "r1")
+					Canary: c.canary}, hostNames(10)), engine.WithJournal(j))()
+				status, read := journal.StatusOf(t.Context(), j, "r1")
 				require.NoError(t, read)
 				require.Equal(t, lifecycle.StateOf(err), status.State)
 				if c.says == "" {
@@ -307,8 +308,8 @@ func TestRolloutStaysHalted(t *testing.T) {
 		first := j.Controller("first")
 		time.AfterFunc(91*time.Minute, func() { first.Kill(); die() })
 		require.Equal(t, lifecycle.StateOpen,
-			lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, lifecycle.WithJournal(first))))
-		err := f.startRollout(t, f.newRollout(p, hostNames(8)), lifecycle.WithJournal(j))()
+			lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, engine.WithJournal(first))))
+		err := f.startRollout(t, f.newRollout(p, hostNames(8)), engine.WithJournal(j))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "1 of 1 tried failed, 30% accepted: w001")
 		require.Equal(t, 4, f.countStartedHosts())
@@ -333,7 +334,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 			return nil
 		}
 		began := time.Now()
-		ended := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))
+		ended := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))
 		time.Sleep(90 * time.Minute)
 		require.Equal(t, 1, f.countStartedHosts())
 		require.True(t,
@@ -358,7 +359,7 @@ func TestRolloutHealthDeadline(t *testing.T) {
 		r := f.newRollout(rollout.Policy{Canary: 1, HealthDeadline: 20 * time.Minute}, hostNames(3))
 		r.Health = func(context.Context) error { return errors.New("2 pods are pending") }
 		began := time.Now()
-		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
+		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err,
 			"the health gate before wave 2 of 2 did not pass within 20m0s: 2 pods are pending")
@@ -411,14 +412,14 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 		p := rollout.Policy{
 			MaxConcurrent: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: unlimitedFailures,
 		}
-		require.NoError(t, f.startRollout(t, f.newRollout(p, hostNames(4)), lifecycle.WithJournal(j))())
+		require.NoError(t, f.startRollout(t, f.newRollout(p, hostNames(4)), engine.WithJournal(j))())
 		var got []time.Duration
 		for _, h := range hostNames(4) {
 			got = append(got, f.started[h].Sub(began))
 		}
 		m := time.Minute
 		require.Equal(t, []time.Duration{0, 5 * m, 30 * m, 60 * m}, got)
-		status, err := lifecycle.StatusOf(t.Context(), j, "r1-w002")
+		status, err := journal.StatusOf(t.Context(), j, "r1-w002")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateCanceled, status.State)
 		require.Equal(t, 1, f.tidied["w002"])
@@ -441,7 +442,7 @@ func TestRolloutWindow(t *testing.T) {
 		f := newTestFleet()
 		f.takes = func(string) time.Duration { return time.Hour }
 		p := rollout.Policy{Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}}
-		ended := f.startRollout(t, f.newRollout(p, hostNames(8)), lifecycle.WithJournal(journal.NewMemory()))
+		ended := f.startRollout(t, f.newRollout(p, hostNames(8)), engine.WithJournal(journal.NewMemory()))
 		require.NoError(t, ended())
 		require.True(t, f.hasEventText("no new start: the windows are closed until 2000-03-25T22:00:00+01:00"))
 		var got []string
@@ -470,17 +471,17 @@ func TestRolloutStops(t *testing.T) {
 					}
 				})
 				r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5))
-				err := r.Run(ctx, lifecycle.WithJournal(j), lifecycle.WithStop(stop))
+				err := r.Run(ctx, engine.WithJournal(j), lifecycle.WithStop(stop))
 				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 				require.ErrorIs(t, err, lifecycle.Canceled)
 				require.Empty(t, f.tidied)
 
-				status, err := lifecycle.StatusOf(t.Context(), j, "r1-w001")
+				status, err := journal.StatusOf(t.Context(), j, "r1-w001")
 				require.NoError(t, err)
 				require.Equal(t, lifecycle.StateOpen, status.State)
 
 				other := f.newRollout(rollout.Policy{MaxConcurrent: 9}, hostNames(9)) // which the journal knows better
-				require.NoError(t, f.startRollout(t, other, lifecycle.WithJournal(j))())
+				require.NoError(t, f.startRollout(t, other, engine.WithJournal(j))())
 				require.Equal(t, 2, f.peak)
 				f.assertEachHostRanOnce(t, hostNames(5))
 				require.Len(t, f.wiped, 5)
@@ -494,10 +495,10 @@ func TestRolloutHasOneDriver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)),
-			lifecycle.WithJournal(j.Controller("first")))
+			engine.WithJournal(j.Controller("first")))
 		time.Sleep(time.Minute)
 		err := f.newRollout(rollout.Policy{}, hostNames(3)).Run(t.Context(),
-			lifecycle.WithJournal(j.Controller("second")))
+			engine.WithJournal(j.Controller("second")))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held)
 		require.ErrorIs(t, err, lifecycle.Conflict)
@@ -512,11 +513,11 @@ func TestRolloutIsTakenOver(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		first := j.Controller("first")
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)),
-			lifecycle.WithJournal(first))
+			engine.WithJournal(first))
 		time.Sleep(5 * time.Minute)
 		first.ExpireLeases()
 		second := f.newRollout(rollout.Policy{}, nil)
-		require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))))
+		require.NoError(t, second.Run(t.Context(), engine.WithJournal(j.Controller("second"))))
 		err := ended()
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Conflict)
@@ -529,14 +530,14 @@ func TestRolloutOutlivesAJournalFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		faults := 2
-		j.OnAppend(func(before bool, l lifecycle.Lease, rec lifecycle.Record) error {
-			if before && l.Run == "r1-w001" && rec.Type == lifecycle.RecordResult && faults > 0 {
+		j.OnAppend(func(before bool, l journal.Lease, rec journal.Record) error {
+			if before && l.Run == "r1-w001" && rec.Type == journal.RecordResult && faults > 0 {
 				faults--
 				return lifecycle.Unavailable.Errorf("the disk is full")
 			}
 			return nil
 		})
-		require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{}, hostNames(2)), lifecycle.WithJournal(j))())
+		require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{}, hostNames(2)), engine.WithJournal(j))())
 		require.Zero(t, faults)
 		require.True(t, f.hasEventText("the run is resumed"))
 		f.assertEachHostRanOnce(t, hostNames(2))
@@ -559,13 +560,13 @@ func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 				return lifecycle.Unavailable.Errorf("here")
 			}}
 			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)),
-				lifecycle.WithJournal(in))())
+				engine.WithJournal(in))())
 			require.True(t, failed)
 			for _, id := range []string{"r1", "r1-w001", "r1-w002"} {
 				records, err := j.Records(t.Context(), id)
 				require.NoError(t, err)
 				for _, r := range records {
-					require.NotEqual(t, lifecycle.RecordResume, r.Type, "%s was stopped", id)
+					require.NotEqual(t, journal.RecordResume, r.Type, "%s was stopped", id)
 				}
 			}
 		})
@@ -582,7 +583,7 @@ func TestRolloutKills(t *testing.T) {
 			defer die()
 			first := j.Controller("first")
 			var mu sync.Mutex
-			j.OnAppend(func(now bool, _ lifecycle.Lease, _ lifecycle.Record) error {
+			j.OnAppend(func(now bool, _ journal.Lease, _ journal.Record) error {
 				mu.Lock()
 				defer mu.Unlock()
 				if !now {
@@ -594,12 +595,12 @@ func TestRolloutKills(t *testing.T) {
 				}
 				return nil
 			})
-			err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hosts).Run(ctx, lifecycle.WithJournal(first))
+			err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hosts).Run(ctx, engine.WithJournal(first))
 			j.OnAppend(nil)
 			if kill > 0 {
 				require.Error(t, err, "killed at %d of %d", kill, appends)
 				second := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hosts)
-				require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))),
+				require.NoError(t, second.Run(t.Context(), engine.WithJournal(j.Controller("second"))),
 					"killed at %d", kill)
 			} else {
 				require.NoError(t, err)
@@ -634,7 +635,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 		first := j.Controller("first")
 		ended := make(chan error, 1)
 		go func() {
-			ended <- f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6)).Run(ctx, lifecycle.WithJournal(first))
+			ended <- f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6)).Run(ctx, engine.WithJournal(first))
 		}()
 		time.Sleep(5 * time.Minute)
 		ask := rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}
@@ -647,7 +648,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 		require.NoError(t, ask.Skip(t.Context(), "w005", "gone"))
 		require.NoError(t, ask.Pause(t.Context(), "a storm"))
 
-		second := f.startRollout(t, f.newRollout(rollout.Policy{}, nil), lifecycle.WithJournal(j))
+		second := f.startRollout(t, f.newRollout(rollout.Policy{}, nil), engine.WithJournal(j))
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 2, f.countStartedHosts(), "those that were begun go on to their end, and no others begin")
 		f.assertEachHostRanOnce(t, hostNames(2))
@@ -672,10 +673,10 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 		time.AfterFunc(5*time.Minute, func() { close(stop) })
 		r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4))
 		require.Equal(t, lifecycle.StateOpen,
-			lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
+			lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j), lifecycle.WithStop(stop))))
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		at := time.Now()
-		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j))))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j))))
 		require.Equal(t, at, time.Now())
 		require.Equal(t, map[string]int{"w001": 1, "w002": 1}, f.tidied)
 		require.Empty(t, f.wiped)
@@ -686,7 +687,7 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 func TestRolloutIsStoppedAtOnce(t *testing.T) {
 	f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 	close(stop)
-	err := f.newRollout(rollout.Policy{}, hostNames(2)).Run(t.Context(), lifecycle.WithJournal(j),
+	err := f.newRollout(rollout.Policy{}, hostNames(2)).Run(t.Context(), engine.WithJournal(j),
 		lifecycle.WithStop(stop))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.Zero(t, f.countStartedHosts())
@@ -698,9 +699,9 @@ func TestRolloutWithoutPlanner(t *testing.T) {
 		f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 		time.AfterFunc(5*time.Minute, func() { close(stop) })
 		r := f.newRollout(rollout.Policy{}, hostNames(2))
-		require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
+		require.Error(t, r.Run(t.Context(), engine.WithJournal(j), lifecycle.WithStop(stop)))
 		r.Planner = nil
-		err := r.Run(t.Context(), lifecycle.WithJournal(j))
+		err := r.Run(t.Context(), engine.WithJournal(j))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorContains(t, err, "run r1-w001 was interrupted, and the rollout has no Planner")
@@ -722,10 +723,10 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 				f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 				time.AfterFunc(5*time.Minute, func() { close(stop) })
 				r := f.newRollout(rollout.Policy{}, hostNames(2))
-				require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
+				require.Error(t, r.Run(t.Context(), engine.WithJournal(j), lifecycle.WithStop(stop)))
 				free := time.Now().Add(c.held)
 				err := r.Run(t.Context(),
-					lifecycle.WithJournal(&faultyJournal{Memory: j, acquire: func(target string) error {
+					engine.WithJournal(&faultyJournal{Memory: j, acquire: func(target string) error {
 						if target != "w001" || !time.Now().Before(free) {
 							return nil
 						}
@@ -767,7 +768,7 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 					control := rollout.Control{Rollout: r.ID, Journal: j, Actor: "me", Now: time.Now}
 					time.AfterFunc(2*time.Hour, func() { _ = control.Cancel(t.Context(), "no time") })
 				}
-				err = f.startRollout(t, r, lifecycle.WithJournal(j))()
+				err = f.startRollout(t, r, engine.WithJournal(j))()
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				require.Equal(t, c.cancel, time.Since(began) < 3*time.Hour)
 				require.True(t, f.hasEventText("rebuild-of-w001"))
@@ -800,7 +801,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 			}
 			return out(ctx)
 		}
-		require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j))())
+		require.NoError(t, f.startRollout(t, r, engine.WithJournal(j))())
 		loaded, err := rollout.Load(t.Context(), j, "r1")
 		state := loaded.Hosts
 		require.NoError(t, err)
@@ -833,7 +834,7 @@ func TestRolloutAfterClockWentBack(t *testing.T) {
 				r := f.newRollout(p, hostNames(3))
 				r.Health = func(context.Context) error { return nil }
 				began := time.Now()
-				require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j), lifecycle.WithClock(clock))())
+				require.NoError(t, f.startRollout(t, r, engine.WithJournal(j), lifecycle.WithClock(clock))())
 				require.LessOrEqual(t, f.started["w002"].Sub(back), time.Hour+rollout.DefaultPollInterval)
 				require.Greater(t, f.started["w002"].Sub(began), time.Hour)
 				require.Less(t, time.Since(began), 6*time.Hour)
@@ -849,7 +850,7 @@ type faultyJournal struct {
 	records func(run string) error    // nil means no trouble
 }
 
-func (j *faultyJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *faultyJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	if j.records != nil {
 		if err := j.records(run); err != nil {
 			return nil, err
@@ -858,7 +859,7 @@ func (j *faultyJournal) Records(ctx context.Context, run string) ([]lifecycle.Re
 	return j.Memory.Records(ctx, run)
 }
 
-func (j *faultyJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *faultyJournal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
 	if j.records != nil {
 		if err := j.records(run); err != nil {
 			return nil, err
@@ -867,10 +868,10 @@ func (j *faultyJournal) Signals(ctx context.Context, run string) ([]lifecycle.Re
 	return j.Memory.Signals(ctx, run)
 }
 
-func (j *faultyJournal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (j *faultyJournal) Acquire(ctx context.Context, target, run, owner string) (journal.Lease, error) {
 	if j.acquire != nil {
 		if err := j.acquire(target); err != nil {
-			return lifecycle.Lease{}, err
+			return journal.Lease{}, err
 		}
 	}
 	return j.Memory.Acquire(ctx, target, run, owner)
@@ -885,12 +886,12 @@ func TestHostIsPlannedAgainAfterAJournalOutage(t *testing.T) {
 			if isDown {
 				isDown = false
 				return nil, &lifecycle.StateError{
-					State: lifecycle.StateRefused, Err: &lifecycle.JournalOutageError{Err: errors.New("no quorum")},
+					State: lifecycle.StateRefused, Err: &journal.OutageError{Err: errors.New("no quorum")},
 				}
 			}
 			return plan(ctx, host)
 		}
-		require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))())
+		require.NoError(t, f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))())
 		f.assertEachHostRanOnce(t, hostNames(1))
 	})
 }

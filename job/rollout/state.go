@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Job is the stored request from which package job restores a rollout, in any process.
@@ -27,7 +29,7 @@ type Job struct {
 
 // Status is the recorded state of a rollout. Its Steps are the hosts.
 type Status struct {
-	lifecycle.Status
+	journal.Status
 	Job     Job
 	Request string // ID of the request that began the rollout
 	Policy  Policy
@@ -47,20 +49,20 @@ func RunID(rollout, host string, earlier ...string) string {
 // Load returns the state of a rollout, from its records and requests. Outages and the result of
 // Health are missing, because only the driver knows them. An unknown rollout, and a deleted one
 // that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
-func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
+func Load(ctx context.Context, j journal.Journal, id string) (Status, error) {
 	s, err := loadStatus(ctx, j, id)
 	return s, lifecycle.Wrap(err, "")
 }
 
 // checkNotDeleted returns an error if somebody has deleted the rollout.
-func checkNotDeleted(id string, requests []lifecycle.Request) error {
-	if slices.ContainsFunc(requests, func(r lifecycle.Request) bool { return r.Action == ActionDelete }) {
+func checkNotDeleted(id string, requests []journal.Request) error {
+	if slices.ContainsFunc(requests, func(r journal.Request) bool { return r.Action == ActionDelete }) {
 		return lifecycle.NotFound.Errorf("job %s was deleted", id)
 	}
 	return nil
 }
 
-func loadStatus(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
+func loadStatus(ctx context.Context, j journal.Journal, id string) (Status, error) {
 	records, err := j.Records(ctx, id)
 	if errors.Is(err, lifecycle.NotFound) {
 		return Status{}, lifecycle.NotFound.Errorf("there is no job %s", id)
@@ -68,7 +70,7 @@ func loadStatus(ctx context.Context, j lifecycle.Journal, id string) (Status, er
 	if err != nil {
 		return Status{}, err
 	}
-	requests, err := lifecycle.Signals(ctx, j, id)
+	requests, err := engine.Signals(ctx, j, id)
 	if err != nil {
 		return Status{}, err
 	}
@@ -79,13 +81,13 @@ func loadStatus(ctx context.Context, j lifecycle.Journal, id string) (Status, er
 	return s, err
 }
 
-func statusFromRecords(records []lifecycle.Record, asked []lifecycle.Request) (Status, error) {
+func statusFromRecords(records []journal.Record, asked []journal.Request) (Status, error) {
 	a, err := decodePlanArgs(records)
 	if err != nil {
 		return Status{}, err
 	}
 	s := Status{
-		Status: lifecycle.Summarize(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
+		Status: journal.Summarize(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
 		Hosts: a.initialState(), rev: len(records),
 	}
 	s.Hosts.replayRecords(records)
@@ -96,20 +98,20 @@ func statusFromRecords(records []lifecycle.Record, asked []lifecycle.Request) (S
 		}
 		s.Hosts.applyControlRequest(req, index)
 		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next driver records that
-			skip := lifecycle.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
+			skip := journal.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
 			s.Hosts.Hosts[at].markEnded(skip, req.Time)
 		}
 	}
 	return s, nil
 }
 
-func decodePlanArgs(records []lifecycle.Record) (planArgs, error) {
+func decodePlanArgs(records []journal.Record) (planArgs, error) {
 	var a planArgs
 	plan := records[0].Plan
 	for _, rec := range records { // Reopen may have changed the plan
 		plan = cmp.Or(rec.Plan, plan)
 	}
-	if plan == nil || !lifecycle.IsJob(plan.Kind) {
+	if plan == nil || !journal.IsJob(plan.Kind) {
 		return a, lifecycle.Invalid.Errorf("run %s is not a rollout: use another ID", records[0].Run)
 	}
 	if err := json.Unmarshal(plan.Args, &a); err != nil {
@@ -161,20 +163,20 @@ func (s *State) hasWaitingHost() bool {
 }
 
 // replayRecords restores the state from the records.
-func (s *State) replayRecords(records []lifecycle.Record) {
+func (s *State) replayRecords(records []journal.Record) {
 	index := s.indexByHost()
 	for _, rec := range records {
 		i, ok := index[rec.Step]
 		switch {
-		case rec.Type == lifecycle.RecordRetry:
+		case rec.Type == journal.RecordRetry:
 			s.resetFailedHosts()
-		case rec.Type == lifecycle.RecordResult && rec.Step == "":
+		case rec.Type == journal.RecordResult && rec.Step == "":
 			s.Halted = rec.Message
 		case !ok:
-		case rec.Type == lifecycle.RecordIntent:
+		case rec.Type == journal.RecordIntent:
 			s.Hosts[i].markStarted(rec, rec.Time)
 			s.LastStarted = i + 1
-		case rec.Type == lifecycle.RecordResult:
+		case rec.Type == journal.RecordResult:
 			s.Hosts[i].markEnded(rec, rec.Time)
 			if rec.Outcome == lifecycle.OutcomeSkipped && rec.Kind == "" { // a refusal has a kind
 				s.Hosts[i].skips++
@@ -209,7 +211,7 @@ func (s *State) describeSkippedRequiredHosts() string {
 }
 
 // findHostToSkip returns the index of the host that a request asks to skip.
-func findHostToSkip(req lifecycle.Request, index map[string]int) (int, bool) {
+func findHostToSkip(req journal.Request, index map[string]int) (int, bool) {
 	host, isSkip := strings.CutPrefix(req.Action, ActionSkip+" ")
 	i, known := index[host]
 	return i, isSkip && known
@@ -217,7 +219,7 @@ func findHostToSkip(req lifecycle.Request, index map[string]int) (int, bool) {
 
 // consumeRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such
 // a request must not skip a required host again after a retry.
-func (s *State) consumeRecordedSkip(req lifecycle.Request, index map[string]int) bool {
+func (s *State) consumeRecordedSkip(req journal.Request, index map[string]int) bool {
 	i, ok := findHostToSkip(req, index)
 	if !ok || s.Hosts[i].skips == 0 {
 		return false
@@ -227,9 +229,9 @@ func (s *State) consumeRecordedSkip(req lifecycle.Request, index map[string]int)
 }
 
 // countRequestsBeforeRetry returns the number of requests before the last retry.
-func countRequestsBeforeRetry(records []lifecycle.Record) int {
+func countRequestsBeforeRetry(records []journal.Record) int {
 	for _, rec := range slices.Backward(records) {
-		if rec.Type == lifecycle.RecordRetry {
+		if rec.Type == journal.RecordRetry {
 			return rec.OldRequests
 		}
 	}
@@ -269,7 +271,7 @@ func (s *State) updateDeadlineTimers(d Decision, now time.Time) {
 
 // applyControlRequest applies a request to the state, and reports whether the state changed. Hosts
 // that have begun cannot be held, and can be skipped only after a failure.
-func (s *State) applyControlRequest(req lifecycle.Request, index map[string]int) bool {
+func (s *State) applyControlRequest(req journal.Request, index map[string]int) bool {
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := index[host]
 	waits := known && s.Hosts[i].isWaiting()
@@ -308,13 +310,13 @@ func (s *State) CheckNotStopped() error {
 }
 
 // isCancelRequest reports whether a request ends the rollout.
-func isCancelRequest(req lifecycle.Request) bool {
-	return req.Action == lifecycle.ActionCancel || req.Action == ActionDelete
+func isCancelRequest(req journal.Request) bool {
+	return req.Action == journal.ActionCancel || req.Action == ActionDelete
 }
 
 // formatActorAndReason returns the actor and the reason of a request: "by ops: the DIMM is being
 // replaced".
-func formatActorAndReason(req lifecycle.Request) string {
+func formatActorAndReason(req journal.Request) string {
 	text := "by " + cmp.Or(req.Actor, "somebody")
 	if req.Reason != "" {
 		text += ": " + req.Reason

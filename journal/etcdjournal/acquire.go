@@ -14,25 +14,26 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // heldLock is a lease that this process holds.
 type heldLock struct {
-	lifecycle.Lease
+	journal.Lease
 	nonce    string      // the value of both lock keys; a revision could recur after a restore
 	isBroken atomic.Bool // the outcome of an Append is unknown
 
 	appending sync.Mutex
-	head      lifecycle.RunSummary // zero before the first record
+	head      journal.RunSummary // zero before the first record
 }
 
-// Acquire implements [lifecycle.Journal].
-func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+// Acquire implements [journal.Journal].
+func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (journal.Lease, error) {
 	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
-		return lifecycle.Lease{}, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
+		return journal.Lease{}, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 	}
-	l := &heldLock{Lease: lifecycle.Lease{Target: target, Run: run, Owner: owner}, nonce: rand.Text()}
+	l := &heldLock{Lease: journal.Lease{Target: target, Run: run, Owner: owner}, nonce: rand.Text()}
 	j.mu.Lock()
 	j.nonces[l.nonce] = true
 	j.mu.Unlock()
@@ -43,7 +44,7 @@ func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifec
 	defer j.mu.Unlock()
 	if err != nil {
 		delete(j.nonces, l.nonce)
-		return lifecycle.Lease{}, lifecycle.Wrap(err, target)
+		return journal.Lease{}, lifecycle.Wrap(err, target)
 	}
 	j.held[l.Lease] = l
 	return l.Lease, nil
@@ -91,8 +92,8 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLoc
 
 // lockState is the state of a target and a run in etcd, at one revision.
 type lockState struct {
-	last               lifecycle.Lease // of the target
-	run                storedSummary   // zero for a run without records
+	last               journal.Lease // of the target
+	run                storedSummary // zero for a run without records
 	targetNonce        string
 	isRunLocked        bool
 	targetRev, headRev int64
@@ -169,7 +170,7 @@ func (j *Journal) checkCanAcquire(ctx context.Context, c *clientv3.Client, l *he
 
 // buildLockOps returns the writes that make l the driver.
 func (j *Journal) buildLockOps(l *heldLock, session clientv3.LeaseID) ([]clientv3.Op, error) {
-	last, err := encodeValue(storedTarget{lifecycle.JournalVersion, l.Lease})
+	last, err := encodeValue(storedTarget{journal.Version, l.Lease})
 	ops := []clientv3.Op{
 		clientv3.OpPut(j.keys.lastLeaseKey(l.Target), last),
 		clientv3.OpPut(j.keys.targetLockKey(l.Target), l.nonce, clientv3.WithLease(session)),
@@ -179,23 +180,23 @@ func (j *Journal) buildLockOps(l *heldLock, session clientv3.LeaseID) ([]clientv
 		return ops, err
 	}
 	l.head.Owner = l.Owner
-	head, err := encodeValue(storedSummary{lifecycle.JournalVersion, l.head, l.Target})
+	head, err := encodeValue(storedSummary{journal.Version, l.head, l.Target})
 	return append(ops, clientv3.OpPut(j.keys.openRunKey(l.Run), head)), err
 }
 
 // findHeldLock returns the lock of a lease that this process may still hold.
-func (j *Journal) findHeldLock(ctx context.Context, lease lifecycle.Lease) (*heldLock, error) {
+func (j *Journal) findHeldLock(ctx context.Context, lease journal.Lease) (*heldLock, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	l := j.held[lease]
 	if l == nil || l.isBroken.Load() {
-		return nil, cmp.Or(ctx.Err(), contract.LeaseLostError(lease))
+		return nil, cmp.Or(ctx.Err(), contract.LeaseLostError(lease.Run, lease.Epoch))
 	}
 	return l, ctx.Err()
 }
 
-// CheckLease implements [lifecycle.Journal] with a quorum read.
-func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+// CheckLease implements [journal.Journal] with a quorum read.
+func (j *Journal) CheckLease(ctx context.Context, lease journal.Lease) error {
 	l, err := j.findHeldLock(ctx, lease)
 	if err == nil {
 		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
@@ -205,7 +206,7 @@ func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 			case err != nil:
 				return err
 			case len(resp.Kvs) == 0 || string(resp.Kvs[0].Value) != l.nonce:
-				return contract.LeaseLostError(lease)
+				return contract.LeaseLostError(lease.Run, lease.Epoch)
 			case time.Since(asked) > j.cfg.Lease/2: // the process may have been paused with the answer in its buffer
 				return context.DeadlineExceeded
 			}
@@ -217,7 +218,7 @@ func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 
 // Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns
 // nil, and the journal unlocks the target as soon as etcd answers again.
-func (j *Journal) Release(ctx context.Context, lease lifecycle.Lease) error {
+func (j *Journal) Release(ctx context.Context, lease journal.Lease) error {
 	j.mu.Lock()
 	l := j.held[lease]
 	if l != nil {

@@ -1,4 +1,4 @@
-// Package etcdjournal keeps a [lifecycle.Journal] in etcd, so that several controllers share their
+// Package etcdjournal keeps a [journal.Journal] in etcd, so that several controllers share their
 // jobs, and take over from one that dies. See docs/controllers.md for its operation.
 //
 //	j := etcdjournal.New(etcdjournal.Config{Endpoints: endpoints, Credentials: secrets})
@@ -33,7 +33,7 @@
 // # Errors
 //
 // Temporary failures are retried for [Config.Timeout], and are then [lifecycle.Unavailable] with a
-// [lifecycle.JournalOutageError]. An Append or Signal that may have been applied is
+// [journal.OutageError]. An Append or Signal that may have been applied is
 // [lifecycle.Unknown]. After such an Append, the lease only permits Release. A full quota is
 // [lifecycle.Unavailable] too, and is not retried. A record that is too large for etcd is
 // [lifecycle.Invalid].

@@ -1,29 +1,31 @@
 package etcdjournal
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // pageSize is the maximum number of summaries in one answer of etcd.
 const pageSize = 5000
 
-// Find implements [lifecycle.Journal].
-func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+// Find implements [journal.Journal].
+func (j *Journal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "")
 }
 
-func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
-	if err := contract.ValidateQuery(ctx, q); err != nil {
+func (j *Journal) findRuns(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
+	if err := cmp.Or(q.Check(), ctx.Err()); err != nil {
 		return nil, err
 	}
-	var after lifecycle.RunSummary
+	var after journal.RunSummary
 	if q.After != "" {
 		resp, err := j.getWithRetry(ctx, j.keys.summaryKey(q.After))
 		if err != nil {
@@ -51,13 +53,13 @@ func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.
 	if err != nil {
 		return nil, err
 	}
-	heads = slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool { return !q.Matches(h) })
-	return contract.SortAndPaginate(heads, q, after), nil
+	heads = slices.DeleteFunc(heads, func(h journal.RunSummary) bool { return !q.Matches(h) })
+	return q.Page(heads, after), nil
 }
 
 // scanIndex returns the summaries of an index, from the key index+from on. A limit of 0 means all.
-func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) ([]lifecycle.RunSummary, error) {
-	var heads []lifecycle.RunSummary
+func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) ([]journal.RunSummary, error) {
+	var heads []journal.RunSummary
 	for next := index + from; next != "" && (limit == 0 || len(heads) < limit); {
 		size := pageSize
 		if limit > 0 {
@@ -88,8 +90,8 @@ func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) 
 	return heads, nil
 }
 
-func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.RunSummary {
-	heads := make([]lifecycle.RunSummary, len(resp.Kvs))
+func decodeSummaries(resp *clientv3.GetResponse) []journal.RunSummary {
+	heads := make([]journal.RunSummary, len(resp.Kvs))
 	for i, kv := range resp.Kvs {
 		heads[i] = decodeSummary(kv)
 	}
@@ -99,16 +101,16 @@ func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.RunSummary {
 // refreshOpenRunSummaries replaces the summaries of open runs, because an index has their state at
 // the time of opening.
 func (j *Journal) refreshOpenRunSummaries(
-	ctx context.Context, c *clientv3.Client, heads []lifecycle.RunSummary, revision int64,
+	ctx context.Context, c *clientv3.Client, heads []journal.RunSummary, revision int64,
 ) error {
-	if !slices.ContainsFunc(heads, func(h lifecycle.RunSummary) bool { return h.State == lifecycle.StateOpen }) {
+	if !slices.ContainsFunc(heads, func(h journal.RunSummary) bool { return h.State == lifecycle.StateOpen }) {
 		return nil
 	}
 	resp, err := c.Get(ctx, j.keys.openRunKey(""), clientv3.WithPrefix(), clientv3.WithRev(revision))
 	if err != nil {
 		return err
 	}
-	open := map[string]lifecycle.RunSummary{}
+	open := map[string]journal.RunSummary{}
 	for _, h := range decodeSummaries(resp) {
 		open[h.Run] = h
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/etcdconn"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Names of the secrets in [Config.Credentials].
@@ -72,7 +73,7 @@ func (c Config) Check() error {
 	return nil
 }
 
-// Journal is a [lifecycle.Journal] in etcd. A Journal is safe for concurrent use. Make one for each
+// Journal is a [journal.Journal] in etcd. A Journal is safe for concurrent use. Make one for each
 // process with [New], and call Close when done.
 type Journal struct {
 	cfg   Config
@@ -84,13 +85,13 @@ type Journal struct {
 	background sync.WaitGroup
 
 	mu      sync.Mutex
-	client  *clientv3.Client              // nil before the first request
-	session clientv3.LeaseID              // of all locks of this process; 0 before the first, and after its expiry
-	held    map[lifecycle.Lease]*heldLock // until Release
-	nonces  map[string]bool               // of the locks that are held or being acquired
+	client  *clientv3.Client            // nil before the first request
+	session clientv3.LeaseID            // of all locks of this process; 0 before the first, and after its expiry
+	held    map[journal.Lease]*heldLock // until Release
+	nonces  map[string]bool             // of the locks that are held or being acquired
 }
 
-var _ lifecycle.Journal = (*Journal)(nil)
+var _ journal.Journal = (*Journal)(nil)
 
 // New returns a Journal, and does no I/O. If cfg is invalid, every call of the Journal returns the
 // error of [Config.Check].
@@ -99,7 +100,7 @@ func New(cfg Config) *Journal {
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
 	cfg.Lease, cfg.Timeout = cmp.Or(cfg.Lease, DefaultLease), cmp.Or(cfg.Timeout, DefaultTimeout)
 	j := &Journal{
-		cfg: cfg, keys: keyspace(cfg.Prefix), held: map[lifecycle.Lease]*heldLock{}, nonces: map[string]bool{},
+		cfg: cfg, keys: keyspace(cfg.Prefix), held: map[journal.Lease]*heldLock{}, nonces: map[string]bool{},
 		login: etcdconn.Login{Credentials: cfg.Credentials, Client: ClientCredential, CA: CACredential},
 	}
 	j.base, j.stop = context.WithCancel(context.Background())
@@ -283,5 +284,5 @@ func quotaExceededError() error {
 }
 
 func outageError(format string, args ...any) error {
-	return lifecycle.Unavailable.Errorf("%w", &lifecycle.JournalOutageError{Err: fmt.Errorf(format, args...)})
+	return lifecycle.Unavailable.Errorf("%w", &journal.OutageError{Err: fmt.Errorf(format, args...)})
 }

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // The tests against real etcd are in internal/itest.
@@ -38,7 +39,7 @@ func TestWrongConfigIsRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			j := New(cfg)
-			_, err := j.Find(t.Context(), lifecycle.Query{})
+			_, err := j.Find(t.Context(), journal.Query{})
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.NoError(t, j.Close())
 		})
@@ -109,7 +110,7 @@ func TestOrderKeySortsNewestFirst(t *testing.T) {
 	var keys []string
 	for _, began := range []time.Time{noon.Add(time.Second), noon.Add(1), noon, time.Unix(-1, 0), {}} {
 		for _, run := range []string{"z", "p1", "p", "a_", "aZ", "a0", "a.", "a-", "a"} {
-			keys = append(keys, newestFirstSortKey(lifecycle.RunSummary{Run: run, Began: began}))
+			keys = append(keys, newestFirstSortKey(journal.RunSummary{Run: run, Began: began}))
 		}
 	}
 	require.True(t, slices.IsSorted(keys), "%q", keys)
@@ -132,7 +133,7 @@ func TestReconnectsPauseWhileEtcdIsDown(t *testing.T) {
 		require.NoError(t, err)
 
 		began := time.Now()
-		_, err = j.Find(t.Context(), lifecycle.Query{})
+		_, err = j.Find(t.Context(), journal.Query{})
 		require.NoError(t, j.Close())
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.Equal(t, lease/2+retryInterval, time.Since(began))

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // keyspace is the prefix of all keys. The package's documentation lists the keys.
@@ -37,7 +37,7 @@ func (k keyspace) kindIndexPrefix(kind string) string {
 }
 
 // allSummaryKeys returns the keys that have the summary of a run, except the key of an open run.
-func (k keyspace) allSummaryKeys(h lifecycle.RunSummary) []string {
+func (k keyspace) allSummaryKeys(h journal.RunSummary) []string {
 	order := newestFirstSortKey(h)
 	keys := []string{k.summaryKey(h.Run), k.targetIndexPrefix(h.Target) + h.Run, k.kindIndexPrefix("") + order}
 	for i := range len(h.Kind) {
@@ -50,7 +50,7 @@ func (k keyspace) allSummaryKeys(h lifecycle.RunSummary) []string {
 
 // newestFirstSortKey sorts runs newest first, and then by descending ID. The order is inverted in
 // the key, because etcd reads a whole range to return its last keys.
-func newestFirstSortKey(h lifecycle.RunSummary) string {
+func newestFirstSortKey(h journal.RunSummary) string {
 	mirrored := strings.Map(func(r rune) rune { return '!' + '~' - r }, h.Run)
 	return fmt.Sprintf("%016x%08x%s~/%s", uint64(1<<62-h.Began.Unix()), 999_999_999-h.Began.Nanosecond(),
 		mirrored, h.Run)

@@ -6,15 +6,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Append implements [lifecycle.Journal].
-func (j *Journal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+// Append implements [journal.Journal].
+func (j *Journal) Append(ctx context.Context, lease journal.Lease, rec journal.Record) error {
 	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
-func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (j *Journal) appendRecord(ctx context.Context, lease journal.Lease, rec journal.Record) error {
 	l, err := j.findHeldLock(ctx, lease)
 	if err != nil {
 		return err
@@ -22,9 +23,9 @@ func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec l
 	l.appending.Lock()
 	defer l.appending.Unlock()
 	if l.isBroken.Load() {
-		return contract.LeaseLostError(lease)
+		return contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
-	rec.Version, rec.Run, rec.Rev, rec.Epoch = lifecycle.JournalVersion, l.Run, l.head.Rev+1, l.Epoch
+	rec.Version, rec.Run, rec.Rev, rec.Epoch = journal.Version, l.Run, l.head.Rev+1, l.Epoch
 	value, err := encodeValue(rec)
 	if err != nil {
 		return err
@@ -51,7 +52,7 @@ func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec l
 		// The value has the epoch, so an equal one comes from an earlier attempt of this call.
 		if found := resp.Responses[0].GetResponseRange().GetKvs(); len(found) == 0 || string(found[0].Value) != value {
 			l.isBroken.Store(true)
-			return contract.LeaseLostError(lease)
+			return contract.LeaseLostError(lease.Run, lease.Epoch)
 		}
 	}
 	l.head = head
@@ -59,8 +60,8 @@ func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec l
 }
 
 // summaryAfterRecord returns the summary of a run after one more record.
-func summaryAfterRecord(l *heldLock, rec lifecycle.Record) lifecycle.RunSummary {
-	last := contract.Summarize([]lifecycle.Record{rec})
+func summaryAfterRecord(l *heldLock, rec journal.Record) journal.RunSummary {
+	last := journal.SummaryOf([]journal.Record{rec})
 	head := l.head
 	if rec.Rev == 1 {
 		head = last
@@ -74,8 +75,8 @@ func summaryAfterRecord(l *heldLock, rec lifecycle.Record) lifecycle.RunSummary 
 
 // buildSummaryUpdateOps returns the writes of a run's new summary. While the run stays open, only
 // one key changes.
-func (j *Journal) buildSummaryUpdateOps(l *heldLock, head lifecycle.RunSummary) ([]clientv3.Op, error) {
-	value, err := encodeValue(storedSummary{lifecycle.JournalVersion, head, l.Target})
+func (j *Journal) buildSummaryUpdateOps(l *heldLock, head journal.RunSummary) ([]clientv3.Op, error) {
+	value, err := encodeValue(storedSummary{journal.Version, head, l.Target})
 	ops := []clientv3.Op{clientv3.OpDelete(j.keys.openRunKey(l.Run))}
 	if head.State == lifecycle.StateOpen {
 		ops[0] = clientv3.OpPut(j.keys.openRunKey(l.Run), value)
@@ -88,13 +89,13 @@ func (j *Journal) buildSummaryUpdateOps(l *heldLock, head lifecycle.RunSummary) 
 	return ops, err
 }
 
-// Records implements [lifecycle.Journal].
-func (j *Journal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+// Records implements [journal.Journal].
+func (j *Journal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	recs, err := j.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "")
 }
 
-func (j *Journal) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *Journal) readRecords(ctx context.Context, run string) ([]journal.Record, error) {
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return nil, err
 	}
@@ -105,7 +106,7 @@ func (j *Journal) readRecords(ctx context.Context, run string) ([]lifecycle.Reco
 	if len(resp.Kvs) == 0 {
 		return nil, contract.RunNotFoundError(run)
 	}
-	recs := make([]lifecycle.Record, len(resp.Kvs))
+	recs := make([]journal.Record, len(resp.Kvs))
 	for i, kv := range resp.Kvs {
 		if err := decodeValue(kv, &recs[i]); err != nil {
 			return nil, err

@@ -7,12 +7,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Remove implements [lifecycle.Journal]. etcd reuses the space after its next compaction. If an
+// Remove implements [journal.Journal]. etcd reuses the space after its next compaction. If an
 // answer of etcd is lost, Remove may remove the run and return NotFound.
-func (j *Journal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
+func (j *Journal) Remove(ctx context.Context, h journal.RunSummary) error {
 	err := lifecycle.CheckRunID(h.Run)
 	if err == nil {
 		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemoveRun(ctx, c, h) })
@@ -20,7 +21,7 @@ func (j *Journal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	return lifecycle.Wrap(err, "")
 }
 
-func (j *Journal) tryRemoveRun(ctx context.Context, c *clientv3.Client, h lifecycle.RunSummary) error {
+func (j *Journal) tryRemoveRun(ctx context.Context, c *clientv3.Client, h journal.RunSummary) error {
 	kvs, err := getKeysAtomically(ctx, c, j.keys.summaryKey(h.Run), j.keys.openRunKey(h.Run), j.keys.runLockKey(h.Run))
 	if err != nil {
 		return err
@@ -33,7 +34,7 @@ func (j *Journal) tryRemoveRun(ctx context.Context, c *clientv3.Client, h lifecy
 	if runLock != nil {
 		return contract.LockedByOwnerError("run "+h.Run, h.Run, now.Owner)
 	}
-	if err := cmp.Or(now.Err, contract.CheckRemovable(h, now)); err != nil {
+	if err := cmp.Or(now.Err, h.CheckRemovable(now)); err != nil {
 		return err
 	}
 	ops := []clientv3.Op{clientv3.OpDelete(j.keys.runPrefix(h.Run), clientv3.WithPrefix())}

@@ -7,19 +7,20 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Signal implements [lifecycle.Journal].
-func (j *Journal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+// Signal implements [journal.Journal].
+func (j *Journal) Signal(ctx context.Context, run string, req journal.Request) error {
 	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "")
 }
 
-func (j *Journal) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
+func (j *Journal) appendRequest(ctx context.Context, run string, req journal.Request) error {
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return err
 	}
-	value, err := encodeValue(storedRequest{lifecycle.JournalVersion, req})
+	value, err := encodeValue(storedRequest{journal.Version, req})
 	if err != nil {
 		return err
 	}
@@ -35,13 +36,13 @@ func (j *Journal) appendRequest(ctx context.Context, run string, req lifecycle.R
 	return err
 }
 
-// Signals implements [lifecycle.Journal].
-func (j *Journal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+// Signals implements [journal.Journal].
+func (j *Journal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
 	requests, err := j.readRequests(ctx, run)
 	return requests, lifecycle.Wrap(err, "")
 }
 
-func (j *Journal) readRequests(ctx context.Context, run string) (requests []lifecycle.Request, err error) {
+func (j *Journal) readRequests(ctx context.Context, run string) (requests []journal.Request, err error) {
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return nil, err
 	}

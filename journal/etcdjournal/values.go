@@ -11,25 +11,26 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // storedSummary is the summary of a run.
 type storedSummary struct {
-	Version int                  `json:"v"`
-	Head    lifecycle.RunSummary `json:"head"`
-	Lock    string               `json:"lock"` // the target that the run's drivers acquire
+	Version int                `json:"v"`
+	Head    journal.RunSummary `json:"head"`
+	Lock    string             `json:"lock"` // the target that the run's drivers acquire
 }
 
 // storedTarget is the last lease of a target.
 type storedTarget struct {
-	Version int             `json:"v"`
-	Last    lifecycle.Lease `json:"last"`
+	Version int           `json:"v"`
+	Last    journal.Lease `json:"last"`
 }
 
 type storedRequest struct {
 	Version int `json:"v"`
-	lifecycle.Request
+	journal.Request
 }
 
 // Values above compressAbove bytes are compressed. etcd accepts 1.5 MiB, and the plan of a job
@@ -67,8 +68,8 @@ func decodeValue(kv *mvccpb.KeyValue, v any) error {
 	switch {
 	case err != nil:
 		return corruptionError(kv, "%v", err)
-	case format.Version > lifecycle.JournalVersion:
-		return lifecycle.Precondition.Errorf("etcd key %s: %w", kv.Key, contract.NewerFormatError(format.Version))
+	case format.Version > journal.Version:
+		return lifecycle.Precondition.Errorf("etcd key %s: %w", kv.Key, contract.NewerFormatError(format.Version, journal.Version))
 	case format.Version < 1:
 		return corruptionError(kv, "format %d is invalid", format.Version)
 	}
@@ -93,10 +94,10 @@ func gunzipIfCompressed(value []byte) ([]byte, error) {
 
 // decodeSummary decodes the summary of a run. An unreadable summary becomes an open run with an
 // Err.
-func decodeSummary(kv *mvccpb.KeyValue) lifecycle.RunSummary {
+func decodeSummary(kv *mvccpb.KeyValue) journal.RunSummary {
 	var stored storedSummary
 	if err := decodeValue(kv, &stored); err != nil {
-		return lifecycle.RunSummary{Run: path.Base(string(kv.Key)), State: lifecycle.StateOpen, Err: err}
+		return journal.RunSummary{Run: path.Base(string(kv.Key)), State: lifecycle.StateOpen, Err: err}
 	}
 	return stored.Head
 }

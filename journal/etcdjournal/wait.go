@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Wait implements [lifecycle.Journal] with an etcd watch. Wait returns after Config.Lease at the
+// Wait implements [journal.Journal] with an etcd watch. Wait returns after Config.Lease at the
 // latest, because a watch on a hanging member stays silent.
 func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, err := j.waitForChange(ctx, run, seen)

@@ -1,4 +1,4 @@
-// Package journaltest is a test suite for implementations of [lifecycle.Journal].
+// Package journaltest is a test suite for implementations of [journal.Journal].
 //
 // The package does not import testing, so that a command can run the suite against a real store
 // too. In a test:
@@ -8,8 +8,8 @@
 //		journaltest.Run(run, func(journaltest.TB) journaltest.Store {
 //			store := journal.NewMemory()
 //			return journaltest.Store{
-//				Open:  func() lifecycle.Journal { return store.Controller("test") },
-//				Crash: func(j lifecycle.Journal) { j.(*journal.Controller).Kill() },
+//				Open:  func() journal.Journal { return store.Controller("test") },
+//				Crash: func(j journal.Journal) { j.(*journal.Controller).Kill() },
 //			}
 //		})
 //	}
@@ -17,9 +17,7 @@
 // Next: [Run] and [Store].
 package journaltest
 
-import (
-	"github.com/ncnkit/lifecycle/internal/conformance"
-)
+import "github.com/ncnkit/lifecycle/internal/conformance"
 
 // TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
 type TB = conformance.TB

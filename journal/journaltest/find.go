@@ -6,16 +6,17 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
-func (s *journalSuite) mustFind(j lifecycle.Journal, q lifecycle.Query) []lifecycle.RunSummary {
+func (s *journalSuite) mustFind(j journal.Journal, q journal.Query) []journal.RunSummary {
 	s.Helper()
 	heads, err := j.Find(s.ctx, q)
 	s.requireNoError(err)
 	return heads
 }
 
-func (s *journalSuite) expectFindReturns(j lifecycle.Journal, q lifecycle.Query, want ...string) {
+func (s *journalSuite) expectFindReturns(j journal.Journal, q journal.Query, want ...string) {
 	s.Helper()
 	var got []string
 	for _, h := range s.mustFind(j, q) {
@@ -25,7 +26,7 @@ func (s *journalSuite) expectFindReturns(j lifecycle.Journal, q lifecycle.Query,
 }
 
 // planRecordAt returns a plan record that was written some hours after noon.
-func planRecordAt(hours int, target, kind string) lifecycle.Record {
+func planRecordAt(hours int, target, kind string) journal.Record {
 	rec := newPlanRecord(target)
 	rec.Time, rec.Plan.Kind = noon.Add(time.Duration(hours)*time.Hour), kind
 	return rec
@@ -41,17 +42,17 @@ func (s *journalSuite) testFindFilters() {
 	s.appendAndExpect(j, s.mustAcquire(j, "t4", "job-ab", alice), planRecordAt(6, "t4", "job/ab"))
 	s.appendAndExpect(j, s.mustAcquire(j, target, "boot", alice), planRecordAt(7, target, "boot"))
 
-	s.expectFindReturns(other, lifecycle.Query{Target: target}, "boot", "wipe-1")
-	s.expectFindReturns(other, lifecycle.Query{Target: target, Open: true}, "boot")
-	s.expectFindReturns(other, lifecycle.Query{Target: target, Kind: "wipe"}, "wipe-1")
-	s.expectFindReturns(other, lifecycle.Query{Target: "../unknown"})
-	s.expectFindReturns(other, lifecycle.Query{Open: true}, "boot", "job-ab")
-	s.expectFindReturns(other, lifecycle.Query{Kind: "wipe"}, "wipe-2", "wipe-1")
-	s.expectFindReturns(other, lifecycle.Query{Kind: "job"})
-	s.expectFindReturns(other, lifecycle.Query{Kind: "job/a"}, "job-a")
-	s.expectFindReturns(other, lifecycle.Query{Kind: "job/"}, "job-ab", "job-a")
-	s.expectFindReturns(other, lifecycle.Query{Kind: "job/", Open: true}, "job-ab")
-	s.expectFindReturns(other, lifecycle.Query{Kind: ".."}, "dots")
+	s.expectFindReturns(other, journal.Query{Target: target}, "boot", "wipe-1")
+	s.expectFindReturns(other, journal.Query{Target: target, Open: true}, "boot")
+	s.expectFindReturns(other, journal.Query{Target: target, Kind: "wipe"}, "wipe-1")
+	s.expectFindReturns(other, journal.Query{Target: "../unknown"})
+	s.expectFindReturns(other, journal.Query{Open: true}, "boot", "job-ab")
+	s.expectFindReturns(other, journal.Query{Kind: "wipe"}, "wipe-2", "wipe-1")
+	s.expectFindReturns(other, journal.Query{Kind: "job"})
+	s.expectFindReturns(other, journal.Query{Kind: "job/a"}, "job-a")
+	s.expectFindReturns(other, journal.Query{Kind: "job/"}, "job-ab", "job-a")
+	s.expectFindReturns(other, journal.Query{Kind: "job/", Open: true}, "job-ab")
+	s.expectFindReturns(other, journal.Query{Kind: ".."}, "dots")
 }
 
 func (s *journalSuite) testFindOrdersByEpoch() {
@@ -61,44 +62,44 @@ func (s *journalSuite) testFindOrdersByEpoch() {
 	reader := planRecordAt(3, target, "test")
 	reader.Plan.ReadOnly, reader.Plan.Lock = true, "reader-1"
 	s.writeFinishedRun(j, "reader-1", "reader", reader)
-	s.expectFindReturns(j, lifecycle.Query{Target: target}, "reader", "second", "first")
-	s.expectFindReturns(j, lifecycle.Query{Target: target, After: "reader", Limit: 1}, "second")
-	s.expectFindReturns(j, lifecycle.Query{Target: "reader-1"})
+	s.expectFindReturns(j, journal.Query{Target: target}, "reader", "second", "first")
+	s.expectFindReturns(j, journal.Query{Target: target, After: "reader", Limit: 1}, "second")
+	s.expectFindReturns(j, journal.Query{Target: "reader-1"})
 }
 
 func (s *journalSuite) testFindReflectsStateChanges() {
 	j, other := s.store.Open(), s.store.Open()
-	open := lifecycle.Query{Open: true}
+	open := journal.Query{Open: true}
 	lease := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, lease, newPlanRecord(target))
-	want := lifecycle.RunSummary{Run: "r1", Target: target, Kind: "test", Epoch: 1, Began: noon}
+	want := journal.RunSummary{Run: "r1", Target: target, Kind: "test", Epoch: 1, Began: noon}
 	want.State, want.Rev, want.Owner = lifecycle.StateOpen, 1, alice
-	s.expectEqualJSON("an open run", s.mustFind(other, open), []lifecycle.RunSummary{want})
+	s.expectEqualJSON("an open run", s.mustFind(other, open), []journal.RunSummary{want})
 
 	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.expectFindReturns(other, open)
 	want.State, want.Rev, want.Owner, want.Ended = lifecycle.StateFailed, 2, "", noon
-	s.expectEqualJSON("an ended run", s.mustFind(other, lifecycle.Query{Target: target}), []lifecycle.RunSummary{want})
+	s.expectEqualJSON("an ended run", s.mustFind(other, journal.Query{Target: target}), []journal.RunSummary{want})
 
-	s.appendAndExpect(j, lease, lifecycle.Record{Type: lifecycle.RecordRetry})
+	s.appendAndExpect(j, lease, journal.Record{Type: journal.RecordRetry})
 	s.expectFindReturns(other, open, "r1")
 	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.requireNoError(j.Release(s.ctx, lease))
-	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", bob), lifecycle.Record{Type: lifecycle.RecordRetry})
+	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", bob), journal.Record{Type: journal.RecordRetry})
 	s.store.Crash(j)
 	want.State, want.Rev, want.Owner, want.Ended = lifecycle.StateOpen, 5, bob, time.Time{}
-	s.expectEqualJSON("a retried run", s.mustFind(other, open), []lifecycle.RunSummary{want})
+	s.expectEqualJSON("a retried run", s.mustFind(other, open), []journal.RunSummary{want})
 }
 
 func (s *journalSuite) testFindPagination() {
 	j := s.store.Open()
-	leases := map[string]lifecycle.Lease{}
+	leases := map[string]journal.Lease{}
 	for i := range 5 {
 		run := fmt.Sprint("r", i)
 		leases[run] = s.mustAcquire(j, run, run, alice)
 		s.appendAndExpect(j, leases[run], planRecordAt(i/2, run, fmt.Sprint("job/", i%2)))
 	}
-	for _, q := range []lifecycle.Query{{}, {Kind: "job/"}, {Open: true}} {
+	for _, q := range []journal.Query{{}, {Kind: "job/"}, {Open: true}} {
 		q.Limit = 2
 		for _, page := range [][]string{{"r4", "r3"}, {"r2", "r1"}, {"r0"}} {
 			s.expectFindReturns(j, q, page...)
@@ -107,10 +108,10 @@ func (s *journalSuite) testFindPagination() {
 		s.expectFindReturns(j, q)
 	}
 	s.appendAndExpect(j, leases["r2"], newEndRecord(lifecycle.StateDone))
-	s.expectFindReturns(j, lifecycle.Query{Open: true, After: "r2"}, "r1", "r0")
-	_, err := j.Find(s.ctx, lifecycle.Query{After: "unknown"})
+	s.expectFindReturns(j, journal.Query{Open: true, After: "r2"}, "r1", "r0")
+	_, err := j.Find(s.ctx, journal.Query{After: "unknown"})
 	s.expectErrorKind(err, lifecycle.NotFound)
-	for _, q := range []lifecycle.Query{{Limit: -1}, {After: "../r1"}} {
+	for _, q := range []journal.Query{{Limit: -1}, {After: "../r1"}} {
 		_, err = j.Find(s.ctx, q)
 		s.expectErrorKind(err, lifecycle.Invalid)
 	}
@@ -118,9 +119,9 @@ func (s *journalSuite) testFindPagination() {
 
 func (s *journalSuite) testRemove() {
 	j, other := s.store.Open(), s.store.Open()
-	head := func() lifecycle.RunSummary {
+	head := func() journal.RunSummary {
 		s.Helper()
-		heads := s.mustFind(other, lifecycle.Query{})
+		heads := s.mustFind(other, journal.Query{})
 		if len(heads) != 1 {
 			s.Fatalf("got %d runs, want 1", len(heads))
 		}
@@ -140,7 +141,7 @@ func (s *journalSuite) testRemove() {
 	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Conflict) // changed
 	s.requireNoError(other.Remove(s.ctx, ended))
 	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.NotFound)
-	for _, q := range []lifecycle.Query{{}, {Target: target}, {Kind: "test"}} {
+	for _, q := range []journal.Query{{}, {Target: target}, {Kind: "test"}} {
 		s.expectFindReturns(j, q)
 	}
 
@@ -171,7 +172,7 @@ func (s *journalSuite) testWait() {
 	expectWakeup("", 0, func() { s.appendAndExpect(j, lease, newPlanRecord(target)) })
 	seen := expectWakeup("r1", 0, func() {})
 	seen = expectWakeup("r1", seen, func() {
-		s.requireNoError(j.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"}))
+		s.requireNoError(j.Signal(s.ctx, "r1", journal.Request{Action: "cancel"}))
 	})
 	expectWakeup("r1", seen, func() { s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone)) })
 	_, err := j.Wait(s.ctx, "../r1", 0)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Store opens the journals under test, and simulates failures. Its functions are never called
@@ -19,16 +20,16 @@ import (
 type Store struct {
 	// Open returns a journal on the store, as in a process that has just started. Two journals
 	// share nothing but the store.
-	Open func() lifecycle.Journal
+	Open func() journal.Journal
 	// Crash simulates the sudden death of the process that uses j, without Release. Crash returns
 	// when the store can have noticed, for example when j's leases have expired.
-	Crash func(j lifecycle.Journal)
+	Crash func(j journal.Journal)
 	// Expire ends j's leases without killing its process. Leave Expire nil for a store whose leases
 	// do not expire.
-	Expire func(j lifecycle.Journal)
+	Expire func(j journal.Journal)
 }
 
-// Run tests an implementation of [lifecycle.Journal]. Run calls run once for each test, with the
+// Run tests an implementation of [journal.Journal]. Run calls run once for each test, with the
 // test's name, and start for a new empty store.
 func Run(run func(name string, f func(TB)), start func(TB) Store) {
 	parts := []struct {
@@ -76,7 +77,7 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 			defer opened.Clear()
 			store := start(tb)
 			open := store.Open
-			store.Open = func() lifecycle.Journal {
+			store.Open = func() journal.Journal {
 				j := open()
 				opened.Store(new(int), j)
 				return j
@@ -103,16 +104,16 @@ var noon = time.Date(2026, 3, 1, 12, 0, 0, 123456789, time.UTC)
 
 func (s *journalSuite) testEmptyJournal() {
 	j := s.store.Open()
-	s.expectFindReturns(j, lifecycle.Query{})
+	s.expectFindReturns(j, journal.Query{})
 	_, err := j.Records(s.ctx, "r1")
 	s.expectErrorKind(err, lifecycle.NotFound)
 
 	lease := s.mustAcquire(j, target, "r1", alice)
-	s.expectEqualJSON("first epoch", lease, lifecycle.Lease{Target: target, Run: "r1", Owner: alice, Epoch: 1})
+	s.expectEqualJSON("first epoch", lease, journal.Lease{Target: target, Run: "r1", Owner: alice, Epoch: 1})
 	_, err = j.Records(s.ctx, "r1")
 	s.expectErrorKind(err, lifecycle.NotFound)
-	s.expectFindReturns(j, lifecycle.Query{})
-	s.expectFindReturns(j, lifecycle.Query{Open: true})
+	s.expectFindReturns(j, journal.Query{})
+	s.expectFindReturns(j, journal.Query{Open: true})
 }
 
 func (s *journalSuite) testAppendAndRead() {
@@ -124,34 +125,34 @@ func (s *journalSuite) testAppendAndRead() {
 		s.requireNoError(j.Append(s.ctx, lease, rec))
 	}
 	for i := range want {
-		want[i].Version, want[i].Run, want[i].Rev, want[i].Epoch = lifecycle.JournalVersion, "r1", int64(i+1), 1
+		want[i].Version, want[i].Run, want[i].Rev, want[i].Epoch = journal.Version, "r1", int64(i+1), 1
 	}
-	for name, j := range map[string]lifecycle.Journal{"writer": j, "another process": s.store.Open()} {
+	for name, j := range map[string]journal.Journal{"writer": j, "another process": s.store.Open()} {
 		s.expectEqualJSON("records for the "+name, s.mustReadRecords(j, "r1"), want)
-		s.expectFindReturns(j, lifecycle.Query{}, "r1")
+		s.expectFindReturns(j, journal.Query{}, "r1")
 	}
 }
 
 // recordsWithAllFields returns records with every field set, and with text that needs escaping.
-func recordsWithAllFields() []lifecycle.Record {
+func recordsWithAllFields() []journal.Record {
 	awkward := "line\nbreak, \"quotes\", <&> ü \u2028 \x00"
-	step := lifecycle.StepRecord{ID: "wipe", Summary: "erase the disks", Effect: lifecycle.OneShot}
-	return []lifecycle.Record{
+	step := journal.StepRecord{ID: "wipe", Summary: "erase the disks", Effect: lifecycle.OneShot}
+	return []journal.Record{
 		{
-			Time: noon, Type: lifecycle.RecordPlan, Actor: "admin", Request: "req-1",
-			Plan: &lifecycle.PlanRecord{
+			Time: noon, Type: journal.RecordPlan, Actor: "admin", Request: "req-1",
+			Plan: &journal.PlanRecord{
 				Kind: "ncn.rebuild", Target: target, Args: json.RawMessage(`{"a":"<b>"}`),
 				Facts: json.RawMessage(`[1,2.50,null]`),
-				Steps: []lifecycle.StepRecord{step}, Finally: []lifecycle.StepRecord{step},
+				Steps: []journal.StepRecord{step}, Finally: []journal.StepRecord{step},
 			},
 		},
-		{Time: noon.Add(time.Second), Type: lifecycle.RecordIntent, Step: "wipe"},
+		{Time: noon.Add(time.Second), Type: journal.RecordIntent, Step: "wipe"},
 		{
-			Time: noon.Add(time.Minute), Type: lifecycle.RecordResult, Step: "wipe", Outcome: lifecycle.OutcomeFailed,
+			Time: noon.Add(time.Minute), Type: journal.RecordResult, Step: "wipe", Outcome: lifecycle.OutcomeFailed,
 			Kind: lifecycle.Unavailable, Message: awkward,
 		},
-		{Type: lifecycle.RecordResume, Actor: "admin"},
-		{Time: noon.Add(time.Hour), Type: lifecycle.RecordEnd, State: lifecycle.StateNeedsHuman, Message: awkward},
+		{Type: journal.RecordResume, Actor: "admin"},
+		{Time: noon.Add(time.Hour), Type: journal.RecordEnd, State: lifecycle.StateNeedsHuman, Message: awkward},
 	}
 }
 
@@ -180,8 +181,8 @@ func (s *journalSuite) testNewestRunFirst() {
 		rec.Time = noon.Add(time.Duration(i+1) / 2 * time.Hour) // b2 and b1 at the same time
 		s.writeFinishedRun(j, fmt.Sprintf("node-%d", i), run, rec)
 	}
-	s.expectFindReturns(s.store.Open(), lifecycle.Query{}, "a", "b2", "b1", "c")
-	s.expectFindReturns(s.store.Open(), lifecycle.Query{Kind: "test"}, "a", "b2", "b1", "c")
+	s.expectFindReturns(s.store.Open(), journal.Query{}, "a", "b2", "b1", "c")
+	s.expectFindReturns(s.store.Open(), journal.Query{Kind: "test"}, "a", "b2", "b1", "c")
 }
 
 func (s *journalSuite) testNameValidation() {
@@ -208,7 +209,7 @@ func (s *journalSuite) testLockedTargetIsRefused() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
 	want := lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice}
-	for _, other := range []lifecycle.Journal{s.store.Open(), j} {
+	for _, other := range []journal.Journal{s.store.Open(), j} {
 		for _, run := range []string{"r1", "r2"} {
 			_, err := other.Acquire(s.ctx, target, run, bob)
 			s.expectLockedBy(err, want)
@@ -244,7 +245,7 @@ func (s *journalSuite) testRetriedRunIsOpen() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, lease, newPlanRecord(target))
-	for _, last := range []lifecycle.Record{{Type: lifecycle.RecordResume}, newEndRecord(lifecycle.StateOpen)} {
+	for _, last := range []journal.Record{{Type: journal.RecordResume}, newEndRecord(lifecycle.StateOpen)} {
 		s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
 		s.appendAndExpect(j, lease, last)
 		s.requireNoError(j.Release(s.ctx, lease))
@@ -283,7 +284,7 @@ func (s *journalSuite) testReleaseRaisesEpoch() {
 		s.requireNoError(at.Release(s.ctx, lease))
 	}
 	s.expectEqualJSON("epoch of the record", s.mustReadRecords(j, "r1")[0].Epoch, int64(3))
-	s.requireNoError(j.Release(s.ctx, lifecycle.Lease{}))
+	s.requireNoError(j.Release(s.ctx, journal.Lease{}))
 }
 
 func (s *journalSuite) testOldLeaseIsRefused() {
@@ -313,7 +314,7 @@ func (s *journalSuite) testForeignLeaseIsRefused() {
 	forged = lease
 	forged.Target = "ncn-w002"
 	s.appendAndExpect(j, forged, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
-	s.appendAndExpect(j, lifecycle.Lease{}, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
+	s.appendAndExpect(j, journal.Lease{}, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
 	s.requireNoError(other.Release(s.ctx, lease)) // not its own: no error, and no effect
 	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone))
 	s.expectEqualJSON("records", len(s.mustReadRecords(other, "r1")), 2)
@@ -364,7 +365,7 @@ func (s *journalSuite) testTakeoverAfterCrash() {
 	_, err := other.Acquire(s.ctx, target, "r2", bob)
 	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
 	taken := s.mustAcquire(other, target, "r1", bob)
-	s.expectEqualJSON("lease of the successor", taken, lifecycle.Lease{Target: target, Run: "r1", Owner: bob, Epoch: 2})
+	s.expectEqualJSON("lease of the successor", taken, journal.Lease{Target: target, Run: "r1", Owner: bob, Epoch: 2})
 	s.appendAndExpect(other, lease, newEndRecord(lifecycle.StateFailed), lifecycle.Conflict)
 	s.appendAndExpect(other, taken, newEndRecord(lifecycle.StateDone))
 	var got [][2]int64
@@ -405,7 +406,7 @@ func (s *journalSuite) testRecordsSurviveReopen() {
 	s.expectEqualJSON("records after a reopen", s.mustReadRecords(j, "r1"), want)
 	lease = s.mustAcquire(j, target, "r1", alice)
 	s.expectEqualJSON("epoch after a reopen", lease.Epoch, int64(2))
-	s.appendAndExpect(j, lease, lifecycle.Record{Type: lifecycle.RecordResume})
+	s.appendAndExpect(j, lease, journal.Record{Type: journal.RecordResume})
 	s.expectEqualJSON("rev after a reopen", s.mustReadRecords(j, "r1")[len(want)].Rev, int64(len(want)+1))
 }
 
@@ -421,10 +422,10 @@ func (s *journalSuite) testCanceledContext() {
 	_, err = j.Records(ctx, "r1")
 	s.expectErrorKind(err, lifecycle.Canceled)
 	s.expectErrorKind(j.CheckLease(ctx, lease), lifecycle.Canceled)
-	s.expectErrorKind(j.Remove(ctx, lifecycle.RunSummary{Run: "r1"}), lifecycle.Canceled)
+	s.expectErrorKind(j.Remove(ctx, journal.RunSummary{Run: "r1"}), lifecycle.Canceled)
 	_, err = j.Wait(ctx, "r1", 0)
 	s.expectErrorKind(err, lifecycle.Canceled)
-	_, err = j.Find(ctx, lifecycle.Query{})
+	_, err = j.Find(ctx, journal.Query{})
 	s.expectErrorKind(err, lifecycle.Canceled)
 	s.expectEqualJSON("records after a canceled append", len(s.mustReadRecords(j, "r1")), 1)
 	s.expectEqualJSON("epoch after a canceled acquire", s.mustAcquire(j, "ncn-w002", "r2", alice).Epoch, int64(1))
@@ -441,7 +442,7 @@ func (s *journalSuite) testConcurrentAppends() {
 		for w := range writers {
 			wg.Go(func() {
 				for i := range each {
-					rec := lifecycle.Record{Type: lifecycle.RecordIntent, Step: fmt.Sprintf("%d-%d", w, i)}
+					rec := journal.Record{Type: journal.RecordIntent, Step: fmt.Sprintf("%d-%d", w, i)}
 					if err := j.Append(s.ctx, lease, rec); err != nil {
 						s.Errorf("append to %s: %v", run, err)
 					}
@@ -527,11 +528,11 @@ func (s *journalSuite) testEpochsAreUnique() {
 
 func (s *journalSuite) testSignals() {
 	j, asker := s.store.Open(), s.store.Open()
-	s.expectErrorKind(asker.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"}), lifecycle.NotFound)
-	s.expectErrorKind(asker.Signal(s.ctx, "../r1", lifecycle.Request{Action: "cancel"}), lifecycle.Invalid)
+	s.expectErrorKind(asker.Signal(s.ctx, "r1", journal.Request{Action: "cancel"}), lifecycle.NotFound)
+	s.expectErrorKind(asker.Signal(s.ctx, "../r1", journal.Request{Action: "cancel"}), lifecycle.Invalid)
 	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", alice), newPlanRecord(target))
 	s.expectSignals(j, "r1", nil)
-	want := []lifecycle.Request{
+	want := []journal.Request{
 		{Action: "cancel", Actor: "bob", Reason: "lunch\n<&>", Time: noon},
 		{Action: "cancel", Actor: "carol", Time: noon.Add(-time.Hour)},
 	}
@@ -558,7 +559,7 @@ func (s *journalSuite) testPrune() {
 	j := s.store.Open()
 	day := func(n int) time.Time { return noon.AddDate(0, 0, n).In(time.FixedZone("", 3600)) }
 	// begin writes a run's plan, and its end unless it stays open.
-	begin := func(on int, run, target, kind string, state lifecycle.State) lifecycle.Lease {
+	begin := func(on int, run, target, kind string, state lifecycle.State) journal.Lease {
 		s.Helper()
 		lease, first, last := s.mustAcquire(j, target, run, alice), newPlanRecord(target), newEndRecord(state)
 		first.Plan.Kind, first.Time, last.Time = kind, day(on), day(on).Add(time.Hour)
@@ -571,7 +572,7 @@ func (s *journalSuite) testPrune() {
 	}
 	prune := func(before int, want ...string) {
 		s.Helper()
-		got, err := lifecycle.Prune(s.ctx, j, day(before))
+		got, err := journal.Prune(s.ctx, j, day(before))
 		s.requireNoError(err)
 		slices.Sort(got)
 		s.expectEqualJSON(fmt.Sprintf("runs pruned before day %d", before), got, want)
@@ -585,14 +586,14 @@ func (s *journalSuite) testPrune() {
 	open := begin(4, "rollout", "rollout-2", "job/test", lifecycle.StateOpen)
 	begin(5, "w1-third", target, "rebuild", lifecycle.StateDone) // may belong to the open rollout
 	begin(6, "w1-fourth", target, "rebuild", lifecycle.StateDone)
-	s.requireNoError(j.Signal(s.ctx, "w1-first", lifecycle.Request{Action: "cancel"}))
+	s.requireNoError(j.Signal(s.ctx, "w1-first", journal.Request{Action: "cancel"}))
 
 	prune(0)
 	prune(1, "old-rollout")
 	prune(100, "w1-first", "w1-second")
 	_, err := s.store.Open().Records(s.ctx, "w1-first")
 	s.expectErrorKind(err, lifecycle.NotFound)
-	s.expectFindReturns(s.store.Open(), lifecycle.Query{}, "w1-fourth", "w1-third", "rollout", "w2-failed", "w1-drain")
+	s.expectFindReturns(s.store.Open(), journal.Query{}, "w1-fourth", "w1-third", "rollout", "w2-failed", "w1-drain")
 
 	last := newEndRecord(lifecycle.StateDone)
 	last.Time = day(7)
@@ -611,26 +612,26 @@ func (s *journalSuite) testPrune() {
 	s.expectSignals(j, "w1-first", nil)
 }
 
-func (s *journalSuite) expectSignals(r lifecycle.Journal, run string, want []lifecycle.Request) {
+func (s *journalSuite) expectSignals(r journal.Journal, run string, want []journal.Request) {
 	s.Helper()
 	got, err := r.Signals(s.ctx, run)
 	s.requireNoError(err)
 	s.expectEqualJSON("requests", got, want)
 }
 
-func newPlanRecord(target string) lifecycle.Record {
-	return lifecycle.Record{
-		Type: lifecycle.RecordPlan, Time: noon,
-		Plan: &lifecycle.PlanRecord{Kind: "test", Target: target, Args: json.RawMessage(`{"a":1}`)},
+func newPlanRecord(target string) journal.Record {
+	return journal.Record{
+		Type: journal.RecordPlan, Time: noon,
+		Plan: &journal.PlanRecord{Kind: "test", Target: target, Args: json.RawMessage(`{"a":1}`)},
 	}
 }
 
-func newEndRecord(state lifecycle.State) lifecycle.Record {
-	return lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: state}
+func newEndRecord(state lifecycle.State) journal.Record {
+	return journal.Record{Type: journal.RecordEnd, Time: noon, State: state}
 }
 
 // writeFinishedRun writes a complete run that begins with first.
-func (s *journalSuite) writeFinishedRun(j lifecycle.Journal, target, run string, first lifecycle.Record) {
+func (s *journalSuite) writeFinishedRun(j journal.Journal, target, run string, first journal.Record) {
 	s.Helper()
 	lease := s.mustAcquire(j, target, run, alice)
 	s.appendAndExpect(j, lease, first)
@@ -638,7 +639,7 @@ func (s *journalSuite) writeFinishedRun(j lifecycle.Journal, target, run string,
 	s.requireNoError(j.Release(s.ctx, lease))
 }
 
-func (s *journalSuite) mustAcquire(j lifecycle.Journal, target, run, owner string) lifecycle.Lease {
+func (s *journalSuite) mustAcquire(j journal.Journal, target, run, owner string) journal.Lease {
 	s.Helper()
 	lease, err := j.Acquire(s.ctx, target, run, owner)
 	s.requireNoError(err)
@@ -648,7 +649,7 @@ func (s *journalSuite) mustAcquire(j lifecycle.Journal, target, run, owner strin
 // appendAndExpect appends rec, and expects the given error kind, or success. CheckLease must agree
 // with Append.
 func (s *journalSuite) appendAndExpect(
-	j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind,
+	j journal.Journal, lease journal.Lease, rec journal.Record, want ...lifecycle.Kind,
 ) {
 	s.Helper()
 	holds := j.CheckLease(s.ctx, lease)
@@ -662,7 +663,7 @@ func (s *journalSuite) appendAndExpect(
 	s.requireNoError(err)
 }
 
-func (s *journalSuite) mustReadRecords(j lifecycle.Journal, run string) []lifecycle.Record {
+func (s *journalSuite) mustReadRecords(j journal.Journal, run string) []journal.Record {
 	s.Helper()
 	recs, err := j.Records(s.ctx, run)
 	s.requireNoError(err)

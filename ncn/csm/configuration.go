@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -216,7 +217,7 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 		Summary: "enable " + t.Node.Name + " in CFS again, if it was neither erased nor rebooted",
 		Help:    "Run " + enable + ".",
 		Done: func(ctx context.Context) (bool, error) {
-			isDone := func(id string) bool { return lifecycle.LastRecord(ctx, id).Outcome == lifecycle.OutcomeDone }
+			isDone := func(id string) bool { return journal.LastRecord(ctx, id).Outcome == lifecycle.OutcomeDone }
 			return isDone("wipe") || isDone(waiveConfigured), nil
 		},
 		Do: func(ctx context.Context) error {

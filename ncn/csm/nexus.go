@@ -17,6 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -155,8 +156,8 @@ func (w nexusPull) isTemporary(ctx context.Context, err error, began time.Time) 
 	if kind != lifecycle.Denied || !hasHost || w.site.Journal == nil {
 		return kind.Temporary() || kind == lifecycle.Unknown
 	}
-	runs, err := w.site.Journal.Find(ctx, lifecycle.Query{Target: pull.Host})
-	return err != nil || slices.ContainsFunc(runs, func(r lifecycle.RunSummary) bool {
+	runs, err := w.site.Journal.Find(ctx, journal.Query{Target: pull.Host})
+	return err != nil || slices.ContainsFunc(runs, func(r journal.RunSummary) bool {
 		return !r.ReadOnly && (r.State == lifecycle.StateOpen || !r.Ended.Before(began))
 	})
 }

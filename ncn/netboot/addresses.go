@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // scanInterval limits the load that unknown clients can put on the journal.
@@ -110,13 +111,13 @@ func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval tim
 
 // scan reads the open runs. An order gets no files after the end of its run.
 func (x *addressIndex) scan(ctx context.Context) (map[netip.Addr][]string, error) {
-	open, err := x.journal.Find(ctx, lifecycle.Query{Open: true})
+	open, err := x.journal.Find(ctx, journal.Query{Open: true})
 	if err != nil {
 		return nil, err
 	}
 	index := map[netip.Addr][]string{}
 	for _, run := range open {
-		if run.ReadOnly || lifecycle.IsJob(run.Kind) || run.Err != nil {
+		if run.ReadOnly || journal.IsJob(run.Kind) || run.Err != nil {
 			continue
 		}
 		o, err := readEvents(ctx, x.journal, run.Run)

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -42,7 +43,7 @@ type director struct {
 	turns [256]chan struct{}
 }
 
-func newDirector(j lifecycle.Journal, files bootsrv.Config) *director {
+func newDirector(j journal.Journal, files bootsrv.Config) *director {
 	d := &director{
 		files: files, reader: j, index: newAddressIndex(j),
 		report: newAppendFunc(j, "the node's installer", eventFetched, eventAsked, eventBegun, eventDone, eventFailed),

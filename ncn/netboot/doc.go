@@ -12,7 +12,7 @@
 //
 // # Orders
 //
-// An order is a sequence of requests ([lifecycle.Journal].Signal) in the node's run, so every
+// An order is a sequence of requests ([journal.Journal].Signal) in the node's run, so every
 // process with that journal can answer the node. A server stores its event first, reads the run
 // again, and answers what the journal says: the order of the requests decides each race. The
 // journal has only hashes of tickets and secrets. An order ends with its run: the node gets no more

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -110,10 +111,10 @@ func planOf(o ncn.Order, do func(context.Context) error) *lifecycle.Plan {
 // inRun calls step inside the run of an order. The run ends afterwards.
 func (s *site) inRun(o ncn.Order, step func(ctx context.Context)) {
 	s.t.Helper()
-	must(s.t, lifecycle.Run(s.t.Context(), planOf(o, func(ctx context.Context) error {
+	must(s.t, engine.Run(s.t.Context(), planOf(o, func(ctx context.Context) error {
 		step(ctx)
 		return nil
-	}), lifecycle.WithJournal(s.cfg.Journal)))
+	}), engine.WithJournal(s.cfg.Journal)))
 }
 
 // inAbandonedRun is inRun with a driver that stops afterwards, and leaves the run open.
@@ -121,11 +122,11 @@ func (s *site) inAbandonedRun(o ncn.Order, step func(ctx context.Context)) {
 	s.t.Helper()
 	ctx, stop := context.WithCancel(s.t.Context())
 	defer stop()
-	err := lifecycle.Run(ctx, planOf(o, func(ctx context.Context) error {
+	err := engine.Run(ctx, planOf(o, func(ctx context.Context) error {
 		step(ctx)
 		stop()
 		return ctx.Err()
-	}), lifecycle.WithJournal(s.cfg.Journal))
+	}), engine.WithJournal(s.cfg.Journal))
 	if !errors.Is(err, context.Canceled) || lifecycle.StateOf(err) != lifecycle.StateOpen {
 		s.t.Fatalf("the run has not stayed open: %v", err)
 	}
@@ -212,7 +213,7 @@ func (s *site) wantStage(want ncn.InstallStage) ncn.InstallStatus {
 	return status
 }
 
-func (s *site) signals(run string) []lifecycle.Request {
+func (s *site) signals(run string) []journal.Request {
 	s.t.Helper()
 	requests, err := s.cfg.Journal.Signals(s.t.Context(), run)
 	must(s.t, err)

@@ -15,13 +15,14 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // Config configures an [Installer].
 type Config struct {
 	// Journal keeps the orders. It must be the journal of the site. Required.
-	Journal lifecycle.Journal
+	Journal journal.Journal
 	// Server configures the boot server. Content and BaseURL are required, and Director must be
 	// nil. Nodes gives templates their attributes. A node is known by its addresses in Nodes, or
 	// else by its address for SSH.

@@ -15,6 +15,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -195,12 +197,12 @@ func TestFailureIsReportedAsOneShortLine(t *testing.T) {
 
 // racingJournal calls a function just before it stores a request with the given action.
 type racingJournal struct {
-	lifecycle.Journal
+	journal.Journal
 	action string
 	before func() error
 }
 
-func (j *racingJournal) Signal(ctx context.Context, run string, r lifecycle.Request) error {
+func (j *racingJournal) Signal(ctx context.Context, run string, r journal.Request) error {
 	if before := j.before; r.Action == j.action && before != nil {
 		j.before = nil
 		if err := before(); err != nil {
@@ -277,7 +279,7 @@ func (s *site) resume(o ncn.Order, step func(context.Context)) error {
 			return nil
 		}), nil
 	}
-	return lifecycle.Resume(s.t.Context(), o.ID, planner, lifecycle.WithJournal(s.cfg.Journal))
+	return engine.Resume(s.t.Context(), o.ID, planner, engine.WithJournal(s.cfg.Journal))
 }
 
 func TestAdmissionOfADeadDriverLapses(t *testing.T) {
@@ -337,7 +339,7 @@ func TestEndedRunIsDisarmed(t *testing.T) {
 func TestRetryDoesNotReviveAnOrder(t *testing.T) {
 	o := &order{}
 	o.apply(event{Type: eventArm, Terms: &terms{ID: "r1"}, Rev: 2})
-	o.applyRecords([]lifecycle.Record{{Rev: 3, Type: lifecycle.RecordEnd}, {Rev: 4, Type: lifecycle.RecordRetry}})
+	o.applyRecords([]journal.Record{{Rev: 3, Type: journal.RecordEnd}, {Rev: 4, Type: journal.RecordRetry}})
 	if o.isLive() {
 		t.Errorf("the order is %s", o.stage)
 	}
@@ -397,7 +399,7 @@ func TestNewOrderReplacesAHangingInstallation(t *testing.T) {
 
 func TestPublicHandlerCannotSendTheDriversEvents(t *testing.T) {
 	scenario(t, func(ctx context.Context, t *testing.T, s *site, _ ncn.Order) {
-		for _, e := range []eventType{eventArm, eventAdmit, eventDisarm, lifecycle.ActionCancel} {
+		for _, e := range []eventType{eventArm, eventAdmit, eventDisarm, journal.ActionCancel} {
 			_, err := s.director.report(ctx, "r1", event{Type: e})
 			wantKind(t, err, lifecycle.Internal)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 const (
@@ -118,7 +119,7 @@ func (l *listener) checkCouldListen(ctx context.Context) error {
 }
 
 // readFirstRecord returns the plan record of the run of ctx, or nil unless that run changes a node.
-func (l *listener) readFirstRecord(ctx context.Context) (*lifecycle.Record, error) {
+func (l *listener) readFirstRecord(ctx context.Context) (*journal.Record, error) {
 	run, inRun := lifecycle.ExecutionFrom(ctx)
 	if !inRun || lifecycle.InDryRun(ctx) {
 		return nil, nil
@@ -185,7 +186,7 @@ const (
 )
 
 // proofOf returns a text that only a reader of the record's journal knows.
-func proofOf(first lifecycle.Record) string {
+func proofOf(first journal.Record) string {
 	return hashOf(fmt.Sprint(first.Run, first.Epoch, first.Time.UnixNano(), first.Actor))
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -55,7 +56,7 @@ func TestReadersNeverTakeThePort(t *testing.T) {
 	must(t, read(t.Context()))
 	plan := planOf(o, read)
 	plan.Steps[0].Effect = lifecycle.Read
-	must(t, lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(s.cfg.Journal)))
+	must(t, engine.Run(t.Context(), plan, engine.WithJournal(s.cfg.Journal)))
 	if s.listener.isPeerThere(t.Context()) {
 		t.Error("a reader serves")
 	}

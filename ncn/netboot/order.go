@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -43,7 +44,7 @@ const (
 	eventFailed  eventType = "failed"
 )
 
-// event is one change of an order. An event is stored as a [lifecycle.Request] of the node's run.
+// event is one change of an order. An event is stored as a [journal.Request] of the node's run.
 type event struct {
 	Type eventType `json:"-"`
 	Time time.Time `json:"-"`
@@ -140,13 +141,13 @@ func (o *order) apply(e event) {
 }
 
 // applyRecords adds what the run's records say.
-func (o *order) applyRecords(records []lifecycle.Record) {
+func (o *order) applyRecords(records []journal.Record) {
 	for _, r := range records {
 		o.rev = r.Rev
-		if r.Type == lifecycle.RecordEnd && r.Rev >= o.armedRev {
+		if r.Type == journal.RecordEnd && r.Rev >= o.armedRev {
 			o.runHasEnded = true
 		}
-		if r.Type == lifecycle.RecordResume || r.Type == lifecycle.RecordEnding {
+		if r.Type == journal.RecordResume || r.Type == journal.RecordEnding {
 			o.handoverRev = r.Rev
 		}
 	}
@@ -157,9 +158,9 @@ func (o *order) applyRecords(records []lifecycle.Record) {
 
 // orderReader is the part of a journal that changes nothing.
 type orderReader interface {
-	Find(context.Context, lifecycle.Query) ([]lifecycle.RunSummary, error)
-	Records(ctx context.Context, run string) ([]lifecycle.Record, error)
-	Signals(ctx context.Context, run string) ([]lifecycle.Request, error)
+	Find(context.Context, journal.Query) ([]journal.RunSummary, error)
+	Records(ctx context.Context, run string) ([]journal.Record, error)
+	Signals(ctx context.Context, run string) ([]journal.Request, error)
 }
 
 // readEvents returns the order of a run, without regard to the run's records.
@@ -201,11 +202,11 @@ func readOrder(ctx context.Context, j orderReader, run string) (*order, error) {
 
 // readNewestOrder returns the newest order of a node, or the zero order.
 func readNewestOrder(ctx context.Context, j orderReader, node string) (*order, error) {
-	runs, err := j.Find(ctx, lifecycle.Query{Target: node})
+	runs, err := j.Find(ctx, journal.Query{Target: node})
 	if err != nil {
 		return nil, err
 	}
-	for _, run := range slices.DeleteFunc(runs, func(r lifecycle.RunSummary) bool { return r.ReadOnly }) {
+	for _, run := range slices.DeleteFunc(runs, func(r journal.RunSummary) bool { return r.ReadOnly }) {
 		o, err := readEvents(ctx, j, run.Run)
 		if err != nil {
 			return nil, err
@@ -221,7 +222,7 @@ func readNewestOrder(ctx context.Context, j orderReader, node string) (*order, e
 type appendFunc func(ctx context.Context, run string, e event) (*order, error)
 
 // newAppendFunc returns an appendFunc that can send only the listed events.
-func newAppendFunc(j lifecycle.Journal, actor string, allowed ...eventType) appendFunc {
+func newAppendFunc(j journal.Journal, actor string, allowed ...eventType) appendFunc {
 	return func(ctx context.Context, run string, e event) (*order, error) {
 		if !slices.Contains(allowed, e.Type) {
 			return nil, lifecycle.Internal.Errorf("%s must not send the event %q", actor, e.Type)
@@ -230,7 +231,7 @@ func newAppendFunc(j lifecycle.Journal, actor string, allowed ...eventType) appe
 		if err != nil {
 			return nil, err
 		}
-		err = j.Signal(ctx, run, lifecycle.Request{
+		err = j.Signal(ctx, run, journal.Request{
 			Action: actionPrefix + string(e.Type), Actor: actor, Reason: string(text), Time: time.Now().UTC(),
 		})
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // each caller reads the order before it tries again

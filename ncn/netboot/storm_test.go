@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -94,7 +95,7 @@ func startStormNode(t *testing.T, s *site, i int) *stormNode {
 	var run sync.WaitGroup
 	run.Go(func() {
 		defer close(n.run)
-		if err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(s.cfg.Journal)); t.Context().Err() == nil {
+		if err := engine.Run(t.Context(), plan, engine.WithJournal(s.cfg.Journal)); t.Context().Err() == nil {
 			t.Error(err)
 		}
 	})

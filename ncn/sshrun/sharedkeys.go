@@ -8,6 +8,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // HostKeyStore stores host keys in authorized_keys form, so that several controllers can share
@@ -32,7 +33,7 @@ func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKe
 		return nil, p.contextError(ctx, "reading the shared host keys")
 	}
 	cause := errors.New(err.Error()) // without its kind
-	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok {
+	if outage, ok := errors.AsType[*journal.OutageError](err); ok {
 		cause = outage
 	}
 	return nil, p.errorf(lifecycle.Internal, "the shared host keys cannot be read, and nothing was run: %w", cause)

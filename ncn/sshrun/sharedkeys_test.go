@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
@@ -59,8 +60,8 @@ func TestSharedKeys(t *testing.T) {
 	require.NoError(t, logIn(after))
 	require.ErrorIs(t, logIn(before), lifecycle.Denied, "the key in the file no longer counts")
 
-	store.err = lifecycle.Unavailable.Errorf("%w", &lifecycle.JournalOutageError{Err: errors.New("no quorum")})
+	store.err = lifecycle.Unavailable.Errorf("%w", &journal.OutageError{Err: errors.New("no quorum")})
 	err := logIn(before)
-	require.ErrorAs(t, err, new(*lifecycle.JournalOutageError))
+	require.ErrorAs(t, err, new(*journal.OutageError))
 	require.NotErrorIs(t, err, lifecycle.Unavailable, "the node is not down")
 }

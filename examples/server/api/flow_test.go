@@ -27,6 +27,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -60,11 +61,11 @@ func rebuildByCurl(t *testing.T, name string) {
 	require.True(t, ok)
 	require.False(t, kube.Unschedulable)
 	require.Empty(t, l.Violations())
-	runs, err := r.site.Journal.Find(t.Context(), lifecycle.Query{})
+	runs, err := r.site.Journal.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Len(t, runs, 22, "a job and the run of its node for each request")
 	for _, run := range runs {
-		status, err := lifecycle.StatusOf(t.Context(), r.site.Journal, run.Run)
+		status, err := journal.StatusOf(t.Context(), r.site.Journal, run.Run)
 		require.NoError(t, err)
 		require.Equal(t, "admin-client", status.Actor, "the token's subject")
 	}
@@ -193,7 +194,7 @@ func TestRerunOfAJob(t *testing.T) {
 	again := path.Base(accepted.header.Get("Location"))
 	require.NotEqual(t, first, again)
 	require.NoError(t, r.site.Jobs().Watch(t.Context(), again, func(job.Status) error { return nil }))
-	status, err := lifecycle.StatusOf(t.Context(), r.site.Journal, rollout.RunID(again, "ncn-w001"))
+	status, err := journal.StatusOf(t.Context(), r.site.Journal, rollout.RunID(again, "ncn-w001"))
 	require.NoError(t, err)
 	require.Equal(t, "admin-client", status.Actor)
 }

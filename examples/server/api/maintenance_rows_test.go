@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -269,7 +270,7 @@ func maintenanceRows() map[string]rowCheck {
 			s := r.runSessionLifecycle(t)
 			records, err := r.site.Journal.Records(context.Background(), s.id)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.StateDone, lifecycle.Summarize(records).State)
+			require.Equal(t, lifecycle.StateDone, journal.Summarize(records).State)
 		},
 	}
 }

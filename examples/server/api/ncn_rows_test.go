@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 const image = `{"image":{"path":"ncn-images/k8s","version":"0.2.99"}}`
@@ -52,7 +53,7 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 		return c
 	}
 	ctx, world := context.Background(), r.lab.Cluster()
-	runs, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
+	runs, _ := r.site.Journal.Find(ctx, journal.Query{})
 	calls, events := len(world.Calls()), len(r.readWireEvents())
 	c := nodeChange{before: world.DescribeNodeState(host), was: r.findNode(host), steps: map[string]lifecycle.Outcome{}}
 	verb, path, _ := strings.Cut(name, " ")
@@ -63,15 +64,15 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 			c.calls = append(c.calls, call)
 		}
 	}
-	all, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
+	all, _ := r.site.Journal.Find(ctx, journal.Query{})
 	for _, h := range slices.Backward(all) {
 		records, err := r.site.Journal.Records(ctx, h.Run)
-		if err != nil || slices.ContainsFunc(runs, func(old lifecycle.RunSummary) bool { return old.Run == h.Run }) ||
+		if err != nil || slices.ContainsFunc(runs, func(old journal.RunSummary) bool { return old.Run == h.Run }) ||
 			records[0].Plan.Target != host {
 			continue
 		}
 		c.args = string(records[0].Plan.Args)
-		for _, s := range lifecycle.Summarize(records).Steps {
+		for _, s := range journal.Summarize(records).Steps {
 			c.steps[s.ID] = s.Outcome
 		}
 	}

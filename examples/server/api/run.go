@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // RunProgress is the run of one host.
@@ -42,8 +43,8 @@ func (s *Server) getRunProgress(c *Call, _ None) (RunProgress, error) {
 	if err != nil {
 		return RunProgress{}, err
 	}
-	run := lifecycle.Summarize(records)
-	if lifecycle.IsJob(run.Kind) {
+	run := journal.Summarize(records)
+	if journal.IsJob(run.Kind) {
 		return RunProgress{}, unknown
 	}
 	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}}
@@ -65,11 +66,11 @@ func (s *Server) getRunProgress(c *Call, _ None) (RunProgress, error) {
 
 // findStepStartTimes returns, by step, the time of the record before the step's last attempt. A
 // step may wait for long before its own first record.
-func findStepStartTimes(records []lifecycle.Record) map[string]time.Time {
+func findStepStartTimes(records []journal.Record) map[string]time.Time {
 	starts, hasIntent := map[string]time.Time{}, map[string]bool{}
 	for i, r := range records {
-		isIntent := r.Type == lifecycle.RecordIntent
-		if i > 0 && (isIntent || r.Type == lifecycle.RecordResult && !hasIntent[r.Step]) {
+		isIntent := r.Type == journal.RecordIntent
+		if i > 0 && (isIntent || r.Type == journal.RecordResult && !hasIntent[r.Step]) {
 			starts[r.Step] = records[i-1].Time
 		}
 		hasIntent[r.Step] = isIntent
@@ -78,20 +79,20 @@ func findStepStartTimes(records []lifecycle.Record) map[string]time.Time {
 }
 
 // findCurrentStep returns the index of the step at which an open run is, or -1.
-func findCurrentStep(run lifecycle.Status, records []lifecycle.Record) int {
+func findCurrentStep(run journal.Status, records []journal.Record) int {
 	steps, first := 0, 0
 	for _, r := range records {
 		if r.Plan != nil {
 			steps = len(r.Plan.Steps)
 		}
 		switch r.Type {
-		case lifecycle.RecordEnding: // only the Finally steps follow
+		case journal.RecordEnding: // only the Finally steps follow
 			first = steps
-		case lifecycle.RecordRetry:
+		case journal.RecordRetry:
 			first = 0
 		}
 	}
-	i := slices.IndexFunc(run.Steps[first:], func(s lifecycle.StepStatus) bool { return s.Outcome == "" })
+	i := slices.IndexFunc(run.Steps[first:], func(s journal.StepStatus) bool { return s.Outcome == "" })
 	if i < 0 || run.State != lifecycle.StateOpen {
 		return -1
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -130,10 +131,10 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 }
 
 func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, err error) {
-	heads, err := c.site.Journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix})
+	heads, err := c.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix})
 	counts := map[string]map[lifecycle.State]int{}
 	for _, h := range heads {
-		kind := strings.TrimPrefix(h.Kind, lifecycle.JobKindPrefix)
+		kind := strings.TrimPrefix(h.Kind, journal.JobKindPrefix)
 		if counts[kind] == nil { // a series that appears only with its first failure defeats increase()
 			counts[kind] = map[lifecycle.State]int{
 				lifecycle.StateOpen: 0, lifecycle.StateDone: 0, lifecycle.StateFailed: 0,
@@ -200,7 +201,7 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 	for _, n := range nodes {
 		hosts[n.Name] = true
 	}
-	heads, err := c.site.Journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix})
+	heads, err := c.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix})
 	for _, head := range heads {
 		if head.State == lifecycle.StateDone {
 			continue
@@ -220,8 +221,8 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 
 // findLastMutatingRun passes over runs that have changed nothing, because these repair nothing
 // either.
-func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (lifecycle.RunSummary, error) {
-	for q := (lifecycle.Query{Target: host, Limit: 4}); ; {
+func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (journal.RunSummary, error) {
+	for q := (journal.Query{Target: host, Limit: 4}); ; {
 		heads, err := c.site.Journal.Find(ctx, q)
 		for _, h := range heads {
 			if !h.ReadOnly && h.State != lifecycle.StateRefused {
@@ -230,7 +231,7 @@ func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (lifec
 			q.After = h.Run
 		}
 		if len(heads) < q.Limit {
-			return lifecycle.RunSummary{}, err
+			return journal.RunSummary{}, err
 		}
 	}
 }

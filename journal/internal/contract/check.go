@@ -1,4 +1,4 @@
-// Package contract has the rules that all implementations of [lifecycle.Journal] share: the checks
+// Package contract has the rules that all implementations of [journal.Journal] share: the checks
 // of arguments, the summary and order of runs, and the errors.
 package contract
 
@@ -41,17 +41,6 @@ func ValidateAcquireArgs(ctx context.Context, target, run, owner string) error {
 	}
 	if owner == "" {
 		return lifecycle.Invalid.Errorf("a lease needs an owner: DefaultOwner gives one")
-	}
-	return ctx.Err()
-}
-
-// ValidateQuery checks the arguments of Find.
-func ValidateQuery(ctx context.Context, q lifecycle.Query) error {
-	if q.Limit < 0 {
-		return lifecycle.Invalid.Errorf("the limit %d is negative: use 0 for no limit", q.Limit)
-	}
-	if q.After != "" {
-		return cmp.Or(lifecycle.CheckRunID(q.After), ctx.Err())
 	}
 	return ctx.Err()
 }

@@ -19,10 +19,10 @@ func UnfinishedRunError(target, run, owner string) error {
 }
 
 // LeaseLostError refuses a lease that is no longer valid.
-func LeaseLostError(lease lifecycle.Lease) error {
+func LeaseLostError(run string, epoch int64) error {
 	return lifecycle.Conflict.Errorf(
 		"the lease of run %s (epoch %d) is not valid: it was released or superseded, or another journal "+
-			"issued it; nothing was written: stop, and resume the run to drive it again", lease.Run, lease.Epoch)
+			"issued it; nothing was written: stop, and resume the run to drive it again", run, epoch)
 }
 
 // TargetMismatchError refuses a second target for a run.
@@ -36,7 +36,7 @@ func RunNotFoundError(run string) error {
 }
 
 // NewerFormatError refuses data in a format that this version cannot read.
-func NewerFormatError(version int) error {
+func NewerFormatError(version, known int) error {
 	return lifecycle.Precondition.Errorf("written by a newer version of this library (format %d, this one reads up to "+
-		"%d): nothing was changed; use the newer program", version, lifecycle.JournalVersion)
+		"%d): nothing was changed; use the newer program", version, known)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
@@ -291,7 +292,7 @@ func (r *Restart) RebootByCommand(ctx context.Context) error {
 }
 
 // recordedBootID returns the boot that the step "reboot" ends, or "" in a plan without that step.
-func recordedBootID(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
+func recordedBootID(ctx context.Context) string { return journal.LastRecord(ctx, "boot-id").Message }
 
 // PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. The
 // installer may depend on the node itself: if keepsSystem gets no answer, the node boots from its
@@ -323,7 +324,7 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 // isOnAfterShutdownSettles reports whether the node is on, and no shutdown of this run is under
 // way.
 func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err error) {
-	kind := lifecycle.LastRecord(ctx, "power-off").Kind
+	kind := journal.LastRecord(ctx, "power-off").Kind
 	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
 	began := time.Now()
 	what := r.Machine.Node.Name + " to finish its shutdown"

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -85,7 +86,7 @@ const staleAfter = 10 * time.Minute
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := f.verifyWithSource(ctx)
 	now, _ := lifecycle.ExecutionFrom(ctx)
-	made := lifecycle.LastRecord(ctx, "backup")
+	made := journal.LastRecord(ctx, "backup")
 	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone &&
 		time.Since(made.Time).Abs() < staleAfter
 	if err != nil || isFresh || isEncryptedAndUnread(m) || f.Machine.BootID == "" {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -294,7 +295,7 @@ func (f Backup) checkMayRestore(ctx context.Context) error {
 // uninterrupted run.
 func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
-	saved := lifecycle.LastRecord(ctx, "backup").Time
+	saved := journal.LastRecord(ctx, "backup").Time
 	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.restoresFromArchive() {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -138,7 +139,7 @@ func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 // hasJoinFailed reports whether a join has ended badly. After a lost connection, it may still run.
 func (n Node) hasJoinFailed(ctx context.Context) bool {
 	return slices.ContainsFunc(n.JoinSteps, func(id string) bool {
-		kind := lifecycle.LastRecord(ctx, id).Kind
+		kind := journal.LastRecord(ctx, id).Kind
 		return step.AnyFailed(ctx, id) && kind != lifecycle.Unknown && kind != lifecycle.Unavailable
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Timeouts of steps, and the default polling interval.
@@ -63,12 +64,12 @@ func WasBegunWithoutResult(ctx context.Context) bool {
 
 // WasAttempted reports whether a step of this run has any record.
 func WasAttempted(ctx context.Context, id string) bool {
-	return lifecycle.LastRecord(ctx, id).Type != ""
+	return journal.LastRecord(ctx, id).Type != ""
 }
 
 // Succeeded reports whether a step of this run is done.
 func Succeeded(ctx context.Context, step string) bool {
-	o := lifecycle.LastRecord(ctx, step).Outcome
+	o := journal.LastRecord(ctx, step).Outcome
 	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound
 }
 
@@ -81,7 +82,7 @@ func MayHaveActed(ctx context.Context, step string) bool {
 // canceled.
 func AnyFailed(ctx context.Context, steps ...string) bool {
 	return slices.ContainsFunc(steps, func(step string) bool {
-		r := lifecycle.LastRecord(ctx, step)
+		r := journal.LastRecord(ctx, step)
 		return r.Outcome == lifecycle.OutcomeFailed && r.Kind != lifecycle.Canceled
 	})
 }
@@ -91,7 +92,7 @@ func AnyFailed(ctx context.Context, steps ...string) bool {
 func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
 	return slices.ContainsFunc(steps, func(step string) bool {
-		return AnyFailed(ctx, step) && slices.Contains(final, lifecycle.LastRecord(ctx, step).Kind)
+		return AnyFailed(ctx, step) && slices.Contains(final, journal.LastRecord(ctx, step).Kind)
 	})
 }
 

@@ -1,4 +1,4 @@
-package lifecycle
+package journal
 
 import (
 	"cmp"
@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // Prune removes old runs and their requests, and returns the IDs of the removed runs, oldest first.
@@ -20,21 +22,21 @@ import (
 func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, err error) {
 	heads, err := j.Find(ctx, Query{})
 	if err != nil {
-		return nil, Wrap(err, "")
+		return nil, lifecycle.Wrap(err, "")
 	}
 	for _, h := range selectPrunableRuns(heads, before) {
 		switch err := j.Remove(ctx, h); {
 		case err == nil:
 			removed = append(removed, h.Run)
-		case !errors.Is(err, Conflict) && !errors.Is(err, NotFound): // continued or removed meanwhile
-			return removed, Wrap(err, "")
+		case !errors.Is(err, lifecycle.Conflict) && !errors.Is(err, lifecycle.NotFound): // continued or removed meanwhile
+			return removed, lifecycle.Wrap(err, "")
 		}
 	}
 	var damage error
 	for _, h := range heads {
 		damage = cmp.Or(damage, h.Err)
 	}
-	return removed, Wrap(damage, "")
+	return removed, lifecycle.Wrap(damage, "")
 }
 
 // selectPrunableRuns returns the runs that ended before the given time and are no longer needed.
@@ -48,22 +50,22 @@ func selectPrunableRuns(heads []RunSummary, before time.Time) []RunSummary {
 	type series struct{ target, kind string }
 	lastDone := map[series]time.Time{}
 	for _, h := range heads {
-		if h.State == StateOpen && h.Began.Before(before) {
+		if h.State == lifecycle.StateOpen && h.Began.Before(before) {
 			before = h.Began
 		}
-		if s := (series{h.Target, h.Kind}); h.State == StateDone && h.Began.After(lastDone[s]) {
+		if s := (series{h.Target, h.Kind}); h.State == lifecycle.StateDone && h.Began.After(lastDone[s]) {
 			lastDone[s] = h.Began
 		}
 	}
 	keptJobs := map[string]bool{}
 	for _, h := range heads {
-		keptJobs[h.Run] = IsJob(h.Kind) && (h.State == StateOpen || !h.Ended.Before(before))
+		keptJobs[h.Run] = IsJob(h.Kind) && (h.State == lifecycle.StateOpen || !h.Ended.Before(before))
 	}
 	var expired []RunSummary
 	for _, h := range slices.Backward(heads) {
 		superseded := h.Began.Before(lastDone[series{h.Target, h.Kind}]) || IsJob(h.Kind)
 		job, _ := JobOfRun(h.Run, h.Target)
-		if h.State != StateOpen && superseded && h.Ended.Before(before) && !keptJobs[job] {
+		if h.State != lifecycle.StateOpen && superseded && h.Ended.Before(before) && !keptJobs[job] {
 			expired = append(expired, h)
 		}
 	}

@@ -1,4 +1,4 @@
-package contract
+package journal
 
 import (
 	"cmp"
@@ -8,32 +8,30 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Summarize returns the summary of a run, without its Owner. recs must not be empty.
-func Summarize(recs []lifecycle.Record) lifecycle.RunSummary {
+// SummaryOf returns the summary of a run, without its Owner. recs must not be empty.
+func SummaryOf(recs []Record) RunSummary {
 	first, last := &recs[0], &recs[len(recs)-1]
-	h := lifecycle.RunSummary{
+	h := RunSummary{
 		Run: first.Run, State: lifecycle.StateOpen, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time,
 	}
 	if p := first.Plan; p != nil {
 		h.Target, h.Kind, h.ReadOnly = p.Target, p.Kind, p.ReadOnly
 	}
-	if IsFinished(recs) {
+	if isFinished(recs) {
 		h.State, h.Ended = last.State, last.Time
 	}
 	return h
 }
 
 // compareNewestFirst is the order of Find.
-func compareNewestFirst(a, b lifecycle.RunSummary) int {
+func compareNewestFirst(a, b RunSummary) int {
 	return cmp.Or(b.Began.Compare(a.Began), strings.Compare(b.Run, a.Run))
 }
 
-// SortAndPaginate sorts the summaries that match q, and applies After and Limit. after is the
-// summary of q.After, which may no longer match.
-func SortAndPaginate(
-	heads []lifecycle.RunSummary, q lifecycle.Query, after lifecycle.RunSummary,
-) []lifecycle.RunSummary {
-	isCursor := func(h lifecycle.RunSummary) bool { return h.Run == q.After }
+// Page sorts the summaries that match q as [Journal.Find] does, and applies After and Limit. after
+// is the summary of q.After, which may no longer match.
+func (q Query) Page(heads []RunSummary, after RunSummary) []RunSummary {
+	isCursor := func(h RunSummary) bool { return h.Run == q.After }
 	if q.After != "" && !slices.ContainsFunc(heads, isCursor) {
 		heads = append(heads, after)
 	}
@@ -50,9 +48,9 @@ func SortAndPaginate(
 
 // sortByEpoch orders the runs that locked one target, whatever the clocks of their drivers said.
 // Runs that only read keep their positions, because their epochs are unrelated.
-func sortByEpoch(heads []lifecycle.RunSummary) {
-	writers := slices.DeleteFunc(slices.Clone(heads), func(h lifecycle.RunSummary) bool { return h.ReadOnly })
-	slices.SortStableFunc(writers, func(a, b lifecycle.RunSummary) int { return cmp.Compare(b.Epoch, a.Epoch) })
+func sortByEpoch(heads []RunSummary) {
+	writers := slices.DeleteFunc(slices.Clone(heads), func(h RunSummary) bool { return h.ReadOnly })
+	slices.SortStableFunc(writers, func(a, b RunSummary) int { return cmp.Compare(b.Epoch, a.Epoch) })
 	for i := range heads {
 		if !heads[i].ReadOnly {
 			heads[i], writers = writers[0], writers[1:]
@@ -60,8 +58,9 @@ func sortByEpoch(heads []lifecycle.RunSummary) {
 	}
 }
 
-// CheckRemovable refuses to remove a run that has changed since h was read, or is open.
-func CheckRemovable(h, now lifecycle.RunSummary) error {
+// CheckRemovable returns the error of [Journal.Remove] for a run that has changed since h was read,
+// or is open. now is the run's current summary.
+func (h RunSummary) CheckRemovable(now RunSummary) error {
 	if now.Rev != h.Rev || now.Epoch != h.Epoch || !now.Began.Equal(h.Began) {
 		return lifecycle.Conflict.Errorf("run %s has changed, and was kept: read it again", h.Run)
 	}
@@ -71,11 +70,11 @@ func CheckRemovable(h, now lifecycle.RunSummary) error {
 	return nil
 }
 
-// IsFinished reports whether a run has ended. A run that is being retried after its end has not.
-func IsFinished(recs []lifecycle.Record) bool {
+// isFinished reports whether a run has ended. A run that is being retried after its end has not.
+func isFinished(recs []Record) bool {
 	if len(recs) == 0 {
 		return true // acquired, but never begun
 	}
 	last := recs[len(recs)-1]
-	return last.Type == lifecycle.RecordEnd && last.State != lifecycle.StateOpen
+	return last.Type == RecordEnd && last.State != lifecycle.StateOpen
 }

@@ -1,8 +1,10 @@
-package lifecycle
+package journal
 
 import (
 	"strings"
 	"time"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // JobKindPrefix is the prefix of the plan kind of a job's own run, such as "job/crus". The steps of
@@ -41,10 +43,21 @@ type Query struct {
 	After string
 }
 
+// Check returns an Invalid error for a query that [Journal.Find] must refuse.
+func (q Query) Check() error {
+	if q.Limit < 0 {
+		return lifecycle.Invalid.Errorf("the limit %d is negative: use 0 for no limit", q.Limit)
+	}
+	if q.After != "" {
+		return lifecycle.CheckRunID(q.After)
+	}
+	return nil
+}
+
 // Matches reports whether the run has the query's Target, Kind and Open. A run whose plan cannot be
 // read matches any Target and Kind.
 func (q Query) Matches(h RunSummary) bool {
-	if q.Open && h.State != StateOpen {
+	if q.Open && h.State != lifecycle.StateOpen {
 		return false
 	}
 	if h.Err != nil && h.Kind == "" {
@@ -62,7 +75,7 @@ type RunSummary struct {
 	Kind     string // of the first plan record
 	ReadOnly bool   // see [PlanRecord.ReadOnly]
 	Owner    string // the last driver of an open run, which may have died; empty when unknown
-	State    State
+	State    lifecycle.State
 	Epoch    int64     // epoch of the first record
 	Rev      int64     // Rev of the last record
 	Began    time.Time // time of the first record

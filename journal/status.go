@@ -1,23 +1,26 @@
-package lifecycle
+package journal
 
 import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
 // Status is the state of a run and its steps, computed from the run's records.
 type Status struct {
-	Run     string       `json:"run"`
-	Kind    string       `json:"kind"`
-	Target  string       `json:"target"`
-	State   State        `json:"state"`
-	Actor   string       `json:"actor,omitempty"`
-	Began   time.Time    `json:"began"`
-	Updated time.Time    `json:"last"` // time of the last record
-	Epoch   int64        `json:"epoch"`
-	Message string       `json:"message,omitempty"` // why the run ended
-	Steps   []StepStatus `json:"steps"`
+	Run     string          `json:"run"`
+	Kind    string          `json:"kind"`
+	Target  string          `json:"target"`
+	State   lifecycle.State `json:"state"`
+	Actor   string          `json:"actor,omitempty"`
+	Began   time.Time       `json:"began"`
+	Updated time.Time       `json:"last"` // time of the last record
+	Epoch   int64           `json:"epoch"`
+	Message string          `json:"message,omitempty"` // why the run ended
+	Steps   []StepStatus    `json:"steps"`
 	// ReadOnly marks a run that changes nothing and does not lock its target.
 	ReadOnly bool `json:"readOnly,omitempty"`
 }
@@ -26,10 +29,10 @@ type Status struct {
 type StepStatus struct {
 	StepRecord
 	// the step has an intent record but no result, so its effect may or may not have happened
-	Begun   bool      `json:"begun,omitempty"`
-	Outcome Outcome   `json:"outcome,omitempty"`
-	Message string    `json:"message,omitempty"`
-	Time    time.Time `json:"time,omitzero"` // time of the step's last record
+	Begun   bool              `json:"begun,omitempty"`
+	Outcome lifecycle.Outcome `json:"outcome,omitempty"`
+	Message string            `json:"message,omitempty"`
+	Time    time.Time         `json:"time,omitzero"` // time of the step's last record
 }
 
 // StatusOf returns the state of a run. An unknown run is [NotFound].
@@ -43,7 +46,7 @@ func StatusOf(ctx context.Context, j Journal, id string) (Status, error) {
 
 // Summarize returns the state of a run, computed from its records alone.
 func Summarize(records []Record) Status {
-	s := Status{State: StateOpen}
+	s := Status{State: lifecycle.StateOpen}
 	index, steps := map[string]int{}, 0
 	for _, r := range records {
 		s.Updated, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
@@ -75,13 +78,24 @@ func Summarize(records []Record) Status {
 		case RecordEnd:
 			s.State, s.Message = r.State, r.Message
 		case RecordRetry:
-			s.State, s.Message = StateOpen, ""
+			s.State, s.Message = lifecycle.StateOpen, ""
 			for i := range s.Steps {
-				if step := &s.Steps[i]; step.Outcome == OutcomeFailed || i >= steps {
+				if step := &s.Steps[i]; step.Outcome == lifecycle.OutcomeFailed || i >= steps {
 					*step = StepStatus{StepRecord: step.StepRecord}
 				}
 			}
 		}
 	}
 	return s
+}
+
+// LastRecord returns the last intent or result record of another step of the current run. Finally
+// steps use LastRecord to find out how far the run got. The Record is zero if the step has no
+// records, and outside a run.
+func LastRecord(ctx context.Context, step string) Record {
+	d, ok := ctx.Value(runenv.DriverKey{}).(interface{ LastRecord(step string) Record })
+	if !ok {
+		return Record{}
+	}
+	return d.LastRecord(step)
 }

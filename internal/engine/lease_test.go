@@ -1,4 +1,4 @@
-package lifecycle_test
+package engine_test
 
 import (
 	"context"
@@ -9,12 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
 // A driver that has lost its lease has no effect, even if no other driver has written a record.
 func TestFenceAsksForTheLease(t *testing.T) {
-	countEffects := func(j lifecycle.Journal, meanwhile func()) (n int) {
+	countEffects := func(j journal.Journal, meanwhile func()) (n int) {
 		step := lifecycle.Step{ID: "power-off", Effect: lifecycle.OneShot, Do: func(ctx context.Context) error {
 			meanwhile()
 			err := lifecycle.CheckLease(ctx)
@@ -24,7 +25,7 @@ func TestFenceAsksForTheLease(t *testing.T) {
 			return err
 		}}
 		plan := &lifecycle.Plan{ID: "r1", Kind: "test", Target: "n1", Steps: []lifecycle.Step{step}}
-		_ = lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(j))
+		_ = engine.Run(t.Context(), plan, engine.WithJournal(j))
 		return n
 	}
 	require.Equal(t, 1, countEffects(journal.NewDir(t.TempDir()), func() {}))

@@ -1,4 +1,4 @@
-package lifecycle_test
+package engine_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -145,7 +146,7 @@ func TestRunStates(t *testing.T) {
 			s := newScriptedPlan()
 			c.set(s)
 			j := journal.NewMemory()
-			err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))
+			err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j))
 			require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 			if c.kind != "" {
 				require.ErrorIs(t, err, c.kind)
@@ -153,7 +154,7 @@ func TestRunStates(t *testing.T) {
 			if diff := cmp.Diff(c.calls, s.calls); diff != "" {
 				t.Errorf("calls (-want +got):\n%s", diff)
 			}
-			status, err := lifecycle.StatusOf(t.Context(), j, "run-1")
+			status, err := journal.StatusOf(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, c.state, status.State)
 		})
@@ -171,7 +172,7 @@ func TestRunRecords(t *testing.T) {
 		s.calls = append(s.calls, fmt.Sprintf("journal has %s of %s", last.Type, last.Step))
 	}
 	s.on["do b"], s.on["before c"] = seen, seen
-	require.NoError(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j), lifecycle.WithActor("ops"),
+	require.NoError(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j), lifecycle.WithActor("ops"),
 		lifecycle.WithRequestID("r-9")))
 	require.Contains(t, s.calls, "journal has intent of b")
 	require.Contains(t, s.calls, "journal has result of b")
@@ -204,7 +205,7 @@ func TestRunRefusesBadPlans(t *testing.T) {
 			s := newScriptedPlan()
 			p := s.newPlan()
 			change(p)
-			require.ErrorIs(t, lifecycle.Run(t.Context(), p), lifecycle.Invalid)
+			require.ErrorIs(t, engine.Run(t.Context(), p), lifecycle.Invalid)
 			require.Empty(t, s.calls)
 		})
 	}
@@ -212,11 +213,11 @@ func TestRunRefusesBadPlans(t *testing.T) {
 
 // runUntilCrash runs the plan until the record that f names is durable, and ends the controller
 // there.
-func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, f func(lifecycle.Record) bool) {
+func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, f func(journal.Record) bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	first := j.Controller("first")
-	j.OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
+	j.OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 		if !before && f(r) {
 			first.Kill()
 			cancel()
@@ -224,7 +225,7 @@ func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, f func(life
 		}
 		return nil
 	})
-	require.Error(t, lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(first)))
+	require.Error(t, engine.Run(ctx, s.newPlan(), engine.WithJournal(first)))
 	j.OnAppend(nil)
 	s.calls = nil
 }
@@ -239,14 +240,14 @@ func newTestPlanner(s *scriptedPlan) lifecycle.Planner {
 const planned = `planner test {"a":1} {"f":2}`
 
 func TestResume(t *testing.T) {
-	result := func(step string) func(lifecycle.Record) bool {
-		return func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == step }
+	result := func(step string) func(journal.Record) bool {
+		return func(r journal.Record) bool { return r.Type == journal.RecordResult && r.Step == step }
 	}
-	intent := func(step string) func(lifecycle.Record) bool {
-		return func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent && r.Step == step }
+	intent := func(step string) func(journal.Record) bool {
+		return func(r journal.Record) bool { return r.Type == journal.RecordIntent && r.Step == step }
 	}
 	for name, c := range map[string]struct {
-		at    func(lifecycle.Record) bool
+		at    func(journal.Record) bool
 		set   func(*scriptedPlan)
 		state lifecycle.State
 		calls []string
@@ -277,7 +278,7 @@ func TestResume(t *testing.T) {
 			if c.set != nil {
 				c.set(s)
 			}
-			err := lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
+			err := engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j))
 			require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 			if diff := cmp.Diff(slices.Concat([]string{planned}, c.calls), s.calls); diff != "" {
 				t.Errorf("calls (-want +got):\n%s", diff)
@@ -290,9 +291,9 @@ func TestResume(t *testing.T) {
 func TestResumeAfterFailure(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	s.fail["do c"] = newTestError(lifecycle.Denied)
-	runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Step == "z" })
+	runUntilCrash(t, s, j, func(r journal.Record) bool { return r.Step == "z" })
 	delete(s.fail, "do c")
-	err := lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
+	err := engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j))
 	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("z")), s.calls)
@@ -329,8 +330,8 @@ func TestResumeRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, j := newScriptedPlan(), journal.NewMemory()
-			runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Step == "a" })
-			err := lifecycle.Resume(t.Context(), c.run, c.planner(s), lifecycle.WithJournal(j))
+			runUntilCrash(t, s, j, func(r journal.Record) bool { return r.Step == "a" })
+			err := engine.Resume(t.Context(), c.run, c.planner(s), engine.WithJournal(j))
 			require.ErrorIs(t, err, c.kind)
 			require.ErrorContains(t, err, c.says)
 			require.NotContains(t, s.calls, "do b")
@@ -340,10 +341,10 @@ func TestResumeRefuses(t *testing.T) {
 
 func TestResumeEndedRun(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
-	require.NoError(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)))
-	require.ErrorIs(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)),
+	require.NoError(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j)))
+	require.ErrorIs(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)),
 		lifecycle.Precondition)
-	require.ErrorIs(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)), lifecycle.Conflict,
+	require.ErrorIs(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j)), lifecycle.Conflict,
 		"the same run again")
 }
 
@@ -354,13 +355,13 @@ func TestInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s.on["do c"] = func(context.Context) { cancel() }
 	s.fail["do c"] = context.Canceled
-	err := lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(j))
+	err := engine.Run(ctx, s.newPlan(), engine.WithJournal(j))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Canceled)
 	delete(s.fail, "do c")
 	delete(s.on, "do c")
 	s.calls = nil
-	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
+	require.NoError(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)))
 	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
 }
 
@@ -369,10 +370,10 @@ func TestCancelWhileDriven(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	other := j.Controller("other")
 	s.on["do b"] = func(ctx context.Context) {
-		require.NoError(t, lifecycle.Cancel(ctx, "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(other),
+		require.NoError(t, engine.Cancel(ctx, "run-1", newTestPlanner(s), "no more", engine.WithJournal(other),
 			lifecycle.WithActor("ops")))
 	}
-	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j.Controller("driver")))
+	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j.Controller("driver")))
 	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 	require.ErrorContains(t, err, "ops: no more")
 	require.NotContains(t, s.calls, "do c")
@@ -410,11 +411,11 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			t.Log(name)
 			s, j := newScriptedPlan(), journal.NewMemory()
-			runUntilCrash(t, s, j, func(r lifecycle.Record) bool {
-				return r.Type == lifecycle.RecordIntent && r.Step == c.step
+			runUntilCrash(t, s, j, func(r journal.Record) bool {
+				return r.Type == journal.RecordIntent && r.Step == c.step
 			})
 			c.set(s)
-			err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(j))
+			err := engine.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", engine.WithJournal(j))
 			if c.state == lifecycle.StateCanceled {
 				require.NoError(t, err)
 			} else {
@@ -422,7 +423,7 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 			}
 			require.NotContains(t, s.calls, "do "+c.step)
 			require.Contains(t, s.calls, "do z", "Finally runs")
-			status, err := lifecycle.StatusOf(t.Context(), j, "run-1")
+			status, err := journal.StatusOf(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, c.state, status.State)
 			for _, step := range status.Steps {
@@ -441,7 +442,7 @@ func TestDryRun(t *testing.T) {
 	s.done["b"] = true
 	s.fail["before c"] = lifecycle.NotYet
 	s.fail["before z"] = newTestError(lifecycle.Precondition)
-	forecast, err := lifecycle.DryRun(t.Context(), s.newPlan(), lifecycle.WithJournal(untouchableJournal{}))
+	forecast, err := engine.DryRun(t.Context(), s.newPlan(), engine.WithJournal(untouchableJournal{}))
 	require.NoError(t, err)
 	var got []lifecycle.Verdict
 	for _, f := range forecast {
@@ -456,7 +457,7 @@ func TestDryRun(t *testing.T) {
 }
 
 // untouchableJournal is a journal that must not be touched.
-type untouchableJournal struct{ lifecycle.Journal }
+type untouchableJournal struct{ journal.Journal }
 
 // A wait tells observers what it waits for, and names it when it times out (I11).
 func TestWait(t *testing.T) {
@@ -474,7 +475,7 @@ func TestWait(t *testing.T) {
 					return false, "it is booting", nil
 				})
 		}
-		err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithObserver(func(e lifecycle.Event) {
+		err := engine.Run(t.Context(), s.newPlan(), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
 				waited = append(waited, e.Step+": "+e.Detail)
 			}
@@ -509,11 +510,11 @@ func TestCheckLease(t *testing.T) {
 		first.ExpireLeases()
 		s.on["do b"] = nil
 		s.fail["do b"] = nil
-		require.NoError(t, lifecycle.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(s),
-			lifecycle.WithJournal(second)))
+		require.NoError(t, engine.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(s),
+			engine.WithJournal(second)))
 		s.fail["do b"] = lifecycle.CheckLease(ctx)
 	}
-	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(first))
+	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(first))
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "the run is the other driver's")
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
@@ -540,7 +541,7 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 				if changed {
 					p.Steps = append([]lifecycle.Step{{ID: "a", Effect: lifecycle.Idempotent, Do: nothing}}, p.Steps...)
 				}
-				err := lifecycle.Run(t.Context(), p, lifecycle.WithJournal(journal.NewMemory()))
+				err := engine.Run(t.Context(), p, engine.WithJournal(journal.NewMemory()))
 				if changed {
 					require.NoError(t, err)
 					require.InDelta(t, 180, time.Since(began).Seconds(), 5)

@@ -1,4 +1,4 @@
-package lifecycle_test
+package engine_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -56,13 +57,13 @@ func TestResumedRunRepeatsGuards(t *testing.T) {
 				newStep("guarded", lifecycle.Idempotent, ""),
 				newStep("last", lifecycle.Idempotent, ""),
 			}}
-			j := lifecycle.WithJournal(journal.NewMemory())
-			err := lifecycle.Run(ctx, p, j)
+			j := engine.WithJournal(journal.NewMemory())
+			err := engine.Run(ctx, p, j)
 			if c.interruptedIn != "" {
 				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 				calls = nil
 				isResumed = true
-				err = lifecycle.Resume(t.Context(), p.ID, plannerOf(p), j)
+				err = engine.Resume(t.Context(), p.ID, plannerOf(p), j)
 			}
 			require.Equal(t, c.want, calls)
 			require.Equal(t, c.failsLater, err != nil, "%v", err)
@@ -82,7 +83,7 @@ func TestOnlyAReadStepGuardsALaterStep(t *testing.T) {
 		p := s.newPlan()
 		p.Steps[1].Effect = c.effect
 		p.Steps[1].Guards = c.guards
-		require.ErrorIs(t, lifecycle.Run(t.Context(), p), lifecycle.Invalid, name)
+		require.ErrorIs(t, engine.Run(t.Context(), p), lifecycle.Invalid, name)
 		require.Empty(t, s.calls, name)
 	}
 }
@@ -100,9 +101,9 @@ func TestStepBegan(t *testing.T) {
 			interrupt()
 			s.fail["do z"] = ctx.Err()
 		}
-		j := lifecycle.WithJournal(journal.NewMemory())
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(ctx, s.newPlan(), j)))
-		require.ErrorIs(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), j), lifecycle.Denied)
+		j := engine.WithJournal(journal.NewMemory())
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(engine.Run(ctx, s.newPlan(), j)))
+		require.ErrorIs(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s), j), lifecycle.Denied)
 		require.Equal(t, []bool{want, want}, answers, "%s: before and after the resume", failing)
 	}
 	require.False(t, lifecycle.StepBegan(t.Context(), "b"), "outside a run")
@@ -114,7 +115,7 @@ func TestSecondCancelEndsTheWaitOfAnInterruptedFinalStep(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			j := journal.NewMemory()
 			cancelRun := func() {
-				require.NoError(t, j.Signal(t.Context(), "run", lifecycle.Request{Action: lifecycle.ActionCancel}))
+				require.NoError(t, j.Signal(t.Context(), "run", journal.Request{Action: journal.ActionCancel}))
 			}
 			p := &lifecycle.Plan{ID: "run", Kind: "toy", Target: "n1"}
 			p.Steps = []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
@@ -135,13 +136,13 @@ func TestSecondCancelEndsTheWaitOfAnInterruptedFinalStep(t *testing.T) {
 			}
 			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 			defer stop()
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(ctx, p, lifecycle.WithJournal(j))))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(engine.Run(ctx, p, engine.WithJournal(j))))
 			if cancels == 2 {
 				cancelRun()
 			}
 
 			began := time.Now()
-			err := lifecycle.Resume(t.Context(), p.ID, plannerOf(p), lifecycle.WithJournal(j))
+			err := engine.Resume(t.Context(), p.ID, plannerOf(p), engine.WithJournal(j))
 			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
 			require.Equal(t, wantWait, time.Since(began).Truncate(time.Minute), "after %d requests", cancels)
 		})

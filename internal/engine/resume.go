@@ -1,4 +1,4 @@
-package lifecycle
+package engine
 
 import (
 	"bytes"
@@ -6,6 +6,9 @@ import (
 	"errors"
 	"maps"
 	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Resume continues an open run where it stopped. The planner restores the steps from the journal.
@@ -19,7 +22,7 @@ import (
 //
 // Errors: [Precondition] if the run has ended; [Conflict] with a [LockedError] if the run has
 // another driver; otherwise as for [Run].
-func Resume(ctx context.Context, id string, planner Planner, opts ...Option) error {
+func Resume(ctx context.Context, id string, planner lifecycle.Planner, opts ...lifecycle.Option) error {
 	return resumeOrRetryRun(ctx, id, planner, false, opts)
 }
 
@@ -29,66 +32,66 @@ func Resume(ctx context.Context, id string, planner Planner, opts ...Option) err
 //
 // Errors: [Precondition] if the run is open or done, or if a later run has changed the target and
 // this run is not read-only; otherwise as for [Resume].
-func Retry(ctx context.Context, id string, planner Planner, opts ...Option) error {
+func Retry(ctx context.Context, id string, planner lifecycle.Planner, opts ...lifecycle.Option) error {
 	return resumeOrRetryRun(ctx, id, planner, true, opts)
 }
 
-func resumeOrRetryRun(ctx context.Context, id string, planner Planner, again bool, opts []Option) error {
+func resumeOrRetryRun(ctx context.Context, id string, planner lifecycle.Planner, again bool, opts []lifecycle.Option) error {
 	c := NewConfig(opts...)
 	if planner == nil {
-		return Invalid.Errorf("the planner is nil")
+		return lifecycle.Invalid.Errorf("the planner is nil")
 	}
 	records, err := c.Journal.Records(ctx, id)
 	if err != nil {
-		return Wrap(err, "")
+		return lifecycle.Wrap(err, "")
 	}
 	was := records[0].Plan
-	if records[0].Type != RecordPlan || was == nil {
-		return Internal.Errorf("the first record of run %s is not a plan: repair or remove the run", id)
+	if records[0].Type != journal.RecordPlan || was == nil {
+		return lifecycle.Internal.Errorf("the first record of run %s is not a plan: repair or remove the run", id)
 	}
 	if err := checkCanResumeOrRetry(records, again); err != nil {
-		return Wrap(err, was.Target)
+		return lifecycle.Wrap(err, was.Target)
 	}
 	p, err := planner(ctx, was.Kind, was.Args, was.Facts)
 	if err != nil {
-		return Wrap(err, was.Target)
+		return lifecycle.Wrap(err, was.Target)
 	}
 	p.ID, p.Target = id, was.Target
-	if err := p.validate(); err != nil {
+	if err := validatePlan(p); err != nil {
 		return err
 	}
-	if err := checkSameSteps(was, p.toRecord()); err != nil {
-		return &Error{Host: was.Target, Kind: Conflict, Err: err}
+	if err := checkSameSteps(was, planRecord(p)); err != nil {
+		return &lifecycle.Error{Host: was.Target, Kind: lifecycle.Conflict, Err: err}
 	}
 
 	d := newDriver(c, p)
 	if d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner); err != nil {
-		return Wrap(err, was.Target)
+		return lifecycle.Wrap(err, was.Target)
 	}
 	// Another process may have driven the run between the first read and Acquire.
 	if records, err = c.Journal.Records(ctx, id); err != nil {
-		return errors.Join(Wrap(err, was.Target), d.releaseLease(ctx))
+		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
 	}
-	next := Record{Type: RecordResume}
+	next := journal.Record{Type: journal.RecordResume}
 	err = checkCanResumeOrRetry(records, again)
 	if err == nil && again {
 		if !was.ReadOnly && d.lease.Epoch > records[len(records)-1].Epoch+1 {
 			err = checkTargetUnchangedSince(ctx, c.Journal, was.Target, records[len(records)-1])
 		}
-		var asked []Request
+		var asked []journal.Request
 		if err == nil {
 			asked, err = cancelRequests(ctx, c.Journal, id)
 		}
-		next = Record{Type: RecordRetry, OldRequests: len(asked)}
+		next = journal.Record{Type: journal.RecordRetry, OldRequests: len(asked)}
 		records = append(records, next)
 	}
 	if err != nil {
-		return errors.Join(Wrap(err, was.Target), d.releaseLease(ctx))
+		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
 	}
 	d.resumed = true
 	d.replayRecords(records)
 	if err := d.appendRecord(ctx, next); err != nil {
-		return errors.Join(&Error{Host: was.Target, Kind: KindOf(err), Err: &StateError{id, StateOpen, err}},
+		return errors.Join(&lifecycle.Error{Host: was.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{id, lifecycle.StateOpen, err}},
 			d.releaseLease(ctx))
 	}
 	return d.drivePlan(ctx)
@@ -96,65 +99,65 @@ func resumeOrRetryRun(ctx context.Context, id string, planner Planner, again boo
 
 // checkTargetUnchangedSince refuses to retry a run when a later run has changed the target. The
 // retry could undo the later run's changes.
-func checkTargetUnchangedSince(ctx context.Context, j Journal, target string, last Record) error {
-	heads, err := j.Find(ctx, Query{Target: target})
+func checkTargetUnchangedSince(ctx context.Context, j journal.Journal, target string, last journal.Record) error {
+	heads, err := j.Find(ctx, journal.Query{Target: target})
 	if err != nil {
 		return err
 	}
 	for _, h := range heads {
 		records, err := j.Records(ctx, h.Run)
-		if errors.Is(err, NotFound) { // pruned meanwhile
+		if errors.Is(err, lifecycle.NotFound) { // pruned meanwhile
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		changed := func(r Record) bool { return r.Type == RecordIntent && r.Epoch > last.Epoch }
+		changed := func(r journal.Record) bool { return r.Type == journal.RecordIntent && r.Epoch > last.Epoch }
 		if h.Run != last.Run && slices.ContainsFunc(records, changed) {
-			return Precondition.Errorf("run %s has changed %s since: make a new plan", h.Run, target)
+			return lifecycle.Precondition.Errorf("run %s has changed %s since: make a new plan", h.Run, target)
 		}
 	}
 	return nil
 }
 
-func checkCanResumeOrRetry(records []Record, again bool) error {
+func checkCanResumeOrRetry(records []journal.Record, again bool) error {
 	last := records[len(records)-1]
-	ended := last.Type == RecordEnd
+	ended := last.Type == journal.RecordEnd
 	switch {
 	case ended && !again:
-		return Precondition.Errorf("run %s has ended %s: make a new plan", last.Run, last.State)
-	case ended && last.State == StateDone:
-		return Precondition.Errorf("run %s is done: there is nothing to retry", last.Run)
+		return lifecycle.Precondition.Errorf("run %s has ended %s: make a new plan", last.Run, last.State)
+	case ended && last.State == lifecycle.StateDone:
+		return lifecycle.Precondition.Errorf("run %s is done: there is nothing to retry", last.Run)
 	case !ended && again:
-		return Precondition.Errorf("run %s has not ended: resume it", last.Run)
+		return lifecycle.Precondition.Errorf("run %s has not ended: resume it", last.Run)
 	}
 	return nil
 }
 
 // replayRecords restores the driver's state from the records.
-func (d *driver) replayRecords(records []Record) {
+func (d *driver) replayRecords(records []journal.Record) {
 	for _, r := range records {
 		switch r.Type {
-		case RecordIntent:
+		case journal.RecordIntent:
 			d.intents[r.Step] = true
 			d.begun[r.Step] = true
 			d.changed = true
 			delete(d.results, r.Step)
-		case RecordResult:
-			if r.Kind != Unknown { // an unknown outcome stays an open intent, so that the effect is checked
+		case journal.RecordResult:
+			if r.Kind != lifecycle.Unknown { // an unknown outcome stays an open intent, so that the effect is checked
 				delete(d.intents, r.Step)
 			}
 			d.results[r.Step] = r
 			d.inherited[r.Step] = true
-		case RecordRetry:
-			maps.DeleteFunc(d.results, func(_ string, r Record) bool { return r.Outcome == OutcomeFailed })
+		case journal.RecordRetry:
+			maps.DeleteFunc(d.results, func(_ string, r journal.Record) bool { return r.Outcome == lifecycle.OutcomeFailed })
 			for _, s := range d.plan.Finally {
 				delete(d.results, s.ID)
 			}
 			d.resetTemporarySteps()
 			d.endingCause, d.oldRequests = nil, r.OldRequests
-		case RecordEnding:
-			d.endingCause = &Error{Kind: r.Kind, Err: errors.New(r.Message)}
+		case journal.RecordEnding:
+			d.endingCause = &lifecycle.Error{Kind: r.Kind, Err: errors.New(r.Message)}
 			d.oldRequests = r.OldRequests
 		}
 	}
@@ -163,7 +166,7 @@ func (d *driver) replayRecords(records []Record) {
 // resetTemporarySteps makes the run repeat its Temporary steps, which the Finally steps have
 // undone, if any other step is still to be done.
 func (d *driver) resetTemporarySteps() {
-	left := func(s Step) bool { _, ended := d.results[s.ID]; return !s.Temporary && !ended }
+	left := func(s lifecycle.Step) bool { _, ended := d.results[s.ID]; return !s.Temporary && !ended }
 	if !slices.ContainsFunc(d.plan.Steps, left) {
 		return
 	}
@@ -176,10 +179,10 @@ func (d *driver) resetTemporarySteps() {
 
 // checkSameSteps names the first difference between the steps of a run and those that the planner
 // makes now.
-func checkSameSteps(was, is *PlanRecord) error {
-	differ := func(where string, a, b []StepRecord) error {
+func checkSameSteps(was, is *journal.PlanRecord) error {
+	differ := func(where string, a, b []journal.StepRecord) error {
 		for i := range max(len(a), len(b)) {
-			var x, y StepRecord
+			var x, y journal.StepRecord
 			if i < len(a) {
 				x = a[i]
 			}
@@ -187,7 +190,7 @@ func checkSameSteps(was, is *PlanRecord) error {
 				y = b[i]
 			}
 			if x.ID == y.ID && !bytes.Equal(x.Args, y.Args) {
-				return Conflict.Errorf(
+				return lifecycle.Conflict.Errorf(
 					"%s %d of the run, %q, has the arguments %s, the planner makes it with %s: resume with the "+
 						"program and options that began the run",
 					where,
@@ -198,14 +201,14 @@ func checkSameSteps(was, is *PlanRecord) error {
 				)
 			}
 			if x.ID != y.ID || x.Effect != y.Effect {
-				return Conflict.Errorf("%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
+				return lifecycle.Conflict.Errorf("%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
 					"program and options that began the run", where, i+1, x.ID, x.Effect, y.ID, y.Effect)
 			}
 		}
 		return nil
 	}
 	if was.Kind != is.Kind {
-		return Conflict.Errorf("the run is a %s, the planner makes a %s", was.Kind, is.Kind)
+		return lifecycle.Conflict.Errorf("the run is a %s, the planner makes a %s", was.Kind, is.Kind)
 	}
 	if err := differ("step", was.Steps, is.Steps); err != nil {
 		return err

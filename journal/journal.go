@@ -1,15 +1,17 @@
-package lifecycle
+package journal
 
 import (
 	"cmp"
 	"context"
 	"encoding/json"
 	"time"
+
+	"github.com/ncnkit/lifecycle"
 )
 
-// JournalVersion is the format of the records that this version writes. A record in a newer format
+// Version is the format of the records that this version writes. A record in a newer format
 // is refused.
-const JournalVersion = 1
+const Version = 1
 
 // Journal stores the records of runs, and locks their targets. The records are the audit log, the
 // state from which a run resumes, and the source of [StatusOf]. The process that has the lease of a
@@ -62,13 +64,13 @@ type Journal interface {
 	Wait(ctx context.Context, run string, seen int64) (now int64, err error)
 }
 
-// JournalOutageError marks an error of a journal that is temporarily unreachable. Such an error
+// OutageError marks an error of a journal that is temporarily unreachable. Such an error
 // does not count as a failure of the target: the run stays open, and a rollout tries the host
 // again.
-type JournalOutageError struct{ Err error }
+type OutageError struct{ Err error }
 
 // Error describes the outage.
-func (e *JournalOutageError) Error() string { return "the journal does not answer: " + e.Err.Error() }
+func (e *OutageError) Error() string { return "the journal does not answer: " + e.Err.Error() }
 
 // Lease is the exclusive right to change one target for one run.
 type Lease struct {
@@ -86,6 +88,9 @@ type Request struct {
 	Reason string    `json:"reason,omitempty"`
 	Time   time.Time `json:"time"`
 }
+
+// ActionCancel is the [Request] that ends a run at its next safe point.
+const ActionCancel = "cancel"
 
 // RecordType is the kind of a record.
 type RecordType string
@@ -113,13 +118,13 @@ type Record struct {
 	Request string     `json:"request,omitempty"` // the caller's request ID
 
 	// in plan records, and in a retry record that changes a rollout
-	Plan    *PlanRecord `json:"plan,omitempty"`
-	Step    string      `json:"step,omitempty"`    // in intent and result records
-	Outcome Outcome     `json:"outcome,omitempty"` // in result records
+	Plan    *PlanRecord       `json:"plan,omitempty"`
+	Step    string            `json:"step,omitempty"`    // in intent and result records
+	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // in result records
 	// in end records, and in the result of a rollout's failed host
-	State   State  `json:"state,omitempty"`
-	Kind    Kind   `json:"kind,omitempty"`    // the kind of the error, if any
-	Message string `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
+	State   lifecycle.State `json:"state,omitempty"`
+	Kind    lifecycle.Kind  `json:"kind,omitempty"`    // the kind of the error, if any
+	Message string          `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
 	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
 	// earlier requests), which are ignored
 	OldRequests int `json:"oldRequests,omitempty"`
@@ -150,34 +155,9 @@ func (p *PlanRecord) LeaseTarget() string { return cmp.Or(p.Lock, p.Target) }
 
 // StepRecord is the stored form of a [Step].
 type StepRecord struct {
-	ID      string          `json:"id"`
-	Summary string          `json:"summary"`
-	Effect  Effect          `json:"effect"`
-	Help    string          `json:"help,omitempty"`
-	Args    json.RawMessage `json:"args,omitempty"`
+	ID      string           `json:"id"`
+	Summary string           `json:"summary"`
+	Effect  lifecycle.Effect `json:"effect"`
+	Help    string           `json:"help,omitempty"`
+	Args    json.RawMessage  `json:"args,omitempty"`
 }
-
-// Outcome is how a step ended.
-type Outcome string
-
-// The outcomes of a step.
-const (
-	OutcomeDone    Outcome = "done"    // Do ran and succeeded
-	OutcomeFound   Outcome = "found"   // the step was already done, so Do was not called
-	OutcomeSkipped Outcome = "skipped" // an operator skipped the step
-	OutcomeFailed  Outcome = "failed"
-)
-
-// State is the state of a run.
-type State string
-
-// The states of a run. All except StateOpen are final.
-const (
-	StateOpen       State = "open"        // running, or stopped and resumable
-	StateDone       State = "done"        // every step is done
-	StateRefused    State = "refused"     // a precondition failed before anything was changed
-	StateFailed     State = "failed"      // a step failed after something was changed
-	StateCanceled   State = "canceled"    // the run was canceled on request
-	StateUnknown    State = "unknown"     // an effect may or may not have happened, and no check could tell
-	StateNeedsHuman State = "needs-human" // a Finally step failed, so an operator must clean up
-)

@@ -1,4 +1,4 @@
-package lifecycle_test
+package engine_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -29,33 +30,33 @@ func TestReadOnlyPlanTakesNoLock(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	close(stop)
-	for name, j := range map[string]lifecycle.Journal{
+	for name, j := range map[string]journal.Journal{
 		"memory": &journal.Memory{}, "directory": journal.NewDir(t.TempDir()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, in := t.Context(), lifecycle.WithJournal(j)
-			require.NoError(t, lifecycle.Run(ctx, plan("r1", lifecycle.Read, func() {
-				require.NoError(t, lifecycle.Run(ctx, plan("w1", lifecycle.Idempotent, idle), in))
-				require.ErrorIs(t, lifecycle.Resume(ctx, "r1", replan, in), lifecycle.Conflict,
+			ctx, in := t.Context(), engine.WithJournal(j)
+			require.NoError(t, engine.Run(ctx, plan("r1", lifecycle.Read, func() {
+				require.NoError(t, engine.Run(ctx, plan("w1", lifecycle.Idempotent, idle), in))
+				require.ErrorIs(t, engine.Resume(ctx, "r1", replan, in), lifecycle.Conflict,
 					"one driver for each run")
 			}), in))
 
-			err := lifecycle.Run(ctx, plan("r2", lifecycle.Read, idle), in, lifecycle.WithStop(stop))
+			err := engine.Run(ctx, plan("r2", lifecycle.Read, idle), in, lifecycle.WithStop(stop))
 			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
-			require.NoError(t, lifecycle.Run(ctx, plan("w2", lifecycle.Idempotent, func() {
-				require.NoError(t, lifecycle.Cancel(ctx, "r2", replan, "a test", in))
-				require.NoError(t, lifecycle.Retry(ctx, "r2", replan, in))
+			require.NoError(t, engine.Run(ctx, plan("w2", lifecycle.Idempotent, func() {
+				require.NoError(t, engine.Cancel(ctx, "r2", replan, "a test", in))
+				require.NoError(t, engine.Retry(ctx, "r2", replan, in))
 
 				exclusive, cleaning := plan("x1", lifecycle.Read, idle), plan("x2", lifecycle.Read, idle)
 				exclusive.Exclusive = true
 				cleaning.Finally = []lifecycle.Step{
 					{ID: "clean", Effect: lifecycle.Idempotent, Do: lifecycle.CheckLease},
 				}
-				require.ErrorIs(t, lifecycle.Run(ctx, exclusive, in), lifecycle.Conflict)
-				require.ErrorIs(t, lifecycle.Run(ctx, cleaning, in), lifecycle.Conflict)
+				require.ErrorIs(t, engine.Run(ctx, exclusive, in), lifecycle.Conflict)
+				require.ErrorIs(t, engine.Run(ctx, cleaning, in), lifecycle.Conflict)
 			}), in))
 
-			pruned, err := lifecycle.Prune(ctx, j, time.Now().Add(time.Hour))
+			pruned, err := journal.Prune(ctx, j, time.Now().Add(time.Hour))
 			require.NoError(t, err)
 			require.ElementsMatch(t, []string{"r1", "w1"}, pruned)
 		})

@@ -1,4 +1,4 @@
-package lifecycle_test
+package engine_test
 
 import (
 	"context"
@@ -14,28 +14,29 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
 // faultyJournal is a journal that fails, or holds a request, as the test sets.
 type faultyJournal struct {
-	lifecycle.Journal
+	journal.Journal
 	// a request to cancel that does not outlive the controller, as that of a host's deadline
 	canceled bool
 	acquire  func(target, run string) error // nil means no trouble
 	records  func(run string) error         // nil means no trouble
 }
 
-func (j *faultyJournal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (j *faultyJournal) Acquire(ctx context.Context, target, run, owner string) (journal.Lease, error) {
 	if j.acquire != nil {
 		if err := j.acquire(target, run); err != nil {
-			return lifecycle.Lease{}, err
+			return journal.Lease{}, err
 		}
 	}
 	return j.Journal.Acquire(ctx, target, run, owner)
 }
 
-func (j *faultyJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *faultyJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	if j.records != nil {
 		if err := j.records(run); err != nil {
 			return nil, err
@@ -44,7 +45,7 @@ func (j *faultyJournal) Records(ctx context.Context, run string) ([]lifecycle.Re
 	return j.Journal.Records(ctx, run)
 }
 
-func (j *faultyJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+func (j *faultyJournal) CheckLease(ctx context.Context, lease journal.Lease) error {
 	if j.records != nil {
 		if err := j.records(lease.Run); err != nil {
 			return err
@@ -53,9 +54,9 @@ func (j *faultyJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) e
 	return j.Journal.CheckLease(ctx, lease)
 }
 
-func (j *faultyJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *faultyJournal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
 	if j.canceled {
-		return []lifecycle.Request{{Action: lifecycle.ActionCancel, Actor: "rollout", Reason: "too late"}}, nil
+		return []journal.Request{{Action: journal.ActionCancel, Actor: "rollout", Reason: "too late"}}, nil
 	}
 	if j.records != nil {
 		if err := j.records(run); err != nil {
@@ -65,12 +66,12 @@ func (j *faultyJournal) Signals(ctx context.Context, run string) ([]lifecycle.Re
 	return j.Journal.Signals(ctx, run)
 }
 
-func lastRecord(t *testing.T, j lifecycle.Journal, run string) lifecycle.Record {
+func lastRecord(t *testing.T, j journal.Journal, run string) journal.Record {
 	t.Helper()
 	records, err := j.Records(t.Context(), run)
 	require.NoError(t, err)
 	last := records[len(records)-1]
-	return lifecycle.Record{Type: last.Type, State: last.State, Kind: last.Kind, Message: last.Message}
+	return journal.Record{Type: last.Type, State: last.State, Kind: last.Kind, Message: last.Message}
 }
 
 // Wherever a canceled or failed run is killed after its end has begun, the resumed run only ends,
@@ -89,12 +90,12 @@ func TestResumedRunEndsInSameState(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run := func(kill int, before bool) (end lifecycle.Record, appends int, ending bool) {
+			run := func(kill int, before bool) (end journal.Record, appends int, ending bool) {
 				s, j := newScriptedPlan(), journal.NewMemory()
 				first := j.Controller("first")
 				ctx, die := context.WithCancel(t.Context())
 				defer die()
-				j.OnAppend(func(now bool, _ lifecycle.Lease, _ lifecycle.Record) error {
+				j.OnAppend(func(now bool, _ journal.Lease, _ journal.Record) error {
 					if now {
 						appends++
 					}
@@ -106,13 +107,13 @@ func TestResumedRunEndsInSameState(t *testing.T) {
 				})
 				in := &faultyJournal{Journal: first}
 				set(s, in)
-				require.Error(t, lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(in)))
+				require.Error(t, engine.Run(ctx, s.newPlan(), engine.WithJournal(in)))
 				j.OnAppend(nil)
 				if ending = slices.Contains(s.calls, "done z"); ending && kill > 0 &&
-					lastRecord(t, j, "run-1").Type != lifecycle.RecordEnd {
+					lastRecord(t, j, "run-1").Type != journal.RecordEnd {
 					s.calls, s.fail = nil, map[string]error{} // what failed would work now
-					require.Error(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s),
-						lifecycle.WithJournal(j)), "killed at %d", kill)
+					require.Error(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s),
+						engine.WithJournal(j)), "killed at %d", kill)
 					require.NotContains(t, s.calls, "do c", "killed at %d", kill)
 					require.True(t, s.done["z"])
 				}
@@ -147,19 +148,19 @@ func TestResumeDoesNotRepeatFinally(t *testing.T) {
 	}
 	ctx, die := context.WithCancel(t.Context())
 	first := j.Controller("first")
-	j.OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-		if !before && r.Type == lifecycle.RecordResult && r.Step == "once" {
+	j.OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
+		if !before && r.Type == journal.RecordResult && r.Step == "once" {
 			first.Kill()
 			die()
 		}
 		return nil
 	})
-	require.Error(t, lifecycle.Run(ctx, plan(), lifecycle.WithJournal(first)))
+	require.Error(t, engine.Run(ctx, plan(), engine.WithJournal(first)))
 	j.OnAppend(nil)
-	err := lifecycle.Resume(t.Context(), "run-1",
+	err := engine.Resume(t.Context(), "run-1",
 		func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 			return plan(), nil
-		}, lifecycle.WithJournal(j))
+		}, engine.WithJournal(j))
 	require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err), "%v", err)
 	require.Equal(t, 1, did)
 	require.True(t, s.done["z"])
@@ -190,14 +191,14 @@ func TestCheckLeaseRetries(t *testing.T) {
 						s.fail["do b"] = errors.New("the step does not say why: " + err.Error())
 					}
 				}
-				err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))
+				err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				if c.state == lifecycle.StateOpen {
 					require.NotContains(t, s.calls, "do z")
 					time.Sleep(time.Hour)
 					s.on, s.fail = nil, nil
-					require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s),
-						lifecycle.WithJournal(j)))
+					require.NoError(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s),
+						engine.WithJournal(j)))
 				}
 			})
 		})
@@ -218,7 +219,7 @@ func TestTimeoutDuringCheckLease(t *testing.T) {
 			}}
 		p := &lifecycle.Plan{ID: "r", Kind: "test", Target: "ncn-w001", Steps: []lifecycle.Step{step}}
 		require.Equal(t, lifecycle.StateFailed,
-			lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))))
+			lifecycle.StateOf(engine.Run(t.Context(), p, engine.WithJournal(j))))
 	})
 }
 
@@ -272,7 +273,7 @@ func TestPanicFailsTheRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, j := newScriptedPlan(), journal.NewMemory()
 			observer := c.set(s)
-			err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j), lifecycle.WithObserver(observer))
+			err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j), lifecycle.WithObserver(observer))
 			require.Equal(t, c.state, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, "panicked: a bug")
 			require.ErrorContains(t, err, "run_end_test.go:")
@@ -292,14 +293,14 @@ func TestPanicFailsTheRun(t *testing.T) {
 func TestCancelWhileAnotherRunHoldsLock(t *testing.T) {
 	for holder, kind := range map[string]lifecycle.Kind{"run-1": "", "run-2": lifecycle.Conflict} {
 		s, j := newScriptedPlan(), journal.NewMemory()
-		runUntilCrash(t, s, j, func(r lifecycle.Record) bool {
-			return r.Type == lifecycle.RecordResult && r.Step == "b"
+		runUntilCrash(t, s, j, func(r journal.Record) bool {
+			return r.Type == journal.RecordResult && r.Step == "b"
 		})
 		in := &faultyJournal{Journal: j, acquire: func(string, string) error {
 			return lifecycle.Conflict.Errorf("%w",
 				&lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
 		}}
-		err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(in))
+		err := engine.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", engine.WithJournal(in))
 		require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 	}
 }
@@ -311,7 +312,7 @@ type racingEndJournal struct {
 	before, after func()
 }
 
-func (j racingEndJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+func (j racingEndJournal) Signal(ctx context.Context, run string, req journal.Request) error {
 	j.before()
 	defer j.after()
 	return j.faultyJournal.Signal(ctx, run, req)
@@ -321,17 +322,17 @@ func (j racingEndJournal) Signal(ctx context.Context, run string, req lifecycle.
 func TestCancelWhileTheRunEnds(t *testing.T) {
 	for _, canceled := range []bool{true, false} {
 		s, j := newScriptedPlan(), journal.NewMemory()
-		runUntilCrash(t, s, j, func(r lifecycle.Record) bool {
-			return r.Type == lifecycle.RecordResult && r.Step == "b"
+		runUntilCrash(t, s, j, func(r journal.Record) bool {
+			return r.Type == journal.RecordResult && r.Step == "b"
 		})
 		end, never := func() {
-			_ = lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
+			_ = engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j))
 		}, func() {}
 		in := racingEndJournal{&faultyJournal{Journal: j}, end, never}
 		if canceled {
 			in.before, in.after = never, end
 		}
-		err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(in))
+		err := engine.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", engine.WithJournal(in))
 		if canceled {
 			require.NoError(t, err)
 			continue
@@ -346,17 +347,17 @@ func TestCancelWhileTheRunEnds(t *testing.T) {
 // program that has the step ends the run when it resumes it.
 func TestCancelWithoutTheSteps(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
-	runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
+	runUntilCrash(t, s, j, func(r journal.Record) bool { return r.Type == journal.RecordResult && r.Step == "b" })
 	lacking := func(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 		p, err := newTestPlanner(s)(ctx, kind, args, facts)
 		p.Steps = p.Steps[:2]
 		return p, err
 	}
-	err := lifecycle.Cancel(t.Context(), "run-1", lacking, "no more", lifecycle.WithJournal(j))
+	err := engine.Cancel(t.Context(), "run-1", lacking, "no more", engine.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.ErrorContains(t, err, "the cancellation is recorded")
-	err = lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
+	err = engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j))
 	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 }
 
@@ -365,7 +366,7 @@ func TestRunStopsWhenJournalReplaced(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "journal")
 	s := newScriptedPlan()
 	s.on["do b"] = func(context.Context) { require.NoError(t, os.Rename(dir, dir+".old")) }
-	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(journal.NewDir(dir)))
+	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(journal.NewDir(dir)))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.ErrorContains(t, err, "removed or replaced")
 	require.NotContains(t, s.calls, "do c")
@@ -381,21 +382,21 @@ func TestRetry(t *testing.T) {
 		},
 		"canceled": func(s *scriptedPlan, j *journal.Memory) {
 			s.on["do b"] = func(ctx context.Context) {
-				require.NoError(t, j.Signal(ctx, "run-1", lifecycle.Request{Action: lifecycle.ActionCancel}))
+				require.NoError(t, j.Signal(ctx, "run-1", journal.Request{Action: journal.ActionCancel}))
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, j := newScriptedPlan(), journal.NewMemory()
 			fail(s, j)
-			require.Error(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)))
+			require.Error(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j)))
 			s.calls, s.fail, s.done["z"] = nil, map[string]error{}, false
-			require.NoError(t, lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
+			require.NoError(t, engine.Retry(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)))
 			require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
-			status, err := lifecycle.StatusOf(t.Context(), j, "run-1")
+			status, err := journal.StatusOf(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateDone, status.State)
-			require.ErrorIs(t, lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)),
+			require.ErrorIs(t, engine.Retry(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)),
 				lifecycle.Precondition)
 		})
 	}
@@ -414,26 +415,26 @@ func TestResumeComparesArguments(t *testing.T) {
 	close(stop)
 	p, _ := plan(t.Context(), "", nil, nil)
 	require.Equal(t, lifecycle.StateOpen,
-		lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
+		lifecycle.StateOf(engine.Run(t.Context(), p, engine.WithJournal(j), lifecycle.WithStop(stop))))
 	version = `{"version": "9.9"}`
-	err := lifecycle.Resume(t.Context(), "run-1", plan, lifecycle.WithJournal(j))
+	err := engine.Resume(t.Context(), "run-1", plan, engine.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.ErrorContains(t, err, "9.9")
 	version = `{ "version":"7.2" }`
-	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", plan, lifecycle.WithJournal(j)))
+	require.NoError(t, engine.Resume(t.Context(), "run-1", plan, engine.WithJournal(j)))
 }
 
 // A run is not retried when a later run has changed the target.
 func TestRetryOfASupersededRun(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	s.fail["before c"] = newTestError(lifecycle.Precondition)
-	require.Error(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)))
+	require.Error(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j)))
 	s.fail = map[string]error{}
 	later := s.newPlan()
 	later.ID = "run-2"
 	s.done["b"] = false
-	require.NoError(t, lifecycle.Run(t.Context(), later, lifecycle.WithJournal(j)))
-	err := lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
+	require.NoError(t, engine.Run(t.Context(), later, engine.WithJournal(j)))
+	err := engine.Retry(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	require.ErrorContains(t, err, "run-2 has changed node since")
 }
@@ -448,7 +449,7 @@ func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
 			do := func(ctx context.Context) error {
 				if id == canceledIn {
 					require.NoError(t, j.Signal(ctx, p.ID,
-						lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "me"}))
+						journal.Request{Action: journal.ActionCancel, Actor: "me"}))
 				}
 				return lifecycle.SafePoint(ctx)
 			}
@@ -456,30 +457,30 @@ func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
 				ID: id, Effect: lifecycle.Idempotent, Do: do, Commits: id == "reboot",
 			})
 		}
-		require.Equal(t, want, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))), canceledIn)
+		require.Equal(t, want, lifecycle.StateOf(engine.Run(t.Context(), p, engine.WithJournal(j))), canceledIn)
 	}
 }
 
 // A step that reads the journal during an outage says nothing about its target.
 func TestJournalOutageInAStepLeavesTheRunOpen(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
-	s.fail["before c"] = lifecycle.Internal.Errorf("%w", &lifecycle.JournalOutageError{Err: errors.New("no quorum")})
+	s.fail["before c"] = lifecycle.Internal.Errorf("%w", &journal.OutageError{Err: errors.New("no quorum")})
 	require.Equal(t, lifecycle.StateOpen,
-		lifecycle.StateOf(lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))))
+		lifecycle.StateOf(engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j))))
 	clear(s.fail)
-	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
+	require.NoError(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)))
 }
 
 // withRolloutCancel puts a cancellation behind the stored requests, as a rollout does.
 type withRolloutCancel struct {
-	lifecycle.Journal
+	journal.Journal
 	canceled bool
 }
 
-func (j *withRolloutCancel) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *withRolloutCancel) Signals(ctx context.Context, run string) ([]journal.Request, error) {
 	requests, err := j.Journal.Signals(ctx, run)
 	if j.canceled {
-		requests = append(requests, lifecycle.Request{Action: lifecycle.ActionCancel})
+		requests = append(requests, journal.Request{Action: journal.ActionCancel})
 	}
 	return requests, err
 }
@@ -489,18 +490,18 @@ func TestRequestsOfAdaptersAreNoCancellations(t *testing.T) {
 	var results []lifecycle.Kind
 	step := func(id string, cancels bool) lifecycle.Step {
 		return lifecycle.Step{ID: id, Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
-			require.NoError(t, j.Signal(ctx, "run", lifecycle.Request{Action: "netboot/" + id}))
+			require.NoError(t, j.Signal(ctx, "run", journal.Request{Action: "netboot/" + id}))
 			j.canceled = j.canceled || cancels
 			err := lifecycle.SafePoint(ctx)
 			results = append(results, lifecycle.KindOf(err))
 			return err
 		}}
 	}
-	err := lifecycle.Run(t.Context(), &lifecycle.Plan{
+	err := engine.Run(t.Context(), &lifecycle.Plan{
 		ID: "run", Kind: "toy", Target: "n1",
 		Steps:   []lifecycle.Step{step("arm", false), step("admit", true)},
 		Finally: []lifecycle.Step{step("disarm", false)},
-	}, lifecycle.WithJournal(j))
+	}, engine.WithJournal(j))
 	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 	require.Equal(t, []lifecycle.Kind{"", lifecycle.Canceled, ""}, results)
 }

@@ -1,4 +1,4 @@
-package lifecycle
+package engine
 
 import (
 	"bytes"
@@ -12,65 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/journal"
 )
-
-// StateError carries the state of a run that did not complete. Errors of [Run], [Resume], [Retry]
-// and [Cancel] have a StateError in their chain, unless the call was refused before it began or
-// continued a run, for example for an invalid plan.
-type StateError struct {
-	Run   string
-	State State
-	Err   error
-}
-
-// Error describes the state, its consequence for the caller, and the cause.
-func (e *StateError) Error() string {
-	switch e.State {
-	case StateRefused:
-		return fmt.Sprintf("refused, nothing was changed: %v", e.Err)
-	case StateOpen:
-		return fmt.Sprintf("run %s stopped and can be resumed: %v", e.Run, e.Err)
-	case StateNeedsHuman:
-		return fmt.Sprintf("run %s needs a person: %v", e.Run, e.Err)
-	case StateUnknown:
-		return fmt.Sprintf("run %s: the outcome is unknown, look at the target: %v", e.Run, e.Err)
-	default:
-		return fmt.Sprintf("run %s %s: %v", e.Run, e.State, e.Err)
-	}
-}
-
-// Unwrap returns the cause.
-func (e *StateError) Unwrap() error { return e.Err }
-
-// CauseText returns the text of err without the run's ID and state, which [StateError] adds.
-func CauseText(err error) string {
-	for e := err; ; {
-		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
-		case *Error:
-			if e = outer.Err; outer.Step != "" || e == nil {
-				return outer.Error()
-			}
-		case *StateError:
-			return CauseText(outer.Err)
-		default:
-			return e.Error()
-		}
-	}
-}
-
-// StateOf returns the state in err's [StateError]. StateOf returns [StateDone] for nil, and "" for
-// an error without a StateError.
-func StateOf(err error) State {
-	if err == nil {
-		return StateDone
-	}
-	var s *StateError
-	if errors.As(err, &s) {
-		return s.State
-	}
-	return ""
-}
 
 // Run executes a plan step by step, and skips the steps that are already done. For every other
 // step, Run checks the precondition, records the intent, makes the change and records the result.
@@ -85,28 +31,28 @@ func StateOf(err error) State {
 //
 // Errors without a StateError: [Invalid] for an invalid plan; [Conflict] if the target is locked or
 // the plan's ID exists.
-func Run(ctx context.Context, p *Plan, opts ...Option) error {
-	if err := p.validate(); err != nil {
+func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
+	if err := validatePlan(p); err != nil {
 		return err
 	}
 	d := newDriver(NewConfig(opts...), p)
-	record := p.toRecord()
+	record := planRecord(p)
 	var err error
 	if d.lease, err = d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner); err != nil {
-		return Wrap(err, p.Target)
+		return lifecycle.Wrap(err, p.Target)
 	}
-	if _, err := d.Journal.Records(ctx, p.ID); !errors.Is(err, NotFound) {
+	if _, err := d.Journal.Records(ctx, p.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
-			err = Wrap(Conflict.Errorf("run %s exists: resume it, or make a new plan", p.ID), p.Target)
+			err = lifecycle.Wrap(lifecycle.Conflict.Errorf("run %s exists: resume it, or make a new plan", p.ID), p.Target)
 		}
-		return errors.Join(Wrap(err, p.Target), d.releaseLease(ctx))
+		return errors.Join(lifecycle.Wrap(err, p.Target), d.releaseLease(ctx))
 	}
-	if err := d.appendRecord(ctx, Record{Type: RecordPlan, Plan: record}); err != nil {
-		state := StateRefused
-		if KindOf(err) == Unknown { // the plan may have been written: the run is then open
-			state = StateOpen
+	if err := d.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: record}); err != nil {
+		state := lifecycle.StateRefused
+		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the run is then open
+			state = lifecycle.StateOpen
 		}
-		return errors.Join(&Error{Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}},
+		return errors.Join(&lifecycle.Error{Host: p.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{p.ID, state, err}},
 			d.releaseLease(ctx))
 	}
 	return d.drivePlan(ctx)
@@ -115,26 +61,26 @@ func Run(ctx context.Context, p *Plan, opts ...Option) error {
 // driver is one execution of a plan under one lease.
 type driver struct {
 	Config
-	observers          *guard.Observers[Event]
-	plan               *Plan
-	lease              Lease
-	results            map[string]Record // by step: the last result
-	intents            map[string]bool   // by step: an intent without a result
-	begun              map[string]bool   // by step: any intent
-	inherited          map[string]bool   // by step: the result is from an earlier driver
-	resumed            bool              // an earlier driver began the run
-	changed            bool              // the target was changed, or may have been
-	endingCause        error             // after a resume: why the run was ending early
-	oldRequests        int               // number of requests before the last retry, or before the Finally steps
-	stepStart          time.Time         // of the current step
-	currentStep        int               // position of the current step, from 1
-	journalUnreachable atomic.Bool       // CheckLease failed during this step, because the journal did not answer
-	stepMessage        atomic.Value      // the last text from SetStepMessage
+	observers          *guard.Observers[lifecycle.Event]
+	plan               *lifecycle.Plan
+	lease              journal.Lease
+	results            map[string]journal.Record // by step: the last result
+	intents            map[string]bool           // by step: an intent without a result
+	begun              map[string]bool           // by step: any intent
+	inherited          map[string]bool           // by step: the result is from an earlier driver
+	resumed            bool                      // an earlier driver began the run
+	changed            bool                      // the target was changed, or may have been
+	endingCause        error                     // after a resume: why the run was ending early
+	oldRequests        int                       // number of requests before the last retry, or before the Finally steps
+	stepStart          time.Time                 // of the current step
+	currentStep        int                       // position of the current step, from 1
+	journalUnreachable atomic.Bool               // CheckLease failed during this step, because the journal did not answer
+	stepMessage        atomic.Value              // the last text from SetStepMessage
 }
 
-func newDriver(c Config, p *Plan) *driver {
+func newDriver(c Config, p *lifecycle.Plan) *driver {
 	return &driver{
-		Config: c, observers: guard.NewObservers[Event](c.Observers), plan: p, results: map[string]Record{},
+		Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), plan: p, results: map[string]journal.Record{},
 		intents: map[string]bool{}, begun: map[string]bool{}, inherited: map[string]bool{},
 	}
 }
@@ -147,9 +93,9 @@ func (s stopError) Unwrap() error { return s.error }
 // drivePlan executes the remaining steps, and releases the target.
 func (d *driver) drivePlan(ctx context.Context) error {
 	start := d.Now()
-	d.emitEvent(Event{Type: EventPlan, Summary: d.plan.Kind})
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: d.plan.Kind})
 	cause := d.runSteps(ctx)
-	state, err := StateOpen, cause
+	state, err := lifecycle.StateOpen, cause
 	var stop stopError
 	if !errors.As(cause, &stop) {
 		state, err = d.runFinallyAndRecordEnd(ctx, cause)
@@ -157,7 +103,7 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
 	}
-	end := Event{Type: EventEnd, State: state, Duration: d.Now().Sub(start), ErrorKind: KindOf(err)}
+	end := lifecycle.Event{Type: lifecycle.EventEnd, State: state, Duration: d.Now().Sub(start), ErrorKind: lifecycle.KindOf(err)}
 	if err != nil {
 		end.Detail = err.Error()
 	}
@@ -168,7 +114,7 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{Host: d.plan.Target, Kind: KindOf(err), Err: &StateError{d.plan.ID, state, err}}
+	return &lifecycle.Error{Host: d.plan.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{d.plan.ID, state, err}}
 }
 
 func (d *driver) runSteps(ctx context.Context) error {
@@ -178,13 +124,13 @@ func (d *driver) runSteps(ctx context.Context) error {
 	for i, s := range d.plan.Steps {
 		d.currentStep = i + 1
 		if r, ok := d.results[s.ID]; ok {
-			if r.Outcome != OutcomeFailed {
+			if r.Outcome != lifecycle.OutcomeFailed {
 				continue
 			}
 			// failed before a crash
-			return &Error{Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)}
+			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)}
 		}
-		if err := d.checkStopOrCancel(ctx); err != nil {
+		if err := d.SafePoint(ctx); err != nil {
 			var stop stopError
 			if d.intents[s.ID] && !errors.As(err, &stop) {
 				return d.recordInterruptedStepOutcome(ctx, s, err)
@@ -221,14 +167,14 @@ func (d *driver) repeatInheritedGuards(ctx context.Context, index int) error {
 	return nil
 }
 
-// checkStopOrCancel returns an error if the run must stop or end here.
-func (d *driver) checkStopOrCancel(ctx context.Context) error {
+// SafePoint returns an error if the run must stop or end here.
+func (d *driver) SafePoint(ctx context.Context) error {
 	if ctx.Err() != nil {
-		return stopError{Canceled.Errorf("interrupted: %w", ctx.Err())}
+		return stopError{lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())}
 	}
 	select {
 	case <-d.Stop:
-		return stopError{Canceled.Errorf("asked to stop")}
+		return stopError{lifecycle.Canceled.Errorf("asked to stop")}
 	default:
 	}
 	if err := d.observers.FirstPanic(); err != nil {
@@ -243,22 +189,22 @@ func (d *driver) checkStopOrCancel(ctx context.Context) error {
 	}
 	if len(asked) > d.oldRequests {
 		r := asked[d.oldRequests]
-		return Canceled.Errorf("canceled by %s: %s", r.Actor, r.Reason)
+		return lifecycle.Canceled.Errorf("canceled by %s: %s", r.Actor, r.Reason)
 	}
 	return nil
 }
 
-func (d *driver) hasBegunCommitStep(s Step) bool {
+func (d *driver) hasBegunCommitStep(s lifecycle.Step) bool {
 	return s.Commits && (d.intents[s.ID] || d.results[s.ID].Outcome != "")
 }
 
 // runStep executes one step and records its result.
-func (d *driver) runStep(ctx context.Context, s Step) error {
+func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 	d.stepStart = d.Now()
-	d.emitEvent(Event{Type: EventStep, Step: s.ID, Summary: s.Summary})
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
 	d.journalUnreachable.Store(false)
 	d.stepMessage.Store("")
-	var outcome Outcome
+	var outcome lifecycle.Outcome
 	err := guard.Call("the step", func() (err error) {
 		outcome, err = d.attemptAndRecover(ctx, s)
 		return err
@@ -268,35 +214,35 @@ func (d *driver) runStep(ctx context.Context, s Step) error {
 		return err
 	}
 	if err != nil && ctx.Err() != nil {
-		return stopError{Canceled.Errorf("interrupted in step %s: %w", s.ID, err)}
+		return stopError{lifecycle.Canceled.Errorf("interrupted in step %s: %w", s.ID, err)}
 	}
-	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*JournalOutageError))) {
+	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*journal.OutageError))) {
 		return stopError{
-			Unavailable.Errorf("the journal did not answer in step %s: %w", s.ID, err),
+			lifecycle.Unavailable.Errorf("the journal did not answer in step %s: %w", s.ID, err),
 		}
 	}
-	rec := Record{Type: RecordResult, Step: s.ID, Outcome: outcome, Message: d.stepMessage.Load().(string)}
+	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: d.stepMessage.Load().(string)}
 	if err != nil {
-		rec.Outcome, rec.Kind, rec.Message = OutcomeFailed, KindOf(err), err.Error()
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), err.Error()
 	}
 	if written := d.recordResult(ctx, s, rec); written != nil {
 		return written
 	}
 	if err != nil {
-		return &Error{Step: s.ID, Kind: rec.Kind, Err: err}
+		return &lifecycle.Error{Step: s.ID, Kind: rec.Kind, Err: err}
 	}
 	return nil
 }
 
-func (d *driver) recordResult(ctx context.Context, s Step, rec Record) error {
+func (d *driver) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {
 	if err := d.appendRecord(ctx, rec); err != nil {
 		return stopError{err}
 	}
 	d.results[s.ID] = rec
 	delete(d.intents, s.ID)
 	delete(d.inherited, s.ID)
-	d.emitEvent(Event{
-		Type: EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
+	d.emitEvent(lifecycle.Event{
+		Type: lifecycle.EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
 		Duration: d.Now().Sub(d.stepStart), ErrorKind: rec.Kind,
 	})
 	return nil
@@ -308,11 +254,11 @@ const maxEffectChecks = 10
 
 // recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is
 // canceled. The target may have completed the change by itself.
-func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause error) error {
+func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.Step, cause error) error {
 	d.stepStart = d.Now()
-	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
+	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
-	looked, done := Unknown.Errorf("no check can tell whether step %s took effect: look at the target", s.ID), false
+	looked, done := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: look at the target", s.ID), false
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
 		looked = guard.Call("the step", func() (err error) {
@@ -334,10 +280,10 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause
 	case looked != nil && ctx.Err() != nil:
 		return stopError{looked}
 	case looked == nil && done:
-		rec = Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFound}
-	case looked != nil && s.Effect == OneShot:
-		rec.Kind, rec.Message = Unknown, looked.Error()
-		cause = &Error{Step: s.ID, Kind: Unknown, Err: chainErrors(cause, looked)}
+		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFound}
+	case looked != nil && s.Effect == lifecycle.OneShot:
+		rec.Kind, rec.Message = lifecycle.Unknown, looked.Error()
+		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, looked)}
 	}
 	if err := d.recordResult(ctx, s, rec); err != nil {
 		return err
@@ -346,16 +292,16 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause
 }
 
 // attemptAndRecover attempts a step until it succeeds, or [Step.Recover] gives up.
-func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error) {
+func (d *driver) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	for {
 		outcome, err := d.attemptStep(ctx, s)
-		isTemporary := KindOf(err).Temporary() || KindOf(err) == Unknown
+		isTemporary := lifecycle.KindOf(err).Temporary() || lifecycle.KindOf(err) == lifecycle.Unknown
 		if s.Recover == nil || !isTemporary || errors.As(err, new(stopError)) || ctx.Err() != nil ||
 			d.journalUnreachable.Load() {
 			return outcome, err
 		}
 		switch again, gaveUp := s.Recover(d.stepContext(ctx, s), err); {
-		case KindOf(gaveUp) == Canceled && !errors.As(gaveUp, new(stopError)):
+		case lifecycle.KindOf(gaveUp) == lifecycle.Canceled && !errors.As(gaveUp, new(stopError)):
 			return "", chainErrors(err, gaveUp) // the step has failed by itself
 		case gaveUp != nil:
 			return "", stopError{gaveUp}
@@ -367,7 +313,7 @@ func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error)
 
 // attemptStep skips a step that is already done. Otherwise it checks the precondition, records the
 // intent and makes the change.
-func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
+func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	begun := d.intents[s.ID]
@@ -375,8 +321,8 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	case s.Done != nil:
 		done, err := d.runCheckWithRetry(ctx, s, s.Done)
 		if err != nil {
-			if begun && s.Effect == OneShot {
-				return "", Unknown.Errorf(
+			if begun && s.Effect == lifecycle.OneShot {
+				return "", lifecycle.Unknown.Errorf(
 					"step %s had begun, and the check whether it took effect failed: %w",
 					s.ID,
 					err,
@@ -385,10 +331,10 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 			return "", err
 		}
 		if done {
-			return OutcomeFound, nil
+			return lifecycle.OutcomeFound, nil
 		}
-	case begun && s.Effect == OneShot:
-		return "", Unknown.Errorf(
+	case begun && s.Effect == lifecycle.OneShot:
+		return "", lifecycle.Unknown.Errorf(
 			"step %s had begun, and no check can tell whether it took effect: look at the target",
 			s.ID,
 		)
@@ -400,8 +346,8 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 			return "", err
 		}
 	}
-	if s.Effect != Read {
-		if err := d.appendRecord(parent, Record{Type: RecordIntent, Step: s.ID}); err != nil {
+	if s.Effect != lifecycle.Read {
+		if err := d.appendRecord(parent, journal.Record{Type: journal.RecordIntent, Step: s.ID}); err != nil {
 			return "", stopError{err}
 		}
 		d.intents[s.ID] = true
@@ -411,23 +357,23 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	if err := s.Do(ctx); err != nil {
 		return d.checkEffectAfterError(parent, s, err)
 	}
-	return OutcomeDone, nil
+	return lifecycle.OutcomeDone, nil
 }
 
 // checkEffectAfterError decides the outcome of a step whose Do failed. If the answer was lost, the
 // target is checked, and the change is never repeated (I9).
-func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error) (Outcome, error) {
-	switch KindOf(err) {
-	case Unknown, Timeout, Unavailable, Canceled:
+func (d *driver) checkEffectAfterError(parent context.Context, s lifecycle.Step, err error) (lifecycle.Outcome, error) {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Unavailable, lifecycle.Canceled:
 	default:
 		return "", err
 	}
-	if s.Effect == Read || parent.Err() != nil {
+	if s.Effect == lifecycle.Read || parent.Err() != nil {
 		return "", err
 	}
 	if s.Done == nil {
-		if s.Effect == OneShot {
-			return "", Unknown.Errorf(
+		if s.Effect == lifecycle.OneShot {
+			return "", lifecycle.Unknown.Errorf(
 				"no check can tell whether step %s took effect: look at the target: %w",
 				s.ID,
 				err,
@@ -439,12 +385,12 @@ func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error
 	defer cancel()
 	done, looked := d.runCheckWithRetry(ctx, s, s.Done)
 	switch {
-	case looked != nil && s.Effect == OneShot:
-		return "", Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, looked)
+	case looked != nil && s.Effect == lifecycle.OneShot:
+		return "", lifecycle.Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, looked)
 	case looked == nil && done:
-		return OutcomeDone, nil
-	case looked == nil && KindOf(err) == Unknown: // the check has answered: no longer unknown
-		return "", Unavailable.Errorf("step %s did not take effect: %w", s.ID, err)
+		return lifecycle.OutcomeDone, nil
+	case looked == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check has answered: no longer unknown
+		return "", lifecycle.Unavailable.Errorf("step %s did not take effect: %w", s.ID, err)
 	}
 	return "", err
 }
@@ -455,13 +401,13 @@ const checkInterval = 5 * time.Second
 // runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check
 // are retried until the step's timeout: a run that ended here would leave the target half changed.
 func (d *driver) runCheckWithRetry(
-	ctx context.Context, s Step, check func(context.Context) (bool, error),
+	ctx context.Context, s lifecycle.Step, check func(context.Context) (bool, error),
 ) (bool, error) {
 	found, err := check(ctx)
-	if err == nil || !d.changed || !KindOf(err).Temporary() {
+	if err == nil || !d.changed || !lifecycle.KindOf(err).Temporary() {
 		return found, err
 	}
-	err = Wait(ctx, "an answer to "+s.ID, checkInterval, cmp.Or(s.Timeout, DefaultStepTimeout),
+	err = lifecycle.Wait(ctx, "an answer to "+s.ID, checkInterval, cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout),
 		func(ctx context.Context) (bool, string, error) {
 			var err error
 			found, err = check(ctx)
@@ -470,13 +416,13 @@ func (d *driver) runCheckWithRetry(
 	return found, err
 }
 
-func (d *driver) stepContextWithTimeout(parent context.Context, s Step) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, DefaultStepTimeout))
+func (d *driver) stepContextWithTimeout(parent context.Context, s lifecycle.Step) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout))
 }
 
-func (d *driver) stepContext(parent context.Context, s Step) context.Context {
-	ctx := context.WithValue(parent, driverKey{}, d)
-	return context.WithValue(ctx, executionKey{}, Execution{
+func (d *driver) stepContext(parent context.Context, s lifecycle.Step) context.Context {
+	ctx := context.WithValue(parent, runenv.DriverKey{}, d)
+	return context.WithValue(ctx, runenv.ExecutionKey{}, lifecycle.Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor,
 		Request: d.Request,
 		Resumed: d.resumed,
@@ -484,33 +430,33 @@ func (d *driver) stepContext(parent context.Context, s Step) context.Context {
 }
 
 // runFinallyAndRecordEnd runs the Finally steps and records the run's state.
-func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (State, error) {
+func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifecycle.State, error) {
 	all, state := cause, d.finalState(cause)
 	if err := d.recordEarlyEndCause(ctx, cause); err != nil {
-		return StateOpen, chainErrors(all, err)
+		return lifecycle.StateOpen, chainErrors(all, err)
 	}
 	if d.changed {
 		for i, s := range d.plan.Finally {
 			d.currentStep = len(d.plan.Steps) + i + 1
-			if r, ok := d.results[s.ID]; ok && r.Outcome != OutcomeFailed {
+			if r, ok := d.results[s.ID]; ok && r.Outcome != lifecycle.OutcomeFailed {
 				continue
 			}
 			err := d.runStep(ctx, s)
 			var stop stopError
 			if errors.As(err, &stop) {
-				return StateOpen, chainErrors(all, err)
+				return lifecycle.StateOpen, chainErrors(all, err)
 			}
 			if err != nil {
-				all, state = chainErrors(all, err), StateNeedsHuman
+				all, state = chainErrors(all, err), lifecycle.StateNeedsHuman
 			}
 		}
 	}
-	rec := Record{Type: RecordEnd, State: state}
+	rec := journal.Record{Type: journal.RecordEnd, State: state}
 	if all != nil {
-		rec.Kind, rec.Message = KindOf(all), all.Error()
+		rec.Kind, rec.Message = lifecycle.KindOf(all), all.Error()
 	}
 	if err := d.appendRecord(ctx, rec); err != nil {
-		return StateOpen, chainErrors(all, err)
+		return lifecycle.StateOpen, chainErrors(all, err)
 	}
 	return state, all
 }
@@ -528,31 +474,31 @@ func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	}
 	// Only a further cancellation ends the waits of Finally steps.
 	d.oldRequests = min(d.oldRequests+1, len(asked))
-	return d.appendRecord(ctx, Record{
-		Type: RecordEnding, Kind: KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
+	return d.appendRecord(ctx, journal.Record{
+		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
 	})
 }
 
-func (d *driver) finalState(cause error) State {
+func (d *driver) finalState(cause error) lifecycle.State {
 	switch {
 	case cause == nil:
-		return StateDone
-	case KindOf(cause) == Unknown:
-		return StateUnknown
+		return lifecycle.StateDone
+	case lifecycle.KindOf(cause) == lifecycle.Unknown:
+		return lifecycle.StateUnknown
 	case !d.changed:
-		if KindOf(cause) == Canceled {
-			return StateCanceled
+		if lifecycle.KindOf(cause) == lifecycle.Canceled {
+			return lifecycle.StateCanceled
 		}
-		return StateRefused
-	case KindOf(cause) == Canceled && d.firstFailedStep() == "":
-		return StateCanceled
+		return lifecycle.StateRefused
+	case lifecycle.KindOf(cause) == lifecycle.Canceled && d.firstFailedStep() == "":
+		return lifecycle.StateCanceled
 	}
-	return StateFailed
+	return lifecycle.StateFailed
 }
 
 func (d *driver) firstFailedStep() string {
 	for _, s := range d.plan.Steps {
-		if r, ok := d.results[s.ID]; ok && r.Outcome == OutcomeFailed && r.Kind != Canceled {
+		if r, ok := d.results[s.ID]; ok && r.Outcome == lifecycle.OutcomeFailed && r.Kind != lifecycle.Canceled {
 			return s.ID
 		}
 	}
@@ -567,7 +513,7 @@ func chainErrors(err, next error) error {
 	return fmt.Errorf("%w; and then: %w", err, next)
 }
 
-func (d *driver) appendRecord(ctx context.Context, rec Record) error {
+func (d *driver) appendRecord(ctx context.Context, rec journal.Record) error {
 	rec.Time = d.Now().UTC()
 	rec.Actor, rec.Request = d.Actor, d.Request
 	return d.Journal.Append(ctx, d.lease, rec)
@@ -580,16 +526,7 @@ func (d *driver) releaseLease(ctx context.Context) error {
 	return d.Journal.Release(ctx, d.lease)
 }
 
-func (d *driver) checkLease(ctx context.Context) error {
-	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.CheckLease(ctx, d.lease) })
-	// If ctx has ended, the journal is not at fault: the step failed otherwise, or timed out.
-	if err != nil && KindOf(err) != Conflict && ctx.Err() == nil {
-		d.journalUnreachable.Store(true)
-	}
-	return err
-}
-
-func (d *driver) emitEvent(e Event) {
+func (d *driver) emitEvent(e lifecycle.Event) {
 	e.Time = d.Now()
 	e.Run, e.Node = d.plan.ID, d.plan.Target
 	e.Total = len(d.plan.Steps) + len(d.plan.Finally)
@@ -599,28 +536,28 @@ func (d *driver) emitEvent(e Event) {
 	d.observers.Notify(e)
 }
 
-// validate returns an error for a plan that cannot be run.
-func (p *Plan) validate() error {
+// validatePlan returns an error for a plan that cannot be run.
+func validatePlan(p *lifecycle.Plan) error {
 	switch {
 	case p == nil:
-		return Invalid.Errorf("the plan is nil")
+		return lifecycle.Invalid.Errorf("the plan is nil")
 	case p.ID == "" || p.Kind == "" || p.Target == "":
-		return Wrap(Invalid.Errorf("a plan needs an ID, a kind and a target"), p.Target)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("a plan needs an ID, a kind and a target"), p.Target)
 	case len(p.Steps) == 0:
-		return Wrap(Invalid.Errorf("the plan %s has no steps", p.Kind), p.Target)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the plan %s has no steps", p.Kind), p.Target)
 	}
 	seen := map[string]bool{}
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		switch {
 		case s.ID == "" || seen[s.ID]:
-			return Wrap(Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID), p.Target)
-		case s.Guards != "" && (s.Effect != Read || s.Guards == s.ID || seen[s.Guards] || !p.hasStep(s.Guards)):
-			return Wrap(Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID), p.Target)
+		case s.Guards != "" && (s.Effect != lifecycle.Read || s.Guards == s.ID || seen[s.Guards] || !hasStep(p, s.Guards)):
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
 				s.ID, s.Guards), p.Target)
 		case s.Do == nil:
-			return Wrap(Invalid.Errorf("step %s has no Do: set it", s.ID), p.Target)
-		case s.Effect != Read && s.Effect != Idempotent && s.Effect != OneShot:
-			return Wrap(Invalid.Errorf("step %s has the effect %q: want read, idempotent or one-shot",
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s has no Do: set it", s.ID), p.Target)
+		case s.Effect != lifecycle.Read && s.Effect != lifecycle.Idempotent && s.Effect != lifecycle.OneShot:
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s has the effect %q: want read, idempotent or one-shot",
 				s.ID, s.Effect), p.Target)
 		}
 		seen[s.ID] = true
@@ -628,24 +565,24 @@ func (p *Plan) validate() error {
 	return nil
 }
 
-func (p *Plan) hasStep(id string) bool {
-	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == id })
+func hasStep(p *lifecycle.Plan, id string) bool {
+	return slices.ContainsFunc(p.Steps, func(s lifecycle.Step) bool { return s.ID == id })
 }
 
-func (p *Plan) toRecord() *PlanRecord {
-	list := func(steps []Step) []StepRecord {
-		var out []StepRecord
+func planRecord(p *lifecycle.Plan) *journal.PlanRecord {
+	list := func(steps []lifecycle.Step) []journal.StepRecord {
+		var out []journal.StepRecord
 		for _, s := range steps {
-			out = append(out, StepRecord{
+			out = append(out, journal.StepRecord{
 				ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compactJSON(s.Args),
 			})
 		}
 		return out
 	}
-	r := &PlanRecord{
+	r := &journal.PlanRecord{
 		Kind: p.Kind, Target: p.Target, Args: p.Args, Facts: p.Facts, Steps: list(p.Steps), Finally: list(p.Finally),
 	}
-	writes := slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), func(s Step) bool { return s.Effect != Read })
+	writes := slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read })
 	if !writes && !p.Exclusive {
 		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix
 		r.ReadOnly, r.Lock = true, fmt.Sprintf("reader-%x", sum[:12])

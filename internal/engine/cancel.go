@@ -1,0 +1,82 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// Cancel ends an open run: its Finally steps run, and its state becomes [StateCanceled].
+//
+// If another process drives the run, Cancel returns nil once the request is durable, and the run
+// ends at its next safe point. If no process drives the run, Cancel ends the run itself.
+//
+// If another run has locked the target, the error is a [Conflict] with a [LockedError]. If the
+// planner cannot restore the run's steps, the run stays [StateOpen]. In both cases the request
+// stays recorded, and ends the run at the next [Resume].
+func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because string, opts ...lifecycle.Option) error {
+	c := NewConfig(opts...)
+	status, err := journal.StatusOf(ctx, c.Journal, id)
+	if err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	if status.State != lifecycle.StateOpen {
+		return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State), status.Target)
+	}
+	if err := c.Journal.Signal(ctx, id, journal.Request{
+		Action: journal.ActionCancel, Actor: c.Actor, Reason: because, Time: c.Now().UTC(),
+	}); err != nil {
+		return lifecycle.Wrap(err, status.Target)
+	}
+	err = Resume(ctx, id, planner, opts...)
+	var held *lifecycle.LockedError
+	switch {
+	case errors.As(err, &held) && held.Run == id, lifecycle.StateOf(err) == lifecycle.StateCanceled:
+		return nil
+	case err == nil:
+		return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s completed before it could be canceled", id), status.Target)
+	case lifecycle.StateOf(err) == "": // the run was not continued here
+		now, unread := journal.StatusOf(ctx, c.Journal, id)
+		switch {
+		case unread == nil && now.State == lifecycle.StateCanceled: // its driver has just ended it
+			return nil
+		case unread == nil && now.State != lifecycle.StateOpen:
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, now.State), now.Target)
+		}
+		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
+			"that has its steps: %w", err)
+		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{id, lifecycle.StateOpen, recorded}), status.Target)
+	}
+	return err
+}
+
+// Signals returns the requests that were sent to a run, oldest first. Temporary failures of the
+// journal are retried for 10 seconds.
+func Signals(ctx context.Context, j journal.Journal, run string) (requests []journal.Request, err error) {
+	err = readJournalWithRetry(ctx, func(ctx context.Context) (err error) {
+		requests, err = j.Signals(ctx, run)
+		return err
+	})
+	return requests, err
+}
+
+// cancelRequests returns the cancellations of a run. Other requests belong to adapters, which may
+// send them at any time, so Record.OldRequests must not count them.
+func cancelRequests(ctx context.Context, j journal.Journal, run string) ([]journal.Request, error) {
+	requests, err := Signals(ctx, j, run)
+	return slices.DeleteFunc(slices.Clone(requests), func(r journal.Request) bool { return r.Action != journal.ActionCancel }), err
+}
+
+// readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps
+// its target locked.
+func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
+	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
+		err := read(ctx)
+		return err == nil, "", err
+	})
+}

@@ -1,0 +1,73 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+)
+
+// Forecast describes what a run would do with one step.
+type Forecast struct {
+	Step    string            `json:"step"`
+	Summary string            `json:"summary"`
+	Effect  lifecycle.Effect  `json:"effect"`
+	Verdict lifecycle.Verdict `json:"verdict"`
+	Detail  string            `json:"detail,omitempty"`
+}
+
+// DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal.
+// DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has
+// [VerdictRefused] in its forecast.
+func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([]Forecast, error) {
+	if err := validatePlan(p); err != nil {
+		return nil, err
+	}
+	d := newDriver(NewConfig(opts...), p)
+	ctx = context.WithValue(ctx, runenv.DryRunKey{}, true)
+	var out []Forecast
+	changes := false // an earlier step changes something
+	for _, s := range slices.Concat(p.Steps, p.Finally) {
+		if ctx.Err() != nil {
+			return out, lifecycle.Wrap(ctx.Err(), p.Target)
+		}
+		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
+		f.Verdict, f.Detail = d.dryRunStep(ctx, s)
+		if changes && f.Verdict == lifecycle.VerdictAlreadyDone {
+			f.Verdict, f.Detail = lifecycle.VerdictDeferred, "in place now, but earlier steps may undo it"
+		}
+		changes = changes || s.Effect != lifecycle.Read && f.Verdict != lifecycle.VerdictAlreadyDone
+		out = append(out, f)
+	}
+	return out, nil
+}
+
+func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Verdict, string) {
+	ctx, cancel := d.stepContextWithTimeout(parent, s)
+	defer cancel()
+	if s.Done != nil {
+		done, err := s.Done(ctx)
+		switch {
+		case errors.Is(err, lifecycle.NotYet):
+			return lifecycle.VerdictDeferred, ""
+		case err != nil:
+			return lifecycle.VerdictRefused, err.Error()
+		case done:
+			return lifecycle.VerdictAlreadyDone, ""
+		}
+	}
+	if s.Precondition != nil {
+		switch err := s.Precondition(ctx); {
+		case errors.Is(err, lifecycle.NotYet):
+			return lifecycle.VerdictDeferred, ""
+		case err != nil:
+			return lifecycle.VerdictRefused, err.Error()
+		}
+	}
+	if s.Effect == lifecycle.Read {
+		return lifecycle.VerdictDeferred, ""
+	}
+	return lifecycle.VerdictWouldRun, ""
+}

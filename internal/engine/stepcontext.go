@@ -1,0 +1,34 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// Steps reach these methods through their context: see runenv.Driver.
+
+func (d *driver) CheckLease(ctx context.Context) error {
+	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.CheckLease(ctx, d.lease) })
+	// If ctx has ended, the journal is not at fault: the step failed otherwise, or timed out.
+	if err != nil && lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
+		d.journalUnreachable.Store(true)
+	}
+	return err
+}
+
+func (d *driver) StepBegan(step string) bool { return d.begun[step] }
+
+func (d *driver) LastRecord(step string) journal.Record {
+	if d.intents[step] {
+		return journal.Record{Type: journal.RecordIntent, Run: d.plan.ID, Step: step}
+	}
+	return d.results[step]
+}
+
+func (d *driver) NotifyWaiting(step, detail string) {
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Step: step, Detail: detail})
+}
+
+func (d *driver) SetStepMessage(text string) { d.stepMessage.Store(text) }

@@ -1,0 +1,38 @@
+// Package runenv connects the public vocabulary to the engine, which imports that vocabulary: it
+// has the values that options set, and the keys of a step's context.
+package runenv
+
+import (
+	"context"
+	"time"
+)
+
+// Option changes Settings.
+type Option func(*Settings)
+
+// Settings are the values that options set.
+type Settings struct {
+	Journal   any   // a journal.Journal, or nil
+	Observers []any // each a lifecycle.Observer
+	Actor     string
+	Request   string
+	Owner     string
+	Now       func() time.Time
+	Stop      <-chan struct{}
+}
+
+// The keys of a step's context.
+type (
+	DriverKey    struct{} // a Driver
+	ExecutionKey struct{} // a lifecycle.Execution
+	DryRunKey    struct{} // true in a dry run
+)
+
+// Driver is the run, as its steps see it. The root package documents the functions of these names.
+type Driver interface {
+	CheckLease(ctx context.Context) error
+	SafePoint(ctx context.Context) error
+	StepBegan(step string) bool
+	NotifyWaiting(step, detail string)
+	SetStepMessage(text string)
+}

@@ -1,0 +1,98 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Outcome is how a step ended.
+type Outcome string
+
+// The outcomes of a step.
+const (
+	OutcomeDone    Outcome = "done"    // Do ran and succeeded
+	OutcomeFound   Outcome = "found"   // the step was already done, so Do was not called
+	OutcomeSkipped Outcome = "skipped" // an operator skipped the step
+	OutcomeFailed  Outcome = "failed"
+)
+
+// State is the state of a run.
+type State string
+
+// The states of a run. All except StateOpen are final.
+const (
+	StateOpen       State = "open"        // running, or stopped and resumable
+	StateDone       State = "done"        // every step is done
+	StateRefused    State = "refused"     // a precondition failed before anything was changed
+	StateFailed     State = "failed"      // a step failed after something was changed
+	StateCanceled   State = "canceled"    // the run was canceled on request
+	StateUnknown    State = "unknown"     // an effect may or may not have happened, and no check could tell
+	StateNeedsHuman State = "needs-human" // a Finally step failed, so an operator must clean up
+)
+
+// Verdict is the result of a dry run for one step.
+type Verdict string
+
+// The possible results of a dry run for a step.
+const (
+	VerdictWouldRun    Verdict = "would do"
+	VerdictAlreadyDone Verdict = "in place already"
+	VerdictDeferred    Verdict = "checked when its turn comes"
+	VerdictRefused     Verdict = "refused"
+)
+
+// StateError carries the state of a run or job that did not complete. Errors of verbs and jobs
+// have a StateError in their chain, unless the request was refused before a run began.
+type StateError struct {
+	Run   string
+	State State
+	Err   error
+}
+
+// Error describes the state, its consequence for the caller, and the cause.
+func (e *StateError) Error() string {
+	switch e.State {
+	case StateRefused:
+		return fmt.Sprintf("refused, nothing was changed: %v", e.Err)
+	case StateOpen:
+		return fmt.Sprintf("run %s stopped and can be resumed: %v", e.Run, e.Err)
+	case StateNeedsHuman:
+		return fmt.Sprintf("run %s needs a person: %v", e.Run, e.Err)
+	case StateUnknown:
+		return fmt.Sprintf("run %s: the outcome is unknown, look at the target: %v", e.Run, e.Err)
+	default:
+		return fmt.Sprintf("run %s %s: %v", e.Run, e.State, e.Err)
+	}
+}
+
+// Unwrap returns the cause.
+func (e *StateError) Unwrap() error { return e.Err }
+
+// CauseText returns the text of err without the run's ID and state, which [StateError] adds.
+func CauseText(err error) string {
+	for e := err; ; {
+		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
+		case *Error:
+			if e = outer.Err; outer.Step != "" || e == nil {
+				return outer.Error()
+			}
+		case *StateError:
+			return CauseText(outer.Err)
+		default:
+			return e.Error()
+		}
+	}
+}
+
+// StateOf returns the state in err's [StateError]. StateOf returns [StateDone] for nil, and "" for
+// an error without a StateError.
+func StateOf(err error) State {
+	if err == nil {
+		return StateDone
+	}
+	var s *StateError
+	if errors.As(err, &s) {
+		return s.State
+	}
+	return ""
+}
