@@ -35,7 +35,8 @@ type Event struct {
 	Step      string    `json:"step,omitempty"`
 	Summary   string    `json:"summary,omitempty"`
 	// Index is the position of the step among the Total steps of its run, from 1; Finally steps
-	// follow the others. In the events of a job and of its hosts, both fields count hosts.
+	// follow the others. At the end of a run, Index is the step that the run has reached. In the
+	// events of a job and of its hosts, both fields count hosts.
 	Index   int     `json:"index,omitempty"`
 	Total   int     `json:"total,omitempty"`
 	Outcome Outcome `json:"outcome,omitempty"` // of a step or a host
@@ -45,6 +46,7 @@ type Event struct {
 	Duration  time.Duration `json:"duration,omitempty"`
 	ErrorKind Kind          `json:"errorKind,omitempty"` // set if the step, run, host or job did not succeed
 	Detail    string        `json:"detail,omitempty"`    // the reason for a wait, an error text, or the step's message
+	Warning   bool          `json:"warning,omitempty"`   // Detail is from [SetStepWarning]
 }
 
 // String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of

@@ -86,6 +86,14 @@ func NotifyWaiting(ctx context.Context, waitingFor, why string) {
 // does nothing.
 func SetStepMessage(ctx context.Context, text string) {
 	if d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver); ok {
-		d.SetStepMessage(text)
+		d.SetStepMessage(text, false)
+	}
+}
+
+// SetStepWarning is [SetStepMessage] for a step that succeeds, but leaves something that a person
+// must attend to, such as a cordon. Displays do not show such a step as plainly done.
+func SetStepWarning(ctx context.Context, text string) {
+	if d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver); ok {
+		d.SetStepMessage(text, true)
 	}
 }

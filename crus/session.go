@@ -148,6 +148,7 @@ func Kind(template Session) job.Kind {
 			return append(claims, selection.Hosts()...)
 		},
 		Advise: adviseCancel,
+		Image:  func(spec Spec) string { return spec.UpgradeTemplateID },
 	})
 }
 

@@ -18,6 +18,8 @@ type Advice struct {
 	Reason string `json:"reason,omitempty"` // what to check, or when the remedy fits
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
 	Job    string `json:"job,omitempty"`    // for RemedyContinue of another job
+	// Options are the settings of RemedySetOption: see [lifecycle.OptionError].
+	Options []string `json:"options,omitempty"`
 	// Kind and Spec are the request of RemedySubmit and RemedyUpdate. Spec may have parameters of
 	// this job.
 	Kind string          `json:"kind,omitempty"`
@@ -31,6 +33,7 @@ type Remedy string
 const (
 	RemedyCheck        Remedy = "check"         // check what Reason says
 	RemedyDescribe     Remedy = "describe"      // [Service.Describe] has more advice for the host
+	RemedySetOption    Remedy = "set-option"    // the host's message says when to set Options
 	RemedyReadRun      Remedy = "read-run"      // read the records of Run
 	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
 	RemedySkip         Remedy = "skip"          // call [Service.Skip] with Host and Reason, then continue
@@ -62,6 +65,7 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 			all = append(all, Advice{Remedy: RemedyDescribe, Host: h.Name})
 		}
 	}
+	all = append(all, adviseOptions(status)...)
 	isUnderWay := status.State == lifecycle.StateOpen && status.Paused == ""
 	return slices.DeleteFunc(append(all, s.adviseHowToGoOn(status)...), func(a Advice) bool {
 		return isUnderWay && a.Remedy == RemedyContinue
@@ -70,7 +74,7 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 
 // adviseFully returns the advice of [Service.Describe].
 func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
-	status.Advice = slices.Concat(adviseOnFailedHosts(status), s.adviseHowToGoOn(status))
+	status.Advice = slices.Concat(adviseOptions(status), adviseOnFailedHosts(status), s.adviseHowToGoOn(status))
 	kind, err := s.findKind(status.Kind)
 	if err != nil {
 		return status.Advice
@@ -78,6 +82,17 @@ func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
 	return kind.advise(ctx, status)
+}
+
+// adviseOptions returns the settings that the failures of the hosts name, each once.
+func adviseOptions(status Status) (all []Advice) {
+	for _, h := range status.Hosts {
+		isNew := !slices.ContainsFunc(all, func(a Advice) bool { return slices.Equal(a.Options, h.options) })
+		if len(h.options) > 0 && isNew {
+			all = append(all, Advice{Remedy: RemedySetOption, Options: h.options})
+		}
+	}
+	return all
 }
 
 // adviseOnFailedHosts returns the help of each step that failed, and the first failed runs.

@@ -47,6 +47,8 @@ type Definition[S Spec, F any] struct {
 	// Operation names the work of a spec in its [Status] and events, such as "reboot". Default: the
 	// name of the kind.
 	Operation func(spec S) string
+	// Image names what a spec installs or boots, for the heading of its [Status]. Optional.
+	Image func(spec S) string
 	// CheckDriver returns a [lifecycle.NotFound] error that names what this program lacks to run
 	// the job, and does no I/O. The service then neither drives nor reopens the job, but still ends
 	// it after [Service.Cancel]. Optional.
@@ -76,6 +78,7 @@ type Kind struct {
 	newID       func() string
 	checkDriver func(j rollout.Job) error
 	advise      func(ctx context.Context, s Status) []Advice
+	image       func(spec json.RawMessage) string
 	options     func() []lifecycle.Option
 	journal     journal.Journal
 }
@@ -115,6 +118,15 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 			})
 		}
 		return s.Advice
+	}
+	k.image = func(text json.RawMessage) (image string) {
+		if spec, err := decodeStrictJSON[S](text); err == nil && d.Image != nil {
+			_ = guard.Call("Image", func() error { // after a panic, the job is shown without its image
+				image = d.Image(spec)
+				return nil
+			})
+		}
+		return image
 	}
 	return k
 }

@@ -29,6 +29,13 @@ type Status struct {
 	Updated   time.Time         `json:"last,omitzero"` // time of the last record
 	Policy    rollout.Policy    `json:"policy,omitzero"`
 
+	// Activity is State for display. An open job is "canceling", "paused", "running" while a host
+	// is [HostRunning], and otherwise "waiting".
+	Activity string `json:"activity,omitempty"`
+	// Image is what the job installs or boots; see [Definition].Image. [Service.Get] and
+	// [Service.List] do not set the field.
+	Image string `json:"image,omitempty"`
+
 	Paused   string `json:"paused,omitempty"`   // who paused the job, and why
 	Stopped  bool   `json:"stopped,omitempty"`  // the pause also stops running hosts
 	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
@@ -68,6 +75,10 @@ type HostStatus struct {
 	FailedStep string `json:"failedStep,omitempty"`
 	// Steps are those of the host's run. Only [Service.Describe] and [Service.DryRun] set them.
 	Steps []journal.StepStatus `json:"steps,omitempty"`
+	// Step is the one among Steps that the run has reached, from 1: see [journal.Status].Step.
+	Step int `json:"step,omitempty"`
+
+	options []string // that may resolve the failure
 }
 
 // HostState is the progress of a job on one host.
@@ -138,9 +149,34 @@ func statusFromRollout(j rollout.Status) Status {
 		s.Hosts[i] = HostStatus{
 			Name: h.Host, Group: h.Group, State: hostStateOf(h), ErrorKind: h.Kind, Message: cmp.Or(h.Message, h.Held),
 			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended, Run: h.Run, EarlierRuns: h.EarlierRuns,
+			options: h.Options,
 		}
 	}
+	s.Activity = s.describeActivity()
 	return s
+}
+
+func (s Status) describeActivity() string {
+	switch {
+	case s.State != lifecycle.StateOpen:
+		return string(s.State)
+	case s.Canceled != "":
+		return "canceling"
+	case s.Paused != "":
+		return "paused"
+	case slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State == HostRunning }):
+		return "running"
+	}
+	return "waiting"
+}
+
+// describeImage returns "" for a job whose kind this program lacks.
+func (s *Service) describeImage(status Status) string {
+	kind, err := s.findKind(status.Kind)
+	if err != nil {
+		return ""
+	}
+	return kind.image(status.Spec)
 }
 
 func hostStateOf(h rollout.HostState) HostState {
@@ -198,12 +234,14 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 			return status, lifecycle.Wrap(err, h.Name)
 		}
 		status.Hosts[i].setStepsAndFailedStep(run.Steps)
+		status.Hosts[i].Step = run.Step
 		if err != nil && h.State == HostRunning {
 			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
 		}
 	}
 	status, err = s.addDriverAndWaitReason(ctx, status)
 	if err == nil {
+		status.Image = s.describeImage(status)
 		status.Advice = s.adviseFully(ctx, status)
 	}
 	return status, err
@@ -218,6 +256,7 @@ func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
 		status, err = s.addDriverAndWaitReason(ctx, status)
 	}
 	if err == nil {
+		status.Image = s.describeImage(status)
 		status.Advice = s.adviseBriefly(status)
 	}
 	return status, lifecycle.Wrap(err, "")

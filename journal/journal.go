@@ -125,6 +125,10 @@ type Record struct {
 	State   lifecycle.State `json:"state,omitempty"`
 	Kind    lifecycle.Kind  `json:"kind,omitempty"`    // the kind of the error, if any
 	Message string          `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
+	// in the result of a step: Message is from [lifecycle.SetStepWarning]
+	Warning bool `json:"warning,omitempty"`
+	// in the result of a rollout's failed host: those of a [lifecycle.OptionError]
+	Options []string `json:"options,omitempty"`
 	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
 	// earlier requests), which are ignored
 	OldRequests int `json:"oldRequests,omitempty"`

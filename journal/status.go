@@ -21,6 +21,9 @@ type Status struct {
 	Epoch   int64           `json:"epoch"`
 	Message string          `json:"message,omitempty"` // why the run ended
 	Steps   []StepStatus    `json:"steps"`
+	// Step tells how far the run has come, from 1 to len(Steps): the first step that has not
+	// succeeded, or the last step of a run that is done. Finally steps after a failure do not count.
+	Step int `json:"step,omitempty"`
 	// ReadOnly marks a run that changes nothing and does not lock its target.
 	ReadOnly bool `json:"readOnly,omitempty"`
 }
@@ -33,6 +36,24 @@ type StepStatus struct {
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"`
 	Message string            `json:"message,omitempty"`
 	Time    time.Time         `json:"time,omitzero"` // time of the step's last record
+	// Running marks the step at which an open run is, even if no process drives the run.
+	Running bool `json:"running,omitempty"`
+	// Warning marks a step that has succeeded, but whose Message is from [lifecycle.SetStepWarning].
+	Warning bool `json:"warning,omitempty"`
+}
+
+// Label returns the step's state for display: "running", "warning", "begun" if the run has ended
+// without the step's result, and otherwise the Outcome.
+func (s StepStatus) Label() string {
+	switch {
+	case s.Running:
+		return "running"
+	case s.Begun:
+		return "begun"
+	case s.Warning:
+		return "warning"
+	}
+	return string(s.Outcome)
 }
 
 // StatusOf returns the state of a run. An unknown run is [NotFound].
@@ -48,6 +69,7 @@ func StatusOf(ctx context.Context, j Journal, id string) (Status, error) {
 func Summarize(records []Record) Status {
 	s := Status{State: lifecycle.StateOpen}
 	index, steps := map[string]int{}, 0
+	next := 0 // the index from which steps may still run
 	for _, r := range records {
 		s.Updated, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
 		if r.Plan != nil {
@@ -74,11 +96,15 @@ func Summarize(records []Record) Status {
 				step := &s.Steps[i]
 				step.Time, step.Outcome, step.Message = r.Time, r.Outcome, r.Message
 				step.Begun = r.Type == RecordIntent
+				step.Warning = r.Warning
 			}
+		case RecordEnding: // only the Finally steps follow
+			next = steps
 		case RecordEnd:
 			s.State, s.Message = r.State, r.Message
 		case RecordRetry:
 			s.State, s.Message = lifecycle.StateOpen, ""
+			next = 0
 			for i := range s.Steps {
 				if step := &s.Steps[i]; step.Outcome == lifecycle.OutcomeFailed || i >= steps {
 					*step = StepStatus{StepRecord: step.StepRecord}
@@ -86,6 +112,7 @@ func Summarize(records []Record) Status {
 			}
 		}
 	}
+	s.markProgress(min(next, len(s.Steps)))
 	return s
 }
 
@@ -98,4 +125,18 @@ func LastRecord(ctx context.Context, step string) Record {
 		return Record{}
 	}
 	return d.LastRecord(step)
+}
+
+// markProgress sets Step, and marks the running step, which is not before the index next.
+func (s *Status) markProgress(next int) {
+	s.Step = 1 + slices.IndexFunc(s.Steps, func(step StepStatus) bool {
+		return step.Outcome == "" || step.Outcome == lifecycle.OutcomeFailed
+	})
+	if s.Step == 0 || s.State == lifecycle.StateDone {
+		s.Step = len(s.Steps)
+	}
+	at := slices.IndexFunc(s.Steps[next:], func(step StepStatus) bool { return step.Outcome == "" })
+	if at >= 0 && s.State == lifecycle.StateOpen {
+		s.Steps[next+at].Running = true
+	}
 }

@@ -108,8 +108,12 @@ func refusedPodsError(pods []PodForecast) error {
 	for _, f := range pods {
 		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
 	}
-	return lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods),
+	err := lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods),
 		strings.Join(text, "; "))
+	if slices.ContainsFunc(pods, func(f PodForecast) bool { return f.Owner == "" }) {
+		return lifecycle.WrapOption(err, "Rule.Unmanaged")
+	}
+	return err
 }
 
 func formatPodAndOwner(pod PodRef, owner string) string {

@@ -64,6 +64,7 @@ func Kind(c Config) job.Kind {
 			return ncn.Definition(c.siteForSession("", m)).CheckDriver(f.Spec, f.Facts)
 		},
 		Advise: c.advise,
+		Image:  func(m Session) string { return nodes.Image(c.Workflows[m.Workflow]) },
 		Update: c.updateSession, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
 		Journal: nodes.Journal, Options: nodes.Options,
 	})

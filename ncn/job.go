@@ -76,6 +76,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 			return slices.DeleteFunc(hostsOf(facts.Members), rollout.IsJobPhase)
 		},
 		Operation:       func(spec Spec) string { return string(spec.Op) },
+		Image:           Spec.describeImages,
 		IgnoresOpenRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
 	}
 	if site == nil {

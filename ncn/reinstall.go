@@ -68,8 +68,9 @@ func (p *planner) checkInstallerFitsNode() error {
 	case f.Node.Role == lifecycle.Storage:
 		return refuse("a storage node is rebuilt only with Disks in its layout; use the platform of its cluster")
 	case f.Node.BMC == "" && !f.NoBMC && asks:
-		return refuse("the node has no BMC; add its address to the inventory, or, if the nodes try the network " +
+		err := refuse("the node has no BMC; add its address to the inventory, or, if the nodes try the network " +
 			"first, set Site.NetworkFirst")
+		return lifecycle.WrapOption(err, "Site.NetworkFirst")
 	case f.Node.BMC == "" && !f.NoBMC:
 		return refuse("the node has no BMC, which this installer needs; add its address to the inventory")
 	}

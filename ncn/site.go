@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -250,7 +249,7 @@ func (s *Site) requireTransports(fields ...string) error {
 		}
 	}
 	if len(missing) > 0 {
-		return lifecycle.Invalid.Errorf("%s is nil; set it", strings.Join(missing, " and "))
+		return lifecycle.Invalid.Errorf("%w", &lifecycle.OptionError{Options: missing})
 	}
 	return nil
 }

@@ -221,6 +221,26 @@ func (s Spec) ImageFor(role lifecycle.Role) *ImageRef {
 	return s.Image
 }
 
+// describeImages returns the images that the nodes get, or "" if the operation sets none.
+func (s Spec) describeImages() string {
+	var names []string
+	add := func(image *ImageRef, use string) {
+		if image != nil {
+			names = append(names, image.String()+use)
+		}
+	}
+	add(s.Image, "")
+	add(s.WorkerImage, " for workers")
+	add(s.StorageImage, " for storage nodes")
+	switch {
+	case len(names) > 0, !s.Op.Rebuilds():
+		return strings.Join(names, ", ")
+	case s.Op == OpRollback:
+		return "the one that each node ran before its last change of image"
+	}
+	return "the one that each node is set to boot"
+}
+
 // ConfigurationFor returns the configuration that the spec gives to nodes of a role, or "".
 func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 	if role == lifecycle.Storage {

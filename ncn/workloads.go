@@ -106,7 +106,7 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 	if blocked := drain.BlockedPods(); len(blocked) > 0 {
 		return lifecycle.Precondition.Errorf(
 			"%w, and %s cannot be evicted (%s); add a node, or accept the outage of all pods (NoDrain)",
-			ErrPodsCannotMove, blocked[0].Pod, blocked[0].Budgets[0])
+			lifecycle.WrapOption(ErrPodsCannotMove, "NoDrain"), blocked[0].Pod, blocked[0].Budgets[0])
 	}
 	return nil
 }

@@ -294,24 +294,25 @@ func (g *lockCheckingController) checkLockAllowsWrite(
 		}
 		return how
 	}
-	var advice string
+	refuse := func(advice string) error {
+		err := lifecycle.Conflict.Errorf("the BMC is %s, so %q was not sent: %s", lock, write, advice)
+		return lifecycle.Wrap(err, bmc.String())
+	}
 	switch {
 	case lock.Reserved && lock.OwnReservation:
 		return "", "", nil
 	case lock.Reserved:
-		advice = free("wait for the end of that work, or have the reservation removed")
+		return "", "", refuse(free("wait for the end of that work, or have the reservation removed"))
 	case lock.Disabled:
-		advice = free("find out why, and have reservations enabled again")
+		return "", "", refuse(free("find out why, and have reservations enabled again"))
 	case lock.Locked && g.allowLockedReason != "":
 		return lock.String(), g.allowLockedReason, nil
 	case lock.Locked:
-		advice = free("have it unlocked") + ", or work under a reservation of your own; a site that keeps all its " +
-			"nodes locked can use power.AllowLocked"
-	default:
-		return "", "", nil
+		err := refuse(free("have it unlocked") + ", or work under a reservation of your own; a site that keeps all " +
+			"its nodes locked can use power.AllowLocked")
+		return "", "", lifecycle.WrapOption(err, "power.AllowLocked")
 	}
-	return "", "", lifecycle.Wrap(lifecycle.Conflict.Errorf("the BMC is %s, so %q was not sent: %s",
-		lock, write, advice), bmc.String())
+	return "", "", nil
 }
 
 // allowOrRefuseUnknownLock decides about a write after the lookup of the lock failed.
@@ -324,11 +325,13 @@ func (g *lockCheckingController) allowOrRefuseUnknownLock(
 		return "the lock is unknown: " + cause.Error(), g.allowUnlistedReason, nil
 	case kind == lifecycle.NotFound:
 		advice = "check the BMC's name, or permit this BMC with power.AllowUnlisted"
+		cause = lifecycle.WrapOption(cause, "power.AllowUnlisted")
 	case kind == lifecycle.Unavailable || kind == lifecycle.Timeout:
 		if g.allowUnaskedReason != "" {
 			return "the lock cannot be looked up: " + cause.Error(), g.allowUnaskedReason, nil
 		}
 		advice = "retry later, or use power.AllowUnasked if nobody else can be working on the node"
+		cause = lifecycle.WrapOption(cause, "power.AllowUnasked")
 	}
 	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable

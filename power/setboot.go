@@ -2,6 +2,7 @@ package power
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -39,17 +40,9 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 			case w.lastErr != nil:
 				return lifecycle.Wrap(w.lastErr, bmc.String())
 			}
-			return lifecycle.Wrap(
-				lifecycle.Unavailable.Errorf(
-					"asked the BMC for %q, it keeps %q after %d writes%s: %s",
-					b,
-					kept,
-					w.sends,
-					w.clearUnwantedPersistentOverride(ctx, b, kept),
-					adviceForLostOverride(b, kept),
-				),
-				bmc.String(),
-			)
+			lost := lifecycle.Unavailable.Errorf("asked the BMC for %q, it keeps %q after %d writes%s: %w",
+				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept), adviceForLostOverride(b, kept))
+			return lifecycle.Wrap(lost, bmc.String())
 		}
 	})
 }
@@ -62,11 +55,12 @@ func (o options) acceptsOverride(kept, asked Boot) bool {
 	return kept.Matches(asked)
 }
 
-func adviceForLostOverride(asked, kept Boot) string {
+func adviceForLostOverride(asked, kept Boot) error {
 	if kept.Device == asked.Device && !kept.FirmwareUnknown && kept.EFI != asked.EFI {
-		return "ask for the firmware that the BMC keeps, if the machine boots with that setting"
+		advice := errors.New("ask for the firmware that the BMC keeps, if the machine boots with that setting")
+		return lifecycle.WrapOption(advice, "Boot.EFI")
 	}
-	return "set the boot device in the firmware's setup, or choose an override that the BMC supports"
+	return errors.New("set the boot device in the firmware's setup, or choose an override that the BMC supports")
 }
 
 // clearUnwantedPersistentOverride removes a one-time override that the BMC made persistent, and

@@ -18,7 +18,7 @@ import (
 // jobErrorWithAdvice returns the error of a command that leaves a job in this state, with advice
 // and exit code. driveErr is the result of driving the job here, if this process did.
 func (a *app) jobErrorWithAdvice(ctx context.Context, s job.Status, driveErr error) error {
-	f := &commandError{what: "job " + s.ID, err: s.Err(), result: jobStateOrPaused(s)}
+	f := &commandError{what: "job " + s.ID, err: s.Err(), result: s.Activity}
 	f.hints, f.next = a.renderAdvice(ctx, s)
 	if s.State == lifecycle.StateOpen {
 		f.err, f.result = driveErr, describeOpenJob(s, driveErr)

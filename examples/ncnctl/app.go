@@ -124,7 +124,7 @@ func (a *app) openSite() (*site.Site, error) {
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
 		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC,
-			translateAndSanitizeLine(o.Refusal), o.Reason)
+			sanitizeLine(o.Refusal), o.Reason)
 		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
 			a.printToStderr("%s", line)
 		}

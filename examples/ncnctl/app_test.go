@@ -173,7 +173,7 @@ func TestTextFormatting(t *testing.T) {
 		a.formatNcnctlCommand("cancel", "r-1", "--reason", "it's late"))
 	a.Site = defaultSite
 	require.Equal(t, "ncnctl jobs", a.formatNcnctlCommand("jobs"))
-	require.Equal(t, "a\uFFFD[31mred b", translateAndSanitizeLine("a\x1b[31mred\nb"))
+	require.Equal(t, "a\uFFFD[31mred b", sanitizeLine("a\x1b[31mred\nb"))
 }
 
 func TestColors(t *testing.T) {

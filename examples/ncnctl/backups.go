@@ -78,7 +78,7 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 	if len(entries) == 0 {
-		a.printToStderr("%s has no such backup", translateAndSanitizeLine(c.Host))
+		a.printToStderr("%s has no such backup", sanitizeLine(c.Host))
 	}
 	if c.Verify && damage == nil && !slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty }) {
 		damage = lifecycle.NotFound.Errorf("there is no backup with files of %s to verify", c.Host)

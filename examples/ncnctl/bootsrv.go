@@ -294,7 +294,7 @@ func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error
 		if f.Severe {
 			severe++
 		}
-		fmt.Fprintln(a.stdout, translateAndSanitizeLine(f.String()))
+		fmt.Fprintln(a.stdout, sanitizeLine(f.String()))
 	}
 	if severe > 0 {
 		return lifecycle.Invalid.Errorf("%d of %d findings keep nodes from booting", severe, len(findings))
@@ -322,11 +322,11 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	}
 	n := e.Node
 	fmt.Fprintf(a.stdout, "Node %s, UID %s, addresses %v, architecture %s\n",
-		translateAndSanitizeLine(n.Name), cmp.Or(translateAndSanitizeLine(n.UID), "-"), n.Addrs,
+		sanitizeLine(n.Name), cmp.Or(sanitizeLine(n.UID), "-"), n.Addrs,
 		cmp.Or(n.Arch, "unknown"))
 	for _, name := range slices.Sorted(maps.Keys(n.Attributes)) {
-		fmt.Fprintf(a.stdout, "  %s = %s\n", translateAndSanitizeLine(name),
-			translateAndSanitizeLine(n.Attributes[name]))
+		fmt.Fprintf(a.stdout, "  %s = %s\n", sanitizeLine(name),
+			sanitizeLine(n.Attributes[name]))
 	}
 	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM", "NOTE"}}
 	for _, s := range e.Served {

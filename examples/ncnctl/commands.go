@@ -82,7 +82,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	case exited: // the help was printed
 		return exitOK
 	case err != nil:
-		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", translateAndSanitizeLine(err.Error()), helpCommandForError(err))
+		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", sanitizeLine(err.Error()), helpCommandForError(err))
 		return exitUsage
 	}
 

@@ -56,7 +56,7 @@ func (c *completeCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
 	last := c.Words[len(c.Words)-1]
 	for _, word := range a.listCompletions(ctx, root, c.Words[:len(c.Words)-1], last) {
 		if strings.HasPrefix(word, last) {
-			fmt.Fprintln(a.stdout, translateAndSanitizeLine(word))
+			fmt.Fprintln(a.stdout, sanitizeLine(word))
 		}
 	}
 	return nil

@@ -34,7 +34,7 @@ func (c *console) Write(p []byte) (int, error) {
 func (c *console) setLiveLines(lines []string) {
 	width := c.terminalWidth()
 	for i, line := range lines {
-		if runes := []rune(translateAndSanitizeLine(line)); len(runes) >= width {
+		if runes := []rune(sanitizeLine(line)); len(runes) >= width {
 			lines[i] = string(runes[:max(0, width-2)]) + "…"
 		} else {
 			lines[i] = string(runes)

@@ -50,7 +50,7 @@ func (a *app) sendRequestPerHost(id string, lists []string, send func(host strin
 			refusals = append(refusals, lifecycle.Wrap(err, host))
 			continue
 		}
-		a.printToStderr("%s %s: requested", a.name, translateAndSanitizeLine(host))
+		a.printToStderr("%s %s: requested", a.name, sanitizeLine(host))
 	}
 	if len(refusals) == 0 {
 		return nil
@@ -89,7 +89,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
-	before, err := jobs.Get(ctx, id)
+	before, err := jobs.Overview(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -168,29 +168,10 @@ func (a *app) printReopening(s job.Status) {
 		return h.State == job.HostDone || h.State == job.HostSkipped
 	})
 	printFieldIfSet(a.stderr, "Not done, and may be erased", strings.Join(jobNodeNames(s), ", "))
-	printFieldIfSet(a.stderr, "Image", describeImages(spec))
+	printFieldIfSet(a.stderr, "Image", s.Image)
 	if in := a.site.File.Installer; in != nil && in.Commands != nil {
 		printSanitizedLine(a.stderr, "WARNING: disks are not enforced. The site's installer may erase any disk.")
 	}
-}
-
-// describeImages returns the images that a spec installs.
-func describeImages(spec ncn.Spec) string {
-	describe := func(image *ncn.ImageRef, use string) string {
-		if image == nil {
-			return ""
-		}
-		return image.Path + ":" + image.Version + use
-	}
-	named := joinNonEmpty(", ", describe(spec.Image, ""), describe(spec.WorkerImage, " for workers"),
-		describe(spec.StorageImage, " for storage nodes"))
-	switch spec.Op {
-	case ncn.OpWipe:
-		return ""
-	case ncn.OpRollback:
-		return "the one that each node ran before its last change of image"
-	}
-	return cmp.Or(named, "the one that each node is set to boot now")
 }
 
 // reportContinuedJob is reportJobResult, unless another process drives the job.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -51,8 +52,8 @@ func (a *app) printErrorReturnExitCode(err error) int {
 	}
 	f := &commandError{err: err}
 	errors.As(err, &f)
-	a.printToStderr("ncnctl: %s", translateAndSanitizeLine(formatCause(f.err, "")))
-	a.printToStderr("%s: %s", translateAndSanitizeLine(cmp.Or(f.what, a.name)),
+	a.printToStderr("ncnctl: %s", sanitizeLine(formatCause(f.err, "")))
+	a.printToStderr("%s: %s", sanitizeLine(cmp.Or(f.what, a.name)),
 		cmp.Or(f.result, describeErrorOutcome(f.err)))
 	if len(f.next) == 0 {
 		f.next = a.suggestRefusalOverrides(f.err)
@@ -74,9 +75,16 @@ func (a *app) printAdvice(f *commandError) {
 }
 
 // formatCause returns the text of an error as one line, without the state of its run. The line
-// begins with the error's host, unless that is the known one.
+// begins with the error's host, unless that is the known one, and ends with the flag or the key of
+// the site file that may resolve the error.
 func formatCause(err error, known string) string {
 	text, host := lifecycle.CauseText(err), hostOfError(err)
+	switch wanted, ok := errors.AsType[*lifecycle.OptionError](err); {
+	case ok && wanted.Err == nil:
+		text = "this needs " + advice.NameOptions(wanted.Options)
+	case ok:
+		text += "; " + advice.OptionHint(wanted.Options)
+	}
 	if host != "" {
 		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
 	}
@@ -179,7 +187,7 @@ func shellJoin(list []string) string {
 	var quoted []string
 	for _, w := range list {
 		if w == "" || strings.Trim(w, plain) != "" {
-			w = "'" + strings.ReplaceAll(translateAndSanitizeLine(w), "'", `'\''`) + "'"
+			w = "'" + strings.ReplaceAll(sanitizeLine(w), "'", `'\''`) + "'"
 		}
 		quoted = append(quoted, w)
 	}

@@ -124,7 +124,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 		"bmcs.locks.allowLocked": func(t *testing.T, l *lab.Lab) {
 			editSiteFile(t, l, "allowLocked:", "allowUnasked:")
 		},
-		"set ca in the site file": func(t *testing.T, l *lab.Lab) {
+		"is ca in the site file": func(t *testing.T, l *lab.Lab) {
 			editSiteFile(t, l, "\nca: ", "\n#ca: ")
 		},
 	} {

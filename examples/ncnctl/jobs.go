@@ -43,7 +43,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 				labels = append(labels, key+"="+j.Labels[key])
 			}
 			rows = append(rows, []string{
-				j.ID, j.Operation, jobStateOrPaused(j), joinFirstNames(jobHostNames(j)),
+				j.ID, j.Operation, j.Activity, joinFirstNames(jobHostNames(j)),
 				formatHostStateCounts(j), formatTime(j.Began), j.Actor,
 				j.Driver, strings.Join(labels, " "),
 			})
@@ -79,7 +79,7 @@ func (*serveCmd) Help() string {
 func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
-	a.printToStderr("running the jobs of %s; Ctrl-C stops this server", translateAndSanitizeLine(s.File.Cluster))
+	a.printToStderr("running the jobs of %s; Ctrl-C stops this server", sanitizeLine(s.File.Cluster))
 	ctx, end := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.ServeNetboot(ctx) })

@@ -105,7 +105,7 @@ func (a *app) printStepAttempts(entries []logEntry) {
 		}
 		printSanitizedLine(a.stdout, "%s %s %s: %s: %s", formatTime(e.Started), e.Host, e.Step, outcome, e.Summary)
 		for line := range strings.Lines(e.Message) {
-			fmt.Fprintln(a.stdout, "  | "+translateAndSanitizeLine(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintln(a.stdout, "  | "+sanitizeLine(strings.TrimSuffix(line, "\n")))
 		}
 	}
 }

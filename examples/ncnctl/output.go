@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,52 +14,9 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// The library's advice names its own options. These patterns find such advice.
-var (
-	ruleUnmanaged     = regexp.MustCompile(`give namespace (\S+) the rule unmanaged`)
-	missingTransports = regexp.MustCompile(`(Site|Services)(\.\w+)+( and Site(\.\w+)+)* is nil; set it`)
-)
-
-// replaceOptionNamesWithFlags replaces the names of the library's options with flags and keys of
-// the site file.
-func replaceOptionNamesWithFlags(s string) string {
-	s = strings.NewReplacer(
-		"(option unreachable)", "(--unreachable NODE)", "(option destroyOSDs)", "(--destroy-osds NODE)",
-		"the node (backup)", "the node (--from NODE=BACKUP)", "(option force)", "(--force REASON)",
-		"(option disks)", "(--disk NODE=ID)",
-	).Replace(s)
-	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
-	s = strings.ReplaceAll(s, "Site.NetworkFirst", "bmcs.networkFirst in the site file")
-	s = strings.ReplaceAll(s, "the firmware that the BMC keeps", "the firmware that the BMC keeps (bmcs.firmware)")
-	s = strings.ReplaceAll(s, "power.Allow", "the site file's bmcs.locks.allow")
-	s = strings.ReplaceAll(s, "(NoDrain)", "(--no-drain)")
-	s = strings.ReplaceAll(s, "(Site.ExternalEtcd)", "(datastore: external)")
-	s = strings.ReplaceAll(s, "(Config.KeyFile: FILE.pub)", "(ssh.key: FILE.pub)")
-	s = ruleUnmanaged.ReplaceAllString(s, "give --drain-unmanaged $1 (drain: --unmanaged)")
-	s = strings.ReplaceAll(s, "(Site.Etcd)", "(the key etcd)")
-	return missingTransports.ReplaceAllStringFunc(s, nameMissingKeys)
-}
-
-// nameMissingKeys turns a match of missingTransports into the keys of the site file, each once.
-func nameMissingKeys(match string) string {
-	keyOf := map[string]string{
-		"Site.Installer": "installer or gateway", "Site.Platform.Boot": "gateway", "Site.Platform.EtcdPeers": "gateway",
-		"Site.Platform.Tests": "gateway", "Services.IMS": "gateway", "Site.Power": "nodes.NAME.bmc",
-		"Site.Backups": "backups", "Site.Etcd": "etcd", "Site.Credentials": "credentials",
-	}
-	var keys []string
-	for field := range strings.SplitSeq(strings.TrimSuffix(match, " is nil; set it"), " and ") {
-		if key := cmp.Or(keyOf[field], field); !slices.Contains(keys, key) {
-			keys = append(keys, key)
-		}
-	}
-	return "this needs " + strings.Join(keys, " and ") + " in the site file"
-}
-
-// translateAndSanitizeLine prepares a text of the library for one line of output. The text may come
-// from a node or a service, so translateAndSanitizeLine replaces all characters that could control
-// a terminal.
-func translateAndSanitizeLine(s string) string {
+// sanitizeLine prepares a text for one line of output. The text may come from a node or a service,
+// so sanitizeLine replaces all characters that could control a terminal.
+func sanitizeLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':
@@ -69,7 +25,7 @@ func translateAndSanitizeLine(s string) string {
 			return '\uFFFD'
 		}
 		return r
-	}, replaceOptionNamesWithFlags(s))
+	}, s)
 }
 
 // writeTable prints rows with aligned columns. The first row is the head.
@@ -80,7 +36,7 @@ func writeTable(w io.Writer, rows [][]string, paint func(row, col int, cell stri
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			row[i] = translateAndSanitizeLine(cell)
+			row[i] = sanitizeLine(cell)
 			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
 		}
 	}
@@ -106,7 +62,7 @@ func (a *app) colorizeState(row, _ int, cell string) string {
 	switch cell {
 	case "done", "found", "good":
 		code = "32"
-	case "open", "running", "paused", "held", "canceled", "skipped", "begun":
+	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "begun", "warning":
 		code = "33"
 	case "failed", "refused", "unknown", "needs-human", "damaged", "unusable":
 		code = "31"
@@ -162,7 +118,7 @@ func withoutEmptyColumns(rows [][]string, names ...string) [][]string {
 
 // printSanitizedLine writes one cleaned line.
 func printSanitizedLine(w io.Writer, format string, args ...any) {
-	fmt.Fprintln(w, translateAndSanitizeLine(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(w, sanitizeLine(fmt.Sprintf(format, args...)))
 }
 
 // printFieldIfSet writes "name: value", unless the value is empty.

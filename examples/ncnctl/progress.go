@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // The reason of a wait is repeated after waitRepeat. A new reason is printed at most once in
@@ -82,7 +83,7 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
 		b.failedStep = e.Step
 		// in every mode
-		p.app.printToStderr("%s %s", e.Time.Format(time.TimeOnly), translateAndSanitizeLine(b.name+" "+line))
+		p.app.printToStderr("%s %s", e.Time.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
 	} else {
 		p.printEvent(b, line, e.Time)
 	}
@@ -90,7 +91,7 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	if e.Type == lifecycle.EventEnd || e.Type == lifecycle.EventJobEnd {
 		p.bars = slices.DeleteFunc(p.bars, func(other *progressBar) bool { return other == b })
 		if p.app.isInteractive && !p.app.Quiet {
-			p.app.printToStderr("%s", translateAndSanitizeLine(b.formatLine(e.Time)))
+			p.app.printToStderr("%s", sanitizeLine(b.formatLine(e.Time)))
 		}
 	}
 	p.drawBars()
@@ -118,7 +119,7 @@ func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
 func (p *progressDisplay) printEvent(b *progressBar, line string, at time.Time) {
 	isLongWait := line == b.wait && at.Sub(b.stepStart) >= waitRepeat
 	if line != "" && (p.app.Quiet && isLongWait || !p.app.Quiet && !p.app.isInteractive) {
-		p.app.printToStderr("%s %s", at.Format(time.TimeOnly), translateAndSanitizeLine(b.name+" "+line))
+		p.app.printToStderr("%s %s", at.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
 	}
 }
 
@@ -130,6 +131,9 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	case e.Type == lifecycle.EventPlan, e.Type == lifecycle.EventJob:
 		b.text = "begins"
 	case e.Type == lifecycle.EventEnd, e.Type == lifecycle.EventJobEnd:
+		if !b.isJob {
+			b.index = e.Index
+		}
 		b.text = string(e.State)
 		return b.text + ", " + formatDuration(e.Time.Sub(b.runStart))
 	case e.Type == lifecycle.EventWait && b.isJob:
@@ -144,14 +148,17 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 		b.text = e.Node + ": " + string(e.Outcome)
 		return joinNonEmpty(": ", fmt.Sprintf("%d/%d %s", b.index, e.Total, b.text), e.Detail)
 	case e.Type == lifecycle.EventStep:
-		b.index, b.stepStart, b.wait, b.printedAt = e.Index, e.Time, "", time.Time{}
+		if b.failedStep == "" { // the final steps after a failure are no progress
+			b.index = e.Index
+		}
+		b.stepStart, b.wait, b.printedAt = e.Time, "", time.Time{}
 		b.text = e.Step + ": " + e.Summary
 		return step + ": " + e.Summary
 	case e.Type == lifecycle.EventWait:
 		b.text, b.wait = e.Step+": waits for "+e.Detail, step+": waits for "+e.Detail
 		return b.waitLineIfDue(e.Time)
 	default:
-		outcome := string(e.Outcome)
+		outcome := journal.StepStatus{Outcome: e.Outcome, Warning: e.Warning}.Label()
 		if e.Outcome == lifecycle.OutcomeFound {
 			outcome = "was in place already"
 		}

@@ -144,8 +144,8 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 
 // printJob prints a job with one row for each host.
 func (a *app) printJob(s job.Status) {
-	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, s.Operation, jobStateOrPaused(s),
-		formatHostStateCounts(s))
+	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, s.Operation, s.Activity, formatHostStateCounts(s))
+	printSanitizedLine(a.stdout, "%s", a.formatClusterAndImage(s))
 	printSanitizedLine(a.stdout, "Began %s for %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
 	printFieldIfSet(a.stdout, "Last driver", s.Driver)
@@ -177,23 +177,19 @@ func (a *app) printSteps(s job.Status, host string) {
 		}
 		rows := [][]string{{"#", "STEP", "STATE", "WHAT"}}
 		for i, step := range h.Steps {
-			state := string(step.Outcome)
-			if step.Begun {
-				state = "begun"
-			}
 			what := firstLine(cmp.Or(step.Message, step.Summary))
-			rows = append(rows, []string{strconv.Itoa(i + 1), step.ID, state, what})
+			rows = append(rows, []string{strconv.Itoa(i + 1), step.ID, step.Label(), what})
 		}
 		fmt.Fprintln(a.stdout)
 		a.printTable(rows)
 	}
 }
 
-func jobStateOrPaused(s job.Status) string {
-	if s.State == lifecycle.StateOpen && s.Paused != "" {
-		return "paused"
+func (a *app) formatClusterAndImage(s job.Status) string {
+	if s.Image == "" {
+		return "Cluster: " + a.site.File.Cluster
 	}
-	return string(s.State)
+	return "Cluster: " + a.site.File.Cluster + "; image: " + s.Image
 }
 
 func jobHostNames(s job.Status) (names []string) {
@@ -237,23 +233,17 @@ func formatStepProgress(h job.HostStatus) string {
 	if len(h.Steps) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d/%d", len(h.Steps)-len(listUnfinishedSteps(h)), len(h.Steps))
-}
-
-func listUnfinishedSteps(h job.HostStatus) []journal.StepStatus {
-	return slices.DeleteFunc(slices.Clone(h.Steps), func(s journal.StepStatus) bool {
-		return s.Outcome != "" && s.Outcome != lifecycle.OutcomeFailed
-	})
+	return fmt.Sprintf("%d/%d", h.Step, len(h.Steps))
 }
 
 // describeHostProgress returns the step at which a running host is, or else the host's message. A
 // failure is shown at once, while the final steps still run.
 func describeHostProgress(h job.HostStatus) string {
-	switch left := listUnfinishedSteps(h); {
+	switch at := slices.IndexFunc(h.Steps, func(s journal.StepStatus) bool { return s.Running }); {
 	case h.State == job.HostRunning && h.FailedStep != "":
 		return "FAILED, cleans up: " + firstLine(h.Message)
-	case h.State == job.HostRunning && len(left) > 0:
-		return left[0].ID + ": " + left[0].Summary
+	case h.State == job.HostRunning && at >= 0:
+		return h.Steps[at].ID + ": " + h.Steps[at].Summary
 	}
 	return strings.Replace(firstLine(h.Message), h.Name+": ", "", 1)
 }

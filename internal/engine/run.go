@@ -75,7 +75,7 @@ type driver struct {
 	stepStart          time.Time                 // of the current step
 	currentStep        int                       // position of the current step, from 1
 	journalUnreachable atomic.Bool               // CheckLease failed during this step, because the journal did not answer
-	stepMessage        atomic.Value              // the last text from SetStepMessage
+	stepMessage        atomic.Value              // the last stepMessage of the current step
 }
 
 func newDriver(c Config, p *lifecycle.Plan) *driver {
@@ -203,7 +203,7 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 	d.stepStart = d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
 	d.journalUnreachable.Store(false)
-	d.stepMessage.Store("")
+	d.stepMessage.Store(stepMessage{})
 	var outcome lifecycle.Outcome
 	err := guard.Call("the step", func() (err error) {
 		outcome, err = d.attemptAndRecover(ctx, s)
@@ -221,7 +221,9 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 			lifecycle.Unavailable.Errorf("the journal did not answer in step %s: %w", s.ID, err),
 		}
 	}
-	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: d.stepMessage.Load().(string)}
+	message := d.stepMessage.Load().(stepMessage)
+	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: message.text}
+	rec.Warning = message.isWarning && err == nil
 	if err != nil {
 		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), err.Error()
 	}
@@ -243,7 +245,7 @@ func (d *driver) recordResult(ctx context.Context, s lifecycle.Step, rec journal
 	delete(d.inherited, s.ID)
 	d.emitEvent(lifecycle.Event{
 		Type: lifecycle.EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
-		Duration: d.Now().Sub(d.stepStart), ErrorKind: rec.Kind,
+		Duration: d.Now().Sub(d.stepStart), ErrorKind: rec.Kind, Warning: rec.Warning,
 	})
 	return nil
 }
@@ -533,7 +535,23 @@ func (d *driver) emitEvent(e lifecycle.Event) {
 	if e.Step != "" {
 		e.Index = d.currentStep
 	}
+	if e.Type == lifecycle.EventEnd {
+		e.Index = d.stepReached(e.State)
+	}
 	d.observers.Notify(e)
+}
+
+// stepReached returns [journal.Status].Step.
+func (d *driver) stepReached(state lifecycle.State) int {
+	steps := slices.Concat(d.plan.Steps, d.plan.Finally)
+	at := slices.IndexFunc(steps, func(s lifecycle.Step) bool {
+		outcome := d.results[s.ID].Outcome
+		return outcome == "" || outcome == lifecycle.OutcomeFailed
+	})
+	if at < 0 || state == lifecycle.StateDone {
+		return len(steps)
+	}
+	return at + 1
 }
 
 // validatePlan returns an error for a plan that cannot be run.

@@ -31,4 +31,11 @@ func (d *driver) NotifyWaiting(step, detail string) {
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Step: step, Detail: detail})
 }
 
-func (d *driver) SetStepMessage(text string) { d.stepMessage.Store(text) }
+func (d *driver) SetStepMessage(text string, isWarning bool) {
+	d.stepMessage.Store(stepMessage{text, isWarning})
+}
+
+type stepMessage struct {
+	text      string
+	isWarning bool
+}

@@ -152,7 +152,8 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 		return lifecycle.Invalid.Errorf("%s: %w: check that the URL leads to %s", c.describeRequest(r), err,
 			c.cfg.Service)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return lifecycle.Unavailable.Errorf("%s: %w: give the HTTP client the site's CA", c.describeRequest(r), err)
+		return lifecycle.Unavailable.Errorf("%s: %w: give the HTTP client the site's CA", c.describeRequest(r),
+			lifecycle.WrapOption(err, "tls.Config.RootCAs"))
 	}
 	return lifecycle.Unavailable.Errorf("%s: no answer (%w): check that %s is up and can be reached from here",
 		c.describeRequest(r), err, c.cfg.Service)

@@ -34,5 +34,5 @@ type Driver interface {
 	SafePoint(ctx context.Context) error
 	StepBegan(step string) bool
 	NotifyWaiting(step, detail string)
-	SetStepMessage(text string)
+	SetStepMessage(text string, isWarning bool)
 }

@@ -42,6 +42,7 @@ type HostState struct {
 	State    lifecycle.State   // of its run, when it failed; StateRefused if the host could not be planned
 	Kind     lifecycle.Kind    // of the error, when it failed
 	Message  string            // the error, or who skipped the host and why
+	Options  []string          // of the error, if it is a [lifecycle.OptionError]
 	Overdue  bool              // the host exceeded its deadline and was canceled
 	Held     string            // by whom and why the host is held; empty when not held
 	Outage   *lifecycle.Outage // nil when the host is available

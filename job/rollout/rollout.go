@@ -791,6 +791,9 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	if err := res.err; err != nil {
 		d.failures[res.host] = err
 		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.CauseText(err)
+		if wanted, ok := errors.AsType[*lifecycle.OptionError](err); ok {
+			rec.Options = wanted.Options
+		}
 		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
 			rec.State = lifecycle.StateRefused
 		}
@@ -861,6 +864,7 @@ func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
+	h.Options = rec.Options
 }
 
 func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause error) {

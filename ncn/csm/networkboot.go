@@ -207,7 +207,7 @@ func (b networkBoot) lookUpImage(ctx context.Context, id string) (string, error)
 	case b.IMS != nil:
 		return b.IMS.ImageName(ctx, id)
 	case b.installs:
-		return "", lifecycle.Invalid.Errorf("Services.IMS is nil; set it")
+		return "", lifecycle.Invalid.Errorf("%w", &lifecycle.OptionError{Options: []string{"Services.IMS"}})
 	}
 	return "", nil
 }

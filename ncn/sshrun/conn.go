@@ -324,7 +324,7 @@ func (r *Runner) classifyHandshakeError(
 		return p.errorf(lifecycle.Unauthenticated,
 			"%s ended the login as %s before all of our %d keys were tried, nothing was run: %w; "+
 				"name the right key of the agent (Config.KeyFile: FILE.pub)",
-			p.dialAddress(), id.user, len(id.signers), err)
+			p.dialAddress(), id.user, len(id.signers), lifecycle.WrapOption(err, "Config.KeyFile"))
 	case hostAccepted && (strings.Contains(text, "unable to authenticate") ||
 		strings.Contains(text, "disconnect, reason 2:") ||
 		strings.Contains(text, "disconnect, reason 14:")):

@@ -24,6 +24,8 @@ func Render(s job.Status, moveTo string, format func(args ...string) string) (hi
 		switch a.Remedy {
 		case job.RemedyCheck, job.RemedyOtherProgram:
 			hints = append(hints, join(": ", a.Host, a.Reason))
+		case job.RemedySetOption:
+			hints = append(hints, OptionHint(a.Options))
 		case job.RemedyDescribe:
 			args = []string{"show", a.Host}
 		case job.RemedyReadRun:

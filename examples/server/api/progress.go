@@ -49,22 +49,26 @@ type JobSummary struct {
 	ID        string                `json:"id"`
 	Operation string                `json:"operation"` // such as "rebuild"; for other jobs, their kind
 	State     lifecycle.State       `json:"state"`
+	Activity  string                `json:"activity"`         // see [job.Status]
 	Paused    string                `json:"paused,omitempty"` // by whom and why
 	Actor     string                `json:"actor,omitempty"`
 	Began     time.Time             `json:"began"`
 	FirstHost string                `json:"firstHost,omitempty"`
-	Counts    map[job.HostState]int `json:"counts"` // of nodes, by state
+	Counts    map[job.HostState]int `json:"counts"` // of hosts, by state; the phases of the job count too
+	Nodes     int                   `json:"nodes"`  // the number of hosts without those phases
 }
 
 // JobSummaries is the reply of GET /jobs.
 type JobSummaries struct {
-	Jobs []JobSummary `json:"jobs"`
+	Cluster string       `json:"cluster,omitempty"`
+	Jobs    []JobSummary `json:"jobs"`
 	// Damage names the jobs that are left out, because their records cannot be read.
 	Damage string `json:"damage,omitempty"`
 }
 
 // JobProgress is a job with its hosts. The job has no spec, and its hosts have no steps.
 type JobProgress struct {
+	Cluster   string     `json:"cluster,omitempty"`
 	Job       job.Status `json:"job"`
 	Operation string     `json:"operation"`
 	Now       time.Time  `json:"now"` // by the server's clock
@@ -90,18 +94,20 @@ func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
 	if all == nil {
 		return JobSummaries{}, err
 	}
-	reply := JobSummaries{Jobs: []JobSummary{}}
+	reply := JobSummaries{Cluster: s.Cluster, Jobs: []JobSummary{}}
 	if err != nil {
 		reply.Damage = err.Error()
 	}
 	for _, j := range all {
 		summary := JobSummary{
 			ID: j.ID, Operation: j.Operation, State: j.State, Paused: j.Paused, Actor: j.Actor,
-			Began:  j.Began,
-			Counts: map[job.HostState]int{},
+			Activity: j.Activity, Began: j.Began, Counts: map[job.HostState]int{},
 		}
 		for _, h := range withoutJobPhases(j.Hosts) {
 			summary.FirstHost = cmp.Or(summary.FirstHost, h.Name)
+			summary.Nodes++
+		}
+		for _, h := range j.Hosts {
 			summary.Counts[h.State]++
 		}
 		reply.Jobs = append(reply.Jobs, summary)
@@ -114,7 +120,7 @@ func (s *Server) getJobProgress(c *Call, _ None) (JobProgress, error) {
 	if err != nil {
 		return JobProgress{}, err
 	}
-	p := JobProgress{Job: j, Operation: j.Operation, Now: time.Now().UTC()}
+	p := JobProgress{Cluster: s.Cluster, Job: j, Operation: j.Operation, Now: time.Now().UTC()}
 	p.Job.Spec = nil // may have the parameters of actions
 	moveTo := ""
 	if _, isLocal := s.Site.Journal.(*journal.Dir); isLocal {

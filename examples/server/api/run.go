@@ -1,7 +1,6 @@
 package api
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +14,7 @@ type RunProgress struct {
 	Host  string          `json:"host"`
 	State lifecycle.State `json:"state"`
 	Steps []StepProgress  `json:"steps"`
+	Step  int             `json:"step"` // the one among Steps that the run has reached, from 1
 }
 
 // StepProgress is the last attempt at a step.
@@ -25,6 +25,7 @@ type StepProgress struct {
 	Help    string            `json:"help,omitempty"`    // what to check after a failure
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // missing until the step has ended
 	Current bool              `json:"current,omitempty"` // the open run is at this step
+	Label   string            `json:"label,omitempty"`   // the state for display: see [journal.StepStatus.Label]
 	Started time.Time         `json:"started,omitzero"`
 	Ended   time.Time         `json:"ended,omitzero"`
 	Output  string            `json:"output,omitempty"` // the error or a remark, and the kept output
@@ -47,14 +48,14 @@ func (s *Server) getRunProgress(c *Call, _ None) (RunProgress, error) {
 	if journal.IsJob(run.Kind) {
 		return RunProgress{}, unknown
 	}
-	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}}
-	starts, current := findStepStartTimes(records), findCurrentStep(run, records)
-	for i, step := range run.Steps {
-		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help}
+	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}, Step: run.Step}
+	starts := findStepStartTimes(records)
+	for _, step := range run.Steps {
+		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Label: step.Label()}
 		switch {
-		case i == current && step.Begun:
+		case step.Running && step.Begun:
 			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], s.waits.findReason(id, step.ID)
-		case i == current:
+		case step.Running:
 			p.Current, p.Started, p.WaitsFor = true, run.Updated, s.waits.findReason(id, step.ID)
 		case step.Outcome != "":
 			p.Outcome, p.Started, p.Ended, p.Output = step.Outcome, starts[step.ID], step.Time, step.Message
@@ -76,27 +77,6 @@ func findStepStartTimes(records []journal.Record) map[string]time.Time {
 		hasIntent[r.Step] = isIntent
 	}
 	return starts
-}
-
-// findCurrentStep returns the index of the step at which an open run is, or -1.
-func findCurrentStep(run journal.Status, records []journal.Record) int {
-	steps, first := 0, 0
-	for _, r := range records {
-		if r.Plan != nil {
-			steps = len(r.Plan.Steps)
-		}
-		switch r.Type {
-		case journal.RecordEnding: // only the Finally steps follow
-			first = steps
-		case journal.RecordRetry:
-			first = 0
-		}
-	}
-	i := slices.IndexFunc(run.Steps[first:], func(s journal.StepStatus) bool { return s.Outcome == "" })
-	if i < 0 || run.State != lifecycle.StateOpen {
-		return -1
-	}
-	return first + i
 }
 
 // waitReasons has the present wait of each run that this process drives.

@@ -47,6 +47,7 @@ var enums = map[reflect.Type][]any{
 	reflect.TypeFor[job.Remedy](): {
 		job.RemedyCheck, job.RemedyDescribe, job.RemedyReadRun, job.RemedyContinue, job.RemedyCancel,
 		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit, job.RemedyUpdate, job.RemedySkip,
+		job.RemedySetOption,
 	},
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
 }

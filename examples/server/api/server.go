@@ -38,6 +38,7 @@ type Config struct {
 	Site      *ncn.Site
 	Jobs      *job.Service // of that site
 	Authorize Authorizer   // nil refuses every caller
+	Cluster   string       // the name that the page shows. Default: none
 	// BasePath is the path below which clients reach the handler, such as "/lifecycle". The handler
 	// gets its requests without BasePath, from [http.StripPrefix] or from a gateway.
 	BasePath   string

@@ -28,7 +28,8 @@ func (b BMC) ReadOverride(ctx context.Context) (power.Boot, error) {
 	case lacksOverride && !b.needsOverride(device):
 		return power.Boot{}, nil
 	case lacksOverride && device == power.PXE:
-		return power.Boot{}, fmt.Errorf(unusableBMC+"; if the nodes try the network first, set Site.NetworkFirst", err)
+		err = fmt.Errorf(unusableBMC+"; if the nodes try the network first, set Site.NetworkFirst", err)
+		return power.Boot{}, lifecycle.WrapOption(err, "Site.NetworkFirst")
 	case err != nil:
 		return power.Boot{}, fmt.Errorf(unusableBMC, err)
 	case kept.Device == power.DeviceNone:

@@ -122,9 +122,10 @@ func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Nod
 	for _, m := range members {
 		isOfMaster := slices.ContainsFunc(masters, func(n lifecycle.Node) bool { return n.Name == m.Name })
 		if m.Name != "" && !isOfMaster {
-			return nil, lifecycle.Precondition.Errorf("the member %s of etcd has the name of no master, so the "+
+			err := lifecycle.Precondition.Errorf("the member %s of etcd has the name of no master, so the "+
 				"node's member is unknown; list every master in the inventory, or, if the datastore is on "+
 				"other machines, say so (Site.ExternalEtcd)", m.Name)
+			return nil, lifecycle.WrapOption(err, "Site.ExternalEtcd")
 		}
 		peers[m.Name] = m.Peer
 	}

@@ -90,8 +90,8 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 		return err
 	}
 	if c.ExternalEtcd && plane.showsEtcdOn(node.Name) {
-		return newBlocker("the site says that etcd is elsewhere, but Kubernetes shows etcd on the node; " +
-			"correct the site (Site.ExternalEtcd)")
+		return aboutExternalEtcd(newBlocker("the site says that etcd is elsewhere, but Kubernetes shows etcd on " +
+			"the node; correct the site (Site.ExternalEtcd)"))
 	}
 	if len(peers) == 0 && c.KeepsControlPlane {
 		return newBlocker("the node is the only master; reboot it, or force the power command")
@@ -111,7 +111,8 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	case tolerance < 0:
 		return newBlocker("etcd has no quorum; repair it first")
 	case tolerance == 0 && !c.ExternalEtcd:
-		return newBlocker("etcd can lose no member, and one may run on the node; " + adviceIfElsewhere)
+		return aboutExternalEtcd(newBlocker("etcd can lose no member, and one may run on the node; " +
+			adviceIfElsewhere))
 	case tolerance == 0 && hasOwnMember:
 		return newBlocker("etcd can lose no member, and one runs on the node; repair etcd, or add members")
 	}
@@ -141,13 +142,16 @@ func (c Cluster) canSpareEtcdUnit(ctx context.Context, peers []lifecycle.Node) e
 		}
 	}
 	if len(peers) > 0 && running < 2 {
-		return newBlocker("the site says that etcd is elsewhere, but etcd.service runs on the node, and on too " +
+		err := newBlocker("the site says that etcd is elsewhere, but etcd.service runs on the node, and on too " +
 			"few other masters for a quorum; add members, or give the site the endpoints of etcd (Site.Etcd)")
+		return lifecycle.WrapOption(err, "Site.Etcd")
 	}
 	return nil
 }
 
 const adviceIfElsewhere = "if the datastore is on other machines, say so (Site.ExternalEtcd)"
+
+func aboutExternalEtcd(err error) error { return lifecycle.WrapOption(err, "Site.ExternalEtcd") }
 
 // checkMasterOfUnnamedEtcdHealthy is checkEtcdMemberHealthy for a master without a member of its
 // name. Unless the site says that etcd is elsewhere, any member may be the master's.
@@ -163,8 +167,8 @@ func (c Cluster) checkMasterOfUnnamedEtcdHealthy(
 	}
 	for _, m := range members {
 		if !m.Healthy && !c.ExternalEtcd {
-			return newTemporaryBlocker("the member %s of etcd is not healthy (%s); %s", m.Name, m.Reason,
-				adviceIfElsewhere)
+			return aboutExternalEtcd(newTemporaryBlocker("the member %s of etcd is not healthy (%s); %s", m.Name,
+				m.Reason, adviceIfElsewhere))
 		}
 	}
 	return nil

@@ -163,7 +163,7 @@ func (c Cluster) canSpareMaster(
 	}
 	if err := etcd.CheckCanLeave(members, own); err != nil {
 		if c.Etcd == nil && len(members) == 2 {
-			return newBlocker("%v; or, %s", err, adviceIfElsewhere)
+			return aboutExternalEtcd(newBlocker("%v; or, %s", err, adviceIfElsewhere))
 		}
 		return newBlocker("%v", err)
 	}

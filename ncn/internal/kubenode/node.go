@@ -183,7 +183,7 @@ func (n Node) TryCordonStep() lifecycle.Step {
 	s.Do = func(ctx context.Context) error {
 		err := kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions(kube.WithTimeout(undoTimeout))...)
 		if err != nil && ctx.Err() == nil {
-			lifecycle.SetStepMessage(ctx, "not cordoned yet: "+err.Error())
+			lifecycle.SetStepWarning(ctx, "not cordoned yet: "+err.Error())
 		}
 		return ctx.Err()
 	}

@@ -85,7 +85,7 @@ func (r Return) uncordonProvenNode(ctx context.Context) error {
 	case owner != "" && owner == r.Node.CordonedByRun:
 		return r.uncordon(ctx, kube.UncordonAnyOwner())
 	case !kube.CordonedInRun(now), r.IsDrain(ctx, owner):
-		lifecycle.SetStepMessage(ctx, name+" stays cordoned, as a person has asked")
+		lifecycle.SetStepWarning(ctx, name+" stays cordoned, as a person has asked")
 		return nil
 	default:
 		return lifecycle.Precondition.Errorf(
@@ -104,7 +104,7 @@ func (r Return) keepOutOfService(ctx context.Context) error {
 		}
 		why = "its rebuild is not finished; continue the job"
 	}
-	lifecycle.SetStepMessage(ctx, n.Machine.Node.Name+" stays cordoned: "+why)
+	lifecycle.SetStepWarning(ctx, n.Machine.Node.Name+" stays cordoned: "+why)
 	return nil
 }
 

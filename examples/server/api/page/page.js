@@ -9,12 +9,11 @@ const TOKEN_KEY = `token ${location.pathname}`;
 
 // The states of jobs, hosts and steps, in the order of a progress bar. All others are failures.
 const COLORS = {
-  done: 'good', found: 'good', skipped: 'warn', canceled: 'warn', running: 'busy', open: 'busy',
-  paused: 'warn', held: 'warn', waiting: 'idle',
+  done: 'good', found: 'good', warning: 'warn', skipped: 'warn', canceled: 'warn', running: 'busy',
+  canceling: 'warn', paused: 'warn', held: 'warn', waiting: 'idle',
 };
 const colorOf = (state) => COLORS[state] ?? 'bad';
 const hasFailed = (host) => colorOf(host.state) === 'bad';
-const stateOf = (job) => (job.state === 'open' && job.paused ? 'paused' : job.state);
 const byId = (id) => document.getElementById(id);
 
 // Requests
@@ -32,18 +31,20 @@ async function get(path) {
 
 const endedRuns = new Map(); // by run and time of its end, because a run can be reopened
 
-// getSteps returns no steps for a host without a run. An unreadable run spoils only its own row.
-async function getSteps(host) {
+const NO_RUN = { steps: [] };
+
+// getRun returns no steps for a host without a run. An unreadable run spoils only its own row.
+async function getRun(host) {
   const key = `${host.run} ${host.ended}`;
-  if (!host.run || endedRuns.has(key)) return endedRuns.get(key) ?? [];
+  if (!host.run || endedRuns.has(key)) return endedRuns.get(key) ?? NO_RUN;
   try {
     const run = await get(`runs/${encodeURIComponent(host.run)}`);
-    if (host.ended && run.state !== 'open') endedRuns.set(key, run.steps);
-    return run.steps;
+    if (host.ended && run.state !== 'open') endedRuns.set(key, run);
+    return run;
   } catch (error) {
     if (error.status === 500) host.message = error.message;
     else if (error.status !== 404) throw error;
-    return [];
+    return NO_RUN;
   }
 }
 
@@ -130,7 +131,7 @@ async function viewJobs() {
   const [open, newest] = await Promise.all([get('jobs?open=true&limit=1000'), get('jobs')]);
   const jobs = [...open.jobs, ...newest.jobs.filter((job) => !open.jobs.some((other) => other.id === job.id))];
   return [
-    el('h1', 'Jobs'),
+    el('h1', 'Jobs', newest.cluster && ` of ${newest.cluster}`),
     notice('bad', 'Unreadable jobs', open.damage ?? newest.damage),
     jobs.length === 0 ? el('p.faint', 'There are no jobs.') : el('table.jobs',
       headings('Job', 'Operation', 'State', 'Nodes', 'Progress', 'Began', 'For'), el('tbody', jobs.map(jobRow))),
@@ -138,12 +139,12 @@ async function viewJobs() {
 }
 
 function jobRow(job) {
-  const others = sum(Object.values(job.counts)) - 1;
+  const others = job.nodes - 1;
   const counts = sortCounts(job.counts).map(([state, count]) => `${formatNumber(count)} ${state}`);
   return el('tr',
     el('td', el('a', linkTo({ job: job.id }), job.id)),
     el('td', job.operation),
-    el('td', badge(stateOf(job))),
+    el('td', badge(job.activity)),
     el('td', job.firstHost, others > 0 && ` and ${formatNumber(others)} more`),
     el('td', progressBar(job.counts), el('span.detail', counts.join(', '))),
     el('td.detail', formatTime(job.began)),
@@ -160,14 +161,14 @@ async function viewJob(place) {
   const selected = job.hosts.filter((host) => !place.state || host.state === place.state);
   const page = choosePage(selected, place);
   const hosts = selected.slice((page - 1) * ROWS_PER_PAGE, page * ROWS_PER_PAGE);
-  const steps = await Promise.all(hosts.map(getSteps));
+  const runs = await Promise.all(hosts.map(getRun));
   const now = Date.parse(job.state === 'open' ? progress.now : job.last);
   const isLarge = job.hosts.length > ROWS_PER_PAGE;
   return [
     jobSummary(progress, counts, now),
     el('section', jobNotices(progress)),
     isLarge && [hostMap(job), hostNavigation(place, counts, page, selected.length)],
-    hostTable({ ...place, page: isLarge && page }, hosts, steps, now),
+    hostTable({ ...place, page: isLarge && page }, hosts, runs, now),
   ];
 }
 
@@ -179,13 +180,14 @@ function choosePage(hosts, place) {
   return Math.floor(index / ROWS_PER_PAGE) + 1;
 }
 
-function jobSummary({ job, operation, secondsLeft }, counts, now) {
+function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
   const failed = job.hosts.filter(hasFailed).length;
   const timeLeft = secondsLeft === undefined
     ? el('span.faint', 'time left: unknown')
     : figure(`about ${formatDuration(secondsLeft * 1000)}`, 'left');
   return el('section',
-    el('h1', operation, el('small.faint', job.id), badge(stateOf(job))),
+    el('h1', operation, cluster && ` on ${cluster}`, el('small.faint', job.id), badge(job.activity)),
+    job.image && el('p.image', `Image: ${job.image}`),
     el('p.faint', `Began ${formatTime(job.began)}`, job.actor && ` for ${job.actor}`,
       job.driver && `. Last driver: ${job.driver}`),
     el('div.figures',
@@ -229,7 +231,8 @@ function hostNavigation({ job, state }, counts, page, total) {
       page < pages && el('a', linkTo({ job, state, page: page + 1 }), 'next')));
 }
 
-function hostTable(place, hosts, steps, now) {
+function hostTable(place, hosts, runs, now) {
+  const steps = runs.map((run) => run.steps);
   const times = [...hosts, ...steps.flat()].filter((item) => item.started).flatMap((item) => periodOf(item, now));
   const axis = { start: Math.min(...times), end: Math.max(...times), now };
   const scale = times.length > 0 && el('div.axis',
@@ -243,12 +246,10 @@ function hostTable(place, hosts, steps, now) {
         el('td.short', badge(host.state)),
         el('td.short.detail', durationOf(host, now)),
         el('td.wide', timeline(host, steps[i], axis)),
-        el('td.detail', describeHost(host, steps[i]))),
+        el('td.detail', describeHost(host, runs[i]))),
       isOpen && el('tr', el('td', { colspan: 5 }, stepTable(host, steps[i], now))));
   }));
 }
-
-const stateOfStep = (step) => (step.current ? 'running' : step.outcome);
 
 // timeline has one bar for each step. The bars of steps that only read are pale.
 function timeline(host, steps, axis) {
@@ -260,17 +261,19 @@ function timeline(host, steps, axis) {
       `${name}: ${formatDuration(end - start)}`);
   };
   const bars = steps.filter((step) => step.started)
-    .sort((a, b) => (colorOf(stateOfStep(a)) !== 'good') - (colorOf(stateOfStep(b)) !== 'good')) // failures on top
-    .map((step) => bar(step, colorOf(stateOfStep(step)) + (step.effect === 'read' ? '.read' : ''), step.id));
+    .sort((a, b) => (colorOf(a.label) !== 'good') - (colorOf(b.label) !== 'good')) // failures on top
+    .map((step) => bar(step, colorOf(step.label) + (step.effect === 'read' ? '.read' : ''), step.id));
   return el('svg.timeline', bars.length > 0 ? bars : host.started && bar(host, colorOf(host.state), host.state));
 }
 
 const describeWait = (step) => step.waitsFor && el('div.waits', `waits for ${step.waitsFor}`);
 
-function describeHost(host, steps) {
+function describeHost(host, { steps, step: reached }) {
   const step = steps.find((s) => s.current) ?? (hasFailed(host) && steps.find((s) => s.outcome === 'failed'));
-  if (!step) return firstLine(host.message);
-  return [`${steps.indexOf(step) + 1}/${steps.length} `, el('b', step.id), ': ', step.summary, describeWait(step)];
+  return [
+    steps.length > 0 && `${reached}/${steps.length} `,
+    step ? [el('b', step.id), ': ', step.summary, describeWait(step)] : firstLine(host.message),
+  ];
 }
 
 function stepTable(host, steps, now) {
@@ -278,7 +281,7 @@ function stepTable(host, steps, now) {
   return el('table.steps', steps.map((step, i) => el('tr', { 'data-step': step.id },
     el('td.short.detail', `${i + 1}`),
     el('td.short', step.id),
-    el('td.short', stateOfStep(step) && badge(stateOfStep(step))),
+    el('td.short', step.label && badge(step.label)),
     el('td.short.detail', durationOf(step, now)),
     el('td', el('span.detail', step.summary), describeWait(step), step.output && el('pre', step.output),
       step.outcome === 'failed' && step.help && el('p', el('b', 'Hint: '), step.help)))));

@@ -1,0 +1,49 @@
+package advice
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// optionNames has the flag or the key of the site file for each setting that the library's errors
+// name: see [lifecycle.OptionError].
+var optionNames = map[string]string{
+	"Site.Installer":          "installer or gateway",
+	"Site.Platform.Boot":      "gateway",
+	"Site.Platform.EtcdPeers": "gateway",
+	"Site.Platform.Tests":     "gateway",
+	"Services.IMS":            "gateway",
+	"Site.Power":              "nodes.NAME.bmc",
+	"Site.Backups":            "backups",
+	"Site.Etcd":               "etcd",
+	"Site.ExternalEtcd":       "datastore: external",
+	"Site.NetworkFirst":       "bmcs.networkFirst",
+	"Boot.EFI":                "bmcs.firmware",
+	"power.AllowLocked":       "bmcs.locks.allowLocked",
+	"power.AllowUnasked":      "bmcs.locks.allowUnasked",
+	"power.AllowUnlisted":     "bmcs.locks.allowUnlisted",
+	"Config.KeyFile":          "ssh.key",
+	"tls.Config.RootCAs":      "ca",
+	"NoDrain":                 "--no-drain",
+	"Rule.Unmanaged":          "--drain-unmanaged NAMESPACE (drain: --unmanaged)",
+}
+
+// NameOptions returns the library's settings as a user of ncnctl gives them, such as "backups in
+// the site file".
+func NameOptions(options []string) string {
+	var names []string
+	for _, option := range options {
+		if name := cmp.Or(optionNames[option], option); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	text := strings.Join(names, " and ")
+	if strings.HasPrefix(text, "--") {
+		return text
+	}
+	return text + " in the site file"
+}
+
+// OptionHint says how a user of ncnctl gives the settings that an error names.
+func OptionHint(options []string) string { return "the setting is " + NameOptions(options) }

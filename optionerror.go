@@ -1,0 +1,31 @@
+package lifecycle
+
+import "strings"
+
+// OptionError is an error that a setting can resolve. A program that has its own names for the
+// library's settings, such as flags, finds the settings here, and need not read the message.
+type OptionError struct {
+	Options []string // as Go names them: "Site.NetworkFirst", "power.AllowLocked"
+	Err     error    // nil means that the operation needs the options, and they are not set
+}
+
+// WrapOption returns err as an [OptionError], with the same message and kind.
+func WrapOption(err error, option string) error {
+	return &OptionError{Options: []string{option}, Err: err}
+}
+
+// Error returns the message of Err, or else names the missing options.
+func (e *OptionError) Error() string {
+	if e.Err == nil {
+		return strings.Join(e.Options, " and ") + " is nil; set it"
+	}
+	return e.Err.Error()
+}
+
+// Unwrap returns Err, or else [Invalid].
+func (e *OptionError) Unwrap() error {
+	if e.Err == nil {
+		return Invalid
+	}
+	return e.Err
+}
