@@ -34,7 +34,7 @@
 //
 // # Lost responses
 //
-// [RemoveMemberSafely], [AddMemberIfAbsent] and [PrepareMemberRejoin] read the member list before
+// [RemoveMemberSafely] and [AddMemberIfAbsent] read the member list before
 // every request. After a lost response or a crash, call them again: they continue from the current
 // state, and never add a second member for one peer URL.
 //

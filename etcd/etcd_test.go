@@ -219,6 +219,19 @@ func withThreeMembers(t *testing.T, f func(t *testing.T, c *memetcd.Cluster, mem
 	})
 }
 
+// replaceMember removes a member, erases its data, and adds it again.
+func replaceMember(
+	ctx context.Context, c etcd.Cluster, old etcd.Member, erase func(context.Context) error,
+) (etcd.Member, error) {
+	if err := etcd.RemoveMemberSafely(ctx, c, old); err != nil {
+		return etcd.Member{}, err
+	}
+	if err := erase(ctx); err != nil {
+		return etcd.Member{}, err
+	}
+	return etcd.AddMemberIfAbsent(ctx, c, old.Peer, old.ID)
+}
+
 // After a lost answer, there is exactly one member per master.
 func TestLostAnswers(t *testing.T) {
 	for _, call := range []memetcd.Call{memetcd.CallAdd, memetcd.CallRemove, memetcd.CallMembers} {
@@ -236,7 +249,7 @@ func TestLostAnswers(t *testing.T) {
 						}
 						return lifecycle.Unknown.Errorf("connection reset")
 					}
-					joined, err := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m002", members[1].Peer,
+					joined, err := replaceMember(t.Context(), c, members[1],
 						func(context.Context) error { return c.Erase("ncn-m002") })
 					require.NoError(t, err)
 					require.Positive(t, lost)
@@ -261,9 +274,9 @@ func assertPrepared(t *testing.T, c *memetcd.Cluster, old, joined etcd.Member) {
 	require.NoError(t, c.Start(old.Name))
 }
 
-// After a crash before or after any call, Prepare can be called again.
-func TestPrepareResumesAfterACrash(t *testing.T) {
-	const calls = 6 // members, members and remove, stop, members and add
+// After a crash before or after any call, both functions can be called again.
+func TestRemoveAndAddResumeAfterACrash(t *testing.T) {
+	const calls = 5 // members and remove, stop, members and add
 	for crash := range 2 * calls {
 		withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 			ctx, kill := context.WithCancel(t.Context())
@@ -281,9 +294,9 @@ func TestPrepareResumesAfterACrash(t *testing.T) {
 			}
 			c.Hook = func(_ context.Context, _ memetcd.Call, effect func() error) error { return call(effect) }
 			stop := func(context.Context) error { return call(func() error { return c.Erase("ncn-m002") }) }
-			_, err := etcd.PrepareMemberRejoin(ctx, c, "ncn-m002", members[1].Peer, stop)
+			_, err := replaceMember(ctx, c, members[1], stop)
 			require.Equal(t, crash == 2*calls-1, err == nil, "crash %d: %v", crash, err)
-			joined, err := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m002", members[1].Peer, stop)
+			joined, err := replaceMember(t.Context(), c, members[1], stop)
 			require.NoError(t, err, "crash %d", crash)
 			assertPrepared(t, c, members[1], joined)
 		})
@@ -375,9 +388,8 @@ func TestInvalidArguments(t *testing.T) {
 	c := memetcd.New(newHealthyVoters(3)...)
 	_, join := etcd.AddMemberIfAbsent(t.Context(), nil, "https://10.252.1.4:2380", 0)
 	_, noPeer := etcd.AddMemberIfAbsent(t.Context(), c, "", 0)
-	_, noStop := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m001", "https://10.252.1.4:2380", nil)
 	for _, err := range []error{
-		join, noPeer, noStop, etcd.RemoveMemberSafely(t.Context(), c, etcd.Member{Peer: "https://10.252.1.4:2380"}),
+		join, noPeer, etcd.RemoveMemberSafely(t.Context(), c, etcd.Member{Peer: "https://10.252.1.4:2380"}),
 	} {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}

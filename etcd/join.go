@@ -13,23 +13,23 @@ import (
 //
 // AddMemberIfAbsent proceeds while other voters are down, as long as the cluster keeps its quorum
 // with one more voter, because a node without data must be able to rejoin. Otherwise
-// AddMemberIfAbsent waits for those voters.
+// AddMemberIfAbsent waits a minute for those voters.
 //
 // The data directory of the new member must be empty when the member starts.
 //
 // Errors: Conflict when the node is still a member under its old ID; Precondition, with the members
 // that are down; Unknown when the response was lost and the members could not be read again; and
 // those of [Cluster].
-func AddMemberIfAbsent(ctx context.Context, c Cluster, peer string, old uint64, opts ...Option) (Member, error) {
+func AddMemberIfAbsent(ctx context.Context, c Cluster, peer string, old uint64) (Member, error) {
 	if err := validateArgs(c, "", peer); err != nil {
 		return Member{}, err
 	}
-	m, err := addMember(ctx, c, peer, old, opts)
+	m, err := addMember(ctx, c, peer, old)
 	return m, lifecycle.Wrap(err, "")
 }
 
-func addMember(ctx context.Context, c Cluster, peer string, old uint64, opts []Option) (joined Member, err error) {
-	err = retryWithCurrentMembers(ctx, c, "the etcd cluster to take a member", opts,
+func addMember(ctx context.Context, c Cluster, peer string, old uint64) (joined Member, err error) {
+	err = retryWithCurrentMembers(ctx, c, "the etcd cluster to take a member",
 		func(ctx context.Context, members []Member) (bool, error, error) {
 			if old != 0 && hasMemberID(members, old) {
 				return false, nil, lifecycle.Conflict.Errorf(

@@ -9,14 +9,14 @@ import (
 
 // RemoveMemberSafely removes the member with m's ID and peer URL. m must come from [FindMember]. If
 // the member has already left, RemoveMemberSafely does nothing. While other members are unhealthy,
-// RemoveMemberSafely waits for them and removes nothing.
+// RemoveMemberSafely waits a minute for them, and removes nothing.
 //
-// After Leave, the member's data is unusable: erase it before etcd starts on that node again.
+// Afterwards, the member's data is unusable: erase it before etcd starts on that node again.
 //
 // Errors: Precondition, with the members that prevent the removal; Conflict when the ID or the peer
 // URL now belongs to another member; Unknown when the response was lost and the members could not
 // be read again; and those of [Cluster].
-func RemoveMemberSafely(ctx context.Context, c Cluster, m Member, opts ...Option) error {
+func RemoveMemberSafely(ctx context.Context, c Cluster, m Member) error {
 	if err := validateArgs(c, m.Name, m.Peer); err != nil {
 		return err
 	}
@@ -26,11 +26,11 @@ func RemoveMemberSafely(ctx context.Context, c Cluster, m Member, opts ...Option
 			m.Name,
 		)
 	}
-	return lifecycle.Wrap(removeMember(ctx, c, m, opts), m.Name)
+	return lifecycle.Wrap(removeMember(ctx, c, m), m.Name)
 }
 
-func removeMember(ctx context.Context, c Cluster, m Member, opts []Option) error {
-	return retryWithCurrentMembers(ctx, c, "the etcd cluster to let a member go", opts,
+func removeMember(ctx context.Context, c Cluster, m Member) error {
+	return retryWithCurrentMembers(ctx, c, "the etcd cluster to let a member go",
 		func(ctx context.Context, members []Member) (bool, error, error) {
 			if !hasMemberID(members, m.ID) {
 				return true, nil, nil

@@ -8,39 +8,19 @@ import (
 )
 
 const (
-	defaultTimeout = time.Minute
-	pollInterval   = time.Second
-	callTimeout    = 30 * time.Second // so that one call that hangs does not use up the whole wait
+	waitTimeout  = time.Minute // enough for an election, or a member that has just started
+	pollInterval = time.Second
+	callTimeout  = 30 * time.Second // so that one call that hangs does not use up the whole wait
 )
-
-// Option changes how [RemoveMemberSafely], [AddMemberIfAbsent] and [PrepareMemberRejoin] work.
-type Option func(*options)
-
-type options struct{ timeout time.Duration }
-
-// WithTimeout sets how long to wait for a healthy cluster and for answers. The default is one
-// minute, which is enough for an election or a member that has just started. Values of 0 or less
-// are ignored.
-func WithTimeout(d time.Duration) Option {
-	return func(o *options) {
-		if d > 0 {
-			o.timeout = d
-		}
-	}
-}
 
 // attemptFunc acts on the current members. A refusal is temporary, and leads to another attempt;
 // err ends the wait.
 type attemptFunc func(ctx context.Context, members []Member) (done bool, refusal, err error)
 
 // retryWithCurrentMembers repeats an attempt, each time with a new member list, until it is done.
-func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, opts []Option, try attemptFunc) error {
-	o := options{timeout: defaultTimeout}
-	for _, opt := range opts {
-		opt(&o)
-	}
+func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, try attemptFunc) error {
 	var last, lost error // the last refusal, and the last write whose response was lost
-	err := lifecycle.Wait(ctx, what, pollInterval, o.timeout, func(ctx context.Context) (bool, string, error) {
+	err := lifecycle.Wait(ctx, what, pollInterval, waitTimeout, func(ctx context.Context) (bool, string, error) {
 		done, refusal, err := attemptWithCurrentMembers(ctx, c, try)
 		if lifecycle.KindOf(err) == lifecycle.Unknown {
 			lost = err
@@ -63,7 +43,7 @@ func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, opts [
 		return lifecycle.Unknown.Errorf("the request was sent and may have had its effect; call again to find out: %w",
 			lost)
 	case kind == lifecycle.Timeout && last != nil:
-		return lifecycle.KindOf(last).Errorf("waited %v: %w", o.timeout, last)
+		return lifecycle.KindOf(last).Errorf("waited %v: %w", waitTimeout, last)
 	}
 	return err
 }

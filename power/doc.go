@@ -1,6 +1,6 @@
 // Package power turns machines on and off and selects their boot device, through their BMCs
 // (baseboard management controllers). Each operation succeeds only after the BMC has confirmed the
-// result. Only a [Reset] cannot be confirmed: it does not show in the power state.
+// result.
 //
 // A BMC may accept a command and ignore it, obey minutes later, or obey and lose the answer. So
 // each function reads the state, sends a command if necessary, and polls until the machine is in
@@ -19,7 +19,7 @@
 //	case errors.Is(err, lifecycle.Timeout):  // it did not get there; the error names the last state
 //	}
 //
-// The functions are [TurnOn], [TurnOff], [Cycle], [Reset] and [SetBoot]. Each takes a [Controller],
+// The functions are [TurnOn], [TurnOff], [Cycle] and [SetBoot]. Each takes a [Controller],
 // the interface of a transport: package power/ipmi for IPMI v2.0, package power/redfish for
 // Redfish. [Fallback] combines several transports, and [Guard] respects the locks of a site.
 // [SystemUUID] identifies the machine behind a BMC. Package power/powertest tests transports. All

@@ -19,10 +19,7 @@ func (o options) escalationSteps(target State) []escalationStep {
 	var rungs []escalationStep
 	if target == Off {
 		action = ActionOff
-		switch o.shutdown {
-		case shutdownSoftOnly:
-			return []escalationStep{{ActionSoftOff, o.timeout}}
-		case shutdownSoftFirst:
+		if o.isSoftFirst {
 			rungs = append(rungs, escalationStep{ActionSoftOff, o.grace})
 		}
 	}
@@ -45,7 +42,7 @@ func driveToState(ctx context.Context, ctl Controller, bmc BMC, target State, o 
 			}
 			// Send nothing while the state is unknown: the machine may be in the target state.
 			if seen != "" && len(rungs) > 0 && !time.Now().Before(due) {
-				if o.shutdown == shutdownSoftFirst && o.forceCheck != nil && rungs[0].action == ActionOff {
+				if o.isSoftFirst && o.forceCheck != nil && rungs[0].action == ActionOff {
 					if err := o.forceCheck(ctx); err != nil {
 						return err
 					}
@@ -55,7 +52,7 @@ func driveToState(ctx context.Context, ctl Controller, bmc BMC, target State, o 
 					o.forceCheck = nil // only once accepted: after a refusal, the check must run again
 				}
 				switch {
-				case err != nil && rungs[0].action == ActionSoftOff && len(rungs) > 1 && o.shutdownFallback == nil &&
+				case err != nil && rungs[0].action == ActionSoftOff && o.shutdownFallback == nil &&
 					lifecycle.KindOf(err) == lifecycle.Invalid:
 					rungs = rungs[1:] // the BMC has no soft shutdown, and force is allowed
 				case err != nil:
@@ -64,9 +61,9 @@ func driveToState(ctx context.Context, ctl Controller, bmc BMC, target State, o 
 					due = time.Now().Add(rungs[0].wait)
 					rungs = rungs[1:]
 					w.interval = o.initialPoll
-				case rungs[0].action == ActionSoftOff && len(rungs) > 1 && graceEnd.IsZero():
+				case rungs[0].action == ActionSoftOff && graceEnd.IsZero():
 					graceEnd = time.Now().Add(o.grace)
-				case rungs[0].action == ActionSoftOff && len(rungs) > 1 && !time.Now().Before(graceEnd):
+				case rungs[0].action == ActionSoftOff && !time.Now().Before(graceEnd):
 					rungs = rungs[1:]
 				}
 			}

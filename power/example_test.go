@@ -48,13 +48,6 @@ func ExampleCycle() {
 	// Output: <nil> [off on]
 }
 
-func ExampleReset() {
-	ctl := &powertest.Machine{} // off
-	err := power.Reset(context.Background(), ctl, power.BMC{Host: "10.1.0.7"})
-	fmt.Println(err)
-	// Output: 10.1.0.7: the machine is off, nothing was sent: use power.TurnOn
-}
-
 func ExampleSetBoot() {
 	ctl := &powertest.Machine{}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}

@@ -19,29 +19,14 @@ const (
 	bootRewriteWindow = time.Minute      // a boot override that is written again within this time was not kept
 )
 
-// Attempt is one call of a Controller by a [Chain].
-type Attempt struct {
-	BMC        BMC
-	Op         string // "State", "Boot", "SetBoot", "SystemUUID", or the action of Do: "reset"
-	Controller string // its type, such as "redfish.Controller"; with a number if the Chain has several of that type
-	Err        error  // nil for the Controller that succeeded
+// attempt is one failed call of a Controller by a chain.
+type attempt struct {
+	controller string // its type, such as "redfish.Controller"; numbered if several have that type
+	err        error
 }
 
-// String returns the attempt as one line.
-func (a Attempt) String() string {
-	if a.Err == nil {
-		return fmt.Sprintf("%s: %s served by %s", a.BMC, a.Op, a.Controller)
-	}
-	return fmt.Sprintf("%s: %s not served by %s: %v", a.BMC, a.Op, a.Controller, a.Err)
-}
-
-// Chain is a [Controller] that tries several others. Make one with [Fallback]. A Chain is safe for
-// concurrent use; set Observer before the first call.
-type Chain struct {
-	// Observer, if not nil, receives every attempt. It runs in the caller's goroutine and must not
-	// block.
-	Observer func(Attempt)
-
+// chain is the Controller of [Fallback].
+type chain struct {
 	controllers []Controller
 	names       []string
 
@@ -59,7 +44,7 @@ type preference struct {
 	requestedBoot Boot // the last requested override
 }
 
-var _ Controller = (*Chain)(nil)
+var _ Controller = (*chain)(nil)
 
 // Fallback returns a Controller that tries the given ones in order until one succeeds:
 //
@@ -83,9 +68,9 @@ var _ Controller = (*Chain)(nil)
 // An error names every attempt, and wraps each attempt's error. Its kind is the first of these that
 // applies: Unknown, if the outcome of any attempt is; the kind of the final refusal; Unavailable,
 // if a retry may help; Unauthenticated or Invalid. Without a Controller, or with a nil one, every
-// call is Invalid.
-func Fallback(controllers ...Controller) *Chain {
-	c := &Chain{controllers: slices.Clone(controllers), preferences: make(map[operationKey]preference)}
+// call is Invalid. The Controller is safe for concurrent use.
+func Fallback(controllers ...Controller) Controller {
+	c := &chain{controllers: slices.Clone(controllers), preferences: make(map[operationKey]preference)}
 	count := map[string]int{}
 	for _, ctl := range controllers {
 		count[controllerTypeName(ctl)]++
@@ -105,7 +90,7 @@ func controllerTypeName(ctl Controller) string {
 }
 
 // State implements [Controller].
-func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
+func (c *chain) State(ctx context.Context, bmc BMC) (state State, err error) {
 	err = c.tryControllers(ctx, "State", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		state, err = ctl.State(ctx, bmc)
 		return err
@@ -114,7 +99,7 @@ func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
 }
 
 // BootOverride implements [Controller].
-func (c *Chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error) {
+func (c *chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error) {
 	err = c.tryControllers(ctx, "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		kept, err = ctl.BootOverride(ctx, bmc)
 		return err
@@ -124,7 +109,7 @@ func (c *Chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error
 
 // CheckWritePermitted implements [Permitter], and asks the Controllers in the order in which a
 // write would try them.
-func (c *Chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
+func (c *chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
 	if err = c.validate(bmc); err != nil {
 		return err
 	}
@@ -137,7 +122,7 @@ func (c *Chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
 }
 
 // Do implements [Controller].
-func (c *Chain) Do(ctx context.Context, bmc BMC, a Action) error {
+func (c *chain) Do(ctx context.Context, bmc BMC, a Action) error {
 	found := func(context.Context) writeOutcome { return outcomeUnknown }
 	if target, ok := map[Action]State{ActionOn: On, ActionOff: Off}[a]; ok {
 		found = func(ctx context.Context) writeOutcome {
@@ -151,7 +136,7 @@ func (c *Chain) Do(ctx context.Context, bmc BMC, a Action) error {
 }
 
 // SetBoot implements [Controller].
-func (c *Chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
+func (c *chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
 	c.switchControllerOnBootRewrite(bmc, b)
 	return c.tryControllers(ctx, "SetBoot", bmc, func(ctx context.Context, ctl Controller) error {
 		return ctl.SetBoot(ctx, bmc, b)
@@ -182,14 +167,14 @@ func toWriteOutcome(reached bool, err error) writeOutcome {
 
 // tryControllers calls the controllers one by one. For a write, found checks whether the write took
 // effect; for a read, found is nil.
-func (c *Chain) tryControllers(
+func (c *chain) tryControllers(
 	ctx context.Context, what string, bmc BMC, call func(context.Context, Controller) error,
 	found func(context.Context) writeOutcome,
 ) error {
 	if err := c.validate(bmc); err != nil {
 		return err
 	}
-	var attempts []Attempt
+	var attempts []attempt
 	order := c.controllerOrder(bmc, what)
 	for n, i := range order {
 		if ctx.Err() != nil && n > 0 {
@@ -198,15 +183,11 @@ func (c *Chain) tryControllers(
 		share, cancel := splitDeadline(ctx, len(order)-n)
 		err := call(share, c.controllers[i])
 		cancel()
-		a := Attempt{BMC: bmc, Op: what, Controller: c.names[i], Err: err}
-		if c.Observer != nil {
-			c.Observer(a)
-		}
 		if err == nil {
 			c.rememberWorkingController(bmc, what, i)
 			return nil
 		}
-		attempts = append(attempts, a)
+		attempts = append(attempts, attempt{c.names[i], err})
 		doubt := found != nil && !errorProvesNoEffect(err) && lifecycle.KindOf(err) != lifecycle.Canceled
 		if doubt {
 			switch found(ctx) {
@@ -224,19 +205,13 @@ func (c *Chain) tryControllers(
 	return joinAttemptErrors(bmc, attempts, found != nil)
 }
 
-func (c *Chain) validate(bmc BMC) error {
+func (c *chain) validate(bmc BMC) error {
 	if len(c.controllers) == 0 {
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the power.Chain has no Controller: make it with power.Fallback(…)"),
-			bmc.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("power.Fallback needs a Controller: pass one"), bmc.String())
 	}
 	for i, ctl := range c.controllers {
 		if ctl == nil {
-			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("Controller %d of the power.Chain is nil", i+1),
-				bmc.String(),
-			)
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("Controller %d of power.Fallback is nil", i+1), bmc.String())
 		}
 	}
 	return nil
@@ -263,28 +238,28 @@ func splitDeadline(ctx context.Context, parts int) (context.Context, context.Can
 }
 
 // joinAttemptErrors returns the error for all attempts.
-func joinAttemptErrors(bmc BMC, attempts []Attempt, write bool) error {
+func joinAttemptErrors(bmc BMC, attempts []attempt, write bool) error {
 	all := &multierror.Error{ErrorFormat: func([]error) string {
 		var said []string
 		for _, a := range attempts {
-			said = append(said, fmt.Sprintf("%s: %v", a.Controller, a.Err))
+			said = append(said, fmt.Sprintf("%s: %v", a.controller, a.err))
 		}
 		return strings.Join(said, "; ")
 	}}
 	for _, a := range attempts {
-		all.Errors = append(all.Errors, a.Err)
+		all.Errors = append(all.Errors, a.err)
 	}
 	kind := combinedErrorKind(attempts, write)
 	return &lifecycle.Error{Host: bmc.String(), Kind: kind, Err: all}
 }
 
 // combinedErrorKind returns the kind of the error for all attempts.
-func combinedErrorKind(attempts []Attempt, write bool) lifecycle.Kind {
-	last := lifecycle.KindOf(attempts[len(attempts)-1].Err)
+func combinedErrorKind(attempts []attempt, write bool) lifecycle.Kind {
+	last := lifecycle.KindOf(attempts[len(attempts)-1].err)
 	seen := map[lifecycle.Kind]bool{}
 	for _, a := range attempts {
-		kind := lifecycle.KindOf(a.Err)
-		if write && !errorProvesNoEffect(a.Err) && kind != lifecycle.Canceled {
+		kind := lifecycle.KindOf(a.err)
+		if write && !errorProvesNoEffect(a.err) && kind != lifecycle.Canceled {
 			return lifecycle.Unknown
 		}
 		seen[kind] = true
@@ -302,7 +277,7 @@ func combinedErrorKind(attempts []Attempt, write bool) lifecycle.Kind {
 	return lifecycle.Invalid
 }
 
-// newOperationKey returns the key of an operation in Chain.preferences. Reading and writing a boot
+// newOperationKey returns the key of an operation in chain.preferences. Reading and writing a boot
 // override share a key.
 func newOperationKey(bmc BMC, what string) operationKey {
 	if what == "SetBoot" {
@@ -313,7 +288,7 @@ func newOperationKey(bmc BMC, what string) operationKey {
 
 // controllerOrder lists the controllers for an operation: first the one that succeeded last, then
 // the others.
-func (c *Chain) controllerOrder(bmc BMC, what string) []int {
+func (c *chain) controllerOrder(bmc BMC, what string) []int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all := make([]int, 0, len(c.controllers))
@@ -331,7 +306,7 @@ func (c *Chain) controllerOrder(bmc BMC, what string) []int {
 
 // switchControllerOnBootRewrite starts with the next controller when the same override is written
 // again soon.
-func (c *Chain) switchControllerOnBootRewrite(bmc BMC, b Boot) {
+func (c *chain) switchControllerOnBootRewrite(bmc BMC, b Boot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := newOperationKey(bmc, "SetBoot")
@@ -346,7 +321,7 @@ func (c *Chain) switchControllerOnBootRewrite(bmc BMC, b Boot) {
 // rememberWorkingController records which controller succeeded, with the time of its first success
 // in a row, so that the preferred controller is tried again even if calls are frequent. For a boot
 // override the time is that of the last write, so that the same controller reads the override back.
-func (c *Chain) rememberWorkingController(bmc BMC, what string, index int) {
+func (c *chain) rememberWorkingController(bmc BMC, what string, index int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k, now := newOperationKey(bmc, what), time.Now()

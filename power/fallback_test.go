@@ -20,18 +20,27 @@ import (
 // chainFixture is one machine behind two transports, and the recorded attempts.
 type chainFixture struct {
 	machine *powertest.Machine
-	chain   *power.Chain
+	chain   power.Controller
 	said    []string
 }
 
 // hookedController is one of two transports to the same machine, with its own hook.
 type hookedController struct {
 	*powertest.Machine
-	hook  hook
-	count map[powertest.Op]int
+	fixture *chainFixture
+	number  int
+	hook    hook
+	count   map[powertest.Op]int
 }
 
-func (s *hookedController) callWithHook(ctx context.Context, c powertest.Call, do func() error) error {
+func (s *hookedController) callWithHook(ctx context.Context, c powertest.Call, do func() error) (err error) {
+	defer func() {
+		what := string(c.Op)
+		if c.Op == powertest.Do {
+			what = string(c.Action)
+		}
+		s.fixture.said = append(s.fixture.said, fmt.Sprintf("%s by %d: %s", what, s.number, lifecycle.KindOf(err)))
+	}()
 	s.count[c.Op]++
 	c.N = s.count[c.Op]
 	if s.hook != nil {
@@ -76,12 +85,8 @@ func (s *hookedController) SetBoot(ctx context.Context, bmc power.BMC, b power.B
 
 func newChainFixture(m *powertest.Machine, first, second hook) *chainFixture {
 	p := &chainFixture{machine: m}
-	p.chain = power.Fallback(&hookedController{m, first, map[powertest.Op]int{}},
-		&hookedController{m, second, map[powertest.Op]int{}})
-	p.chain.Observer = func(a power.Attempt) {
-		p.said = append(p.said, fmt.Sprintf("%s by %s: %s", a.Op, a.Controller[len("power_test.hookedController "):],
-			lifecycle.KindOf(a.Err)))
-	}
+	p.chain = power.Fallback(&hookedController{m, p, 1, first, map[powertest.Op]int{}},
+		&hookedController{m, p, 2, second, map[powertest.Op]int{}})
 	return p
 }
 
@@ -286,7 +291,7 @@ func TestFallbackSplitsDeadline(t *testing.T) {
 }
 
 func TestFallbackInvalid(t *testing.T) {
-	for _, c := range []*power.Chain{power.Fallback(), power.Fallback(newMachineOn(), nil), {}} {
+	for _, c := range []power.Controller{power.Fallback(), power.Fallback(newMachineOn(), nil)} {
 		_, err := c.State(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorIs(t, c.Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
@@ -303,7 +308,7 @@ func TestFallbackConforms(t *testing.T) {
 	})
 }
 
-// A Chain remembers a limited number of BMCs, and is safe for concurrent use.
+// Fallback remembers a limited number of BMCs, and is safe for concurrent use.
 func TestFallbackMemoryIsBounded(t *testing.T) {
 	c := power.Fallback(newMachineOn())
 	var wg sync.WaitGroup
@@ -327,11 +332,7 @@ func ExampleFallback() {
 		return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC answers 503"), "x3000c0s7b0")
 	}}
 	ctl := power.Fallback(broken, &powertest.Machine{Initial: power.On}) // redfish.New(…), ipmi.New(…)
-	ctl.Observer = func(a power.Attempt) { fmt.Println(a) }
 	state, err := ctl.State(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"})
 	fmt.Println(state, err)
-	// Output:
-	// x3000c0s7b0: State not served by powertest.Machine 1: x3000c0s7b0: the BMC answers 503
-	// x3000c0s7b0: State served by powertest.Machine 2
-	// on <nil>
+	// Output: on <nil>
 }

@@ -288,11 +288,9 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		start := time.Now()
 		ctl := power.Guard(machine, fixedLocks(power.Lock{Locked: true, By: "alice"}))
 		for name, err := range map[string]error{
-			"TurnOff":      power.TurnOff(t.Context(), ctl, node),
-			"Cycle":        power.Cycle(t.Context(), ctl, node),
-			"native Cycle": power.Cycle(t.Context(), ctl, node, power.WithNativeCycle()),
-			"Reset":        power.Reset(t.Context(), ctl, node),
-			"SetBoot":      power.SetBoot(t.Context(), ctl, node, power.Boot{Device: power.PXE}),
+			"TurnOff": power.TurnOff(t.Context(), ctl, node),
+			"Cycle":   power.Cycle(t.Context(), ctl, node),
+			"SetBoot": power.SetBoot(t.Context(), ctl, node, power.Boot{Device: power.PXE}),
 		} {
 			require.ErrorIs(t, err, lifecycle.Conflict, name)
 			require.ErrorContains(t, err, "locked by alice", name)
@@ -315,8 +313,7 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "commands sent: 0")
 		require.ErrorContains(t, err, "AllowUnasked")
-		err = power.Cycle(t.Context(), power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)), node,
-			power.WithNativeCycle())
+		err = power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)).Do(t.Context(), node, power.ActionCycle)
 		require.ErrorIs(t, err, lifecycle.Unavailable, "not Unknown: nothing was sent")
 	})
 }

@@ -26,22 +26,13 @@ type options struct {
 	initialPoll, maxPoll time.Duration
 	retryInterval        time.Duration
 	settleTime           time.Duration
-	native               bool
-	shutdown             shutdownMode
+	isSoftFirst          bool
 	grace                time.Duration
 	forceCheck           func(context.Context) error
 	shutdownFallback     func(context.Context) error
 	allowsPersistence    bool
 	progress             func(waitingFor, why string)
 }
-
-type shutdownMode int
-
-const (
-	shutdownHard shutdownMode = iota
-	shutdownSoftFirst
-	shutdownSoftOnly
-)
 
 func newOptions(opts []Option) options {
 	o := options{
@@ -86,14 +77,13 @@ func WithRetryInterval(d time.Duration) Option { return func(o *options) { o.ret
 // twice that time. The default is 5 seconds.
 func WithSettleTime(d time.Duration) Option { return func(o *options) { o.settleTime = d } }
 
-// WithNativeCycle makes [Cycle] use the BMC's own cycle command, sent exactly once: see [Cycle] for
-// the drawbacks.
-func WithNativeCycle() Option { return func(o *options) { o.native = true } }
-
 // WithSoftShutdownFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn
 // the machine off hard when it is still on after grace.
 func WithSoftShutdownFirst(grace time.Duration) Option {
-	return func(o *options) { o.shutdown, o.grace = shutdownSoftFirst, grace }
+	return func(o *options) {
+		o.isSoftFirst = true
+		o.grace = grace
+	}
 }
 
 // WithShutdownFallback gives a soft shutdown another way to ask the operating system, such as a
@@ -114,10 +104,6 @@ func WithPersistenceAllowed() Option { return func(o *options) { o.allowsPersist
 func WithCheckBeforeForceOff(check func(context.Context) error) Option {
 	return func(o *options) { o.forceCheck = check }
 }
-
-// WithSoftShutdownOnly makes [TurnOff] and [Cycle] ask the operating system to shut down, and never
-// use force: a machine that does not obey within the deadline is a Timeout.
-func WithSoftShutdownOnly() Option { return func(o *options) { o.shutdown = shutdownSoftOnly } }
 
 // WithProgress calls f after every poll that did not end the wait, with the awaited condition and
 // the last observation. f runs in the caller's goroutine and must not block.

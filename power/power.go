@@ -19,7 +19,8 @@ const (
 // Action is one command to a BMC (IPMI v2.0 §28.3, Chassis Control; Redfish, ComputerSystem.Reset).
 type Action string
 
-// The actions. All but ActionSoftOff are hard: the operating system is not asked.
+// The actions. All but ActionSoftOff are hard: the operating system is not asked. The functions of
+// this package never send ActionCycle or ActionReset, whose effect cannot be verified.
 const (
 	ActionOn      Action = "on"
 	ActionOff     Action = "off"
@@ -89,7 +90,7 @@ func (b BMC) String() string {
 }
 
 // Controller is one transport to BMCs. Each method sends one request and reports the BMC's answer.
-// [TurnOn], [TurnOff], [Cycle], [Reset] and [SetBoot] use a Controller, and verify that the machine
+// [TurnOn], [TurnOff], [Cycle] and [SetBoot] use a Controller, and verify that the machine
 // obeyed. Implementations are safe for concurrent use, keep at most one session per BMC, never
 // resend a command of Do, and honour the context.
 //

@@ -48,6 +48,8 @@ func hangFirstCalls(op powertest.Op, n int) hook {
 	}
 }
 
+var errNoForce = lifecycle.Wrap(lifecycle.Precondition.Errorf("the node has pods"), node.Name)
+
 const many = 1 << 30
 
 func newMachineOn() *powertest.Machine  { return &powertest.Machine{Initial: power.On} }
@@ -56,7 +58,7 @@ func newMachineOff() *powertest.Machine { return &powertest.Machine{} }
 func TestVerbs(t *testing.T) {
 	type verb = func(context.Context, power.Controller, power.BMC, ...power.Option) error
 	var (
-		turnOn, turnOff, cycle, reset verb = power.TurnOn, power.TurnOff, power.Cycle, power.Reset
+		turnOn, turnOff, cycle verb = power.TurnOn, power.TurnOff, power.Cycle
 	)
 	with := func(v verb, opts ...power.Option) verb {
 		return func(ctx context.Context, ctl power.Controller, bmc power.BMC, _ ...power.Option) error {
@@ -69,7 +71,6 @@ func TestVerbs(t *testing.T) {
 		machine *powertest.Machine
 		hook    hook
 		delay   time.Duration
-		offFor  time.Duration
 		do      verb
 		kind    lifecycle.Kind
 		message string // part of the error's text
@@ -151,9 +152,10 @@ func TestVerbs(t *testing.T) {
 			powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
 			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 15 * time.Second},
 		{
-			name: "soft only, ignored: no force", machine: newMachineOn(), hook: ignoreFirstCommands(many),
-			do: with(turnOff, power.WithSoftShutdownOnly()), kind: lifecycle.Timeout, sent: acts(power.ActionSoftOff),
-			state: power.On,
+			name: "soft first, ignored, and force is refused", machine: newMachineOn(), hook: ignoreFirstCommands(many),
+			do: with(turnOff, power.WithSoftShutdownFirst(time.Minute),
+				power.WithCheckBeforeForceOff(func(context.Context) error { return errNoForce })),
+			kind: lifecycle.Precondition, sent: acts(power.ActionSoftOff), state: power.On,
 		},
 
 		{
@@ -176,68 +178,11 @@ func TestVerbs(t *testing.T) {
 			name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftShutdownFirst(time.Minute)),
 			sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On,
 		},
-
-		{
-			name: "native cycle, seen", machine: newMachineOn(), offFor: 5 * time.Second, do: with(cycle,
-				power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second,
-		},
-		{
-			name: "native cycle, the answer is lost, seen", machine: newMachineOn(), offFor: 5 * time.Second,
-			hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()),
-			sent: acts(power.ActionCycle), state: power.On,
-		},
-		{name: "native cycle, the command is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1,
-			false, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
-			message: "the cycle command was sent and not answered", sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, too short to be seen", machine: newMachineOn(), delay: 100 * time.Millisecond,
-			offFor: 100 * time.Millisecond, do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
-			message: "the cycle command was accepted, and its effect was not observed", sent: acts(power.ActionCycle),
-			state: power.On},
-		{
-			name: "native cycle, the BMC hangs on it", machine: newMachineOn(), hook: hangFirstCalls(powertest.Do, 1),
-			do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown, sent: acts(power.ActionCycle),
-			state: power.On,
-		},
-		{
-			name: "native cycle, unsupported", machine: newMachineOn(),
-			hook: failFirstCalls(powertest.Do, many, false, lifecycle.Invalid),
-			do:   with(cycle, power.WithNativeCycle()), kind: lifecycle.Invalid, sent: acts(power.ActionCycle),
-			state: power.On, atMost: time.Nanosecond,
-		},
-		{
-			name: "native cycle of a machine that is off", machine: newMachineOff(),
-			do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionOn), state: power.On,
-		},
-		{
-			name: "native cycle that stays off", machine: newMachineOn(), offFor: time.Hour,
-			do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Timeout, message: "last seen off",
-			sent: acts(power.ActionCycle), state: power.Off,
-		},
-
-		{name: "reset", machine: newMachineOn(), do: reset, sent: acts(power.ActionReset), state: power.On},
-		{
-			name: "reset of a machine that is off", machine: newMachineOff(), do: reset, kind: lifecycle.Precondition,
-			state: power.Off,
-		},
-		{
-			name: "reset, the answer is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, true,
-				lifecycle.Unknown), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On,
-		},
-		{
-			name: "reset, an error that promises nothing", machine: newMachineOn(),
-			hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Internal), do: reset, kind: lifecycle.Unknown,
-			sent: acts(power.ActionReset), state: power.On,
-		},
-		{
-			name: "reset, not sent", machine: newMachineOn(),
-			hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unavailable), do: reset, kind: lifecycle.Unavailable,
-			sent: acts(power.ActionReset), state: power.On,
-		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := tt.machine
-				m.Hook, m.Delay, m.OffFor = tt.hook, tt.delay, tt.offFor
+				m.Hook, m.Delay = tt.hook, tt.delay
 				start := time.Now()
 				err := tt.do(t.Context(), m, node)
 				took := time.Since(start)
@@ -274,7 +219,6 @@ func TestInvalid(t *testing.T) {
 		"nil controller": power.TurnOn(ctx, nil, node),
 		"no host":        power.TurnOff(ctx, newMachineOn(), power.BMC{Name: "x3000c0s7b0"}),
 		"cycle":          power.Cycle(ctx, nil, node),
-		"reset":          power.Reset(ctx, newMachineOn(), power.BMC{}),
 		"set boot":       power.SetBoot(ctx, nil, node, power.Boot{Device: power.PXE}),
 		"device":         power.SetBoot(ctx, newMachineOn(), node, power.Boot{Device: "toaster"}),
 		"no device":      power.SetBoot(ctx, newMachineOn(), node, power.Boot{}),

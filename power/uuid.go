@@ -69,7 +69,7 @@ func (g *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (strin
 }
 
 // SystemUUID implements [Identifier]. When a Controller has no UUID, the next one is tried.
-func (c *Chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) {
+func (c *chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) {
 	var absent bool
 	err = c.tryControllers(ctx, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		if id, err = SystemUUID(ctx, ctl, bmc); err == nil && id == "" {

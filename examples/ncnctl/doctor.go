@@ -20,7 +20,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
-	"github.com/ncnkit/lifecycle/power/ipmi"
 )
 
 // requestTimeout limits each request of a command that changes nothing.
@@ -44,8 +43,7 @@ type doctorWarning string
 func (w doctorWarning) Error() string { return string(w) }
 
 type doctorCmd struct {
-	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
-	Write   bool `help:"Also write, read and delete a small object in the backup store."`
+	Write bool `help:"Also write, read and delete a small object in the backup store."`
 
 	Image        imageFlag `placeholder:"PATH:VERSION" help:"Check the prerequisites of an upgrade to this image."`
 	WorkerImage  imageFlag `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
@@ -326,13 +324,6 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 				return err
 			}
 			return power.CheckWritePermitted(ctx, s.NCN.Power, bmcOf(n))
-		})
-		add(n.BMC != "" && c.Ciphers, "ciphers", "", func(ctx context.Context) error {
-			suites, err := ipmi.ProbeCipherSuites(ctx, n.BMC) // sends no password
-			if err == nil && suites.AcceptsCipherZero {
-				return lifecycle.Denied.Errorf("the BMC accepts cipher suite 0: disable it with the vendor's tool")
-			}
-			return err
 		})
 	}
 	return checks

@@ -227,8 +227,9 @@ func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 	for _, m := range members {
 		before := writer.countInLog(t, "\n")
 		waitUntil(t, "more writes", func() bool { return writer.countInLog(t, "\n") >= before+70 })
-		joined, err := etcd.PrepareMemberRejoin(t.Context(), e.cluster, m.Name, m.Peer,
-			func(context.Context) error { return e.Erase(m.Name) })
+		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), e.cluster, m))
+		require.NoError(t, e.Erase(m.Name))
+		joined, err := etcd.AddMemberIfAbsent(t.Context(), e.cluster, m.Peer, m.ID)
 		require.NoError(t, err)
 		require.NotEqual(t, m.ID, joined.ID)
 		require.NoError(t, e.Start(m.Name))

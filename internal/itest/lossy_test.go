@@ -187,21 +187,16 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 	})
 }
 
-// countingController ends the waits of one verb by counting its operations.
+// countingController counts the commands of one verb that got no answer.
 type countingController struct {
 	power.Controller
-	network *badNetwork
-	cancel  context.CancelFunc // of the verb
-
-	unanswered   int // commands
-	cycled       bool
-	onAfterCycle int // reads
+	network    *badNetwork
+	unanswered int // commands
 }
 
 // Do lets the network recover before a verb's third and last send.
 func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	err := c.Controller.Do(ctx, bmc, a)
-	c.cycled = c.cycled || a == power.ActionCycle
 	if lifecycle.KindOf(err) == lifecycle.Unknown {
 		c.unanswered++
 	}
@@ -209,20 +204,7 @@ func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Acti
 	return err
 }
 
-// State cancels a native cycle that has missed the time in which the machine was off.
-func (c *countingController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
-	state, err := c.Controller.State(ctx, bmc)
-	if c.cycled && state == power.On {
-		c.onAfterCycle++
-	}
-	if c.onAfterCycle == 3 {
-		c.cancel()
-	}
-	return state, err
-}
-
-// The verbs get over such a network: the machine ends in the state that was asked for, and the
-// BMC's own cycle is done at most once, whatever became of the answer.
+// The verbs get over such a network: the machine ends in the state that was asked for.
 //
 // Each seed runs one verb. Random losses can hit all three sends of a command, so the network
 // recovers before the last send.
@@ -230,13 +212,11 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 	verbs := []struct {
 		name string
 		verb func(context.Context, power.Controller, power.BMC, ...power.Option) error
-		opts []power.Option
 		ends power.State
 	}{
-		{"on", power.TurnOn, nil, power.On},
-		{"native cycle", power.Cycle, []power.Option{power.WithNativeCycle()}, power.On},
-		{"cycle", power.Cycle, nil, power.On},
-		{"off", power.TurnOff, nil, power.Off},
+		{"on", power.TurnOn, power.On},
+		{"cycle", power.Cycle, power.On},
+		{"off", power.TurnOff, power.Off},
 	}
 	var early atomic.Int32
 	t.Cleanup(func() {
@@ -252,41 +232,25 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 			s.turnOnByHand(t)
 		}
 		network := newBadNetwork(t, seed)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		ctl := &countingController{network: network, cancel: cancel, Controller: ipmi.New(ipmi.Config{
+		ctl := &countingController{network: network, Controller: ipmi.New(ipmi.Config{
 			Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second,
 		})}
-		opts := append([]power.Option{
+		opts := []power.Option{
 			power.WithTimeout(patience), power.WithPollInterval(50*time.Millisecond, 200*time.Millisecond),
 			power.WithSettleTime(100 * time.Millisecond),
 			power.WithRetryInterval(time.Millisecond), // the simulator obeys at once
-		}, v.opts...)
+		}
 		var err error
-		network.reach(t, s.Host, func(far power.BMC) { err = v.verb(ctx, ctl, far, opts...) })
+		network.reach(t, s.Host, func(far power.BMC) { err = v.verb(t.Context(), ctl, far, opts...) })
 		if err == nil && !network.recovered.Load() {
 			early.Add(1)
 		}
 		state := s.currentState(t)
 		done := s.recordedActions(t)
 		t.Logf("%s: %v, %v", v.name, done, err)
-		if v.name != "native cycle" {
-			require.NoError(t, err)
-			require.Equal(t, v.ends, state)
-			require.NotEmpty(t, done)
-			return
-		}
-		if len(done) > 0 {
-			waitUntil(t, "the cycle is over", func() bool { return slices.Contains(s.recordedActions(t), "power 1") })
-		}
-		require.LessOrEqual(t, countEqual(done, "power 0"), 1)
-		switch lifecycle.KindOf(err) {
-		case "", lifecycle.Unknown: // the time off may not have been seen
-		case lifecycle.Unavailable:
-			require.Empty(t, done, "%v", err)
-		default:
-			t.Error(err)
-		}
+		require.NoError(t, err)
+		require.Equal(t, v.ends, state)
+		require.NotEmpty(t, done)
 	})
 }
 

@@ -58,10 +58,11 @@ var knownBugs = []knownBug{
 			w.Ignore(fakes.PowerSet.On(node).Times(100))
 			runPlainRebuild(t, w)
 		}},
-	{"retry-unknown", "go-ipmi resends a power cycle whose answer was lost, and it is executed twice", "I9",
+	{"retry-unknown", "bmclib repeats a failed power cycle by the next protocol, and it is executed twice", "I9",
 		func(t *testing.T, w *fakes.Cluster) {
 			w.LoseReply(fakes.PowerSet.On(node))
-			_ = power.Cycle(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}, power.WithNativeCycle())
+			ctl := power.Fallback(w.Power(), w.Power())
+			_ = ctl.Do(t.Context(), power.BMC{Host: w.Machine(node).BMC()}, power.ActionCycle)
 		}},
 	{
 		"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9",

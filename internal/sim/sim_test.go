@@ -105,9 +105,9 @@ func powerVerbsWork(width int) sim.Work {
 			for range 3 {
 				switch rng.IntN(4) {
 				case 0, 1:
-					_ = power.Cycle(ctx, p.Site.Power, bmc, power.WithNativeCycle())
+					_ = sendPowerCommand(ctx, p.Site.Power, bmc, power.ActionCycle)
 				case 2:
-					_ = power.Reset(ctx, p.Site.Power, bmc)
+					_ = sendPowerCommand(ctx, p.Site.Power, bmc, power.ActionReset)
 				case 3:
 					_ = power.Cycle(ctx, p.Site.Power, bmc)
 				}
@@ -115,6 +115,16 @@ func powerVerbsWork(width int) sim.Work {
 			return ctx.Err()
 		})
 	}
+}
+
+// sendPowerCommand reads the state, and sends a command through two transports to the same BMC.
+func sendPowerCommand(ctx context.Context, ctl power.Controller, bmc power.BMC, a power.Action) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if _, err := ctl.State(ctx, bmc); err != nil {
+		return err
+	}
+	return power.Fallback(ctl, ctl).Do(ctx, bmc, a)
 }
 
 // runInParallel calls f with every number below n, on all processors, and stops early when stop

@@ -16,9 +16,6 @@ func NewWithDial(cfg Config, dial dialFunc) *Controller {
 	return c
 }
 
-// ProbeWithDial is ProbeCipherSuites with another dialer.
-var ProbeWithDial = probeCipherSuites
-
 // DecodeBootFlags reads boot flags.
 func DecodeBootFlags(flags []byte, invalid bool) power.Boot { return decodeBootFlags(flags, invalid) }
 
@@ -56,13 +53,4 @@ func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {
 		taken = s.conn.validateIncomingPacket(p)
 	}
 	return taken, nil
-}
-
-// ReadProbe reads a packet as an answer to the questions of Probe.
-func ReadProbe(p []byte) {
-	parseOpenSessionResponse(p)
-	if a := parseCipherSuitesResponse(p, 0); len(a) > 2 {
-		parseCipherSuiteRecords(a[2:])
-	}
-	parseCipherSuiteRecords(p)
 }

@@ -1,6 +1,8 @@
 package ipmi_test
 
 import (
+	"context"
+	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -34,6 +36,32 @@ func (r *bmcFixture) serveRedfish(t *testing.T, p fakebmc.Personality) (*fakebmc
 	})
 }
 
+// recordingController notes its type for each operation that succeeds.
+type recordingController struct {
+	power.Controller
+	served map[string]string
+}
+
+func (c recordingController) record(op string, err error) error {
+	if err == nil {
+		c.served[op] = fmt.Sprintf("%T", c.Controller)
+	}
+	return err
+}
+
+func (c recordingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	return c.record(string(a), c.Controller.Do(ctx, bmc, a))
+}
+
+func (c recordingController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
+	return c.record("SetBoot", c.Controller.SetBoot(ctx, bmc, b))
+}
+
+func (c recordingController) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
+	b, err := c.Controller.BootOverride(ctx, bmc)
+	return b, c.record("Boot", err)
+}
+
 // Fallback uses IPMI when Redfish fails.
 func TestFallbackToIPMI(t *testing.T) {
 	bmc := power.BMC{Name: name, Host: "127.0.0.1"} // each Controller adds its own port
@@ -44,20 +72,20 @@ func TestFallbackToIPMI(t *testing.T) {
 		boot        string
 		off         string
 	}{
-		{"Redfish obeys", fakebmc.Personality{}, false, "redfish.Controller", "redfish.Controller"},
+		{"Redfish obeys", fakebmc.Personality{}, false, "*redfish.Controller", "*redfish.Controller"},
 		{
-			"Redfish has no ForceOff", fakebmc.Personality{ResetTypes: []string{"On"}}, false, "redfish.Controller",
-			"ipmi.Controller",
+			"Redfish has no ForceOff", fakebmc.Personality{ResetTypes: []string{"On"}}, false, "*redfish.Controller",
+			"*ipmi.Controller",
 		},
 		{
 			"Redfish has no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, false,
-			"ipmi.Controller", "redfish.Controller",
+			"*ipmi.Controller", "*redfish.Controller",
 		},
 		{
-			"Redfish keeps Once as Continuous", fakebmc.Personality{OnceIsContinuous: true}, false, "ipmi.Controller",
-			"redfish.Controller",
+			"Redfish keeps Once as Continuous", fakebmc.Personality{OnceIsContinuous: true}, false, "*ipmi.Controller",
+			"*redfish.Controller",
 		},
-		{"Redfish is down", fakebmc.Personality{}, true, "ipmi.Controller", "ipmi.Controller"},
+		{"Redfish is down", fakebmc.Personality{}, true, "*ipmi.Controller", "*ipmi.Controller"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
@@ -65,13 +93,8 @@ func TestFallbackToIPMI(t *testing.T) {
 			if tt.closed {
 				require.NoError(t, srv.Close())
 			}
-			ctl := power.Fallback(first, r.ctl)
 			served := map[string]string{}
-			ctl.Observer = func(a power.Attempt) {
-				if a.Err == nil {
-					served[a.Op] = a.Controller
-				}
-			}
+			ctl := power.Fallback(recordingController{first, served}, recordingController{r.ctl, served})
 			synctest.Test(t, func(t *testing.T) {
 				require.NoError(t, power.SetBoot(t.Context(), ctl, bmc, power.Boot{Device: power.PXE, EFI: true}))
 				require.NoError(t, power.TurnOff(t.Context(), ctl, bmc))

@@ -33,8 +33,11 @@ const (
 	integrityBytes = 4 // offset of the first byte that the integrity code covers
 )
 
-// algorithmsInRequest is algorithmsOffset for an Open Session Request (§13.17).
-const algorithmsInRequest = 8
+// Offsets of the three algorithms, of 8 bytes each, in the data of Open Session (§13.17, §13.18).
+const (
+	algorithmsInRequest  = 8
+	algorithmsInResponse = 12
+)
 
 var (
 	errRevoked         = errors.New("the command was revoked before it was sent")
@@ -160,7 +163,7 @@ func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	w.expectedType = 0
 	switch {
 	case t == typeOpenAnswer:
-		w.isOpenRefused = parseAlgorithms(data, algorithmsOffset) != w.algorithms
+		w.isOpenRefused = parseAlgorithms(data, algorithmsInResponse) != w.algorithms
 	case t == typeRAKP2 && len(data) >= 24:
 		sik, err := crypto.DeriveSIK(w.auth, w.rand, data[8:24], w.role, w.username,
 			crypto.PadPassword20([]byte(w.password)))

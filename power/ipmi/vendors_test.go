@@ -116,3 +116,20 @@ func TestBusyBMCWithOnlySuite17IsTriedAgain(t *testing.T) {
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	})
 }
+
+// The client never uses cipher suite 0, even if the BMC offers it.
+func TestNeverSuiteZero(t *testing.T) {
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.SuiteZero = true })
+	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		if p.ToBMC && p.Type == 0x10 && p.Data[28] == 0 {
+			t.Error("asked for a session without authentication")
+		}
+		return fakebmc.Verdict{}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		_, err := r.ctl.State(t.Context(), r.bmc)
+		require.NoError(t, err)
+		_, err = ipmi.New(ipmi.Config{Credentials: r.vault, CipherSuites: []int{0}}).State(t.Context(), r.bmc)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+	})
+}

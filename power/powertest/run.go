@@ -317,7 +317,6 @@ func (s suite) testPowerFunctions() {
 		{"SetBoot", func() error { return s.checkSetBoot(boot, wait) }, power.Off},
 		{"TurnOn", func() error { return power.TurnOn(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
 		{"Cycle", func() error { return power.Cycle(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
-		{"Reset", func() error { return s.checkReset(wait) }, power.On},
 	} {
 		if err := step.do(); err != nil {
 			s.Errorf("power.%s: %v", step.name, err)
@@ -325,14 +324,6 @@ func (s suite) testPowerFunctions() {
 			s.Errorf("after power.%s the machine is %s, want %s", step.name, got, step.want)
 		}
 	}
-}
-
-func (s suite) checkReset(wait []power.Option) error {
-	err := power.Reset(s.Context(), s.Controller, s.BMC, wait...)
-	if s.lacksReset(err) {
-		return nil
-	}
-	return err
 }
 
 // checkSetBoot runs power.SetBoot, which must notice a BMC that does not keep the override as

@@ -353,11 +353,6 @@ func TestPersonality(t *testing.T) {
 			do: power.Cycle, opts: short, kind: lifecycle.Timeout,
 		},
 		{
-			name: "ignores writes, native cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
-			do: power.Cycle, opts: append(short, power.WithNativeCycle()), kind: lifecycle.Unknown,
-			message: "the cycle command was accepted, and its effect was not observed",
-		},
-		{
 			name: "ignores writes, boot", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
 			do: setBoot, kind: lifecycle.Unavailable, message: `it keeps "no override" after 3 writes`,
 		},
@@ -390,8 +385,10 @@ func TestPersonality(t *testing.T) {
 		},
 		{
 			name: "501, native cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}},
-			machine: on(), do: power.Cycle, opts: []power.Option{power.WithNativeCycle()}, kind: lifecycle.Invalid,
-			message: "501",
+			machine: on(), kind: lifecycle.Invalid, message: "501",
+			do: func(ctx context.Context, c power.Controller, b power.BMC, _ ...power.Option) error {
+				return c.Do(ctx, b, power.ActionCycle)
+			},
 		},
 		{
 			name: "501, cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(),
@@ -436,7 +433,7 @@ func TestPersonality(t *testing.T) {
 		{
 			name: "no ForceOff, soft off", personality: fakebmc.Personality{
 				ResetTypes: []string{"On", "GracefulShutdown"},
-			}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftShutdownOnly()},
+			}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftShutdownFirst(time.Minute)},
 			sent: actionList(power.ActionSoftOff),
 		},
 		{
