@@ -63,9 +63,7 @@
 //	    internal/               templates, package selection, installer scripts, node keys, rate limits, redaction
 //	fakes/      one consistent cluster in memory, for the tests of programs that use this module
 //	    fakehttp/ fakessh/ fakebmc/ fakekube/ fakeetcd/   the same cluster on the wire
-//	    membss/ memetcd/   its boot parameter store and its etcd, usable on their own
 //	    memkube/ memcompute/ blockdev/   its Kubernetes; its compute nodes with Slurm and BOS; its disks
-//	    internal/   its clock, its Ceph, and small helpers
 //	power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/, etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            conformance suites for implementations of the interfaces
 //	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server

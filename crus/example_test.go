@@ -11,7 +11,7 @@ import (
 )
 
 // exampleSession is a session on a cluster in memory, whose nodes boot within milliseconds.
-func exampleSession() (crus.Session, *memcompute.Admin) {
+func exampleSession() (crus.Session, memcompute.Admin) {
 	world := fakes.New(fakes.Layout{Compute: 5, POST: time.Millisecond, Boot: time.Millisecond, Pace: 10_000})
 	compute := world.Compute()
 	compute.CreateGroup("to-upgrade", compute.Nodes()...)

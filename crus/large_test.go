@@ -96,7 +96,7 @@ const rebootTime, postTime = 10 * time.Minute, 90 * time.Second
 // takes its next jobs.
 type idleMeter struct {
 	crus.WLM
-	compute *memcompute.Admin
+	compute memcompute.Admin
 	began   time.Time
 
 	mu      sync.Mutex

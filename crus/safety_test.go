@@ -26,7 +26,7 @@ import (
 
 // scenario is a session with default settings on a cluster in memory.
 type scenario struct {
-	*memcompute.Admin
+	memcompute.Admin
 	t     *testing.T
 	w     *fakes.Cluster
 	s     crus.Session

@@ -26,7 +26,7 @@ var spec = crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", F
 	UpgradeStepSize: 4, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
 
 // newTestCluster returns compute nodes that are all to be upgraded.
-func newTestCluster(tb fakes.TB, nodes int) (*fakes.Cluster, *memcompute.Admin) {
+func newTestCluster(tb fakes.TB, nodes int) (*fakes.Cluster, memcompute.Admin) {
 	w := fakes.NewCluster(tb, fakes.Layout{Compute: nodes})
 	c := w.Compute()
 	c.CreateGroup("to-upgrade", c.Nodes()...)
@@ -59,7 +59,7 @@ func requireFailed(t *testing.T, err error, nodes ...string) {
 
 // requireUpgraded checks the promise of a session that has completed: each node runs the new image
 // and gets jobs, or is in the failed group.
-func requireUpgraded(t *testing.T, c *memcompute.Admin, failed ...string) {
+func requireUpgraded(t *testing.T, c memcompute.Admin, failed ...string) {
 	t.Helper()
 	require.Equal(t, slices.Sorted(slices.Values(failed)), c.GroupMembers("failed"))
 	require.Empty(t, c.GroupMembers("upgrading"))
@@ -76,9 +76,9 @@ func requireUpgraded(t *testing.T, c *memcompute.Admin, failed ...string) {
 // TestKnownDefectsOfOriginalCRUS has one case for each known defect of the original CRUS, which
 // shows that this one does not have it.
 func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
-	for name, test := range map[string]func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string){
+	for name, test := range map[string]func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string){
 		"01 waits for ever for a job or a boot": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.RunJobs(nodes[0], 1000*time.Hour)
 			c.SetBootFault(nodes[1], memcompute.NeverRegisters)
@@ -93,7 +93,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Contains(t, reason, "upgrading-time-out-wlm-waiting")
 		},
 		"02 fails healthy nodes with a broken one": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.SetBootFault(nodes[0], memcompute.NeverBoots)
 			c.SetBootFault(nodes[1], memcompute.NotConfigured)
@@ -104,7 +104,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Contains(t, reason, "upgrading-boot-session-failed")
 		},
 		"03 goes on however many nodes fail": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.SetBootFault(nodes[0], memcompute.NeverBoots)
 			s := newTestSession(w)
@@ -115,7 +115,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Equal(t, 1, c.BootSessionCount(), "the other steps did not begin")
 		},
 		"04 a slow node holds its whole step": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.RunJobs(nodes[0], 3*time.Hour)
 			s := newTestSession(w)
@@ -127,26 +127,26 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Less(t, time.Since(start), 3*time.Hour+15*time.Minute, "the others were upgraded meanwhile")
 		},
 		"05 takes a node that never rebooted for upgraded": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.SetBootFault(nodes[2], memcompute.IgnoresReboot)
 			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[2])
 			requireUpgraded(t, c, nodes[2])
 		},
 		"06 stumbles over a node that is in the group": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string,
 		) {
 			w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 7})
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			requireUpgraded(t, c)
 		},
-		"07 boots twice when an answer is lost": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string) {
+		"07 boots twice when an answer is lost": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string) {
 			w.LoseReply(fakes.Match{Op: fakes.BOSStart, Count: 3})
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			requireUpgraded(t, c)
 			require.Equal(t, 3, c.BootSessionCount())
 		},
-		"08 floods the workload manager": func(t *testing.T, w *fakes.Cluster, _ *memcompute.Admin, _ []string) {
+		"08 floods the workload manager": func(t *testing.T, w *fakes.Cluster, _ memcompute.Admin, _ []string) {
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			updates := 0
 			for _, call := range w.Calls() {
@@ -156,7 +156,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			}
 			require.Equal(t, 2*3, updates, "each step drains once and resumes once")
 		},
-		"09 two controllers drive one session": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string) {
+		"09 two controllers drive one session": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string) {
 			s := newTestSession(w)
 			s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
 			second := make(chan error)
@@ -172,7 +172,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Equal(t, 3, c.BootSessionCount())
 		},
 		"10 drops a message that is part of an earlier one": func(
-			t *testing.T, _ *fakes.Cluster, _ *memcompute.Admin, _ []string,
+			t *testing.T, _ *fakes.Cluster, _ memcompute.Admin, _ []string,
 		) {
 			w, _ := newTestCluster(t, 12)
 			got := runToCompletion(t, w, 1)
@@ -182,7 +182,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			}
 		},
 		"11 an unknown node stops every session": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.CreateGroup("to-upgrade", append(nodes, "x9c0s0b0n0")...)
 			err := runSession(t, w, newTestSession(w))
@@ -190,7 +190,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.ErrorContains(t, err, "x9c0s0b0n0")
 			require.Empty(t, w.Calls())
 		},
-		"12 brings a deleted session back": func(t *testing.T, w *fakes.Cluster, _ *memcompute.Admin, _ []string) {
+		"12 brings a deleted session back": func(t *testing.T, w *fakes.Cluster, _ memcompute.Admin, _ []string) {
 			p := startServerProcess(t.Context(), w, "p")
 			defer p.kill()
 			made, err := p.Create(t.Context(), spec)
@@ -205,7 +205,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			}
 		},
 		"13 undoes an administrator's drain": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.Drain(nodes[3], "DIMM 4 is being replaced")
 			c.SetDownInSlurm(nodes[4], "ticket 4711")
@@ -220,24 +220,24 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Empty(t, c.GroupMembers("failed"))
 		},
 		"14 empties the failed group, which another session may use": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.CreateGroup("failed", nodes[0])
 			err := runSession(t, w, newTestSession(w))
 			require.ErrorContains(t, err, "failed_label: the group failed has 1 nodes: empty it")
 			require.Equal(t, nodes[:1], c.GroupMembers("failed"))
 		},
-		"15 does not say which node failed": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
+		"15 does not say which node failed": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string) {
 			c.SetBootFault(nodes[5], memcompute.NeverBoots)
 			require.Contains(t, strings.Join(runToCompletion(t, w, 4).Messages, "\n"), "1 of 4 nodes failed: "+nodes[5])
 		},
-		"16 clears its messages at the end": func(t *testing.T, w *fakes.Cluster, _ *memcompute.Admin, _ []string) {
+		"16 clears its messages at the end": func(t *testing.T, w *fakes.Cluster, _ memcompute.Admin, _ []string) {
 			got := runToCompletion(t, w, 4)
 			require.Equal(t, "Quiesce requested in step 0: moving to QUIESCING", got.Messages[0])
 			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
 		},
 		"17 counts as alive while its process hangs": func(
-			t *testing.T, w *fakes.Cluster, c *memcompute.Admin, _ []string,
+			t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string,
 		) {
 			hangs := startServerProcess(t.Context(), w, "hangs")
 			made, err := hangs.Create(t.Context(), spec)
@@ -297,9 +297,9 @@ func TestSlurmKilled(t *testing.T) {
 // TestLostDrains removes a drain at the worst moments, because slurmctld is killed or somebody
 // resumes the node. The session waits for jobs that start then.
 func TestLostDrains(t *testing.T) {
-	for name, lose := range map[string]func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool{
+	for name, lose := range map[string]func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, call fakes.Call) bool{
 		"of idle nodes, a second after it": func(
-			_ *testing.T, _ *fakes.Cluster, c *memcompute.Admin, call fakes.Call,
+			_ *testing.T, _ *fakes.Cluster, c memcompute.Admin, call fakes.Call,
 		) bool {
 			if call.Op == fakes.SlurmUpdate {
 				time.AfterFunc(time.Second, func() { c.KillAndRestartSlurmctld(time.Second) })
@@ -307,7 +307,7 @@ func TestLostDrains(t *testing.T) {
 			}
 			return call.Op == fakes.SlurmUpdate
 		},
-		"right before the reboot": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool {
+		"right before the reboot": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, call fakes.Call) bool {
 			if call.Op == fakes.GroupChange {
 				c.KeepAllNodesBusy(time.Hour)
 				require.NoError(t, w.Slurm().Resume(context.Background(), c.Nodes()[:1]))
@@ -317,7 +317,7 @@ func TestLostDrains(t *testing.T) {
 			}
 			return call.Op == fakes.GroupChange
 		},
-		"while the nodes boot": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool {
+		"while the nodes boot": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, call fakes.Call) bool {
 			if call.Op == fakes.BOSStart {
 				time.AfterFunc(3*time.Minute, func() { _ = w.Slurm().Resume(context.Background(), c.Nodes()[:1]) })
 				time.AfterFunc(4*time.Minute, func() {

@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/etcd/etcdtest"
-	"github.com/ncnkit/lifecycle/fakes/memetcd"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memetcd"
 )
 
 // newHealthyVoters returns n healthy members: ncn-m001, …

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
 // Op is the operation of a call to the cluster, for faults and records.

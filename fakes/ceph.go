@@ -6,8 +6,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/fakes/internal/memceph"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memceph"
 )
 
 const (
@@ -41,7 +41,7 @@ func (m *Machine) scheduleOSDCreation() {
 		for _, d := range m.devices.Disks[min(2, len(m.devices.Disks)):] {
 			if boot == m.boots && d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 {
 				osd := m.c.ceph.AddOSD(m.node.Name)
-				blockdev.LayOutOSD(d, memceph.FSID, osd)
+				disks.LayOutOSD(d, memceph.FSID, osd)
 				m.writeOSDKeyring(osd)
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -86,7 +86,7 @@ func (c *Cluster) checkDisksAndBackupBeforeWipe(
 		if !victims[diskID(disk)] {
 			continue
 		}
-		if disk.IsInUse() && m.node.Role != lifecycle.Storage {
+		if m.devices.IsInUse(disk) && m.node.Role != lifecycle.Storage {
 			c.addViolation("I3", "erasing began on %s while %s was in use", m.node.Name, disk.Name)
 		}
 		disk.WalkTree(func(d *blockdev.Device) {

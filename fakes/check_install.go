@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -78,7 +79,7 @@ func (m *Machine) checkDiskMayBeErased(run nodeRun, permit storedPermit, disk *b
 	isNamed := strings.Contains(string(spec.Disks), diskID(disk)) ||
 		strings.Contains(string(spec.Disks), "serial-"+disk.Serial)
 	isWaived := !hasAsked && run.waivers["kept-disks"] != ""
-	if disk.HasData() && !isNamed && !isWaived {
+	if disks.HasData(disk) && !isNamed && !isWaived {
 		m.c.addViolation("I3", "the data disk %s of %s is erased", disk.Name, m.node.Name)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
 	"github.com/ncnkit/lifecycle/power"
 )
 

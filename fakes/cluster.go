@@ -12,12 +12,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/fakes/internal/memceph"
-	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
-	"github.com/ncnkit/lifecycle/fakes/membss"
-	"github.com/ncnkit/lifecycle/fakes/memcompute"
-	"github.com/ncnkit/lifecycle/fakes/memetcd"
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memceph"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memetcd"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -77,12 +77,12 @@ type Cluster struct {
 	byBMC              map[string]*Machine
 	routes             map[string]string // node name -> name of the machine that answers there
 	bss                *membss.Store
-	kube               *memkube.Cluster
+	kube               *kubemodel.Cluster
 	kubeadmVersion     string // kubernetesVersion in the ConfigMap kubeadm-config
 	etcd               *memetcd.Cluster
 	initialEtcdMembers []etcd.Member // of the masters, in the beginning
 	ceph               *memceph.Cluster
-	compute            *memcompute.Cluster
+	compute            *computemodel.Cluster
 	objects            map[string]storedObject
 	faults             []*fault
 	writeCalls         []Call

@@ -5,26 +5,27 @@ import (
 
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
 )
 
 // Operations on the boot orchestration service. Call.Host is empty, because each operation is for
 // many nodes.
 const (
-	BOSRead   Op = memcompute.OpBOSRead
-	BOSStart  Op = memcompute.OpBOSStart
-	BOSChange Op = memcompute.OpBOSChange // deletes a session, or disables a component
+	BOSRead   Op = computemodel.OpBOSRead
+	BOSStart  Op = computemodel.OpBOSStart
+	BOSChange Op = computemodel.OpBOSChange // deletes a session, or disables a component
 )
 
 // Operations on Slurm. Call.Host is empty, because each operation is for many nodes.
 const (
-	SlurmRead   Op = memcompute.OpSlurmRead
-	SlurmUpdate Op = memcompute.OpSlurmUpdate
+	SlurmRead   Op = computemodel.OpSlurmRead
+	SlurmUpdate Op = computemodel.OpSlurmUpdate
 )
 
 // Operations on the groups of the hardware state manager. Call.Name is the label.
 const (
-	GroupRead   Op = memcompute.OpGroupRead
-	GroupChange Op = memcompute.OpGroupChange
+	GroupRead   Op = computemodel.OpGroupRead
+	GroupChange Op = computemodel.OpGroupChange
 )
 
 // The names of the commands that run scontrol, by package crus/slurm.
@@ -35,10 +36,10 @@ const (
 )
 
 // Compute returns the actions on the cluster's compute nodes: see [Layout].Compute.
-func (c *Cluster) Compute() *memcompute.Admin { return c.compute.Admin() }
+func (c *Cluster) Compute() memcompute.Admin { return c.compute.Admin() }
 
 // ComputeStore returns the records of BOS and the groups of HSM, for HTTP servers.
-func (c *Cluster) ComputeStore() memcompute.Store { return c.compute.Store() }
+func (c *Cluster) ComputeStore() computemodel.Store { return c.compute.Store() }
 
 // BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot
 // takes the times in [Layout], and up to a minute more until BOS notices the end.
@@ -77,6 +78,6 @@ func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
 // initCompute creates the compute nodes.
 func (c *Cluster) initCompute() {
 	l := c.layout
-	cfg := memcompute.Config{Nodes: l.Compute, POST: l.POST, Boot: l.Boot, PowerDelay: l.PowerDelay, BSS: c.bss}
-	c.compute = memcompute.New(c.newModelEnv(), cfg)
+	cfg := computemodel.Config{Nodes: l.Compute, POST: l.POST, Boot: l.Boot, PowerDelay: l.PowerDelay, BSS: c.bss}
+	c.compute = computemodel.New(c.newModelEnv(), cfg)
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 )
 
 // CredentialRead is a read of a BMC's credential. Call.Host is the node.

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
-	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
 // LoadBSS loads boot parameters from a dump: the JSON array that GET /boot/v1/bootparameters

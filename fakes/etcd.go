@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/fakes/memetcd"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memetcd"
 )
 
 // Calls to the masters' etcd cluster.

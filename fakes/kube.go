@@ -3,6 +3,7 @@ package fakes
 import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -10,17 +11,17 @@ import (
 // Operations on the Kubernetes API. Call.Host is the node, if any. Call.Name is namespace/pod, or
 // the resource of a read.
 const (
-	KubeRead  Op = memkube.OpRead
-	KubeWatch Op = memkube.OpWatch
+	KubeRead  Op = kubemodel.OpRead
+	KubeWatch Op = kubemodel.OpWatch
 
-	KubeEvict      Op = memkube.OpEvict
-	KubeDeletePod  Op = memkube.OpDeletePod
-	KubePatchNode  Op = memkube.OpPatchNode
-	KubeDeleteNode Op = memkube.OpDeleteNode
+	KubeEvict      Op = kubemodel.OpEvict
+	KubeDeletePod  Op = kubemodel.OpDeletePod
+	KubePatchNode  Op = kubemodel.OpPatchNode
+	KubeDeleteNode Op = kubemodel.OpDeleteNode
 
 	// Call.Name is the resource, and Call.Detail is namespace/name.
-	KubeCreateObject Op = memkube.OpCreateObject
-	KubeDeleteObject Op = memkube.OpDeleteObject
+	KubeCreateObject Op = kubemodel.OpCreateObject
+	KubeDeleteObject Op = kubemodel.OpDeleteObject
 )
 
 // Kube returns the Kubernetes API of the cluster. The masters and workers are its nodes. See
@@ -31,11 +32,11 @@ func (c *Cluster) Kube() kube.API { return c.kube.API() }
 func (c *Cluster) Kubernetes() memkube.Admin { return c.kube.Admin() }
 
 // KubeStore returns the objects of the Kubernetes API, for HTTP servers.
-func (c *Cluster) KubeStore() memkube.Store { return c.kube.Store() }
+func (c *Cluster) KubeStore() kubemodel.Store { return c.kube.Store() }
 
 // initKubernetes creates the Kubernetes cluster on the machines.
 func (c *Cluster) initKubernetes() {
-	cfg := memkube.Config{
+	cfg := kubemodel.Config{
 		EvictTime:          c.layout.EvictTime,
 		EtcdClusterObjects: c.Release() < CSM16,
 		Version:            c.kubeadmVersion,
@@ -45,19 +46,19 @@ func (c *Cluster) initKubernetes() {
 		OnUncordon:         c.checkRunMayUncordon,
 	}
 	if c.layout.Stock {
-		cfg = memkube.Config{Stock: true, EvictTime: cfg.EvictTime, Version: cfg.Version, OnUncordon: cfg.OnUncordon}
+		cfg = kubemodel.Config{Stock: true, EvictTime: cfg.EvictTime, Version: cfg.Version, OnUncordon: cfg.OnUncordon}
 	}
 	for _, m := range c.sortedMachines() {
-		cfg.Machines = append(cfg.Machines, memkube.Machine{
+		cfg.Machines = append(cfg.Machines, kubemodel.Machine{
 			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearOutage,
 		})
 	}
-	c.kube = memkube.New(c.newModelEnv(), cfg)
+	c.kube = kubemodel.New(c.newModelEnv(), cfg)
 	c.clock.OnEarlierTimer = c.kube.WakeWatchers
 }
 
-func (m *Machine) stateForKubernetes() memkube.MachineState {
-	state := memkube.MachineState{
+func (m *Machine) stateForKubernetes() kubemodel.MachineState {
+	state := kubemodel.MachineState{
 		PoweredOn: m.power == power.On, Up: m.up, Boots: m.boots, BootID: m.bootID,
 		KubeletVersion: m.kubeletVersion, APIServerVersion: m.apiServerVersion,
 	}

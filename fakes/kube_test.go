@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
 	"github.com/ncnkit/lifecycle/power"
@@ -773,7 +774,7 @@ func FuzzKubeSelector(f *testing.F) {
 // event.
 func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
-		query := memkube.Query{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}
+		query := kubemodel.Query{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}
 		seen := map[string]string{} // by version
 		var first int64
 		for range 20 {
@@ -792,7 +793,7 @@ func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 		}
 		require.GreaterOrEqual(t, len(seen), 10, "a leader renews its record every 10 s")
 		told, enough := 0, errors.New("enough")
-		require.ErrorIs(t, w.KubeStore().Watch(t.Context(), query, first, "", func(memkube.Change) error {
+		require.ErrorIs(t, w.KubeStore().Watch(t.Context(), query, first, "", func(kubemodel.Change) error {
 			if told++; told == len(seen)-1 {
 				return enough
 			}

@@ -8,7 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -39,7 +40,7 @@ type Machine struct {
 	images        map[string]bool     // of containers
 	packages      map[string]string   // installed packages: name -> NEVRA
 	rpmLocks      int                 // number of holders of the package database's lock
-	devices       blockdev.Set
+	devices       disks.Set
 	disabled      map[string]bool // services that were stopped and disabled
 	knownHostKeys []string        // the node's host keys, as set by KeepHostKeys
 	pid           int
@@ -70,8 +71,8 @@ type Machine struct {
 func (c *Cluster) addMachine(n lifecycle.Node) {
 	m := &Machine{c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
 	m.boot = power.Boot{Device: power.DeviceNone}
-	m.devices = blockdev.Set{
-		Disks: blockdev.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) },
+	m.devices = disks.Set{
+		Disks: disks.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) },
 	}
 	m.layOutDisks()
 	image := bss.Image(c.Release().initialImageForRole(n.Role))
@@ -197,7 +198,7 @@ func (m *Machine) ReplaceDisks() error {
 	}
 	for i, old := range m.devices.Disks {
 		isOSD := m.node.Role == lifecycle.Storage && i >= 2 // the system is on the first two disks
-		if old.Tran == "usb" || isOSD || old.HasData() {
+		if old.Tran == "usb" || isOSD || disks.HasData(old) {
 			continue
 		}
 		blank := &blockdev.Device{

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
-	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
-	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 	"github.com/ncnkit/lifecycle/power"
 )
 

@@ -6,8 +6,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/fakes/internal/memceph"
-	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memceph"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 )
 
 // BlockDevice returns the block device of that path, or nil.
@@ -37,7 +38,7 @@ func (m *Machine) VolumeGroup(name string) (group string, known bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	if d := m.devices.FindDevice(name); d != nil {
-		group = d.VolumeGroup()
+		group = disks.VolumeGroup(d)
 	}
 	return strings.TrimPrefix(group, "-"), group != ""
 }
@@ -191,10 +192,10 @@ func (m *Machine) removeVolumeGroup(group string) error {
 
 // layOutDisks partitions and formats the machine's empty disks, like an installation.
 func (m *Machine) layOutDisks() {
-	m.devices.LayOutDisks(blockdev.Installation{
+	m.devices.LayOutDisks(disks.Installation{
 		Role:            m.node.Role,
 		Reinstall:       m.generation > 0,
 		MountContainerd: m.c.Release() >= CSM16,
-		CreateOSD:       func(d *blockdev.Device) { blockdev.LayOutOSD(d, memceph.FSID, m.c.ceph.AddOSD(m.node.Name)) },
+		CreateOSD:       func(d *blockdev.Device) { disks.LayOutOSD(d, memceph.FSID, m.c.ceph.AddOSD(m.node.Name)) },
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/internal/memceph"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memceph"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
-	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 

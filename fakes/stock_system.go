@@ -10,7 +10,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -45,8 +46,8 @@ func (c *Cluster) addStockMachine(n lifecycle.Node) {
 		boot: power.Boot{Device: power.DeviceNone}, isNetworkFirst: c.layout.NoBMC,
 		kubeletVersion: c.kubeadmVersion, apiServerVersion: c.kubeadmVersion,
 	}
-	m.devices = blockdev.Set{
-		Disks: blockdev.NewStockDisks(n.Name), HasRootOnDisk: true, OnErase: func(*blockdev.Device) {},
+	m.devices = disks.Set{
+		Disks: disks.NewStockDisks(n.Name), HasRootOnDisk: true, OnErase: func(*blockdev.Device) {},
 	}
 	c.machines[n.Name], c.byBMC[cmp.Or(n.BMC, n.Name)] = m, m
 

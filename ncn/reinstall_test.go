@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -473,7 +474,7 @@ func TestNamedDisksMustIncludeTheSystem(t *testing.T) {
 		require.Empty(n, n.w.Calls())
 
 		require.NoError(n, n.rebuild(ncn.EraseDisks(wwnOf(n.data), wwnOf(n.system))))
-		require.False(n, n.m.BlockDevice("/dev/sdb").HasData())
+		require.False(n, disks.HasData(n.m.BlockDevice("/dev/sdb")))
 		require.NotNil(n, n.m.BlockDevice("/dev/sda1"), "the new system is on the disk of the old one")
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
-	"github.com/ncnkit/lifecycle/fakes/memetcd"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/memetcd"
 )
 
 // grpcCluster serves a fake cluster by gRPC in memory, with an address for each node.

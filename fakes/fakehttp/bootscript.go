@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
 // bootRequest has the parameters of a request for a boot script, and the calling component.

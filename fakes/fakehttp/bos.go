@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
 )
 
 // routeBOS serves the part of the boot orchestration service that reboots nodes (Cray-HPE/bos,
@@ -134,7 +134,10 @@ func (s *server) handleValidateBOSTemplate(w http.ResponseWriter, r *http.Reques
 
 func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
 	all, err := s.Cluster.ComputeStore().ListBootSessions(r.Context())
-	if i := slices.IndexFunc(all, func(b memcompute.BOSSession) bool { return b.Name == r.PathValue("name") }); i >= 0 {
+	if i := slices.IndexFunc(
+		all,
+		func(b computemodel.BOSSession) bool { return b.Name == r.PathValue("name") },
+	); i >= 0 {
 		writeBOSResult(w, all[i], err)
 		return
 	}
@@ -144,9 +147,9 @@ func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
 func (s *server) handleListBOSSessions(w http.ResponseWriter, r *http.Request) {
 	all, err := s.Cluster.ComputeStore().ListBootSessions(r.Context())
 	if status := r.URL.Query().Get("status"); status != "" {
-		all = slices.DeleteFunc(all, func(b memcompute.BOSSession) bool { return b.Status.Status != status })
+		all = slices.DeleteFunc(all, func(b computemodel.BOSSession) bool { return b.Status.Status != status })
 	}
-	writeBOSResult(w, append([]memcompute.BOSSession{}, all...), err)
+	writeBOSResult(w, append([]computemodel.BOSSession{}, all...), err)
 }
 
 func (s *server) handleDeleteBOSSession(w http.ResponseWriter, r *http.Request) {
@@ -159,11 +162,11 @@ func (s *server) handleDeleteBOSSession(w http.ResponseWriter, r *http.Request) 
 
 func (s *server) handleListBOSComponents(w http.ResponseWriter, r *http.Request) {
 	nodes, err := s.Cluster.ComputeStore().BootComponents(r.Context(), strings.Split(r.URL.Query().Get("ids"), ","))
-	writeBOSResult(w, append([]memcompute.BOSComponent{}, nodes...), err)
+	writeBOSResult(w, append([]computemodel.BOSComponent{}, nodes...), err)
 }
 
 func (s *server) handleDisableBOSComponent(w http.ResponseWriter, r *http.Request) {
-	patch := memcompute.BOSComponent{ID: r.PathValue("xname"), Enabled: true}
+	patch := computemodel.BOSComponent{ID: r.PathValue("xname"), Enabled: true}
 	if err := json.NewDecoder(r.Body).Decode(&patch); err != nil || patch.Enabled {
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates enabled: false only")
 		return

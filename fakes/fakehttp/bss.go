@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
 // routeBSS serves hms-bss, cmd/boot-script-service/routers.go.

@@ -5,16 +5,16 @@ import (
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 // accessReviewResource is the only resource that is not in the cluster's store.
-var accessReviewResource = memkube.APIResource{
+var accessReviewResource = kubemodel.APIResource{
 	Group: "authorization.k8s.io", Version: "v1", Resource: "selfsubjectaccessreviews", Kind: "SelfSubjectAccessReview",
 }
 
 // servedResources returns the served resources.
-func (h *Handler) servedResources() []memkube.APIResource {
+func (h *Handler) servedResources() []kubemodel.APIResource {
 	return append(h.store.Resources(), accessReviewResource)
 }
 

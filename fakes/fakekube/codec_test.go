@@ -14,16 +14,16 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 var (
-	nodes   = memkube.APIResource{Version: "v1", Resource: "nodes", Kind: "Node"}
-	pods    = memkube.APIResource{Version: "v1", Resource: "pods", Kind: "Pod", Namespaced: true}
-	events  = memkube.APIResource{Version: "v1", Resource: "events", Kind: "Event", Namespaced: true}
-	spaces  = memkube.APIResource{Version: "v1", Resource: "namespaces", Kind: "Namespace"}
-	budgets = memkube.APIResource{
+	nodes   = kubemodel.APIResource{Version: "v1", Resource: "nodes", Kind: "Node"}
+	pods    = kubemodel.APIResource{Version: "v1", Resource: "pods", Kind: "Pod", Namespaced: true}
+	events  = kubemodel.APIResource{Version: "v1", Resource: "events", Kind: "Event", Namespaced: true}
+	spaces  = kubemodel.APIResource{Version: "v1", Resource: "namespaces", Kind: "Namespace"}
+	budgets = kubemodel.APIResource{
 		Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Kind: "PodDisruptionBudget", Namespaced: true,
 	}
 	born = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -80,7 +80,7 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-func newTestPod(change func(*kube.Pod)) memkube.AnyObject {
+func newTestPod(change func(*kube.Pod)) kubemodel.AnyObject {
 	p := kube.Pod{
 		Meta: kube.Meta{
 			Namespace: "services", Name: "web-0", UID: "u-1", Version: "7", Created: born,
@@ -96,10 +96,10 @@ func newTestPod(change func(*kube.Pod)) memkube.AnyObject {
 	if change != nil {
 		change(&p)
 	}
-	return memkube.AnyObject{Version: "v1", Resource: "pods", Pod: &p}
+	return kubemodel.AnyObject{Version: "v1", Resource: "pods", Pod: &p}
 }
 
-func newTestNode(change func(*kube.Node)) memkube.AnyObject {
+func newTestNode(change func(*kube.Node)) kubemodel.AnyObject {
 	n := kube.Node{
 		Meta: kube.Meta{
 			Name: "ncn-w001", UID: "n-1", Version: "5", Created: born,
@@ -113,14 +113,14 @@ func newTestNode(change func(*kube.Node)) memkube.AnyObject {
 	if change != nil {
 		change(&n)
 	}
-	return memkube.AnyObject{Version: "v1", Resource: "nodes", Node: &n}
+	return kubemodel.AnyObject{Version: "v1", Resource: "nodes", Node: &n}
 }
 
 func TestSelectors(t *testing.T) {
 	for _, c := range []struct {
-		kind           memkube.APIResource
+		kind           kubemodel.APIResource
 		labels, fields string
-		object         memkube.AnyObject
+		object         kubemodel.AnyObject
 		want           bool
 	}{
 		{pods, "", "", newTestPod(nil), true},
@@ -139,7 +139,7 @@ func TestSelectors(t *testing.T) {
 		{nodes, "kubernetes.io/hostname", "metadata.name=ncn-w001", newTestNode(nil), true},
 		{
 			events, "", "involvedObject.name=web-0,involvedObject.uid=u-1",
-			memkube.AnyObject{Resource: "events", Object: &kube.Object{}}, false,
+			kubemodel.AnyObject{Resource: "events", Object: &kube.Object{}}, false,
 		},
 	} {
 		t.Run(c.kind.Resource+" "+c.labels+" "+c.fields, func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestObjects(t *testing.T) {
 	require.Equal(t, corev1.ConditionTrue, n.Status.Conditions[0].Status)
 
 	var b policyv1.PodDisruptionBudget
-	encodeAndDecode(t, memkube.AnyObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets",
+	encodeAndDecode(t, kubemodel.AnyObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets",
 		Budget: &kube.Budget{
 			Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1,
 			Healthy: 3, Desired: 2,
@@ -294,7 +294,7 @@ func TestObjects(t *testing.T) {
 	require.EqualValues(t, "Exists", b.Spec.Selector.MatchExpressions[0].Operator)
 
 	var c corev1.ConfigMap
-	encodeAndDecode(t, memkube.AnyObject{Version: "v1", Resource: "configmaps", Object: &kube.Object{
+	encodeAndDecode(t, kubemodel.AnyObject{Version: "v1", Resource: "configmaps", Object: &kube.Object{
 		Meta: kube.Meta{Namespace: "services", Name: "cray", Version: "9", Labels: map[string]string{"fresh": "yes"}},
 		JSON: json.RawMessage(
 			`{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"old","labels":{"stale":"yes"},"generation":3},"data":{"a":"1"}}`,
@@ -307,7 +307,7 @@ func TestObjects(t *testing.T) {
 	require.Equal(t, "1", c.Data["a"])
 }
 
-func encodeAndDecode(t *testing.T, o memkube.AnyObject, into any) {
+func encodeAndDecode(t *testing.T, o kubemodel.AnyObject, into any) {
 	t.Helper()
 	b, err := fakekube.EncodeObject(o)
 	require.NoError(t, err)

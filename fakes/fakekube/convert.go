@@ -13,12 +13,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 // apiVersion is the apiVersion of a kind of object: "v1", "policy/v1".
-func apiVersion(kind memkube.APIResource) string {
+func apiVersion(kind kubemodel.APIResource) string {
 	if kind.Group == "" {
 		return kind.Version
 	}

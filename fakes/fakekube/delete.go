@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -77,7 +77,7 @@ func (h *Handler) toPreconditionConflict(q *request, uid string, err error) erro
 
 // getIfPreconditionsMet returns the object, or an error if it does not meet the preconditions of a
 // deletion.
-func (h *Handler) getIfPreconditionsMet(q *request, uid, version string) (memkube.AnyObject, error) {
+func (h *Handler) getIfPreconditionsMet(q *request, uid, version string) (kubemodel.AnyObject, error) {
 	object, err := h.getObject(q)
 	if err != nil {
 		return object, err

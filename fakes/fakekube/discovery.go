@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/version"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 // serveHealthAndVersion answers requests that need no token: for the version and the server's
@@ -76,7 +76,7 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
 }
 
 // apiGroups returns the API groups, without the core group.
-func apiGroups(served []memkube.APIResource) []metav1.APIGroup {
+func apiGroups(served []kubemodel.APIResource) []metav1.APIGroup {
 	list := []metav1.APIGroup{}
 	for _, r := range served {
 		if r.Group == "" || slices.ContainsFunc(list, func(g metav1.APIGroup) bool { return g.Name == r.Group }) {
@@ -91,7 +91,7 @@ func apiGroups(served []memkube.APIResource) []metav1.APIGroup {
 }
 
 // apiResourceList returns the resources of a group and version; nil when there are none.
-func apiResourceList(served []memkube.APIResource, group, version string) *metav1.APIResourceList {
+func apiResourceList(served []kubemodel.APIResource, group, version string) *metav1.APIResourceList {
 	list := &metav1.APIResourceList{TypeMeta: metav1.TypeMeta{Kind: "APIResourceList", APIVersion: "v1"}}
 	for _, r := range served {
 		if r.Group != group || r.Version != version {
@@ -120,7 +120,7 @@ func apiResourceList(served []memkube.APIResource, group, version string) *metav
 }
 
 // supportedVerbs returns the supported verbs of a resource.
-func supportedVerbs(r memkube.APIResource) metav1.Verbs {
+func supportedVerbs(r kubemodel.APIResource) metav1.Verbs {
 	switch {
 	case r.Resource == accessReviewResource.Resource:
 		return metav1.Verbs{"create"}
@@ -186,14 +186,14 @@ func (h *Handler) openAPIv2Proto() []byte {
 }
 
 // groupVersionPath returns the path of a resource's group and version: "api/v1", "apis/policy/v1".
-func groupVersionPath(r memkube.APIResource) string {
+func groupVersionPath(r kubemodel.APIResource) string {
 	if r.Group == "" {
 		return "api/" + r.Version
 	}
 	return "apis/" + r.Group + "/" + r.Version
 }
 
-func addOpenAPIPaths(paths map[string]any, r memkube.APIResource) {
+func addOpenAPIPaths(paths map[string]any, r kubemodel.APIResource) {
 	path := "/" + groupVersionPath(r)
 	if r.Namespaced {
 		path += "/namespaces/{namespace}"

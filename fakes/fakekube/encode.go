@@ -9,7 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -34,7 +34,7 @@ func newCodec(limit int) *codec {
 }
 
 // encodeObject returns the object as JSON. Callers must not change the result.
-func (c *codec) encodeObject(o memkube.AnyObject) ([]byte, error) {
+func (c *codec) encodeObject(o kubemodel.AnyObject) ([]byte, error) {
 	meta := o.Meta()
 	id := cacheKey{o.Group + "/" + o.Resource, meta.UID, meta.Version}
 	cacheable := meta.UID != "" && meta.Version != ""
@@ -55,7 +55,7 @@ func (c *codec) encodeObject(o memkube.AnyObject) ([]byte, error) {
 }
 
 // encodeObjects returns the objects as JSON.
-func (c *codec) encodeObjects(list []memkube.AnyObject) ([][]byte, error) {
+func (c *codec) encodeObjects(list []kubemodel.AnyObject) ([][]byte, error) {
 	all := make([][]byte, 0, len(list))
 	for _, o := range list {
 		b, err := c.encodeObject(o)
@@ -96,7 +96,7 @@ func (c *codec) putCachedLocked(id cacheKey, b []byte) {
 }
 
 // withResourceVersion returns the object with another version, for events of deletions.
-func withResourceVersion(o memkube.AnyObject, version int64) memkube.AnyObject {
+func withResourceVersion(o kubemodel.AnyObject, version int64) kubemodel.AnyObject {
 	v := strconv.FormatInt(version, 10)
 	switch {
 	case o.Node != nil:
@@ -116,7 +116,7 @@ func withResourceVersion(o memkube.AnyObject, version int64) memkube.AnyObject {
 }
 
 // toAPIObject returns the object in the form of the API: a typed object, or JSON.
-func toAPIObject(o memkube.AnyObject) (any, error) {
+func toAPIObject(o kubemodel.AnyObject) (any, error) {
 	switch {
 	case o.Node != nil:
 		return toAPINode(*o.Node), nil

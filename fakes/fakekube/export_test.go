@@ -8,13 +8,13 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 // ParseRequestPath returns the verb, namespace, resource, name and subresource of a request.
 func ParseRequestPath(
-	method, uri string, served ...memkube.APIResource,
+	method, uri string, served ...kubemodel.APIResource,
 ) (verb, namespace, resource, name, subresource string, ok bool) {
 	u, err := url.ParseRequestURI(uri)
 	if err != nil {
@@ -26,7 +26,7 @@ func ParseRequestPath(
 }
 
 // MatchesSelectors reports whether the selectors match the object.
-func MatchesSelectors(kind memkube.APIResource, labels, fields string, o memkube.AnyObject) (bool, error) {
+func MatchesSelectors(kind kubemodel.APIResource, labels, fields string, o kubemodel.AnyObject) (bool, error) {
 	s, err := parseSelection(kind, url.Values{"labelSelector": {labels}, "fieldSelector": {fields}})
 	if err != nil {
 		return false, err
@@ -52,11 +52,11 @@ func NewContinueToken(version int64, namespace, name string) string {
 }
 
 // EncodeObject returns the object as it is served.
-func EncodeObject(o memkube.AnyObject) ([]byte, error) { return newCodec(1 << 20).encodeObject(o) }
+func EncodeObject(o kubemodel.AnyObject) ([]byte, error) { return newCodec(1 << 20).encodeObject(o) }
 
 // CachedBytesAfter returns the cache size of a codec with that limit after encoding n versions of
 // an object.
-func CachedBytesAfter(limit, n int, o memkube.AnyObject) (bytes int, err error) {
+func CachedBytesAfter(limit, n int, o kubemodel.AnyObject) (bytes int, err error) {
 	c := newCodec(limit)
 	for i := range n {
 		if _, err := c.encodeObject(withResourceVersion(o, int64(i+1))); err != nil {

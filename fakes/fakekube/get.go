@@ -5,7 +5,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 // handleGet answers a request for one object.
@@ -15,7 +15,7 @@ func (h *Handler) handleGet(w http.ResponseWriter, q *request) error {
 		return err
 	}
 	if q.table {
-		table, err := h.codec.buildTable(q, []memkube.AnyObject{object}, true)
+		table, err := h.codec.buildTable(q, []kubemodel.AnyObject{object}, true)
 		if err != nil {
 			return err
 		}
@@ -32,20 +32,20 @@ func (h *Handler) handleGet(w http.ResponseWriter, q *request) error {
 }
 
 // getObject returns the object in the request's path.
-func (h *Handler) getObject(q *request) (memkube.AnyObject, error) {
+func (h *Handler) getObject(q *request) (kubemodel.AnyObject, error) {
 	objects, _, err := h.readObjects(q, objectSelector{})
 	if err != nil {
-		return memkube.AnyObject{}, err
+		return kubemodel.AnyObject{}, err
 	}
 	if len(objects) == 0 {
-		return memkube.AnyObject{}, apierrors.NewNotFound(q.groupResource(), q.name)
+		return kubemodel.AnyObject{}, apierrors.NewNotFound(q.groupResource(), q.name)
 	}
 	return objects[0], nil
 }
 
 // readObjects returns the objects for the request from the cluster. readObjects uses s only to
 // narrow the query, so callers must still apply s to the result.
-func (h *Handler) readObjects(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
+func (h *Handler) readObjects(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
 	asked := storeQuery(q)
 	host := ""
 	if s.fields != nil {
@@ -62,6 +62,6 @@ func (h *Handler) readObjects(q *request, s objectSelector) ([]memkube.AnyObject
 }
 
 // storeQuery returns the query for the request.
-func storeQuery(q *request) memkube.Query {
-	return memkube.Query{Group: q.kind.Group, Resource: q.kind.Resource, Namespace: q.namespace, Name: q.name}
+func storeQuery(q *request) kubemodel.Query {
+	return kubemodel.Query{Group: q.kind.Group, Resource: q.kind.Resource, Namespace: q.namespace, Name: q.name}
 }

@@ -13,7 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 // handleList answers a request for all objects of a kind, or for a chunk of them (Kubernetes API
@@ -56,7 +56,7 @@ func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 
 // listChunk is the answer to one request for a list.
 type listChunk struct {
-	objects []memkube.AnyObject
+	objects []kubemodel.AnyObject
 	meta    metav1.ListMeta
 }
 
@@ -88,7 +88,7 @@ func (h *Handler) readListPage(q *request, s objectSelector, limit int) (listChu
 }
 
 // listAndCheckVersion reads a list from the beginning, and checks the requested version.
-func (h *Handler) listAndCheckVersion(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
+func (h *Handler) listAndCheckVersion(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
 	objects, version, err := h.listMatching(q, s)
 	if err != nil {
 		return nil, 0, err
@@ -107,17 +107,17 @@ func (h *Handler) listAndCheckVersion(q *request, s objectSelector) ([]memkube.A
 	return objects, version, nil
 }
 
-func (h *Handler) listMatching(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
+func (h *Handler) listMatching(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
 	objects, version, err := h.readObjects(q, s)
 	if err != nil {
 		return nil, 0, err
 	}
-	return slices.DeleteFunc(objects, func(o memkube.AnyObject) bool { return !s.matchesObject(&o) }), version, nil
+	return slices.DeleteFunc(objects, func(o kubemodel.AnyObject) bool { return !s.matchesObject(&o) }), version, nil
 }
 
 // continueList returns the list that a client has read in part. If the list is no longer stored,
 // the error is 410, with a token to read the rest of the current list.
-func (h *Handler) continueList(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
+func (h *Handler) continueList(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
 	at, err := parseContinueToken(q.query.Get("continue"))
 	if err != nil {
 		return nil, 0, err
@@ -171,10 +171,10 @@ func parseIntParam(q *request, name string) (int, error) {
 // sortKey is the sort key of an object in a list.
 type sortKey struct{ Namespace, Name string }
 
-func sortKeyOf(o memkube.AnyObject) sortKey { m := o.Meta(); return sortKey{m.Namespace, m.Name} }
+func sortKeyOf(o kubemodel.AnyObject) sortKey { m := o.Meta(); return sortKey{m.Namespace, m.Name} }
 
 // objectsAfter returns the objects that follow key.
-func objectsAfter(objects []memkube.AnyObject, at sortKey) []memkube.AnyObject {
+func objectsAfter(objects []kubemodel.AnyObject, at sortKey) []kubemodel.AnyObject {
 	for i, o := range objects {
 		if k := sortKeyOf(o); k.Namespace > at.Namespace || k.Namespace == at.Namespace && k.Name > at.Name {
 			return objects[i:]
@@ -214,7 +214,7 @@ func parseContinueToken(token string) (continueToken, error) {
 
 // listKey identifies a list that a client reads in chunks.
 type listKey struct {
-	query   memkube.Query
+	query   kubemodel.Query
 	where   string
 	version int64
 }
@@ -224,16 +224,16 @@ type listKey struct {
 type listCache struct {
 	mu    sync.Mutex
 	order []listKey
-	lists map[listKey][]memkube.AnyObject
+	lists map[listKey][]kubemodel.AnyObject
 }
 
 const maxCachedLists = 8
 
-func (p *listCache) storeList(name listKey, list []memkube.AnyObject) {
+func (p *listCache) storeList(name listKey, list []kubemodel.AnyObject) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.lists == nil {
-		p.lists = map[listKey][]memkube.AnyObject{}
+		p.lists = map[listKey][]kubemodel.AnyObject{}
 	}
 	if _, kept := p.lists[name]; kept {
 		return
@@ -246,7 +246,7 @@ func (p *listCache) storeList(name listKey, list []memkube.AnyObject) {
 	p.lists[name] = list
 }
 
-func (p *listCache) loadList(name listKey) ([]memkube.AnyObject, bool) {
+func (p *listCache) loadList(name listKey) ([]kubemodel.AnyObject, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	list, ok := p.lists[name]

@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -92,7 +92,7 @@ func (h *Handler) respondWithNode(w http.ResponseWriter, n kube.Node, stored boo
 		respondJSON(w, http.StatusOK, toAPINode(n))
 		return nil
 	}
-	b, err := h.codec.encodeObject(memkube.AnyObject{Version: "v1", Resource: "nodes", Node: &n})
+	b, err := h.codec.encodeObject(kubemodel.AnyObject{Version: "v1", Resource: "nodes", Node: &n})
 	if err != nil {
 		return err
 	}

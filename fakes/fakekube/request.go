@@ -10,7 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 // request is a parsed request.
@@ -21,7 +21,7 @@ type request struct {
 	reported bool
 
 	verb        string
-	kind        memkube.APIResource
+	kind        kubemodel.APIResource
 	namespace   string
 	name        string
 	subresource string
@@ -47,7 +47,7 @@ func (q *request) isDryRun() bool { return slices.Contains(q.query["dryRun"], "A
 
 // parsePath parses the path, and returns false if it is not the path of a resource (Kubernetes API
 // concepts, "Resource URIs").
-func (q *request) parsePath(served []memkube.APIResource) bool {
+func (q *request) parsePath(served []kubemodel.APIResource) bool {
 	group, version, rest, ok := splitGroupVersionPath(q.http.URL.Path)
 	if !ok || len(rest) == 0 {
 		return false
@@ -62,7 +62,7 @@ func (q *request) parsePath(served []memkube.APIResource) bool {
 	if len(rest) > 3 {
 		return false
 	}
-	at := slices.IndexFunc(served, func(r memkube.APIResource) bool {
+	at := slices.IndexFunc(served, func(r kubemodel.APIResource) bool {
 		return r.Group == group && r.Version == version && r.Resource == rest[0]
 	})
 	if at < 0 {

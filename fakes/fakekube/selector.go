@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 // objectSelector has the label and field selectors of a list or a watch.
@@ -20,7 +20,7 @@ type objectSelector struct {
 
 // selectableFields returns the selectable fields of a resource, besides metadata.name and
 // metadata.namespace (Kubernetes concepts, "Field Selectors").
-func selectableFields(kind memkube.APIResource) []string {
+func selectableFields(kind kubemodel.APIResource) []string {
 	switch kind.Resource {
 	case "nodes":
 		return []string{"spec.unschedulable"}
@@ -37,7 +37,7 @@ func selectableFields(kind memkube.APIResource) []string {
 }
 
 // parseSelection reads labelSelector and fieldSelector.
-func parseSelection(kind memkube.APIResource, query url.Values) (objectSelector, error) {
+func parseSelection(kind kubemodel.APIResource, query url.Values) (objectSelector, error) {
 	byLabel, err := labels.Parse(query.Get("labelSelector"))
 	if err != nil {
 		return objectSelector{}, badRequestError(fmt.Sprintf("unable to parse requirement: %v", err))
@@ -68,7 +68,7 @@ func (s objectSelector) requiredFieldValue(field string) string {
 func (s objectSelector) matchesAll() bool { return s.labels.Empty() && s.fields.Empty() }
 
 // matchesObject reports whether the object is selected.
-func (s objectSelector) matchesObject(o *memkube.AnyObject) bool {
+func (s objectSelector) matchesObject(o *kubemodel.AnyObject) bool {
 	if o == nil {
 		return false
 	}
@@ -79,7 +79,7 @@ func (s objectSelector) matchesObject(o *memkube.AnyObject) bool {
 }
 
 // objectFields gives selectors access to the fields of an object.
-type objectFields struct{ o *memkube.AnyObject }
+type objectFields struct{ o *kubemodel.AnyObject }
 
 // Has implements [fields.Fields].
 func (objectFields) Has(string) bool { return true }

@@ -16,8 +16,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 // Config configures a [Handler]. Only Cluster is required.
@@ -58,7 +58,7 @@ type Event struct {
 // Handler serves the API of one cluster. A Handler is safe for concurrent use.
 type Handler struct {
 	cfg   Config
-	store memkube.Store
+	store kubemodel.Store
 	codec *codec
 	pages listCache
 	ctx   context.Context // parent context of all watches

@@ -12,13 +12,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 // buildTable returns objects as a Table, like the API server for kubectl get (Kubernetes API
 // concepts, "Receiving resources as Tables").
-func (c *codec) buildTable(q *request, list []memkube.AnyObject, head bool) (*metav1.Table, error) {
+func (c *codec) buildTable(q *request, list []kubemodel.AnyObject, head bool) (*metav1.Table, error) {
 	table := &metav1.Table{
 		TypeMeta: metav1.TypeMeta{Kind: "Table", APIVersion: "meta.k8s.io/v1"}, Rows: []metav1.TableRow{},
 	}
@@ -44,8 +44,8 @@ func (c *codec) buildTable(q *request, list []memkube.AnyObject, head bool) (*me
 }
 
 // encodeTableRow renders one object of a watch.
-func (c *codec) encodeTableRow(q *request, o memkube.AnyObject, head bool) ([]byte, error) {
-	table, err := c.buildTable(q, []memkube.AnyObject{o}, head)
+func (c *codec) encodeTableRow(q *request, o kubemodel.AnyObject, head bool) ([]byte, error) {
+	table, err := c.buildTable(q, []kubemodel.AnyObject{o}, head)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (c *codec) encodeTableRow(q *request, o memkube.AnyObject, head bool) ([]by
 	return marshalJSON(table)
 }
 
-func partialObjectMetadata(o memkube.AnyObject) (runtime.RawExtension, error) {
+func partialObjectMetadata(o kubemodel.AnyObject) (runtime.RawExtension, error) {
 	raw, err := marshalJSON(metav1.PartialObjectMetadata{
 		TypeMeta:   metav1.TypeMeta{Kind: "PartialObjectMetadata", APIVersion: "meta.k8s.io/v1"},
 		ObjectMeta: toAPIObjectMeta(o.Meta(), 0),
@@ -63,7 +63,7 @@ func partialObjectMetadata(o memkube.AnyObject) (runtime.RawExtension, error) {
 
 // tableColumns returns the columns of a kind, with the API server's names. Names with an asterisk
 // are for -o wide.
-func tableColumns(kind memkube.APIResource) []metav1.TableColumnDefinition {
+func tableColumns(kind kubemodel.APIResource) []metav1.TableColumnDefinition {
 	names := []string{"Name", "Age"}
 	switch kind.Resource {
 	case "nodes":
@@ -96,7 +96,7 @@ func tableColumns(kind memkube.APIResource) []metav1.TableColumnDefinition {
 	return definitions
 }
 
-func tableCells(o memkube.AnyObject) []any {
+func tableCells(o kubemodel.AnyObject) []any {
 	m := o.Meta()
 	switch {
 	case o.Node != nil:

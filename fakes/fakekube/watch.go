@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
 const (
@@ -58,7 +58,7 @@ func (h *Handler) handleWatch(w http.ResponseWriter, q *request) error {
 
 // watchStore calls on for each change after version.
 func (h *Handler) watchStore(
-	ctx context.Context, q *request, s objectSelector, version int64, on func(memkube.Change) error,
+	ctx context.Context, q *request, s objectSelector, version int64, on func(kubemodel.Change) error,
 ) error {
 	asked := storeQuery(q)
 	if asked.Name == "" {
@@ -71,8 +71,8 @@ func (h *Handler) watchStore(
 // watchStart has the start version and the first objects of a watch.
 type watchStart struct {
 	version int64
-	objects []memkube.AnyObject // sent first
-	listed  bool                // a bookmark marks the end of the objects
+	objects []kubemodel.AnyObject // sent first
+	listed  bool                  // a bookmark marks the end of the objects
 	life    time.Duration
 }
 
@@ -162,7 +162,7 @@ func (o *watchStream) sendInitialEvents(from watchStart) error {
 
 // sendChange sends a change if it concerns the selection. Objects that begin to match are sent as
 // ADDED, and those that no longer match as DELETED.
-func (o *watchStream) sendChange(c memkube.Change) error {
+func (o *watchStream) sendChange(c kubemodel.Change) error {
 	before, now := o.s.matchesObject(c.Old), o.s.matchesObject(c.New)
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -186,7 +186,7 @@ func (o *watchStream) sendChange(c memkube.Change) error {
 }
 
 // writeObjectEvent writes one event. The encoded object usually comes from the codec's cache.
-func (o *watchStream) writeObjectEvent(kind string, object memkube.AnyObject) error {
+func (o *watchStream) writeObjectEvent(kind string, object kubemodel.AnyObject) error {
 	var encoded []byte
 	var err error
 	if o.q.table {

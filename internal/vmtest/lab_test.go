@@ -27,7 +27,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
-	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 	"github.com/ncnkit/lifecycle/internal/stall"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"

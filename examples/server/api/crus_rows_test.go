@@ -81,7 +81,7 @@ func crusRows() map[string]rowCheck {
 			require.Contains(t, ended.Messages, text)
 		}
 	}
-	all := func(f func(t require.TestingT, r *serverFixture, c *memcompute.Admin, ended crus.Status)) rowCheck {
+	all := func(f func(t require.TestingT, r *serverFixture, c memcompute.Admin, ended crus.Status)) rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
 			_, ended := r.runCRUSUpgrade(t)
 			f(t, r, r.lab.Cluster().Compute(), ended)
@@ -115,7 +115,7 @@ func crusRows() map[string]rowCheck {
 	}
 	rows := map[string]rowCheck{
 		"procedure | divide the set into groups by step size": all(
-			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, ended crus.Status) {
 				require.Equal(t, 30, ended.UpgradeStepSize)
 				require.Contains(t, ended.Messages, "Quiesce requested in step 1: moving to QUIESCING",
 					"40 nodes are two steps")
@@ -123,17 +123,17 @@ func crusRows() map[string]rowCheck {
 			}),
 		"procedure | quiesce by the workload manager": said("All nodes quiesced in step 1: moving to QUIESCED"),
 		"procedure | take out of service": all(
-			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
 				require.Equal(t, 30, c.PeakDrainedNodes())
 			}),
 		"procedure | BOS reboot with the template": all(
-			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
 				for _, x := range c.Nodes() {
 					require.Equal(t, "my-bos-session-template", c.LastBootedImage(x))
 				}
 			}),
 		"procedure | put back into service": all(
-			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
 				for _, x := range c.Nodes() {
 					if state, _ := c.SlurmState(x); !slices.Contains(c.GroupMembers("nodes-that-failed"), x) {
 						require.NotContains(t, state, "+", x)
@@ -141,17 +141,17 @@ func crusRows() map[string]rowCheck {
 				}
 			}),
 		"procedure | each group ends before the next begins": all(
-			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, ended crus.Status) {
 				require.Equal(t, 30, c.PeakDrainedNodes())
 				require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
 					slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
 			}),
 		"procedure | list of in-progress and completed": all(
-			func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
+			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, ended crus.Status) {
 				require.Contains(t, r.sendRequest(r.read, "GET", "/session", "").body, ended.UpgradeID)
 			}),
 		"procedure | HSM groups viewed and modified": all(
-			func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
 				require.Len(t, c.GroupMembers("nodes-that-failed"), 1)
 				require.Empty(t, c.GroupMembers("nodes-currently-upgrading"))
 			}),
@@ -169,7 +169,7 @@ func crusRows() map[string]rowCheck {
 			require.Equal(t, want, got)
 		},
 		"endpoints | GET /session": all(
-			func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
+			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, ended crus.Status) {
 				var list []crus.Status
 				require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/apis/crus/session", "").body),
 					&list))
@@ -193,7 +193,7 @@ func crusRows() map[string]rowCheck {
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", good), 422, "failed_label")
 		},
 		"endpoints | code 200 of the list": all(
-			func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, _ crus.Status) {
 				require.Equal(t, 200, r.sendRequest(r.read, "GET", "/session", "").code)
 			}),
 		"endpoints | codes 200 404 of GET":    unknown("GET"),

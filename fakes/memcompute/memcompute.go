@@ -1,0 +1,131 @@
+// Package memcompute controls the compute nodes of a fakes.Cluster. Tests get an [Admin] from
+// fakes.Cluster.Compute.
+//
+// The nodes are diskless, run jobs under Slurm, are booted by the boot orchestration service (BOS),
+// and are in groups of the hardware state manager (HSM). A job killed by a reboot violates the
+// invariant I8. A job uses a whole node, and there is no queue. Templates of BOS have only groups.
+package memcompute
+
+import (
+	"context"
+	"time"
+
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// Admin controls the compute nodes of a cluster, with the actions of administrators and with
+// faults. The methods are safe for concurrent use.
+//
+// Only package fakes implements Admin, and later versions may add methods.
+type Admin interface {
+	// Nodes returns the xnames of all compute nodes.
+	Nodes() (xnames []string)
+
+	// LastBootedImage returns the template of the node's last boot.
+	LastBootedImage(xname string) (image string)
+
+	// BootCount returns how many times the node was booted.
+	BootCount(xname string) (boots int)
+
+	// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured],
+	// [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
+	SetBootFault(xname, how string)
+
+	// SetBootTime sets how long a node takes from the boot script until the node is up. Default:
+	// fakes.Layout.Boot.
+	SetBootTime(xname string, d time.Duration)
+
+	// DisableInHSM marks the node as disabled in HSM, so that BOS leaves it out.
+	DisableInHSM(xname string)
+
+	// PowerOff turns a node off, also during a job. Slurm shows the job until it sets the node
+	// down.
+	PowerOff(xname string)
+
+	// CreateGroup creates a group in HSM, or replaces its members.
+	CreateGroup(label string, xnames ...string)
+
+	// GroupMembers returns the members of a group, sorted.
+	GroupMembers(label string) (xnames []string)
+
+	// CreateBOSTemplate creates a session template in BOS for the nodes of these groups.
+	CreateBOSTemplate(name string, groups ...string)
+
+	// MarkTemplateInvalid makes BOS report a template as invalid with the message why, and refuse
+	// sessions with it.
+	MarkTemplateInvalid(name, why string)
+
+	// StallBOS stops the operators of BOS for a time: new sessions stay pending.
+	StallBOS(d time.Duration)
+
+	// BootSessionCount returns the number of sessions in BOS.
+	BootSessionCount() (count int)
+
+	// KilledJobs returns the IDs of the jobs that a reboot has killed.
+	KilledJobs() (jobs []string)
+
+	// PeakDrainedNodes returns the maximum number of nodes that were drained for upgrades at the
+	// same time.
+	PeakDrainedNodes() (most int)
+
+	// BMC returns the address of a compute node's BMC, for sites that boot compute nodes without
+	// BOS.
+	BMC(xname string) power.BMC
+
+	// Power returns the BMCs of the compute nodes. After power-on, a node fetches its boot script,
+	// and boots the kernel in its BSS entry.
+	Power() power.Controller
+
+	// KeepAllNodesBusy keeps all available nodes busy with jobs of that length, one after the
+	// other. A length of 0 starts no more jobs.
+	KeepAllNodesBusy(length time.Duration)
+
+	// RunJobs starts jobs of these lengths on a free node, one after the other, as long as the node
+	// is available.
+	RunJobs(xname string, lengths ...time.Duration)
+
+	// SetDownInSlurm sets an idle node down on behalf of an administrator.
+	SetDownInSlurm(xname, reason string)
+
+	// Drain drains a node on behalf of an administrator.
+	Drain(xname, reason string)
+
+	// SlurmState returns the node's state and reason in `scontrol show node`.
+	SlurmState(xname string) (state, reason string)
+
+	// KillAndRestartSlurmctld kills slurmctld, which restarts after the time away. Drains of the
+	// last 5 seconds are lost, and nodes are unknown until they register again. Jobs continue.
+	KillAndRestartSlurmctld(away time.Duration)
+
+	// ConfigureSlurm replaces the settings of Slurm.
+	ConfigureSlurm(cfg SlurmConfig)
+
+	// Suspend turns a node off as Slurm's power saving does after SuspendTime, also if the node is
+	// drained, or is being booted by others. Like Slurm, Suspend passes over a node that has a job,
+	// or that Slurm is booting (_do_power_work in src/slurmctld/power_save.c). No job wakes the
+	// node.
+	Suspend(xname string)
+
+	// ScontrolReboot simulates `scontrol reboot NODE` for an idle node, and has the type of
+	// direct.Config.Command. The image is ignored. Without a RebootProgram the command fails. Slurm
+	// passes over a sleeping node without an error (_slurm_rpc_reboot_nodes in
+	// src/slurmctld/proc_req.c), and removes the drain of a node that is not back at ResumeTimeout
+	// (check_reboot_nodes in node_mgr.c).
+	ScontrolReboot(ctx context.Context, xname, image string) error
+}
+
+// Faults for [Admin.SetBootFault].
+const (
+	NeverBoots     = "never boots"
+	NotConfigured  = "is not configured"  // the node boots, but BOS reports a failure
+	NeverRegisters = "never registers"    // the node boots, but does not register with Slurm
+	IgnoresReboot  = "ignores the reboot" // BOS reports success, but the node did not reboot
+)
+
+// SlurmConfig has settings of Slurm. The zero SlurmConfig has Slurm's defaults, and a user who is
+// its administrator.
+type SlurmConfig struct {
+	HasRebootProgram bool
+	ResumeTimeout    time.Duration // default: 60 s
+	IsUnprivileged   bool          // the user of scontrol may not change nodes
+}

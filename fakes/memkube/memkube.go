@@ -1,0 +1,123 @@
+// Package memkube controls the Kubernetes part of a fakes.Cluster. Tests get an [Admin] from
+// fakes.Cluster.Kubernetes.
+//
+// Masters and workers are nodes; the API server runs on the masters, where there are any. 40 s
+// after a machine's system ends, its node is not ready, and 5 minutes later, its pods are deleted.
+// A booted machine joins 10 s after the end of cloud-init, with only the labels of the kubelet and
+// kubeadm. A new cluster has a few services, including an etcd and a Postgres cluster in pods.
+// Deployments, StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to
+// nodes. Pods are ready after 10 s, and end within 2 s. Budgets are updated at each change.
+//
+// # What is not simulated
+//
+// Pods have no resource requests, affinities or node-bound volumes. Pods tolerate no taints, except
+// that of a cordon if their [Workload] sets it. DaemonSets have a pod on every node. Controllers
+// react at once. Kubelets write no heartbeats, so resource versions change only with relevant
+// updates. Objects other than nodes, pods and budgets never change by themselves, except the leader
+// records of Postgres clusters. The checks do not know a drain's policy: use
+// [Admin.AllowBudgetOverride].
+package memkube
+
+import (
+	"time"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Admin has the actions of tests and administrators on the Kubernetes part of the cluster. Injected
+// faults do not apply to them. Actions on an unknown node or pod do nothing, and a [kube.PodRef]
+// without UID matches any pod of that name. Admin is safe for concurrent use.
+//
+// Only package fakes implements Admin, and later versions may add methods.
+type Admin interface {
+	// AddPod adds a pod without a workload, and returns the pod. By default, the pod is in the
+	// namespace default, is running and ready, and has a grace period of 30 s. If a pod of that
+	// name exists, AddPod returns the existing pod unchanged.
+	AddPod(p kube.Pod) kube.Pod
+
+	// AddWorkload adds a workload with its pods, which are running and ready at once.
+	AddWorkload(w Workload)
+
+	// AddBudget adds a disruption budget. Its status is counted from the pods.
+	AddBudget(b kube.Budget)
+
+	// RemoveBudget removes a disruption budget.
+	RemoveBudget(namespace, name string)
+
+	// SetObject adds or replaces an object. o.JSON must have apiVersion and kind; otherwise, the
+	// error is Invalid. Metadata missing in o.Meta are taken from o.JSON.
+	SetObject(o kube.Object) (err error)
+
+	// RemoveObjects removes the objects that match the query, ignoring its labels.
+	RemoveObjects(q kube.ObjectQuery)
+
+	// Pods returns all pods, by namespace and name.
+	Pods() []kube.Pod
+
+	// Node returns a node, and reports whether the node exists.
+	Node(name string) (node kube.Node, ok bool)
+
+	// Cordon cordons a node on behalf of the administrator by. A cordoned node stays unchanged.
+	Cordon(name, by string)
+
+	// Uncordon uncordons a node on behalf of an administrator, regardless of the cordon's owner.
+	Uncordon(name string)
+
+	// ChangeNode changes a node on behalf of another client. change gets a copy of the node, and
+	// may change its maps and slices.
+	ChangeNode(name string, change func(*kube.Node))
+
+	// RemoveNode deletes a Node on behalf of an administrator.
+	RemoveNode(name string)
+
+	// ChangePod changes a pod's labels, annotations, phase or conditions, like a kubelet or
+	// operator.
+	ChangePod(p kube.PodRef, change func(*kube.Pod))
+
+	// RemovePod removes a pod at once, like a forced deletion by another client.
+	RemovePod(p kube.PodRef)
+
+	// SetFinalizers sets a pod's finalizers, which keep the object after the end of its containers.
+	// An empty list lets a deleted pod go.
+	SetFinalizers(p kube.PodRef, finalizers ...string)
+
+	// SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace
+	// period. Default: 2 s.
+	SetPodStopTime(p kube.PodRef, takes time.Duration)
+
+	// CompactWatchHistory ends all watches, and drops all resource versions so far, like a
+	// compaction of etcd.
+	CompactWatchHistory()
+
+	// EndWatches ends all watches, like a restart of the API server. No versions are lost.
+	EndWatches()
+
+	// StopAPIServer makes the API server unreachable for a time, and ends all watches with an
+	// error.
+	StopAPIServer(long time.Duration)
+
+	// AllowBudgetOverride permits deletions of the namespace's pods against their disruption
+	// budgets. By default, such deletions violate I8.
+	AllowBudgetOverride(namespace string)
+
+	// StopKubelet ends a node's kubelet, while the machine and its containers go on. 40 s later,
+	// the Node is not ready. Deleted pods on the node do not end. The next boot starts the kubelet
+	// again.
+	StopKubelet(name string)
+}
+
+// Workload describes a controller of pods, for [Admin.AddWorkload].
+type Workload struct {
+	Kind            string // Deployment, StatefulSet or DaemonSet
+	Namespace, Name string
+	Replicas        int               // ignored for a DaemonSet
+	Labels          map[string]string // of the pods; nil means app=Name
+	Annotations     map[string]string // of the pods
+	EmptyDirs       []string
+	Containers      []kube.Container // nil means one with the workload's name
+	Grace           time.Duration    // of the pods; 0 means 30 s
+	StopTime        time.Duration    // how long a pod takes to stop; 0 means 2 s
+	On              []string         // the nodes of the first pods; the scheduler assigns the others
+	ToleratesCordon bool             // of the pods; always true for a DaemonSet
+	AntiAffinity    bool             // no two of the pods may share a node
+}

@@ -1,0 +1,279 @@
+package computemodel
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// The operations of the clients' calls. To inject faults, use fakes.BOSRead and the like.
+const (
+	OpBOSRead     = "bos.read"
+	OpBOSStart    = "bos.start"
+	OpBOSChange   = "bos.change"
+	OpSlurmRead   = "slurm.read"
+	OpSlurmUpdate = "slurm.update"
+	OpGroupRead   = "hsm.group-read"
+	OpGroupChange = "hsm.group-change"
+
+	OpPowerState   = "power.state"
+	OpPowerBoot    = "power.boot"
+	OpPowerSet     = "power.set"
+	OpPowerSetBoot = "power.set-boot"
+)
+
+// Config describes a new [Cluster].
+type Config struct {
+	Nodes int // number of compute nodes
+	// POST, Boot and PowerDelay are the times that fakes.Layout describes. They have no defaults.
+	POST, Boot, PowerDelay time.Duration
+	// BSS has the boot parameters of nodes that are turned on by their BMCs. Required.
+	BSS *membss.Store
+}
+
+// Admin implements [memcompute.Admin].
+type Admin struct{ c *Cluster }
+
+// Admin returns the actions of tests and administrators.
+func (c *Cluster) Admin() *Admin { return &Admin{c} }
+
+// Store has the records of BOS and the groups of HSM, for HTTP servers. Injected faults apply to
+// its methods. A Store is safe for concurrent use.
+type Store struct{ c *Cluster }
+
+// Store returns the records of BOS and the groups of HSM.
+func (c *Cluster) Store() Store { return Store{c} }
+
+// Cluster has the compute nodes, and their state in HSM, BOS and Slurm. Only package fakes
+// creates a Cluster.
+type Cluster struct {
+	env simenv.Env
+	cfg Config
+
+	nodes  []*computeNode
+	byID   map[string]*computeNode // by xname
+	byName map[string]*computeNode // by the name in Slurm
+
+	groups          map[string][]string // label -> xnames
+	templates       map[string][]string // name -> labels of the template's groups
+	sessions        map[string]*bosSession
+	templateErrors  map[string]string // by template: why BOS rejects it
+	bosStalledUntil time.Time         // the operators of BOS do not run until this time
+
+	jobLength      time.Duration // duration of the jobs that run on all available nodes
+	killedJobs     []string      // jobs killed by a reboot
+	unavailable    int           // nodes that are out of service for an upgrade
+	maxUnavailable int           // maximum of unavailable
+	slurmDownUntil time.Time     // slurmctld does not answer until this time
+	slurmConfig    memcompute.SlurmConfig
+}
+
+// computeNode is a diskless node.
+type computeNode struct {
+	c     *Cluster
+	xname string
+	nid   int
+	name  string    // in Slurm
+	up    bool      // slurmd runs
+	boots int       // completed boots
+	life  int       // changes whenever the node goes off or comes up, which ends the timers of its boot
+	since time.Time // start of the running system
+	image string    // template of the last boot
+	fault string    // fault of the next boots
+
+	boot    power.Boot // the BMC's boot override
+	booting bool       // turned on by its BMC, and not up yet
+
+	bootTime time.Duration // from the boot script until the node is up
+
+	slurm slurmNode
+	bos   BOSComponent
+}
+
+const (
+	disabledInHSM        = "is disabled in HSM"   // BOS leaves the node out
+	slurmSaveDelay       = 5 * time.Second        // a killed slurmctld loses changes of this time
+	slurmNoResponseDelay = 100 * time.Second      // after which slurmctld shows a node as not responding
+	slurmTimeout         = 300 * time.Second      // after which such a node is down
+	slurmPingDelay       = 900 * time.Millisecond // until a resumed node answers
+	bosPollInterval      = 15 * time.Second
+	bosRetryLimit        = time.Hour // 3 attempts of 20 minutes
+	computeConfigureTime = time.Minute
+	computeShutdown      = 30 * time.Second
+)
+
+// New returns compute nodes that are up and idle.
+func New(env simenv.Env, cfg Config) *Cluster {
+	c := &Cluster{env: env, cfg: cfg, byID: map[string]*computeNode{}, byName: map[string]*computeNode{},
+		groups:    map[string][]string{},
+		templates: map[string][]string{}, sessions: map[string]*bosSession{}, templateErrors: map[string]string{}}
+	for i := range cfg.Nodes {
+		n := &computeNode{c: c, nid: i + 1, up: true, since: c.env.Now().Add(-24 * time.Hour).Truncate(time.Second),
+			image: "the first image",
+			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
+		n.name, n.bootTime = fmt.Sprintf("nid%06d", n.nid), c.cfg.Boot
+		n.bos = BOSComponent{ID: n.xname}
+		n.bos.Status.Status = "stable"
+		n.slurm.booted = n.since
+		c.nodes = append(c.nodes, n)
+		c.byID[n.xname], c.byName[n.name] = n, n
+	}
+	return c
+}
+
+// XNames returns the xnames of all nodes. The caller holds the lock.
+func (c *Cluster) XNames() (xnames []string) {
+	for _, n := range c.nodes {
+		xnames = append(xnames, n.xname)
+	}
+	return xnames
+}
+
+// System returns the number of a node's completed boots, and whether the node is up. The caller
+// holds the lock.
+func (c *Cluster) System(xname string) (boots int, isUp bool) {
+	if n := c.byID[xname]; n != nil {
+		return n.boots, n.up
+	}
+	return 0, false
+}
+
+// shutDownAndKillJob ends the node's system and job.
+func (n *computeNode) shutDownAndKillJob() {
+	if job := n.slurm.job; job != "" {
+		n.c.killedJobs = append(n.c.killedJobs, job)
+		n.c.env.AddViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
+		n.slurm.job = ""
+	}
+	n.turnOff()
+}
+
+func (n *computeNode) turnOff() {
+	n.up = false
+	n.life++
+	n.scheduleNotResponding()
+}
+
+// finishBoot completes a boot.
+func (n *computeNode) finishBoot(since time.Time) {
+	n.up, n.since = true, since.Truncate(time.Second)
+	n.boots++
+	n.life++
+	if n.fault != memcompute.NeverRegisters {
+		n.registerAfterBoot()
+	}
+}
+
+// withLockedCluster calls f with the lock held.
+func (w *Admin) withLockedCluster(f func(*Cluster)) {
+	w.c.env.Lock()
+	defer w.c.env.Unlock()
+	w.c.env.RunDueTimers()
+	f(w.c)
+}
+
+// withNode calls f with the node of that xname; fakes.Cluster.Check reports an unknown xname.
+func (w *Admin) withNode(xname string, f func(*computeNode)) {
+	w.withLockedCluster(func(all *Cluster) {
+		n := all.byID[xname]
+		if n == nil {
+			w.c.env.AddViolation("the test", "there is no compute node %s", xname)
+			return
+		}
+		f(n)
+	})
+}
+
+// Nodes implements [memcompute.Admin].
+func (w *Admin) Nodes() (xnames []string) {
+	w.withLockedCluster(func(all *Cluster) {
+		for _, n := range all.nodes {
+			xnames = append(xnames, n.xname)
+		}
+	})
+	return xnames
+}
+
+// LastBootedImage implements [memcompute.Admin].
+func (w *Admin) LastBootedImage(xname string) (image string) {
+	w.withNode(xname, func(n *computeNode) { image = n.image })
+	return image
+}
+
+// BootCount implements [memcompute.Admin].
+func (w *Admin) BootCount(xname string) (boots int) {
+	w.withNode(xname, func(n *computeNode) { boots = n.boots })
+	return boots
+}
+
+// SetBootFault implements [memcompute.Admin].
+func (w *Admin) SetBootFault(xname, how string) {
+	w.withNode(xname, func(n *computeNode) { n.fault = how })
+}
+
+// SetBootTime implements [memcompute.Admin].
+func (w *Admin) SetBootTime(xname string, d time.Duration) {
+	w.withNode(xname, func(n *computeNode) { n.bootTime = d })
+}
+
+// DisableInHSM implements [memcompute.Admin].
+func (w *Admin) DisableInHSM(xname string) { w.SetBootFault(xname, disabledInHSM) }
+
+// PowerOff implements [memcompute.Admin].
+func (w *Admin) PowerOff(xname string) {
+	w.withNode(xname, func(n *computeNode) { n.turnOff() })
+}
+
+// CreateGroup implements [memcompute.Admin].
+func (w *Admin) CreateGroup(label string, xnames ...string) {
+	w.withLockedCluster(func(all *Cluster) { all.groups[label] = slices.Clone(xnames) })
+}
+
+// GroupMembers implements [memcompute.Admin].
+func (w *Admin) GroupMembers(label string) (xnames []string) {
+	w.withLockedCluster(func(all *Cluster) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
+	return xnames
+}
+
+// CreateBOSTemplate implements [memcompute.Admin].
+func (w *Admin) CreateBOSTemplate(name string, groups ...string) {
+	w.withLockedCluster(func(all *Cluster) { all.templates[name] = groups })
+}
+
+// MarkTemplateInvalid implements [memcompute.Admin].
+func (w *Admin) MarkTemplateInvalid(name, why string) {
+	w.withLockedCluster(func(all *Cluster) { all.templateErrors[name] = why })
+}
+
+// StallBOS implements [memcompute.Admin].
+func (w *Admin) StallBOS(d time.Duration) {
+	w.withLockedCluster(func(all *Cluster) { all.bosStalledUntil = w.c.env.Now().Add(d) })
+}
+
+// BootSessionCount implements [memcompute.Admin].
+func (w *Admin) BootSessionCount() (count int) {
+	w.withLockedCluster(func(all *Cluster) { count = len(all.sessions) })
+	return count
+}
+
+// KilledJobs implements [memcompute.Admin].
+func (w *Admin) KilledJobs() (jobs []string) {
+	w.withLockedCluster(func(all *Cluster) { jobs = slices.Clone(all.killedJobs) })
+	return jobs
+}
+
+// PeakDrainedNodes implements [memcompute.Admin].
+func (w *Admin) PeakDrainedNodes() (most int) {
+	w.withLockedCluster(func(all *Cluster) { most = all.maxUnavailable })
+	return most
+}
+
+func (c *Cluster) unknownNodeError(xname string) error {
+	return lifecycle.Wrap(lifecycle.NotFound.Errorf("there is no such compute node"), xname)
+}

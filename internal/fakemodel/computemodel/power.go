@@ -1,0 +1,109 @@
+package computemodel
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// BMC implements [memcompute.Admin].
+func (w *Admin) BMC(xname string) power.BMC { return power.BMC{Name: xname, Host: xname + "-bmc"} }
+
+// Power implements [memcompute.Admin].
+func (w *Admin) Power() power.Controller { return powerController{w.c} }
+
+type powerController struct{ c *Cluster }
+
+func (f powerController) withNode(
+	ctx context.Context, b power.BMC, call simenv.Call, effect func(*computeNode) error,
+) error {
+	call.Host = b.Name
+	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
+		n := f.c.byID[b.Name]
+		if n == nil || b.Host != b.Name+"-bmc" {
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC answers at %q", b.Host), b.Name)
+		}
+		return effect(n)
+	})
+}
+
+// State implements [power.Controller].
+func (f powerController) State(ctx context.Context, b power.BMC) (state power.State, err error) {
+	err = f.withNode(ctx, b, simenv.Call{Op: OpPowerState}, func(n *computeNode) error {
+		state = power.Off
+		if n.up || n.booting {
+			state = power.On
+		}
+		return nil
+	})
+	return state, err
+}
+
+// Do implements [power.Controller].
+func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
+	return f.withNode(ctx, b, simenv.Call{Op: OpPowerSet, Writes: true, Detail: string(a)}, func(n *computeNode) error {
+		switch {
+		case n.fault == memcompute.IgnoresReboot:
+		case a == power.ActionOff, a == power.ActionSoftOff:
+			f.c.env.ScheduleAfter(f.c.cfg.PowerDelay, func() {
+				if n.up || n.booting {
+					n.booting = false
+					n.shutDownAndKillJob()
+				}
+			})
+		case a == power.ActionOn:
+			f.c.env.ScheduleAfter(f.c.cfg.PowerDelay, func() {
+				if !n.up && !n.booting {
+					n.powerOn()
+				}
+			})
+		default:
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the BMC knows no %s", a), b.Name)
+		}
+		return nil
+	})
+}
+
+// powerOn starts a network boot.
+func (n *computeNode) powerOn() {
+	n.booting = true
+	life := n.life
+	if n.fault == memcompute.NeverBoots {
+		return
+	}
+	n.c.env.ScheduleAfter(n.c.cfg.POST, func() {
+		if n.life != life || !n.booting {
+			return
+		}
+		n.c.cfg.BSS.RecordFetch(n.xname, "bootscript")
+		entry, _ := n.c.cfg.BSS.BootData(n.xname)
+		kernel := n.c.env.EventTime()
+		n.c.env.ScheduleAfter(n.bootTime, func() {
+			if n.life != life || !n.booting {
+				return
+			}
+			n.booting, n.image = false, entry.Kernel
+			n.finishBoot(kernel)
+		})
+	})
+}
+
+// BootOverride implements [power.Controller].
+func (f powerController) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+	err = f.withNode(ctx, b, simenv.Call{Op: OpPowerBoot}, func(n *computeNode) error {
+		boot = n.boot
+		return nil
+	})
+	return boot, err
+}
+
+// SetBoot implements [power.Controller].
+func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+	return f.withNode(ctx, b, simenv.Call{Op: OpPowerSetBoot, Writes: true}, func(n *computeNode) error {
+		n.boot = boot
+		return nil
+	})
+}

@@ -1,0 +1,79 @@
+package disks
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
+)
+
+const dataLabel = "data"
+
+// NewStockDisks returns the disks of a stock machine: a blank one for the system, and a data disk.
+func NewStockDisks(node string) []*blockdev.Device {
+	disk := func(letter string, size int64, model string) *blockdev.Device {
+		wwn, serial := stableid.DiskWWNAndSerial(node, letter)
+		return &blockdev.Device{
+			Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: "sata", WWN: wwn, Serial: serial, Model: model,
+		}
+	}
+	data := disk("b", containerDisk, "SAMSUNG_MZ7LH1T9")
+	format(
+		data,
+		blockdev.Device{Signature: "xfs", Label: dataLabel, UUID: stableid.UUID("data", node), Mount: "/srv/data"},
+	)
+	return []*blockdev.Device{disk("a", systemDisk, "SAMSUNG_MZ7LH480"), data}
+}
+
+// format gives the disk one partition with a file system.
+func format(d *blockdev.Device, fs blockdev.Device) {
+	fs.Name, fs.Type, fs.Size = d.Name+"1", "part", d.Size-2<<20
+	if strings.HasPrefix(d.Name, "/dev/nvme") {
+		fs.Name = d.Name + "p1"
+	}
+	d.Signature, d.Children = "gpt", []*blockdev.Device{&fs}
+}
+
+// HasData reports whether the disk has the data file system of a stock machine.
+func HasData(d *blockdev.Device) bool {
+	return slices.ContainsFunc(d.Children, func(part *blockdev.Device) bool { return part.Label == dataLabel })
+}
+
+// InstallRoot creates a root file system on the disk. The new system mounts nothing else.
+func (s *Set) InstallRoot(disk *blockdev.Device, uuid string) {
+	for _, other := range s.Disks {
+		other.WalkTree(func(d *blockdev.Device) { d.Mount = "" })
+	}
+	format(disk, blockdev.Device{Signature: "ext4", UUID: uuid, Mount: "/"})
+}
+
+// FindFileSystem returns the first disk that has the file system, or nil.
+func (s *Set) FindFileSystem(uuid string) (disk *blockdev.Device) {
+	for _, candidate := range slices.Backward(s.Disks) {
+		candidate.WalkTree(func(d *blockdev.Device) {
+			if uuid != "" && d.UUID == uuid {
+				disk = candidate
+			}
+		})
+	}
+	return disk
+}
+
+// NameDisksInOrder names the SCSI disks by their position, as the kernel does at each boot.
+func (s *Set) NameDisksInOrder() {
+	letter := 'a'
+	for _, disk := range s.Disks {
+		old := disk.Name
+		if !strings.HasPrefix(path.Base(old), "sd") {
+			continue
+		}
+		disk.WalkTree(func(d *blockdev.Device) {
+			if number, isOfDisk := strings.CutPrefix(d.Name, old); isOfDisk {
+				d.Name = "/dev/sd" + string(letter) + number
+			}
+		})
+		letter++
+	}
+}

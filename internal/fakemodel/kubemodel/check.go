@@ -1,0 +1,160 @@
+package kubemodel
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// checkPodDeletion checks the deletion of a pod. A run may delete only pods on its own node (I2). A
+// StatefulSet's pod must not be removed while its containers may be running, because its successor
+// has the same name (I9).
+func (k *Cluster) checkPodDeletion(call *simenv.Call, it *item, grace *time.Duration) {
+	p := it.rec.Pod
+	if call.By.Run != "" && p.Node != "" && p.Node != call.By.Target {
+		k.env.AddViolation("I2", "a step of the run for %s ends the pod %s of %s", call.By.Target, p.Ref(), p.Node)
+	}
+	m := k.machines[p.Node]
+	if grace != nil && *grace <= 0 && m != nil && m.State().PoweredOn && !it.ended && !p.IsFinished() &&
+		isStatefulSetPod(p) {
+		k.env.AddViolation("I9", "the StatefulSet pod %s was force-deleted while its node %s is on: a duplicate "+
+			"pod may start", p.Ref(), p.Node)
+	}
+}
+
+// checkOrphanedStatefulPod checks a pod that is removed because its Node was deleted.
+func (k *Cluster) checkOrphanedStatefulPod(it *item) {
+	p := it.rec.Pod
+	if m := k.machines[p.Node]; m != nil && m.kubelet && !it.ended && !p.IsFinished() && isStatefulSetPod(p) {
+		k.env.AddViolation("I9",
+			"the Node %s was deleted while it runs the StatefulSet pod %s: a duplicate pod may start", p.Node, p.Ref())
+	}
+}
+
+// isStatefulSetPod reports whether the pod belongs to a StatefulSet, so that two pods of its name
+// must never run at once.
+func isStatefulSetPod(p *kube.Pod) bool {
+	o := p.ControlledBy()
+	return o != nil && o.Kind == statefulSet
+}
+
+// checkDeletionRespectsBudget checks the deletion of a pod against its disruption budgets (I8).
+func (k *Cluster) checkDeletionRespectsBudget(call *simenv.Call, it *item) {
+	if why := k.evictionRefusalReason(it); why != "" && !k.overrides[it.namespace] {
+		k.env.AddViolation("I8", "the pod %s was deleted on %s against its disruption budgets, without an override: %s",
+			it.rec.Pod.Ref(), call.Host, why)
+	}
+}
+
+// handleUncordon passes an uncordon by a run to Config.OnUncordon. Calls without a run are those of
+// an administrator.
+func (k *Cluster) handleUncordon(call *simenv.Call, old, changed *kube.Node) {
+	if !old.Unschedulable || changed.Unschedulable {
+		return
+	}
+	if call.By.Run == "" {
+		delete(k.cordons, old.Name)
+		return
+	}
+	k.cfg.OnUncordon(call.By.Run, *old)
+}
+
+// checkUnprovenNodesTakeNoPods checks the Nodes that a run has joined. The cluster checks the later
+// uncordon.
+func (k *Cluster) checkUnprovenNodesTakeNoPods() {
+	if !k.cfg.Stock {
+		return
+	}
+	for _, it := range k.nodes.items {
+		m := k.machines[it.name]
+		if m == nil || !m.isUnproven {
+			continue
+		}
+		m.isUnproven = !it.rec.Node.Unschedulable
+		if canScheduleOnNode(it.rec.Node, &kube.Pod{}) {
+			k.env.AddViolation("I20", "the new Node of %s accepts pods before it is proven", it.name)
+		}
+	}
+}
+
+// IsNodeReady reports whether a Node of that name exists, and is ready.
+func (k *Cluster) IsNodeReady(name string) bool {
+	it := k.nodes.findItem("", name)
+	return it != nil && hasReadyCondition(it.rec.Node.Conditions)
+}
+
+// LostAdminCordon reports whether the node is schedulable although the administrator by has
+// cordoned it.
+func (k *Cluster) LostAdminCordon(name string) (by string, lost bool) {
+	by, cordoned := k.cordons[name]
+	n := k.nodes.findItem("", name)
+	return by, cordoned && n != nil && !n.rec.Node.Unschedulable
+}
+
+// NeverCordonedSince returns when a Node was registered, if nobody has ever cordoned that Node.
+func (k *Cluster) NeverCordonedSince(name string) (registered time.Time, ok bool) {
+	it := k.nodes.findItem("", name)
+	if it == nil || it.wasCordoned {
+		return time.Time{}, false
+	}
+	return it.rec.Node.Created, true
+}
+
+// IsKubeletRunning reports whether the machine's kubelet runs, and its node is registered.
+func (k *Cluster) IsKubeletRunning(name string) bool { return k.machines[name].kubelet }
+
+// ActivePods returns the pods on a node, except those whose containers have ended after a deletion.
+func (k *Cluster) ActivePods(node string) (pods []*kube.Pod) {
+	for _, it := range k.podsOn(node) {
+		if !it.ended {
+			pods = append(pods, it.rec.Pod)
+		}
+	}
+	return pods
+}
+
+// AreAllNodesReady reports whether no node is cordoned, and all nodes besides the asking one are
+// ready.
+func (k *Cluster) AreAllNodesReady(asking string) bool {
+	return !slices.ContainsFunc(k.nodes.items, func(it *item) bool {
+		isReady, _ := it.rec.Node.Ready()
+		return it.rec.Node.Unschedulable || !isReady && it.name != asking
+	})
+}
+
+// HasPendingPod reports whether a pod whose name has the prefix is pending.
+func (k *Cluster) HasPendingPod(prefix string) bool {
+	return slices.ContainsFunc(k.pods.items, func(it *item) bool {
+		return it.rec.Pod.Phase == kube.Pending && strings.HasPrefix(it.name, prefix)
+	})
+}
+
+// DescribeNode describes the node, and the pods that belong to this node. Other pods are left out,
+// because their nodes depend on the scheduler.
+func (k *Cluster) DescribeNode(b *strings.Builder, name string) {
+	it := k.nodes.findItem("", name)
+	if it == nil {
+		fmt.Fprintln(b, "no Node")
+		return
+	}
+	n := it.rec.Node
+	taints := slices.DeleteFunc(slices.Clone(n.Taints), isTransientTaint)
+	fmt.Fprintf(b, "node labels %v taints %v cordoned %v\n", n.Labels, taints, n.Unschedulable)
+	for _, key := range slices.Sorted(maps.Keys(n.Annotations)) {
+		value := n.Annotations[key]
+		if strings.HasPrefix(key, "lifecycle.ncnkit.io/") {
+			value = "…" // a run's ID
+		}
+		fmt.Fprintf(b, "annotation %s %s\n", key, value)
+	}
+	for _, s := range k.workloads {
+		if s.isPerNode() {
+			fmt.Fprintf(b, "pods of %s %s/%s: %v\n", s.Kind, s.Namespace, s.Name, s.byNode[name] != nil)
+		}
+	}
+}

@@ -1,0 +1,235 @@
+package kubemodel
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/labelsel"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+type client struct{ s Store }
+
+// Node implements [kube.Nodes].
+func (f client) Node(ctx context.Context, name string) (kube.Node, error) {
+	var node *kube.Node
+	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name,
+		func(_ *Cluster, r *record) { node = r.Node })
+	switch {
+	case err != nil:
+		return kube.Node{}, err
+	case node == nil:
+		return kube.Node{}, lifecycle.Wrap(lifecycle.NotFound.Errorf("nodes %q not found", name), name)
+	}
+	return *node, nil
+}
+
+// Nodes implements [kube.Nodes].
+func (f client) Nodes(ctx context.Context) ([]kube.Node, error) {
+	var nodes []kube.Node
+	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) {
+		nodes = append(nodes, *r.Node)
+	})
+	return nodes, err
+}
+
+// PatchNode implements [kube.Nodes].
+func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+	if p.Taints != nil && p.Version == "" {
+		return kube.Node{}, lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("a patch that replaces the taints needs a resource version"),
+			name,
+		)
+	}
+	return f.s.updateNode(ctx, name, p.Version, describePatch(p), func(n *kube.Node) error {
+		if p.Unschedulable != nil {
+			n.Unschedulable, n.CordonManager = *p.Unschedulable, ""
+			if n.Unschedulable {
+				n.CordonManager = kube.FieldManager
+			}
+		}
+		n.Labels = applyMapPatch(n.Labels, p.Labels)
+		n.Annotations = applyMapPatch(n.Annotations, p.Annotations)
+		if p.Taints != nil {
+			n.Taints = slices.Clone(*p.Taints)
+		}
+		return nil
+	})
+}
+
+func applyMapPatch(m map[string]string, changes map[string]*string) map[string]string {
+	if m == nil && len(changes) > 0 {
+		m = map[string]string{}
+	}
+	for key, v := range changes {
+		if v == nil {
+			delete(m, key)
+		} else {
+			m[key] = *v
+		}
+	}
+	return m
+}
+
+// describePatch describes a patch, for records. The order of the keys is fixed.
+func describePatch(p kube.NodePatch) string {
+	var parts []string
+	if p.Unschedulable != nil {
+		parts = append(parts, fmt.Sprintf("unschedulable=%v", *p.Unschedulable))
+	}
+	for _, part := range []struct {
+		what string
+		keys map[string]*string
+	}{{"label", p.Labels}, {"annotation", p.Annotations}} {
+		for _, key := range slices.Sorted(maps.Keys(part.keys)) {
+			parts = append(parts, part.what+" "+key)
+		}
+	}
+	if p.Taints != nil {
+		parts = append(parts, "taints")
+	}
+	return strings.Join(parts, ", ")
+}
+
+// DeleteNode implements [kube.Nodes].
+func (f client) DeleteNode(ctx context.Context, name, uid string) error {
+	return f.s.DeleteNode(ctx, name, uid)
+}
+
+// podFilter is a parsed [kube.PodQuery].
+type podFilter struct {
+	namespace, node string
+	labels          []kube.Requirement
+}
+
+func newPodFilter(q kube.PodQuery) (podFilter, error) {
+	labels, err := labelsel.Parse(q.Labels)
+	if err != nil {
+		return podFilter{}, lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), q.Node)
+	}
+	return podFilter{q.Namespace, q.Node, labels}, nil
+}
+
+func (f podFilter) matchesPod(p *kube.Pod) bool {
+	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) &&
+		labelsel.MatchesAll(f.labels, p.Labels)
+}
+
+// Pods implements [kube.Pods].
+func (f client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	filter, err := newPodFilter(q)
+	if err != nil {
+		return kube.PodList{}, err
+	}
+	var list kube.PodList
+	version, err := f.s.forEachObject(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node,
+		func(_ *Cluster, r *record) {
+			if filter.matchesPod(r.Pod) {
+				list.Pods = append(list.Pods, *r.Pod)
+			}
+		})
+	list.Version = strconv.FormatInt(version, 10)
+	return list, err
+}
+
+// WatchPods implements [kube.Pods].
+func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+	filter, err := newPodFilter(q)
+	if err != nil {
+		return err
+	}
+	from, err := strconv.ParseInt(version, 10, 64)
+	if err != nil {
+		return lifecycle.Wrap(
+			lifecycle.Invalid.Errorf("invalid resource version %q: use the version of a list", version),
+			q.Node,
+		)
+	}
+	return f.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node,
+		func(c Change) error {
+			switch {
+			case c.New != nil && filter.matchesPod(c.New.Pod):
+				return on(kube.PodChange{Pod: *c.New.Pod})
+			case c.Old != nil && filter.matchesPod(c.Old.Pod): // the pod is gone, or no longer matches
+				p := *c.Old.Pod
+				p.Version = strconv.FormatInt(c.Version, 10)
+				return on(kube.PodChange{Deleted: true, Pod: p})
+			}
+			return nil
+		})
+}
+
+// Evict implements [kube.Pods].
+func (f client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	return f.s.Evict(ctx, p, grace, false)
+}
+
+// DeletePod implements [kube.Pods].
+func (f client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	return f.s.DeletePod(ctx, p, grace)
+}
+
+// Budgets implements [kube.Pods].
+func (f client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
+	var budgets []kube.Budget
+	q := Query{Group: "policy", Resource: "poddisruptionbudgets", Namespace: namespace}
+	_, err := f.s.forEachObject(ctx, q, "", func(_ *Cluster, r *record) { budgets = append(budgets, *r.Budget) })
+	return budgets, err
+}
+
+// Objects implements [kube.Objects].
+func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	if q.Resource == "" {
+		return nil, lifecycle.Invalid.Errorf("the query has no resource")
+	}
+	labels, err := labelsel.Parse(q.Labels)
+	if err != nil {
+		return nil, lifecycle.Invalid.Errorf("%w", err)
+	}
+	var objects []kube.Object
+	query := Query{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
+	if t := f.s.findResource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
+		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // an unknown resource makes the call fail
+	}
+	_, err = f.s.forEachObject(ctx, query, "", func(k *Cluster, r *record) {
+		o := k.copyObject(r)
+		if o.Node != nil { // the JSON has only the name and the labels
+			meta := map[string]any{"name": o.Node.Name, "labels": o.Node.Labels}
+			text, _ := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": meta})
+			o.Object = &kube.Object{Meta: o.Node.Meta, JSON: text}
+		}
+		if o.Object != nil && labelsel.MatchesAll(labels, o.Object.Labels) {
+			objects = append(objects, *o.Object)
+		}
+	})
+	if err == nil && q.Name != "" && len(objects) == 0 {
+		return nil, lifecycle.NotFound.Errorf("%s %q not found", q.Resource, q.Name)
+	}
+	return objects, err
+}
+
+// CreateObject implements [kube.ObjectWriter].
+func (f client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	return f.s.CreateObject(ctx, q, manifest)
+}
+
+// DeleteObject implements [kube.ObjectWriter].
+func (f client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+	return f.s.DeleteObject(ctx, q, uid)
+}
+
+func (s Store) findResource(group, resource string) APIResource {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	if t := s.k.findTable(group, resource); t != nil {
+		return t.APIResource
+	}
+	return APIResource{}
+}

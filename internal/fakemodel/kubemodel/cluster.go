@@ -1,0 +1,198 @@
+package kubemodel
+
+import (
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/labelsel"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Cluster is the API server's store, and the controllers. The controllers run after each change.
+// Delayed effects use the timers of the environment. Only package fakes creates a Cluster, and
+// calls its methods with the environment's lock held. [Admin], [Store] and the API take the lock
+// themselves.
+type Cluster struct {
+	env            simenv.Env
+	cfg            Config
+	machines       map[string]*machine
+	sortedMachines []*machine
+
+	version    int64 // of the store: resourceVersion
+	uids       int
+	suffixes   int
+	log        []changeLogEntry
+	oldest     int64         // the oldest version for a watch
+	watchEpoch int           // counts how often all watches were ended
+	changed    chan struct{} // closed at the next change; nil without waiters
+	downUntil  time.Time     // end of the API server's outage
+	masters    []*machine
+	uptimes    map[string]kubeletUptime // by node
+
+	tables     []*table
+	nodes      *table
+	pods       *table
+	budgets    *table
+	namespaces *table
+	endpoints  *table
+
+	workloads   []*workload // the workloads, in the order in which they were added
+	patroni     []*patroniCluster
+	unbound     []*item        // pods without a node, in the order of their creation
+	podsPerNode map[string]int // node -> pods on it
+	instant     bool           // new pods are ready at once
+
+	dirty           bool // a controller has work to do
+	needsScheduling bool // the scheduler has work to do
+	dirtyBudgets    []*item
+
+	cordons   map[string]string // node -> administrator with a cordon
+	overrides map[string]bool   // namespaces whose budgets may be violated
+}
+
+// New returns a healthy cluster, with a node for each master and worker, and a few services.
+func New(env simenv.Env, cfg Config) *Cluster {
+	k := &Cluster{
+		env: env, cfg: cfg, podsPerNode: map[string]int{}, cordons: map[string]string{}, overrides: map[string]bool{},
+	}
+	k.uptimes = map[string]kubeletUptime{}
+	k.namespaces = k.addTable(APIResource{"", "v1", "namespaces", "Namespace", false, []string{"ns"}})
+	k.nodes = k.addTable(APIResource{"", "v1", "nodes", "Node", false, []string{"no"}})
+	k.pods = k.addTable(APIResource{"", "v1", "pods", "Pod", true, []string{"po"}})
+	k.endpoints = k.addTable(APIResource{"", "v1", "endpoints", "Endpoints", true, []string{"ep"}})
+	k.budgets = k.addTable(APIResource{
+		"policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget", true, []string{"pdb"},
+	})
+	for _, r := range []APIResource{
+		{"", "v1", "configmaps", "ConfigMap", true, []string{"cm"}},
+		{"", "v1", "secrets", "Secret", true, nil},
+		{"", "v1", "events", "Event", true, []string{"ev"}},
+		{"apps", "v1", "daemonsets", "DaemonSet", true, []string{"ds"}},
+		{"apps", "v1", "deployments", "Deployment", true, []string{"deploy"}},
+		{"apps", "v1", "replicasets", "ReplicaSet", true, []string{"rs"}},
+		{"apps", "v1", "statefulsets", "StatefulSet", true, []string{"sts"}},
+		{"coordination.k8s.io", "v1", "leases", "Lease", true, nil},
+		{"", "v1", "persistentvolumes", "PersistentVolume", false, []string{"pv"}},
+		{"storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", false, nil},
+		{"acid.zalan.do", "v1", "postgresqls", "postgresql", true, []string{"pg"}},
+		{"etcd.database.coreos.com", "v1beta2", "etcdclusters", "EtcdCluster", true, []string{"etcd"}},
+		{"cray-nls.hpe.com", "v1", "hooks", "Hook", true, nil},
+	} {
+		k.addTable(r)
+	}
+	k.machines = map[string]*machine{}
+	for _, spec := range cfg.Machines {
+		m := &machine{Machine: spec}
+		k.machines[m.Node.Name], k.sortedMachines = m, append(k.sortedMachines, m)
+	}
+	k.addDefaultNodesAndWorkloads()
+	return k
+}
+
+// Admin returns the actions of tests and administrators.
+func (k *Cluster) Admin() Admin { return Admin{k} }
+
+// Store returns the objects, for HTTP servers.
+func (k *Cluster) Store() Store { return Store{k} }
+
+// API returns a client of the cluster.
+func (k *Cluster) API() kube.API { return client{k.Store()} }
+
+// scheduleAfter calls run after d, and then runs the controllers.
+func (k *Cluster) scheduleAfter(d time.Duration, run func()) {
+	k.env.ScheduleAfter(d, func() { run(); k.runControllers() })
+}
+
+// scaleByPace returns d, a time of a real cluster, divided by the pace.
+func (k *Cluster) scaleByPace(d time.Duration) time.Duration { return k.env.ScaleByPace(d) }
+
+// WakeWatchers wakes all watches, which sleep until the next change or timer.
+func (k *Cluster) WakeWatchers() {
+	if k.changed != nil {
+		close(k.changed)
+		k.changed = nil
+	}
+}
+
+// checkAPIServerUp returns an error if the API server is down. The API server runs on the masters,
+// if the cluster has any.
+func (k *Cluster) checkAPIServerUp(host string) error {
+	up := len(k.masters) == 0
+	for _, m := range k.masters {
+		up = up || m.State().Up
+	}
+	if up && !k.env.Now().Before(k.downUntil) {
+		return nil
+	}
+	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("the API server does not answer: connection refused"), host)
+}
+
+// notifyControllers notifies the controllers of a change. old is nil for an added object, and rec
+// for a removed one.
+func (k *Cluster) notifyControllers(it *item, old, rec *record) {
+	switch it.table {
+	case k.pods:
+		k.updatePodIndexes(it, old, rec)
+	case k.nodes:
+		k.dirty, k.needsScheduling = true, true
+		for _, s := range k.workloads {
+			s.dirty = s.dirty || s.isPerNode()
+		}
+	}
+}
+
+func (k *Cluster) updatePodIndexes(it *item, old, rec *record) {
+	k.dirty = true
+	if old != nil {
+		k.podsPerNode[old.Pod.Node]--
+	}
+	if rec != nil {
+		k.podsPerNode[rec.Pod.Node]++
+	}
+	if it.workload != nil {
+		it.workload.dirty = true
+		if rec == nil {
+			it.workload.removePod(it)
+		}
+	}
+	for _, b := range k.budgets.inNamespace(it.namespace) {
+		if old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels) ||
+			rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels) {
+			k.queueBudgetUpdate(b)
+		}
+	}
+}
+
+func (k *Cluster) queueBudgetUpdate(b *item) {
+	for _, other := range k.dirtyBudgets {
+		if other == b {
+			return
+		}
+	}
+	k.dirtyBudgets = append(k.dirtyBudgets, b)
+}
+
+// runControllers runs the controllers until none has work to do.
+func (k *Cluster) runControllers() {
+	for k.dirty {
+		k.dirty = false
+		for _, s := range k.workloads {
+			if s.dirty {
+				s.dirty = false
+				s.createMissingPods()
+			}
+		}
+		k.syncCordonTaints()
+		k.schedulePods()
+		for _, p := range k.patroni {
+			p.reconcileMembers()
+		}
+	}
+	for _, b := range k.dirtyBudgets {
+		k.updateBudgetStatus(b)
+	}
+	k.dirtyBudgets = k.dirtyBudgets[:0]
+}
+
+func (k *Cluster) now() time.Time { return k.env.EventTime() }

@@ -1,0 +1,75 @@
+// Package kubemodel simulates the Kubernetes part of a fakes.Cluster: the API server's store, the
+// controllers, the scheduler, the kubelets and Patroni. Tests use an [Admin], and HTTP servers a
+// [Store]. Package memkube describes the behavior and its limits.
+package kubemodel
+
+import (
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// The operations of the API's calls. To inject faults, use fakes.KubeRead and the like.
+const (
+	OpRead         = "kube.read"
+	OpWatch        = "kube.watch"
+	OpEvict        = "kube.evict"
+	OpDeletePod    = "kube.delete-pod"
+	OpPatchNode    = "kube.patch-node"
+	OpDeleteNode   = "kube.delete-node"
+	OpCreateObject = "kube.create-object"
+	OpDeleteObject = "kube.delete-object"
+)
+
+// Config describes a new [Cluster].
+type Config struct {
+	// Machines are all machines, sorted by name. The masters and workers become nodes.
+	Machines []Machine
+	// Version is the API server's version in a cluster without masters, such as "v1.24.17".
+	Version string
+	// Stock replaces the pods of CSM by those of kubeadm, including etcd, and by one service.
+	Stock bool
+	// Cilium replaces Weave as the network plugin.
+	Cilium bool
+	// CPS gives the first worker the label and the taint of a projector.
+	CPS bool
+	// EvictTime is the time that the API server needs to answer an eviction.
+	EvictTime time.Duration
+	// EtcdClusterObjects gives the etcd in pods an EtcdCluster object.
+	EtcdClusterObjects bool
+	// Hooks are the Hook objects: name -> label.
+	Hooks map[string]string
+	// OnUncordon is called before a run uncordons a node. Required.
+	OnUncordon func(run string, node kube.Node)
+}
+
+// Machine is the machine below a node. Both functions are required, and run with the lock held.
+type Machine struct {
+	Node        lifecycle.Node
+	State       func() MachineState
+	OnNodeReady func() // called when the node becomes ready after a boot
+}
+
+// MachineState is the current state of a [Machine].
+type MachineState struct {
+	PoweredOn bool
+	Up        bool // the operating system answers
+	Boots     int  // changes with each boot
+	BootID    string
+
+	KubeletVersion   string // such as "v1.24.17"
+	APIServerVersion string // in the manifests of a master's static pods
+	EtcdIsDown       bool   // the static pod of etcd, if there is one, fails
+
+	KubeletTaints []kube.Taint // with which the kubelet registers
+}
+
+// machine is a Machine with the state of its kubelet.
+type machine struct {
+	Machine
+	kubelet      bool // the kubelet runs, and its node is registered
+	kubeletEpoch int  // counts the kubelet's stops and starts, so that an older timer does nothing
+	// isUnproven means that a run has joined the machine, and nobody has cordoned its Node since.
+	isUnproven bool
+}

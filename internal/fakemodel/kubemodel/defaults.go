@@ -1,0 +1,178 @@
+package kubemodel
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// addDefaultNodesAndWorkloads creates the nodes of the masters and workers, and their pods.
+func (k *Cluster) addDefaultNodesAndWorkloads() {
+	var workers []*machine
+	for _, m := range k.sortedMachines {
+		switch m.Node.Role {
+		case lifecycle.Master:
+			k.masters = append(k.masters, m)
+		case lifecycle.Worker:
+			workers = append(workers, m)
+		}
+	}
+	k.runWithoutDelays(func() {
+		for _, m := range k.sortedMachines {
+			if m.isKubernetesNode() {
+				k.addReadyNode(m, len(workers) > 0 && m == workers[0])
+			}
+		}
+		if k.cfg.Stock {
+			k.addStockWorkloads(len(workers))
+			return
+		}
+		if len(k.nodes.items) > 0 {
+			k.addSystemPods()
+		}
+		if len(workers) > 0 {
+			k.addSampleWorkloads(min(3, len(workers)))
+		}
+	})
+	k.log, k.oldest = nil, k.version
+}
+
+// addReadyNode adds a node with the site's labels. The first worker also gets a taint and an
+// annotation. No kubelet sets these, so they are lost when a deleted node registers again.
+func (k *Cluster) addReadyNode(m *machine, first bool) {
+	m.kubelet = true
+	k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
+	k.updateNode(k.registerNode(m), func(n *kube.Node) {
+		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", cmp.Or(m.Node.XName, "rack1"))
+		n.Conditions = []kube.Condition{
+			{
+				Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status",
+				Since: k.now(),
+			},
+		}
+		if first {
+			n.Annotations["site.ncnkit.io/contact"] = "hardware team"
+		}
+		if first && k.cfg.CPS {
+			n.Labels["cps-pm-node"] = "True"
+			n.Taints = append(n.Taints, kube.Taint{Key: "cps-pm-node", Value: "True", Effect: "PreferNoSchedule"})
+		}
+	})
+}
+
+// addSystemPods adds the system's pods on each node.
+func (k *Cluster) addSystemPods() {
+	const system = "kube-system"
+	network := memkube.Workload{
+		Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"},
+	}
+	if k.cfg.Cilium {
+		network.Name, network.Labels = "cilium", map[string]string{"k8s-app": "cilium"}
+	}
+	k.addWorkload(network)
+	k.addWorkload(memkube.Workload{
+		Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker",
+		Labels: map[string]string{"component": "speaker"},
+	})
+	if len(k.masters) == 0 {
+		return
+	}
+	for _, name := range []string{"kube-apiserver", "kube-controller-manager"} {
+		k.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{
+			"component": name, "tier": "control-plane",
+		}})
+	}
+}
+
+// addStockWorkloads adds the pods of "kubeadm init" and of Flannel, and one service with a budget.
+func (k *Cluster) addStockWorkloads(workers int) {
+	const system = "kube-system"
+	add := func(w memkube.Workload, image string) {
+		w.Containers = []kube.Container{{Name: w.Name, Image: image}}
+		k.addWorkload(w)
+	}
+	for _, name := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
+		labels := map[string]string{"component": name, "tier": "control-plane"}
+		k.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: labels})
+	}
+	add(memkube.Workload{
+		Kind: daemonSet, Namespace: system, Name: "kube-proxy", Labels: map[string]string{"k8s-app": "kube-proxy"},
+	}, "registry.k8s.io/kube-proxy:"+k.cfg.Version)
+	add(
+		memkube.Workload{Kind: daemonSet, Namespace: "kube-flannel", Name: "flannel"},
+		"ghcr.io/flannel-io/flannel:v0.27.4",
+	)
+	if workers == 0 {
+		return
+	}
+	add(memkube.Workload{
+		Kind: deployment, Namespace: system, Name: "coredns", Replicas: 2,
+		Labels: map[string]string{"k8s-app": "kube-dns"},
+	}, "registry.k8s.io/coredns/coredns:v1.12.1")
+	add(memkube.Workload{Kind: deployment, Namespace: "default", Name: "web", Replicas: min(3, workers)}, "nginx:1.29")
+	if workers > 1 {
+		budget := kube.Budget{
+			Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
+			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}},
+		}
+		k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &budget}}))
+	}
+}
+
+// addSampleWorkloads adds a few services. They are small enough to drain one node after the other.
+func (k *Cluster) addSampleWorkloads(n int) {
+	const services = "services"
+	budget := func(b kube.Budget, name string, labels map[string]string) {
+		b.Meta, b.Selector = kube.Meta{Namespace: services, Name: name}, &kube.Selector{MatchLabels: labels}
+		k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
+	}
+	labels := map[string]string{"app.kubernetes.io/name": "cray-bss"}
+	k.addWorkload(
+		memkube.Workload{Kind: deployment, Namespace: services, Name: "cray-bss", Replicas: n, Labels: labels},
+	)
+	if n > 1 {
+		budget(kube.Budget{MinAvailable: "1"}, "cray-bss", labels)
+	}
+
+	labels = map[string]string{"app": "etcd", "etcd_cluster": "cray-bos-etcd"}
+	k.addWorkload(
+		memkube.Workload{Kind: statefulSet, Namespace: services, Name: "cray-bos-etcd", Replicas: n, Labels: labels,
+			Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"},
+			Containers: []kube.Container{{
+				Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}},
+	)
+	budget(kube.Budget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
+	if k.cfg.EtcdClusterObjects {
+		k.addObject(k.findTable("etcd.database.coreos.com", "etcdclusters"),
+			kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
+				"spec": json.RawMessage(
+					fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
+				"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
+			})
+	}
+	k.addWorkflowHookObjects()
+
+	k.addPatroniCluster(services, "cray-smd-postgres", n)
+
+	k.addObject(k.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"},
+		map[string]json.RawMessage{"data": json.RawMessage(
+			`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`,
+		)})
+}
+
+// addWorkflowHookObjects adds the objects of Config.Hooks.
+func (k *Cluster) addWorkflowHookObjects() {
+	hooks := k.cfg.Hooks
+	for _, name := range slices.Sorted(maps.Keys(hooks)) {
+		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}
+		k.addObject(k.findTable("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
+			"spec": json.RawMessage(`{"scriptContent":"true","templateRefName":"ssh-template"}`),
+		})
+	}
+}

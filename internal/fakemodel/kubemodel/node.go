@@ -1,0 +1,365 @@
+package kubemodel
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Times of Kubernetes with its default settings.
+const (
+	kubeletRegisterDelay = 5 * time.Second  // from the end of cloud-init
+	kubeletReadyDelay    = 10 * time.Second // from the end of cloud-init
+	nodeGrace            = 40 * time.Second // from a kubelet's last status until its node is not ready
+	taintTolerationTime  = 5 * time.Minute  // from then to the deletion of the node's pods
+	podGCDelay           = 20 * time.Second // from the deletion of a Node to that of its pods
+)
+
+const (
+	cordonTaint      = "node.kubernetes.io/unschedulable"
+	notReadyTaint    = "node.kubernetes.io/not-ready"
+	unreachableTaint = "node.kubernetes.io/unreachable"
+)
+
+// registerNode simulates a kubelet that creates the machine's Node, with only the labels of the
+// kubelet and kubeadm.
+func (k *Cluster) registerNode(m *machine) *item {
+	n := kube.Node{
+		Meta: kube.Meta{
+			Name: m.Node.Name,
+			Labels: map[string]string{
+				"beta.kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux",
+				"kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", "kubernetes.io/hostname": m.Node.Name,
+			},
+			Annotations: map[string]string{
+				"kubeadm.alpha.kubernetes.io/cri-socket":                 "unix:///run/containerd/containerd.sock",
+				"node.alpha.kubernetes.io/ttl":                           "0",
+				"volumes.kubernetes.io/controller-managed-attach-detach": "true",
+			},
+		},
+		BootID: m.State().BootID, KubeletVersion: m.State().KubeletVersion,
+		Taints: slices.Clone(m.State().KubeletTaints),
+	}
+	isMarked := !k.cfg.Stock || k.instant // see HandleControlPlaneJoin
+	if m.Node.Role == lifecycle.Master && isMarked {
+		markControlPlane(&n, kube.Taint{Key: controlPlaneRole, Effect: "NoSchedule"})
+	}
+	return k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
+}
+
+const controlPlaneRole = "node-role.kubernetes.io/control-plane"
+
+// markControlPlane simulates kubeadm's phase mark-control-plane.
+func markControlPlane(n *kube.Node, taints ...kube.Taint) {
+	n.Labels = maps.Clone(n.Labels)
+	n.Labels[controlPlaneRole] = ""
+	n.Labels["node.kubernetes.io/exclude-from-external-load-balancers"] = ""
+	n.Taints = withTaints(n.Taints, taints...)
+}
+
+// HandleJoin simulates the phase kubelet-start of "kubeadm join". If a run has called kubeadm, the
+// Node must get no pods before a cordon (I20).
+func (k *Cluster) HandleJoin(name string, isByRun bool) {
+	k.machines[name].isUnproven = isByRun
+	k.HandleMachineBoot(name)
+}
+
+// HandleControlPlaneJoin simulates the end of "kubeadm join" on a master, whose etcd now runs.
+// kubeadm marks the Node once: a kubelet that registers again does not. nil means the default
+// taint.
+func (k *Cluster) HandleControlPlaneJoin(name string, taints []kube.Taint) {
+	if taints == nil {
+		taints = []kube.Taint{{Key: controlPlaneRole, Effect: "NoSchedule"}}
+	}
+	if n := k.nodes.findItem("", name); n != nil {
+		k.updateNode(n, func(n *kube.Node) { markControlPlane(n, taints...) })
+	}
+	for _, it := range k.podsOn(name) {
+		if !hasReadyCondition(it.rec.Pod.Conditions) && it.rec.Pod.Deleting.IsZero() {
+			k.startPod(it)
+		}
+	}
+	k.runControllers()
+}
+
+// HandleKubeletStop simulates the effects of the end of a machine's operating system.
+func (k *Cluster) HandleKubeletStop(name string) {
+	m := k.machines[name]
+	if !m.isKubernetesNode() {
+		return
+	}
+	if up := k.uptimes[m.Node.Name]; up.until.IsZero() {
+		k.uptimes[m.Node.Name] = kubeletUptime{up.from, k.now()}
+	}
+	m.kubelet = false
+	m.kubeletEpoch++
+	was := m.kubeletEpoch
+	k.WakeWatchers()
+	k.scheduleAfter(k.scaleByPace(nodeGrace), func() {
+		if m.kubeletEpoch == was {
+			k.markNodeUnreachable(m, was)
+		}
+	})
+}
+
+// markNodeUnreachable simulates the node lifecycle controller after a kubelet has stopped
+// reporting.
+func (k *Cluster) markNodeUnreachable(m *machine, was int) {
+	name := m.Node.Name
+	n := k.nodes.findItem("", name)
+	if n == nil {
+		return
+	}
+	k.updateNode(n, func(n *kube.Node) {
+		n.Conditions = setCondition(n.Conditions,
+			kube.Condition{Type: "Ready", Status: "Unknown", Reason: "NodeStatusUnknown",
+				Message: "Kubelet stopped posting node status.", Since: k.now()})
+		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"},
+			kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
+	})
+	for _, it := range k.podsOn(name) {
+		k.markPodNotReady(it, "", "")
+	}
+	k.scheduleAfter(k.scaleByPace(taintTolerationTime), func() {
+		if m.kubeletEpoch != was {
+			return
+		}
+		for _, it := range k.podsOn(name) {
+			if it.workload == nil || !it.workload.isPerNode() {
+				k.deletePod(it, it.rec.Pod.GracePeriod)
+			}
+		}
+	})
+}
+
+// HandleMachineBoot simulates the effects of a machine's boot: its kubelet joins.
+func (k *Cluster) HandleMachineBoot(name string) {
+	m := k.machines[name]
+	if !m.isKubernetesNode() {
+		return
+	}
+	boot := m.State().Boots
+	k.scheduleAfter(k.scaleByPace(kubeletRegisterDelay), func() {
+		if boot != m.State().Boots {
+			return
+		}
+		m.kubeletEpoch++ // the kubelet reports again
+		k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
+		n := k.nodes.findItem("", m.Node.Name)
+		if n == nil {
+			n = k.registerNode(m)
+		}
+		k.updateNode(n, func(n *kube.Node) {
+			n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
+			n.Conditions = setCondition(n.Conditions,
+				kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
+					Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady " +
+						"message:Network plugin returns error: cni plugin not initialized", Since: k.now()})
+			n.Taints = withTaints(withoutTaints(n.Taints, unreachableTaint),
+				kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"})
+		})
+	})
+	k.scheduleAfter(k.scaleByPace(kubeletReadyDelay), func() {
+		if n := k.nodes.findItem("", m.Node.Name); boot == m.State().Boots && n != nil {
+			k.markNodeReady(m, n)
+		}
+	})
+}
+
+// markNodeReady simulates a kubelet after its start. The kubelet starts the pods on its node, and
+// ends deleted ones.
+func (k *Cluster) markNodeReady(m *machine, n *item) {
+	m.kubelet = true
+	m.OnNodeReady()
+	k.syncStaticPods(m)
+	k.updateNode(n, func(n *kube.Node) {
+		n.BootID = m.State().BootID
+		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "True", Reason: "KubeletReady",
+			Message: "kubelet is posting ready status", Since: k.now()})
+		n.Taints = withoutTaints(n.Taints, notReadyTaint, unreachableTaint)
+	})
+	for _, it := range k.podsOn(m.Node.Name) {
+		it.started++
+		k.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
+		if it.rec.Pod.Deleting.IsZero() {
+			k.startPod(it)
+		} else {
+			k.stopPodAfter(it, k.scaleByPace(podStopTime))
+		}
+	}
+	for _, s := range k.workloads {
+		s.dirty = s.dirty || s.isPerNode()
+	}
+	k.dirty = true
+}
+
+// HandleControlPlaneUpgrade simulates the kubelets after the manifests of their static pods have
+// changed. The pods stay ready.
+func (k *Cluster) HandleControlPlaneUpgrade() {
+	for _, m := range k.masters {
+		if m.kubelet {
+			k.syncStaticPods(m)
+		}
+	}
+	k.runControllers()
+}
+
+// syncStaticPods gives the static pods of a machine the version in their manifests.
+func (k *Cluster) syncStaticPods(m *machine) {
+	for _, s := range k.workloads {
+		it := s.byNode[m.Node.Name]
+		if s.Kind != staticPods || it == nil {
+			continue
+		}
+		if want := m.staticContainers(s.Name); it.rec.Pod.Containers[0].Image != want[0].Image {
+			k.updatePod(it, func(p *kube.Pod) { p.Containers = want })
+		}
+	}
+}
+
+// staticContainers returns the containers of a master's static pod, such as kube-apiserver.
+func (m *machine) staticContainers(name string) []kube.Container {
+	return []kube.Container{{Name: name, Image: "k8s.gcr.io/" + name + ":" + m.State().APIServerVersion}}
+}
+
+// deleteNode removes a Node. Some time later, its pods are removed, even if their containers are
+// running.
+func (k *Cluster) deleteNode(n *item) {
+	name := n.name
+	k.removeItem(n)
+	k.scheduleAfter(k.scaleByPace(podGCDelay), func() {
+		if k.nodes.findItem("", name) != nil {
+			return
+		}
+		for _, it := range k.podsOn(name) {
+			k.checkOrphanedStatefulPod(it)
+			k.deletePod(it, 0)
+		}
+	})
+}
+
+// podsOn returns the pods assigned to a node.
+func (k *Cluster) podsOn(node string) []*item {
+	var all []*item
+	for _, it := range k.pods.items {
+		if it.rec.Pod.Node == node {
+			all = append(all, it)
+		}
+	}
+	return all
+}
+
+// syncCordonTaints simulates the controller that adds a taint to cordoned nodes, and removes it
+// from others.
+func (k *Cluster) syncCordonTaints() {
+	if !k.needsScheduling {
+		return // no node has changed
+	}
+	for _, n := range k.nodes.items {
+		node := n.rec.Node
+		tainted := slices.ContainsFunc(node.Taints, func(t kube.Taint) bool { return t.Key == cordonTaint })
+		switch {
+		case node.Unschedulable && !tainted:
+			k.updateNode(n, func(n *kube.Node) {
+				n.Taints = withTaints(n.Taints, kube.Taint{Key: cordonTaint, Effect: "NoSchedule"})
+			})
+		case !node.Unschedulable && tainted:
+			k.updateNode(n, func(n *kube.Node) { n.Taints = withoutTaints(n.Taints, cordonTaint) })
+		}
+	}
+}
+
+func withTaints(all []kube.Taint, more ...kube.Taint) []kube.Taint {
+	all = slices.Clone(all)
+	for _, t := range more {
+		if !slices.Contains(all, t) {
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+func withoutTaints(all []kube.Taint, keys ...string) []kube.Taint {
+	var left []kube.Taint
+	for _, t := range all {
+		if !slices.Contains(keys, t.Key) {
+			left = append(left, t)
+		}
+	}
+	return left
+}
+
+// kubectlManager is the field manager of an administrator's changes.
+const kubectlManager = "kubectl"
+
+// CordonAsAdmin cordons a node on behalf of the administrator by.
+func (k *Cluster) CordonAsAdmin(name, by string) {
+	n := k.nodes.findItem("", name)
+	if n == nil || n.rec.Node.Unschedulable {
+		return
+	}
+	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = true, kubectlManager })
+	k.cordons[name] = by
+	k.runControllers()
+}
+
+// UncordonAsAdmin uncordons a node on behalf of an administrator.
+func (k *Cluster) UncordonAsAdmin(name string) {
+	delete(k.cordons, name)
+	n := k.nodes.findItem("", name)
+	if n == nil || !n.rec.Node.Unschedulable {
+		return
+	}
+	// like kubectl, leave this module's annotation
+	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" })
+	k.runControllers()
+}
+
+// isTransientTaint reports whether a taint depends on the state of its node.
+func isTransientTaint(t kube.Taint) bool { return strings.HasPrefix(t.Key, "node.kubernetes.io/") }
+
+// A kubelet renews its Lease every 10 s. The Node owns the Lease, so both are deleted together
+// (Kubernetes reference, "Node Status", heartbeats).
+const (
+	heartbeatInterval  = 10 * time.Second
+	heartbeatNamespace = "kube-node-lease"
+)
+
+// kubeletUptime is the time in which a kubelet last reported. until is zero while the kubelet runs.
+type kubeletUptime struct{ from, until time.Time }
+
+// renewNodeLeases brings the kubelets' Leases up to date before a read.
+func (k *Cluster) renewNodeLeases(leases *table) {
+	for _, m := range k.sortedMachines {
+		name := m.Node.Name
+		lease := leases.findItem(heartbeatNamespace, name)
+		if k.nodes.findItem("", name) == nil {
+			if lease != nil {
+				k.removeItem(lease)
+			}
+			continue
+		}
+		up := k.uptimes[name]
+		last := up.from.Add(cmp.Or(up.until, k.now()).Sub(up.from).Truncate(k.scaleByPace(heartbeatInterval)))
+		spec := fmt.Sprintf(`{"holderIdentity":%q,"leaseDurationSeconds":40,"renewTime":%q}`,
+			name, last.UTC().Format("2006-01-02T15:04:05.000000Z"))
+		body := map[string]json.RawMessage{"spec": json.RawMessage(spec)}
+		if lease == nil {
+			k.addObject(leases, kube.Meta{Namespace: heartbeatNamespace, Name: name}, body)
+		} else if string(lease.rec.body["spec"]) != spec {
+			k.updateObject(lease, func(r *record) { r.body = body })
+		}
+	}
+}
+
+// isKubernetesNode reports whether the machine is a node of Kubernetes.
+func (m *machine) isKubernetesNode() bool {
+	return m.Node.Role == lifecycle.Master || m.Node.Role == lifecycle.Worker
+}

@@ -1,0 +1,206 @@
+package kubemodel
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const (
+	podStartTime = 10 * time.Second // from the assignment to a node until the pod is ready
+	podStopTime  = 2 * time.Second  // from a pod's deletion to its end, unless the test says otherwise
+)
+
+// addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits
+// for the scheduler.
+func (k *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
+	if takes == 0 {
+		takes = k.scaleByPace(podStopTime)
+	}
+	it := k.insertRecord(k.pods, &record{AnyObject: AnyObject{Pod: &p}})
+	it.workload, it.stopTime = s, takes
+	if s != nil {
+		s.pods = append(s.pods, it)
+	}
+	switch {
+	case p.Phase != kube.Pending:
+	case p.Node != "":
+		k.startPod(it)
+	default:
+		k.unbound = append(k.unbound, it)
+		k.dirty, k.needsScheduling = true, true
+	}
+	return it
+}
+
+// schedulePods simulates the scheduler.
+func (k *Cluster) schedulePods() {
+	if !k.needsScheduling {
+		return
+	}
+	k.needsScheduling = false
+	k.checkUnprovenNodesTakeNoPods()
+	left := k.unbound[:0]
+	for _, it := range slices.Clone(k.unbound) {
+		if !k.isStored(it) {
+			continue
+		}
+		node := k.chooseLeastLoadedNode(it)
+		if node == "" {
+			left = append(left, it)
+			continue
+		}
+		k.updatePod(it, func(p *kube.Pod) { p.Node = node })
+		k.startPod(it)
+	}
+	k.unbound = left
+}
+
+// chooseLeastLoadedNode chooses the node with the fewest pods of the workload, then with the fewest
+// pods, then by name.
+func (k *Cluster) chooseLeastLoadedNode(it *item) string {
+	siblings := map[string]int{}
+	if it.workload != nil {
+		for _, other := range it.workload.pods {
+			if other.rec.Pod.Deleting.IsZero() {
+				siblings[other.rec.Pod.Node]++
+			}
+		}
+	}
+	best := ""
+	for _, n := range k.nodes.items {
+		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) || siblings[n.name] > 0 && it.workload.AntiAffinity {
+			continue
+		}
+		if best == "" || siblings[n.name] < siblings[best] ||
+			siblings[n.name] == siblings[best] && k.podsPerNode[n.name] < k.podsPerNode[best] {
+			best = n.name
+		}
+	}
+	return best
+}
+
+func canScheduleOnNode(n *kube.Node, p *kube.Pod) bool {
+	if n.Unschedulable && !p.ToleratesCordon || !n.Deleting.IsZero() || !hasReadyCondition(n.Conditions) {
+		return false
+	}
+	return !slices.ContainsFunc(n.Taints, func(t kube.Taint) bool {
+		return t.Key != cordonTaint && (t.Effect == "NoSchedule" || t.Effect == "NoExecute")
+	})
+}
+
+func hasReadyCondition(conditions []kube.Condition) bool {
+	for _, c := range conditions {
+		if c.Type == "Ready" {
+			return c.Status == "True"
+		}
+	}
+	return false
+}
+
+// startPod simulates the kubelet that starts a pod's containers.
+func (k *Cluster) startPod(it *item) {
+	it.started++
+	start := it.started
+	if !k.podHasRunningKubelet(it) || it.rec.Pod.IsFinished() {
+		return // the kubelet starts them when it is up
+	}
+	if k.instant {
+		k.markPodReady(it)
+		return
+	}
+	k.scheduleAfter(k.scaleByPace(podStartTime), func() {
+		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
+			k.markPodReady(it)
+		}
+	})
+}
+
+func (k *Cluster) markPodReady(it *item) {
+	isEtcd := it.workload != nil && it.workload.Kind == staticPods && it.workload.Name == "etcd"
+	if isEtcd && k.machines[it.rec.Pod.Node].State().EtcdIsDown {
+		return
+	}
+	k.updatePod(it, func(p *kube.Pod) {
+		p.Phase = kube.Running
+		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: k.now()})
+		p.Containers = slices.Clone(p.Containers)
+		for i := range p.Containers {
+			p.Containers[i].Ready = true
+		}
+	})
+}
+
+func (k *Cluster) markPodNotReady(it *item, reason, message string) {
+	if !hasReadyCondition(it.rec.Pod.Conditions) {
+		return
+	}
+	k.updatePod(it, func(p *kube.Pod) {
+		p.Conditions = setCondition(p.Conditions, kube.Condition{
+			Type: "Ready", Status: "False", Reason: reason, Message: message, Since: k.now(),
+		})
+		p.Containers = slices.Clone(p.Containers)
+		for i := range p.Containers {
+			p.Containers[i].Ready = false
+		}
+	})
+}
+
+// setCondition returns the conditions with c added, or in place of the old condition of the same
+// type.
+func setCondition(all []kube.Condition, c kube.Condition) []kube.Condition {
+	all = slices.Clone(all)
+	for i := range all {
+		if all[i].Type == c.Type {
+			if all[i].Status == c.Status {
+				c.Since = all[i].Since
+			}
+			all[i] = c
+			return all
+		}
+	}
+	return append(all, c)
+}
+
+// podHasRunningKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine
+// always have one.
+func (k *Cluster) podHasRunningKubelet(it *item) bool {
+	m := k.machines[it.rec.Pod.Node]
+	return m == nil || m.kubelet
+}
+
+// deletePod deletes a pod with a grace period. A pod with running containers is removed when the
+// kubelet has ended them, and other pods at once.
+func (k *Cluster) deletePod(it *item, grace time.Duration) {
+	p := it.rec.Pod
+	if p.Deleting.IsZero() {
+		k.updatePod(it, func(p *kube.Pod) { p.Deleting = k.now() })
+	}
+	switch {
+	case grace <= 0 || p.Node == "" || p.IsFinished():
+		k.handlePodStopped(it)
+	case k.podHasRunningKubelet(it):
+		k.stopPodAfter(it, min(it.stopTime, grace))
+	}
+}
+
+// stopPodAfter simulates the kubelet that ends a pod's containers.
+func (k *Cluster) stopPodAfter(it *item, takes time.Duration) {
+	start := it.started
+	k.scheduleAfter(takes, func() {
+		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) {
+			k.handlePodStopped(it)
+		}
+	})
+}
+
+// handlePodStopped removes a pod whose containers have ended, unless the pod has finalizers.
+func (k *Cluster) handlePodStopped(it *item) {
+	it.ended = true
+	if len(it.rec.Pod.Finalizers) == 0 {
+		k.removeItem(it)
+		return
+	}
+	k.markPodNotReady(it, "PodCompleted", "")
+}

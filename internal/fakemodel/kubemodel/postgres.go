@@ -1,0 +1,219 @@
+package kubemodel
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/labelsel"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const (
+	patroniLoop  = 10 * time.Second // interval in which a leader renews its record
+	patroniElect = 10 * time.Second // from the loss of a leader to the next one
+	patroniJoin  = 10 * time.Second // from a member's start until it publishes its state
+	patroniTTL   = "30"             // seconds
+	walPosition  = 50331648
+)
+
+// patroniCluster simulates the published state of a Postgres cluster of postgres-operator, which
+// runs Patroni.
+type patroniCluster struct {
+	k               *Cluster
+	namespace, name string
+	set             *workload
+	record          *item  // the Endpoints with the leader record
+	leader          string // the pod; "" while there is none
+	electing        bool
+	timeline        int
+	transitions     int
+	acquired        time.Time
+}
+
+func (k *Cluster) addPatroniCluster(namespace, name string, members int) {
+	labels := map[string]string{"application": "spilo", "cluster-name": name}
+	pg := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
+	owner := k.addObject(k.findTable("acid.zalan.do", "postgresqls"),
+		kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
+		map[string]json.RawMessage{
+			"spec": json.RawMessage(pg), "status": json.RawMessage(`{"PostgresClusterStatus":"Running"}`),
+		})
+	owned := []kube.Owner{
+		{APIVersion: "acid.zalan.do/v1", Kind: "postgresql", Name: name, UID: owner.rec.objectMeta().UID},
+	}
+	k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owned,
+		Annotations: map[string]string{
+			"config":     `{"ttl":30,"loop_wait":10,"retry_timeout":10,"maximum_lag_on_failover":33554432,"postgresql":{"use_pg_rewind":true,"use_slots":true}}`,
+			"initialize": "7012345678901234567",
+		}}, nil)
+	p := &patroniCluster{k: k, namespace: namespace, name: name, timeline: 1, transitions: -1}
+	p.record = k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name, Labels: labels, Owners: owned}, nil)
+	p.set = k.addWorkload(memkube.Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members,
+		Labels: labels, Containers: []kube.Container{{
+			Name:  "postgres",
+			Image: "artifactory.algol60.net/csm-docker/stable/registry.opensource.zalan.do/acid/spilo-14:2.1-p7"}}})
+	k.patroni = append(k.patroni, p)
+}
+
+// runningMember returns the pod of that name if its Patroni is running, or nil.
+func (p *patroniCluster) runningMember(name string) *item {
+	it := p.k.pods.findItem(p.namespace, name)
+	if it == nil || it.workload != p.set || it.ended || !hasReadyCondition(it.rec.Pod.Conditions) {
+		return nil
+	}
+	return it
+}
+
+// reconcileMembers simulates the reaction of the members to a change.
+func (p *patroniCluster) reconcileMembers() {
+	k := p.k
+	if p.leader != "" && p.runningMember(p.leader) == nil {
+		p.leader = ""
+		p.publishLeaderRecord() // keeps the last leader's data
+	}
+	if p.leader == "" && !p.electing && p.findLeaderCandidate() != nil {
+		p.scheduleElection()
+	}
+	for _, it := range p.set.pods {
+		pod := it.rec.Pod
+		switch {
+		case p.runningMember(it.name) == nil || it.joining:
+		case pod.Annotations["status"] != "":
+			if pod.Labels["spilo-role"] != p.roleOf(it) && p.leader != "" {
+				p.publishMemberState(it)
+			}
+		case k.instant:
+			p.publishMemberState(it)
+		default:
+			it.joining = true
+			k.scheduleAfter(k.scaleByPace(patroniJoin), func() {
+				it.joining = false
+				if p.runningMember(it.name) == it {
+					p.publishMemberState(it)
+				}
+			})
+		}
+	}
+}
+
+func (p *patroniCluster) roleOf(it *item) string {
+	if it.name == p.leader {
+		return "master"
+	}
+	return "replica"
+}
+
+// publishMemberState publishes the state of a member.
+func (p *patroniCluster) publishMemberState(it *item) {
+	role, host := p.roleOf(it), 10+len(it.name)
+	p.k.updatePod(it, func(pod *kube.Pod) {
+		pod.Labels, pod.Annotations = maps.Clone(pod.Labels), maps.Clone(pod.Annotations)
+		if pod.Annotations == nil {
+			pod.Annotations = map[string]string{}
+		}
+		pod.Labels["spilo-role"] = role
+		pod.Annotations["status"] = fmt.Sprintf(
+			`{"conn_url":"postgres://10.44.0.%d:5432/postgres","api_url":"http://10.44.0.%d:8008/patroni",`+
+				`"state":"running","role":%q,"version":"2.1.4","xlog_location":%d,"timeline":%d}`, host, host, role,
+			walPosition, p.timeline)
+	})
+}
+
+// scheduleElection schedules the election of a new leader.
+func (p *patroniCluster) scheduleElection() {
+	if p.k.instant {
+		p.promoteMember(p.findLeaderCandidate())
+		return
+	}
+	p.electing = true
+	p.k.scheduleAfter(p.k.scaleByPace(patroniElect), func() {
+		p.electing = false
+		p.promoteMember(p.findLeaderCandidate())
+	})
+}
+
+// findLeaderCandidate returns the first member that can lead, or nil.
+func (p *patroniCluster) findLeaderCandidate() *item {
+	for _, it := range p.set.pods {
+		if p.runningMember(it.name) != nil && it.rec.Pod.Deleting.IsZero() {
+			return it
+		}
+	}
+	return nil
+}
+
+// handleSwitchoverRequest simulates a switchover, if the new object is the cluster's failover key.
+// Patroni sees only objects with its labels. In its next loop, the leader hands over if the key
+// names the leader and a healthy member. The key is emptied in any case (Patroni 3.0.2:
+// dcs/kubernetes.py, manual_failover; ha.py, process_manual_failover_from_leader).
+func (p *patroniCluster) handleSwitchoverRequest(key *item) {
+	k, m := p.k, key.rec.objectMeta()
+	if key.table != p.record.table || m.Namespace != p.namespace || m.Name != p.name+"-failover" ||
+		!labelsel.Matches(&kube.Selector{MatchLabels: p.set.Labels}, m.Labels) {
+		return
+	}
+	k.scheduleAfter(k.scaleByPace(patroniLoop), func() {
+		if !k.isStored(key) {
+			return
+		}
+		if m.Annotations["leader"] == p.leader && m.Annotations["member"] != p.leader {
+			p.promoteMember(p.runningMember(m.Annotations["member"]))
+		}
+		k.updateObject(key, func(r *record) { r.Object.Annotations = nil })
+	})
+}
+
+// promoteMember makes a member the leader. A nil member is ignored.
+func (p *patroniCluster) promoteMember(it *item) {
+	if it == nil {
+		return
+	}
+	p.leader, p.acquired = it.name, p.k.now()
+	p.transitions++
+	if p.transitions > 0 {
+		p.timeline++
+	}
+	p.publishLeaderRecord()
+	for _, member := range p.set.pods {
+		if p.runningMember(member.name) != nil && member.rec.Pod.Annotations["status"] != "" {
+			p.publishMemberState(member)
+		}
+	}
+}
+
+// renewPatroniLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake
+// ones before each read.
+func (k *Cluster) renewPatroniLeaderRecords() {
+	now := formatPatroniTime(k.now().Truncate(patroniLoop))
+	for _, p := range k.patroni {
+		if p.leader != "" && k.isStored(p.record) && p.record.rec.Object.Annotations["renewTime"] != now {
+			p.publishLeaderRecord()
+		}
+	}
+}
+
+// publishLeaderRecord writes the leader record.
+func (p *patroniCluster) publishLeaderRecord() {
+	k := p.k
+	if !k.isStored(p.record) {
+		return
+	}
+	k.updateObject(p.record, func(r *record) {
+		a := maps.Clone(r.Object.Annotations)
+		if a == nil {
+			a = map[string]string{}
+		}
+		if p.leader != "" {
+			a["leader"], a["acquireTime"] = p.leader, formatPatroniTime(p.acquired)
+			a["transitions"] = fmt.Sprint(p.transitions)
+			a["ttl"], a["optime"] = patroniTTL, fmt.Sprint(walPosition)
+		}
+		a["renewTime"] = formatPatroniTime(k.now().Truncate(patroniLoop))
+		r.Object.Annotations = a
+	})
+}
+
+func formatPatroniTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000000+00:00") }

@@ -1,0 +1,379 @@
+package kubemodel
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// AnyObject is one object of the Kubernetes API. Exactly one of the pointers is set.
+type AnyObject struct {
+	Group, Version, Resource string // "", "v1", "pods"
+	Node                     *kube.Node
+	Pod                      *kube.Pod
+	Budget                   *kube.Budget
+	Object                   *kube.Object
+}
+
+// Meta returns the object's metadata.
+func (o AnyObject) Meta() kube.Meta {
+	switch {
+	case o.Node != nil:
+		return o.Node.Meta
+	case o.Pod != nil:
+		return o.Pod.Meta
+	case o.Budget != nil:
+		return o.Budget.Meta
+	}
+	return o.Object.Meta
+}
+
+// Query selects objects. Empty fields match everything, but Resource is required.
+type Query struct {
+	Group, Resource, Namespace, Name string
+	Node                             string // of pods
+}
+
+// matchesNode reports whether a record matches q.Node.
+func (q Query) matchesNode(r *record) bool {
+	return q.Node == "" || r != nil && r.Pod != nil && r.Pod.Node == q.Node
+}
+
+// Store is the store of the cluster's API server, for HTTP servers. Callers may change returned
+// objects, but not the maps and slices in them. A Store is safe for concurrent use.
+type Store struct{ k *Cluster }
+
+// ServerVersion returns the version of the API server on the first master that is up, such as
+// "v1.24.17".
+func (s Store) ServerVersion() string {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	for _, m := range s.k.masters {
+		if state := m.State(); state.Up {
+			return state.APIServerVersion
+		}
+	}
+	return s.k.cfg.Version
+}
+
+// Resources returns the resources in the store.
+func (s Store) Resources() []APIResource {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	all := make([]APIResource, 0, len(s.k.tables))
+	for _, t := range s.k.tables {
+		all = append(all, t.APIResource)
+	}
+	return all
+}
+
+// APIResource is a resource in the store.
+type APIResource struct {
+	Group, Version, Resource, Kind string
+	Namespaced                     bool
+	Short                          []string // "po"
+}
+
+// List returns the objects that match q, sorted by namespace and name, and the version of the
+// store. host is the node for faults and records, and may be empty. An unknown resource is
+// NotFound.
+func (s Store) List(ctx context.Context, q Query, host string) (objects []AnyObject, version int64, err error) {
+	version, err = s.forEachObject(ctx, q, host, func(k *Cluster, r *record) {
+		objects = append(objects, k.copyObject(r))
+	})
+	return objects, version, err
+}
+
+// forEachObject calls each for every object that matches q, with the lock held.
+func (s Store) forEachObject(
+	ctx context.Context, q Query, host string, each func(*Cluster, *record),
+) (version int64, err error) {
+	k := s.k
+	err = s.k.env.RunCall(ctx, simenv.Call{Op: OpRead, Host: host, Name: q.Resource, Detail: q.Name},
+		func(call *simenv.Call) error {
+			if err := k.checkAPIServerUp(host); err != nil {
+				return err
+			}
+			t := k.findTable(q.Group, q.Resource)
+			if t == nil {
+				return unknownResourceError(q)
+			}
+			var recs []*record
+			recs, version = k.listRecords(t, q.Namespace, q.Name, call.Stale)
+			for _, r := range recs {
+				if q.matchesNode(r) {
+					each(k, r)
+				}
+			}
+			return nil
+		})
+	return version, err
+}
+
+func unknownResourceError(q Query) error {
+	return lifecycle.NotFound.Errorf("the server could not find the requested resource (%s %s)", q.Group, q.Resource)
+}
+
+// UpdateNode applies change to the node, and returns the changed node, or the error of change.
+// version must be the node's current version, or "".
+func (s Store) UpdateNode(ctx context.Context, name, version string, change func(*kube.Node) error) (kube.Node, error) {
+	return s.updateNode(ctx, name, version, "", change)
+}
+
+func (s Store) updateNode(
+	ctx context.Context, name, version, detail string, change func(*kube.Node) error,
+) (kube.Node, error) {
+	var node kube.Node
+	k := s.k
+	err := s.k.env.RunCall(ctx, simenv.Call{Op: OpPatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail},
+		func(call *simenv.Call) error {
+			it, err := k.getNode(name)
+			if err != nil {
+				return err
+			}
+			old := it.rec.Node
+			node = *old
+			if version != "" && version != old.Version {
+				return lifecycle.Wrap(
+					lifecycle.Conflict.Errorf(
+						"Operation cannot be fulfilled on nodes %q: the object has been modified; please apply "+
+							"your changes "+
+							"to the latest version and try again",
+						name,
+					),
+					name,
+				)
+			}
+			n := cloneNode(*old)
+			if err := change(&n); err != nil {
+				return err
+			}
+			n.Namespace, n.Name, n.UID, n.Version, n.Created = "", old.Name, old.UID, old.Version, old.Created
+			if reflect.DeepEqual(n, cloneNode(*old)) {
+				return nil
+			}
+			k.handleUncordon(call, old, &n)
+			k.updateNode(it, func(to *kube.Node) { *to = n })
+			node = *it.rec.Node
+			k.runControllers()
+			return nil
+		})
+	return node, err
+}
+
+// cloneNode returns a copy of the node whose maps and slices may be changed.
+func cloneNode(n kube.Node) kube.Node {
+	n.Labels, n.Annotations = maps.Clone(n.Labels), maps.Clone(n.Annotations)
+	n.Finalizers, n.Owners = slices.Clone(n.Finalizers), slices.Clone(n.Owners)
+	n.Taints, n.Conditions = slices.Clone(n.Taints), slices.Clone(n.Conditions)
+	n.Volumes = slices.Clone(n.Volumes)
+	return n
+}
+
+// getNode returns a node, or an error if the API server is down.
+func (k *Cluster) getNode(name string) (*item, error) {
+	if err := k.checkAPIServerUp(name); err != nil {
+		return nil, err
+	}
+	it := k.nodes.findItem("", name)
+	if it == nil {
+		return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("nodes %q not found", name), name)
+	}
+	return it, nil
+}
+
+// DeleteNode deletes a node. uid must be the node's UID, or "".
+func (s Store) DeleteNode(ctx context.Context, name, uid string) error {
+	k := s.k
+	return s.k.env.RunCall(ctx, simenv.Call{Op: OpDeleteNode, Host: name, Name: "nodes", Writes: true},
+		func(*simenv.Call) error {
+			it, err := k.getNode(name)
+			if err != nil {
+				return err
+			}
+			if err := checkUIDPrecondition(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
+				return err
+			}
+			k.deleteNode(it)
+			k.runControllers()
+			return nil
+		})
+}
+
+func checkUIDPrecondition(want, is, resource, name, host string) error {
+	if want == "" || want == is {
+		return nil
+	}
+	return lifecycle.Wrap(
+		lifecycle.Conflict.Errorf(
+			"Operation cannot be fulfilled on %s %q: Precondition failed: UID in precondition: %s, UID in object meta: %s",
+			resource,
+			name,
+			want,
+			is,
+		),
+		host,
+	)
+}
+
+// Evict evicts a pod if its budgets allow that, like the API server. Otherwise, the error is a
+// [kube.BlockedError] of kind Precondition. With dryRun, nothing is changed.
+func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, dryRun bool) error {
+	k := s.k
+	if err := k.simulateEvictionLatency(ctx, dryRun); err != nil {
+		return err
+	}
+	call := simenv.Call{Op: OpEvict, Host: s.nodeOfPod(p), Name: p.String(), Writes: !dryRun}
+	return s.k.env.RunCall(ctx, call, func(call *simenv.Call) error {
+		it, err := k.getPod(p, call.Host)
+		if err != nil {
+			return err
+		}
+		if why := k.evictionRefusalReason(it); why != "" {
+			return &lifecycle.Error{
+				Host: call.Host, Kind: lifecycle.Precondition,
+				Err: &kube.BlockedError{Pod: p, Message: why},
+			}
+		}
+		if !dryRun {
+			k.checkPodDeletion(call, it, grace)
+			k.updatePod(it, func(p *kube.Pod) {
+				p.Conditions = setCondition(p.Conditions, kube.Condition{
+					Type: "DisruptionTarget", Status: "True", Reason: "EvictionByEvictionAPI",
+					Message: "Eviction API: evicting", Since: k.now(),
+				})
+			})
+			k.deletePod(it, effectiveGracePeriod(it, grace))
+			k.runControllers()
+		}
+		return nil
+	})
+}
+
+// DeletePod deletes a pod. A grace of 0 removes the pod at once, unless it has finalizers.
+func (s Store) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	k := s.k
+	call := simenv.Call{Op: OpDeletePod, Host: s.nodeOfPod(p), Name: p.String(), Writes: true}
+	return s.k.env.RunCall(ctx, call, func(call *simenv.Call) error {
+		it, err := k.getPod(p, call.Host)
+		if err != nil {
+			return err
+		}
+		k.checkPodDeletion(call, it, grace)
+		k.checkDeletionRespectsBudget(call, it)
+		k.deletePod(it, effectiveGracePeriod(it, grace))
+		k.runControllers()
+		return nil
+	})
+}
+
+func effectiveGracePeriod(it *item, grace *time.Duration) time.Duration {
+	if grace != nil {
+		return *grace
+	}
+	return it.rec.Pod.GracePeriod
+}
+
+// getPod returns the pod for a reference, or an error if the API server is down.
+func (k *Cluster) getPod(p kube.PodRef, host string) (*item, error) {
+	if err := k.checkAPIServerUp(host); err != nil {
+		return nil, err
+	}
+	it := k.pods.findItem(p.Namespace, p.Name)
+	if it == nil {
+		return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("pods %q not found", p.Name), host)
+	}
+	return it, checkUIDPrecondition(p.UID, it.rec.Pod.UID, "pods", p.Name, host)
+}
+
+// nodeOfPod returns the node of a pod, for faults and records.
+func (s Store) nodeOfPod(p kube.PodRef) string {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	s.k.env.RunDueTimers()
+	it := s.k.pods.findItem(p.Namespace, p.Name)
+	if it == nil || p.UID != "" && it.rec.Pod.UID != p.UID {
+		return ""
+	}
+	return it.rec.Pod.Node
+}
+
+// simulateEvictionLatency waits for Config.EvictTime.
+func (k *Cluster) simulateEvictionLatency(ctx context.Context, dryRun bool) error {
+	if k.cfg.EvictTime == 0 {
+		return nil
+	}
+	if err := clock.Sleep(ctx, k.cfg.EvictTime); err != nil {
+		return lifecycle.KindOf(err).Errorf("the eviction was not sent: %w", err)
+	}
+	return nil
+}
+
+// Writable reports whether clients can create and delete objects of the resource.
+func (r APIResource) Writable() bool {
+	return r.Resource == "leases" || r.Resource == "configmaps" || r.Resource == "endpoints"
+}
+
+// CreateObject creates an object of a writable resource. An existing name is a Conflict.
+func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	return s.writeObject(ctx, OpCreateObject, q, func(k *Cluster, t *table) error {
+		kind, rec, err := k.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
+		switch {
+		case err != nil:
+			return err
+		case kind != t || rec.objectMeta().Name != q.Name:
+			return lifecycle.Invalid.Errorf("the manifest does not describe the %s %q",
+				t.Kind, q.Name)
+		case t.findItem(q.Namespace, q.Name) != nil:
+			return lifecycle.Conflict.Errorf("%s %q already exists", q.Resource, q.Name)
+		}
+		it := k.insertRecord(t, rec)
+		for _, p := range k.patroni {
+			p.handleSwitchoverRequest(it)
+		}
+		return nil
+	})
+}
+
+// DeleteObject deletes an object of a writable resource. uid must be the object's UID.
+func (s Store) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+	if q.Name == "" || uid == "" {
+		return lifecycle.Invalid.Errorf("the object's name or UID is empty")
+	}
+	return s.writeObject(ctx, OpDeleteObject, q, func(k *Cluster, t *table) error {
+		it := t.findItem(q.Namespace, q.Name)
+		if it == nil {
+			return lifecycle.NotFound.Errorf("%s %q not found", q.Resource, q.Name)
+		}
+		if err := checkUIDPrecondition(uid, it.rec.objectMeta().UID, q.Resource, q.Name, ""); err != nil {
+			return err
+		}
+		k.removeItem(it)
+		return nil
+	})
+}
+
+func (s Store) writeObject(
+	ctx context.Context, op string, q kube.ObjectQuery, write func(*Cluster, *table) error,
+) error {
+	k := s.k
+	return s.k.env.RunCall(ctx, simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true},
+		func(*simenv.Call) error {
+			if err := k.checkAPIServerUp(""); err != nil {
+				return err
+			}
+			t := k.findTable(q.Group, q.Resource)
+			if t == nil || !t.Writable() || q.Namespace == "" {
+				return unknownResourceError(Query{Group: q.Group, Resource: q.Resource})
+			}
+			return write(k, t)
+		})
+}

@@ -1,0 +1,256 @@
+package kubemodel
+
+import (
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// record is one version of an object. A record is never changed, so that lists, watches and the log
+// can share it.
+type record struct {
+	AnyObject
+	body map[string]json.RawMessage // of an Object: all fields except apiVersion, kind and metadata
+}
+
+// item is an object with its current record, and the state of its controllers.
+type item struct {
+	table           *table
+	namespace, name string
+	rec             *record
+
+	workload *workload     // of a pod
+	stopTime time.Duration // how long a pod takes to end
+	started  int           // counts the starts of a pod's containers, so that an older timer does nothing
+	ended    bool          // a pod's containers have ended, but the pod has finalizers
+	joining  bool          // a Patroni member that will publish its state soon
+
+	wasCordoned bool // a node was cordoned at some time
+}
+
+// table has all objects of one kind, sorted by namespace and name.
+type table struct {
+	APIResource
+	items []*item
+}
+
+func (t *table) searchIndex(namespace, name string) (int, bool) {
+	return slices.BinarySearchFunc(t.items, name, func(it *item, name string) int {
+		if n := strings.Compare(it.namespace, namespace); n != 0 {
+			return n
+		}
+		return strings.Compare(it.name, name)
+	})
+}
+
+// findItem returns the object of that name, or nil.
+func (t *table) findItem(namespace, name string) *item {
+	if i, ok := t.searchIndex(namespace, name); ok {
+		return t.items[i]
+	}
+	return nil
+}
+
+// inNamespace returns the objects of a namespace; "" means all.
+func (t *table) inNamespace(namespace string) []*item {
+	if namespace == "" {
+		return t.items
+	}
+	from, _ := t.searchIndex(namespace, "")
+	to, _ := t.searchIndex(namespace+"\x00", "")
+	return t.items[from:to]
+}
+
+// changeLogEntry is one change of the store.
+type changeLogEntry struct {
+	table    *table
+	old, new *record
+	version  int64
+}
+
+// logSize is the number of past changes that a watch can get.
+const logSize = 8192
+
+func (k *Cluster) findTable(group, resource string) *table {
+	for _, t := range k.tables {
+		if t.Resource == resource && t.Group == group {
+			return t
+		}
+	}
+	return nil
+}
+
+func (k *Cluster) addTable(r APIResource) *table {
+	t := &table{APIResource: r}
+	k.tables = append(k.tables, t)
+	return t
+}
+
+// objectMeta returns the record's metadata. Change them only before the record is stored.
+func (r *record) objectMeta() *kube.Meta {
+	switch {
+	case r.Node != nil:
+		return &r.Node.Meta
+	case r.Pod != nil:
+		return &r.Pod.Meta
+	case r.Budget != nil:
+		return &r.Budget.Meta
+	}
+	return &r.Object.Meta
+}
+
+// insertRecord puts a new object into the store.
+func (k *Cluster) insertRecord(t *table, rec *record) *item {
+	rec.Group, rec.Version, rec.Resource = t.Group, t.Version, t.Resource
+	m := rec.objectMeta()
+	if m.UID == "" {
+		k.uids++
+		m.UID = stableid.UUID("kube", k.uids)
+	}
+	if m.Created.IsZero() {
+		m.Created = k.now()
+	}
+	if t.Namespaced && t != k.namespaces && k.namespaces.findItem("", m.Namespace) == nil {
+		k.addObject(k.namespaces, kube.Meta{
+			Name: m.Namespace, Labels: map[string]string{"kubernetes.io/metadata.name": m.Namespace},
+		},
+			map[string]json.RawMessage{
+				"spec":   json.RawMessage(`{"finalizers":["kubernetes"]}`),
+				"status": json.RawMessage(`{"phase":"Active"}`),
+			})
+	}
+	it := &item{table: t, namespace: m.Namespace, name: m.Name}
+	i, _ := t.searchIndex(m.Namespace, m.Name)
+	t.items = slices.Insert(t.items, i, it)
+	k.storeNewVersion(it, rec)
+	return it
+}
+
+func (k *Cluster) addObject(t *table, m kube.Meta, body map[string]json.RawMessage) *item {
+	return k.insertRecord(t, &record{AnyObject: AnyObject{Object: &kube.Object{Meta: m}}, body: body})
+}
+
+// storeNewVersion replaces the record of an object by rec.
+func (k *Cluster) storeNewVersion(it *item, rec *record) {
+	old := it.rec
+	k.version++
+	rec.objectMeta().Version = strconv.FormatInt(k.version, 10)
+	it.rec = rec
+	k.appendChangeAndWake(changeLogEntry{it.table, old, rec, k.version})
+	k.notifyControllers(it, old, rec)
+}
+
+// removeItem takes an object out of the store.
+func (k *Cluster) removeItem(it *item) {
+	i, ok := it.table.searchIndex(it.namespace, it.name)
+	if !ok || it.table.items[i] != it {
+		return
+	}
+	it.table.items = slices.Delete(it.table.items, i, i+1)
+	k.version++
+	k.appendChangeAndWake(changeLogEntry{it.table, it.rec, nil, k.version})
+	k.notifyControllers(it, it.rec, nil)
+}
+
+func (k *Cluster) appendChangeAndWake(l changeLogEntry) {
+	if len(k.log) >= 2*logSize {
+		k.log = append([]changeLogEntry(nil), k.log[logSize:]...)
+		k.oldest = k.log[0].version - 1
+	}
+	k.log = append(k.log, l)
+	k.WakeWatchers()
+}
+
+// isStored reports whether the object is still in the store.
+func (k *Cluster) isStored(it *item) bool {
+	return it.table.findItem(it.namespace, it.name) == it
+}
+
+func (k *Cluster) updatePod(it *item, change func(*kube.Pod)) {
+	p := *it.rec.Pod
+	change(&p)
+	rec := *it.rec
+	rec.Pod = &p
+	k.storeNewVersion(it, &rec)
+}
+
+func (k *Cluster) updateNode(it *item, change func(*kube.Node)) {
+	n := *it.rec.Node
+	change(&n)
+	if n.Unschedulable != it.rec.Node.Unschedulable {
+		n.CordonedAt = time.Time{}
+		if n.Unschedulable {
+			n.CordonedAt = k.now()
+			it.wasCordoned = true
+		}
+	}
+	rec := *it.rec
+	rec.Node = &n
+	k.storeNewVersion(it, &rec)
+}
+
+func (k *Cluster) updateObject(it *item, change func(*record)) {
+	o, rec := *it.rec.Object, *it.rec
+	rec.Object = &o
+	change(&rec)
+	k.storeNewVersion(it, &rec)
+}
+
+// listRecords returns the matching records, sorted. If stale is set, listRecords returns the state
+// before the last change of the kind.
+func (k *Cluster) listRecords(t *table, namespace, name string, stale bool) ([]*record, int64) {
+	if t == k.endpoints {
+		k.renewPatroniLeaderRecords()
+	}
+	if t.Resource == "leases" && (namespace == "" || namespace == heartbeatNamespace) {
+		k.renewNodeLeases(t)
+	}
+	items := t.inNamespace(namespace)
+	if name != "" && (namespace != "" || !t.Namespaced) {
+		items = nil
+		if it := t.findItem(namespace, name); it != nil {
+			items = []*item{it}
+		}
+	}
+	recs := make([]*record, 0, len(items))
+	for _, it := range items {
+		if name == "" || it.name == name {
+			recs = append(recs, it.rec)
+		}
+	}
+	if !stale {
+		return recs, k.version
+	}
+	for i := len(k.log) - 1; i >= 0; i-- {
+		if l := k.log[i]; l.table == t {
+			return l.revertInList(recs, namespace, name), l.version - 1
+		}
+	}
+	return recs, k.version
+}
+
+// revertInList returns the list as it was before the change.
+func (l changeLogEntry) revertInList(recs []*record, namespace, name string) []*record {
+	if l.new != nil {
+		recs = slices.DeleteFunc(recs, func(r *record) bool { return r == l.new })
+	}
+	if l.old == nil {
+		return recs
+	}
+	m := l.old.objectMeta()
+	if namespace != "" && m.Namespace != namespace || name != "" && m.Name != name {
+		return recs
+	}
+	i, _ := slices.BinarySearchFunc(recs, m, func(r *record, m *kube.Meta) int {
+		if n := strings.Compare(r.objectMeta().Namespace, m.Namespace); n != 0 {
+			return n
+		}
+		return strings.Compare(r.objectMeta().Name, m.Name)
+	})
+	return slices.Insert(recs, i, l.old)
+}

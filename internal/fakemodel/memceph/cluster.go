@@ -1,0 +1,143 @@
+// Package memceph simulates the Ceph cluster on the storage nodes of a fakes.Cluster, its command
+// line, and the scripts of package ncn that call it. The caller holds the cluster's lock.
+package memceph
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+)
+
+// FSID is the ID of the Ceph cluster.
+const FSID = "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"
+
+const (
+	cephKey    = "ssh-rsa AAAA-of-ceph ceph-" + FSID
+	cephCopies = 3
+)
+
+// Hosts gives Ceph access to the machines, by node name.
+type Hosts interface {
+	// StorageNodes returns the storage nodes, sorted. The caller may change the slice.
+	StorageNodes() []string
+	// Exists reports whether there is a machine of that name, of any role.
+	Exists(node string) bool
+	// IsUp reports whether the machine's operating system answers.
+	IsUp(node string) bool
+	// AcceptsKey reports whether root can log in with the public key.
+	AcceptsKey(node, key string) bool
+	// Daemons returns the daemons whose files are on the machine.
+	Daemons(node string) []string
+	// CreateOSDs starts to create OSDs on the machine's empty disks.
+	CreateOSDs(node string)
+}
+
+// Cluster simulates the Ceph cluster of the storage nodes, as far as its command line shows and
+// changes it. The first three nodes run a monitor each. The pools have three copies of the data,
+// each on another node.
+type Cluster struct {
+	hosts    Hosts
+	clock    *simenv.Clock
+	moveTime time.Duration
+
+	noout    map[string]bool // nodes with the flag noout
+	down     map[string]bool // nodes whose daemons do not run
+	osds     map[int]*cephOSD
+	services []string          // deployed services
+	config   map[string]string // options that were set
+	crashes  int               // reports that are not archived
+	lost     int               // OSDs that were purged with their data, and not yet replaced
+}
+
+// cephOSD is an OSD in Ceph's list.
+type cephOSD struct {
+	node  string
+	out   bool
+	moved bool // the data were moved to other OSDs
+	// filling means that the OSD replaces a lost one, and its backfill has not ended.
+	filling bool
+}
+
+// New returns a cluster without OSDs. Moving the data of an OSD to other nodes takes moveTime.
+func New(hosts Hosts, clock *simenv.Clock, moveTime time.Duration) *Cluster {
+	return &Cluster{hosts: hosts, clock: clock, moveTime: moveTime}
+}
+
+// AddOSD adds an OSD in use, and returns its number.
+func (c *Cluster) AddOSD(node string) int {
+	id := 0
+	for c.osds[id] != nil {
+		id++
+	}
+	if c.osds == nil {
+		c.osds = map[int]*cephOSD{}
+	}
+	osd := &cephOSD{node: node, filling: c.lost > 0}
+	c.osds[id] = osd
+	if osd.filling {
+		c.lost--
+		c.clock.ScheduleAfter(backfillFactor*c.moveTime, func() { osd.filling = false })
+	}
+	return id
+}
+
+// DownNodes returns the storage nodes whose daemons do not run.
+func (c *Cluster) DownNodes() []string {
+	return slices.DeleteFunc(c.hosts.StorageNodes(), c.AreDaemonsRunning)
+}
+
+// AreDaemonsRunning reports whether the daemons of a node run.
+func (c *Cluster) AreDaemonsRunning(node string) bool { return c.hosts.IsUp(node) && !c.down[node] }
+
+// monitorNodes returns the nodes that have a monitor.
+func (c *Cluster) monitorNodes() []string {
+	nodes := c.hosts.StorageNodes()
+	return nodes[:min(3, len(nodes))]
+}
+
+// monitorQuorum returns the nodes whose monitors are in quorum, and how many monitors there are.
+func (c *Cluster) monitorQuorum() (quorum []string, all int) {
+	nodes := c.monitorNodes()
+	for _, node := range nodes {
+		if c.AreDaemonsRunning(node) {
+			quorum = append(quorum, node)
+		}
+	}
+	return quorum, len(nodes)
+}
+
+// OSDsOf returns the OSDs of a node, according to Ceph.
+func (c *Cluster) OSDsOf(node string) (ids []int) {
+	for _, id := range slices.Sorted(maps.Keys(c.osds)) {
+		if c.osds[id].node == node {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// isBackfillPending reports whether a lost OSD has no complete replacement yet.
+func (c *Cluster) isBackfillPending() bool {
+	isFilling := func(osd *cephOSD) bool { return osd.filling }
+	return c.lost > 0 || slices.ContainsFunc(slices.Collect(maps.Values(c.osds)), isFilling)
+}
+
+// SetDaemonsRunning starts or stops the daemons of a node.
+func (c *Cluster) SetDaemonsRunning(node string, runs bool) {
+	if c.down == nil {
+		c.down = map[string]bool{}
+	}
+	c.down[node] = !runs
+}
+
+// IsOSDDataMoved reports whether the data of an existing OSD were moved to other OSDs.
+func (c *Cluster) IsOSDDataMoved(osd int) bool { return c.osds[osd].moved }
+
+// DeployedServices returns the services deployed with `ceph orch apply`, in the order of the
+// commands.
+func (c *Cluster) DeployedServices() []string { return slices.Clone(c.services) }
+
+// AddCrashReport adds a crash report, about which Ceph warns until the report is archived.
+func (c *Cluster) AddCrashReport() { c.crashes++ }
