@@ -59,7 +59,7 @@ seeds:
 mutants:
 	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/mutant/overlay.sh "$$dir") && \
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
-		./internal/mutant ./journal ./job/rollout ./internal/sim
+		./internal/mutant ./journal ./internal/scheduler ./internal/sim
 
 ## schedules: the first SEEDS seeds of the simulator: single nodes, fleets, upgrades, and sequences of recoveries
 SEEDS ?= 1000
@@ -74,7 +74,7 @@ sim: mutants schedules
 	$(GO) test -count=1 -timeout 30m -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
 	cd examples && $(GO) test -count=1 ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
 	cd examples && $(GO) test -count=1 -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
-	$(GO) test -count=1 ./job/rollout -run TestDecide -decide-runs=20000
+	$(GO) test -count=1 ./internal/scheduler -run TestDecide -decide-runs=20000
 	$(GO) test -count=1 -v -run 'Killed|Thousand' ./crus | grep -E '^(ok|FAIL|---|panic)|points|heap'
 	$(GO) test -count=1 -v -run TestStorm ./bootsrv | grep -E '^(ok|FAIL|---|panic)|booted'
 	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | grep -E '^(ok|FAIL|---|panic)|goroutines'
@@ -140,7 +140,7 @@ bench:
 	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./internal/sim -sim.seeds=1000 | grep rebuilds
 	$(GO) test -count=1 -v -run TestStorm ./ncn/netboot -storm.nodes=500 | grep -E 'netboot:|FAIL|panic'
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
-	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./job/rollout | grep makespan
+	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./internal/scheduler | grep makespan
 	$(GO) test -count=1 -v -run 'TestCost|TestTenThousand' ./crus | grep -E 'makespan|heap'
 	$(GO) test -run '^$$' -bench . -benchtime 1s ./journal ./internal/scaletest
 	cd examples && $(GO) test -p 1 -run '^$$' -bench AgedJournal -benchtime 20x ./server ./ncnctl

@@ -11,7 +11,7 @@ import (
 )
 
 // concludeNode is [rollout.Rollout.Conclude]: it reads a node's result from the records of its run.
-func (d *sessionDriver) concludeNode(all *rollout.State, run journal.Status) rollout.Conclusion {
+func (d *sessionDriver) concludeNode(all rollout.Progress, run journal.Status) rollout.Conclusion {
 	if left := stepResultOf[turn](run, stepDrain).Left; left != nil {
 		c := rollout.Conclusion{Skipped: true, Note: left.String()}
 		if !d.hasCurrentNode && areOthersSkipped(all, run.Target) {
@@ -31,20 +31,20 @@ func (d *sessionDriver) concludeNode(all *rollout.State, run journal.Status) rol
 	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: d.haltReason(all, run)}
 }
 
-func areOthersSkipped(all *rollout.State, node string) bool {
-	return !slices.ContainsFunc(all.Hosts, func(h rollout.HostState) bool {
+func areOthersSkipped(all rollout.Progress, node string) bool {
+	return !slices.ContainsFunc(all.Hosts, func(h rollout.HostProgress) bool {
 		return h.Host != node && h.Outcome != lifecycle.OutcomeSkipped
 	})
 }
 
 // haltReason returns why a session gives up its proof after this run, or "". A node that went down
 // and failed may be broken itself, so a second node is tried.
-func (s Session) haltReason(all *rollout.State, run journal.Status) string {
+func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	hasFailedBoot := run.State != lifecycle.StateDone && slices.ContainsFunc(run.Steps, isBegunReboot)
 	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasProof(all) {
 		return ""
 	}
-	isFailed := func(h rollout.HostState) bool { return h.Outcome == lifecycle.OutcomeFailed }
+	isFailed := func(h rollout.HostProgress) bool { return h.Outcome == lifecycle.OutcomeFailed }
 	switch {
 	case !stepResultOf[finalState](run, stepCleanUp).WentDown:
 		return "the first node, " + run.Target + ", could not be rebooted"
@@ -55,7 +55,7 @@ func (s Session) haltReason(all *rollout.State, run journal.Status) string {
 }
 
 // hasProof reports whether a node has been upgraded.
-func hasProof(s *rollout.State) bool {
+func hasProof(s rollout.Progress) bool {
 	for i := range s.Hosts {
 		if s.Hosts[i].Outcome == lifecycle.OutcomeDone {
 			return true

@@ -87,7 +87,7 @@ func newScheduler(s Session, selection Selection) *scheduler {
 
 // admitNodes is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the
 // nodes.
-func (sc *scheduler) admitNodes(ctx context.Context, s *rollout.State) {
+func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	waiting := sc.syncWithRollout(s)
 	if len(waiting) == 0 || sc.Order != AsFree {
 		return
@@ -122,7 +122,7 @@ func (sc *scheduler) admitNodes(ctx context.Context, s *rollout.State) {
 // selectNextLocked returns the waiting nodes that may be admitted. A node that takes no jobs is
 // likely to fail, and would then halt the session for the healthy nodes. So such nodes wait until
 // all others boot.
-func (sc *scheduler) selectNextLocked(s *rollout.State, waiting []int) []int {
+func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
 	var sound, untried []int
 	for _, i := range waiting {
 		if sc.states[i].isDoubtful() {
@@ -151,8 +151,7 @@ func (sc *scheduler) selectNextLocked(s *rollout.State, waiting []int) []int {
 // isInWindow reports whether nodes may be drained now. The rollout checks that only for the nodes
 // that it starts, and not for those that were returned to service.
 func (sc *scheduler) isInWindow() bool {
-	oneHost := rollout.State{Hosts: make([]rollout.HostState, 1)}
-	return len(rollout.Decide(rollout.Policy{Windows: sc.Windows}, oneHost, time.Now()).Start) > 0
+	return rollout.Policy{Windows: sc.Windows}.MayStartAt(time.Now())
 }
 
 func (sc *scheduler) maxBootingLocked() int {
@@ -191,7 +190,7 @@ func (sc *scheduler) roomToDrainLocked() int {
 // syncWithRollout frees the slots of nodes that have ended, and counts their failures at the same
 // moment, so that no node boots in place of the one that exhausts the failure budget. The result
 // has the nodes that wait for their admission, beginning with those that were returned to service.
-func (sc *scheduler) syncWithRollout(s *rollout.State) (waiting []int) {
+func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	failed := 0
@@ -203,9 +202,9 @@ func (sc *scheduler) syncWithRollout(s *rollout.State) (waiting []int) {
 			if h.Outcome == lifecycle.OutcomeFailed {
 				failed++
 			}
-		case h.Started.IsZero():
+		case !h.Started:
 			sc.setPhaseLocked(i, inactive)
-			if h.Held == "" {
+			if !h.Held {
 				notStarted = append(notStarted, i)
 			}
 		case sc.phase[i] == inactive:
@@ -230,7 +229,7 @@ func (sc *scheduler) syncWithRollout(s *rollout.State) (waiting []int) {
 
 // refreshStates reads the states of the waiting nodes, once per polling interval. During an outage
 // the last answer stays in use: the runs of the nodes wait for the outage to end, and report it.
-func (sc *scheduler) refreshStates(ctx context.Context, s *rollout.State, waiting []int) {
+func (sc *scheduler) refreshStates(ctx context.Context, s rollout.Progress, waiting []int) {
 	if time.Since(sc.readAt) < cmp.Or(sc.PollInterval, rollout.DefaultPollInterval) {
 		return
 	}

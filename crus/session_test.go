@@ -554,7 +554,7 @@ func (p serverProcess) Create(ctx context.Context, spec crus.Spec) (crus.Status,
 }
 
 func (p serverProcess) Get(ctx context.Context, id string) (crus.Status, error) {
-	status, err := p.jobs.Describe(ctx, id)
+	status, err := p.jobs.Get(ctx, id, job.WithSteps)
 	return crus.Summarize(status), err
 }
 

@@ -37,7 +37,7 @@ type Status struct {
 }
 
 // Summarize returns a session in the form of the CRUS API, from the result of
-// [job.Service.Describe]. The messages name the nodes that failed, are left alone, or stay out of
+// [job.WithSteps]. The messages name the nodes that failed, are left alone, or stay out of
 // service. In the order [InSteps], the other messages have the words of the original CRUS. A job of
 // another kind has an empty Spec.
 func Summarize(j job.Status) Status {

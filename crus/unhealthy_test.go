@@ -56,7 +56,7 @@ func (c *scenario) runJob() job.Status {
 	jobs, id := c.submitToService()
 	_, err := jobs.Wait(c.t.Context(), id)
 	require.NoError(c.t, err)
-	status, err := jobs.Describe(c.t.Context(), id)
+	status, err := jobs.Get(c.t.Context(), id, job.WithSteps)
 	require.NoError(c.t, err)
 	return status
 }

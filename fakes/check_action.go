@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -128,16 +129,16 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 
 // loadJobEntries returns the actions and checks that a job has recorded, in either form: that of an
 // [ncn.Spec], or that of a maintenance session. isOriginal is false after an update of the spec.
-func (c *Cluster) loadJobEntries(job string) (entries []ownEntry, isOriginal bool) {
-	status, err := rollout.Load(context.Background(), c.watchedJournal, job)
+func (c *Cluster) loadJobEntries(id string) (entries []ownEntry, isOriginal bool) {
+	status, err := job.New(c.watchedJournal).Get(context.Background(), id)
 	var facts struct {
 		ownEntries
 		Session ownEntries `json:"facts"`
 	}
-	if err != nil || json.Unmarshal(status.Job.Facts, &facts) != nil {
+	if err != nil || json.Unmarshal(status.Facts, &facts) != nil {
 		return nil, false
 	}
-	records, err := c.watchedJournal.Records(context.Background(), job)
+	records, err := c.watchedJournal.Records(context.Background(), id)
 	isUpdate := func(r journal.Record) bool { return r.Plan != nil }
 	isOriginal = err == nil && !slices.ContainsFunc(records[1:], isUpdate)
 	return slices.Concat(facts.Actions, facts.Checks, facts.Session.Actions, facts.Session.Checks), isOriginal

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -25,7 +26,7 @@ type claimSet struct {
 }
 
 // claimsOfNewJob returns the claims of a job that has not begun.
-func claimsOfNewJob(r *rollout.Rollout) claimSet {
+func claimsOfNewJob(r *scheduler.Rollout) claimSet {
 	if r.ReadOnly {
 		return claimSet{id: r.ID}
 	}
@@ -37,7 +38,7 @@ func claimsOfNewJob(r *rollout.Rollout) claimSet {
 }
 
 // remainingClaims returns the claims that a recorded job still has.
-func remainingClaims(s rollout.Status) claimSet {
+func remainingClaims(s scheduler.Status) claimSet {
 	d := claimSet{id: s.Run, start: s.Policy.NotBefore}
 	if s.ReadOnly {
 		return d
@@ -60,7 +61,7 @@ func withoutJobPhases(hosts []string) []string {
 
 // openWork is the open jobs and runs of a journal at one moment.
 type openWork struct {
-	jobs    []rollout.Status
+	jobs    []scheduler.Status
 	runs    []journal.RunSummary
 	readErr error // set if a job cannot be read: its claims are unknown, and its driver may still be running
 }
@@ -76,7 +77,7 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, erro
 			w.runs = append(w.runs, head)
 			continue
 		}
-		switch s, err := rollout.Load(ctx, j, head.Run); {
+		switch s, err := scheduler.Load(ctx, j, head.Run); {
 		case err == nil && s.State == lifecycle.StateOpen:
 			w.jobs = append(w.jobs, s)
 		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():

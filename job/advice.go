@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
 
 // Advice is one thing that a person can do about a job. A program prints it in its own words, such
@@ -32,7 +32,7 @@ type Remedy string
 // The remedies.
 const (
 	RemedyCheck        Remedy = "check"         // check what Reason says
-	RemedyDescribe     Remedy = "describe"      // [Service.Describe] has more advice for the host
+	RemedyDescribe     Remedy = "describe"      // [WithSteps] has more advice for the host
 	RemedySetOption    Remedy = "set-option"    // the host's message says when to set Options
 	RemedyReadRun      Remedy = "read-run"      // read the records of Run
 	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
@@ -58,7 +58,7 @@ const (
 	adviceTimeout   = time.Minute
 )
 
-// adviseBriefly returns the advice of [Service.Overview].
+// adviseBriefly returns the advice of [WithOverview].
 func (s *Service) adviseBriefly(status Status) (all []Advice) {
 	for _, h := range status.Hosts {
 		if h.State.IsFailure() && h.State != HostCanceled && len(all) < maxAdvisedHosts {
@@ -72,7 +72,7 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 	})
 }
 
-// adviseFully returns the advice of [Service.Describe].
+// adviseFully returns the advice of [WithSteps].
 func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
 	status.Advice = slices.Concat(adviseOptions(status), adviseOnFailedHosts(status), s.adviseHowToGoOn(status))
 	kind, err := s.findKind(status.Kind)
@@ -118,7 +118,7 @@ func (s *Service) adviseHowToGoOn(status Status) []Advice {
 	if status.State == lifecycle.StateDone {
 		return nil
 	}
-	recorded := rollout.Status{Job: status.recordedJob()}
+	recorded := scheduler.Status{Job: status.recordedJob()}
 	recorded.Run = status.ID
 	_, err := s.restoreRunnableRollout(recorded)
 	switch {
@@ -132,6 +132,6 @@ func (s *Service) adviseHowToGoOn(status Status) []Advice {
 	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected"}}
 }
 
-func (s Status) recordedJob() rollout.Job {
-	return rollout.Job{Kind: s.Kind, Args: s.Spec, Facts: s.Facts}
+func (s Status) recordedJob() scheduler.Job {
+	return scheduler.Job{Kind: s.Kind, Args: s.Spec, Facts: s.Facts}
 }

@@ -52,8 +52,8 @@ func requireRemedies(t *testing.T, jobs *job.Service, described, polled []job.Re
 		}
 		return remedies
 	}
-	require.Equal(t, described, list(jobs.Describe(t.Context(), "j")), "Describe")
-	require.Equal(t, polled, list(jobs.Overview(t.Context(), "j")), "Overview")
+	require.Equal(t, described, list(jobs.Get(t.Context(), "j", job.WithSteps)), "Describe")
+	require.Equal(t, polled, list(jobs.Get(t.Context(), "j", job.WithOverview)), "Overview")
 }
 
 func TestAdviceFollowsTheStateOfAJob(t *testing.T) {

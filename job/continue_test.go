@@ -81,7 +81,7 @@ func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j")) }()
 		synctest.Wait()
-		status, err := jobs.Describe(t.Context(), "j")
+		status, err := jobs.Get(t.Context(), "j", job.WithSteps)
 		close(tidied)
 		require.Error(t, <-ended)
 		require.NoError(t, err)

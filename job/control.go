@@ -7,15 +7,15 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
 
 // A control is durable when its method returns, and takes effect within one polling interval of the
 // process that drives the job. An unknown job is NotFound, and a missing reason is Invalid.
 
-func (s *Service) newRolloutControl(id string) rollout.Control {
+func (s *Service) newRolloutControl(id string) scheduler.Control {
 	c := s.runConfig()
-	return rollout.Control{Rollout: id, Journal: s.journal, Actor: c.Actor, Now: c.Now}
+	return scheduler.Control{Rollout: id, Journal: s.journal, Actor: c.Actor, Now: c.Now}
 }
 
 // Pause keeps a job from starting further hosts, until [Service.Unpause] or [Service.Continue].
@@ -67,7 +67,7 @@ func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...s
 	if len(hosts) == 0 {
 		return nil
 	}
-	job, err := rollout.Load(ctx, s.journal, id)
+	job, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
 
 // reopenUnchanged reopens a job that failed or was canceled, unless this program could not run it.
 func (s *Service) reopenUnchanged(ctx context.Context, id string) error {
-	return s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+	return s.reopenJob(ctx, id, func(old scheduler.Status) (*scheduler.Rollout, error) {
 		if old.State == lifecycle.StateDone {
 			return nil, lifecycle.Precondition.Errorf("job %s is done, so there is nothing to continue", id)
 		}
@@ -132,7 +132,7 @@ func (s *Service) reopenUnchanged(ctx context.Context, id string) error {
 // Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
 // that has begun is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
-	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old scheduler.Status) (*scheduler.Rollout, error) {
 		req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
 		switch {
 		case err != nil:
@@ -154,9 +154,9 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 
 // reopenJob opens an ended job again, with the rollout that replace returns, or unchanged for nil.
 func (s *Service) reopenJob(
-	ctx context.Context, id string, replace func(rollout.Status) (*rollout.Rollout, error),
+	ctx context.Context, id string, replace func(scheduler.Status) (*scheduler.Rollout, error),
 ) error {
-	old, err := rollout.Load(ctx, s.journal, id)
+	old, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (s *Service) reopenJob(
 	}
 	defer unlock()
 	defer s.wakeServeLoop()
-	return rollout.Reopen(ctx, old, r, func(reopened rollout.Status) error {
+	return scheduler.Reopen(ctx, old, r, func(reopened scheduler.Status) error {
 		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(reopened))
 	}, s.runOptions()...)
 }

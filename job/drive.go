@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -25,7 +26,7 @@ func (s *Service) Drive(ctx context.Context, id string) error {
 }
 
 func (s *Service) driveJobByID(ctx context.Context, id string) error {
-	j, err := rollout.Load(ctx, s.journal, id)
+	j, err := scheduler.Load(ctx, s.journal, id)
 	switch {
 	case err != nil:
 		return err
@@ -51,7 +52,7 @@ func endedJobError(s Status) error {
 	return &lifecycle.Error{Kind: lifecycle.KindOf(s.Err()), Err: cause}
 }
 
-func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
+func (s *Service) driveJob(ctx context.Context, j scheduler.Status) error {
 	r, err := s.restoreRunnableRollout(j)
 	if err != nil && j.Hosts.Canceled != "" {
 		r, err = s.restoreRollout(j)
@@ -73,7 +74,7 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 		}
 	}
 	r.Confirm = func(ctx context.Context) error {
-		now, err := rollout.Load(ctx, s.journal, j.Run)
+		now, err := scheduler.Load(ctx, s.journal, j.Run)
 		if err != nil {
 			return err
 		}
@@ -87,7 +88,7 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 }
 
 // restoreRollout makes the rollout of a recorded job.
-func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
+func (s *Service) restoreRollout(j scheduler.Status) (*scheduler.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
 	if err != nil {
 		return nil, err
@@ -96,7 +97,7 @@ func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
 }
 
 // restoreRunnableRollout is restoreRollout for a job that this program has all parts of.
-func (s *Service) restoreRunnableRollout(j rollout.Status) (*rollout.Rollout, error) {
+func (s *Service) restoreRunnableRollout(j scheduler.Status) (*scheduler.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
 	if err == nil {
 		err = kind.checkDriver(j.Job)
@@ -110,7 +111,7 @@ func (s *Service) restoreRunnableRollout(j rollout.Status) (*rollout.Rollout, er
 // newCancelOnlyRollout returns a rollout that can only end a canceled job. It stands in for the
 // job's own rollout, which failed to build with cause. An open run of a host is an error, because
 // that run needs its steps.
-func (s *Service) newCancelOnlyRollout(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
+func (s *Service) newCancelOnlyRollout(ctx context.Context, j scheduler.Status, cause error) (*scheduler.Rollout, error) {
 	var unfinished []string
 	for _, h := range statusFromRollout(j).Hosts {
 		if h.State != HostRunning {
@@ -130,5 +131,6 @@ func (s *Service) newCancelOnlyRollout(ctx context.Context, j rollout.Status, ca
 			j.Job.Kind, cause)
 	}
 	refuse := func(context.Context, string) (*lifecycle.Plan, error) { return nil, cause }
-	return &rollout.Rollout{ID: j.Run, Job: j.Job, Plan: refuse, PollInterval: s.PollInterval}, nil
+	refusing := rollout.Rollout{Plan: refuse, PollInterval: s.PollInterval}
+	return &scheduler.Rollout{Rollout: refusing, ID: j.Run, Job: j.Job}, nil
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -17,7 +17,7 @@ import (
 // Errors: NotFound (the job, its kind, or something that the job needs: see
 // [Definition].CheckDriver).
 func (s *Service) CheckDriver(ctx context.Context, id string) error {
-	j, err := rollout.Load(ctx, s.journal, id)
+	j, err := scheduler.Load(ctx, s.journal, id)
 	if err == nil {
 		_, err = s.restoreRunnableRollout(j)
 	}

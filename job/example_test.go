@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -51,4 +52,32 @@ func ExampleDefine() {
 	// hello, n1
 	// hello, n2
 	// <nil>
+}
+
+// A schedule shows what a policy means, before anything is changed.
+func ExampleEstimateSchedule() {
+	r := &rollout.Rollout{ // a real program gets the rollout from Service.Preview
+		Hosts: []string{"w001", "w002", "w003", "w004", "w005"},
+		Policy: rollout.Policy{
+			MaxConcurrent: 2, Canary: 1, Waves: rollout.Waves{Soak: 30 * time.Minute},
+			Windows:   []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:00"}},
+			NotBefore: time.Date(2122, 11, 20, 18, 0, 0, 0, time.UTC),
+		},
+	}
+	schedule, err := job.EstimateSchedule(context.Background(), r, 2*time.Hour)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	for _, s := range schedule.Hosts {
+		fmt.Println(s.Host, "wave", s.Wave, s.Start.Format("Mon 15:04"), "to", s.End.Format("Mon 15:04"))
+	}
+	fmt.Println("ends", schedule.End.Format("Mon 15:04"), "with at most", len(schedule.Peak.Hosts), "hosts out")
+	// Output:
+	// w001 wave 1 Fri 21:00 to Fri 23:00
+	// w002 wave 2 Fri 23:30 to Sat 01:30
+	// w003 wave 2 Fri 23:30 to Sat 01:30
+	// w004 wave 2 Sat 21:00 to Sat 23:00
+	// w005 wave 2 Sat 21:00 to Sat 23:00
+	// ends Sat 23:00 with at most 2 hosts out
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -53,9 +54,9 @@ type Definition[S Spec, F any] struct {
 	// the job, and does no I/O. The service then neither drives nor reopens the job, but still ends
 	// it after [Service.Cancel]. Optional.
 	CheckDriver func(spec S, facts F) error
-	// Advise returns the [Status].Advice of [Service.Describe]: that of s, which the service gives
+	// Advise returns the [Status].Advice of [WithSteps]: that of s, which the service gives
 	// for every kind, and the kind's own. Advise may ask a few hosts, within a minute, and must
-	// change nothing. Programs poll Describe while a job is open. Optional.
+	// change nothing. Programs poll WithSteps while a job is open. Optional.
 	Advise func(ctx context.Context, s Status, spec S, facts F) []Advice
 	// Options returns the observer and the default actor for all jobs of the service, also for
 	// those of other kinds. If several kinds have Options, the first wins. Optional.
@@ -72,11 +73,11 @@ type Definition[S Spec, F any] struct {
 // [New].
 type Kind struct {
 	name        string
-	resolve     func(ctx context.Context, spec json.RawMessage, old *Status) (rollout.Job, error)
-	build       func(id string, j rollout.Job) (*rollout.Rollout, error)
+	resolve     func(ctx context.Context, spec json.RawMessage, old *Status) (scheduler.Job, error)
+	build       func(id string, j scheduler.Job) (*scheduler.Rollout, error)
 	cleanUp     func(context.Context, *Service) error
 	newID       func() string
-	checkDriver func(j rollout.Job) error
+	checkDriver func(j scheduler.Job) error
 	advise      func(ctx context.Context, s Status) []Advice
 	image       func(spec json.RawMessage) string
 	options     func() []lifecycle.Option
@@ -88,21 +89,21 @@ type Kind struct {
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, options: d.Options, journal: d.Journal}
-	k.resolve = func(ctx context.Context, spec json.RawMessage, old *Status) (j rollout.Job, err error) {
+	k.resolve = func(ctx context.Context, spec json.RawMessage, old *Status) (j scheduler.Job, err error) {
 		err = guard.Call("Resolve", func() error {
 			j, err = d.resolveSpec(ctx, spec, old)
 			return err
 		})
 		return j, err
 	}
-	k.build = func(id string, j rollout.Job) (r *rollout.Rollout, err error) {
+	k.build = func(id string, j scheduler.Job) (r *scheduler.Rollout, err error) {
 		err = guard.Call("Rollout", func() error {
 			r, err = d.buildRollout(id, j)
 			return err
 		})
 		return r, err
 	}
-	k.checkDriver = func(j rollout.Job) error {
+	k.checkDriver = func(j scheduler.Job) error {
 		spec, facts, err := decodeJob[S, F](j)
 		if err != nil || d.CheckDriver == nil {
 			return err
@@ -152,7 +153,7 @@ func (d Definition[S, F]) resolveSpec(
 	ctx context.Context,
 	text json.RawMessage,
 	old *Status,
-) (j rollout.Job, err error) {
+) (j scheduler.Job, err error) {
 	spec, err := decodeStrictJSON[S](text)
 	if err != nil {
 		return j, err
@@ -172,7 +173,7 @@ func (d Definition[S, F]) resolveSpec(
 	return j, err
 }
 
-func (d Definition[S, F]) buildRollout(id string, j rollout.Job) (*rollout.Rollout, error) {
+func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.Rollout, error) {
 	if d.Rollout == nil {
 		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
 	}
@@ -194,11 +195,10 @@ func (d Definition[S, F]) buildRollout(id string, j rollout.Job) (*rollout.Rollo
 		j.Claims = withoutJobPhases(r.Hosts)
 	}
 	j.IgnoresOpenRuns = d.IgnoresOpenRuns != nil && d.IgnoresOpenRuns(spec)
-	r.ID, r.Job = id, j
-	return r, nil
+	return &scheduler.Rollout{Rollout: *r, ID: id, Job: j}, nil
 }
 
-func decodeJob[S Spec, F any](j rollout.Job) (spec S, facts F, err error) {
+func decodeJob[S Spec, F any](j scheduler.Job) (spec S, facts F, err error) {
 	if spec, err = decodeStrictJSON[S](j.Args); err == nil {
 		facts, err = decodeStrictJSON[F](j.Facts)
 	}

@@ -3,23 +3,49 @@ package job
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Preview returns the rollout that [Service.Submit] would record, or the error with which Submit
-// would refuse the spec. Preview records nothing. Use the rollout to plan hosts and to compute a
-// schedule, but do not run it.
+// would refuse the spec. Preview records nothing. See also [EstimateSchedule] and
+// [Service.DryRun].
 func (s *Service) Preview(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
 	r, err := s.previewRollout(ctx, spec)
-	return r, lifecycle.Wrap(err, "")
+	if err != nil {
+		return nil, lifecycle.Wrap(err, "")
+	}
+	return &r.Rollout, nil
 }
 
-func (s *Service) previewRollout(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
+// EstimateSchedule returns the schedule of a rollout from [Service.Preview], if it began now, each
+// host took perHost, and none failed. The estimate makes the same decisions as a job, and changes
+// nothing. Hosts that are out of service now are assumed to stay so, and Health to pass.
+//
+// Errors: Invalid (the policy, the list of hosts), and those of the rollout's Unavailable.
+func EstimateSchedule(ctx context.Context, r *rollout.Rollout, perHost time.Duration) (rollout.Schedule, error) {
+	var out []lifecycle.Outage
+	if r.Unavailable != nil {
+		var err error
+		if out, err = r.Unavailable(ctx); err != nil {
+			return rollout.Schedule{}, err
+		}
+	}
+	start := time.Now()
+	if r.Policy.NotBefore.After(start) {
+		start = r.Policy.NotBefore
+	}
+	estimate := scheduler.Rollout{Rollout: *r}
+	return estimate.Preview(func(string) time.Duration { return perHost }, start.UTC(), out...)
+}
+
+func (s *Service) previewRollout(ctx context.Context, spec Spec) (*scheduler.Rollout, error) {
 	req, err := newSubmitRequest(spec, nil)
 	if err != nil {
 		return nil, err
@@ -68,7 +94,7 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 	return status, lifecycle.Wrap(ctx.Err(), "")
 }
 
-func dryRunHost(ctx context.Context, r *rollout.Rollout, name string) HostStatus {
+func dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStatus {
 	h := HostStatus{Name: name, State: HostWaiting}
 	var forecasts []engine.Forecast
 	err := guard.Call("the planning", func() error {

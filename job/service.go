@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/randid"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -125,7 +126,7 @@ func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
 }
 
 // buildRolloutForRequest returns the rollout of a new job.
-func (s *Service) buildRolloutForRequest(ctx context.Context, req submitRequest) (*rollout.Rollout, error) {
+func (s *Service) buildRolloutForRequest(ctx context.Context, req submitRequest) (*scheduler.Rollout, error) {
 	kind, err := s.findKind(req.kind)
 	if err != nil {
 		return nil, err
@@ -161,7 +162,7 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 
 // Resubmit submits the spec and the labels of an earlier job again, as [Service.Submit] does.
 func (s *Service) Resubmit(ctx context.Context, id string) (newID string, err error) {
-	old, err := rollout.Load(ctx, s.journal, id)
+	old, err := scheduler.Load(ctx, s.journal, id)
 	if err == nil {
 		newID, err = s.submitJob(ctx, submitRequest{kind: old.Job.Kind, spec: old.Job.Args, labels: old.Job.Labels})
 	}
@@ -170,7 +171,7 @@ func (s *Service) Resubmit(ctx context.Context, id string) (newID string, err er
 
 func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, error) {
 	if req.id != "" {
-		switch old, err := rollout.Load(ctx, s.journal, req.id); {
+		switch old, err := scheduler.Load(ctx, s.journal, req.id); {
 		case err == nil && s.hasEqualSpec(ctx, old.Job, req):
 			return req.id, nil
 		case err == nil:
@@ -217,7 +218,7 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, err
 }
 
 // hasEqualSpec reports whether a job was made from an equal request.
-func (s *Service) hasEqualSpec(ctx context.Context, j rollout.Job, req submitRequest) bool {
+func (s *Service) hasEqualSpec(ctx context.Context, j scheduler.Job, req submitRequest) bool {
 	if j.Kind != req.kind || bytes.Equal(j.Args, req.spec) {
 		return j.Kind == req.kind
 	}

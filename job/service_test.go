@@ -30,7 +30,7 @@ func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 		require.Equal(t, "boot: no DHCP", failed.Hosts[1].Message)
 		require.ErrorIs(t, failed.Err(), lifecycle.Precondition)
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(p.Drive(ctx, id)))
-		described, err := p.Describe(ctx, id)
+		described, err := p.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
 		require.Equal(t, "check DHCP", described.Hosts[1].Steps[1].Help)
 
@@ -351,7 +351,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		id := owner.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
 		time.Sleep(time.Hour)
 		require.Len(t, told, 1, "a reason is told once")
-		status, err := stranger.Describe(ctx, id)
+		status, err := stranger.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
 		require.Contains(t, status.WaitReason, `"flash"`)
 		require.ErrorIs(t, stranger.Drive(ctx, id), lifecycle.NotFound)
@@ -448,7 +448,7 @@ func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
 		s := newTestSite()
 		s.out = func(ctx context.Context) ([]lifecycle.Outage, error) { <-ctx.Done(); return nil, ctx.Err() }
 		p, began := s.startClient(t), time.Now()
-		status, err := p.Describe(t.Context(), p.mustSubmit(t, newFlashSpec("w1")))
+		status, err := p.Get(t.Context(), p.mustSubmit(t, newFlashSpec("w1")), job.WithSteps)
 		require.NoError(t, err)
 		require.Contains(t, status.WaitReason, "cannot determine")
 		require.Less(t, time.Since(began), 10*time.Second)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -43,15 +44,15 @@ type Status struct {
 
 	// Driver is the process that last drove an open job; the process may have died. WaitReason
 	// explains why an open job starts no further host, and is empty if the job only waits for
-	// running hosts. [Service.Describe] sets both fields, and [Service.List] sets Driver.
+	// running hosts. [WithOverview] sets both fields, and [Service.List] sets Driver.
 	Driver     string `json:"driver,omitempty"`
 	WaitReason string `json:"waitsFor,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process
-	// must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [Service.Describe]
+	// must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [WithOverview]
 	// sets the field.
 	NeedsHandover bool `json:"needsHandover,omitempty"`
 	// Advice lists what a person can do about the job, the most urgent first. Only
-	// [Service.Describe] and [Service.Overview] set the field.
+	// [WithOverview] sets the field.
 	Advice []Advice `json:"advice,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start
@@ -71,9 +72,9 @@ type HostStatus struct {
 	// EarlierRuns are the IDs of the host's failed runs before Run, oldest first.
 	EarlierRuns []string `json:"earlierRuns,omitempty"`
 	// FailedStep is the first step of Run that failed, also while the host is still running its
-	// final steps. Message then has the step's error. Only [Service.Describe] sets FailedStep.
+	// final steps. Message then has the step's error. Only [WithSteps] sets FailedStep.
 	FailedStep string `json:"failedStep,omitempty"`
-	// Steps are those of the host's run. Only [Service.Describe] and [Service.DryRun] set them.
+	// Steps are those of the host's run. Only [WithSteps] and [Service.DryRun] set them.
 	Steps []journal.StepStatus `json:"steps,omitempty"`
 	// Step is the one among Steps that the run has reached, from 1: see [journal.Status].Step.
 	Step int `json:"step,omitempty"`
@@ -137,7 +138,7 @@ func (s Status) Err() error {
 	}
 }
 
-func statusFromRollout(j rollout.Status) Status {
+func statusFromRollout(j scheduler.Status) Status {
 	s := Status{
 		Operation: cmp.Or(j.Job.Operation, j.Job.Kind), Stopped: j.Hosts.Stopped,
 		ID: j.Run, Kind: j.Job.Kind, Spec: j.Job.Args, Facts: j.Job.Facts, Labels: j.Job.Labels,
@@ -179,7 +180,7 @@ func (s *Service) describeImage(status Status) string {
 	return kind.image(status.Spec)
 }
 
-func hostStateOf(h rollout.HostState) HostState {
+func hostStateOf(h scheduler.HostState) HostState {
 	switch {
 	case h.Outcome == lifecycle.OutcomeFailed:
 		return cmp.Or(HostState(h.State), HostFailed)
@@ -193,10 +194,31 @@ func hostStateOf(h rollout.HostState) HostState {
 	return HostWaiting
 }
 
-// Get returns the state of a job, without the steps of its hosts. An unknown ID,
-// and a deleted job that has ended, are [lifecycle.NotFound].
-func (s *Service) Get(ctx context.Context, id string) (Status, error) {
-	status, err := s.getStatus(ctx, id)
+// Detail selects the parts of a [Status] that cost more than a read of the job's own records.
+type Detail int
+
+// The details of [Service.Get]. Each includes the one before.
+const (
+	// WithOverview adds Driver, WaitReason, NeedsHandover and brief Advice, and suits polling. For
+	// an open job, Get then spends at most 5 seconds asking the cluster which hosts are out of
+	// service. The advice asks no host, and has [RemedyContinue] for an open job only in a pause.
+	WithOverview Detail = iota + 1
+	// WithSteps adds the steps of each host, and all Advice. Get then reads one run for each
+	// started host. The kind's advice may take a minute: see [Definition].Advise.
+	WithSteps
+)
+
+// Get returns the state of a job. An unknown ID, and a deleted job that has ended, are
+// [lifecycle.NotFound].
+func (s *Service) Get(ctx context.Context, id string, details ...Detail) (status Status, err error) {
+	switch {
+	case slices.Contains(details, WithSteps):
+		status, err = s.getWithSteps(ctx, id)
+	case slices.Contains(details, WithOverview):
+		status, err = s.getWithOverview(ctx, id)
+	default:
+		status, err = s.getStatus(ctx, id)
+	}
 	return status, lifecycle.Wrap(err, "")
 }
 
@@ -204,23 +226,14 @@ func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 	if lifecycle.CheckRunID(id) != nil {
 		return Status{}, lifecycle.NotFound.Errorf("there is no job %.80q", id)
 	}
-	j, err := rollout.Load(ctx, s.journal, id)
+	j, err := scheduler.Load(ctx, s.journal, id)
 	if errors.Is(err, lifecycle.Invalid) {
 		return Status{}, lifecycle.NotFound.Errorf("%s is a run, and not a job", id)
 	}
 	return statusFromRollout(j), err
 }
 
-// Describe is [Service.Get] plus the steps of each host, Driver, WaitReason and Advice. Describe
-// reads one run for each started host. For an open job, Describe spends at most 5 seconds asking
-// the cluster which hosts are out of service. The kind's advice may take a minute: see
-// [Definition].Advise.
-func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
-	status, err := s.describeJob(ctx, id)
-	return status, lifecycle.Wrap(err, "")
-}
-
-func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
+func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 	status, err := s.getStatus(ctx, id)
 	if err != nil {
 		return status, err
@@ -247,10 +260,7 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 	return status, err
 }
 
-// Overview is [Service.Describe] without the steps of the hosts, so it reads no host's run.
-// Overview is meant for polling: its advice asks no host, and has [RemedyContinue] for an open job
-// only during a pause.
-func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
+func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error) {
 	status, err := s.getStatus(ctx, id)
 	if err == nil {
 		status, err = s.addDriverAndWaitReason(ctx, status)
@@ -259,7 +269,7 @@ func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
 		status.Image = s.describeImage(status)
 		status.Advice = s.adviseBriefly(status)
 	}
-	return status, lifecycle.Wrap(err, "")
+	return status, err
 }
 
 func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
@@ -290,7 +300,7 @@ func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
 
 // fillWaitReasonAndHandover sets WaitReason and NeedsHandover.
 func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status) error {
-	j, err := rollout.Load(ctx, s.journal, status.ID)
+	j, err := scheduler.Load(ctx, s.journal, status.ID)
 	if err != nil || j.State != lifecycle.StateOpen {
 		return err
 	}
@@ -301,7 +311,7 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	var reasons []string
 	r, err := s.restoreRunnableRollout(j)
 	if err != nil {
-		r, reasons = &rollout.Rollout{ID: j.Run}, []string{"only another program can drive the job: " + err.Error()}
+		r, reasons = &scheduler.Rollout{ID: j.Run}, []string{"only another program can drive the job: " + err.Error()}
 	}
 	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil {
 		status.WaitReason, status.NeedsHandover = err.Error(), true

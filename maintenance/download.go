@@ -21,7 +21,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -216,14 +215,14 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 	if t.Site.Journal == nil {
 		return nil, nil
 	}
-	session, err := rollout.Load(ctx, t.Site.Journal, t.ID)
+	session, err := job.New(t.Site.Journal).Get(ctx, t.ID)
 	if errors.Is(err, lifecycle.NotFound) { // a dry run
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	first := session.Hosts.Hosts[0]
+	first := session.Hosts[0]
 	for _, id := range append(slices.Clone(first.EarlierRuns), first.Run) {
 		if id == "" {
 			continue

@@ -81,7 +81,7 @@ func TestKilledAnywhere(t *testing.T) {
 				return err == nil && state != "MAINTENANCE_FAILED"
 			})
 			state := waitForSession(t, viewer, all[0].ID)
-			d, err := viewer.jobs().Describe(ctx, all[0].ID)
+			d, err := viewer.jobs().Get(ctx, all[0].ID, job.WithSteps)
 			require.NoError(t, err)
 			require.Equal(t, "MAINTENANCE_DONE", state, "killed at %d, before: %v: %s", kill, before, d.Message)
 			s.assertNoHostCordoned(t)

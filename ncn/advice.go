@@ -9,7 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -340,9 +339,9 @@ func (b batch) findRefusalOfNextRun(ctx context.Context, node string) error {
 	if isNil(b.site.Journal) {
 		return nil
 	}
-	status, err := rollout.Load(ctx, b.site.Journal, b.job)
-	for _, h := range status.Hosts.Hosts {
-		if at := slices.Index(hostsOf(b.members), node); h.Host == node && at >= 0 {
+	status, err := job.New(b.site.Journal).Get(ctx, b.job)
+	for _, h := range status.Hosts {
+		if at := slices.Index(hostsOf(b.members), node); h.Name == node && at >= 0 {
 			_, _, err = b.planMember(ctx, b.members[at], append(slices.Clone(h.EarlierRuns), h.Run))
 		}
 	}

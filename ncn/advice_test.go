@@ -15,7 +15,7 @@ import (
 
 // listAdvisedSpecs returns the new jobs that the site's program advises for the job "j".
 func listAdvisedSpecs(t *testing.T, site *ncn.Site) (specs []ncn.Spec) {
-	status, err := job.New(site.Journal, ncn.Kind(site)).Describe(t.Context(), "j")
+	status, err := job.New(site.Journal, ncn.Kind(site)).Get(t.Context(), "j", job.WithSteps)
 	require.NoError(t, err)
 	for _, a := range status.Advice {
 		if a.Remedy == job.RemedySubmit {

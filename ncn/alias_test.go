@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -86,16 +87,16 @@ func TestHostsRefuseTwoNamesOfOneNode(t *testing.T) {
 func TestRolloutRefusesAliases(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site := siteWithAliases(w)
-		r := rollout.Rollout{
-			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"},
+		r := scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
+			Hosts:  []string{"ncn-w001", "ncn-w001-nmn"},
 			Policy: rollout.Policy{MaxConcurrent: 1, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}},
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				return site.Host(h).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			},
-		}
+		}}
 		require.NoError(t, r.Run(t.Context(), engine.WithJournal(w.Journal())))
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation(), "rebuilt once")
-		loaded, err := rollout.Load(t.Context(), w.Journal(), "r1")
+		loaded, err := scheduler.Load(t.Context(), w.Journal(), "r1")
 		state := loaded.Hosts
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.OutcomeFailed, state.Hosts[1].Outcome)

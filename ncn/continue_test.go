@@ -227,7 +227,7 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 				require.Equal(t, host == local || host == ncn.PostKubernetes, state != job.HostDone, host)
 			}
 
-			before, err := own.Describe(t.Context(), "job")
+			before, err := own.Get(t.Context(), "job", job.WithSteps)
 			require.NoError(t, err)
 			require.True(t, before.NeedsHandover)
 			serving, stop := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -485,8 +485,8 @@ func (b batch) isCanceled(ctx context.Context) bool {
 	if isNil(b.site.Journal) {
 		return false
 	}
-	status, err := rollout.Load(ctx, b.site.Journal, b.job)
-	return err == nil && status.Hosts.Canceled != ""
+	status, err := job.New(b.site.Journal).Get(ctx, b.job)
+	return err == nil && status.Canceled != ""
 }
 
 func (b batch) checksHealthBetweenWaves() bool {
@@ -522,10 +522,10 @@ func (b batch) listDoneHosts(ctx context.Context) (hosts []string, err error) {
 	if err := b.site.requireTransports(viaJournal); err != nil {
 		return nil, err
 	}
-	status, err := rollout.Load(ctx, b.site.Journal, b.job)
-	for _, h := range status.Hosts.Hosts {
-		if h.Outcome == lifecycle.OutcomeDone {
-			hosts = append(hosts, h.Host)
+	status, err := job.New(b.site.Journal).Get(ctx, b.job)
+	for _, h := range status.Hosts {
+		if h.State == job.HostDone {
+			hosts = append(hosts, h.Name)
 		}
 	}
 	return hosts, err

@@ -67,7 +67,7 @@ func (p *nodeFixture) killJobAfter(step string, spec ncn.Spec) string {
 func (p *nodeFixture) followUpdateAdvice(id string) error {
 	p.t.Helper()
 	ctx, jobs := p.t.Context(), p.newJobs()
-	status, err := jobs.Describe(ctx, id)
+	status, err := jobs.Get(ctx, id, job.WithSteps)
 	require.NoError(p.t, err)
 	at := slices.IndexFunc(status.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedyUpdate })
 	require.GreaterOrEqual(p.t, at, 0, "%+v", status.Advice)

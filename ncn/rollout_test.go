@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -31,9 +32,9 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		var took, returned time.Time
 		var mu sync.Mutex
 		begun := map[string]time.Time{}
-		r := rollout.Rollout{
-			ID: "r1", Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}},
-			Hosts: hosts, Unavailable: w.UnavailableNodes, PollInterval: poll,
+		r := scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
+			Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}},
+			Hosts:  hosts, Unavailable: w.UnavailableNodes, PollInterval: poll,
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				mu.Lock()
 				begun[h] = time.Now()
@@ -41,7 +42,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 				return site.Host(h).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			},
 			Planner: ncn.Planner(site),
-		}
+		}}
 		time.AfterFunc(8*time.Minute, func() {
 			took = time.Now()
 			w.TakeOutOfService("ops", "a broken switch", hosts[3:]...)

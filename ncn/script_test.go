@@ -95,7 +95,7 @@ func (w *ownWorld) firmwareSpec(script ncn.Script, params map[string]any) ncn.Sp
 // firmwareStep returns the state of ownJob's first host, and the step of its action "firmware".
 func (w *ownWorld) firmwareStep() (job.HostState, journal.StepStatus) {
 	w.t.Helper()
-	status, err := w.jobs().Describe(w.t.Context(), ownJob)
+	status, err := w.jobs().Get(w.t.Context(), ownJob, job.WithSteps)
 	require.NoError(w.t, err)
 	host := status.Hosts[0]
 	at := slices.IndexFunc(host.Steps, func(s journal.StepStatus) bool { return s.ID == "action-firmware" })

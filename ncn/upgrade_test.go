@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -128,7 +129,7 @@ func TestUpgrade(t *testing.T) {
 		require.NoError(t, jobs.Run(t.Context(), spec, job.WithID("upgrade")))
 		requireUpgraded(t, w)
 
-		loaded, err := rollout.Load(t.Context(), w.Journal(), "upgrade")
+		loaded, err := scheduler.Load(t.Context(), w.Journal(), "upgrade")
 		state := loaded.Hosts
 		require.NoError(t, err)
 		for i, h := range state.Hosts {

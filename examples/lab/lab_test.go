@@ -25,13 +25,14 @@ import (
 	"golang.org/x/crypto/ssh"
 	"sigs.k8s.io/yaml"
 
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -99,13 +100,14 @@ func fetchNode(t *testing.T, s *site.Site, name string) lab.Node {
 	return lab.Node{}
 }
 
-func rebuildWorker(ctx context.Context, s *site.Site, node string, opts ...lifecycle.Option) (*lifecycle.Plan, error) {
-	plans, err := s.NCN.Plan(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{node}, Role: ncn.Worker})
+// rebuildWorker returns the ID of the node's run.
+func rebuildWorker(ctx context.Context, s *site.Site, node string, opts ...lifecycle.Option) (run string, err error) {
+	jobs := s.Jobs(opts...)
+	id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{node}, Role: ncn.Worker})
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	p := plans[0]
-	return p, engine.Run(ctx, p, append([]lifecycle.Option{engine.WithJournal(s.Journal)}, opts...)...)
+	return rollout.RunID(id, node), jobs.Drive(ctx, id)
 }
 
 // A worker is rebuilt over the real protocols, by a program that knows nothing but the site file;
@@ -145,7 +147,7 @@ func testRebuild(t *testing.T, cfg lab.Config, nodes int) {
 		Name: target, Generation: 1, BootID: before.BootID, Image: before.Image, Power: "on", Up: true, Finished: true,
 	}, before)
 
-	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithObserver(func(e lifecycle.Event) {
+	run, err := rebuildWorker(t.Context(), s, target, lifecycle.WithObserver(func(e lifecycle.Event) {
 		t.Log(e.Time.Format("15:04:05.000"), e.Type, e.Step, e.Outcome, e.State, e.Detail)
 	}))
 	require.NoError(t, err)
@@ -173,13 +175,15 @@ func testRebuild(t *testing.T, cfg lab.Config, nodes int) {
 	w.checkOrder(t)
 	w.checkKubernetes(t, was, l.Cluster())
 	w.checkServices(t)
-	w.checkPulls(t, plan, inventory)
+	records, err := s.Journal.Records(t.Context(), run)
+	require.NoError(t, err)
+	w.checkPulls(t, records[0].Plan, inventory)
 	w.checkPower(t)
 	w.checkBootDevice(t)
 	w.checkBSS(t)
 	w.checkWorld(t, before, after)
 	out := w.checkExecs(t)
-	checkBackup(t, s, plan, out)
+	checkBackup(t, s, run, records[0].Plan, out)
 	checkSecrets(t, l)
 }
 
@@ -263,7 +267,7 @@ func (w wireLog) checkServices(t *testing.T) {
 }
 
 // checkPulls checks that each other worker was told to pull each of Nexus's images.
-func (w wireLog) checkPulls(t *testing.T, plan *lifecycle.Plan, inventory []lifecycle.Node) {
+func (w wireLog) checkPulls(t *testing.T, plan *journal.PlanRecord, inventory []lifecycle.Node) {
 	var facts ncn.Facts
 	require.NoError(t, json.Unmarshal(plan.Facts, &facts))
 	var images []string
@@ -428,7 +432,7 @@ func (w wireLog) checkExecs(t *testing.T) int64 {
 }
 
 // checkBackup compares the backup on disk with its manifest and with what came over the wire.
-func checkBackup(t *testing.T, s *site.Site, plan *lifecycle.Plan, sent int64) {
+func checkBackup(t *testing.T, s *site.Site, run string, plan *journal.PlanRecord, sent int64) {
 	var facts ncn.Facts
 	require.NoError(t, json.Unmarshal(plan.Facts, &facts))
 	m, err := backup.Verify(t.Context(), s.NCN.Backups, facts.Backup)
@@ -439,7 +443,7 @@ func checkBackup(t *testing.T, s *site.Site, plan *lifecycle.Plan, sent int64) {
 	require.Equal(t, m.ArchiveSHA256, hex.EncodeToString(sum[:]))
 	require.Equal(t, m.ArchiveBytes, int64(len(archive)))
 	require.Equal(t, m.Bytes, sent)
-	require.Equal(t, plan.ID, m.Run)
+	require.Equal(t, run, m.Run)
 	require.True(t, slices.ContainsFunc(m.Entries, func(e backup.Entry) bool { return e.Path == "root/.ssh/id_rsa" }))
 }
 
@@ -655,10 +659,10 @@ func TestViolationsUseTheJournal(t *testing.T) {
 func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	const target = "ncn-w001"
 	_, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
-	stop := make(chan struct{})
-	close(stop)
-	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithStop(stop))
-	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
+	preview, err := s.Jobs().Preview(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{target}, Role: ncn.Worker})
+	require.NoError(t, err)
+	plan, err := preview.Plan(t.Context(), target)
+	require.NoError(t, err)
 	var facts struct {
 		Node                    lifecycle.Node
 		UUID, Boot              string

@@ -89,7 +89,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
-	before, err := jobs.Overview(ctx, id)
+	before, err := jobs.Get(ctx, id, job.WithOverview)
 	if err != nil {
 		return err
 	}
@@ -286,7 +286,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		a.printToStderr("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
 		return nil
 	}
-	status, getErr := jobs.Describe(ctx, id)
+	status, getErr := jobs.Get(ctx, id, job.WithSteps)
 	switch {
 	case getErr == nil && status.State == lifecycle.StateDone:
 		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -64,7 +65,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			spec: spec, hosts: selection.Hosts(), forecast: selection,
 			describe: func(w io.Writer) { c.printUpgradePreview(w, selection) },
 			recheck:  func() error { return checkSameSelection(ctx, session, selection) },
-			schedule: func(each time.Duration) (rollout.Schedule, error) { return c.scheduleBoots(selection, each) },
+			schedule: func(each time.Duration) (rollout.Schedule, error) { return c.scheduleBoots(ctx, selection, each) },
 		}, err
 	})
 	return renameFieldErrorsToFlags(err)
@@ -81,7 +82,7 @@ func checkSameSelection(ctx context.Context, s crus.Session, shown crus.Selectio
 }
 
 // scheduleBoots returns the schedule of a machine without jobs. Its peak is that of a busy machine.
-func (c *crusCmd) scheduleBoots(selection crus.Selection, each time.Duration) (rollout.Schedule, error) {
+func (c *crusCmd) scheduleBoots(ctx context.Context, selection crus.Selection, each time.Duration) (rollout.Schedule, error) {
 	if len(selection.Nodes) == 0 {
 		return rollout.Schedule{}, nil
 	}
@@ -89,7 +90,7 @@ func (c *crusCmd) scheduleBoots(selection crus.Selection, each time.Duration) (r
 	if crus.Order(c.Order) == crus.AsFree {
 		boots.Policy.Canary = 1
 	}
-	schedule, err := boots.Preview(func(string) time.Duration { return each }, time.Now().UTC())
+	schedule, err := job.EstimateSchedule(ctx, &boots, each)
 	schedule.Peak.Hosts = selection.Nodes[len(selection.Nodes)-selection.MaxUnavailable:]
 	return schedule, err
 }

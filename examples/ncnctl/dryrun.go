@@ -20,7 +20,7 @@ func (a *app) runAndPrintDryRun(
 ) error {
 	makeSchedule := r.schedule
 	if makeSchedule == nil {
-		makeSchedule = func(each time.Duration) (rollout.Schedule, error) { return previewRolloutSchedule(ctx, p, each) }
+		makeSchedule = func(each time.Duration) (rollout.Schedule, error) { return job.EstimateSchedule(ctx, p, each) }
 	}
 	schedule, err := makeSchedule(each)
 	if err != nil {
@@ -55,22 +55,6 @@ func (a *app) blockedScheduleError(s rollout.Schedule) error {
 	return &commandError{err: err, next: []string{a.formatNcnctlCommand("nodes")}, hints: []string{
 		"return the nodes that are out of service; or leave them out of the job, and count them in --max-unavailable",
 	}}
-}
-
-// previewRolloutSchedule assumes that the hosts that are out of service now stay so.
-func previewRolloutSchedule(ctx context.Context, r *rollout.Rollout, each time.Duration) (rollout.Schedule, error) {
-	var out []lifecycle.Outage
-	if r.Unavailable != nil {
-		var err error
-		if out, err = r.Unavailable(ctx); err != nil {
-			return rollout.Schedule{}, err
-		}
-	}
-	start := time.Now()
-	if r.Policy.NotBefore.After(start) {
-		start = r.Policy.NotBefore
-	}
-	return r.Preview(func(string) time.Duration { return each }, start.UTC(), out...)
 }
 
 func (a *app) printSchedule(s rollout.Schedule) {

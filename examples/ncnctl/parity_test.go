@@ -376,7 +376,7 @@ func (t *trial) perform(e entry, r request, faultyStep string) (got effects, ste
 }
 
 func (t *trial) runFirstAdvisedJob(id string) ncn.Op {
-	status, err := t.jobs.Describe(t.t.Context(), id)
+	status, err := t.jobs.Get(t.t.Context(), id, job.WithSteps)
 	require.NoError(t.t, err)
 	at := slices.IndexFunc(status.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedySubmit })
 	require.GreaterOrEqual(t.t, at, 0, "the continued job has failed, and advises no other job")

@@ -52,7 +52,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	}
 	var status job.Status
 	if id != "" {
-		if status, err = jobs.Describe(ctx, id); err != nil {
+		if status, err = jobs.Get(ctx, id, job.WithSteps); err != nil {
 			return err
 		}
 		view.Status = &status
@@ -99,7 +99,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 	const onlyTheWatch = "only the watch was stopped, not job %s"
 	shown := map[string]string{}
 	for {
-		status, err := jobs.Describe(ctx, id)
+		status, err := jobs.Get(ctx, id, job.WithSteps)
 		switch {
 		case ctx.Err() != nil: // the status may be incomplete
 			return fail(lifecycle.KindOf(ctx.Err()).Errorf(onlyTheWatch, id))

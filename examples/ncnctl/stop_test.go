@@ -19,7 +19,6 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -240,7 +239,7 @@ func TestUnrecordedPauseIsNotCalledStopped(t *testing.T) {
 		held, release := holdFirstCordon(o.t, o.Cluster)
 		var c backgroundCommand
 		c.journal.beforeSignal = func(req journal.Request) error {
-			require.Equal(o.t, rollout.ActionStop, req.Action)
+			require.Equal(o.t, "stop", req.Action)
 			return lifecycle.Unavailable.Errorf("the disk is full")
 		}
 		c.start(o, rebuildOne)

@@ -133,7 +133,7 @@ func isDrivenElsewhere(err error, id string) bool {
 func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string, driveErr error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after Ctrl-C
 	defer cancel()
-	status, err := jobs.Describe(ctx, id)
+	status, err := jobs.Get(ctx, id, job.WithSteps)
 	if err != nil {
 		err = errors.Join(driveErr, err)
 		return &commandError{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,

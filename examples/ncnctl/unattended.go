@@ -185,7 +185,7 @@ func (c *unattendedCall) start(ctx context.Context) error {
 	if c.DryRun {
 		return cmp.Or(c.app.runAndPrintDryRun(ctx, c.jobs, preview, review, time.Hour), leftOut)
 	}
-	schedule, err := previewRolloutSchedule(ctx, preview, time.Minute)
+	schedule, err := job.EstimateSchedule(ctx, preview, time.Minute)
 	if err := cmp.Or(review.refusal, err, c.app.blockedScheduleError(schedule)); err != nil {
 		return err
 	}
@@ -319,7 +319,7 @@ func (c *unattendedCall) isResting(ctx context.Context) bool {
 
 // reportRest ends a call that has left its job open. A window without progress is an error.
 func (c *unattendedCall) reportRest(ctx context.Context, before job.Status) error {
-	now, err := c.jobs.Overview(ctx, c.jobID)
+	now, err := c.jobs.Get(ctx, c.jobID, job.WithOverview)
 	if err != nil {
 		return err
 	}

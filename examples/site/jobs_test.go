@@ -2,6 +2,7 @@ package site_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -15,7 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -104,16 +104,9 @@ func TestOldRecordsAreRemoved(t *testing.T) {
 	for id, age := range map[string]time.Duration{
 		"old": site.DefaultKeep + time.Hour, "recent": site.DefaultKeep - time.Hour,
 	} {
-		r := &rollout.Rollout{ID: id, Hosts: []string{"a"},
-			Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) {
-				return &lifecycle.Plan{
-					Kind: "none", Target: host, Steps: []lifecycle.Step{
-						{ID: "none", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }},
-					},
-				}, nil
-			}}
 		now := func() time.Time { return time.Now().Add(-age) }
-		require.NoError(t, r.Run(t.Context(), engine.WithJournal(s.Journal), lifecycle.WithClock(now)))
+		jobs := job.New(s.Journal, idleKind()).With(lifecycle.WithClock(now))
+		require.NoError(t, jobs.Run(t.Context(), idleSpec{}, job.WithID(id)))
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -126,4 +119,24 @@ func TestOldRecordsAreRemoved(t *testing.T) {
 	require.NoError(t, <-ended)
 	_, err = s.Journal.Records(t.Context(), "recent")
 	require.NoError(t, err)
+}
+
+type idleSpec struct{}
+
+func (idleSpec) JobKind() string { return "idle" }
+
+// idleKind is a kind of job that does nothing on one host.
+func idleKind() job.Kind {
+	plan := func(context.Context, string) (*lifecycle.Plan, error) {
+		idle := lifecycle.Step{ID: "none", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}
+		return &lifecycle.Plan{Kind: "none", Target: "a", Steps: []lifecycle.Step{idle}}, nil
+	}
+	planner := func(ctx context.Context, _ string, _, _ json.RawMessage) (*lifecycle.Plan, error) {
+		return plan(ctx, "a")
+	}
+	return job.Define(job.Definition[idleSpec, struct{}]{
+		Rollout: func(string, idleSpec, struct{}) (*rollout.Rollout, error) {
+			return &rollout.Rollout{Hosts: []string{"a"}, Plan: plan, Planner: planner}, nil
+		},
+	})
 }

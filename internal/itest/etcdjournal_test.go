@@ -21,6 +21,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
@@ -349,9 +350,9 @@ func hostNames(n int) []string {
 
 func testLargePlans(t *testing.T, e *etcdNodes) {
 	j := openJournal(t, e.journalConfig())
-	r := &rollout.Rollout{ID: "large", Hosts: hostNames(50_000)}
+	r := &scheduler.Rollout{ID: "large", Rollout: rollout.Rollout{Hosts: hostNames(50_000)}}
 	require.NoError(t, r.Create(t.Context(), engine.WithJournal(j)))
-	status, err := rollout.Load(t.Context(), j, r.ID)
+	status, err := scheduler.Load(t.Context(), j, r.ID)
 	require.NoError(t, err)
 	require.Len(t, status.Hosts.Hosts, len(r.Hosts))
 

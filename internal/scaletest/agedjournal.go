@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -25,7 +26,7 @@ func AddEndedRuns(ctx context.Context, j journal.Journal, n int) error {
 		return &lifecycle.Plan{Kind: "ncn.old", Target: host, Steps: []lifecycle.Step{step}}, nil
 	}
 	for i := range n / 2 {
-		r := rollout.Rollout{ID: fmt.Sprint("old-", i), Hosts: []string{fmt.Sprint("retired-", i%100)}, Plan: plan}
+		r := scheduler.Rollout{ID: fmt.Sprint("old-", i), Rollout: rollout.Rollout{Hosts: []string{fmt.Sprint("retired-", i%100)}, Plan: plan}}
 		if err := r.Run(ctx, engine.WithJournal(j), lifecycle.WithOwner("test")); err != nil {
 			return err
 		}

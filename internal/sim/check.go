@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -105,7 +106,7 @@ func (s *simulator) checkRunsSurviveControllerFaults(done map[string]bool) {
 // a foreign disk.
 func (s *simulator) wasRefusedAtPlanning(id string) bool {
 	ctx := context.Background()
-	job, err := rollout.Load(ctx, s.cluster.Journal(), id)
+	job, err := scheduler.Load(ctx, s.cluster.Journal(), id)
 	if err != nil || len(job.Hosts.Hosts) != 1 {
 		return false
 	}

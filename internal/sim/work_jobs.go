@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -22,7 +23,7 @@ const (
 func Rebuilds(width int, spec ncn.Spec) Work {
 	return func(ctx context.Context, p *Process) error {
 		return p.ForEachHost(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
-			shouldContinue := func(ended rollout.Status) bool {
+			shouldContinue := func(ended scheduler.Status) bool {
 				h := ended.Hosts.Hosts[0]
 				if len(h.EarlierRuns) == 0 && h.State == lifecycle.StateRefused {
 					return h.Attempts < maxRefusals
@@ -58,7 +59,7 @@ func Upgrade(spec ncn.Spec) Work {
 			spec.Hosts = append(spec.Hosts, n.Name)
 		}
 		retries := 0
-		return p.runJob(ctx, rolloutID, spec, func(rollout.Status) bool {
+		return p.runJob(ctx, rolloutID, spec, func(scheduler.Status) bool {
 			retries++
 			return retries <= maxUpgradeRetries
 		})
@@ -70,7 +71,7 @@ func rebuildOf(spec ncn.Spec, hosts ...string) ncn.Spec {
 	return spec
 }
 
-func neverContinue(rollout.Status) bool { return false }
+func neverContinue(scheduler.Status) bool { return false }
 
 func (p *Process) newJobService() *job.Service {
 	jobs := job.New(p.Journal, ncn.Kind(p.Site)).With(p.Options()...)
@@ -84,11 +85,11 @@ func (p *Process) runJob(
 	ctx context.Context,
 	id string,
 	spec ncn.Spec,
-	shouldContinue func(rollout.Status) bool,
+	shouldContinue func(scheduler.Status) bool,
 ) error {
 	jobs := p.newJobService()
 	for {
-		status, err := rollout.Load(ctx, p.Journal, id)
+		status, err := scheduler.Load(ctx, p.Journal, id)
 		switch {
 		case errors.Is(err, lifecycle.NotFound):
 			if _, err = jobs.Submit(ctx, spec, job.WithID(id)); !isRetryableError(err) {

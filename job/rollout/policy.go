@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/timewindow"
 )
 
 // Policy limits how a [Rollout] goes through its hosts. The zero Policy takes one host at a time
@@ -88,6 +89,18 @@ type Budget struct {
 	MinTried int `json:"minTried,omitempty"`
 }
 
+// Window is a time of day in which hosts may be started, on some days of the week. The window opens
+// at Start on each of the Days, and closes at End, which is on the next day if End is not after
+// Start. Both are local times at Location. A time that the clocks skip in spring means the moment
+// of the change; a time that they show twice in autumn means the first.
+type Window struct {
+	Location string         `json:"location,omitempty"` // IANA time zone: "Europe/Zurich"; empty means UTC
+	Days     []time.Weekday `json:"days,omitempty"`     // on which the window opens, 0 is Sunday; default: every day
+	Start    string         `json:"start"`              // "22:00"
+	End      string         `json:"end"`                // "05:00"; no host starts at End or later
+}
+
+// parsedWindow is a parsed and valid Window.
 // Check returns a [lifecycle.Invalid] error for an invalid policy. To check the windows, Check
 // reads the system's time zone data.
 func (p Policy) Check() error {
@@ -99,7 +112,7 @@ func (p Policy) Check() error {
 // policy lets no host start.
 func (p Policy) MayStartAt(t time.Time) bool {
 	windows, err := p.validateAndParseWindows()
-	isOpen, _ := windows.isOpenAt(t)
+	isOpen, _ := windows.IsOpenAt(t)
 	return err == nil && isOpen && !t.Before(p.NotBefore)
 }
 
@@ -133,51 +146,14 @@ func (p Policy) validate() error {
 	return nil
 }
 
-func (p Policy) validateAndParseWindows() (windowSet, error) {
+func (p Policy) validateAndParseWindows() (windows timewindow.Set, err error) {
 	if err := p.validate(); err != nil {
 		return nil, err
 	}
-	var out windowSet
 	for _, w := range p.Windows {
-		parsed, err := w.parseWindow()
-		if err != nil {
+		if err := windows.Add(timewindow.Window(w)); err != nil {
 			return nil, err
 		}
-		out = append(out, parsed)
 	}
-	return out, nil
-}
-
-// assignWaves returns the wave of each of n hosts, from 0. Canaries, if any, are the first wave.
-func (p Policy) assignWaves(n int) []int {
-	out := make([]int, n)
-	wave, next := 0, 0
-	fill := func(size int) {
-		for end := min(n, next+max(1, size)); next < end; next++ {
-			out[next] = wave
-		}
-		wave++
-	}
-	if p.Canary > 0 {
-		fill(p.Canary)
-	}
-	first := p.Waves.First.HostCount(n)
-	switch {
-	case p.Waves.First != (IntOrPercent{}):
-	case p.Waves.Soak > 0 && p.Canary == 0:
-		first = max(1, p.MaxConcurrent)
-	default:
-		fill(n)
-	}
-	for size := float64(first); next < n; size = min(size*max(1, p.Waves.Growth), float64(n)) {
-		fill(int(size))
-	}
-	return out
-}
-
-func orDefault(d, def time.Duration) time.Duration {
-	if d == 0 {
-		return def
-	}
-	return d
+	return windows, nil
 }

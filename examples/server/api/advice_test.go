@@ -104,7 +104,7 @@ func TestComputeUpgradeSaysHowToReturnDrainedNodes(t *testing.T) {
 		})
 		require.NoError(t, err)
 		time.Sleep(10 * time.Second) // virtual time, less than a boot
-		status, err := e.Jobs.Describe(t.Context(), id)
+		status, err := e.Jobs.Get(t.Context(), id, job.WithSteps)
 		require.NoError(t, err)
 		_, commands := advice.Render(status, "", func(args ...string) string { return strings.Join(args, " ") })
 		require.Contains(t, strings.Join(commands, "\n"), "cancel "+id+" --reason")

@@ -93,7 +93,7 @@ func (s *Server) getCRUSSession(c *Call, _ None) (crus.Status, error) {
 }
 
 func (s *Server) crusSessionStatus(c *Call, id string) (crus.Status, error) {
-	status, err := s.Jobs.Describe(c.Context(), id)
+	status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
 	if err == nil {
 		_, err = job.SpecOf[crus.Spec](status)
 	}

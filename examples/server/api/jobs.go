@@ -163,7 +163,7 @@ func (s *Server) submitJobAndAccept(c *Call, path string, spec ncn.Spec, opts ..
 		return job.Status{}, err
 	}
 	c.Accepted(path + "/" + id)
-	return s.Jobs.Describe(c.Context(), id)
+	return s.Jobs.Get(c.Context(), id, job.WithSteps)
 }
 
 // JobList has the jobs that were not deleted, newest first.
@@ -218,7 +218,7 @@ func (s *Server) newGetJobHandler(op ncn.Op) Handler {
 		if err != nil {
 			return job.Status{}, err
 		}
-		status, err := s.Jobs.Describe(c.Context(), id)
+		status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
 		hideParameters(c, &status)
 		return status, err
 	})

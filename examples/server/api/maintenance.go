@@ -99,7 +99,7 @@ func (s *Server) getMaintenanceState(c *Call, _ None) (SessionState, error) {
 func (s *Server) getMaintenanceDetail(c *Call, _ None) (SessionDetail, error) {
 	status, session, err := s.maintenanceSessionFromPath(c)
 	if err == nil {
-		status, err = s.Jobs.Describe(c.Context(), status.ID)
+		status, err = s.Jobs.Get(c.Context(), status.ID, job.WithSteps)
 	}
 	status.Spec = nil // has the metadata, and the whole URLs of downloads
 	if !c.Caller.hasScope(Admin) {

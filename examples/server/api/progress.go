@@ -116,7 +116,7 @@ func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
 }
 
 func (s *Server) getJobProgress(c *Call, _ None) (JobProgress, error) {
-	j, err := s.Jobs.Overview(c.Context(), c.PathValue("id"))
+	j, err := s.Jobs.Get(c.Context(), c.PathValue("id"), job.WithOverview)
 	if err != nil {
 		return JobProgress{}, err
 	}

@@ -1,12 +1,14 @@
-package rollout
+package scheduler
 
 import (
 	"time"
+
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Decider returns [Decide] for one policy and one list of hosts, which are prepared once.
-func Decider(p Policy, s *State) (func(time.Time) Decision, error) {
-	r, err := newScheduler(p, s.Hosts)
+func Decider(p rollout.Policy, s *State) (func(time.Time) Decision, error) {
+	r, err := newDecider(p, s.Hosts)
 	if err != nil {
 		return nil, err
 	}
@@ -14,11 +16,11 @@ func Decider(p Policy, s *State) (func(time.Time) Decision, error) {
 }
 
 // WindowAt reports whether one of the windows is open, and a time until which the answer is valid.
-func WindowAt(now time.Time, all ...Window) (bool, time.Time, error) {
-	ws, err := Policy{Windows: all}.validateAndParseWindows()
+func WindowAt(now time.Time, all ...rollout.Window) (bool, time.Time, error) {
+	ws, err := parseWindows(rollout.Policy{Windows: all})
 	if err != nil {
 		return false, time.Time{}, err
 	}
-	open, until := ws.isOpenAt(now)
+	open, until := ws.IsOpenAt(now)
 	return open, until, nil
 }

@@ -1,4 +1,4 @@
-package rollout
+package scheduler
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -202,7 +203,7 @@ func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lif
 
 // checkLockedByOtherRun returns the error with which another run's lock refuses this run, or nil.
 func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
-	if h.d.rollout.ReadOnly || IsJobPhase(h.name) {
+	if h.d.rollout.ReadOnly || rollout.IsJobPhase(h.name) {
 		return nil
 	}
 	// The run's own ID would tie the run to the host's lock, which a plan that only reads avoids.

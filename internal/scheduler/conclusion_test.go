@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -18,9 +19,9 @@ func TestConclusionsAreRecorded(t *testing.T) {
 		"failed": {Skipped: true, Note: "dead", Failure: "none is left"},
 		"broken": {Skipped: true, Note: "stays out", Halt: "no proof"},
 	}
-	r := rollout.Rollout{Hosts: []string{"noted", "left", "failed", "broken", "last"}}
+	r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"noted", "left", "failed", "broken", "last"}}}
 	r.Policy.Budget.Total.Count = 3
-	r.Conclude = func(_ *rollout.State, run journal.Status) rollout.Conclusion { return conclusions[run.Target] }
+	r.Conclude = func(_ rollout.Progress, run journal.Status) rollout.Conclusion { return conclusions[run.Target] }
 	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
 		work := func(context.Context) error {
 			if host == "broken" {
@@ -34,7 +35,7 @@ func TestConclusionsAreRecorded(t *testing.T) {
 	j := journal.NewMemory()
 	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j))))
 
-	status, err := rollout.Load(t.Context(), j, r.ID)
+	status, err := scheduler.Load(t.Context(), j, r.ID)
 	require.NoError(t, err)
 	require.Equal(t, "no proof", status.Hosts.Halted)
 	for i, want := range []struct {

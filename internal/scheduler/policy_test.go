@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -124,7 +125,7 @@ func TestWindow(t *testing.T) {
 			rollout.Window{Start: "12:00", End: "13:00"}, "2026-10-25T12:59:00Z", true, "2026-10-25T13:00:00Z",
 		},
 	} {
-		open, until, err := rollout.WindowAt(mustParseTime(c.at), c.window)
+		open, until, err := scheduler.WindowAt(mustParseTime(c.at), c.window)
 		require.NoError(t, err)
 		require.Equal(t, c.open, open, name)
 		require.Equal(t, c.until, until.UTC().Format(time.RFC3339), name)
@@ -136,7 +137,7 @@ func TestWindowInOtherZonesAndYears(t *testing.T) {
 	for _, zone := range []string{"Asia/Kolkata", "Pacific/Apia", "America/Sao_Paulo", "Antarctica/Troll", "UTC"} {
 		for _, year := range []int{1, 1900, 2011, 2026, 2100} {
 			for at := time.Date(year, 12, 28, 0, 0, 0, 0, time.UTC); at.Day() != 4; at = at.Add(97 * time.Minute) {
-				_, until, err := rollout.WindowAt(at, rollout.Window{Location: zone, Start: "23:30", End: "00:30"})
+				_, until, err := scheduler.WindowAt(at, rollout.Window{Location: zone, Start: "23:30", End: "00:30"})
 				require.NoError(t, err)
 				require.True(t, until.After(at), "%s %s: %s", zone, at, until)
 				require.Less(t, until.Sub(at), 72*time.Hour)
@@ -214,7 +215,7 @@ func TestPreviewOfImpossibleRollout(t *testing.T) {
 
 	_, err = r.Preview(nil, start)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = (&rollout.Rollout{}).Preview(hour, start)
+	_, err = (&scheduler.Rollout{}).Preview(hour, start)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -231,21 +232,21 @@ func TestPreviewWithoutStart(t *testing.T) {
 
 // Decide is a pure function.
 func TestDecideIsPure(t *testing.T) {
-	state := rollout.State{
-		Hosts: []rollout.HostState{
+	state := scheduler.State{
+		Hosts: []scheduler.HostState{
 			{Host: "a"}, {Host: "b", Outage: &lifecycle.Outage{Host: "b", By: "ops"}}, {Host: "c"},
 		},
 	}
 	now := mustParseTime("2026-11-20T12:00:00Z")
 	p := rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 2}}
-	first := rollout.Decide(p, state, now)
+	first := scheduler.Decide(p, state, now)
 	require.Equal(t, []string{"a"}, first.Start)
 	require.Len(t, first.Reasons, 1)
 	require.Equal(t, "2 of 3 are unavailable, the limit is 2: b (out by ops)", first.Reasons[0].String())
-	require.Empty(t, cmp.Diff(first, rollout.Decide(p, state, now)))
+	require.Empty(t, cmp.Diff(first, scheduler.Decide(p, state, now)))
 	require.True(t, state.Hosts[0].Started.IsZero())
 
-	bad := rollout.Decide(rollout.Policy{MaxConcurrent: -1}, state, now)
+	bad := scheduler.Decide(rollout.Policy{MaxConcurrent: -1}, state, now)
 	require.True(t, bad.Done)
 	require.Equal(t, lifecycle.StateFailed, bad.State)
 }
@@ -258,7 +259,7 @@ func TestDecideAfterClockWentBack(t *testing.T) {
 		"stagger": {Stagger: time.Minute},
 		"soak":    {Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Minute}},
 	} {
-		d := rollout.Decide(p, rollout.State{LastStarted: 1, Hosts: []rollout.HostState{
+		d := scheduler.Decide(p, scheduler.State{LastStarted: 1, Hosts: []scheduler.HostState{
 			{Host: "a", Started: future, Ended: future, Outcome: lifecycle.OutcomeDone}, {Host: "b"},
 		}}, now)
 		require.Empty(t, d.Start)
@@ -278,7 +279,7 @@ func TestRolloutInFiles(t *testing.T) {
 			lifecycle.WithStop(stop))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		other := journal.NewDir(dir)
-		require.NoError(t, rollout.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004",
+		require.NoError(t, scheduler.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004",
 			"it is gone"))
 		require.NoError(t, f.newRollout(rollout.Policy{}, nil).Run(t.Context(), engine.WithJournal(other)))
 		require.Equal(t, 2, f.peak)
@@ -297,11 +298,11 @@ func TestRolloutRefusesJournals(t *testing.T) {
 	}, engine.WithJournal(j)))
 	require.ErrorIs(t, f.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, engine.WithJournal(j)),
 		lifecycle.Invalid)
-	_, err := rollout.Load(ctx, j, "r1")
+	_, err := scheduler.Load(ctx, j, "r1")
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = rollout.Load(ctx, j, "r2")
+	_, err = scheduler.Load(ctx, j, "r2")
 	require.ErrorIs(t, err, lifecycle.NotFound)
-	require.ErrorIs(t, rollout.Control{Rollout: "r1"}.Pause(ctx, "x"), lifecycle.Invalid)
-	require.ErrorIs(t, rollout.Control{Rollout: "r1", Journal: struct{ journal.Journal }{j}}.Pause(ctx, "x"),
+	require.ErrorIs(t, scheduler.Control{Rollout: "r1"}.Pause(ctx, "x"), lifecycle.Invalid)
+	require.ErrorIs(t, scheduler.Control{Rollout: "r1", Journal: struct{ journal.Journal }{j}}.Pause(ctx, "x"),
 		lifecycle.Invalid)
 }

@@ -1,49 +1,14 @@
-package rollout
+package scheduler
 
 import (
 	"container/heap"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/timewindow"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
-
-// Schedule is the expected course of a rollout, if every host takes its expected time and none
-// fails.
-type Schedule struct {
-	Hosts      []Slot     `json:"hosts"` // in the order in which they are started
-	Waves      []WaveSlot `json:"waves"` // waves with at least one started host
-	Start      time.Time  `json:"start"`
-	End        time.Time  `json:"end"`            // end of the last host, or time at which the rollout halts
-	Peak       Moment     `json:"worst"`          // the first moment with the most unavailable hosts
-	NotStarted []string   `json:"left,omitempty"` // hosts that are not started
-	Reason     string     `json:"why,omitempty"`  // why hosts are not started; empty if all are
-}
-
-// Slot is the time of one host's run. Waves count from 1.
-type Slot struct {
-	Host  string    `json:"host"`
-	Group string    `json:"group"`
-	Wave  int       `json:"wave"`
-	Start time.Time `json:"start"`
-	End   time.Time `json:"end"`
-}
-
-// WaveSlot is the time of a wave, from the start of its first host to the end of its last. Waves
-// count from 1.
-type WaveSlot struct {
-	Wave  int       `json:"wave"`
-	Hosts int       `json:"hosts"`
-	Start time.Time `json:"start"`
-	End   time.Time `json:"end"`
-}
-
-// Moment is a time, and the hosts that are unavailable at that time, including those that others
-// took out.
-type Moment struct {
-	Time  time.Time `json:"time"`
-	Hosts []string  `json:"hosts"`
-}
 
 // Preview computes the schedule of [Rollout.Run] with the same decisions, and changes nothing.
 // durations returns the expected time of each host, and out lists hosts that stay out of service
@@ -53,43 +18,43 @@ type Moment struct {
 // An invalid policy or list of hosts is [lifecycle.Invalid].
 func (r *Rollout) Preview(
 	durations func(host string) time.Duration, start time.Time, out ...lifecycle.Outage,
-) (Schedule, error) {
+) (rollout.Schedule, error) {
 	if durations == nil {
-		return Schedule{}, lifecycle.Invalid.Errorf(
+		return rollout.Schedule{}, lifecycle.Invalid.Errorf(
 			"durations is nil: give a function that returns how long each host takes",
 		)
 	}
 	a, err := r.buildPlanArgs()
 	if err != nil {
-		return Schedule{}, lifecycle.Wrap(err, "")
+		return rollout.Schedule{}, lifecycle.Wrap(err, "")
 	}
 	if start.IsZero() {
 		start = time.Now()
 	}
 	p := simulation{
-		state: a.initialState(), durations: durations, now: start, Schedule: Schedule{Start: start, End: start},
+		state: a.initialState(), durations: durations, now: start, Schedule: rollout.Schedule{Start: start, End: start},
 	}
-	if p.rules, err = newScheduler(a.Policy, p.state.Hosts); err != nil {
-		return Schedule{}, lifecycle.Wrap(err, "")
+	if p.rules, err = newDecider(a.Policy, p.state.Hosts); err != nil {
+		return rollout.Schedule{}, lifecycle.Wrap(err, "")
 	}
 	p.index = p.state.indexByHost()
 	p.state.Healthy = p.rules.waves
 	p.state.setOutages(out, p.index)
-	p.waves = make([]WaveSlot, p.rules.waves)
+	p.waves = make([]rollout.WaveSlot, p.rules.waves)
 	p.run()
 	return p.Schedule, nil
 }
 
 // simulation is a simulated rollout.
 type simulation struct {
-	Schedule
-	rules     *scheduler
+	rollout.Schedule
+	rules     *decider
 	state     State
 	index     map[string]int
 	durations func(string) time.Duration
 	now       time.Time
 	ends      hostEndHeap
-	waves     []WaveSlot
+	waves     []rollout.WaveSlot
 }
 
 func (p *simulation) run() {
@@ -131,7 +96,7 @@ func (p *simulation) startHost(i int) {
 	h.Started, p.state.LastStarted = p.now, i+1
 	wave := p.rules.wave[i]
 	end := p.now.Add(max(0, p.durations(h.Host)))
-	p.Hosts = append(p.Hosts, Slot{Host: h.Host, Group: h.Group, Wave: wave + 1, Start: p.now, End: end})
+	p.Hosts = append(p.Hosts, rollout.Slot{Host: h.Host, Group: h.Group, Wave: wave + 1, Start: p.now, End: end})
 	heap.Push(&p.ends, hostEnd{end, i})
 	w := &p.waves[wave]
 	if w.Hosts++; w.Hosts == 1 {
@@ -144,7 +109,7 @@ func (p *simulation) startHost(i int) {
 
 // recordPeakUnavailability records this moment if it has the most unavailable hosts so far.
 func (p *simulation) recordPeakUnavailability() {
-	p.Peak = Moment{Time: p.now}
+	p.Peak = rollout.Moment{Time: p.now}
 	for i := range p.state.Hosts {
 		if h := &p.state.Hosts[i]; h.isRunning() || h.Outage != nil {
 			p.Peak.Hosts = append(p.Peak.Hosts, h.Host)
@@ -159,7 +124,7 @@ func (p *simulation) recordPeakUnavailability() {
 func (p *simulation) advanceClock(until time.Time) bool {
 	next := until
 	if len(p.ends) > 0 {
-		next = earlierTime(next, p.ends[0].time)
+		next = timewindow.Earlier(next, p.ends[0].time)
 	}
 	if next.IsZero() {
 		return false

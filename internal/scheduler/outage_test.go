@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -17,7 +18,7 @@ import (
 func TestUnavailableIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls, starts []time.Time
-		r := rollout.Rollout{Hosts: hostNames(3), Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)}}
+		r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: hostNames(3), Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)}}}
 		r.Unavailable = func(context.Context) ([]lifecycle.Outage, error) {
 			calls = append(calls, time.Now())
 			return nil, nil

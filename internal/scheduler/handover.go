@@ -1,4 +1,4 @@
-package rollout
+package scheduler
 
 import (
 	"slices"
@@ -16,7 +16,7 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
 	r.markHostsForOtherDriver(&state)
-	rules, err := newScheduler(s.Policy, state.Hosts)
+	rules, err := newDecider(s.Policy, state.Hosts)
 	if err != nil {
 		return nil //nolint:nilerr // any driver reports that
 	}
@@ -38,7 +38,7 @@ func (r *Rollout) markHostsForOtherDriver(s *State) {
 
 // checkNeedsOtherDriver returns a host's CheckDriver error if this process has nothing left to do
 // or to wait for. next is the last decision.
-func (r *scheduler) checkNeedsOtherDriver(s *State, next Decision) (refusal error) {
+func (r *decider) checkNeedsOtherDriver(s *State, next Decision) (refusal error) {
 	if s.Canceled != "" || next.Done || len(next.Start) > 0 {
 		return nil
 	}

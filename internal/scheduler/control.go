@@ -1,4 +1,4 @@
-package rollout
+package scheduler
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -115,7 +116,7 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
 		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)
-	case action == ActionSkip && IsJobPhase(host):
+	case action == ActionSkip && rollout.IsJobPhase(host):
 		return lifecycle.Precondition.Errorf(
 			"job %s cannot do without this step; continue or cancel the job",
 			c.Rollout,

@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"context"
@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -161,16 +162,16 @@ func TestRolloutLarge(t *testing.T) {
 			begun: map[string]time.Time{}, at: map[string]bool{},
 			perStep: func(h string) time.Duration { return takes(h) / 3 },
 		}
-		rollout := func() *rollout.Rollout {
-			return &rollout.Rollout{
-				ID: "large", Policy: rollout.Policy{MaxConcurrent: width}, Hosts: hosts,
+		rollout := func() *scheduler.Rollout {
+			return &scheduler.Rollout{ID: "large", Rollout: rollout.Rollout{
+				Policy: rollout.Policy{MaxConcurrent: width}, Hosts: hosts,
 				Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return m.newPlan(host), nil },
 				Planner: func(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 					var host string
 					err := json.Unmarshal(args, &host)
 					return m.newPlan(host), err
 				},
-			}
+			}}
 		}
 		previewTook = realTime()
 		schedule, err := rollout().Preview(takes, time.Now())

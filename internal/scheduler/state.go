@@ -1,4 +1,4 @@
-package rollout
+package scheduler
 
 import (
 	"cmp"
@@ -6,12 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -32,18 +32,10 @@ type Status struct {
 	journal.Status
 	Job     Job
 	Request string // ID of the request that began the rollout
-	Policy  Policy
+	Policy  rollout.Policy
 	Hosts   State
 
 	rev int // number of records
-}
-
-// RunID returns the ID of a host's run in a rollout: the first, or the one after the earlier runs.
-func RunID(rollout, host string, earlier ...string) string {
-	if len(earlier) == 0 {
-		return rollout + "-" + host
-	}
-	return rollout + "-" + host + "_" + strconv.Itoa(len(earlier)+1)
 }
 
 // Load returns the state of a rollout, from its records and requests. Outages and the result of

@@ -1,6 +1,6 @@
 //go:build mutant
 
-package rollout_test
+package scheduler_test
 
 import (
 	"testing"

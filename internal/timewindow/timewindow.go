@@ -1,4 +1,5 @@
-package rollout
+// Package timewindow tells when daily windows in local times open and close.
+package timewindow
 
 import (
 	"time"
@@ -6,18 +7,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Window is a time of day in which hosts may be started, on some days of the week. The window opens
-// at Start on each of the Days, and closes at End, which is on the next day if End is not after
-// Start. Both are local times at Location. A time that the clocks skip in spring means the moment
-// of the change; a time that they show twice in autumn means the first.
+// Window has the fields of rollout.Window, which documents them.
 type Window struct {
-	Location string         `json:"location,omitempty"` // IANA time zone: "Europe/Zurich"; empty means UTC
-	Days     []time.Weekday `json:"days,omitempty"`     // on which the window opens, 0 is Sunday; default: every day
-	Start    string         `json:"start"`              // "22:00"
-	End      string         `json:"end"`                // "05:00"; no host starts at End or later
+	Location   string
+	Days       []time.Weekday
+	Start, End string
 }
 
-// parsedWindow is a parsed and valid Window.
 type parsedWindow struct {
 	zone       *time.Location
 	days       [7]bool
@@ -90,16 +86,16 @@ func firstInstantAtClockTime(year int, month time.Month, day, minutes int, zone 
 	return t
 }
 
-// windowSet are a policy's windows. Starts are allowed while one is open, or always if there are
+// Set are a policy's windows. Starts are allowed while one is open, or always if there are
 // none.
-type windowSet []parsedWindow
+type Set []parsedWindow
 
 // maxSearchDays limits the search for the next opening. Every window opens once a week, unless a
 // change of the clocks skips it.
 const maxSearchDays = 22
 
-// isOpenAt reports whether a window is open, and a time until which the answer is valid.
-func (ws windowSet) isOpenAt(now time.Time) (open bool, until time.Time) {
+// IsOpenAt reports whether a window is open, and a time until which the answer is valid.
+func (ws Set) IsOpenAt(now time.Time) (open bool, until time.Time) {
 	if len(ws) == 0 {
 		return true, time.Time{}
 	}
@@ -115,23 +111,33 @@ func (ws windowSet) isOpenAt(now time.Time) (open bool, until time.Time) {
 				continue
 			}
 			if opens.After(now) {
-				opensNext = earlierTime(opensNext, opens)
+				opensNext = Earlier(opensNext, opens)
 				break
 			}
 			open = true
-			closesNext = earlierTime(closesNext, closes)
+			closesNext = Earlier(closesNext, closes)
 		}
 	}
 	if open {
-		return true, earlierTime(closesNext, opensNext)
+		return true, Earlier(closesNext, opensNext)
 	}
 	return false, opensNext
 }
 
-// earlierTime returns the earlier of two times, and ignores zero times.
-func earlierTime(a, b time.Time) time.Time {
+// Earlier returns the earlier of two times, and ignores zero times.
+// Earlier returns the earlier of two times. The zero time means never.
+func Earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
+}
+
+// Add adds a window to the set, or returns an Invalid error.
+func (ws *Set) Add(w Window) error {
+	parsed, err := w.parseWindow()
+	if err == nil {
+		*ws = append(*ws, parsed)
+	}
+	return err
 }

@@ -1,4 +1,4 @@
-package rollout
+package scheduler
 
 import (
 	"cmp"
@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/timewindow"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // State is the state of a rollout: everything that [Decide] uses besides the policy and the time.
@@ -116,27 +118,27 @@ func (b BlockReason) String() string {
 //
 // An invalid policy is a decision to halt. Each call reads the time zone data of the policy's
 // windows.
-func Decide(p Policy, s State, now time.Time) Decision {
-	r, err := newScheduler(p, s.Hosts)
+func Decide(p rollout.Policy, s State, now time.Time) Decision {
+	r, err := newDecider(p, s.Hosts)
 	if err != nil {
 		return Decision{Halt: err.Error(), Done: true, State: lifecycle.StateFailed}
 	}
 	return r.decideNext(&s, now)
 }
 
-// scheduler is a policy, prepared for the hosts of one rollout. A scheduler is not safe for
+// decider is a policy, prepared for the hosts of one rollout. A scheduler is not safe for
 // concurrent use.
-type scheduler struct {
-	Policy
+type decider struct {
+	rollout.Policy
 	width          int
 	maxUnavailable int   // limit of unavailable hosts
 	wave           []int // by host
 	group          []int // by host
 	waves          int
-	windows        windowSet
+	windows        timewindow.Set
 	first, end     int // range of the hosts without BeforeJob and AfterJob
 
-	isOpen    bool // cached result of windowSet.isOpenAt, valid from openFrom until openUntil
+	isOpen    bool // cached result of timewindow.Set.IsOpenAt, valid from openFrom until openUntil
 	openFrom  time.Time
 	openUntil time.Time
 
@@ -171,17 +173,17 @@ type hostCounts struct {
 	nextDeadline   time.Time // the next deadline of a host
 }
 
-func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
-	ws, err := p.validateAndParseWindows()
+func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
+	ws, err := parseWindows(p)
 	if err != nil {
 		return nil, err
 	}
-	r := &scheduler{
+	r := &decider{
 		Policy: p, width: max(1, p.MaxConcurrent), windows: ws, group: make([]int, len(hosts)), end: len(hosts),
 	}
 	r.assignWavesAroundJobPhases(hosts)
 	r.maxUnavailable = r.width
-	if p.MaxUnavailable != (IntOrPercent{}) {
+	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
 		r.maxUnavailable = p.MaxUnavailable.HostCount(r.end - r.first)
 	}
 	groups := map[string]int{}
@@ -215,24 +217,24 @@ func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
 
 // assignWavesAroundJobPhases puts BeforeJob into the first wave and AfterJob into the last one,
 // without counting either.
-func (r *scheduler) assignWavesAroundJobPhases(hosts []HostState) {
-	if len(hosts) > 1 && hosts[0].Host == BeforeJob {
+func (r *decider) assignWavesAroundJobPhases(hosts []HostState) {
+	if len(hosts) > 1 && hosts[0].Host == rollout.BeforeJob {
 		r.first++
 	}
-	if len(hosts) > r.first+1 && hosts[len(hosts)-1].Host == AfterJob {
+	if len(hosts) > r.first+1 && hosts[len(hosts)-1].Host == rollout.AfterJob {
 		r.end--
 	}
-	r.wave = append(make([]int, r.first), r.assignWaves(r.end-r.first)...)
+	r.wave = append(make([]int, r.first), assignWaves(r.Policy, r.end-r.first)...)
 	if r.end < len(hosts) {
 		r.wave = append(r.wave, r.wave[r.end-1])
 	}
 }
 
-func (r *scheduler) isCanary(i int) bool { return i >= r.first && i < min(r.first+r.Canary, r.end) }
+func (r *decider) isCanary(i int) bool { return i >= r.first && i < min(r.first+r.Canary, r.end) }
 
-func (r *scheduler) isJobPhase(i int) bool { return i < r.first || i >= r.end }
+func (r *decider) isJobPhase(i int) bool { return i < r.first || i >= r.end }
 
-func (r *scheduler) decideNext(s *State, now time.Time) Decision {
+func (r *decider) decideNext(s *State, now time.Time) Decision {
 	var d Decision
 	r.countHosts(s, now, &d)
 	if len(d.Stop) > 0 {
@@ -262,7 +264,7 @@ func (r *scheduler) decideNext(s *State, now time.Time) Decision {
 	return d
 }
 
-func (r *scheduler) finalState(s *State, halted string) lifecycle.State {
+func (r *decider) finalState(s *State, halted string) lifecycle.State {
 	switch {
 	case halted != "":
 		return lifecycle.StateFailed
@@ -286,10 +288,10 @@ func (d *Decision) dependsOnOutages() bool {
 
 func (d *Decision) addBlockReason(b BlockReason) { d.Reasons = append(d.Reasons, b) }
 
-func (d *Decision) wakeNoLaterThan(t time.Time) { d.WaitUntil = earlierTime(d.WaitUntil, t) }
+func (d *Decision) wakeNoLaterThan(t time.Time) { d.WaitUntil = timewindow.Earlier(d.WaitUntil, t) }
 
 // countHosts counts the hosts, and finds those that exceeded their deadline.
-func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
+func (r *decider) countHosts(s *State, now time.Time, d *Decision) {
 	r.counts = hostCounts{nextWave: r.waves, runningIndex: -1}
 	clear(r.perWave)
 	clear(r.perGroup)
@@ -316,7 +318,7 @@ func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
 }
 
 // markGroupsAwaitingOthers finds the groups that wait for earlier groups to end.
-func (r *scheduler) markGroupsAwaitingOthers(s *State) {
+func (r *decider) markGroupsAwaitingOthers(s *State) {
 	if r.after == nil {
 		return
 	}
@@ -329,7 +331,7 @@ func (r *scheduler) markGroupsAwaitingOthers(s *State) {
 	}
 }
 
-func (r *scheduler) waitsForEarlierGroup(i int) bool {
+func (r *decider) waitsForEarlierGroup(i int) bool {
 	switch {
 	case i >= r.first && r.counts.awaitsFirst, i >= r.end && r.counts.awaitsHosts:
 		return true
@@ -337,7 +339,7 @@ func (r *scheduler) waitsForEarlierGroup(i int) bool {
 	return r.after != nil && r.waitsForGroup[r.group[i]]
 }
 
-func (r *scheduler) countEndedHost(h *HostState, i int) {
+func (r *decider) countEndedHost(h *HostState, i int) {
 	if h.Outcome == lifecycle.OutcomeSkipped {
 		return
 	}
@@ -349,7 +351,7 @@ func (r *scheduler) countEndedHost(h *HostState, i int) {
 	r.countSuccessOrFailure(i, h.Outcome == lifecycle.OutcomeFailed)
 }
 
-func (r *scheduler) countSuccessOrFailure(i int, failed bool) {
+func (r *decider) countSuccessOrFailure(i int, failed bool) {
 	if r.isJobPhase(i) {
 		if failed {
 			r.counts.phaseFail = i + 1
@@ -369,7 +371,7 @@ func (r *scheduler) countSuccessOrFailure(i int, failed bool) {
 	}
 }
 
-func (r *scheduler) countWaitingHost(h *HostState, i int) {
+func (r *decider) countWaitingHost(h *HostState, i int) {
 	c := &r.counts
 	c.waiting++
 	c.canaryOpen = c.canaryOpen || r.isCanary(i)
@@ -381,7 +383,7 @@ func (r *scheduler) countWaitingHost(h *HostState, i int) {
 	}
 }
 
-func (r *scheduler) countRunningHost(h *HostState, i int, now time.Time, d *Decision) {
+func (r *decider) countRunningHost(h *HostState, i int, now time.Time, d *Decision) {
 	c := &r.counts
 	c.running++
 	c.unavailable++
@@ -402,12 +404,12 @@ func (r *scheduler) countRunningHost(h *HostState, i int, now time.Time, d *Deci
 	case !now.Before(deadline):
 		d.Stop = append(d.Stop, h.Host)
 	default:
-		c.nextDeadline = earlierTime(c.nextDeadline, deadline)
+		c.nextDeadline = timewindow.Earlier(c.nextDeadline, deadline)
 	}
 }
 
 // haltReason returns why the rollout must halt, or "".
-func (r *scheduler) haltReason(s *State) string {
+func (r *decider) haltReason(s *State) string {
 	c := &r.counts
 	if c.phaseFail > 0 {
 		h := &s.Hosts[c.phaseFail-1]
@@ -420,7 +422,7 @@ func (r *scheduler) haltReason(s *State) string {
 	if over := r.describeFailureBudgetExcess(r.Budget.Total, c.all); over != "" {
 		return "too many hosts failed: " + over + r.formatFailedHosts(s, -1)
 	}
-	if r.Budget.PerWave == (IntOrPercent{}) {
+	if r.Budget.PerWave == (rollout.IntOrPercent{}) {
 		return ""
 	}
 	for w := range r.perWave[:c.lastOpenedWave+1] {
@@ -433,7 +435,7 @@ func (r *scheduler) haltReason(s *State) string {
 }
 
 // describeFailureBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
-func (r *scheduler) describeFailureBudgetExcess(a IntOrPercent, t attemptCount) string {
+func (r *decider) describeFailureBudgetExcess(a rollout.IntOrPercent, t attemptCount) string {
 	if (a.Count > 0 || a.Percent == 0) && t.failed > a.Count {
 		return fmt.Sprintf("%d of %d tried failed, %d accepted", t.failed, t.hosts, a.Count)
 	}
@@ -445,7 +447,7 @@ func (r *scheduler) describeFailureBudgetExcess(a IntOrPercent, t attemptCount) 
 }
 
 // formatFailedHosts lists the failed hosts of a wave, or of all waves for -1.
-func (r *scheduler) formatFailedHosts(s *State, wave int) string {
+func (r *decider) formatFailedHosts(s *State, wave int) string {
 	var names nameList
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
@@ -461,7 +463,7 @@ func (r *scheduler) formatFailedHosts(s *State, wave int) string {
 }
 
 // decideHostsToStart chooses the hosts to start, and adds the reasons when there are none.
-func (r *scheduler) decideHostsToStart(s *State, now time.Time, d *Decision) {
+func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	if s.OutageError != "" {
 		d.addBlockReason(BlockReason{
 			Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutageError,
@@ -488,7 +490,7 @@ func (r *scheduler) decideHostsToStart(s *State, now time.Time, d *Decision) {
 
 // isTooEarlyToStart reports whether NotBefore, a window or the stagger forbids every start now, and
 // adds the reasons.
-func (r *scheduler) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later bool) {
+func (r *decider) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later bool) {
 	if now.Before(r.NotBefore) {
 		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
 		d.wakeNoLaterThan(r.NotBefore)
@@ -508,22 +510,22 @@ func (r *scheduler) isTooEarlyToStart(s *State, now time.Time, d *Decision) (lat
 }
 
 // nextStaggeredStart returns the earliest time of the next start; the zero time means no limit.
-func (r *scheduler) nextStaggeredStart(s *State, now time.Time) time.Time {
+func (r *decider) nextStaggeredStart(s *State, now time.Time) time.Time {
 	// the host failed, and waits for its retry
 	if r.Stagger == 0 || s.LastStarted == 0 || s.Hosts[s.LastStarted-1].isWaiting() {
 		return time.Time{}
 	}
-	return earlierTime(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
+	return timewindow.Earlier(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
 }
 
 // isOutsideTimeWindows reports whether all windows are closed, and until when. The caller has
 // called countHosts.
-func (r *scheduler) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
+func (r *decider) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
 	if len(r.windows) == 0 {
 		return false, time.Time{}
 	}
 	if r.openFrom.IsZero() || now.Before(r.openFrom) || !now.Before(r.openUntil) {
-		r.isOpen, r.openUntil = r.windows.isOpenAt(now)
+		r.isOpen, r.openUntil = r.windows.IsOpenAt(now)
 		r.openFrom = now
 	}
 	return !r.isOpen, r.openUntil
@@ -531,7 +533,7 @@ func (r *scheduler) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
 
 // lastStartableWave returns the last wave whose hosts may be started. If there is none, the reason
 // is added to d.
-func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
+func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
 	c := &r.counts
 	switch {
 	case c.nextWave == r.waves: // all waiting hosts are held or out, or wait for those
@@ -550,7 +552,7 @@ func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 		d.addBlockReason(BlockReason{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
 	}
-	if soaked := earlierTime(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
+	if soaked := timewindow.Earlier(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
 		d.addBlockReason(BlockReason{
 			Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked,
 		})
@@ -564,8 +566,8 @@ func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 	return c.nextWave, true
 }
 
-func (r *scheduler) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision) {
-	limit := orDefault(r.HealthDeadline, DefaultHealthDeadline)
+func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision) {
+	limit := orDefault(r.HealthDeadline, rollout.DefaultHealthDeadline)
 	since := s.GateSince
 	if since.IsZero() {
 		since = now
@@ -586,7 +588,7 @@ func (r *scheduler) requestHealthCheckOrHalt(s *State, now time.Time, d *Decisio
 }
 
 // selectHostsToStart takes the first hosts that no rule blocks.
-func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
+func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	only := r.currentSerialGroup(s, wave)
 	unavailable := r.counts.unavailable
 	var limited, grouped, serial int // number of hosts that each rule blocks
@@ -639,7 +641,7 @@ func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 }
 
 // currentSerialGroup returns the only group whose hosts may be started; -1 means any group.
-func (r *scheduler) currentSerialGroup(s *State, wave int) int {
+func (r *decider) currentSerialGroup(s *State, wave int) int {
 	switch {
 	case !r.Serial:
 		return -1
@@ -667,7 +669,7 @@ func (r *scheduler) currentSerialGroup(s *State, wave int) int {
 
 // unavailableBlockReason names the unavailable hosts, beginning with those that others took out of
 // service.
-func (r *scheduler) unavailableBlockReason(s *State, unavailable int) BlockReason {
+func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason {
 	var names nameList
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outage != nil && !h.isRunning() {
@@ -685,7 +687,7 @@ func (r *scheduler) unavailableBlockReason(s *State, unavailable int) BlockReaso
 }
 
 // addBlockedHostReasons names the hosts that are held or out of service.
-func (r *scheduler) addBlockedHostReasons(s *State, d *Decision) {
+func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 	var held, out, barred nameList
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
@@ -719,11 +721,11 @@ func (r *scheduler) addBlockedHostReasons(s *State, d *Decision) {
 }
 
 // haltIfBlockedTooLong halts a rollout that outages have blocked for longer than OutageDeadline.
-func (r *scheduler) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
+func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
 	}
-	limit := orDefault(r.OutageDeadline, DefaultOutageDeadline)
+	limit := orDefault(r.OutageDeadline, rollout.DefaultOutageDeadline)
 	since := s.BlockedSince
 	if since.IsZero() {
 		since = now

@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -46,7 +47,7 @@ func TestFailedJobPhaseHaltsDespiteTheBudget(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Denied)
 			require.Equal(t, started, f.countStartedHosts(), phase)
 
-			ask := rollout.Control{Rollout: r.ID, Journal: j}
+			ask := scheduler.Control{Rollout: r.ID, Journal: j}
 			require.ErrorIs(t, ask.Skip(t.Context(), phase, "not today"), lifecycle.Precondition)
 		})
 	}
@@ -55,7 +56,7 @@ func TestFailedJobPhaseHaltsDespiteTheBudget(t *testing.T) {
 func TestAfterJobWaitsForAHeldHostAndCannotBeSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j, ctx := newTestFleet(), journal.NewMemory(), t.Context()
-		ask := rollout.Control{Rollout: "r1", Journal: j.Controller("other")}
+		ask := scheduler.Control{Rollout: "r1", Journal: j.Controller("other")}
 		ended := f.startRollout(
 			t,
 			f.newRollout(rollout.Policy{}, withJobPhases(hostNames(2))),
@@ -155,7 +156,7 @@ func TestHostLeftBehindFailsTheRollout(t *testing.T) {
 			}
 			ended := f.startRollout(t, r, engine.WithJournal(j))
 			synctest.Wait()
-			require.NoError(t, rollout.Control{Rollout: r.ID, Journal: j}.Skip(t.Context(), "w003", "never started"))
+			require.NoError(t, scheduler.Control{Rollout: r.ID, Journal: j}.Skip(t.Context(), "w003", "never started"))
 			require.Equal(t, want, lifecycle.StateOf(ended()))
 			require.Equal(t, map[string][]string{"w001": {"r1-w001"}}, asked)
 			require.Equal(t, 1, f.wiped["w002"], "the other hosts go on")

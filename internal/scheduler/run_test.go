@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -62,39 +63,40 @@ func TestRolloutWithoutJournal(t *testing.T) {
 
 func TestRolloutRefuses(t *testing.T) {
 	plan := func(context.Context, string) (*lifecycle.Plan, error) { return nil, errors.New("not called") }
-	for name, r := range map[string]*rollout.Rollout{
-		"no plan":        {ID: "r", Hosts: hostNames(1)},
-		"no hosts":       {ID: "r", Plan: plan},
-		"a host twice":   {ID: "r", Plan: plan, Hosts: []string{"a", "a"}},
-		"a host unnamed": {ID: "r", Plan: plan, Hosts: []string{""}},
-		"no file name":   {ID: "r", Plan: plan, Hosts: []string{"a/b"}},
-		"negative":       {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxConcurrent: -1}},
+	for name, described := range map[string]rollout.Rollout{
+		"no plan":        {Hosts: hostNames(1)},
+		"no hosts":       {Plan: plan},
+		"a host twice":   {Plan: plan, Hosts: []string{"a", "a"}},
+		"a host unnamed": {Plan: plan, Hosts: []string{""}},
+		"no file name":   {Plan: plan, Hosts: []string{"a/b"}},
+		"negative":       {Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxConcurrent: -1}},
 		"too much": {
-			ID: "r", Plan: plan, Hosts: hostNames(1),
+			Plan: plan, Hosts: hostNames(1),
 			Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Percent: 101}},
 		},
 		"shrinking waves": {
-			ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}},
+			Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}},
 		},
 		"no such zone": {
-			ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{
+			Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{
 				Windows: []rollout.Window{{Location: "Mars/Base", Start: "01:00", End: "02:00"}},
 			},
 		},
 		"this machine zone": {
-			ID: "r", Plan: plan, Hosts: hostNames(1),
+			Plan: plan, Hosts: hostNames(1),
 			Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Local", Start: "01:00", End: "02:00"}}},
 		},
 		"no such time": {
-			ID: "r", Plan: plan, Hosts: hostNames(1),
+			Plan: plan, Hosts: hostNames(1),
 			Policy: rollout.Policy{Windows: []rollout.Window{{Start: "25:00", End: "02:00"}}},
 		},
 		"no such day": {
-			ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{
+			Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{
 				Windows: []rollout.Window{{Start: "01:00", End: "02:00", Days: []time.Weekday{7}}},
 			},
 		},
 	} {
+		r := &scheduler.Rollout{Rollout: described, ID: "r"}
 		j := journal.NewMemory()
 		require.ErrorIs(t, r.Run(t.Context(), engine.WithJournal(j)), lifecycle.Invalid, name)
 		runs, err := j.Find(t.Context(), journal.Query{})
@@ -168,7 +170,7 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 func TestRolloutPauseHoldSkip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
-		ask := rollout.Control{Rollout: "r1", Journal: j.Controller("another process"), Actor: "ops"}
+		ask := scheduler.Control{Rollout: "r1", Journal: j.Controller("another process"), Actor: "ops"}
 		ctx := t.Context()
 		require.ErrorIs(t, ask.Pause(ctx, "x"), lifecycle.NotFound)
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)),
@@ -196,7 +198,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 6, f.countStartedHosts())
 		require.True(t, f.hasEventText("1 held, to unhold or skip: w003 (held by ops: its DIMM is replaced)"))
-		loaded, err := rollout.Load(ctx, j, "r1")
+		loaded, err := scheduler.Load(ctx, j, "r1")
 		p, state := loaded.Policy, loaded.Hosts
 		require.NoError(t, err)
 		require.Equal(t, 2, p.MaxConcurrent)
@@ -219,7 +221,7 @@ func TestRolloutCancel(t *testing.T) {
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5)),
 			engine.WithJournal(j))
 		time.Sleep(5 * time.Minute) // in the first step of three
-		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
+		require.NoError(t, scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		err := ended()
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Canceled)
@@ -423,7 +425,7 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateCanceled, status.State)
 		require.Equal(t, 1, f.tidied["w002"])
-		loaded, err := rollout.Load(t.Context(), j, "r1")
+		loaded, err := scheduler.Load(t.Context(), j, "r1")
 		state := loaded.Hosts
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.OutcomeFailed, state.Hosts[1].Outcome)
@@ -610,7 +612,7 @@ func TestRolloutKills(t *testing.T) {
 			for _, h := range hosts {
 				require.Equal(t, 1, min(f.tidied[h], 1), "killed at %d", kill)
 			}
-			loaded, err := rollout.Load(t.Context(), j, "r1")
+			loaded, err := scheduler.Load(t.Context(), j, "r1")
 			state := loaded.Hosts
 			require.NoError(t, err)
 			for _, h := range state.Hosts {
@@ -638,7 +640,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 			ended <- f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6)).Run(ctx, engine.WithJournal(first))
 		}()
 		time.Sleep(5 * time.Minute)
-		ask := rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}
+		ask := scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}
 		require.NoError(t, ask.Hold(t.Context(), "w003", "not now"))
 		require.NoError(t, ask.Skip(t.Context(), "w004", "gone"))
 		time.Sleep(time.Minute)
@@ -674,7 +676,7 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 		r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4))
 		require.Equal(t, lifecycle.StateOpen,
 			lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j), lifecycle.WithStop(stop))))
-		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
+		require.NoError(t, scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		at := time.Now()
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j))))
 		require.Equal(t, at, time.Now())
@@ -734,7 +736,7 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 							&lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
 					}}))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
-				loaded, err := rollout.Load(t.Context(), j, "r1")
+				loaded, err := scheduler.Load(t.Context(), j, "r1")
 				state := loaded.Hosts
 				require.NoError(t, err)
 				require.NotEqual(t, lifecycle.OutcomeFailed, state.Hosts[0].Outcome)
@@ -765,7 +767,7 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 					return plan(ctx, host)
 				}
 				if c.cancel {
-					control := rollout.Control{Rollout: r.ID, Journal: j, Actor: "me", Now: time.Now}
+					control := scheduler.Control{Rollout: r.ID, Journal: j, Actor: "me", Now: time.Now}
 					time.AfterFunc(2*time.Hour, func() { _ = control.Cancel(t.Context(), "no time") })
 				}
 				err = f.startRollout(t, r, engine.WithJournal(j))()
@@ -802,7 +804,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 			return out(ctx)
 		}
 		require.NoError(t, f.startRollout(t, r, engine.WithJournal(j))())
-		loaded, err := rollout.Load(t.Context(), j, "r1")
+		loaded, err := scheduler.Load(t.Context(), j, "r1")
 		state := loaded.Hosts
 		require.NoError(t, err)
 		require.Contains(t, state.Hosts[0].Message, "panicked: a bug")

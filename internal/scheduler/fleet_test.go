@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -124,16 +125,16 @@ func (f *testFleet) restorePlan(_ context.Context, _ string, args, _ json.RawMes
 	return f.newPlan(host), nil
 }
 
-func (f *testFleet) newRollout(p rollout.Policy, hosts []string) *rollout.Rollout {
-	return &rollout.Rollout{
-		ID: "r1", Policy: p, Hosts: hosts, Planner: f.restorePlan,
+func (f *testFleet) newRollout(p rollout.Policy, hosts []string) *scheduler.Rollout {
+	return &scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
+		Policy: p, Hosts: hosts, Planner: f.restorePlan,
 		Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return f.newPlan(host), nil },
 		Unavailable: func(context.Context) ([]lifecycle.Outage, error) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return f.out, f.outErr
 		},
-	}
+	}}
 }
 
 func (f *testFleet) markUnavailable(by, why string, hosts ...string) {
@@ -178,7 +179,7 @@ func (f *testFleet) hasEventText(text string) bool {
 }
 
 // startRollout runs the rollout in a new goroutine. The returned function waits for the end.
-func (f *testFleet) startRollout(t *testing.T, r *rollout.Rollout, opts ...lifecycle.Option) func() error {
+func (f *testFleet) startRollout(t *testing.T, r *scheduler.Rollout, opts ...lifecycle.Option) func() error {
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() { ended <- r.Run(t.Context(), append(opts, lifecycle.WithObserver(f.recordEvent))...) }()

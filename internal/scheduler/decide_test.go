@@ -1,4 +1,4 @@
-package rollout_test
+package scheduler_test
 
 import (
 	"flag"
@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -73,8 +74,8 @@ type rolloutModel struct {
 	healthy  int // wave
 	waves    []int
 
-	state   rollout.State
-	decide  func(time.Time) rollout.Decision
+	state   scheduler.State
+	decide  func(time.Time) scheduler.Decision
 	shuffle *rand.Rand
 	starts  []string // "time host", for comparison
 	problem string
@@ -229,7 +230,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	failing := []int{0, 0, 3, 20}[rng.IntN(4)]
 	coarse := int64(1 + rng.IntN(2)*299) // makes many things happen at one time
 	span := int64(max(1, n/max(1, p.MaxConcurrent))) * 1200
-	w.state.Hosts = make([]rollout.HostState, n)
+	w.state.Hosts = make([]scheduler.HostState, n)
 	for i := range n {
 		f := modelHost{
 			started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse),
@@ -239,7 +240,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 			f.group = i * groups / n
 		}
 		w.hosts = append(w.hosts, f)
-		w.state.Hosts[i] = rollout.HostState{Host: fmt.Sprintf("n%03d", i), Group: string(rune('a' + f.group))}
+		w.state.Hosts[i] = scheduler.HostState{Host: fmt.Sprintf("n%03d", i), Group: string(rune('a' + f.group))}
 	}
 	w.generateEvents(span, coarse)
 	w.assignWaves()
@@ -567,7 +568,7 @@ func (w *rolloutModel) reportViolation(format string, args ...any) {
 
 // run runs the rollout, checks every decision, and returns the final state.
 func (w *rolloutModel) run() (state lifecycle.State) {
-	decide, err := rollout.Decider(w.policy, &w.state)
+	decide, err := scheduler.Decider(w.policy, &w.state)
 	if err != nil {
 		w.reportViolation("%v", err)
 		return ""
@@ -597,7 +598,7 @@ func (w *rolloutModel) run() (state lifecycle.State) {
 }
 
 // decideAll calls Decide until nothing is left to be done now.
-func (w *rolloutModel) decideAll() rollout.Decision {
+func (w *rolloutModel) decideAll() scheduler.Decision {
 	for {
 		w.turns++
 		d := w.decide(w.timeAt(w.now))
@@ -653,7 +654,7 @@ func (w *rolloutModel) decideAll() rollout.Decision {
 }
 
 // countDecision counts the kinds of decisions.
-func (w *rolloutModel) countDecision(d rollout.Decision) {
+func (w *rolloutModel) countDecision(d scheduler.Decision) {
 	if w.seen == nil {
 		return
 	}
@@ -680,7 +681,7 @@ func (w *rolloutModel) isHealthy() bool {
 }
 
 func (w *rolloutModel) startHost(name string) {
-	i := slices.IndexFunc(w.state.Hosts, func(h rollout.HostState) bool { return h.Host == name })
+	i := slices.IndexFunc(w.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
 	if want, _ := w.firstStartableHost(); want != i {
 		s := w.summarizeHosts()
 		w.findCurrentGroup(&s)
@@ -696,7 +697,7 @@ func (w *rolloutModel) startHost(name string) {
 
 func (w *rolloutModel) stopHosts(names []string) {
 	for _, name := range names {
-		i := slices.IndexFunc(w.state.Hosts, func(h rollout.HostState) bool { return h.Host == name })
+		i := slices.IndexFunc(w.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
 		f := &w.hosts[i]
 		if !f.isRunning() || f.late || w.now < f.started+int64(w.policy.HostDeadline/time.Second) {
 			w.reportViolation("%s is told to stop, and has not exceeded its deadline", name)
@@ -714,7 +715,7 @@ func (w *rolloutModel) checkLate() {
 	}
 }
 
-func (w *rolloutModel) checkHalt(d rollout.Decision) {
+func (w *rolloutModel) checkHalt(d scheduler.Decision) {
 	was := w.halted
 	if !w.canceled && w.isBudgetExceeded() {
 		w.halted = true
@@ -737,7 +738,7 @@ func (w *rolloutModel) checkHalt(d rollout.Decision) {
 	}
 }
 
-func (w *rolloutModel) checkEnd(d rollout.Decision) {
+func (w *rolloutModel) checkEnd(d scheduler.Decision) {
 	if w.summarizeHosts().running > 0 {
 		w.reportViolation("it ends while hosts run")
 	}

@@ -1,4 +1,4 @@
-package rollout
+package scheduler
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 func (r *Rollout) Check() error {
 	a, err := r.buildPlanArgs()
 	if err == nil {
-		_, err = newScheduler(a.Policy, a.initialState().Hosts)
+		_, err = newDecider(a.Policy, a.initialState().Hosts)
 	}
 	return lifecycle.Wrap(err, "")
 }

@@ -1,4 +1,4 @@
-package rollout
+package scheduler
 
 import (
 	"context"
@@ -6,16 +6,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
-
-// Conclusion is the result of [Rollout.Conclude]. The zero Conclusion changes nothing.
-type Conclusion struct {
-	Note    string // is added to the host's message
-	Skipped bool   // the run is done, but has left the host alone; ignored for a run that failed
-	Failure string // why the host fails although its run is done; overrides Skipped
-	Halt    string // why the rollout halts, whatever its budget
-}
 
 // attachRun adds the status of a run that has ended to its result, if Conclude needs it.
 func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
@@ -35,8 +28,8 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 	if run.Run == "" {
 		return true
 	}
-	var c Conclusion
-	if err := guard.Call("Conclude", func() error { c = d.rollout.Conclude(&d.state, run); return nil }); err != nil {
+	var c rollout.Conclusion
+	if err := guard.Call("Conclude", func() error { c = d.rollout.Conclude(d.progress(), run); return nil }); err != nil {
 		d.stopRollout(err)
 		return false
 	}
@@ -55,4 +48,19 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 	}
 	d.recordHalt(ctx, c.Halt) // before the result, so that a crash cannot lose the halt
 	return d.state.Halted != ""
+}
+
+// progress returns the state for a hook. The result is valid until the next call.
+func (d *driver) progress() rollout.Progress {
+	d.hostProgress = d.hostProgress[:0]
+	for i := range d.state.Hosts {
+		h := &d.state.Hosts[i]
+		d.hostProgress = append(d.hostProgress, rollout.HostProgress{
+			Host: h.Host, Attempts: h.Attempts, Outcome: h.Outcome, Started: !h.Started.IsZero(), Held: h.Held != "",
+			Deferred: h.Deferred,
+		})
+	}
+	return rollout.Progress{
+		Hosts: d.hostProgress, Paused: d.state.Paused, Canceled: d.state.Canceled, Halted: d.state.Halted,
+	}
 }

@@ -1,0 +1,951 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/randid"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// planKindOfJob returns the plan kind of a rollout's own run, whose steps are the hosts.
+func planKindOfJob(job Job) string { return journal.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
+
+// pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Health].
+const pollTimeout = 30 * time.Second
+
+// Rollout is the description of a rollout, and its identity in the journal. The rollout is a run,
+// whose kind is "job/" plus Job.Kind (default: "job/rollout"), and each host has a run of its own.
+// A Rollout must not be copied or changed while it runs.
+type Rollout struct {
+	rollout.Rollout
+	// ID identifies the rollout's run, and must be unique and usable as a file name. If ID is
+	// empty, Run generates and sets it.
+	ID string
+	// Job is set by package job.
+	Job Job
+	// Confirm is called right before the first host starts, and again after a retry and after a
+	// hold has ended. An error halts the rollout; a temporary one stops it. Package job sets
+	// Confirm.
+	Confirm func(ctx context.Context) error
+	// Options apply to every run, before the options of Run: the journal, observers, the actor.
+	Options []lifecycle.Option
+}
+
+// Run starts the rollout, or resumes it when the journal knows its ID: hosts that have ended stay
+// as they are, and hosts that had begun continue. Run returns when every host has ended, or when
+// the rollout was halted, canceled or stopped. Without a journal the rollout leaves no record, and
+// takes no requests.
+//
+// The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or
+// failed within the budget; see also [Rollout.CheckLeftBehind]. Otherwise it carries a
+// [lifecycle.StateError] with the state:
+//   - [lifecycle.StateFailed]: the policy halted the rollout, and the error says why;
+//   - [lifecycle.StateCanceled]: the rollout was canceled;
+//   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it
+//     again to resume.
+//
+// A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of
+// hosts, [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a
+// [lifecycle.LockedError] while another driver holds it.
+//
+// Observers are told of the rollout, of its hosts and of their runs; one event at a time.
+func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
+	if r.Plan == nil {
+		return lifecycle.Invalid.Errorf("Rollout.Plan is nil: set the function that plans a host")
+	}
+	d := r.newDriver(opts)
+	switch _, err := d.Journal.Records(ctx, r.ID); {
+	case err == nil:
+		if err := d.acquireAndRestoreState(ctx); err != nil {
+			return lifecycle.Wrap(err, "")
+		}
+	case errors.Is(err, lifecycle.NotFound):
+		if err := d.createRollout(ctx); err != nil {
+			return lifecycle.Wrap(err, "")
+		}
+	default:
+		return lifecycle.Wrap(err, "")
+	}
+	return d.driveRollout(ctx)
+}
+
+func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
+	c := engine.NewConfig(slices.Concat(r.Options, opts)...)
+	if r.ID == "" {
+		r.ID = "rollout-" + randid.New(c.Now())
+	}
+	return &driver{Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), rollout: r,
+		results: make(chan hostResult), stopHosts: make(chan struct{})}
+}
+
+// planArgs is the part of a rollout that the journal stores. A resumed rollout uses the stored
+// values, not the program's.
+type planArgs struct {
+	Policy rollout.Policy `json:"policy"`
+	Hosts  []string       `json:"hosts"`
+	Groups []string       `json:"groups,omitempty"` // by host; empty when all are in one group
+	Job    Job            `json:"job,omitzero"`
+}
+
+// buildPlanArgs checks the rollout, and sorts its hosts into the order of their start.
+func (r *Rollout) buildPlanArgs() (planArgs, error) {
+	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
+	if len(a.Hosts) == 0 {
+		return a, lifecycle.Invalid.Errorf(
+			"no hosts are selected: name at least one; an empty selection never means all",
+		)
+	}
+	seen := make(map[string]bool, len(a.Hosts))
+	for i, h := range a.Hosts {
+		if h == rollout.BeforeJob && i > 0 || h == rollout.AfterJob && i < len(a.Hosts)-1 {
+			return a, lifecycle.Invalid.Errorf("the host name %s is reserved: rename the host", h)
+		}
+		if h == "" || seen[h] {
+			return a, lifecycle.Invalid.Errorf("Rollout.Hosts has a duplicate or empty name: %q", h)
+		}
+		seen[h] = true
+		if r.Replan != nil && strings.Contains(h, "_") {
+			return a, lifecycle.Invalid.Errorf("the host %q has an underscore, which Rollout.Replan forbids; rename it",
+				h)
+		}
+		if err := lifecycle.CheckRunID(rollout.RunID(r.ID, h)); err != nil {
+			return a, err
+		}
+	}
+	if err := r.Policy.Check(); err != nil {
+		return a, err
+	}
+	if r.Group == nil {
+		return a, nil
+	}
+	order := map[string]int{}
+	groups := make(map[string]string, len(a.Hosts))
+	for _, h := range a.Hosts {
+		g := h
+		if !rollout.IsJobPhase(h) {
+			g = r.Group(h)
+		}
+		if groups[h] = g; order[g] == 0 {
+			order[g] = len(order) + 1
+		}
+	}
+	if a.Policy.Serial {
+		slices.SortStableFunc(a.Hosts, func(x, y string) int { return order[groups[x]] - order[groups[y]] })
+	}
+	for _, h := range a.Hosts {
+		a.Groups = append(a.Groups, groups[h])
+	}
+	return a, nil
+}
+
+// toPlanRecord returns the journal's plan record for the rollout.
+func (a planArgs) toPlanRecord(id string) (*journal.PlanRecord, error) {
+	text, err := json.Marshal(a)
+	if err != nil {
+		return nil, lifecycle.Invalid.Errorf("the policy cannot be written as JSON: %w", err)
+	}
+	p := &journal.PlanRecord{Kind: planKindOfJob(a.Job), Target: "rollout-" + id, Args: text}
+	for _, h := range a.Hosts {
+		p.Steps = append(p.Steps, journal.StepRecord{ID: h, Effect: lifecycle.Idempotent})
+	}
+	return p, nil
+}
+
+func (a planArgs) initialState() State {
+	s := State{Hosts: make([]HostState, len(a.Hosts))}
+	for i, h := range a.Hosts {
+		s.Hosts[i].Host = h
+		if len(a.Groups) > 0 {
+			s.Hosts[i].Group = a.Groups[i]
+		}
+	}
+	return s
+}
+
+// driver is one execution of a rollout under one lease. Only the goroutine that drives changes it.
+type driver struct {
+	engine.Config
+	hostProgress    []rollout.HostProgress // the buffer of progress
+	rollout         *Rollout
+	lease           journal.Lease
+	rules           *decider
+	state           State
+	index           map[string]int
+	open            []int // hosts that an earlier driver began
+	handledRequests int   // number of requests that were handled
+	isConfirmed     bool  // Confirm has passed
+	oldRequests     int   // number of requests before the last retry, which no longer cancel the rollout
+
+	observerMu sync.Mutex // one event at a time
+	observers  *guard.Observers[lifecycle.Event]
+
+	running         map[int]*hostRun
+	failures        map[int]error // of the hosts whose run failed in this process
+	results         chan hostResult
+	stopHosts       chan struct{} // closed: the runs of hosts stop at their next safe point, and stay open
+	stopCause       error         // why the rollout stopped; nil while it runs
+	lastBlockReason string        // the last reported reason why nothing is started
+	healthAt        time.Time     // the last call of Health
+}
+
+// createRollout records a new rollout.
+func (d *driver) createRollout(ctx context.Context) error {
+	a, err := d.rollout.buildPlanArgs()
+	if err != nil {
+		return err
+	}
+	if err := d.initState(a, a.initialState()); err != nil {
+		return err
+	}
+	plan, err := a.toPlanRecord(d.rollout.ID)
+	if err != nil {
+		return err
+	}
+	plan.ReadOnly = d.rollout.ReadOnly
+	if err := d.acquireLease(ctx, plan); err != nil {
+		return err
+	}
+	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
+		if err == nil {
+			err = lifecycle.Conflict.Errorf(
+				"another process has begun rollout %s: run this one again to resume it",
+				d.rollout.ID,
+			)
+		}
+		return errors.Join(err, d.releaseLease(ctx))
+	}
+	if err := d.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: plan}); err != nil {
+		state := lifecycle.StateRefused
+		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the rollout is then open
+			state = lifecycle.StateOpen
+		}
+		err = &lifecycle.Error{
+			Kind: lifecycle.KindOf(err),
+			Err:  &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+		}
+		return errors.Join(err, d.releaseLease(ctx))
+	}
+	return nil
+}
+
+// acquireAndRestoreState restores the driver's state from the records of the rollout.
+func (d *driver) acquireAndRestoreState(ctx context.Context) error {
+	records, err := d.Journal.Records(ctx, d.rollout.ID)
+	if err != nil {
+		return err
+	}
+	if _, err := decodePlanArgs(records); err != nil {
+		return err
+	}
+	if err := d.acquireLease(ctx, records[0].Plan); err != nil {
+		return err
+	}
+	// Another process may have driven the rollout between the first read and Acquire.
+	if records, err = d.Journal.Records(ctx, d.rollout.ID); err != nil {
+		return errors.Join(err, d.releaseLease(ctx))
+	}
+	err = d.replayRecords(records)
+	if err == nil {
+		if err = d.appendRecord(ctx, journal.Record{Type: journal.RecordResume}); err != nil {
+			err = &lifecycle.Error{
+				Kind: lifecycle.KindOf(err),
+				Err:  &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err},
+			}
+		}
+	}
+	if err != nil {
+		return errors.Join(err, d.releaseLease(ctx))
+	}
+	return nil
+}
+
+func (d *driver) replayRecords(records []journal.Record) error {
+	if end := records[len(records)-1]; end.Type == journal.RecordEnd {
+		return lifecycle.Precondition.Errorf(
+			"rollout %s has ended %s: make a new one, with another ID",
+			d.rollout.ID,
+			end.State,
+		)
+	}
+	a, err := decodePlanArgs(records)
+	if err != nil {
+		return err
+	}
+	s := a.initialState()
+	s.replayRecords(records)
+	d.oldRequests = countRequestsBeforeRetry(records)
+	for _, rec := range records {
+		d.isConfirmed = rec.Type == journal.RecordIntent || d.isConfirmed && rec.Type != journal.RecordRetry
+	}
+	for i := range s.Hosts {
+		if h := &s.Hosts[i]; h.isRunning() {
+			h.Since = d.Now()
+			d.open = append(d.open, i)
+		}
+	}
+	return d.initState(a, s)
+}
+
+func (d *driver) acquireLease(ctx context.Context, plan *journal.PlanRecord) (err error) {
+	d.lease, err = d.Journal.Acquire(ctx, plan.Target, d.rollout.ID, d.Owner)
+	return err
+}
+
+func (d *driver) initState(a planArgs, s State) (err error) {
+	if d.rules, err = newDecider(a.Policy, s.Hosts); err != nil {
+		return err
+	}
+	if d.rollout.Health == nil {
+		s.Healthy = d.rules.waves
+	}
+	d.rollout.markHostsForOtherDriver(&s)
+	d.state, d.running, d.index = s, map[int]*hostRun{}, s.indexByHost()
+	d.failures = map[int]error{}
+	return nil
+}
+
+// driveRollout runs the rest of the rollout.
+func (d *driver) driveRollout(ctx context.Context) error {
+	start := d.Now()
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
+	d.pollControlRequests(ctx) // a request to cancel must take effect before any further step
+	state, err := d.runHosts(jobscope.New(ctx))
+	if d.stopCause == nil {
+		d.recordEnd(ctx, state, err)
+	}
+	if d.stopCause != nil {
+		d.waitForRunningHosts(ctx)
+		state, err = lifecycle.StateOpen, d.stopCause
+	}
+	if released := d.releaseLease(ctx); released != nil && err == nil {
+		err = released
+	}
+	end := lifecycle.Event{
+		Type: lifecycle.EventJobEnd, State: state, Detail: d.formatSummary(), Duration: d.Now().Sub(start),
+		ErrorKind: lifecycle.KindOf(err),
+	}
+	if err != nil {
+		end.Detail = err.Error()
+	}
+	d.emitEvent(end)
+	if err == nil {
+		err = d.observers.FirstPanic()
+	}
+	if err == nil {
+		return nil
+	}
+	return &lifecycle.Error{
+		Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+	}
+}
+
+// runHosts runs the hosts to their ends, and returns the rollout's final state unless it was
+// stopped.
+func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
+	for _, i := range d.open {
+		// A canceled run has only its Finally steps left, which must not wait for another driver.
+		if d.stopCause == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "") {
+			d.launchHostRun(ctx, i, true)
+		}
+	}
+	state := lifecycle.StateOpen
+	for state == lifecycle.StateOpen && d.stopCause == nil {
+		state = d.decideAndWait(ctx)
+	}
+	if state == lifecycle.StateDone && d.stopCause == nil {
+		if why := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); why != "" {
+			d.recordHalt(ctx, why)
+			state = lifecycle.StateFailed
+		}
+	}
+	if d.stopCause != nil {
+		return lifecycle.StateOpen, d.stopCause
+	}
+	return state, d.finalError(state)
+}
+
+// describeHostsLeftBehind returns the errors of [Rollout.CheckLeftBehind], or "".
+func (d *driver) describeHostsLeftBehind(ctx context.Context) string {
+	if d.rollout.CheckLeftBehind == nil {
+		return ""
+	}
+	var hosts nameList
+	for i := range d.state.Hosts {
+		h := &d.state.Hosts[i]
+		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone {
+			continue
+		}
+		err := guard.Call("CheckLeftBehind", func() error {
+			return d.rollout.CheckLeftBehind(ctx, h.Host, append(slices.Clone(h.EarlierRuns), h.Run))
+		})
+		if err != nil {
+			hosts.addName(h.Host + ": " + err.Error())
+		}
+	}
+	return hosts.String()
+}
+
+// decideAndWait makes one decision, applies it, and waits for the next event. The result is
+// [lifecycle.StateOpen] until all hosts have ended.
+func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
+	d.pollControlRequests(ctx)
+	d.callAdmitHook(ctx)
+	d.state.clampFutureTimes(d.Now())
+	var next Decision
+	outIsFresh := d.rollout.Unavailable == nil
+	for again := true; again && d.stopCause == nil; {
+		next = d.rules.decideNext(&d.state, d.Now())
+		if !outIsFresh && next.dependsOnOutages() {
+			d.refreshOutages(ctx)
+			d.pollControlRequests(ctx) // Unavailable may have taken long
+			outIsFresh = true
+			continue
+		}
+		again = d.applyDecision(ctx, next)
+	}
+	switch {
+	case d.stopCause != nil:
+		return lifecycle.StateOpen
+	case next.Done:
+		return next.State
+	}
+	if len(d.running) == 0 {
+		if err := d.rules.checkNeedsOtherDriver(&d.state, next); err != nil {
+			d.stopRollout(err)
+			return lifecycle.StateOpen
+		}
+	}
+	d.reportBlockReasons(next.Reasons)
+	d.waitForEvent(ctx, next.WaitUntil)
+	return lifecycle.StateOpen
+}
+
+func (d *driver) callAdmitHook(ctx context.Context) {
+	if d.rollout.Admit == nil || d.stopCause != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	progress := d.progress()
+	if err := guard.Call("Admit", func() error { d.rollout.Admit(ctx, progress); return nil }); err != nil {
+		d.stopRollout(err)
+	}
+	for i := range progress.Hosts {
+		d.state.Hosts[i].Deferred = progress.Hosts[i].Deferred
+	}
+}
+
+// applyDecision carries out a decision, and reports whether to decide again at once.
+func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
+	now := d.Now()
+	d.state.updateDeadlineTimers(next, now)
+	if next.Halt != "" {
+		d.recordHalt(ctx, next.Halt)
+		return d.stopCause == nil
+	}
+	for _, host := range next.Stop {
+		i := d.index[host]
+		d.state.Hosts[i].Overdue = true
+		d.cancelHostRun(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
+	}
+	if len(next.Start) > 0 && !d.callConfirmHookOnce(ctx) {
+		return d.stopCause == nil
+	}
+	for _, host := range next.Start {
+		// writing the records of other starts may have taken long
+		if closed, _ := d.rules.isOutsideTimeWindows(d.Now()); closed {
+			return true
+		}
+		seen := d.handledRequests
+		if !d.startHost(ctx, d.index[host]) {
+			return false
+		}
+		if d.handledRequests != seen { // a new request may forbid the other starts
+			return d.stopCause == nil
+		}
+	}
+	changed := next.CheckHealth && d.pollHealthGate(ctx, now)
+	return changed || len(next.Start)+len(next.Stop) > 0
+}
+
+// callConfirmHookOnce calls Confirm if that is due, and reports whether hosts may start.
+func (d *driver) callConfirmHookOnce(ctx context.Context) bool {
+	if d.isConfirmed || d.rollout.Confirm == nil {
+		return true
+	}
+	switch err := guard.Call("Confirm", func() error { return d.rollout.Confirm(ctx) }); {
+	case err == nil:
+		d.isConfirmed = true
+	case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
+		d.stopRollout(err)
+	default:
+		d.recordHalt(ctx, err.Error())
+	}
+	return d.isConfirmed
+}
+
+// recordHalt records that the rollout halted, so that no further host starts after a resume either.
+func (d *driver) recordHalt(ctx context.Context, why string) {
+	if d.appendRecordOrStop(ctx, journal.Record{
+		Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why,
+	}) {
+		d.state.Halted = why
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + why})
+	}
+}
+
+func (d *driver) startHost(ctx context.Context, i int) bool {
+	h := &d.state.Hosts[i]
+	intent := journal.Record{Type: journal.RecordIntent, Run: d.rollout.ID, Step: h.Host}
+	if h.Attempts > 0 {
+		records, err := d.Journal.Records(ctx, h.Run)
+		if lifecycle.KindOf(err).Temporary() { // decide again after a poll
+			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Node: h.Host, Detail: err.Error()})
+			return false
+		}
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			d.stopRollout(err)
+			return false
+		}
+		if d.rollout.needsNewPlan(records) {
+			intent.HostRun = rollout.RunID(d.rollout.ID, h.Host, append(slices.Clip(h.EarlierRuns), h.Run)...)
+		} else {
+			intent.HostRev = int64(len(records))
+		}
+	}
+	if !d.appendRecordOrStop(ctx, intent) {
+		return false
+	}
+	// Until the intent was durable, a request to hold or cancel could release the host to another
+	// job.
+	d.pollControlRequests(ctx)
+	if !h.isWaiting() { // skipped
+		return true
+	}
+	h.markStarted(intent, d.Now())
+	d.state.LastStarted = i + 1
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
+	d.launchHostRun(ctx, i, h.Attempts > 1)
+	return true
+}
+
+// needsNewPlan reports whether the host of a run gets a new run.
+func (r *Rollout) needsNewPlan(records []journal.Record) bool {
+	run := journal.Summarize(records)
+	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
+	return r.Replan != nil && hasFailed
+}
+
+// appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
+// resumed.
+func (d *driver) appendRecordOrStop(ctx context.Context, rec journal.Record) bool {
+	err := d.appendRecord(ctx, rec)
+	if err != nil {
+		d.stopRollout(err)
+	}
+	return err == nil
+}
+
+// stopRollout stops the rollout, which can be resumed.
+func (d *driver) stopRollout(why error) {
+	if d.stopCause == nil {
+		d.stopCause = why
+		close(d.stopHosts)
+	}
+}
+
+// refreshOutages calls Unavailable if any host is waiting.
+func (d *driver) refreshOutages(ctx context.Context) {
+	if d.stopCause == nil && d.state.hasWaitingHost() {
+		d.rollout.fetchOutages(ctx, d.rules.Policy, &d.state, d.index)
+	}
+}
+
+// BlockReasons returns the reasons why a recorded rollout starts no further host now. BlockReasons
+// calls Unavailable.
+func (r *Rollout) BlockReasons(ctx context.Context, s Status, now time.Time) []BlockReason {
+	state := s.Hosts
+	state.Hosts = slices.Clone(state.Hosts)
+	r.markHostsForOtherDriver(&state)
+	if state.hasWaitingHost() {
+		r.fetchOutages(ctx, s.Policy, &state, state.indexByHost())
+	}
+	return Decide(s.Policy, state, now).Reasons
+}
+
+func (r *Rollout) fetchOutages(ctx context.Context, p rollout.Policy, s *State, index map[string]int) {
+	if r.Unavailable == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	var out []lifecycle.Outage
+	err := guard.Call("Unavailable", func() (err error) {
+		out, err = r.Unavailable(ctx)
+		return err
+	})
+	if err != nil {
+		s.OutageError = err.Error()
+		return
+	}
+	s.OutageError = ""
+	out = slices.Clone(out)
+	for i := range out { // a host that an earlier attempt of this rollout took out may be started again
+		if job, ok := journal.JobOfRun(out[i].By, out[i].Host); ok && job == r.ID {
+			out[i].By = ""
+		}
+	}
+	s.setOutages(out, index)
+	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
+		return
+	}
+	for i := range s.Hosts { // else a failed host would keep the only slot, although a person has skipped it
+		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
+			h.Outage = nil
+		}
+	}
+}
+
+// pollHealthGate calls Health, and reports whether the answer has changed.
+func (d *driver) pollHealthGate(ctx context.Context, now time.Time) bool {
+	if since := now.Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	said := ""
+	if err := guard.Call("Health", func() error { return d.rollout.Health(ctx) }); err != nil {
+		said = err.Error()
+	} else {
+		d.state.Healthy = d.rules.counts.nextWave
+	}
+	changed := said == "" || said != d.state.Unhealthy
+	d.healthAt, d.state.Unhealthy = d.Now(), said
+	return changed
+}
+
+func (d *driver) pollInterval() time.Duration {
+	return orDefault(d.rollout.PollInterval, rollout.DefaultPollInterval)
+}
+
+// waitForEvent returns when a new decision may be due.
+func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
+	pause := d.pollInterval()
+	if !until.IsZero() {
+		pause = max(0, min(pause, until.Sub(d.Now())))
+	}
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		d.stopRollout(errInterrupted(ctx))
+		return
+	case <-d.Stop:
+		d.stopRollout(errAskedToStop())
+		return
+	case <-timer.C:
+	case res := <-d.results:
+		d.handleHostResult(ctx, res)
+	}
+	d.drainHostResults(ctx)
+}
+
+func errInterrupted(ctx context.Context) error {
+	return lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())
+}
+
+func errAskedToStop() error {
+	return lifecycle.Canceled.Errorf("asked to stop")
+}
+
+// drainHostResults handles the results of other hosts that have ended in the meantime.
+func (d *driver) drainHostResults(ctx context.Context) {
+	for d.stopCause == nil {
+		select {
+		case res := <-d.results:
+			d.handleHostResult(ctx, res)
+		default:
+			return
+		}
+	}
+}
+
+// waitForRunningHosts waits until all running hosts have stopped at a safe point.
+func (d *driver) waitForRunningHosts(ctx context.Context) {
+	if len(d.running) > 0 {
+		var names nameList
+		for i := range d.state.Hosts {
+			if d.running[i] != nil {
+				names.addName(d.state.Hosts[i].Host)
+			}
+		}
+		d.emitEvent(lifecycle.Event{
+			Type: lifecycle.EventWait, Detail: "stopping: waiting for a safe point of " + names.String(),
+		})
+	}
+	for len(d.running) > 0 {
+		d.handleHostResult(ctx, <-d.results)
+	}
+}
+
+// handleHostResult handles the end of a host's run. A run that stays open has no result.
+func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
+	delete(d.running, res.host)
+	h := &d.state.Hosts[res.host]
+	if res.open {
+		if res.err != nil {
+			d.stopRollout(lifecycle.Wrap(res.err, h.Host))
+		}
+		return
+	}
+	rec := journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
+	delete(d.failures, res.host)
+	if err := res.err; err != nil {
+		d.failures[res.host] = err
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.CauseText(err)
+		if wanted, ok := errors.AsType[*lifecycle.OptionError](err); ok {
+			rec.Options = wanted.Options
+		}
+		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
+			rec.State = lifecycle.StateRefused
+		}
+		if !d.haltIfFatal(ctx, h, rec.Message) {
+			return
+		}
+	} else if h.Overdue {
+		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.Timeout
+		rec.Message = fmt.Sprintf("the host was done, but ran longer than %v", d.rules.HostDeadline)
+	}
+	if d.applyConclusion(ctx, res.run, &rec) {
+		d.recordHostResult(ctx, rec)
+	}
+}
+
+// haltIfFatal halts the rollout if [Rollout.IsFatal] says so, and reports whether the host's result
+// may be recorded. The halt is recorded first, so that a crash cannot lose it.
+func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) bool {
+	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
+		return true
+	}
+	run, err := journal.StatusOf(ctx, d.Journal, h.Run)
+	switch {
+	case errors.Is(err, lifecycle.NotFound): // refused at planning
+		return true
+	case err != nil:
+		d.stopRollout(err)
+		return false
+	case !d.rollout.IsFatal(run):
+		return true
+	}
+	d.recordHalt(ctx, h.Host+" failed: "+failure)
+	return d.state.Halted != ""
+}
+
+// recordHostResult records the result of a host.
+func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
+	isLeftOut := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
+	if isLeftOut && slices.Contains(d.rollout.Required, rec.Step) {
+		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
+	}
+	if err := d.appendRecord(ctx, rec); err != nil {
+		d.stopRollout(err)
+		return
+	}
+	i := d.index[rec.Step]
+	h := &d.state.Hosts[i]
+	end := lifecycle.Event{
+		Type: lifecycle.EventHostEnd, Node: h.Host, Run: h.Run, Index: i + 1, Outcome: rec.Outcome, State: rec.State,
+		ErrorKind: rec.Kind, Detail: rec.Message,
+	}
+	if h.isRunning() {
+		end.Duration = d.Now().Sub(h.Started)
+	}
+	h.markEnded(rec, d.Now())
+	d.emitEvent(end)
+}
+
+// markStarted applies the intent with which the rollout starts the host.
+func (h *HostState) markStarted(intent journal.Record, now time.Time) {
+	h.Run = cmp.Or(h.Run, rollout.RunID(intent.Run, h.Host))
+	if intent.HostRun != "" && intent.HostRun != h.Run {
+		h.EarlierRuns, h.Run = append(slices.Clip(h.EarlierRuns), h.Run), intent.HostRun
+	}
+	h.Started, h.rev = now, intent.HostRev
+	h.Attempts++
+}
+
+func (h *HostState) markEnded(rec journal.Record, now time.Time) {
+	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
+	h.Options = rec.Options
+}
+
+func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
+	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: d.formatSummary()}
+	if cause != nil {
+		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
+	}
+	d.appendRecordOrStop(ctx, rec)
+}
+
+// finalError returns the error of a rollout that has ended.
+func (d *driver) finalError(state lifecycle.State) error {
+	switch state {
+	case lifecycle.StateDone:
+		return nil
+	case lifecycle.StateCanceled:
+		text := fmt.Sprintf("canceled %s; %s", d.state.Canceled, d.formatSummary())
+		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: d.newEndError(text)}
+	default:
+		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
+		return &lifecycle.Error{Kind: d.firstHostErrorKind(), Err: d.newEndError(text)}
+	}
+}
+
+func (d *driver) newEndError(message string) *rollout.EndError {
+	e := &rollout.EndError{Message: message}
+	for _, i := range slices.Sorted(maps.Keys(d.failures)) {
+		e.Hosts = append(e.Hosts, d.failures[i])
+	}
+	return e
+}
+
+// firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when
+// no host failed.
+func (d *driver) firstHostErrorKind() lifecycle.Kind {
+	for i := range d.state.Hosts {
+		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" &&
+			h.Kind != lifecycle.Canceled {
+			return h.Kind
+		}
+	}
+	return lifecycle.Precondition
+}
+
+// formatSummary describes the first failures, and counts the hosts by outcome.
+func (d *driver) formatSummary() string {
+	var done, skipped, left int
+	var failed nameList
+	for i := range d.state.Hosts {
+		switch h := &d.state.Hosts[i]; h.Outcome {
+		case "":
+			left++
+		case lifecycle.OutcomeFailed:
+			failed.addName(h.Host + ": " + h.Message)
+		case lifecycle.OutcomeSkipped:
+			skipped++
+		default:
+			done++
+		}
+	}
+	text := fmt.Sprintf("of %d hosts %d are done, %d failed, %d were skipped, %d are left", len(d.state.Hosts), done,
+		failed.n, skipped, left)
+	if failed.n > 0 {
+		text = failed.String() + "; " + text
+	}
+	return text
+}
+
+// reportBlockReasons tells the observers why no host is started, if the reasons have changed.
+// Reaching MaxConcurrent is not reported.
+func (d *driver) reportBlockReasons(why []BlockReason) {
+	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
+	text := formatBlockReasons(why)
+	if text != "" && text != d.lastBlockReason {
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})
+	}
+	d.lastBlockReason = text
+}
+
+func (d *driver) emitEvent(e lifecycle.Event) {
+	e.Time = d.Now()
+	e.Total = len(d.state.Hosts)
+	d.notifyObservers(e)
+}
+
+// notifyObservers tells the observers of the rollout and of its runs, one event at a time.
+func (d *driver) notifyObservers(e lifecycle.Event) {
+	d.observerMu.Lock()
+	defer d.observerMu.Unlock()
+	e.Job = d.rollout.ID
+	e.Operation = cmp.Or(d.rollout.Job.Operation, d.rollout.Job.Kind, "rollout")
+	d.observers.Notify(e)
+}
+
+// appendRecord makes the next record of the rollout durable.
+func (d *driver) appendRecord(ctx context.Context, rec journal.Record) error {
+	rec.Time, rec.Actor, rec.Request = d.Now().UTC(), d.Actor, d.Request
+	return d.Journal.Append(ctx, d.lease, rec)
+}
+
+// releaseLease releases the rollout, even when ctx is canceled.
+func (d *driver) releaseLease(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	return d.Journal.Release(ctx, d.lease)
+}
+
+// pollControlRequests handles new requests to the rollout.
+func (d *driver) pollControlRequests(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+		d.stopRollout(errInterrupted(ctx))
+		return
+	case <-d.Stop:
+		d.stopRollout(errAskedToStop())
+		return
+	default:
+	}
+	asked, err := engine.Signals(ctx, d.Journal, d.rollout.ID)
+	if err != nil {
+		d.stopRollout(err)
+		return
+	}
+	for ; d.handledRequests < len(asked); d.handledRequests++ {
+		if !isCancelRequest(asked[d.handledRequests]) || d.handledRequests >= d.oldRequests {
+			d.applyControlRequest(ctx, asked[d.handledRequests])
+		}
+	}
+	if err := d.state.CheckNotStopped(); err != nil {
+		d.stopRollout(err)
+	}
+}
+
+func (d *driver) applyControlRequest(ctx context.Context, req journal.Request) {
+	s := &d.state
+	action, host, _ := strings.Cut(req.Action, " ")
+	i, known := d.index[host]
+	switch {
+	case s.consumeRecordedSkip(req, d.index):
+	case !s.applyControlRequest(req, d.index):
+		if !known || req.Time.After(s.Hosts[i].Started) { // else the request took effect before the host began
+			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
+				Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
+					req.Action, formatActorAndReason(req))})
+		}
+	case isCancelRequest(req):
+		for i := range d.running {
+			d.cancelHostRun(i, req.Actor, req.Reason)
+		}
+	case action == ActionUnhold:
+		d.isConfirmed = false
+	case action == ActionSkip && s.Hosts[i].canSkip():
+		d.recordHostResult(ctx, journal.Record{
+			Type: journal.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped,
+			Message: "skipped " + formatActorAndReason(req),
+		})
+	}
+}
