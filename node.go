@@ -18,6 +18,9 @@ const (
 	Storage Role = "storage"
 )
 
+// NodeOption makes a role an option of the verbs of package ncn, and does nothing.
+func (Role) NodeOption() {}
+
 // Node describes one machine of the inventory.
 type Node struct {
 	Name  string // unique DNS name: "ncn-w001"

@@ -119,12 +119,12 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 		return false
 	case e.precedesOutage():
 		return r.hasSucceeded("drain") || r.hasSucceeded("safe-to-stop")
-	case e.Phase == ncn.Join && r.Kind == ncn.OpPostRebuildKube.Kind():
+	case e.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
 		return r.facts.Joins
 	case e.Phase == ncn.Off:
 		return r.hasSucceeded("power-off")
 	}
-	return hasProven || r.Kind == ncn.OpValidate.Kind()
+	return hasProven || r.Kind == "ncn.validate"
 }
 
 // loadJobEntries returns the actions and checks that a job has recorded, in either form: that of an
@@ -190,7 +190,7 @@ func (c *Cluster) checkNothingDroppedWhenDone(r runRecords) {
 		return
 	}
 	c.checkedWhenDone[r.Run] = true
-	if m := c.machines[r.Target]; m != nil && r.Kind != ncn.OpPostUpgrade.Kind() {
+	if m := c.machines[r.Target]; m != nil && r.Kind != "ncn.post-upgrade" {
 		c.checkNothingDropped(m, r.Run, "is done", nodeRun.hasPassedThrough)
 	}
 	if !journal.IsJob(r.Kind) {

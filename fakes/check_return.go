@@ -107,7 +107,7 @@ func (c *Cluster) listMissingProofs(runs []nodeRun) (missing []string) {
 // checkNewNodeWasCordoned checks that an ended rebuild has cordoned the Node that registered
 // meanwhile, or has asked for a person.
 func (c *Cluster) checkNewNodeWasCordoned(r runRecords) {
-	if r.Kind != ncn.OpRebuild.Kind() || r.State == lifecycle.StateOpen || r.State == lifecycle.StateNeedsHuman {
+	if r.Kind != "ncn.rebuild" || r.State == lifecycle.StateOpen || r.State == lifecycle.StateNeedsHuman {
 		return
 	}
 	if m := c.machines[r.Target]; m != nil && m.stock != nil && c.eraseCounts[r.Run] == 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 )
 
-// BuildEmptyRPM returns an rpm package without files. ncn.DocsPackage accepts a file with this
+// BuildEmptyRPM returns an rpm package without files. ncn.Spec.Docs accepts a file with this
 // content.
 func BuildEmptyRPM(name, version, release, arch string) []byte {
 	var b bytes.Buffer

@@ -158,7 +158,7 @@ func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts,
 	if c.Site == nil || c.Site.Inventory == nil {
 		return f, errNoSite()
 	}
-	if err := cmp.Or(c.Site.CheckActionsAndChecks(), c.checkSession(*m)); err != nil {
+	if err := cmp.Or(c.Site.Check(), c.checkSession(*m)); err != nil {
 		return f, err
 	}
 	nodes, err := c.resolveNodesOrAllWorkers(ctx, m.Hosts)
@@ -168,7 +168,7 @@ func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts,
 	m.Hosts = nil
 	role := c.Workflows[m.Workflow].Role
 	for _, n := range nodes {
-		if role != "" && role != ncn.AnyRole && role != ncn.Role(n.Role) {
+		if role != "" && role != ncn.AnyRole && role != n.Role {
 			return f, lifecycle.Invalid.Errorf("%s is a %s, and the workflow %s is for the role %s; leave the host out",
 				n.Name, n.Role, m.Workflow, role)
 		}

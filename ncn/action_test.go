@@ -951,7 +951,7 @@ func TestMalformedActionsAndChecksAreInvalid(t *testing.T) {
 	} {
 		ownCase(t, name, ownWorker, func(t *testing.T, w *ownWorld) {
 			spoil(w.addAction("a", ncn.Drained), w.addCheck("c", ncn.Return))
-			require.ErrorIs(t, w.site.CheckActionsAndChecks(), lifecycle.Invalid)
+			require.ErrorIs(t, w.site.Check(), lifecycle.Invalid)
 			w.requireRefused(ncn.Reboot(t.Context(), w.host(ownWorker)), lifecycle.Invalid)
 			require.NoError(t, ncn.Disarm(t.Context(), w.host(ownWorker)), "rescue is never locked out")
 		})
@@ -961,7 +961,7 @@ func TestMalformedActionsAndChecksAreInvalid(t *testing.T) {
 func TestBadUseOfAnActionOrCheckIsInvalid(t *testing.T) {
 	for name, opts := range map[string][]ncn.Option{
 		"unknown action":  {ncn.WithAction("x", nil)},
-		"unknown check":   {ncn.WithCheck("a", nil)},
+		"unknown check":   {ncn.Spec{Checks: []ncn.Use{{Name: "a"}}}},
 		"named twice":     {ncn.WithAction("a", nil), ncn.WithAction("a", nil)},
 		"other role":      {ncn.WithAction("masters", nil)},
 		"other operation": {ncn.WithAction("rebuilds", nil)},

@@ -199,7 +199,7 @@ const (
 
 // needsForcedPowerOn reports whether a plain power-on would be refused with an [OSDRiskError].
 func (b batch) needsForcedPowerOn(ctx context.Context, node string, role lifecycle.Role) bool {
-	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Role(role)}
+	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: role}
 	return role == lifecycle.Storage && errors.As(b.findRefusal(ctx, spec), new(*OSDRiskError))
 }
 
@@ -281,7 +281,7 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, r
 		case b.needsForcedPowerOn(ctx, node, n.Role):
 			all = append(all, adviseForcedPowerOn(node))
 		default:
-			all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Role(n.Role)}, node,
+			all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{node}, Role: n.Role}, node,
 				"try this first: a node that answers loses nothing"))
 		}
 		spec.Unreachable = []string{node}
@@ -413,7 +413,7 @@ func (b batch) specForRepair(op Op, n NodeState) Spec {
 		return entry.fitsRole(n.Role) && !entry.Phase.isOfJob() && b.site.fitsOp(entry.Name, op)
 	}
 	spec := Spec{
-		Op: op, Hosts: []string{n.Node}, Role: Role(n.Role),
+		Op: op, Hosts: []string{n.Node}, Role: n.Role,
 		Actions: keepUses(b.spec.Actions, b.selection.Actions, keep),
 		Checks:  keepUses(b.spec.Checks, b.selection.Checks, keep),
 	}

@@ -198,12 +198,12 @@ func TestBackupPaths(t *testing.T) {
 		host, m := site.Host("ncn-w001"), w.Machine("ncn-w001")
 		writeNodeFiles(t, m, fileContents{"root/.ssh/id_rsa": "k", "opt/site/a": "a", "srv/b": "b"})
 		for _, bad := range []string{"", "/", "//", ".", "../etc", "opt/../.."} {
-			err := ncn.Backup(t.Context(), host, ncn.Paths(bad))
+			err := ncn.Backup(t.Context(), host, ncn.Spec{Paths: []string{bad}})
 			require.ErrorIs(t, err, lifecycle.Invalid, "%q", bad)
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
-		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Paths("/opt/site/", "/root/.ssh"),
-			ncn.Paths("srv/b", "nothing")))
+		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Spec{Paths: []string{"/opt/site/", "/root/.ssh"}},
+			ncn.Spec{Paths: []string{"srv/b", "nothing"}}))
 		latest, err := backup.Latest(t.Context(), site.Backups, "ncn-w001")
 		require.NoError(t, err)
 		kept, err := backup.Verify(t.Context(), site.Backups, latest.Prefix)
@@ -216,9 +216,10 @@ func TestBackupPaths(t *testing.T) {
 		require.Subset(t, paths, []string{"root/.ssh/id_rsa", "opt/site/a", "srv/b"})
 
 		site.BackupOptions = []backup.Option{backup.RequirePaths("/nothing")}
-		err = ncn.Backup(t.Context(), host, ncn.Paths("nothing"))
+		err = ncn.Backup(t.Context(), host, ncn.Spec{Paths: []string{"nothing"}})
 		require.ErrorContains(t, err, `the required path "nothing" does not exist on the node`)
-		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Paths("srv/b")), "it is required where it is asked for")
+		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Spec{Paths: []string{"srv/b"}}),
+			"it is required where it is asked for")
 	})
 }
 
@@ -234,7 +235,8 @@ func TestSiteBackupOptions(t *testing.T) {
 		require.NoError(t, m.PutFile("/opt/site/shared", link))
 		all := func(opts ...backup.Option) error {
 			site.BackupOptions = opts
-			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Paths("opt/site"))
+			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
+				ncn.Spec{Paths: []string{"opt/site"}})
 			require.NoError(t, err)
 			return engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 		}
@@ -327,7 +329,7 @@ func TestPathsOverlap(t *testing.T) {
 		t.Run(p, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-				require.NoError(t, ncn.Backup(t.Context(), w.Site().Host("ncn-w001"), ncn.Paths(p)))
+				require.NoError(t, ncn.Backup(t.Context(), w.Site().Host("ncn-w001"), ncn.Spec{Paths: []string{p}}))
 			})
 		})
 	}

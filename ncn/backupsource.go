@@ -13,7 +13,7 @@ import (
 
 // backupSelector decides which files a node gets, and sets Facts.Source.
 type backupSelector struct {
-	facts        *Facts
+	facts        *planFacts
 	files        *files.State
 	backups      files.Backup
 	inspected    machine.Identity

@@ -11,7 +11,7 @@ import (
 )
 
 // newBMC returns the node's BMC for a plan that selects the boot device.
-func (s *Site) newBMC(op Op, f *Facts) boot.BMC {
+func (s *Site) newBMC(op Op, f *planFacts) boot.BMC {
 	bmc := boot.BMC{
 		Power: s.Power, Machine: f.newMachine(s),
 		Device: power.PXE, LegacyBoot: s.LegacyBoot, NetworkFirst: s.NetworkFirst, Earlier: f.BootOverride,

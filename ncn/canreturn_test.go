@@ -93,7 +93,7 @@ func TestNothingIsErasedThatCannotReturn(t *testing.T) {
 }
 
 func TestBMCIsCheckedAgainBeforeTheErasing(t *testing.T) {
-	for node, role := range map[string]ncn.Role{
+	for node, role := range map[string]lifecycle.Role{
 		"ncn-w002": ncn.Worker, "ncn-m003": ncn.Master, "ncn-s002": ncn.Storage,
 	} {
 		withAllRoles(t, node, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {

@@ -67,11 +67,6 @@ type Check struct {
 
 const defaultCheckTimeout = 10 * time.Minute
 
-// WithCheck adds a check of [Site.Checks] to the operation. params may be nil.
-func WithCheck(name string, params map[string]any) Option {
-	return optionFunc(func(o *options) { o.spec.Checks = append(o.spec.Checks, Use{name, params}) })
-}
-
 func (c Check) scope() scope {
 	return scope{
 		name: c.Name, applies: cmp.Or(c.Applies, Always), ops: c.Ops, roles: c.Roles, before: cmp.Or(c.Before, Return),

@@ -141,7 +141,7 @@ func TestSelectionOfChecks(t *testing.T) {
 		want string
 	}{
 		"default": {nil, "always"},
-		"named":   {[]ncn.Option{ncn.WithCheck("named", nil)}, "always named"},
+		"named":   {[]ncn.Option{ncn.Spec{Checks: []ncn.Use{{Name: "named"}}}}, "always named"},
 		"waived":  {[]ncn.Option{ncn.Waive("always", "known")}, ""},
 	} {
 		ownCase(t, name, ownWorker, func(t *testing.T, w *ownWorld) {
@@ -199,7 +199,8 @@ func TestCheckScript(t *testing.T) {
 		ownCase(t, name, ownWorker, func(t *testing.T, w *ownWorld) {
 			w.site.Checks = []ncn.Check{{Name: "gpu", Script: "nvidia-smi", On: tt.on, Timeout: time.Minute}}
 			w.handleScript("check.gpu", ownStatus(tt.status))
-			err := ncn.Reboot(t.Context(), w.host(ownWorker), ncn.WithCheck("gpu", map[string]any{"count": 4}))
+			gpu := ncn.Use{Name: "gpu", Params: map[string]any{"count": 4}}
+			err := ncn.Reboot(t.Context(), w.host(ownWorker), ncn.Spec{Checks: []ncn.Use{gpu}})
 			require.ErrorIs(t, err, tt.want)
 			require.Equal(
 				t,
@@ -219,7 +220,8 @@ func TestCheckScriptOnTheController(t *testing.T) {
 	} {
 		ownPlay(t, ownWorker, func(t *testing.T, w *ownWorld) {
 			w.site.Checks = []ncn.Check{{Name: "gpu", Script: script, On: ncn.Controller, Timeout: time.Minute}}
-			err := ncn.Reboot(t.Context(), w.host(ownWorker), ncn.WithCheck("gpu", map[string]any{"count": 4}))
+			gpu := ncn.Use{Name: "gpu", Params: map[string]any{"count": 4}}
+			err := ncn.Reboot(t.Context(), w.host(ownWorker), ncn.Spec{Checks: []ncn.Use{gpu}})
 			require.ErrorIs(t, err, want)
 			if want != nil {
 				require.ErrorContains(t, err, "3 of 4 GPUs")

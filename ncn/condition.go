@@ -19,7 +19,7 @@ import (
 const RebootRequired = "reboot-required"
 
 // Condition tells whether a node needs a reboot or a maintenance. Register it in
-// [Site.Conditions], and name it with [If]. A condition changes nothing.
+// [Site.Conditions], and name it with [Spec.If]. A condition changes nothing.
 type Condition struct {
 	// Name is like [Action.Name]. A condition with the name [RebootRequired] replaces the built-in
 	// one.
@@ -29,15 +29,6 @@ type Condition struct {
 	// command is named "condition.NAME".
 	Script string
 }
-
-// If limits [Reboot] or [Maintain] to the nodes on which a [Condition] holds. Other nodes are not
-// touched, and a job with nothing to do succeeds. Such a reboot never installs a node, and
-// fails if the condition still holds afterwards: see [Waivers].
-//
-// The condition is asked when the node's turn comes. A job that may start at once, and has no
-// action of the phase [BeforeJob], also asks when it is submitted. It then leaves out the nodes
-// that need nothing, so that none of them is a canary, or is waited for.
-func If(condition string) Option { return optionFunc(func(o *options) { o.spec.If = condition }) }
 
 func (s *Site) checkConditions() error {
 	for i, c := range s.Conditions {

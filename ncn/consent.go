@@ -241,7 +241,7 @@ func (r *factReader) checkNotRebuiltByOtherJob(context.Context) error {
 
 // updateConsent is the [job.Definition].Update of a Spec. The job keeps its nodes, their order, and
 // its actions and checks.
-func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, facts JobFacts) (JobFacts, error) {
+func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, facts jobFacts) (jobFacts, error) {
 	was, err := job.SpecOf[Spec](old)
 	if err != nil {
 		return facts, err

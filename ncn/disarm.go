@@ -19,7 +19,7 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 	}
 	heads, err := s.Journal.Find(ctx, journal.Query{Target: node, Open: true})
 	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
-		return !h.ReadOnly && h.Target == node && h.Kind != OpDisarm.Kind()
+		return !h.ReadOnly && h.Target == node && h.Kind != OpDisarm.runKind()
 	})
 	if i < 0 {
 		return "", err

@@ -20,14 +20,14 @@ import (
 // [EraseDisks]. Its kind is Precondition.
 type DiskChoiceError struct {
 	Node   string
-	Reason string
+	reason string
 	// Candidates are the IDs of the disks in question. For a node that does not answer, they are
 	// those of its last rebuild, if there was one.
 	Candidates []string
 }
 
 func (e *DiskChoiceError) Error() string {
-	text := e.Reason + "; name the disks to erase (option disks)"
+	text := e.reason + "; name the disks to erase (option disks)"
 	if len(e.Candidates) == 0 {
 		return text + ", as wwn-WWN or serial-SERIAL"
 	}
@@ -107,7 +107,7 @@ func (r *factReader) selectDisksOfSilentNode(ctx context.Context) error {
 		}
 	}
 	for _, id := range ids {
-		f.System = append(f.System, Disk{ID: id})
+		f.System = append(f.System, disk.Disk{ID: id})
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (r *factReader) tryReadMounts(ctx context.Context) error {
 
 // keptMounts returns the mounts of the disks that the plan keeps: those that the new system gets,
 // and those with the state of the old one.
-func (f Facts) keptMounts() (data, state []disk.Mount) {
+func (f planFacts) keptMounts() (data, state []disk.Mount) {
 	erased := diskIDs(f.System)
 	for _, m := range f.Mounts {
 		switch {

@@ -119,7 +119,7 @@ func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		require.NoError(n, n.m.PutFile("/srv/data/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
 		require.NoError(n, n.m.PutFile("/srv/notes", fakes.File{Mode: 0o600, Data: []byte("notes")}))
-		require.NoError(n, n.rebuild(ncn.Paths("srv")))
+		require.NoError(n, n.rebuild(ncn.Spec{Paths: []string{"srv"}}))
 		// The fake keeps no files on a data disk, and so shows only what the restore has written.
 		require.NotContains(n, n.m.ListPathsUnder("/srv"), "/srv/data/table")
 		require.Contains(n, n.m.ListPathsUnder("/srv"), "/srv/notes")
@@ -129,7 +129,7 @@ func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
 func TestBackupThatWouldBreakTheNewSystemIsRefused(t *testing.T) {
 	for _, path := range []string{"etc", "var/lib"} {
 		runOnStockNode(t, "worker2", true, func(n *stockNode) {
-			require.ErrorIs(n, n.rebuild(ncn.Paths(path)), lifecycle.Precondition)
+			require.ErrorIs(n, n.rebuild(ncn.Spec{Paths: []string{path}}), lifecycle.Precondition)
 			require.Empty(n, n.w.Calls())
 		})
 	}

@@ -57,8 +57,8 @@
 //	settle     ?NextNode
 //	job        [Upgraded], in an upgrade; [AfterJob]
 //
-// [Maintain] leaves out stop and start. The other verbs run one part: see [Op.Phases] and
-// [Op.Moments]. A run that ends before "return" uncordons its node only if the run has made the
+// [Maintain] leaves out stop and start. The other verbs run one part: see docs/actions.md.
+// A run that ends before "return" uncordons its node only if the run has made the
 // cordon, has only evicted pods since, and has seen no check fail. docs/actions.md is the guide.
 //
 // # Installers and platforms

@@ -31,19 +31,19 @@ func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
 }
 
 // PredictDrain reports what a drain would do with each pod of the node, and which pods would block
-// the drain now. PredictDrain changes nothing. Options: [WithDrain], and a [Role].
+// the drain now. PredictDrain changes nothing. Options: [Spec.Drain], and a role.
 func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction, error) {
-	p, err := predictDrain(ctx, h, newOptions(opts))
+	p, err := predictDrain(ctx, h, opts)
 	return p, wrapRefusal(err, h.Name)
 }
 
-func predictDrain(ctx context.Context, h Host, o options) (*kube.Prediction, error) {
-	err := o.rejectAllButOption("WithDrain and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
+func predictDrain(ctx context.Context, h Host, opts []Option) (*kube.Prediction, error) {
+	spec, err := newLimitedSpec(opts, "Spec.Drain and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
 	if err := cmp.Or(err, h.checkSiteHasInventory(), h.site.requireTransports(viaKube)); err != nil {
 		return nil, err
 	}
-	o.spec.Op = OpDrain
-	p := newPlanner(h.site, o.spec)
+	spec.Op = OpDrain
+	p := newPlanner(h.site, spec)
 	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return nil, err
 	}

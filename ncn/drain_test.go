@@ -90,7 +90,7 @@ func TestDrainBlocked(t *testing.T) {
 			}
 		}
 		err := ncn.Drain(t.Context(), site.Host("ncn-w001"),
-			ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}))
+			ncn.Spec{Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}})
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
@@ -192,7 +192,7 @@ func TestDrainRefused(t *testing.T) {
 				if tt.spoil != nil {
 					tt.spoil(w, k)
 				}
-				err := ncn.Drain(t.Context(), w.Site().Host(tt.host), ncn.WithDrain(tt.args))
+				err := ncn.Drain(t.Context(), w.Site().Host(tt.host), ncn.Spec{Drain: &tt.args})
 				require.ErrorIs(t, err, tt.kind)
 				require.ErrorContains(t, err, tt.says)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
@@ -213,9 +213,9 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 		k.AllowBudgetOverride("user")
 		because := "CHG-4711: the owner of user/db agreed"
 		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"),
-			ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{
+			ncn.Spec{Drain: &ncn.DrainArgs{Policy: kube.Policy{
 				EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Reason: because}},
-			}})))
+			}}}))
 		runs, err := w.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		records, err := w.Journal().Records(t.Context(), runs[0].Run)

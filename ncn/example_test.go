@@ -127,14 +127,14 @@ func ExampleWipe() {
 	// ncn-m001: refused, nothing was changed: the node has the role master in the inventory, not worker: use that role, or another node
 }
 
-// A validation reports the failed tests. Failed suites are retried for the time that WithValidation
+// A validation reports the failed tests. Failed suites are retried for the time that Spec.Validate
 // sets.
 func ExampleValidate() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Workers: 1})
 	w.FailGossTest("ncn-w001", "bgp-neighbor")
 	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"),
-		ncn.WithValidation(ncn.ValidateArgs{Once: true}),
+		ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}},
 		ncn.WithReport(func(r *ncn.Report) {
 			for _, test := range r.Failed() {
 				fmt.Println(test.Title)
@@ -156,7 +156,7 @@ func ExamplePostRebuild() {
 	rpm := filepath.Join(dir, "docs-csm-latest.noarch.rpm")
 	_ = os.WriteFile(rpm, fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch"), 0o600)
 
-	err := ncn.PostRebuild(ctx, withShortWaits(w.Site()).Host("ncn-s001"), ncn.DocsPackage(rpm))
+	err := ncn.PostRebuild(ctx, withShortWaits(w.Site()).Host("ncn-s001"), ncn.Spec{Docs: rpm})
 	fmt.Println("error:", err)
 	fmt.Println(w.Machine("ncn-s001").InstalledPackage("docs-csm"))
 	// Output:

@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
@@ -12,8 +13,10 @@ import (
 
 // Plan plans an operation for the node, with the options of its verb.
 func (h Host) Plan(ctx context.Context, op Op, opts ...Option) (*lifecycle.Plan, error) {
-	o := newOptions(opts)
-	o.setRequest(op, h.Name)
+	o, err := newRequest(op, []string{h.Name}, opts)
+	if err != nil {
+		return nil, err
+	}
 	plans, err := h.site.Plan(ctx, o.spec)
 	if err != nil {
 		return nil, err
@@ -50,3 +53,8 @@ func (h Host) WithObserver(observe lifecycle.Observer) Host {
 	}
 	return site.Host(h.Name)
 }
+
+func (o Op) Phases() []Phase   { return o.phases() }
+func (o Op) Moments() []Moment { return o.moments() }
+
+func (e *ValidationError) RetriedFor() time.Duration { return e.retriedFor }

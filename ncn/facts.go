@@ -17,9 +17,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Facts are read from a node when a plan is made, and never again during its run, because the
+// planFacts are read from a node when a plan is made, and never again during its run, because the
 // answers could change. The journal keeps them as JSON.
-type Facts struct {
+type planFacts struct {
 	Node    lifecycle.Node `json:"node"`
 	Planned time.Time      `json:"planned"`
 	Plan    string         `json:"plan"` // ID of the plan; the run of a rollout has another ID
@@ -29,7 +29,7 @@ type Facts struct {
 
 	Installed string `json:"installed,omitempty"` // identifies the installation that the machine runs
 
-	HostKey *HostKeyChange `json:"hostKey,omitempty"` // nil if the node must keep its host key
+	HostKey *boot.HostKeyChange `json:"hostKey,omitempty"` // nil if the node must keep its host key
 
 	// The disks: WipeTargets are erased while the node runs, System disks at its next boot, and
 	// Kept disks hold OSDs or other data.
@@ -52,8 +52,8 @@ type Facts struct {
 	OptionalTransports []string        `json:"optional,omitempty"`
 	Note               json.RawMessage `json:"note,omitempty"` // see Platform.Note
 
-	Etcd *Member `json:"etcd,omitempty"` // the etcd member of a master
-	OSDs *OSDs   `json:"osds,omitempty"` // the OSDs that the plan destroys
+	Etcd *controlplane.Member `json:"etcd,omitempty"` // the etcd member of a master
+	OSDs *ceph.OSDs           `json:"osds,omitempty"` // the OSDs that the plan destroys
 
 	ownFacts
 
@@ -76,21 +76,6 @@ type Facts struct {
 	// LeftOverride is the device of an override that the job's failed run may have left.
 	LeftOverride power.Device `json:"leftOverride,omitempty"`
 }
-
-type (
-	// Disk is a disk of a node: ID ("wwn-…", or "serial-…" without a WWN), which stays when devices
-	// are renumbered, Size in bytes (0 if unknown), Model, and Name, the kernel's name at the time.
-	Disk = disk.Disk
-	// Member is a master's member of etcd: its Peer URL and hexadecimal ID, and the number of
-	// further members that could fail at planning (Tolerance) and until the node is back (Lowest).
-	Member = controlplane.Member
-	// OSDs are the OSDs of a node in the Ceph cluster FSID: All, and those that have data (In).
-	// ReducesRedundancy means that they are destroyed without moving their data: see [DestroyOSDs].
-	OSDs = ceph.OSDs
-	// HostKeyChange permits a new host key: its Source (a [HostKeySource]), the fingerprint of the
-	// Old key, and the DMI UUID that the machine must report.
-	HostKeyChange = boot.HostKeyChange
-)
 
 // recoveryState records where the node's files are, and selects the procedure of a rebuild.
 type recoveryState struct {
@@ -126,7 +111,7 @@ type installation struct {
 }
 
 // setInstallation decides, without I/O, how the site erases the node.
-func (f *Facts) setInstallation(s *Site) {
+func (f *planFacts) setInstallation(s *Site) {
 	_, f.InstallerAsks = s.Installer.(AskingInstaller)
 	f.InstallerErases = f.InstallerAsks || len(s.diskLayoutOf(f.Node).SystemMounts) == 0
 	f.NoBMC = f.InstallerAsks && s.NetworkFirst && (s.Power == nil || f.Node.BMC == "")
@@ -153,10 +138,10 @@ type restartState struct {
 func (r restartState) isInService() bool { return !r.Off && !r.Wiped && !r.Armed }
 
 // isBroken reports whether the node did not answer at planning, or is half built.
-func (f Facts) isBroken() bool { return f.Silent || f.Unreachable || f.HalfBuilt || f.Wiped }
+func (f planFacts) isBroken() bool { return f.Silent || f.Unreachable || f.HalfBuilt || f.Wiped }
 
 // disksErasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
-func (f Facts) disksErasedAtBoot() []Disk {
+func (f planFacts) disksErasedAtBoot() []disk.Disk {
 	if f.OSDs != nil {
 		return slices.Concat(f.System, f.Kept)
 	}
@@ -164,7 +149,7 @@ func (f Facts) disksErasedAtBoot() []Disk {
 }
 
 // disksKept returns the disks that must survive the installation.
-func (f Facts) disksKept() []Disk {
+func (f planFacts) disksKept() []disk.Disk {
 	if f.OSDs != nil {
 		return nil
 	}
@@ -172,11 +157,11 @@ func (f Facts) disksKept() []Disk {
 }
 
 // serves reports whether others may depend on the node.
-func (f Facts) serves() bool { return !f.Off && !f.Wiped && (!f.HalfBuilt || f.ServesUnreachable) }
+func (f planFacts) serves() bool { return !f.Off && !f.Wiped && (!f.HalfBuilt || f.ServesUnreachable) }
 
 // nextImage returns the image of the node's next boot, or zero. wanted is the image of the spec, or
 // nil.
-func (f Facts) nextImage(wanted *ImageRef) ImageRef {
+func (f planFacts) nextImage(wanted *ImageRef) ImageRef {
 	switch {
 	case wanted != nil:
 		return *wanted
@@ -188,23 +173,23 @@ func (f Facts) nextImage(wanted *ImageRef) ImageRef {
 
 // installsSystem reports whether the node's next boot installs a new system. Any other boot that
 // would install a system is refused.
-func (f Facts) installsSystem(op Op) bool {
+func (f planFacts) installsSystem(op Op) bool {
 	return op.Erases() || f.Armed || f.AwaitsInstall
 }
 
 // bootsFromDisk reports whether a reboot avoids the network, as the node did last time.
-func (f Facts) bootsFromDisk(op Op) bool {
+func (f planFacts) bootsFromDisk(op Op) bool {
 	return op == OpReboot && f.FromDisk && f.isInService()
 }
 
 // usesOptionalTransport reports whether the plan uses an optional transport, which the site had at
 // planning.
-func (f Facts) usesOptionalTransport(field string) bool {
+func (f planFacts) usesOptionalTransport(field string) bool {
 	return slices.Contains(f.OptionalTransports, field)
 }
 
 // newMachine returns the node, with the identity that it had at planning.
-func (f Facts) newMachine(s *Site) machine.Machine {
+func (f planFacts) newMachine(s *Site) machine.Machine {
 	m := s.newMachine(f.Node)
 	m.UUID, m.BootID = f.UUID, f.Boot
 	return m

@@ -13,13 +13,13 @@ import (
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
 // other nodes of its role, etcd and Ceph must be able to spare the node, a drain must be able to
 // evict its pods, and the site's checks before the [Outage] of a maintenance must pass. Option:
-// [WithDrain].
+// [Spec.Drain].
 //
 // Errors: Precondition (names the blocker), Invalid, NotFound, Unavailable.
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
-	o := newOptions(opts)
-	gates, node, err := h.resolveGatesAndNode(ctx, o.spec.Drain)
-	if err = cmp.Or(err, o.rejectAllButOption("WithDrain", func(s *Spec) { s.Drain = nil })); err == nil {
+	spec, refusal := newLimitedSpec(opts, "Spec.Drain", func(s *Spec) { s.Drain = nil })
+	gates, node, err := h.resolveGatesAndNode(ctx, spec.Drain)
+	if err = cmp.Or(err, refusal); err == nil {
 		err = gates.CheckCanStartMaintenance(ctx, node)
 	}
 	if err == nil {
@@ -45,19 +45,19 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 func CanReturn(ctx context.Context, h Host, opts ...Option) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	return lifecycle.Wrap(canReturn(ctx, h, newOptions(opts)), h.Name)
+	return lifecycle.Wrap(canReturn(ctx, h, opts), h.Name)
 }
 
-func canReturn(ctx context.Context, h Host, o options) error {
-	err := o.rejectAllButOption("Image", func(s *Spec) { s.Image = nil })
+func canReturn(ctx context.Context, h Host, opts []Option) error {
+	spec, err := newLimitedSpec(opts, "an image", func(s *Spec) { s.Image = nil })
 	if err := cmp.Or(err, h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaInstaller)); err != nil {
 		return err
 	}
-	o.spec.Op = OpRebuild
-	if err := h.site.checkPlatformFitsSpec(o.spec); err != nil {
+	spec.Op = OpRebuild
+	if err := h.site.checkPlatformFitsSpec(spec); err != nil {
 		return err
 	}
-	p := newPlanner(h.site, o.spec)
+	p := newPlanner(h.site, spec)
 	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return err
 	}

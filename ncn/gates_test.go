@@ -70,8 +70,8 @@ func forEachNode(t *testing.T, test func(t *testing.T, w *fakes.Cluster, s *ncn.
 	}
 }
 
-func roleByName(node string) ncn.Role {
-	return map[byte]ncn.Role{'w': ncn.Worker, 'm': ncn.Master, 's': ncn.Storage}[node[4]]
+func roleByName(node string) lifecycle.Role {
+	return map[byte]lifecycle.Role{'w': ncn.Worker, 'm': ncn.Master, 's': ncn.Storage}[node[4]]
 }
 
 func neighbourOf(node string) string { return strings.Replace(node, "2", "3", 1) }

@@ -14,7 +14,7 @@ import (
 // pastRun is a run of this package, as the journal has it.
 type pastRun struct {
 	journal.Status
-	facts Facts
+	facts planFacts
 }
 
 // history has runs on one node, oldest first.

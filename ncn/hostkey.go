@@ -28,8 +28,8 @@ const (
 	HostKeyCA HostKeySource = boot.HostKeyCA
 )
 
-// Check refuses an unknown source as Invalid. For the empty source, see [Site.HostKeys].
-func (s HostKeySource) Check() error {
+// validate refuses an unknown source as Invalid. For the empty source, see [Site.HostKeys].
+func (s HostKeySource) validate() error {
 	switch s {
 	case "", HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA:
 		return nil
@@ -51,7 +51,7 @@ func (r *factReader) planHostKeyChange(ctx context.Context) error {
 	if !r.facts.installsSystem(r.spec.Op) || r.facts.Finishes {
 		return nil
 	}
-	if err := r.site.HostKeys.Check(); err != nil {
+	if err := r.site.HostKeys.validate(); err != nil {
 		return err
 	}
 	id, boots := r.inspected, r.spec.Op != OpWipe
@@ -59,7 +59,7 @@ func (r *factReader) planHostKeyChange(ctx context.Context) error {
 		return lifecycle.Invalid.Errorf(
 			"Site.Exec could not store the node's new host key; implement lifecycle.HostKeyKeeper")
 	}
-	change := HostKeyChange{Old: boot.SSHKeyFingerprint(id.HostKey), UUID: id.UUID}
+	change := boot.HostKeyChange{Old: boot.SSHKeyFingerprint(id.HostKey), UUID: id.UUID}
 	if id.Boot == "" {
 		last := r.files.Last
 		isSameBoard, err := r.hasRecordedBoard(ctx)

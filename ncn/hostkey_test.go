@@ -139,7 +139,7 @@ func TestRebootWithoutPhoneHome(t *testing.T) {
 }
 
 func TestRebuildWithoutPhoneHome(t *testing.T) {
-	for node, role := range map[string]ncn.Role{
+	for node, role := range map[string]lifecycle.Role{
 		"ncn-w002": ncn.Worker, "ncn-m002": ncn.Master, "ncn-s002": ncn.Storage,
 	} {
 		runHostKeyTest(t, node, node, false, func(t *testing.T, s *hostKeyFixture) {

@@ -3,7 +3,6 @@ package ncn
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
@@ -73,7 +72,7 @@ func (p *planner) newInstallSteps() installSteps {
 		order: Order{
 			ID: f.Plan, Node: f.Node, Host: s.Host(f.Node.Name),
 			Image: p.spec.Image, GlobalData: p.spec.GlobalData, Configuration: p.spec.Configuration,
-			UUID: uuid, Erase: slices.Concat(f.WipeTargets, f.disksErasedAtBoot()), Keep: f.disksKept(),
+			UUID: uuid, Erase: exportDisks(f.WipeTargets, f.disksErasedAtBoot()), Keep: exportDisks(f.disksKept()),
 			KeepsData: f.Node.Role == lifecycle.Storage && f.OSDs == nil, Silent: f.Unreachable,
 		},
 		machine:  f.newMachine(s),

@@ -2,10 +2,12 @@ package ncn
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
@@ -50,6 +52,25 @@ const StampFile = "/var/lib/lifecycle/installed"
 // JoinTaint is the key of a NoSchedule taint with which a new installation can register in
 // Kubernetes, so that it gets no pods before its checks. The run replaces the taint by its cordon.
 const JoinTaint = kubenode.JoinTaint // "lifecycle.ncnkit.io/joining"
+
+// Disk is a disk of a node.
+type Disk struct {
+	// ID is "wwn-…", or "serial-…" without a WWN. The ID stays when devices are renumbered.
+	ID    string `json:"id"`
+	Size  int64  `json:"size"` // in bytes; 0 if unknown
+	Model string `json:"model,omitempty"`
+	// Serial is set for a disk that an installer must keep, and may know by another WWN.
+	Serial string `json:"serial,omitempty"`
+	Name   string `json:"name"` // the kernel's name at the time, for people only: it may change
+}
+
+// exportDisks returns the disks of the lists in their public type.
+func exportDisks(lists ...[]disk.Disk) (all []Disk) {
+	for _, d := range slices.Concat(lists...) {
+		all = append(all, Disk(d))
+	}
+	return all
+}
 
 // Order is the installation of one node, as its permit allows it.
 type Order struct {

@@ -104,7 +104,7 @@ func TestRebuildAfterHalfARestore(t *testing.T) {
 			require.NoError(t, m.Remove(key))
 			return lifecycle.Denied.Errorf("the restore was killed")
 		})
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Worker, ncn.Paths("/etc/cray")),
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Worker, ncn.Spec{Paths: []string{"/etc/cray"}}),
 			"the restore was killed")
 		w.OnCall(nil, nil)
 		require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker))
@@ -119,7 +119,7 @@ func TestRebuildAfterHalfARestore(t *testing.T) {
 func TestWipeBacksUpAStorageNode(t *testing.T) {
 	for _, name := range []string{monitorKeyring, "/etc/hostname"} {
 		runOnStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			require.NoError(t, ncn.Backup(t.Context(), h, ncn.Paths("/etc/hostname")))
+			require.NoError(t, ncn.Backup(t.Context(), h, ncn.Spec{Paths: []string{"/etc/hostname"}}))
 			time.Sleep(time.Minute)
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), name, func() {
 				for _, verb := range []verb{ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuild} {

@@ -1,8 +1,10 @@
 package ncn
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
@@ -38,7 +40,7 @@ import (
 // [Site.CheckNotLocal].
 //
 // A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of
-// [Site.UnavailableNodesFor] as unavailable, and waits for a node that somebody else has cordoned.
+// [Site.UnavailableNodes] as unavailable, and waits for a node that somebody else has cordoned.
 // A job of one node without a policy does not, and so behaves like the verb. After each wave of a
 // job that takes nodes down and returns them, the finished nodes must pass [IsBack].
 func Kind(site *Site) job.Kind { return job.Define(Definition(site)) }
@@ -55,25 +57,25 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 				return JobFacts{}, wrapRefusal(err, "")
 			}
 			*spec = b.spec
-			return JobFacts{b.members, b.store, b.isIdle, b.selection}, nil
+			return JobFacts{jobFacts{b.members, b.store, b.isIdle, b.selection}}, nil
 		},
-		Update: func(ctx context.Context, old job.Status, spec *Spec, facts JobFacts) (JobFacts, error) {
-			facts, err := updateConsent(ctx, site, old, spec, facts)
-			return facts, wrapRefusal(err, "")
+		Update: func(ctx context.Context, old job.Status, spec *Spec, f JobFacts) (JobFacts, error) {
+			updated, err := updateConsent(ctx, site, old, spec, f.facts)
+			return JobFacts{updated}, wrapRefusal(err, "")
 		},
-		Rollout: func(id string, spec Spec, facts JobFacts) (*rollout.Rollout, error) {
+		Rollout: func(id string, spec Spec, f JobFacts) (*rollout.Rollout, error) {
 			if err := site.requireTransports(viaInventory); err != nil {
 				return nil, err
 			}
-			b := facts.newBatch(site, id, spec)
+			b := f.facts.newBatch(site, id, spec)
 			b.report = report
 			return b.newRollout(), nil
 		},
-		Claims: func(spec Spec, facts JobFacts) []string {
+		Claims: func(spec Spec, f JobFacts) []string {
 			if spec.Op.isDisarmOrUncordon() {
 				return nil
 			}
-			return slices.DeleteFunc(hostsOf(facts.Members), rollout.IsJobPhase)
+			return slices.DeleteFunc(hostsOf(f.facts.Members), rollout.IsJobPhase)
 		},
 		Operation:       func(spec Spec) string { return string(spec.Op) },
 		Image:           Spec.describeImages,
@@ -82,11 +84,11 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 	if site == nil {
 		return d
 	}
-	d.CheckDriver = func(spec Spec, facts JobFacts) error {
-		return cmp.Or(site.checkHasAll(facts.selection, spec.Waive), site.checkHasCondition(spec))
+	d.CheckDriver = func(spec Spec, f JobFacts) error {
+		return cmp.Or(site.checkHasAll(f.facts.selection, spec.Waive), site.checkHasCondition(spec))
 	}
-	d.Advise = func(ctx context.Context, s job.Status, spec Spec, facts JobFacts) []job.Advice {
-		return facts.newBatch(site, s.ID, spec).advise(ctx, s)
+	d.Advise = func(ctx context.Context, s job.Status, spec Spec, f JobFacts) []job.Advice {
+		return f.facts.newBatch(site, s.ID, spec).advise(ctx, s)
 	}
 	d.Options = func() []lifecycle.Option {
 		return []lifecycle.Option{lifecycle.WithObserver(site.Observer), lifecycle.WithActor(site.Actor)}
@@ -115,14 +117,27 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 
 // JobFacts are read when a job is submitted. The journal keeps them as JSON. Their content is not
 // part of the API.
-type JobFacts struct {
+type JobFacts struct{ facts jobFacts }
+
+// MarshalJSON returns the facts as the journal keeps them.
+func (f JobFacts) MarshalJSON() ([]byte, error) { return json.Marshal(f.facts) }
+
+// UnmarshalJSON refuses unknown fields, which a driver would ignore.
+func (f *JobFacts) UnmarshalJSON(text []byte) error {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber() // the parameter 1.10 must not become 1.1
+	d.DisallowUnknownFields()
+	return d.Decode(&f.facts)
+}
+
+type jobFacts struct {
 	Members []batchMember `json:"members"`
 	Store   string        `json:"store,omitempty"` // ID of the backup store, if the operation needs one
 	Idle    bool          `json:"idle,omitempty"`
 	selection
 }
 
-func (f JobFacts) newBatch(site *Site, job string, spec Spec) batch {
+func (f jobFacts) newBatch(site *Site, job string, spec Spec) batch {
 	return batch{
 		site:      site,
 		spec:      spec,
@@ -422,7 +437,7 @@ func (b batch) newRollout() *rollout.Rollout {
 	r.Policy = b.policyWithControlPlaneFirst(r.Policy)
 	if b.countsOutages() {
 		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
-			return b.site.UnavailableNodesFor(ctx, op)
+			return b.site.unavailableNodesFor(ctx, op)
 		}
 	}
 	if b.checksHealthBetweenWaves() {

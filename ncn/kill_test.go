@@ -78,7 +78,7 @@ type killedSite struct {
 // rebuildKilledAt kills the job of a rebuild at the given point, resumes it, and returns the
 // injector and the final state.
 func rebuildKilledAt(
-	t *testing.T, s killedSite, host string, role ncn.Role, at int, opts ...ncn.Option,
+	t *testing.T, s killedSite, host string, role lifecycle.Role, at int, opts ...ncn.Option,
 ) (k *crashInjector, end string, breaches []fakes.Violation) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(s.Layout)
@@ -100,7 +100,7 @@ func rebuildKilledAt(
 		if s.Stock {
 			site.PollInterval = 20 * time.Second
 		} else {
-			opts = append(opts, ncn.Image(path, "0.1.110"), ncn.DocsPackage(writeDocsPackage(t)))
+			opts = append(opts, ncn.Image(path, "0.1.110"), ncn.Spec{Docs: writeDocsPackage(t)})
 			masters = []string{"ncn-m001", "ncn-m002", "ncn-m003"}
 		}
 
@@ -168,7 +168,7 @@ func TestKillEnumerationOfAStockSite(t *testing.T) {
 		if site.hasBuildFlag {
 			opts = []ncn.Option{waiveKeptDisks()}
 		}
-		for _, role := range []ncn.Role{ncn.Worker, ncn.Master} {
+		for _, role := range []lifecycle.Role{ncn.Worker, ncn.Master} {
 			t.Run(fmt.Sprint(name, ", ", role), func(t *testing.T) {
 				t.Parallel()
 				site.testEveryKillPoint(t, 22, string(role)+"1", role, opts...)
@@ -186,11 +186,13 @@ func killStride() int {
 	return killEvery
 }
 
-func testEveryKillPoint(t *testing.T, steps int, layout fakes.Layout, host string, role ncn.Role, opts ...ncn.Option) {
+func testEveryKillPoint(
+	t *testing.T, steps int, layout fakes.Layout, host string, role lifecycle.Role, opts ...ncn.Option,
+) {
 	killedSite{Layout: layout}.testEveryKillPoint(t, steps, host, role, opts...)
 }
 
-func (s killedSite) testEveryKillPoint(t *testing.T, steps int, host string, role ncn.Role, opts ...ncn.Option) {
+func (s killedSite) testEveryKillPoint(t *testing.T, steps int, host string, role lifecycle.Role, opts ...ncn.Option) {
 	k, want, breaches := rebuildKilledAt(t, s, host, role, 0, opts...)
 	require.Empty(t, breaches)
 	points := k.seen

@@ -352,13 +352,14 @@ func TestConditionIsAskedAtTheNodesTurn(t *testing.T) {
 func TestConditionWithoutAnAnswerRefusesTheNode(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
 		node := c.site.Host("ncn-w001")
-		require.ErrorIs(t, ncn.Reboot(t.Context(), node, ncn.If("kernel")), lifecycle.Invalid)
+		require.ErrorIs(t, ncn.Reboot(t.Context(), node, ncn.Spec{If: "kernel"}), lifecycle.Invalid)
 
 		c.site.Conditions = []ncn.Condition{{Name: "kernel", Script: "needs-restarting"}}
 		c.HandleCommand("condition.kernel", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
 			return &lifecycle.ExitError{Status: 127}
 		})
-		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), node, ncn.If("kernel"))))
+		require.Equal(t, lifecycle.StateRefused,
+			lifecycle.StateOf(ncn.Reboot(t.Context(), node, ncn.Spec{If: "kernel"})))
 		require.Empty(t, c.Calls())
 
 		id, err := c.jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(1), If: "kernel"})
@@ -376,7 +377,7 @@ func TestRebootWithAConditionNeverInstalls(t *testing.T) {
 		require.NoError(t, ncn.Wipe(t.Context(), node, ncn.Worker))
 		w.AllowArmed("ncn-w001")
 		require.NoError(t, w.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
-		require.ErrorIs(t, ncn.Reboot(t.Context(), node, ncn.If(ncn.RebootRequired)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Reboot(t.Context(), node, ncn.Spec{If: ncn.RebootRequired}), lifecycle.Precondition)
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 	})
 }

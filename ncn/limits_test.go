@@ -70,7 +70,7 @@ func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 func TestSiteLimitsTheWaitForABoot(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site) {
 		s.Timeouts.Boot = time.Minute // the firmware takes 90 s
-		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-w001"), ncn.WithBootTimeout(time.Hour)))
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-w001"), ncn.Spec{BootTimeoutSeconds: 3600}))
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), lifecycle.Timeout)
 	})
 }

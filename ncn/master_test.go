@@ -417,7 +417,7 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 			})
 			n, err := w.Node(t.Context(), node)
 			require.NoError(t, err)
-			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(node), ncn.Role(n.Role)))
+			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(node), n.Role))
 			require.Equal(t, left, m.BlockDevice("/dev/sdd").Size)
 		})
 	}

@@ -57,7 +57,9 @@ func (p *planner) newNodeComponents() nodeComponents {
 		install: p.newInstallSteps(),
 		tests:   p.newValidator(),
 
-		isEndedDrain: func(ctx context.Context, run string) bool { return s.kindOfEndedRun(ctx, run) == OpDrain.Kind() },
+		isEndedDrain: func(ctx context.Context, run string) bool {
+			return s.kindOfEndedRun(ctx, run) == OpDrain.runKind()
+		},
 	}
 	n.backupBeforeErasing = n.files.BackupStep(p.checkBackupStateUnchanged, p.checkLabelsUnchanged)
 	n.checkSaved, n.kube.MayRemove = step.ChainChecks(n.files.CheckReadableAndCurrent, p.checkLabelsUnchanged),

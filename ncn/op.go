@@ -74,8 +74,8 @@ func opTable() []opInfo {
 	}
 }
 
-// Phases returns the phases in which the operation can have actions, in their order.
-func (o Op) Phases() []Phase {
+// phases returns the phases in which the operation can have actions, in their order.
+func (o Op) phases() []Phase {
 	switch o {
 	case OpUpgrade:
 		return allPhases()
@@ -104,8 +104,8 @@ func (o Op) Phases() []Phase {
 	}
 }
 
-// Moments returns the moments before which the operation can have checks, in their order.
-func (o Op) Moments() (moments []Moment) {
+// moments returns the moments before which the operation can have checks, in their order.
+func (o Op) moments() (moments []Moment) {
 	if o.takesNodeOutOfService() {
 		moments = append(moments, Planning, Outage)
 	}
@@ -155,9 +155,9 @@ func Ops() []Op {
 // Summary describes the operation in one line. An unknown operation has the summary "".
 func (o Op) Summary() string { return o.lookUpInfo().summary }
 
-// Kind returns the kind of the operation's plans and runs, such as "ncn.rebuild". Upgrades and
+// runKind returns the kind of the operation's plans and runs, such as "ncn.rebuild". Upgrades and
 // rollbacks have no runs of their own kind: they consist of rebuilds and post-upgrades.
-func (o Op) Kind() string { return kindPrefix + string(o) }
+func (o Op) runKind() string { return kindPrefix + string(o) }
 
 const kindPrefix = "ncn."
 
@@ -173,11 +173,11 @@ func opOfKind(kind string) Op {
 func (o Op) UsesField(field string) bool {
 	switch field {
 	case "actions":
-		return len(o.Phases()) > 0
+		return len(o.phases()) > 0
 	case "checks":
-		return len(o.Moments()) > 0
+		return len(o.moments()) > 0
 	case "waive":
-		return len(o.Phases())+len(o.Moments()) > 0
+		return len(o.phases())+len(o.moments()) > 0
 	}
 	return slices.Contains(strings.Fields("op hosts role policy "+o.lookUpInfo().fields), field)
 }

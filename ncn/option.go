@@ -4,15 +4,22 @@ import (
 	"cmp"
 	"reflect"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// Option changes what a verb does. Most options set a field of [Spec], and the roles are options
-// too. Only [WithReport] carries a function, which a Spec cannot hold. An option that a call would
-// ignore is refused as Invalid.
-type Option interface{ apply(o *options) }
+// Option changes what a verb does. An option is one of these:
+//
+//   - a role, such as [Worker];
+//   - a [Spec] without Op and Hosts, whose other fields apply to the call;
+//   - the result of a function below. All but [WithReport] are short for a field of Spec.
+//
+// An option that a call would ignore is refused as Invalid. So is a field of a Spec that another
+// option sets too.
+type Option interface {
+	// NodeOption marks the types that are options. Other types are refused.
+	NodeOption()
+}
 
 type options struct {
 	spec   Spec
@@ -21,48 +28,89 @@ type options struct {
 
 type optionFunc func(*options)
 
-func (f optionFunc) apply(o *options) { f(o) }
+func (optionFunc) NodeOption() {}
 
-func newOptions(opts []Option) options {
-	var all options
+// NodeOption makes a spec an [Option], and does nothing.
+func (Spec) NodeOption() {}
+
+func newOptions(opts []Option) (all options, err error) {
+	var specs []Spec
 	for _, o := range opts {
-		if o != nil {
-			o.apply(&all)
+		switch o := o.(type) {
+		case nil:
+		case optionFunc:
+			o(&all)
+		case lifecycle.Role:
+			all.spec.Role = o
+		case Spec:
+			specs = append(specs, o)
+		default:
+			return all, lifecycle.Invalid.Errorf("a %T is no option; pass a role, a Spec or an option of ncn", o)
 		}
 	}
-	return all
+	for _, spec := range specs { // last, so that no option changes the caller's maps and lists
+		if err := all.addFields(spec); err != nil {
+			return all, err
+		}
+	}
+	return all, nil
 }
 
-func (o options) checkReportApplies() error {
-	if len(o.report) > 0 && !o.spec.Op.UsesField("validate") {
-		return lifecycle.Invalid.Errorf("the operation %s runs no tests; remove the option WithReport", o.spec.Op)
+// addFields copies the fields that spec has set.
+func (o *options) addFields(spec Spec) error {
+	if spec.Op != "" || len(spec.Hosts) > 0 {
+		return lifecycle.Invalid.Errorf("a verb has its own operation and hosts; leave Op and Hosts out of the Spec")
+	}
+	from, to := reflect.ValueOf(spec), reflect.ValueOf(&o.spec).Elem()
+	for i := range from.NumField() {
+		if !isFieldSet(from.Field(i)) {
+			continue
+		}
+		if isFieldSet(to.Field(i)) {
+			return lifecycle.Invalid.Errorf("two options set Spec.%s; leave one out", from.Type().Field(i).Name)
+		}
+		to.Field(i).Set(from.Field(i))
 	}
 	return nil
 }
 
-// rejectAllButOption refuses all options except the named one. unset clears that option's field of
-// Spec.
-func (o options) rejectAllButOption(option string, unset func(*Spec)) error {
-	if unset(&o.spec); !reflect.ValueOf(o).IsZero() {
-		return lifecycle.Invalid.Errorf("this call takes only the option %s", option)
+// newRequest returns the options of an operation on the hosts.
+func newRequest(op Op, hosts []string, opts []Option) (options, error) {
+	o, err := newOptions(opts)
+	if err != nil {
+		return o, err
 	}
-	return nil
+	if len(o.report) > 0 && !op.UsesField("validate") {
+		return o, lifecycle.Invalid.Errorf("the operation %s runs no tests; remove the option WithReport", op)
+	}
+	o.spec.Op = op
+	o.spec.Hosts = hosts
+	if len(hosts) == 1 {
+		o.spec = o.spec.withDecisionsRenamed(func(host string) string { return cmp.Or(host, hosts[0]) })
+	}
+	return o, nil
 }
 
-// Role is the expected role of nodes: a node with another role is refused. Operations that erase
-// require a Role. A Role is also an [Option].
-type Role lifecycle.Role
+// newLimitedSpec returns the spec of a call that takes only the named fields. unset clears them.
+func newLimitedSpec(opts []Option, fields string, unset func(*Spec)) (Spec, error) {
+	o, err := newOptions(opts)
+	spec := o.spec
+	unset(&o.spec)
+	if err == nil && !reflect.ValueOf(o).IsZero() {
+		err = lifecycle.Invalid.Errorf("this call takes only %s; leave the other options out", fields)
+	}
+	return spec, err
+}
 
-// The roles.
+// The roles. As an [Option] or in a [Spec], a role is the expected one: a node with another role is
+// refused. Operations that erase require a role.
 const (
-	Master  = Role(lifecycle.Master)
-	Worker  = Role(lifecycle.Worker)
-	Storage = Role(lifecycle.Storage)
+	Master  = lifecycle.Master
+	Worker  = lifecycle.Worker
+	Storage = lifecycle.Storage
 	// AnyRole accepts the role that the inventory has for each node.
-	AnyRole Role = "any"
+	AnyRole lifecycle.Role = "any"
 )
-
-func (r Role) apply(o *options) { o.spec.Role = r }
 
 // Image sets the image that the node boots. Default: the image that the node is set to boot, or
 // the image in its [StampFile].
@@ -70,37 +118,9 @@ func Image(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.Image = &ImageRef{Path: path, Version: version} })
 }
 
-// WorkerImage sets the image that workers boot in an [Upgrade]. Default: the value of [Image].
-func WorkerImage(path, version string) Option {
-	return optionFunc(func(o *options) { o.spec.WorkerImage = &ImageRef{Path: path, Version: version} })
-}
-
 // StorageImage sets the image that storage nodes boot in an [Upgrade].
 func StorageImage(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageImage = &ImageRef{Path: path, Version: version} })
-}
-
-// Configuration names the configuration that the platform gives the node with its image: at a CSM
-// site, one of CFS. Default: the node keeps its configuration.
-func Configuration(name string) Option {
-	return optionFunc(func(o *options) { o.spec.Configuration = name })
-}
-
-// StorageConfiguration names the configuration of storage nodes in an [Upgrade]. Default: the value
-// of [Configuration].
-func StorageConfiguration(name string) Option {
-	return optionFunc(func(o *options) { o.spec.StorageConfiguration = name })
-}
-
-// GlobalData sets values that all nodes share, by dotted key, together with the boot parameters: at
-// a CSM site, the meta-data of Global in BSS.
-func GlobalData(values map[string]any) Option {
-	return optionFunc(func(o *options) { o.spec.GlobalData = values })
-}
-
-// Paths adds paths, relative to /, to a backup.
-func Paths(paths ...string) Option {
-	return optionFunc(func(o *options) { o.spec.Paths = append(o.spec.Paths, paths...) })
 }
 
 // DestroyOSDs permits [Rebuild] to destroy the OSDs of a storage node. Ceph moves their data to
@@ -127,15 +147,6 @@ func orOnlyHost(hosts []string) []string {
 		return []string{onlyHost}
 	}
 	return hosts
-}
-
-// setRequest sets the operation and the hosts of the spec.
-func (o *options) setRequest(op Op, hosts ...string) {
-	o.spec.Op = op
-	o.spec.Hosts = hosts
-	if len(hosts) == 1 {
-		o.spec = o.spec.withDecisionsRenamed(func(host string) string { return cmp.Or(host, hosts[0]) })
-	}
 }
 
 // Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase a node that does not answer, or
@@ -177,27 +188,6 @@ func FromBackup(prefix string) Option {
 // For [PowerOn], Force declares that a storage node has both system disks: see [OSDRiskError].
 func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
-}
-
-// WithDrain configures the drain. Default: evict all pods within 15 minutes, and delete their
-// emptyDir data, which most pods of an NCN have.
-func WithDrain(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec.Drain = &d }) }
-
-// DocsPackage names the rpm package with the site's documentation that [PostRebuild] and [Rebuild]
-// install: a file on the machine that runs the program, such as /root/docs-csm-latest.noarch.rpm. A
-// resumed run needs the same file at the same path. Default: a rebuilt master gets
-// /root/docs-csm-latest.noarch.rpm from a master that has that file.
-func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.spec.Docs = path }) }
-
-// WithValidation configures a validation. It is refused unless the platform has tests.
-func WithValidation(v ValidateArgs) Option {
-	return optionFunc(func(o *options) { o.spec.Validate = &v })
-}
-
-// WithBootTimeout limits the waits of a boot, rounded up to seconds: until the node has fetched its
-// boot script, is up, and is back. Default: [Timeouts.Boot].
-func WithBootTimeout(d time.Duration) Option {
-	return optionFunc(func(o *options) { o.spec.BootTimeoutSeconds = int((d + time.Second - 1) / time.Second) })
 }
 
 // WithReport calls f with the result of a validation, whether the tests passed or not.

@@ -25,7 +25,7 @@ type ownFacts struct {
 	Changes []string `json:"changes,omitempty"`
 	// LaterBoots counts the job's boots of the node after its first run, with that of this plan.
 	LaterBoots int `json:"laterBoots,omitempty"`
-	// NotNeeded means that the plan leaves the node alone: see [If] and [Rollback].
+	// NotNeeded means that the plan leaves the node alone: see [Spec.If] and [Rollback].
 	NotNeeded bool `json:"notNeeded,omitempty"`
 
 	workloadFacts
@@ -180,7 +180,7 @@ func (p *planner) planActions(ctx context.Context, actions []selected) error {
 
 // bootsNode reports whether the plan itself turns the node off or on.
 func (p *planner) bootsNode() bool {
-	return slices.Contains(p.spec.Op.Phases(), Off) && !p.facts.UpToDate && !p.facts.Finishes
+	return slices.Contains(p.spec.Op.phases(), Off) && !p.facts.UpToDate && !p.facts.Finishes
 }
 
 func (p *planner) countLaterBoots() (count int) {

@@ -49,7 +49,7 @@ func (s *Site) findLastUsedStore(ctx context.Context) (string, error) {
 	if isNil(s.Journal) {
 		return "", nil
 	}
-	var newest Facts
+	var newest planFacts
 	for _, op := range []Op{OpRebuild, OpWipe, OpBackup, OpRestore} {
 		f, err := s.findRunWithStore(ctx, op)
 		if err != nil {
@@ -67,22 +67,22 @@ func (s *Site) findLastUsedStore(ctx context.Context) (string, error) {
 
 // findRunWithStore returns the facts of an operation's newest run that names a store, or zero. The
 // run of a node that a rollback has left alone names none.
-func (s *Site) findRunWithStore(ctx context.Context, op Op) (Facts, error) {
+func (s *Site) findRunWithStore(ctx context.Context, op Op) (planFacts, error) {
 	const maxRuns = 3 // a journal may have thousands
-	heads, err := s.Journal.Find(ctx, journal.Query{Kind: op.Kind(), Limit: maxRuns})
+	heads, err := s.Journal.Find(ctx, journal.Query{Kind: op.runKind(), Limit: maxRuns})
 	for _, h := range heads {
 		if h.Err != nil {
 			continue
 		}
 		runs, err := s.loadRuns(ctx, h.Run)
 		if err != nil {
-			return Facts{}, err
+			return planFacts{}, err
 		}
 		if len(runs) > 0 && runs[0].facts.Permits != nil {
 			return runs[0].facts, nil
 		}
 	}
-	return Facts{}, err
+	return planFacts{}, err
 }
 
 func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {

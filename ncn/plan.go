@@ -47,7 +47,7 @@ type planner struct {
 	site   *Site // with fenced transports
 	spec   Spec
 	report []func(*Report)
-	facts  Facts
+	facts  planFacts
 	reader *factReader // fills in facts
 	drains bool        // the plan evicts pods
 
@@ -210,7 +210,7 @@ func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 		return nil, lifecycle.Invalid.Errorf("the plan cannot be stored as JSON: %w", err)
 	}
 	plan := &lifecycle.Plan{
-		ID: p.facts.Plan, Kind: p.spec.Op.Kind(), Target: p.facts.Node.Name, Args: args, Facts: facts,
+		ID: p.facts.Plan, Kind: p.spec.Op.runKind(), Target: p.facts.Node.Name, Args: args, Facts: facts,
 		Steps: r.steps, Finally: r.finally,
 		Exclusive: p.spec.Op == OpBackup, // a backup during a wipe or restore would be incomplete
 	}
@@ -231,7 +231,7 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 			"there is no plan of the kind %q here; resume with the program that began it", kind)
 	}
 	p := b.newPlanner(nil)
-	p.spec, p.facts = Spec{}, Facts{}
+	p.spec, p.facts = Spec{}, planFacts{}
 	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
 	}

@@ -76,7 +76,7 @@ func planVariants() []planVariant {
 		return nil
 	}
 	docs := func(t *testing.T, _ *fakes.Cluster, _ *ncn.Site, _ string) []ncn.Option {
-		return []ncn.Option{ncn.DocsPackage(writeDocsPackage(t))}
+		return []ncn.Option{ncn.Spec{Docs: writeDocsPackage(t)}}
 	}
 	setNewImage := func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) []ncn.Option {
 		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("boot-images", unnamedImage)))

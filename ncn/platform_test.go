@@ -80,7 +80,8 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 	})
 	run("options that nobody would apply", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		for _, option := range []ncn.Option{
-			ncn.Configuration("management"), ncn.GlobalData(map[string]any{"a": "b"}), ncn.DocsPackage("docs.rpm"),
+			ncn.Spec{Configuration: "management"}, ncn.Spec{GlobalData: map[string]any{"a": "b"}},
+			ncn.Spec{Docs: "docs.rpm"},
 		} {
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker, option), lifecycle.Invalid)
 		}

@@ -64,18 +64,18 @@ func (p *planner) isLeftToLaterVerb(part selected) bool {
 }
 
 // allActions returns the actions of the run, those of the platform first.
-func (f Facts) allActions() []plannedAction { return slices.Concat(f.PlatformActions, f.Actions) }
+func (f planFacts) allActions() []plannedAction { return slices.Concat(f.PlatformActions, f.Actions) }
 
 // hasJoinAction reports whether a new installation registers in Kubernetes only by an action.
-func (f Facts) hasJoinAction() bool {
+func (f planFacts) hasJoinAction() bool {
 	return slices.ContainsFunc(f.allActions(), func(a plannedAction) bool { return a.Phase == Join && a.LeftOut == "" })
 }
 
 // allChecks is like allActions.
-func (f Facts) allChecks() []selected { return slices.Concat(f.PlatformChecks, f.Checks) }
+func (f planFacts) allChecks() []selected { return slices.Concat(f.PlatformChecks, f.Checks) }
 
 // selection returns what a program needs to run the plan.
-func (f Facts) selection() selection {
+func (f planFacts) selection() selection {
 	s := selection{Checks: f.allChecks()}
 	for _, a := range f.allActions() {
 		if a.LeftOut == "" {

@@ -35,7 +35,7 @@ func TestPostRebuild(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 2})
 				w.RestrictWritesTo(node)
 				require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()))
-				docs := ncn.DocsPackage(writeDocsPackage(t))
+				docs := ncn.Spec{Docs: writeDocsPackage(t)}
 				host := w.Site().Host(node)
 				require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
 				nevra, _ := w.Machine(node).InstalledPackage("docs-csm")
@@ -82,7 +82,7 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 				}, nil)
 				var seen []string
 				err := ncn.PostRebuild(t.Context(), recordWaits(w.Site().Host("ncn-w001"), &seen),
-					ncn.DocsPackage(writeDocsPackage(t)))
+					ncn.Spec{Docs: writeDocsPackage(t)})
 				require.Equal(t, c.tries, tries)
 				require.NotEmpty(t, seen)
 				require.Contains(t, seen[0], "try 1 of 13")
@@ -115,7 +115,7 @@ func TestPostRebuildFaults(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				arm(w)
 				require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"),
-					ncn.DocsPackage(writeDocsPackage(t))))
+					ncn.Spec{Docs: writeDocsPackage(t)}))
 				_, ok := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 				require.True(t, ok)
 			})
@@ -145,7 +145,7 @@ func TestPostRebuildRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(c.path))
+				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Spec{Docs: c.path})
 				require.ErrorIs(t, err, lifecycle.Invalid)
 				require.ErrorContains(t, err, c.says)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
@@ -161,7 +161,7 @@ func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		file := writeDocsPackage(t)
-		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.DocsPackage(file))
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Spec{Docs: file})
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(file, fakes.BuildEmptyRPM("docs-csm", "1.5.13", "1", "noarch"), 0o600))
 		err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
@@ -188,7 +188,7 @@ func TestRebuildInstallsDocs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		host := w.Site().Host("ncn-w001")
-		docs := ncn.DocsPackage(writeDocsPackage(t))
+		docs := ncn.Spec{Docs: writeDocsPackage(t)}
 		require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
 		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker, docs)
 		require.NoError(t, err)

@@ -140,7 +140,7 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 }
 
 func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
-	var facts Facts
+	var facts planFacts
 	var drains bool
 	err := guard.Call("the planning", func() error {
 		_, p, err := b.planMember(ctx, m, nil)
@@ -156,9 +156,9 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		NextImage: facts.nextImage(
 			cmp.Or(facts.RollbackImage, facts.KeptImage, b.spec.narrowToNode(facts.Node).Image),
 		).String(),
-		Erases:         facts.WipeTargets,
-		ErasesAtBoot:   facts.disksErasedAtBoot(),
-		KeptDisks:      facts.disksKept(),
+		Erases:         exportDisks(facts.WipeTargets),
+		ErasesAtBoot:   exportDisks(facts.disksErasedAtBoot()),
+		KeptDisks:      exportDisks(facts.disksKept()),
 		UpToDate:       facts.UpToDate,
 		Drains:         drains,
 		Idle:           facts.Idle || facts.NotNeeded,

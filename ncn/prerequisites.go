@@ -19,16 +19,19 @@ import (
 func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	return lifecycle.Wrap(checkPrerequisites(ctx, h, newOptions(opts)), h.Name)
+	return lifecycle.Wrap(checkPrerequisites(ctx, h, opts), h.Name)
 }
 
-func checkPrerequisites(ctx context.Context, h Host, o options) error {
+func checkPrerequisites(ctx context.Context, h Host, opts []Option) error {
+	o, err := newRequest(OpRebuild, []string{h.Name}, opts)
+	if err != nil {
+		return err
+	}
 	if len(o.report) > 0 {
 		return lifecycle.Invalid.Errorf("this call starts no run; leave out WithReport")
 	}
-	o.setRequest(OpRebuild, h.Name)
 	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
-	err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaInstaller, viaKube), o.spec.Check())
+	err = cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaInstaller, viaKube), o.spec.Check())
 	if err != nil {
 		return err
 	}
@@ -98,7 +101,7 @@ func (p *planner) askPlanningChecks(ctx context.Context) (all error) {
 
 // checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a
 // later role. A half-rebuilt node is exempt.
-func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f Facts) error {
+func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f planFacts) error {
 	if b.spec.Op != OpUpgrade || b.job == "" || first.Host != b.nodes()[0].Host || !f.serves() {
 		return nil
 	}

@@ -130,7 +130,9 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 			setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
 				w.RunCeph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
 			}},
-		"configuration": {node: "ncn-m002", names: "management-25.3", option: ncn.Configuration("management-25.3")},
+		"configuration": {
+			node: "ncn-m002", names: "management-25.3", option: ncn.Spec{Configuration: "management-25.3"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOnRelease(t, c.release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
@@ -180,7 +182,7 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 			runOnRelease(t, release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				w.AddCFSConfiguration("management-25.3")
 				k8s, ceph := release.NextImages()
-				require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes, ncn.Configuration("management-25.3"),
+				require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes, ncn.Spec{Configuration: "management-25.3"},
 					ncn.Image(k8s.Path, k8s.Version), ncn.StorageImage(ceph.Path, ceph.Version)))
 				for _, m := range w.Machines() {
 					want := bss.Image(
@@ -209,7 +211,7 @@ func TestUpgradeWithoutDocsDoesNotStopAtTheLastMaster(t *testing.T) {
 
 func TestPromotionInstallsTheDocs(t *testing.T) {
 	for name, option := range map[string]ncn.Option{
-		"named package": ncn.DocsPackage(writeDocsPackage(t)), "package of ncn-m001": nil,
+		"named package": ncn.Spec{Docs: writeDocsPackage(t)}, "package of ncn-m001": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {

@@ -23,7 +23,7 @@ import (
 type factReader struct {
 	site  *Site
 	spec  *Spec
-	facts *Facts
+	facts *planFacts
 	inJob bool // the plan is for a job, which leaves the local node to another driver
 
 	member  batchMember

@@ -35,7 +35,7 @@ const (
 // Precondition. Give one of the candidates to [FromBackup].
 type BackupChoiceError struct {
 	Node   string
-	Reason string
+	reason string
 	// Candidates are [CurrentFiles] if the node answers, the prefixes of its backups, the likeliest
 	// first, and [NoFiles].
 	Candidates []string
@@ -47,9 +47,9 @@ func (e *BackupChoiceError) Error() string {
 		shown = append(shown[:5:5], "…")
 	}
 	if len(shown) == 0 {
-		return e.Reason + ", and a storage node needs one; put a copy into the backup store"
+		return e.reason + ", and a storage node needs one; put a copy into the backup store"
 	}
-	return e.Reason + "; choose the files for the node (backup): " + strings.Join(shown, ", ")
+	return e.reason + "; choose the files for the node (backup): " + strings.Join(shown, ", ")
 }
 
 // Unwrap returns the kind.
@@ -234,7 +234,7 @@ func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
 		candidates := r.newBackupSelector().listCandidates(ctx, true)
 		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{
 			Node:       r.facts.Node.Name,
-			Reason:     "the files were chosen for a node that does not answer, but the node has its own",
+			reason:     "the files were chosen for a node that does not answer, but the node has its own",
 			Candidates: slices.DeleteFunc(candidates, func(c string) bool { return c == NoFiles }),
 		})
 	}

@@ -118,7 +118,7 @@ func (p *nodeFixture) replaceDisks() {
 
 // backedUpPath returns a file that the node's backups include.
 func (p *nodeFixture) backedUpPath() string {
-	return map[ncn.Role]string{
+	return map[lifecycle.Role]string{
 		ncn.Worker: "/root/.ssh/id_rsa", ncn.Master: "/root/.config/sat/sat.toml",
 		ncn.Storage: "/etc/ceph/ceph.client.admin.keyring",
 	}[roleByName(p.name)]

@@ -38,7 +38,7 @@ func (p *planner) reinstallProcedure() procedure {
 }
 
 // powerTransports returns the transports that the rebuild of the node needs for its boot.
-func (f Facts) powerTransports() []string {
+func (f planFacts) powerTransports() []string {
 	if f.NoBMC {
 		return nil
 	}
@@ -133,7 +133,7 @@ type reinstallRunbooks struct {
 	etcd     controlplane.Etcd // its Member is nil unless the node has a member to replace
 	snapshot files.Backup      // destination of the etcd snapshot
 	order    orderSteps
-	facts    Facts
+	facts    planFacts
 
 	checkDisks, checkLabels step.Check
 }

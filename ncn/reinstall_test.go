@@ -85,7 +85,7 @@ func runOnStockNode(t *testing.T, name string, hasBMC bool, test func(*stockNode
 
 func (n *stockNode) host() ncn.Host { return n.site.Host(n.name) }
 
-func (n *stockNode) role() ncn.Role { return ncn.Role(n.name[:len(n.name)-1]) }
+func (n *stockNode) role() lifecycle.Role { return lifecycle.Role(n.name[:len(n.name)-1]) }
 
 func (n *stockNode) spec() ncn.Spec {
 	return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.name}, Role: n.role()}

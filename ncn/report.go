@@ -64,7 +64,7 @@ func (s Suite) hasPassed() bool {
 // ValidationError is the cause of a failed validation. It unwraps to the Err of each suite.
 type ValidationError struct {
 	Report     *Report
-	RetriedFor time.Duration // time of the retries; 0 for a single request
+	retriedFor time.Duration // time of the retries; 0 for a single request
 }
 
 // Error names the tests that failed, at most five of them, and the suites that did not answer.
@@ -89,8 +89,8 @@ func (e *ValidationError) Error() string {
 	if len(failed) == 0 {
 		head = "a suite could not be run"
 	}
-	if e.RetriedFor > 0 {
-		head += fmt.Sprintf(", retried for %v", e.RetriedFor)
+	if e.retriedFor > 0 {
+		head += fmt.Sprintf(", retried for %v", e.retriedFor)
 	}
 	return head + ": " + strings.Join(parts, "; ") + "; repair the node, and validate it again"
 }

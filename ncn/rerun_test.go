@@ -18,7 +18,7 @@ import (
 
 // rebuildCanceledAfter runs a rebuild that is canceled when the step is done. Without a step, the
 // restore fails.
-func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role ncn.Role, step string) error {
+func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role lifecycle.Role, step string) error {
 	t.Helper()
 	site := w.Site()
 	p, err := site.Host(host).Plan(t.Context(), ncn.OpRebuild, role)
@@ -43,7 +43,7 @@ func TestSecondRebuildRestoresTheFirstBackup(t *testing.T) {
 	const keys, lan = "/root/.ssh/id_rsa", "/etc/sysconfig/network/ifcfg-lan0"
 	for _, c := range []struct {
 		host string
-		role ncn.Role
+		role lifecycle.Role
 		file string
 		ends []string // the steps after which the earlier rebuilds are canceled; "" means that the restore fails
 	}{

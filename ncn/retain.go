@@ -13,7 +13,7 @@ import (
 // removeOldBackups applies [Site.Retention] after a backup with the node's files was verified. The
 // backup of a node that was never restored causes no removal, even if the caller has chosen its
 // files.
-func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
+func (s *Site) removeOldBackups(ctx context.Context, f planFacts) error {
 	if s.Retention == nil || f.Record.Source != f.Backup || f.LacksFiles {
 		return nil
 	}

@@ -14,9 +14,8 @@ import (
 // runOp runs an operation on the node, as a job. verb is the name of the calling function, for
 // errors.
 func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) error {
-	o := newOptions(opts)
-	o.setRequest(op, h.Name)
-	if err := cmp.Or(h.checkSiteHasInventory(), o.checkReportApplies(), o.spec.Check()); err != nil {
+	o, err := newRequest(op, []string{h.Name}, opts)
+	if err := cmp.Or(h.checkSiteHasInventory(), err, o.spec.Check()); err != nil {
 		return wrapRefusal(err, h.Name)
 	}
 	node, err := h.site.findNode(ctx, h.Name)

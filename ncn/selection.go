@@ -45,7 +45,7 @@ func (s scope) validate() error {
 }
 
 func (s scope) hasPlaceIn(op Op) bool {
-	return slices.Contains(op.Phases(), s.phase) || slices.Contains(op.Moments(), s.before)
+	return slices.Contains(op.phases(), s.phase) || slices.Contains(op.moments(), s.before)
 }
 
 func (s scope) describePlace() string {
@@ -65,9 +65,12 @@ func (s scope) selected() selected {
 	return selected{Use: Use{Name: s.name}, Phase: s.phase, Before: s.before, Roles: s.roles}
 }
 
-// CheckActionsAndChecks refuses a malformed entry of [Site.Actions], [Site.Checks] or
-// [Site.Conditions] as Invalid, without I/O. Every operation that can have them does so too.
-func (s *Site) CheckActionsAndChecks() error {
+// Check refuses a malformed entry of [Site.Actions], [Site.Checks] or [Site.Conditions], and an
+// unknown [Site.HostKeys], as Invalid. Check does no I/O. Every operation checks what it uses.
+func (s *Site) Check() error { return cmp.Or(s.checkEntries(), s.HostKeys.validate()) }
+
+// checkEntries checks the actions, checks and conditions.
+func (s *Site) checkEntries() error {
 	var names []string
 	checkEntry := func(what string, entry scope, malformed error) error {
 		err := cmp.Or(malformed, entry.validate())
@@ -141,10 +144,10 @@ func (s selection) hasPhase(phase Phase) bool {
 // selectForSpec returns the actions and checks that always apply to the spec's operation, and those
 // that the spec names. roles are those of the spec's nodes.
 func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, error) {
-	if len(spec.Op.Phases())+len(spec.Op.Moments()) == 0 { // a malformed action must not block a disarm
+	if len(spec.Op.phases())+len(spec.Op.moments()) == 0 { // a malformed action must not block a disarm
 		return selection{}, nil
 	}
-	if err := s.CheckActionsAndChecks(); err != nil {
+	if err := s.checkEntries(); err != nil {
 		return selection{}, err
 	}
 	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)

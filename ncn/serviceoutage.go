@@ -15,7 +15,7 @@ import (
 // serviceWatch waits for the services that one plan needs.
 type serviceWatch struct {
 	site  *Site
-	facts Facts
+	facts planFacts
 }
 
 // makeStepsAwaitServices makes the steps wait for a service that is down, once the node is erased.

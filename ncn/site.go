@@ -39,7 +39,7 @@ type Site struct {
 	BackupStoreID string
 
 	// BackupPaths lists, by role, additional files and directories for every backup of a node, like
-	// [Paths]. A resumed run keeps the paths of its plan, and a backup keeps the paths of the
+	// [Spec.Paths]. A resumed run keeps the paths of its plan, and a backup keeps the paths of the
 	// previous backup.
 	BackupPaths map[lifecycle.Role][]string
 
@@ -76,7 +76,7 @@ type Site struct {
 	// job must have those of the job. Default: none.
 	Actions []Action
 	Checks  []Check
-	// Conditions tell which nodes need work: see [If]. Default: only [RebootRequired].
+	// Conditions tell which nodes need work: see [Spec.If]. Default: only [RebootRequired].
 	Conditions []Condition
 
 	// ExternalEtcd says that the datastore of Kubernetes is on other machines than the masters: an
@@ -297,10 +297,10 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	return out, nil
 }
 
-// UnavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails
+// unavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails
 // may leave its node cordoned. If the operation repairs such a node, its outage has no owner, so
 // that the rollout may start the node.
-func (s *Site) UnavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
+func (s *Site) unavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 	out, err := s.UnavailableNodes(ctx)
 	for i, o := range out {
 		ended := opOfKind(s.kindOfEndedRun(ctx, o.By))

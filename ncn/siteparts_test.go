@@ -50,7 +50,7 @@ func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
 		before, after := p.addCommands()
 		p.AddCFSConfiguration(nextConfiguration)
 		p.crashNode()
-		opts := []ncn.Option{ncn.Unreachable(), ncn.Configuration(nextConfiguration)}
+		opts := []ncn.Option{ncn.Unreachable(), ncn.Spec{Configuration: nextConfiguration}}
 		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, roleByName(p.name))...)
 		require.NoError(t, err)
 		forecasts, err := engine.DryRun(t.Context(), plan)
@@ -135,7 +135,8 @@ func TestUpToDateNodeGetsTheConfigurationAndNoCommands(t *testing.T) {
 		p.mustRunVerbs(ncn.Rebuild)
 		before, after := p.addCommands()
 		p.AddCFSConfiguration(nextConfiguration)
-		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, ncn.Configuration(nextConfiguration)))
+		next := ncn.Spec{Configuration: nextConfiguration}
+		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, next))
 		p.requireConfigured(nextConfiguration)
 		require.Equal(t, 2, p.machine.Generation())
 		require.Empty(t, slices.Concat(*before, *after))

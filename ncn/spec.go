@@ -12,19 +12,20 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
 // Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept
 // in the journal and sent over HTTP. The Args of each run are the Spec of its node.
 //
-// A field that Op does not use is refused: see [Op.UsesField]. Most fields have an [Option] for the
-// verbs, which describes them in full.
+// A field that Op does not use is refused: see [Op.UsesField]. A Spec is also an [Option] of the
+// verbs. The fields that name hosts have an option for one node, which describes them in full.
 type Spec struct {
 	Op Op `json:"op"`
 	// Hosts are names or aliases of nodes. An empty list is Invalid, and never means all nodes.
 	Hosts []string `json:"hosts"`
 	// Role is the role that every host must have. Operations that erase require it: see [AnyRole].
-	Role Role `json:"role,omitempty"`
+	Role lifecycle.Role `json:"role,omitempty"`
 
 	// Image is the image that the nodes boot; in an upgrade, that of masters and workers. Default:
 	// the image that each node is set to boot.
@@ -33,13 +34,14 @@ type Spec struct {
 	WorkerImage *ImageRef `json:"workerImage,omitempty"`
 	// StorageImage is the image of storage nodes in an upgrade.
 	StorageImage *ImageRef `json:"storageImage,omitempty"`
-	// Configuration is the configuration that the nodes get with their images. Default: each
-	// node keeps its configuration.
+	// Configuration is the configuration that the platform gives the nodes with their images: at a
+	// CSM site, one of CFS. Default: each node keeps its configuration.
 	Configuration string `json:"configuration,omitempty"`
 	// StorageConfiguration is the configuration of storage nodes in an upgrade. Default:
 	// Configuration.
 	StorageConfiguration string `json:"storageConfiguration,omitempty"`
-	// GlobalData are values that all nodes share, by dotted key.
+	// GlobalData are values that all nodes share, by dotted key. They are set together with the
+	// boot parameters: at a CSM site, as the meta-data of Global in BSS.
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	// Paths are further files and directories to back up, relative to /.
 	Paths []string `json:"paths,omitempty"`
@@ -62,17 +64,27 @@ type Spec struct {
 	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
 	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
 	Drain *DrainArgs `json:"drain,omitempty"`
-	// Docs is the path of an rpm package with documentation, on the machine that drives the runs.
+	// Docs is the rpm package with the site's documentation that a rebuilt node gets: a file on the
+	// machine that drives the runs. A resumed run needs the same file at the same path. Default: at
+	// a CSM site, a master gets /root/docs-csm-latest.noarch.rpm from a master that has that file.
 	Docs string `json:"docs,omitempty"`
-	// Validate configures the validation. Default: the suites of the role, for up to an hour.
+	// Validate configures the validation, and is refused unless the platform has tests. Default:
+	// the suites of the role, for up to an hour.
 	Validate *ValidateArgs `json:"validate,omitempty"`
-	// BootTimeoutSeconds limits each wait for a boot. Default: [Timeouts.Boot].
+	// BootTimeoutSeconds limits each wait for a boot: until the node has fetched its boot script,
+	// is up, and is back. Default: [Timeouts.Boot].
 	BootTimeoutSeconds int `json:"bootTimeoutSeconds,omitempty"`
 	// Actions and Checks name entries of [Site.Actions] and [Site.Checks]. Those that always apply
 	// need to be named only to get parameters.
 	Actions []Use `json:"actions,omitempty"`
 	Checks  []Use `json:"checks,omitempty"`
-	// If names the [Condition] without which a node is left alone. Default: all hosts get the work.
+	// If limits a reboot or a maintenance to the nodes on which this [Condition] holds. Other nodes
+	// are not touched, and a job with nothing to do succeeds. Such a reboot never installs a node,
+	// and fails if the condition still holds afterwards: see [Waivers]. Default: all hosts.
+	//
+	// The condition is asked when the node's turn comes. A job that may start at once, and has no
+	// action of the phase [BeforeJob], also asks when it is submitted. It then leaves out the nodes
+	// that need nothing, so that none of them is a canary, or is waited for.
 	If string `json:"if,omitempty"`
 	// Waive lists the checks to skip, each with a reason.
 	Waive Waivers `json:"waive,omitempty"`
@@ -119,7 +131,7 @@ func (s Spec) hasPolicy() bool { return !reflect.ValueOf(s.Policy).IsZero() }
 
 func (s Spec) checkValues() error {
 	switch {
-	case !slices.Contains([]Role{"", AnyRole, Master, Worker, Storage}, s.Role):
+	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage}, s.Role):
 		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
 	case s.Role == "" && s.Op.Erases():
 		return lifecycle.Invalid.Errorf(
@@ -196,7 +208,7 @@ func (s Spec) checkPolicy() error {
 // checkNodeRole refuses a node whose role does not fit the spec.
 func (s Spec) checkNodeRole(node lifecycle.Node) error {
 	switch {
-	case s.Role != "" && s.Role != AnyRole && Role(node.Role) != s.Role:
+	case s.Role != "" && s.Role != AnyRole && node.Role != s.Role:
 		return lifecycle.Precondition.Errorf(
 			"the node has the role %s in the inventory, not %s: use that role, or another node",
 			node.Role, s.Role)
@@ -251,7 +263,7 @@ func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 
 // narrowToNode returns the spec of one node's run.
 func (s Spec) narrowToNode(node lifecycle.Node) Spec {
-	s.Hosts, s.Role, s.Policy = []string{node.Name}, Role(node.Role), rollout.Policy{}
+	s.Hosts, s.Role, s.Policy = []string{node.Name}, node.Role, rollout.Policy{}
 	s = s.withDecisionsFor(node.Name)
 	if len(s.ExpectedDisks) > 0 {
 		s.ExpectedDisks = map[string][]string{node.Name: s.ExpectedDisks[node.Name]}
@@ -320,7 +332,7 @@ func (s Spec) destroysOSDs() bool   { return len(s.DestroyOSDs) > 0 }
 func (s Spec) backupChoice() string { return s.Backup[s.Hosts[0]] }
 
 // checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
-func (s Spec) checkExpectedDisks(f Facts) error {
+func (s Spec) checkExpectedDisks(f planFacts) error {
 	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
 	if f.ReplacesRun != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
 		return nil // the job has erased the node already, and one of its plans could not list the disks
@@ -335,10 +347,10 @@ func (s Spec) checkExpectedDisks(f Facts) error {
 }
 
 // diskIDs returns the sorted IDs of the disks.
-func diskIDs(lists ...[]Disk) []string {
+func diskIDs[D Disk | disk.Disk](lists ...[]D) []string {
 	ids := []string{}
 	for _, d := range slices.Concat(lists...) {
-		ids = append(ids, d.ID)
+		ids = append(ids, Disk(d).ID)
 	}
 	slices.Sort(ids)
 	return ids

@@ -116,7 +116,8 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 func TestWrappedVerbKeepsItsOptions(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site, data := w.Site(), map[string]any{"version": json.Number("1.10"), "mtu": 1376}
-		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, newImages[0], ncn.GlobalData(data))
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, newImages[0],
+			ncn.Spec{GlobalData: data})
 		require.NoError(t, err)
 		var spec ncn.Spec
 		decoder := json.NewDecoder(bytes.NewReader(p.Args))

@@ -35,11 +35,11 @@ func TestUpgradeWithAnImageForEachRole(t *testing.T) {
 		w.AddCFSConfiguration("minimal-management")
 		_, ceph := fakes.CSM16.NextImages()
 		require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes,
-			ncn.Image("boot-images", masterImageID), ncn.WorkerImage("boot-images", workerImageID),
+			ncn.Image("boot-images", masterImageID), withWorkerImage(),
 			ncn.StorageImage(ceph.Path, ceph.Version),
-			ncn.Configuration("management"), ncn.StorageConfiguration("minimal-management")))
+			ncn.Spec{Configuration: "management", StorageConfiguration: "minimal-management"}))
 		for _, m := range w.Machines() {
-			want := map[ncn.Role]struct{ image, configuration string }{
+			want := map[lifecycle.Role]struct{ image, configuration string }{
 				ncn.Master:  {masterImageID, "management"},
 				ncn.Worker:  {workerImageID, "management"},
 				ncn.Storage: {ceph.Version, "minimal-management"},
@@ -65,14 +65,14 @@ func TestPostUpgradeWaitsForTheWorkersImageOfTheSameRelease(t *testing.T) {
 		require.ErrorIs(t, ncn.PostUpgrade(t.Context(), s.Host("ncn-m001")), lifecycle.Precondition)
 		require.False(t, hasUpgradedControlPlane(w))
 
-		require.NoError(t, ncn.Upgrade(t.Context(), s, workers, ncn.WorkerImage("boot-images", workerImageID)))
+		require.NoError(t, ncn.Upgrade(t.Context(), s, workers, withWorkerImage()))
 		require.True(t, hasUpgradedControlPlane(w))
 	})
 }
 
 func TestUpgradeRefusesImagesThatDoNotFitItsRoles(t *testing.T) {
 	_, ceph := fakes.CSM16.NextImages()
-	master, worker := ncn.Image("boot-images", masterImageID), ncn.WorkerImage("boot-images", workerImageID)
+	master, worker := ncn.Image("boot-images", masterImageID), withWorkerImage()
 	storage := ncn.StorageImage(ceph.Path, ceph.Version)
 	for name, c := range map[string]struct {
 		hosts   []string
@@ -132,4 +132,8 @@ func TestDVSServersNeedNoPodAtASiteWithoutCPS(t *testing.T) {
 		require.NoError(t, w.Machine("ncn-w003").Remove("/sys/module/dvs"))
 		require.ErrorIs(t, ncn.CheckPrerequisites(t.Context(), s.Host("ncn-w002")), lifecycle.Precondition)
 	})
+}
+
+func withWorkerImage() ncn.Option {
+	return ncn.Spec{WorkerImage: &ncn.ImageRef{Path: "boot-images", Version: workerImageID}}
 }

@@ -454,7 +454,7 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 		},
 		"the rebuild's own global data": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Storage,
-				ncn.GlobalData(map[string]any{"wipe-ceph-osds": "yes"})), "wipe-ceph-osds")
+				ncn.Spec{GlobalData: map[string]any{"wipe-ceph-osds": "yes"}}), "wipe-ceph-osds")
 			requireNoCall(t, w, "ncn.wipe-start")
 		},
 	} {

@@ -107,7 +107,7 @@ func (v *validation) runUntilPassed(ctx context.Context) (err error) {
 		return nil
 	}
 	return lifecycle.Wrap(&lifecycle.Error{
-		Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.result, RetriedFor: v.retryWindow},
+		Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.result, retriedFor: v.retryWindow},
 	}, v.result.Host)
 }
 

@@ -23,9 +23,9 @@ const (
 //   - the nodes whose [Layout] says so, such as ncn-m001 of CSM, then [PostKubernetes].
 //
 // Nodes of one role keep the order of hosts. [Image] names the image of masters and workers,
-// [WorkerImage] another one for workers, and [StorageImage] that of storage nodes. Default: the
-// image that each node is set to boot. A node that this package has installed with its image, and
-// that has no [Problem], is only validated.
+// [Spec.WorkerImage] another one for workers, and [StorageImage] that of storage nodes. Default:
+// the image that each node is set to boot. A node that this package has installed with its image,
+// and that has no [Problem], is only validated.
 //
 // A post-upgrade runs the actions of the phase [Upgraded], which decide whether they are needed. It
 // waits while a node of its class is held or out. If an action refuses, the other hosts go on, and
@@ -45,8 +45,10 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 	if err := site.requireTransports(viaInventory); err != nil {
 		return wrapRefusal(err, "")
 	}
-	o := newOptions(opts)
-	o.setRequest(OpUpgrade, hosts...)
+	o, err := newRequest(OpUpgrade, hosts, opts)
+	if err != nil {
+		return wrapRefusal(err, "")
+	}
 	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
 	return lifecycle.Wrap(site.newJobService(o.report).Run(ctx, o.spec), "")
 }

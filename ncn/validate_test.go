@@ -102,8 +102,8 @@ func TestValidateGivesUp(t *testing.T) {
 		took time.Duration
 	}{
 		"after an hour":     {nil, time.Hour},
-		"after two minutes": {[]ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: 120})}, 2 * time.Minute},
-		"at once":           {[]ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Once: true})}, 0},
+		"after two minutes": {[]ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Seconds: 120}}}, 2 * time.Minute},
+		"at once":           {[]ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}}}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestValidateGivesUp(t *testing.T) {
 					"ncn-upgrade-tests-worker: clock-skew: Command: clock-skew: exit-status: Expected 1 to equal 0")
 				var v *ncn.ValidationError
 				require.ErrorAs(t, err, &v)
-				require.Equal(t, c.took, v.RetriedFor)
+				require.Equal(t, c.took, v.RetriedFor())
 				require.Same(t, report, v.Report)
 				require.Same(t, report, told)
 				require.False(t, report.Passed())
@@ -146,7 +146,7 @@ func TestValidateOnceWaitsForSlowSuites(t *testing.T) {
 		w.Slow(fakes.Exec.Command("csm.validate").Times(2), time.Minute)
 		began := time.Now()
 		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
-			ncn.WithValidation(ncn.ValidateArgs{Once: true}))
+			ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}})
 		require.NoError(t, err)
 		require.Equal(t, 2*time.Minute, time.Since(began))
 	})
@@ -197,7 +197,7 @@ func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
 		report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
-			ncn.WithValidation(ncn.ValidateArgs{Once: true}))
+			ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}})
 		require.ErrorAs(t, err, new(*ncn.ValidationError))
 		require.False(t, report.Passed())
 		require.Len(t, report.Suites[1].Tests, 8)
@@ -263,7 +263,7 @@ func (n lateSuiteRunner) Run(
 // Some errors end a validation at once, others refuse it.
 func TestValidateErrors(t *testing.T) {
 	const node = "ncn-w001"
-	named := func(suites ...string) ncn.Option { return ncn.WithValidation(ncn.ValidateArgs{Suites: suites}) }
+	named := func(suites ...string) ncn.Option { return ncn.Spec{Validate: &ncn.ValidateArgs{Suites: suites}} }
 	for name, c := range map[string]struct {
 		site func(*fakes.Cluster, *ncn.Site)
 		opts []ncn.Option
@@ -280,10 +280,10 @@ func TestValidateErrors(t *testing.T) {
 			nil, []ncn.Option{named("ncn-smoke-tests", "ncn-smoke-tests")}, lifecycle.Invalid, "named twice",
 		},
 		"a time before now": {
-			nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: -1})}, lifecycle.Invalid, "positive",
+			nil, []ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Seconds: -1}}}, lifecycle.Invalid, "positive",
 		},
 		"once, for a minute": {
-			nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: 60, Once: true})},
+			nil, []ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Seconds: 60, Once: true}}},
 			lifecycle.Invalid, "or once",
 		},
 		"no tests": {
@@ -374,7 +374,7 @@ func (f fixedTester) Run(context.Context, ncn.Task, string) ([]ncn.Test, error) 
 func TestReportAsJSON(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		once := ncn.WithValidation(ncn.ValidateArgs{Once: true})
+		once := ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}}
 		for _, passes := range []bool{true, false} {
 			if !passes {
 				w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
@@ -444,7 +444,7 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 		site := w.Site()
 		var heard strings.Builder
 		site.Exec = recordingRunner{Runner: site.Exec, heard: &heard}
-		once := ncn.WithValidation(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true})
+		once := ncn.Spec{Validate: &ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}}
 		report, err := validateWithReport(t.Context(), site.Host("ncn-w001"), once)
 		require.ErrorIs(t, err, lifecycle.Timeout, "without it that test fails")
 		require.Len(t, report.Failed(), 1)
@@ -490,7 +490,7 @@ func TestPasswordQuotedByGoss(t *testing.T) {
 				line,
 			)}
 			_, err := validateWithReport(t.Context(), site.Host("ncn-w001"),
-				ncn.WithValidation(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}))
+				ncn.Spec{Validate: &ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}})
 			require.ErrorContains(t, err, "login with [redacted] failed")
 		})
 	}
@@ -507,7 +507,7 @@ func TestRebuildValidates(t *testing.T) {
 				host := site.Host("ncn-w001")
 				if !hasTests {
 					site.Platform.Tests = nil
-					err := ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.WithValidation(ncn.ValidateArgs{}))
+					err := ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.Spec{Validate: &ncn.ValidateArgs{}})
 					require.ErrorIs(t, err, lifecycle.Invalid)
 					require.Empty(t, w.Calls())
 				}

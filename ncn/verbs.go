@@ -28,7 +28,7 @@ import (
 // installation in Site.Backups. A run that a later permit or installation overtakes ends without
 // further changes. The store must have an identity: see [Site.CheckBackupStore].
 //
-// The option [Role] is required.
+// A role is required.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Rebuild", OpRebuild, opts)
 }
@@ -41,7 +41,7 @@ func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 // A job that rolls back several nodes undoes the newest change among them. The job leaves alone
 // each node whose last change was made by another job, to another image.
 //
-// The option [Role] is required. Errors: Precondition (no earlier image is known), and those of
+// A role is required. Errors: Precondition (no earlier image is known), and those of
 // Rebuild.
 func Rollback(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Rollback", OpRollback, opts)
@@ -55,7 +55,8 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // site's checks, and is uncordoned. Otherwise the node stays cordoned. Source: docs-csm,
 // operations/node_management/Reboot_NCNs.md.
 //
-// The node's work must be back too: see [Maintain]. [If] limits the reboot to a node that needs it.
+// The node's work must be back too: see [Maintain]. [Spec.If] limits the reboot to a node that
+// needs it.
 //
 // With a [BootService] and a BMC, the node boots once from the network, or from disk if it did so
 // last time. Otherwise it boots by its own boot order.
@@ -125,10 +126,11 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Backup copies a node's irreplaceable files into the site's store, and verifies the archive by
-// reading it back. [Layout] names the files, and [Paths] adds others.
+// reading it back. [Layout] names the files, and [Spec.Paths] adds others.
 //
-// Later backups keep the [Paths] of earlier ones, until a Backup names other paths. The manifest
-// also records the node's labels, taints and image, and the platform's note, for a later rebuild.
+// Later backups keep the [Spec.Paths] of earlier ones, until a Backup names other paths. The
+// manifest also records the node's labels, taints and image, and the platform's note, for a later
+// rebuild.
 //
 // Missing files are listed in the manifest; only the required ones are an error.
 // [Site.BackupOptions] changes which archives are accepted. Extended attributes, ACLs and sockets
@@ -223,7 +225,7 @@ func Disarm(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // SetBootParameters sets the image that a node boots next, with [Image], and values for all nodes,
-// with [GlobalData]. One of the two options is required. Every write is read back.
+// with [Spec.GlobalData]. One of the two options is required. Every write is read back.
 //
 // Errors: Invalid, NotFound, Precondition (the image does not fit the [Wipe] of a storage node),
 // Conflict (another program keeps overwriting the change), Unavailable.
@@ -254,7 +256,7 @@ func Restore(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // PostRebuild finishes the rebuild of a node of any role: it disarms the node, and runs the
-// platform's actions for this verb, such as the installation of a [DocsPackage]. A storage node is
+// platform's actions for this verb, such as the installation of [Spec.Docs]. A storage node is
 // also added to Ceph again, its daemons are deployed, and it gets the phase [Booted]. Work that is
 // done is not repeated.
 //
@@ -279,7 +281,7 @@ func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
 
 // Validate runs the suites of the platform's [Tester] and the site's checks before the [Return],
 // and changes nothing. Suites that fail are retried every Site.PollInterval, or every 30 s, for up
-// to an hour, or the time of [WithValidation]. [WithReport] receives the result of each test.
+// to an hour, or the time of [Spec.Validate]. [WithReport] receives the result of each test.
 //
 // Validate does not lock the node: it neither blocks nor waits for a run that changes the node.
 //

@@ -271,7 +271,7 @@ func TestGlobalData(t *testing.T) {
 			Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"keep": "me"}},
 		}))
 		err := ncn.SetBootParameters(t.Context(), w.Site().Host("ncn-w001"),
-			ncn.GlobalData(map[string]any{"kubernetes-weave-mtu": "1376", "spire.domain": "shasta"}))
+			ncn.Spec{GlobalData: map[string]any{"kubernetes-weave-mtu": "1376", "spire.domain": "shasta"}})
 		require.NoError(t, err)
 		want := map[string]any{
 			"keep": "me", "kubernetes-weave-mtu": "1376", "spire": map[string]any{"domain": "shasta"},

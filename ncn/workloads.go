@@ -21,10 +21,12 @@ const (
 var ErrPodsCannotMove = errors.New("no pod can move, because the cluster has no other node")
 
 // NoDrain makes [Reboot] and [Maintain] cordon the node, and evict nothing. The pods go down with
-// the node, whatever their disruption budgets. NoDrain is [WithDrain] with the default rule
+// the node, whatever their disruption budgets. NoDrain is [Spec.Drain] with the default rule
 // [kube.Skip].
 func NoDrain() Option {
-	return WithDrain(DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}}})
+	return optionFunc(func(o *options) {
+		o.spec.Drain = &DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}}}
+	})
 }
 
 // workloadFacts are the work that a node did before a reboot or a maintenance.

@@ -61,7 +61,7 @@ func Example_drain() {
 	defer s.Close()
 
 	host := s.NCN.Host("ncn-w001")
-	careful := ncn.WithDrain(ncn.DrainArgs{Seconds: 600})
+	careful := ncn.Spec{Drain: &ncn.DrainArgs{Seconds: 600}}
 	p, err := ncn.PredictDrain(ctx, host, careful)
 	if err != nil {
 		log.Fatal(err)

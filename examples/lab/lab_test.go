@@ -25,7 +25,6 @@ import (
 	"golang.org/x/crypto/ssh"
 	"sigs.k8s.io/yaml"
 
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
@@ -33,6 +32,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -268,7 +268,12 @@ func (w wireLog) checkServices(t *testing.T) {
 
 // checkPulls checks that each other worker was told to pull each of Nexus's images.
 func (w wireLog) checkPulls(t *testing.T, plan *journal.PlanRecord, inventory []lifecycle.Node) {
-	var facts ncn.Facts
+	var facts struct {
+		PlatformActions []struct {
+			Name  string
+			Facts json.RawMessage
+		}
+	}
 	require.NoError(t, json.Unmarshal(plan.Facts, &facts))
 	var images []string
 	for _, action := range facts.PlatformActions {
@@ -433,7 +438,7 @@ func (w wireLog) checkExecs(t *testing.T) int64 {
 
 // checkBackup compares the backup on disk with its manifest and with what came over the wire.
 func checkBackup(t *testing.T, s *site.Site, run string, plan *journal.PlanRecord, sent int64) {
-	var facts ncn.Facts
+	var facts struct{ Backup string }
 	require.NoError(t, json.Unmarshal(plan.Facts, &facts))
 	m, err := backup.Verify(t.Context(), s.NCN.Backups, facts.Backup)
 	require.NoError(t, err)

@@ -378,26 +378,16 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 		}
 		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
 		if s.Installer != nil {
-			image, all := upgradeOptionsForRole(upgrade, n.Role)
+			image := ncn.Spec{Image: upgrade.ImageFor(n.Role)}
+			rest := ncn.Spec{Configuration: upgrade.ConfigurationFor(n.Role), Waive: upgrade.Waive}
 			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
-			add(gatePrerequisites, func(ctx context.Context) error { return ncn.CheckPrerequisites(ctx, h, all...) })
+			add(gatePrerequisites, func(ctx context.Context) error {
+				return ncn.CheckPrerequisites(ctx, h, image, rest)
+			})
 		}
 		add(gateIsBack, func(ctx context.Context) error { return ncn.IsBack(ctx, h) })
 	}
 	return gates
-}
-
-// upgradeOptionsForRole returns the options of an upgrade for a node of that role. image may be
-// nil.
-func upgradeOptionsForRole(upgrade ncn.Spec, role lifecycle.Role) (image ncn.Option, all []ncn.Option) {
-	if next := upgrade.ImageFor(role); next != nil {
-		image = ncn.Image(next.Path, next.Version)
-	}
-	all = []ncn.Option{image, ncn.Configuration(upgrade.ConfigurationFor(role))}
-	for name, reason := range upgrade.Waive {
-		all = append(all, ncn.Waive(name, reason))
-	}
-	return image, all
 }
 
 // printGateResults prints a row for each node, and the reasons below the table.

@@ -111,7 +111,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 	var predictions []*kube.Prediction
 	var refusal error
 	for _, host := range hosts {
-		p, err := predictDrain(ctx, s.NCN.Host(host), args)
+		p, err := ncn.PredictDrain(ctx, s.NCN.Host(host), ncn.Spec{Drain: args})
 		if err != nil {
 			return err
 		}
@@ -127,13 +127,6 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		}
 	})
 	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"))
-}
-
-func predictDrain(ctx context.Context, h ncn.Host, args *ncn.DrainArgs) (*kube.Prediction, error) {
-	if args == nil {
-		return ncn.PredictDrain(ctx, h)
-	}
-	return ncn.PredictDrain(ctx, h, ncn.WithDrain(*args))
 }
 
 func (a *app) printDrainPrediction(p *kube.Prediction) {

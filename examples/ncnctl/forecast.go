@@ -137,7 +137,7 @@ func warnOfUnevictablePods(ctx context.Context, w io.Writer, s *ncn.Site, spec n
 		if !n.Drains {
 			continue
 		}
-		prediction, err := predictDrain(ctx, s.Host(n.Node), spec.Drain)
+		prediction, err := ncn.PredictDrain(ctx, s.Host(n.Node), ncn.Spec{Drain: spec.Drain})
 		if err != nil {
 			continue // the dry run of the drain has the error
 		}

@@ -34,7 +34,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if err := c.checkFlags.addToSpec(&spec); err != nil {
 		return err
 	}
-	if spec.Role = ncn.Role(c.Role); c.Role == "" && spec.Op.Erases() {
+	if spec.Role = lifecycle.Role(c.Role); c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
 	return a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {

@@ -496,12 +496,12 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 			command: "reboot --waive quorum=haste",
 		}},
 		"unknown check": {kind: lifecycle.Invalid, code: exitRefused, request: request{
-			verb: ncn.Reboot, options: []ncn.Option{ncn.WithCheck("x", nil)},
+			verb: ncn.Reboot, options: []ncn.Option{ncn.Spec{Checks: []ncn.Use{{Name: "x"}}}},
 			spec:  ncn.Spec{Op: ncn.OpReboot, Checks: []ncn.Use{{Name: "x"}}},
 			route: `POST /ncn/reboot {"hosts": ["HOST"], "checks": [{"name": "x"}]}`, command: "reboot --check x",
 		}},
 		"unknown configuration": {kind: lifecycle.Precondition, code: exitRefused, request: request{
-			verb: ncn.Rebuild, options: []ncn.Option{ncn.Worker, ncn.Configuration("x")},
+			verb: ncn.Rebuild, options: []ncn.Option{ncn.Worker, ncn.Spec{Configuration: "x"}},
 			spec:    ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Configuration: "x"},
 			route:   `POST /ncn/rebuild {"hosts": ["HOST"], "desiredCfsConfig": "x"}`,
 			command: "rebuild --configuration x",

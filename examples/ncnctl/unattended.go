@@ -219,7 +219,7 @@ func (c *unattendedCall) narrowToNeedyNodes(ctx context.Context) (f *ncn.Forecas
 	if c.spec.Hosts, err = c.withoutCordonedNodes(ctx, hosts); err != nil || len(c.spec.Hosts) == 0 {
 		return &ncn.Forecast{}, nil, err
 	}
-	c.spec.Role = ncn.Role(c.Role)
+	c.spec.Role = lifecycle.Role(c.Role)
 	if f, err = s.NCN.Preflight(ctx, c.spec); err != nil {
 		return nil, nil, err
 	}

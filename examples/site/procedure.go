@@ -152,7 +152,7 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 		}
 	}
 	own := &ncn.Site{Actions: f.ncnActions(), Checks: f.ncnChecks(), Conditions: f.ncnConditions()}
-	if err := own.CheckActionsAndChecks(); err != nil {
+	if err := own.Check(); err != nil {
 		wrong.add("%s", lifecycle.CauseText(err))
 	}
 }

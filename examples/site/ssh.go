@@ -27,7 +27,8 @@ type SSH struct {
 }
 
 func (f *File) validateSSHSettings(wrong *fieldErrors) {
-	if err := f.SSH.HostKeys.Check(); err != nil {
+	keys := ncn.Site{HostKeys: f.SSH.HostKeys}
+	if err := keys.Check(); err != nil {
 		wrong.add("ssh.hostKeys: %v", err)
 	}
 	if f.isComputeOnly() && f.Slurm == "" {

@@ -54,7 +54,9 @@ func newScenarios() map[string]scenario {
 	}
 }
 
-func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, record journal.RecordType) scenario {
+func newRebuild(
+	layout fakes.Layout, host string, role lifecycle.Role, step string, record journal.RecordType,
+) scenario {
 	image := &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 	if role == ncn.Storage {
 		image.Path = "ncn-images/ceph"

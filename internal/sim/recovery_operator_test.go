@@ -128,7 +128,7 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 	w.sent[r.id] = r
 	return r, w.runOperatorCommand(w.describe(r), r, func(p *operatorProcess) error {
 		if r.asJob {
-			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: ncn.Role(w.role), Image: r.image, Docs: r.docs}
+			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: w.role, Image: r.image, Docs: r.docs}
 			return p.jobs.Run(p.ctx, w.withDecisions(spec, r), job.WithID(r.id))
 		}
 		return verbOf[r.op](p.ctx, p.site.Host(r.hosts[0]), w.verbOptions(r)...)
@@ -156,7 +156,7 @@ func (w *recoveryModel) withDecisions(spec ncn.Spec, r request) ncn.Spec {
 }
 
 func (w *recoveryModel) verbOptions(r request) []ncn.Option {
-	opts, d := []ncn.Option{ncn.Role(w.role)}, r.decisions[w.findNode(r.hosts[0]).index]
+	opts, d := []ncn.Option{w.role}, r.decisions[w.findNode(r.hosts[0]).index]
 	if r.image != nil {
 		opts = append(opts, ncn.Image(r.image.Path, r.image.Version))
 	}
@@ -173,7 +173,7 @@ func (w *recoveryModel) verbOptions(r request) []ncn.Option {
 		opts = append(opts, ncn.FromBackup(d.backup))
 	}
 	if r.docs != "" {
-		opts = append(opts, ncn.DocsPackage(r.docs))
+		opts = append(opts, ncn.Spec{Docs: r.docs})
 	}
 	return opts
 }

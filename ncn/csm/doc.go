@@ -75,7 +75,7 @@
 //	                     sets the spec's configuration on a node that does not boot again
 //	configured           waits for CFS; its waiver covers all cfs-* except cfs-configuration
 //	key-pods             waits for a worker's pods of etcd and MetalLB
-//	docs                 installs docs-csm, or the file of [ncn.DocsPackage]
+//	docs                 installs docs-csm, or the file of [ncn.Spec.Docs]
 //	iscsi-target         waits for a worker's LUNs
 //	iscsi-login          logs the clients in again; first out, if the run only finishes a rebuild
 //

@@ -130,7 +130,7 @@ func expireJoinCommand(t *testing.T, w *fakes.Cluster) (first *fakes.Machine) {
 // With a dead command, the first boot retries for ever (docs-csm, known issue
 // kubeadm_join_token_missing_during_ncn_rebuild).
 func TestNothingIsErasedWithADeadJoinCommand(t *testing.T) {
-	for node, role := range map[string]ncn.Role{"ncn-m003": ncn.Master, "ncn-w002": ncn.Worker} {
+	for node, role := range map[string]lifecycle.Role{"ncn-m003": ncn.Master, "ncn-w002": ncn.Worker} {
 		onRelease(t, node+" renews it", fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			expireJoinCommand(t, w)
 			require.NoError(t, ncn.Rebuild(t.Context(), s.Host(node), role))
@@ -340,8 +340,8 @@ func TestWaiversOfCFSDropNothingElse(t *testing.T) {
 		next, _ := w.Release().NextImages()
 		image, node := ncn.Image(next.Path, next.Version), []string{"ncn-w002"}
 		require.NoError(t, ncn.Upgrade(t.Context(), s, node, image))
-		require.NoError(t, ncn.Upgrade(t.Context(), s, node, image, ncn.Configuration("new"),
-			ncn.GlobalData(map[string]any{"a": "b"}), ncn.Waive("configured", "slow")))
+		require.NoError(t, ncn.Upgrade(t.Context(), s, node, image, ncn.Spec{Configuration: "new"},
+			ncn.Spec{GlobalData: map[string]any{"a": "b"}}, ncn.Waive("configured", "slow")))
 		c := readComponent(t, w, "ncn-w002")
 		require.Equal(t, "new", c.Desired)
 		require.True(t, c.Enabled)

@@ -16,6 +16,6 @@ func ExampleJoin() {
 	}
 
 	join := site.Platform.Actions[0]
-	fmt.Println(join.Name, join.Phase, join.Roles, site.CheckActionsAndChecks())
+	fmt.Println(join.Name, join.Phase, join.Roles, site.Check())
 	// Output: kubeadm-join join [master worker] <nil>
 }

@@ -62,7 +62,7 @@ func TestRebuildSurvivesALostCommandOrAnswer(t *testing.T) {
 						}
 						return kind
 					}
-					require.NoError(t, ncn.Rebuild(t.Context(), site.Host("master3"), ncn.Role("master")))
+					require.NoError(t, ncn.Rebuild(t.Context(), site.Host("master3"), ncn.Master))
 					require.True(t, isLost)
 					require.Empty(t, w.JoinTokens())
 				})
@@ -82,11 +82,11 @@ func TestRebuildErasesNothingWithoutAMasterToJoinThrough(t *testing.T) {
 			}
 			return send()
 		}
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Role("worker")), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker), lifecycle.Precondition)
 		require.Equal(t, before, w.Machine("worker1").BootID())
 
 		working = "master3"
-		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Role("worker")))
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 	})
 }
 
@@ -103,10 +103,10 @@ func TestMasterKeepsItsAddressAcrossAFailedInstallation(t *testing.T) {
 		}
 		host, m := site.Host("master3"), w.Machine("master3")
 		m.BreakInstaller(fakes.InstallerFails)
-		require.Error(t, ncn.Rebuild(t.Context(), host, ncn.Role("master")))
+		require.Error(t, ncn.Rebuild(t.Context(), host, ncn.Master))
 		require.Empty(t, config)
 
-		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Role("master"), ncn.Unreachable()))
+		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Master, ncn.Unreachable()))
 		node, err := w.Node(t.Context(), "master3")
 		require.NoError(t, err)
 		require.Contains(t, string(config), `{"advertiseAddress":"`+node.Addr+`","bindPort":6443}`)

@@ -88,7 +88,7 @@ type JobRequest struct {
 	// Actions and Checks name those of the site, with their parameters: see [ncn.Spec].
 	Actions []ncn.Use `json:"actions,omitempty"`
 	Checks  []ncn.Use `json:"checks,omitempty"`
-	// If names the condition without which a reboot leaves a node alone: see [ncn.If].
+	// If names the condition without which a reboot leaves a node alone: see [ncn.Spec.If].
 	If string `json:"if,omitempty"`
 	// Waive has the health checks to go on without, each with a reason: see [ncn.Waivers].
 	Waive map[string]string `json:"waive,omitempty"`

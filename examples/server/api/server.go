@@ -43,7 +43,7 @@ type Config struct {
 	// gets its requests without BasePath, from [http.StripPrefix] or from a gateway.
 	BasePath   string
 	TokenURL   string         // where clients get an OAuth2 token, for /openapi.json
-	GlobalData map[string]any // is written with boot parameters, see [ncn.GlobalData]
+	GlobalData map[string]any // is written with boot parameters, see [ncn.Spec.GlobalData]
 	// folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
 	Docs string
 	Log  *slog.Logger // nil means discard
