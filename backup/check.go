@@ -2,7 +2,6 @@ package backup
 
 import (
 	"archive/tar"
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"hash"
@@ -26,34 +25,6 @@ const (
 	maxUnixTime       = 1 << 33 // seconds since 1970; the last time that ustar can store, in 2242
 	setIDBits         = 0o6000  // set-user-ID and set-group-ID bits of a Mode
 )
-
-// ValidateTar reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its
-// entries. ValidateTar returns a Precondition error for everything that is harmful or ambiguous
-// when the tar is unpacked:
-//
-//   - absolute paths, "..", duplicates, and entries beneath a link or a file
-//   - links that lead out of the archive (but see [AllowLinksTo])
-//   - devices, FIFOs, sparse files and file capabilities
-//   - set-user-ID and set-group-ID files (but see [AllowSetID])
-//   - names that are not UTF-8, contain control characters or are too long for Linux
-//   - a missing end marker, or data after the end marker
-//   - an archive that exceeds the [Limits]
-//
-// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are
-// replaced by the nearer limit.
-//
-// All functions of this package make the same checks: [Create] before an archive is stored, and
-// [Verify], [Restore] and [Extract] before any file is passed on.
-func ValidateTar(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
-	if r == nil {
-		return nil, lifecycle.Invalid.Errorf("the reader is nil")
-	}
-	j := newTarValidator(newOptions(opts), io.Discard)
-	if err := j.validateTar(&hashingContextReader{ctx: ctx, r: r}); err != nil {
-		return nil, lifecycle.Wrap(err, "")
-	}
-	return j.entries, nil
-}
 
 // tarValidator reads and checks a plain tar. It writes a new tar from the decoded entries, so that
 // the unpacking program cannot interpret the tar differently. The new tar is incomplete until

@@ -300,8 +300,6 @@ func TestCheckLimits(t *testing.T) {
 			backup.WithLimits(backup.Limits{MaxDepth: depth}))
 		require.Equal(t, ok, err == nil, "%v", err)
 	}
-	_, err = backup.ValidateTar(t.Context(), nil)
-	requireKind(t, lifecycle.Invalid, err)
 }
 
 // A set-ID file is accepted only at the allowed paths, and not under another name.

@@ -40,7 +40,7 @@ type Info struct {
 // Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax,
 // ustar or GNU) with names relative to the root directory. It returns the requested paths that do
 // not exist on the node, which the manifest then lists. The context of write is canceled when the
-// archive cannot be stored, or when [ValidateTar] would refuse it.
+// archive cannot be stored, or when it fails the archive checks.
 //
 // The archive is checked, hashed and compressed while it is stored, in limited memory and without a
 // temporary file. The manifest is stored after the archive. If a complete backup of the same host

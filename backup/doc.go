@@ -24,15 +24,29 @@
 //		return untarOnNode(ctx, tar)
 //	})
 //
-// [Extract] unpacks a backup into a directory for inspection, and [PredictRestoreChanges] lists
-// what a restore changed. [List] and [Latest] find backups. [Remove] removes one backup, and
-// [ApplyRetentionPolicy] all that a policy does not keep, but never the last good one.
-// [InitStore] gives a store an identity, by which [StoreID] tells it from an empty or foreign one.
+// [Extract] unpacks a backup into a directory for inspection. [List] and [Latest] find backups.
+// [Remove] removes one backup, and [ApplyRetentionPolicy] all that a policy does not keep, but
+// never the last good one. [InitStore] gives a store an identity, by which [StoreID] tells it from
+// an empty or foreign one. Archives of any size need only some tens of MiB of memory.
 //
-// [ValidateTar] checks the content of an archive when it is made and whenever it is read. Limits
-// apply to its size, entries, depth and compression ([WithLimits]). Devices, links that lead out of
-// the archive ([AllowLinksTo]) and set-ID files ([AllowSetID]) are refused. Archives of any size
-// need only some tens of MiB of memory.
+// # Archive checks
+//
+// [Create] checks an archive before it is stored, and [Verify], [Restore] and [Extract] before any
+// file is passed on. They return a Precondition error for everything that is harmful or ambiguous
+// when the tar is unpacked:
+//
+//   - absolute paths, "..", duplicates, and entries beneath a link or a file
+//   - links that lead out of the archive (but see [AllowLinksTo])
+//   - devices, FIFOs, sparse files and file capabilities
+//   - set-user-ID and set-group-ID files (but see [AllowSetID])
+//   - names that are not UTF-8, contain control characters or are too long for Linux
+//   - a missing end marker, or data after the end marker
+//   - an archive that exceeds the [Limits]
+//
+// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are
+// replaced by the nearer limit.
+//
+// # Stores
 //
 // Archives contain secrets: keep the store private, or encrypt them with package agecrypt. Package
 // dirstore stores backups in a local directory, package s3store in S3. Package backuptest tests

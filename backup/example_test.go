@@ -185,24 +185,3 @@ func ExampleApplyRetentionPolicy() {
 	// 2026-03-04 good true newer good backups exist
 	// <nil>
 }
-
-// PredictRestoreChanges computes what a restore changed, from the hashes of the earlier files.
-func ExamplePredictRestoreChanges() {
-	ctx := context.Background()
-	store, prefix, remove := exampleStore(ctx)
-	defer remove()
-
-	m, err := backup.Restore(ctx, store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-		_, err := io.Copy(io.Discard, r) // a real sink runs tar -x on the node
-		return err
-	})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	before := map[string]string{"root/.ssh/authorized_keys": "another sum"} // asked of the node before the restore
-	for _, c := range backup.PredictRestoreChanges(m, before) {
-		fmt.Println(c.Path, c.Effect)
-	}
-	// Output: root/.ssh/authorized_keys replaced
-}

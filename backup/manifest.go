@@ -17,9 +17,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// ManifestVersion is the format of manifests of unencrypted backups. Manifests of sealed backups
+// plainVersion is the format of manifests of unencrypted backups. Manifests of sealed backups
 // have format 2, so that older programs refuse them. Newer formats are refused.
-const ManifestVersion = 1
+const plainVersion = 1
 
 const sealedVersion = 2
 
@@ -27,7 +27,7 @@ func manifestVersionFor(s *Sealing) int {
 	if s != nil {
 		return sealedVersion
 	}
-	return ManifestVersion
+	return plainVersion
 }
 
 // maxManifestBytes is the maximum size of a manifest in bytes.
@@ -188,7 +188,7 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	if m.Version != manifestVersionFor(m.Sealed) {
 		return Manifest{}, fmt.Errorf(
 			"it has format version %d, but this program reads only version %d, and %d for sealed backups",
-			m.Version, ManifestVersion, sealedVersion)
+			m.Version, plainVersion, sealedVersion)
 	}
 	if m.Sealed != nil && len(outer.Entries) > 0 {
 		return Manifest{}, errors.New("it lists entries, and says that the archive is sealed")

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -478,27 +477,6 @@ func TestRetainTwice(t *testing.T) {
 		}
 	}
 	require.Equal(t, "++---", s.describeRemaining())
-}
-
-func TestRestoreChanges(t *testing.T) {
-	store := newMemoryStore()
-	m := mustCreate(t, store, buildTar(t, home...))
-	keys := m.Entries[1]
-	all := backup.PredictRestoreChanges(m, map[string]string{
-		keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other")),
-	})
-	var got []string
-	for _, c := range all {
-		got = append(got, fmt.Sprint(c.Path, " ", c.Effect))
-	}
-	require.Equal(t, []string{
-		"root/.ssh laid", "root/.ssh/authorized_keys same", "root/.ssh/id_ed25519 replaced", "root/.ssh/id laid",
-		"root/.ssh/backup_keys laid",
-	}, got)
-	added := slices.IndexFunc(backup.PredictRestoreChanges(m, nil), func(c backup.Change) bool {
-		return c.Effect == backup.Added
-	})
-	require.Equal(t, 1, added)
 }
 
 func TestBackupWithoutFilesReplacesNoOther(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 const maxDecompressionWindow = 32 << 20
 
 // Verify reads the whole backup under prefix back from the store, compares every entry with the
-// manifest by size and hash, and makes the checks of [ValidateTar]. Erase nothing before Verify has
+// manifest by size and hash, and makes the archive checks. Erase nothing before Verify has
 // succeeded (I4).
 //
 // A sealed archive is decrypted, and the returned manifest lists its entries. Without a key, Verify

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -72,4 +73,15 @@ func stepResultOf[T any](run journal.Status, step string) (v T) {
 		}
 	}
 	return v
+}
+
+// HasBegunReboot reports whether a session may have requested the reboot of a node. Until then, a
+// running node only drains. Read the job with [job.WithSteps].
+func HasBegunReboot(node job.HostStatus) bool { return slices.ContainsFunc(node.Steps, isBegunReboot) }
+
+// isBegunReboot reports whether the step may have requested a reboot. The steps of a node that is
+// left alone have the outcome "found".
+func isBegunReboot(s journal.StepStatus) bool {
+	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeFound
+	return s.ID == stepReboot && (s.Begun || hasRun)
 }

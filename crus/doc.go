@@ -9,8 +9,7 @@
 //	}, engine.WithJournal(journal))
 //
 // [Run] returns when the session has ended. For sessions that outlive the program that asked for
-// them, register [Kind] with a [job.Service]; [Summarize] shows them as the Compute Rolling Upgrade
-// Service (CRUS) did.
+// them, register [Kind] with a [job.Service].
 //
 // # What holds
 //

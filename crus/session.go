@@ -17,16 +17,13 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// JobKind is the kind of a session in a [job.Service].
-const JobKind = "crus"
-
 // The default timeouts of a session.
 const (
-	DefaultDrainTimeout = 7 * 24 * time.Hour
-	DefaultBootTimeout  = 2 * time.Hour
-	DefaultReadyTimeout = 30 * time.Minute
-	DefaultHealthGrace  = 5 * time.Minute
-	DefaultSettle       = 7 * time.Second // slurmctld saves its state within 5 seconds
+	defaultDrainTimeout = 7 * 24 * time.Hour
+	defaultBootTimeout  = 2 * time.Hour
+	defaultReadyTimeout = 30 * time.Minute
+	defaultHealthGrace  = 5 * time.Minute
+	defaultSettle       = 7 * time.Second // slurmctld saves its state within 5 seconds
 )
 
 // The default polling interval follows the time of a boot.
@@ -82,7 +79,11 @@ type NodesError struct {
 
 // Error names the first nodes and their failures.
 func (e *NodesError) Error() string {
-	text := fmt.Sprintf("%d nodes failed: %s", len(e.Failed), describeFailures(e.Failed))
+	failures := make([]string, len(e.Failed))
+	for i, h := range e.Failed {
+		failures[i] = h.Name + " (" + h.Message + ")"
+	}
+	text := fmt.Sprintf("%d nodes failed: %s", len(e.Failed), abbreviateList(failures))
 	if !e.isComplete {
 		text += fmt.Sprintf("; the session has stopped early, in the state %s", lifecycle.StateOf(e.Err))
 	}
@@ -109,7 +110,10 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	}
 	err = jobs.Run(ctx, s.Spec, job.WithID(id))
 	status, unread := jobs.Get(ctx, id)
-	if failed := filterHosts(status.Hosts, hasHostFailed); len(failed) > 0 {
+	failed := slices.DeleteFunc(slices.Clone(status.Hosts), func(h job.HostStatus) bool {
+		return !h.State.IsFailure() || h.State == job.HostCanceled
+	})
+	if len(failed) > 0 {
 		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
 	}
 	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), "")
@@ -199,11 +203,11 @@ func (d *sessionDriver) pollInterval() time.Duration {
 func (d *sessionDriver) linger() time.Duration { return min(d.pollInterval()/10, maxLinger) }
 
 func (s Session) newDriver(selection Selection) *sessionDriver {
-	s.DrainTimeout = cmp.Or(s.DrainTimeout, DefaultDrainTimeout)
-	s.BootTimeout = cmp.Or(s.BootTimeout, DefaultBootTimeout)
-	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, DefaultReadyTimeout)
-	s.HealthGrace = cmp.Or(s.HealthGrace, DefaultHealthGrace)
-	s.SettleTime = cmp.Or(s.SettleTime, DefaultSettle)
+	s.DrainTimeout = cmp.Or(s.DrainTimeout, defaultDrainTimeout)
+	s.BootTimeout = cmp.Or(s.BootTimeout, defaultBootTimeout)
+	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, defaultReadyTimeout)
+	s.HealthGrace = cmp.Or(s.HealthGrace, defaultHealthGrace)
+	s.SettleTime = cmp.Or(s.SettleTime, defaultSettle)
 	d := &sessionDriver{
 		Session: s, scheduler: newScheduler(s, selection), left: map[string]Exception{},
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]), hasCurrentNode: selection.hasCurrentNode(),

@@ -3,7 +3,6 @@ package crus_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -74,7 +73,7 @@ func requireUpgraded(t *testing.T, c memcompute.Admin, failed ...string) {
 }
 
 // TestKnownDefectsOfOriginalCRUS has one case for each known defect of the original CRUS, which
-// shows that this one does not have it.
+// shows that this one does not have it. The server's tests have defects 10 and 16, of messages.
 func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string){
 		"01 waits for ever for a job or a boot": func(
@@ -171,16 +170,6 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			requireUpgraded(t, c)
 			require.Equal(t, 3, c.BootSessionCount())
 		},
-		"10 drops a message that is part of an earlier one": func(
-			t *testing.T, _ *fakes.Cluster, _ memcompute.Admin, _ []string,
-		) {
-			w, _ := newTestCluster(t, 12)
-			got := runToCompletion(t, w, 1)
-			for i := range 12 {
-				require.Contains(t, got.Messages,
-					fmt.Sprintf("Step %d boot session succeeded: moving to WLM_WAITING", i))
-			}
-		},
 		"11 an unknown node stops every session": func(
 			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
@@ -193,14 +182,14 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 		"12 brings a deleted session back": func(t *testing.T, w *fakes.Cluster, _ memcompute.Admin, _ []string) {
 			p := startServerProcess(t.Context(), w, "p")
 			defer p.kill()
-			made, err := p.Create(t.Context(), spec)
+			id, err := p.jobs.Submit(t.Context(), spec)
 			require.NoError(t, err)
 			time.Sleep(time.Minute)
-			err = p.jobs.Delete(t.Context(), made.UpgradeID, "not needed")
+			err = p.jobs.Delete(t.Context(), id, "not needed")
 			require.NoError(t, err)
 			for range 10 {
 				time.Sleep(time.Hour)
-				_, err = p.Get(t.Context(), made.UpgradeID)
+				_, err = p.jobs.Get(t.Context(), id)
 				require.ErrorIs(t, err, lifecycle.NotFound)
 			}
 		},
@@ -229,27 +218,22 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 		},
 		"15 does not say which node failed": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string) {
 			c.SetBootFault(nodes[5], memcompute.NeverBoots)
-			require.Contains(t, strings.Join(runToCompletion(t, w, 4).Messages, "\n"), "1 of 4 nodes failed: "+nodes[5])
-		},
-		"16 clears its messages at the end": func(t *testing.T, w *fakes.Cluster, _ memcompute.Admin, _ []string) {
-			got := runToCompletion(t, w, 4)
-			require.Equal(t, "Quiesce requested in step 0: moving to QUIESCING", got.Messages[0])
-			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
+			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[5])
 		},
 		"17 counts as alive while its process hangs": func(
 			t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string,
 		) {
 			hangs := startServerProcess(t.Context(), w, "hangs")
-			made, err := hangs.Create(t.Context(), spec)
+			id, err := hangs.jobs.Submit(t.Context(), spec)
 			require.NoError(t, err)
 			time.Sleep(5 * time.Minute)
 			hangs.kill()
 			other := startServerProcess(t.Context(), w, "other")
 			defer other.kill()
 			time.Sleep(3 * time.Hour)
-			got, err := other.Get(t.Context(), made.UpgradeID)
+			got, err := other.jobs.Get(t.Context(), id)
 			require.NoError(t, err)
-			require.Equal(t, crus.Ready, got.State)
+			require.Equal(t, lifecycle.StateDone, got.State)
 			requireUpgraded(t, c)
 			require.Equal(t, 3, c.BootSessionCount())
 		},
@@ -486,51 +470,11 @@ func TestSharedGroup(t *testing.T) {
 				var held *lifecycle.LockedError
 				require.ErrorAs(t, refused, &held)
 				require.Equal(t, "the group failed", held.Resource)
-				jobs, err := job.New(w.Journal()).List(t.Context(), job.Filter{Kind: crus.JobKind})
+				jobs, err := job.New(w.Journal()).List(t.Context(), job.Filter{Kind: spec.JobKind()})
 				require.NoError(t, err)
 				require.Len(t, jobs, 1)
 			})
 		})
-	}
-}
-
-func TestParseSpec(t *testing.T) {
-	const good = `{"failed_label":"nodes-that-failed","starting_label":"nodes-to-upgrade","upgrade_step_size":30,` +
-		`"upgrade_template_id":"my-bos-session-template","upgrading_label":"nodes-currently-upgrading","workload_manager_type":"slurm"}`
-	s, err := crus.ParseSpec([]byte(good))
-	require.NoError(t, err)
-	require.Equal(t, crus.Spec{
-		FailedLabel: "nodes-that-failed", StartingLabel: "nodes-to-upgrade",
-		UpgradingLabel:  "nodes-currently-upgrading",
-		UpgradeStepSize: 30, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm",
-	}, s)
-	s, err = crus.ParseSpec([]byte(
-		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,"reboot_current":true,`, 1)))
-	require.NoError(t, err)
-	require.Equal(t, []any{crus.AsFree, 90, 5, true}, []any{s.Order, s.MaxDraining, s.MaxFailed, s.RebootCurrent})
-	for _, tt := range []struct{ from, to, field string }{
-		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"},
-		{`30`, `1.5`, "upgrade_step_size"},
-		{`"slurm"`, `"pbs"`, "workload_manager_type"},
-		{`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
-		{`"my-bos-session-template"`, `""`, "upgrade_template_id"}, {`nodes-that-failed`, `a/b`, "failed_label"},
-		{`nodes-that-failed`, `nodes-to-upgrade`, "failed_label"}, {`{`, `{"more":1,`, "more"},
-		{`{`, `{"order":"random",`, "order"}, {`{`, `{"max_draining":5,`, "max_draining"},
-		{`{`, `{"max_failed":-1,`, "max_failed"},
-		{``, `[]`, ""}, {``, ``, ""}, {``, `null`, ""}, {`}`, ``, ""},
-	} {
-		text := tt.to
-		if tt.from != "" {
-			text = strings.Replace(good, tt.from, tt.to, 1)
-		}
-		_, err := crus.ParseSpec([]byte(text))
-		require.ErrorIs(t, err, lifecycle.Invalid, text)
-		var wrong crus.FieldErrors
-		require.Equal(t, tt.field != "", errors.As(err, &wrong), text)
-		if tt.field != "" {
-			require.Len(t, wrong, 1, "%s: %v", text, err)
-			require.NotEmpty(t, wrong[tt.field], "%s: %v", text, err)
-		}
 	}
 }
 
@@ -548,31 +492,6 @@ func startServerProcess(ctx context.Context, w *fakes.Cluster, name string) serv
 	return serverProcess{jobs, func() { controller.Kill(); cancel() }}
 }
 
-func (p serverProcess) Create(ctx context.Context, spec crus.Spec) (crus.Status, error) {
-	id, err := p.jobs.Submit(ctx, spec)
-	return crus.Status{UpgradeID: id}, err
-}
-
-func (p serverProcess) Get(ctx context.Context, id string) (crus.Status, error) {
-	status, err := p.jobs.Get(ctx, id, job.WithSteps)
-	return crus.Summarize(status), err
-}
-
-// runToCompletion returns a session with steps of that size, once it has completed.
-func runToCompletion(t *testing.T, w *fakes.Cluster, stepSize int) crus.Status {
-	p := startServerProcess(t.Context(), w, "p")
-	defer p.kill()
-	s := spec
-	s.UpgradeStepSize = stepSize
-	made, err := p.Create(t.Context(), s)
-	require.NoError(t, err)
-	time.Sleep(6 * time.Hour)
-	got, err := p.Get(t.Context(), made.UpgradeID)
-	require.NoError(t, err)
-	require.Equal(t, crus.Ready, got.State, "%q", got.Messages)
-	return got
-}
-
 func TestSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -582,7 +501,7 @@ func TestSessions(t *testing.T) {
 		c.SetBootFault(nodes[5], memcompute.NeverBoots)
 		c.CreateGroup("other", nodes[0])
 		p := startServerProcess(ctx, w, "p")
-		_, err := p.Create(ctx, crus.Spec{
+		_, err := p.jobs.Submit(ctx, crus.Spec{
 			StartingLabel: "none", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1,
 			UpgradeTemplateID: "none", WorkloadManagerType: "slurm",
 		})
@@ -590,34 +509,29 @@ func TestSessions(t *testing.T) {
 		require.ErrorAs(t, err, &wrong)
 		require.Len(t, wrong, 2, "the group and the template do not exist: %v", err)
 
-		made, err := p.Create(ctx, spec)
+		id, err := p.jobs.Submit(ctx, spec)
 		require.NoError(t, err)
-		require.Regexp(t, `^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`, made.UpgradeID)
+		require.Regexp(t, `^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`, id)
 
-		_, err = p.Create(ctx, crus.Spec{
+		_, err = p.jobs.Submit(ctx, crus.Spec{
 			StartingLabel: "other", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1,
 			UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
 		})
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held, "defect 14: sessions that share a group exclude each other")
-		require.Equal(t, made.UpgradeID, held.Run)
+		require.Equal(t, id, held.Run)
 
 		time.Sleep(time.Minute)
-		got, err := p.Get(ctx, made.UpgradeID)
+		got, err := p.jobs.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
-		require.Equal(t, crus.Updating, got.State)
-		require.Equal(t, []string{"Quiesce requested in step 0: moving to QUIESCING",
-			"All nodes quiesced in step 0: moving to QUIESCED",
-			"Began the boot session for step 0: moving to BOOTING"}, got.Messages)
+		require.Equal(t, lifecycle.StateOpen, got.State)
+		require.True(t, crus.HasBegunReboot(got.Hosts[3]))
+		require.False(t, crus.HasBegunReboot(got.Hosts[4]))
 
 		time.Sleep(3 * time.Hour)
-		got, err = p.Get(ctx, made.UpgradeID)
+		got, err = p.jobs.Get(ctx, id)
 		require.NoError(t, err)
-		require.Equal(t, crus.Ready, got.State)
-		require.True(t, got.Completed)
-		require.Len(t, got.Messages, 12*6-2+2, "defects 10 and 16: no message is dropped: %q", got.Messages)
-		require.Contains(t, got.Messages[9], nodes[5], "defect 15: nodes are named")
-		require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
+		require.Equal(t, lifecycle.StateDone, got.State)
 		requireUpgraded(t, c, nodes[5])
 	})
 }
@@ -637,14 +551,14 @@ func TestDelete(t *testing.T) {
 				time.Sleep(8 * time.Minute)
 			}
 			p := startServerProcess(ctx, w, "p")
-			made, err := p.Create(ctx, spec)
+			id, err := p.jobs.Submit(ctx, spec)
 			require.NoError(t, err)
 			time.Sleep(time.Duration(minute) * time.Minute)
 			begun := c.BootSessionCount()
-			err = p.jobs.Delete(ctx, made.UpgradeID, "not needed")
+			err = p.jobs.Delete(ctx, id, "not needed")
 			require.NoError(t, err)
 			time.Sleep(time.Hour)
-			_, err = p.Get(ctx, made.UpgradeID)
+			_, err = p.jobs.Get(ctx, id)
 			require.ErrorIs(t, err, lifecycle.NotFound, "defect 12: it does not come back")
 			require.LessOrEqual(t, c.BootSessionCount(), begun+1)
 			require.Empty(t, c.GroupMembers("failed"))
@@ -687,7 +601,7 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			bad := c.Nodes()[2]
 			c.SetBootFault(bad, memcompute.NotConfigured)
 			p := startServerProcess(ctx, w, "p")
-			made, err := p.Create(ctx, spec)
+			id, err := p.jobs.Submit(ctx, spec)
 			require.NoError(t, err)
 			point := func() error {
 				if points.Add(1) != kill {
@@ -706,16 +620,15 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			}
 			w.OnCall(change, change)
 			viewer := serverProcess{jobs: job.New(w.Journal())}
-			var got crus.Status
+			var got job.Status
 			for range 12 * 6 {
 				time.Sleep(10 * time.Minute)
-				if got, err = viewer.Get(ctx, made.UpgradeID); got.Completed {
+				if got, err = viewer.jobs.Get(ctx, id); err == nil && got.State != lifecycle.StateOpen {
 					break
 				}
 			}
 			require.NoError(t, err)
-			require.Equal(t, crus.Ready, got.State, "killed at %d: %q", kill, got.Messages)
-			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1], "killed at %d", kill)
+			require.Equal(t, lifecycle.StateDone, got.State, "killed at %d: %s", kill, got.Message)
 			require.Equal(t, []string{bad, dead}, c.GroupMembers("failed"), "killed at %d", kill)
 			require.Empty(t, c.GroupMembers("upgrading"))
 			require.Empty(t, c.KilledJobs())

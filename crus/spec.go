@@ -1,9 +1,7 @@
 package crus
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"maps"
 	"regexp"
 	"slices"
@@ -53,8 +51,8 @@ const (
 	AsFree Order = "as-free"
 )
 
-// JobKind returns [JobKind].
-func (Spec) JobKind() string { return JobKind }
+// JobKind returns "crus", the kind of a session in a job.Service.
+func (Spec) JobKind() string { return "crus" }
 
 func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
 
@@ -82,38 +80,6 @@ func (e FieldErrors) errOrNil() error {
 		return nil
 	}
 	return &lifecycle.Error{Kind: lifecycle.Invalid, Err: e}
-}
-
-// ParseSpec parses the body of a request for a session. Text that is not a JSON object is
-// [lifecycle.Invalid]. So are fields that are missing, unknown, or of the wrong type; [FieldErrors]
-// then names them.
-func ParseSpec(text []byte) (Spec, error) {
-	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(text, &fields); err != nil || fields == nil {
-		return Spec{}, lifecycle.Invalid.Errorf("the body is not a JSON object: send a session's six fields")
-	}
-	var s Spec
-	wrong := FieldErrors{}
-	for name, field := range map[string]any{
-		"failed_label": &s.FailedLabel, "starting_label": &s.StartingLabel, "upgrade_step_size": &s.UpgradeStepSize,
-		"upgrade_template_id": &s.UpgradeTemplateID, "upgrading_label": &s.UpgradingLabel,
-		"workload_manager_type": &s.WorkloadManagerType,
-		"nodes":                 &s.Nodes, "partition": &s.Partition, "order": &s.Order,
-		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed, "reboot_current": &s.RebootCurrent,
-	} {
-		value, ok := fields[name]
-		delete(fields, name)
-		if ok && (bytes.Equal(value, []byte("null")) || json.Unmarshal(value, field) != nil) {
-			wrong.addProblem(name, "the value has the wrong type")
-		}
-	}
-	for name := range fields {
-		wrong.addProblem(name, "the field is unknown")
-	}
-	if len(wrong) == 0 {
-		s.validateFields(wrong)
-	}
-	return s, lifecycle.Wrap(wrong.errOrNil(), "")
 }
 
 // groupLabel matches the labels of groups in HSM.

@@ -129,7 +129,7 @@ func TestDeadNodesJoinTheFailedGroupAndUseNoBudget(t *testing.T) {
 		status := c.runJob()
 		require.NoError(t, status.Err())
 		requireUpgraded(t, c.Admin, dead...)
-		require.Contains(t, strings.Join(crus.Summarize(status).Messages, "\n"), dead[1])
+		require.Contains(t, hostNamed(status, dead[1]).Message, "dead")
 		if c.s.Order == crus.InSteps {
 			require.Equal(t, 2, c.BootSessionCount(), "the dead nodes take no place in a step")
 		}
@@ -367,7 +367,7 @@ func TestScriptThatNeverWorksCostsAtMostOneNode(t *testing.T) {
 			requireFailed(t, c.runSession(), c.nodes[0])
 			require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
 			if result != nil {
-				require.Less(t, time.Since(began), 15*crus.DefaultSettle, "the wait for the queue of BOS")
+				require.Less(t, time.Since(began), 15*7*time.Second, "the wait for the queue of BOS")
 			}
 		})
 	}

@@ -224,19 +224,14 @@ func TestUnavailableNodes(t *testing.T) {
 	c.nodes["ncn-w003"].Unschedulable = true
 	c.nodes["ncn-w004"].Conditions = readyCondition("Unknown")
 	c.nodes["ncn-w005"].Unschedulable, c.nodes["ncn-w005"].Conditions = true, nil
-	got, err := kube.NewOutageLister(c)(t.Context())
+	nodes, err := c.Nodes(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff([]lifecycle.Outage{
 		{Host: "ncn-w002", By: "the night shift", Reason: "cordoned"},
 		{Host: "ncn-w003", By: "an administrator", Reason: "cordoned"},
 		{Host: "ncn-w004", Reason: "Ready is Unknown: Kubelet says so"},
 		{Host: "ncn-w005", By: "an administrator", Reason: "cordoned; the Ready condition is missing"},
-	}, got))
-	c.before = unavailableError
-	_, err = kube.NewOutageLister(c)(t.Context())
-	require.ErrorIs(t, err, lifecycle.Unavailable)
-	_, err = kube.NewOutageLister(nil)(t.Context())
-	require.ErrorIs(t, err, lifecycle.Invalid)
+	}, kube.CordonedOrUnreadyNodes(nodes)))
 }
 
 func TestWaitReady(t *testing.T) {

@@ -68,12 +68,9 @@
 //
 // # Overview
 //
-// [AttachedVolumes] tells whether a drained node still holds volumes, and [LastHeartbeat] whether
-// its kubelet reports. [TryLock] excludes other processes that maintain the same cluster.
-//
 // [SnapshotNode], [RemoveNode], [AwaitAndRestoreNode] and [HasRejoined] are for nodes that are
-// rebuilt. [WaitReady] waits for a node, and [NewOutageLister] lists the cordoned and unready nodes
-// for a rollout. [API] is the interface to the cluster: package kube/kubeclient implements it for
+// rebuilt. [WaitReady] waits for a node, and [AttachedVolumes] tells whether a drained node still
+// holds volumes. [API] is the interface to the cluster: package kube/kubeclient implements it for
 // real clusters, package fakes in memory, and package kube/kubetest tests implementations. All
 // functions are safe for concurrent use.
 package kube

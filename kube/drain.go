@@ -20,7 +20,7 @@ type Limiter interface {
 // lists what happens to which pod. After success the node stays cordoned. After a failure, Drain
 // uncordons the node if this call cordoned it; to keep it cordoned, call [Cordon] before.
 //
-// Drain sends many evictions at once, each for one pod by its UID. A pod counts as gone only when a
+// Drain sends up to 100 evictions at once, each for one pod by its UID. A pod is gone only when a
 // watch or a live list confirms it. A refused eviction is retried as soon as its budget allows one,
 // and at least every 5 polling intervals. While the server cannot be reached, Drain waits. If the
 // Node is deleted during the drain, Drain continues until the pods are gone.
@@ -77,14 +77,14 @@ type drainer struct {
 
 func newDrainer(api API, node string, o options) *drainer {
 	d := &drainer{
-		options: o, api: api, node: node, results: make(chan evictionResult, o.workers),
+		options: o, api: api, node: node, results: make(chan evictionResult, maxEvictionsInFlight),
 		pods: map[string]*podEviction{}, skipped: map[string]bool{}, budgets: map[string]budgetList{},
 	}
 	if l, ok := api.(Limiter); ok {
 		d.slots = l.EvictionSemaphore()
 	}
 	if d.slots == nil {
-		d.slots = make(chan struct{}, o.workers)
+		d.slots = make(chan struct{}, maxEvictionsInFlight)
 	}
 	return d
 }
@@ -211,7 +211,7 @@ func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time)
 // nextPodToEvict returns the next pod to evict and the semaphore to acquire for it, or nil if no
 // eviction may start now.
 func (d *drainer) nextPodToEvict() (*podEviction, chan struct{}) {
-	if d.inFlight >= d.workers {
+	if d.inFlight >= maxEvictionsInFlight {
 		return nil, nil
 	}
 	now := time.Now()

@@ -404,7 +404,8 @@ func TestServerWithAnOlderState(t *testing.T) {
 			c.withLock(func() { c.pods, c.version, c.history = then, version, nil })
 			c.closeWatches()
 		})
-		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithMaxParallelEvictions(10)))
+		c.slots = make(chan struct{}, 10)
+		require.NoError(t, kube.Drain(t.Context(), limitedAPI{c}, here))
 		require.Empty(t, c.remainingPodNames())
 		require.Greater(t, c.countCalls("evict"), 20)
 		assertCordoned(t, c, true)
@@ -799,7 +800,7 @@ func TestFiveHundredPods(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(500)...)
 		c.latency = 100 * time.Millisecond
 		began := time.Now()
-		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithMaxParallelEvictions(100)))
+		require.NoError(t, kube.Drain(t.Context(), c, here))
 		require.Empty(t, c.remainingPodNames())
 		require.Equal(t, 100, c.most)
 		require.Equal(t, 1500*time.Millisecond, time.Since(began))

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -137,13 +136,4 @@ func ExampleRemoveNode() {
 func ExampleWaitReady() {
 	fmt.Println(kube.WaitReady(context.Background(), newExampleCluster(), "ncn-w001", kube.WithTimeout(10*time.Minute)))
 	// Output: <nil>
-}
-
-func ExampleNewOutageLister() {
-	api := newExampleCluster()
-	api.nodes["ncn-w002"].Unschedulable = true
-	rollout := rollout.Rollout{Unavailable: kube.NewOutageLister(api)}
-	out, err := rollout.Unavailable(context.Background())
-	fmt.Println(out, err)
-	// Output: [ncn-w002 (cordoned by an administrator)] <nil>
 }

@@ -13,9 +13,11 @@ const (
 	defaultTimeout = 15 * time.Minute // for functions that wait for pods or nodes
 	shortTimeout   = time.Minute      // for functions that only need answers from the server
 	defaultPoll    = 2 * time.Second
-	defaultWorkers = 100
 	defaultOwner   = "lifecycle"
 )
+
+// maxEvictionsInFlight is for one drain. A real server needs about 100 ms for each eviction.
+const maxEvictionsInFlight = 100
 
 // Option changes how a function of this package works. The documentation of each function lists its
 // options.
@@ -25,7 +27,6 @@ type options struct {
 	policy   Policy
 	timeout  time.Duration // 0 means the default, here and in the fields below
 	poll     time.Duration
-	workers  int
 	owner    string
 	epoch    int64 // 0 outside a run
 	progress func(Progress)
@@ -54,7 +55,6 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 	o.owner = cmp.Or(o.owner, owner)
 	o.timeout = cmp.Or(o.timeout, timeout)
 	o.poll = cmp.Or(o.poll, defaultPoll)
-	o.workers = cmp.Or(o.workers, defaultWorkers)
 	return o
 }
 
@@ -79,16 +79,6 @@ func WithPollInterval(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
 			o.poll = d
-		}
-	}
-}
-
-// WithMaxParallelEvictions sets how many evictions of one [Drain] run at once. Default: 100; a real
-// server needs about 100 ms for each. Values of 0 or less are ignored.
-func WithMaxParallelEvictions(n int) Option {
-	return func(o *options) {
-		if n > 0 {
-			o.workers = n
 		}
 	}
 }

@@ -128,13 +128,6 @@ func readObjects[T any](ctx context.Context, api Objects, q ObjectQuery) ([]deco
 	return list, nil
 }
 
-func ignoreNotFound(err error) error {
-	if lifecycle.KindOf(err) == lifecycle.NotFound {
-		return nil
-	}
-	return err
-}
-
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
 func ptrTo[T any](v T) *T { return &v }

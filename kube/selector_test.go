@@ -98,8 +98,7 @@ func FuzzMark(f *testing.F) {
 		ours := !c.getNode(here).Unschedulable
 		epoch, begins := strings.CutPrefix(text, "lifecycle ")
 		require.Equal(t, ours, begins && isNumber(epoch), "%q", text)
-		list, err := kube.NewOutageLister(c)(t.Context())
-		require.NoError(t, err)
+		list := kube.CordonedOrUnreadyNodes([]kube.Node{c.getNode(here)})
 		require.True(t, ours || list[0].By != "", "a cordon is by somebody")
 	})
 }

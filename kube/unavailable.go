@@ -1,30 +1,12 @@
 package kube
 
 import (
-	"context"
-
 	"github.com/ncnkit/lifecycle"
 )
 
-// NewOutageLister returns a function for [rollout.Rollout] that lists the nodes that are cordoned
-// or not ready. For a cordoned node, By is the owner that [Cordon] recorded, or "an administrator".
-// For a node that is only not ready, By is empty. The function reads the API at each call. Errors:
-// Invalid without an API, and those of the API.
-func NewOutageLister(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
-	return func(ctx context.Context) ([]lifecycle.Outage, error) {
-		if api == nil {
-			return nil, lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)")
-		}
-		nodes, err := callWithTimeout(ctx, api.Nodes)
-		if err != nil {
-			return nil, lifecycle.Wrap(err, "")
-		}
-		return CordonedOrUnreadyNodes(nodes), nil
-	}
-}
-
-// CordonedOrUnreadyNodes returns the nodes that are cordoned or not ready, in the form that
-// [NewOutageLister] documents.
+// CordonedOrUnreadyNodes returns the nodes that are cordoned or not ready. For a cordoned node, By
+// is the owner that [Cordon] recorded, or "an administrator". For a node that is only not ready, By
+// is empty.
 func CordonedOrUnreadyNodes(nodes []Node) []lifecycle.Outage {
 	var list []lifecycle.Outage
 	for _, n := range nodes {

@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -214,11 +215,12 @@ func TestGateIsRecheckedAfterResume(t *testing.T) {
 func TestRunWithoutItsLockTakesNothingDown(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
-		require.NoError(t, kube.Unlock(t.Context(), w.Kube(), "lifecycle-master-nodes", run))
+		require.NoError(t, kubelease.Unlock(t.Context(), w.Kube(), "lifecycle-master-nodes", run))
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Precondition)
 		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 
-		_, err := kube.TryLock(t.Context(), w.Kube(), "lifecycle-master-nodes", kube.LockHolder{Owner: run, Node: node})
+		holder := kubelease.Holder{Owner: run, Node: node}
+		_, err := kubelease.TryLock(t.Context(), w.Kube(), "lifecycle-master-nodes", holder)
 		require.NoError(t, err)
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)), "the lock of an ended run is void")
 	}, aMaster)

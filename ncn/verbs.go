@@ -103,8 +103,8 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // not back stays cordoned. The node that this program runs on is refused.
 //
 // The pods of DaemonSets that were ready at planning must be ready again before the uncordon.
-// After it, the node's other workloads must have as many ready pods as before: see
-// [kube.CheckWorkloads]. Each wait has [Timeouts.Services], and a name in [Waivers].
+// After it, the node's other workloads must have as many ready pods as before, unless they were
+// scaled down. Each wait has [Timeouts.Services], and a name in [Waivers].
 //
 // If all named actions say [NotNeeded], the node is not touched. Without a named action, the
 // actions of the phase Drained decide. Without any, the node is only taken out and returned.

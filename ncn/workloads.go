@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -31,7 +32,7 @@ func NoDrain() Option {
 
 // workloadFacts are the work that a node did before a reboot or a maintenance.
 type workloadFacts struct {
-	Workloads []kube.Workload `json:"workloads,omitempty"`
+	Workloads []workload.Workload `json:"workloads,omitempty"`
 	// PodsCannotMove means that every other node has a taint that keeps ordinary pods away.
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
 }
@@ -45,7 +46,7 @@ func (p *planner) readWorkloads(ctx context.Context, takesOut bool) error {
 	}
 	if takesOut {
 		var err error
-		if f.Workloads, err = kube.ReadWorkloads(ctx, p.site.Kube, f.Node.Name); err != nil {
+		if f.Workloads, err = workload.Read(ctx, p.site.Kube, f.Node.Name); err != nil {
 			return err
 		}
 		if err := p.readWhetherPodsCanMove(ctx); err != nil {
@@ -71,7 +72,7 @@ func (p *planner) readWorkloads(ctx context.Context, takesOut bool) error {
 func (f *workloadFacts) inherit(earlier workloadFacts) {
 	f.PodsCannotMove = f.PodsCannotMove || earlier.PodsCannotMove
 	for _, old := range earlier.Workloads {
-		switch at := slices.IndexFunc(f.Workloads, func(w kube.Workload) bool { return w.UID == old.UID }); {
+		switch at := slices.IndexFunc(f.Workloads, func(w workload.Workload) bool { return w.UID == old.UID }); {
 		case at < 0:
 			f.Workloads = append(f.Workloads, old)
 		case f.Workloads[at].Ready < old.Ready:
@@ -84,8 +85,8 @@ func (f *workloadFacts) inherit(earlier workloadFacts) {
 func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 	f, name := &p.facts, p.facts.Node.Name
 	isOther := func(node string) bool { return node != name }
-	hasPodsToMove := slices.ContainsFunc(f.Workloads, func(w kube.Workload) bool { return !w.IsDaemonSet() })
-	runsElsewhere := slices.ContainsFunc(f.Workloads, func(w kube.Workload) bool {
+	hasPodsToMove := slices.ContainsFunc(f.Workloads, func(w workload.Workload) bool { return !w.IsDaemonSet() })
+	runsElsewhere := slices.ContainsFunc(f.Workloads, func(w workload.Workload) bool {
 		return slices.ContainsFunc(w.On, isOther)
 	})
 	if !hasPodsToMove || runsElsewhere { // saves a list of all nodes
@@ -140,7 +141,7 @@ func (p *planner) workloadSteps(moment Moment) (steps []lifecycle.Step) {
 
 // waitForWorkloadsSteps returns no step if the node had no workloads of the check's kind.
 func (p *planner) waitForWorkloadsSteps(name string, moment Moment, summary string) []lifecycle.Step {
-	before := slices.DeleteFunc(slices.Clone(p.facts.Workloads), func(w kube.Workload) bool {
+	before := slices.DeleteFunc(slices.Clone(p.facts.Workloads), func(w workload.Workload) bool {
 		return w.IsDaemonSet() != (name == checkDaemonSets)
 	})
 	if len(before) == 0 {
@@ -149,7 +150,7 @@ func (p *planner) waitForWorkloadsSteps(name string, moment Moment, summary stri
 	api, node := p.site.Kube, p.facts.Node.Name
 	check := Check{
 		Name: name, Before: moment, Timeout: p.site.Timeouts.stepTimeouts().ForServices(),
-		Run: func(ctx context.Context, _ Task) error { return kube.CheckWorkloads(ctx, api, node, before) },
+		Run: func(ctx context.Context, _ Task) error { return workload.Check(ctx, api, node, before) },
 	}
 	return p.builtInCheckSteps(check, summary,
 		"Look at the pods that the reason names with kubectl describe. Repair them, then continue the job.")

@@ -55,8 +55,7 @@ const (
 
 // Store is a [backup.Store] in a bucket. It is safe for concurrent use, also by several processes.
 //
-// Requests are retried a few times before they fail. An error of the server is a [ServerError] in
-// the chain. Errors:
+// Requests are retried a few times before they fail. Errors:
 //
 //   - Invalid: a bad [Config], a key that [backup.CheckKey] refuses, a missing bucket, or a request
 //     that the server does not support.
@@ -101,10 +100,6 @@ func New(cfg Config) *Store {
 	}
 	return s
 }
-
-// ServerError is an error response of the server. Its fields are Status (the HTTP status), Code
-// (such as "AccessDenied"), Message (the server's text, without secrets) and RequestID.
-type ServerError = s3client.ServerError
 
 // validate checks cfg. Its errors quote no URLs, which may contain passwords.
 func (cfg Config) validate() error {

@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/s3store"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -224,9 +225,9 @@ func TestErrorKinds(t *testing.T) {
 		_, err := s.Get(t.Context(), "k")
 		requireKind(t, tt.kind, err)
 		require.Equal(t, tt.tries, srv.requestCount("GetObject"), "%d %s", tt.status, tt.code)
-		var said *s3store.ServerError
+		var said *s3client.ServerError
 		require.ErrorAs(t, err, &said)
-		require.Equal(t, s3store.ServerError{
+		require.Equal(t, s3client.ServerError{
 			Status: tt.status, Code: said.Code, Message: "words of the server", RequestID: "REQ1",
 		}, *said)
 		if tt.code != "" {

@@ -8,10 +8,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// ServerError is an error answer of the store, with the fields Status (of HTTP), Code (such as
-// "AccessDenied"), Message and RequestID. Package s3store returns the same type.
-type ServerError = s3client.ServerError
-
 // callS3 sends a request. All failures of the store and its credentials are Unavailable, so that
 // booting nodes retry.
 func callS3[T any](ctx context.Context, c *Content, request func(context.Context) (T, error)) (T, error) {

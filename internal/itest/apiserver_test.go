@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
@@ -336,11 +337,11 @@ func (s *apiServer) createObject(t *testing.T, path, manifest string) {
 
 func (s *apiServer) testNodeState(t *testing.T) {
 	ctx, c := testContext(t), s.newClient(t, "restricted")
-	_, err := kube.LastHeartbeat(ctx, c, "ncn-w001")
+	_, err := kubelease.LastHeartbeat(ctx, c, "ncn-w001")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	s.createObject(t, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
 		`{"metadata":{"name":"ncn-w001"},"spec":{"renewTime":"2024-01-02T03:04:05.000006Z"}}`)
-	beat, err := kube.LastHeartbeat(ctx, c, "ncn-w001")
+	beat, err := kubelease.LastHeartbeat(ctx, c, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, time.Date(2024, 1, 2, 3, 4, 5, 6000, time.UTC), beat)
 

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -394,7 +394,7 @@ func (w *nodeModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
 		w.finishOpenRun(id, cancels)
 	case cancels:
 		w.actManually("delete the Lease", false, func() {
-			require.NoError(w.t, kube.Unlock(w.ctx, w.cluster.Kube(), locked.Resource, locked.Run))
+			require.NoError(w.t, kubelease.Unlock(w.ctx, w.cluster.Kube(), locked.Resource, locked.Run))
 		})
 	default:
 		w.switchJournal()

@@ -14,14 +14,12 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Config configures a [Client]. Exactly one of Clientset, REST, Kubeconfig and InCluster is
-// required.
+// Config configures a [Client]. Exactly one of REST, Kubeconfig and InCluster is required.
 type Config struct {
-	Clientset  kubernetes.Interface // a real clientset; client-go's fake is Invalid, because it has no REST client
-	REST       *rest.Config         // Load copies it
-	Kubeconfig string               // path of a kubeconfig file; no environment variable is read for it
-	Context    string               // context in the kubeconfig; default: its current context
-	InCluster  bool                 // use the service account of the pod in which this program runs
+	REST       *rest.Config // copied; its QPS and Burst are a client-side rate limit
+	Kubeconfig string       // path of a kubeconfig file; no environment variable is read for it
+	Context    string       // context in the kubeconfig; default: its current context
+	InCluster  bool         // use the service account of the pod in which this program runs
 
 	Timeout time.Duration // for one call with its retries, and for the first answer to a watch; default: 30 s
 	// a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of
@@ -29,19 +27,11 @@ type Config struct {
 	WatchIdleTimeout time.Duration
 	MaxEvictions     int // limit of simultaneous evictions in all drains; default: 128
 
-	// Limits is a client-side rate limit. Default: that of REST, or none. A Clientset keeps its
-	// own.
-	Limits *Limits
-}
-
-// Limits is a client-side rate limit.
-type Limits struct {
-	QPS   float32 // requests per second
-	Burst int     // maximum burst of requests
+	clientset kubernetes.Interface // of New
 }
 
 // Client implements [kube.API] and [kube.Limiter] for real clusters, and is safe for concurrent
-// use. Share one Client: Slots limits only evictions through the same Client.
+// use. Share one Client: MaxEvictions limits only evictions through the same Client.
 //
 // Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for
 // 409, and for 410 with a [kube.GoneError]; Invalid for other 4xx, for an invalid Config, and for
@@ -69,7 +59,8 @@ var (
 )
 
 // New returns a Client that uses the clientset with its limits and connections, and does no I/O.
-func New(clientset kubernetes.Interface) *Client { return NewFromConfig(Config{Clientset: clientset}) }
+// The fake clientset of client-go is Invalid, because it has no REST client.
+func New(clientset kubernetes.Interface) *Client { return NewFromConfig(Config{clientset: clientset}) }
 
 // NewFromConfig returns a Client for cfg, and does no I/O. With an invalid cfg or kubeconfig file,
 // every call returns Invalid.
@@ -98,7 +89,7 @@ func (c *Client) restClient() (rest.Interface, error) {
 	if c.rest != nil {
 		return c.rest, nil
 	}
-	clientset := c.cfg.Clientset
+	clientset := c.cfg.clientset
 	if err := c.cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -122,20 +113,16 @@ func (c *Client) restClient() (rest.Interface, error) {
 
 func (cfg Config) validate() error {
 	given := 0
-	for _, ok := range []bool{cfg.Clientset != nil, cfg.REST != nil, cfg.Kubeconfig != "", cfg.InCluster} {
+	for _, ok := range []bool{cfg.clientset != nil, cfg.REST != nil, cfg.Kubeconfig != "", cfg.InCluster} {
 		if ok {
 			given++
 		}
 	}
 	switch {
 	case given != 1:
-		return errors.New("give exactly one of Clientset, REST, Kubeconfig and InCluster")
+		return errors.New("give exactly one of REST, Kubeconfig and InCluster, or a clientset to New")
 	case cfg.Context != "" && cfg.Kubeconfig == "":
 		return errors.New("a Context needs a Kubeconfig")
-	case cfg.Limits != nil && (cfg.Limits.QPS <= 0 || cfg.Limits.Burst <= 0):
-		return errors.New("Limits needs a QPS and a Burst above 0; nil is no limit")
-	case cfg.Limits != nil && cfg.Clientset != nil:
-		return errors.New("Limits and Clientset are both set: a clientset has its own limits")
 	}
 	return nil
 }
@@ -151,10 +138,7 @@ func (cfg Config) buildRESTConfig() (*rest.Config, error) {
 	if out.WarningHandler == nil && out.WarningHandlerWithContext == nil {
 		out.WarningHandler = rest.NoWarnings{} // the default writes them to standard error
 	}
-	switch {
-	case cfg.Limits != nil:
-		out.QPS, out.Burst, out.RateLimiter = cfg.Limits.QPS, cfg.Limits.Burst, nil
-	case out.QPS == 0:
+	if out.QPS == 0 {
 		out.QPS = -1 // 0 would be 5 per second
 	}
 	return out, nil

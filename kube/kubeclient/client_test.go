@@ -200,7 +200,6 @@ func TestInvalid(t *testing.T) {
 			return kubeclient.New(fake.NewClientset()).WatchPods(ctx, kube.PodQuery{}, "1", nil)
 		},
 		"context of nothing": first(kubeclient.Config{REST: cfg.REST, Context: "site"}),
-		"limits of nothing":  first(kubeclient.Config{REST: cfg.REST, Limits: &kubeclient.Limits{QPS: 5}}),
 		"no such file":       first(kubeclient.Config{Kubeconfig: filepath.Join(t.TempDir(), "none")}),
 		"not a kubeconfig": first(kubeclient.Config{
 			Kubeconfig: broken("users: [{name: a, user: {token: tok-1234}}"),
@@ -278,7 +277,7 @@ func TestKubeconfig(t *testing.T) {
 	require.Equal(t, []string{"Bearer tok-1234", ""}, tokens)
 }
 
-// Without Limits calls are not slowed down; with them they are.
+// Calls are slowed down only by a limit in Config.REST.
 func TestLimits(t *testing.T) {
 	serveInBubble(t, (&requestRecorder{}).ServeHTTP, overHTTP2, func(t *testing.T, cfg kubeclient.Config) {
 		calls := func(c *kubeclient.Client, n int) time.Duration {
@@ -289,7 +288,7 @@ func TestLimits(t *testing.T) {
 			return time.Since(began)
 		}
 		require.Zero(t, calls(kubeclient.NewFromConfig(cfg), 30), "client-go's default is 5 per second, after 10")
-		cfg.Limits = &kubeclient.Limits{QPS: 2, Burst: 1}
+		cfg.REST.QPS, cfg.REST.Burst = 2, 1
 		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
 	})
 

@@ -17,6 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
@@ -97,7 +99,7 @@ func TestClusterRole(t *testing.T) {
 		site.Kube = c
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
 		readNodeState(t, world, c)
-		require.NoError(t, kube.CheckWorkloads(t.Context(), c, "ncn-w001", []kube.Workload{
+		require.NoError(t, workload.Check(t.Context(), c, "ncn-w001", []workload.Workload{
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "DaemonSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "StatefulSet", Name: "a", Ready: 1},
@@ -123,7 +125,7 @@ func runRebuildChecks(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) 
 	site := world.Site()
 	site.Kube = c
 	require.NoError(t, ncn.PreRebuild(ctx, site.Host("ncn-w001"), ncn.Worker))
-	_, err := kube.NewOutageLister(c)(ctx)
+	_, err := c.Nodes(ctx)
 	require.NoError(t, err)
 }
 
@@ -163,7 +165,7 @@ func readNodeState(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 	volumes, err := kube.AttachedVolumes(t.Context(), c, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, want, volumes)
-	beat, err := kube.LastHeartbeat(t.Context(), c, "ncn-w001")
+	beat, err := kubelease.LastHeartbeat(t.Context(), c, "ncn-w001")
 	require.NoError(t, err)
 	require.WithinDuration(t, time.Now(), beat, time.Minute)
 }

@@ -24,7 +24,7 @@
 //
 // # Limits
 //
-// There is no client-side rate limit unless [Config].Limits sets one. With client-go's default of 5
+// There is no client-side rate limit unless [Config].REST sets one. With client-go's default of 5
 // requests per second, a drain of 100 pods would take 20 s instead of half a second. The server
 // protects itself (API Priority and Fairness): its 429 is the kind Unavailable, and package kube
 // retries. [Client.EvictionSemaphore] limits the evictions that run at the same time in all drains

@@ -166,13 +166,12 @@ func TestDrainOverARestart(t *testing.T) {
 				once.Do(func() { close(kill) })
 			}
 		}})
-		c := s.newClient(t)
+		c := twoAtATime{s.newClient(t), make(chan struct{}, 2)}
 		world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
 		drained := make(chan error, 1)
 		go func() {
 			drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
-				kube.WithPollInterval(100*time.Millisecond),
-				kube.WithMaxParallelEvictions(2))
+				kube.WithPollInterval(100*time.Millisecond))
 		}()
 		<-kill
 		s.killConnections()
@@ -408,3 +407,11 @@ func TestWebhookRefusesEviction(t *testing.T) {
 		})
 	}
 }
+
+// twoAtATime limits the evictions of a drain, so that a test can act in the middle of it.
+type twoAtATime struct {
+	kube.API
+	slots chan struct{}
+}
+
+func (c twoAtATime) EvictionSemaphore() chan struct{} { return c.slots }

@@ -5,13 +5,14 @@ import (
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 func testCreateAndDeleteObject(s *suite) {
 	ctx := s.Context()
 	q := kube.ObjectQuery{
-		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: kube.LockNamespace,
+		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: kubelease.LockNamespace,
 		Name: s.uniqueName("lease"),
 	}
 	manifest := fmt.Appendf(nil, `{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":%q}}`,
@@ -30,26 +31,26 @@ func testCreateAndDeleteObject(s *suite) {
 
 func testContestedLock(s *suite) {
 	ctx, name := s.Context(), s.uniqueName("lock")
-	var seen [8]kube.LockHolder
+	var seen [8]kubelease.Holder
 	var errs [len(seen)]error
 	var wg sync.WaitGroup
 	for i := range seen {
 		wg.Go(func() {
-			seen[i], errs[i] = kube.TryLock(ctx, s.API, name,
-				kube.LockHolder{Owner: fmt.Sprint("run-", i), Node: s.Node})
+			seen[i], errs[i] = kubelease.TryLock(ctx, s.API, name,
+				kubelease.Holder{Owner: fmt.Sprint("run-", i), Node: s.Node})
 		})
 	}
 	wg.Wait()
-	s.assertNoError("Unlock by another owner", kube.Unlock(ctx, s.API, name, "another"))
-	holder, err := kube.ReadLockHolder(ctx, s.API, name)
+	s.assertNoError("Unlock by another owner", kubelease.Unlock(ctx, s.API, name, "another"))
+	holder, err := kubelease.ReadHolder(ctx, s.API, name)
 	s.assertNoError("ReadLockHolder", err)
 	for i, h := range seen {
 		if errs[i] != nil || h != holder || h.Node != s.Node {
 			s.Errorf("Lock: got %v, %v; the holder is %v", h, errs[i], holder)
 		}
 	}
-	s.assertNoError("Unlock", kube.Unlock(ctx, s.API, name, holder.Owner))
-	if h, err := kube.ReadLockHolder(ctx, s.API, name); err != nil || h != (kube.LockHolder{}) {
+	s.assertNoError("Unlock", kubelease.Unlock(ctx, s.API, name, holder.Owner))
+	if h, err := kubelease.ReadHolder(ctx, s.API, name); err != nil || h != (kubelease.Holder{}) {
 		s.Errorf("ReadLockHolder after Unlock: %v, %v", h, err)
 	}
 }

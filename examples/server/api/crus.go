@@ -1,6 +1,8 @@
 package api
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -60,23 +62,47 @@ func crusErrorResponse(code int, err error) (int, any) {
 // Session is the request for an upgrade.
 type Session struct{ crus.Spec }
 
-// UnmarshalJSON names the fields that are wrong.
-func (s *Session) UnmarshalJSON(text []byte) (err error) {
-	s.Spec, err = crus.ParseSpec(text)
-	return err
+// UnmarshalJSON names the fields that are unknown or of the wrong type. The job service checks the
+// values.
+func (s *Session) UnmarshalJSON(text []byte) error {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(text, &fields); err != nil || fields == nil {
+		return lifecycle.Invalid.Errorf("the body is not a JSON object: send a session's six fields")
+	}
+	wrong := crus.FieldErrors{}
+	for name, field := range map[string]any{
+		"failed_label": &s.FailedLabel, "starting_label": &s.StartingLabel, "upgrade_step_size": &s.UpgradeStepSize,
+		"upgrade_template_id": &s.UpgradeTemplateID, "upgrading_label": &s.UpgradingLabel,
+		"workload_manager_type": &s.WorkloadManagerType,
+		"nodes":                 &s.Nodes, "partition": &s.Partition, "order": &s.Order,
+		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed, "reboot_current": &s.RebootCurrent,
+	} {
+		value, ok := fields[name]
+		delete(fields, name)
+		if ok && (bytes.Equal(value, []byte("null")) || json.Unmarshal(value, field) != nil) {
+			wrong[name] = []string{"the value has the wrong type"}
+		}
+	}
+	for name := range fields {
+		wrong[name] = []string{"the field is unknown"}
+	}
+	if len(wrong) > 0 {
+		return lifecycle.Invalid.Errorf("%w", wrong)
+	}
+	return nil
 }
 
-func (s *Server) createCRUSSession(c *Call, in Session) (crus.Status, error) {
+func (s *Server) createCRUSSession(c *Call, in Session) (CrusStatus, error) {
 	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), in.Spec)
 	if err != nil {
-		return crus.Status{}, err
+		return CrusStatus{}, err
 	}
 	return s.crusSessionStatus(c, id)
 }
 
-func (s *Server) listCRUSSessions(c *Call, _ None) ([]crus.Status, error) {
+func (s *Server) listCRUSSessions(c *Call, _ None) ([]CrusStatus, error) {
 	jobs, damage := s.Jobs.List(c.Context(), job.Filter{Kind: crus.Spec{}.JobKind()})
-	all := []crus.Status{}
+	all := []CrusStatus{}
 	for _, j := range slices.Backward(jobs) {
 		switch status, err := s.crusSessionStatus(c, j.ID); {
 		case err == nil:
@@ -88,27 +114,27 @@ func (s *Server) listCRUSSessions(c *Call, _ None) ([]crus.Status, error) {
 	return all, damage
 }
 
-func (s *Server) getCRUSSession(c *Call, _ None) (crus.Status, error) {
+func (s *Server) getCRUSSession(c *Call, _ None) (CrusStatus, error) {
 	return s.crusSessionStatus(c, c.PathValue("upgrade_id"))
 }
 
-func (s *Server) crusSessionStatus(c *Call, id string) (crus.Status, error) {
+func (s *Server) crusSessionStatus(c *Call, id string) (CrusStatus, error) {
 	status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
 	if err == nil {
 		_, err = job.SpecOf[crus.Spec](status)
 	}
 	if err != nil {
-		return crus.Status{}, err
+		return CrusStatus{}, err
 	}
-	return crus.Summarize(status), nil
+	return summarizeCRUSSession(status), nil
 }
 
 // deleteCRUSSession answers with the status of a moment before.
-func (s *Server) deleteCRUSSession(c *Call, _ None) (crus.Status, error) {
+func (s *Server) deleteCRUSSession(c *Call, _ None) (CrusStatus, error) {
 	status, err := s.getCRUSSession(c, None{})
 	if err != nil {
 		return status, err
 	}
-	status.State = crus.Deleting
+	status.State = crusDeleting
 	return status, s.jobServiceAsCaller(c).Delete(c.Context(), status.UpgradeID, "the session was deleted")
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
@@ -29,7 +29,7 @@ func readCRUSSample(t require.TestingT, which *regexp.Regexp) string {
 	return string(found[1])
 }
 
-func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s crus.Status) {
+func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s api.CrusStatus) {
 	require.Equal(t, code, answer.code, answer.body)
 	require.NoError(t, json.Unmarshal([]byte(answer.body), &s), answer.body)
 	return s
@@ -37,7 +37,7 @@ func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s crus.Status
 
 // runCRUSUpgrade sends the document's own request, once, and returns the reply and the session when
 // it has ended. One node fails.
-func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended crus.Status) {
+func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended api.CrusStatus) {
 	nodes := r.lab.Cluster().Compute()
 	const key = "upgrade"
 	c, ok := r.changes[key]
@@ -81,7 +81,7 @@ func crusRows() map[string]rowCheck {
 			require.Contains(t, ended.Messages, text)
 		}
 	}
-	all := func(f func(t require.TestingT, r *serverFixture, c memcompute.Admin, ended crus.Status)) rowCheck {
+	all := func(f func(t require.TestingT, r *serverFixture, c memcompute.Admin, ended api.CrusStatus)) rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
 			_, ended := r.runCRUSUpgrade(t)
 			f(t, r, r.lab.Cluster().Compute(), ended)
@@ -107,7 +107,7 @@ func crusRows() map[string]rowCheck {
 			`{"starting_label":"one","upgrading_label":"two","failed_label":"three","upgrade_step_size":1,`+
 				`"upgrade_template_id":"my-bos-session-template","workload_manager_type":"slurm"}`), 201)
 		gone := decodeCRUSStatus(t, r.sendRequest(r.admin, "DELETE", "/apis/crus/session/"+one.UpgradeID, ""), 200)
-		require.Equal(t, crus.Deleting, gone.State)
+		require.Equal(t, "DELETING", gone.State)
 		for end := time.Now().Add(time.Minute); r.sendRequest(r.read, "GET", "/session/"+one.UpgradeID,
 			"").code != 404; time.Sleep(20 * time.Millisecond) {
 			require.True(t, time.Now().Before(end), "the session is still there")
@@ -115,7 +115,7 @@ func crusRows() map[string]rowCheck {
 	}
 	rows := map[string]rowCheck{
 		"procedure | divide the set into groups by step size": all(
-			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, ended crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, ended api.CrusStatus) {
 				require.Equal(t, 30, ended.UpgradeStepSize)
 				require.Contains(t, ended.Messages, "Quiesce requested in step 1: moving to QUIESCING",
 					"40 nodes are two steps")
@@ -123,17 +123,17 @@ func crusRows() map[string]rowCheck {
 			}),
 		"procedure | quiesce by the workload manager": said("All nodes quiesced in step 1: moving to QUIESCED"),
 		"procedure | take out of service": all(
-			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ api.CrusStatus) {
 				require.Equal(t, 30, c.PeakDrainedNodes())
 			}),
 		"procedure | BOS reboot with the template": all(
-			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ api.CrusStatus) {
 				for _, x := range c.Nodes() {
 					require.Equal(t, "my-bos-session-template", c.LastBootedImage(x))
 				}
 			}),
 		"procedure | put back into service": all(
-			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ api.CrusStatus) {
 				for _, x := range c.Nodes() {
 					if state, _ := c.SlurmState(x); !slices.Contains(c.GroupMembers("nodes-that-failed"), x) {
 						require.NotContains(t, state, "+", x)
@@ -141,17 +141,17 @@ func crusRows() map[string]rowCheck {
 				}
 			}),
 		"procedure | each group ends before the next begins": all(
-			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, ended crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, ended api.CrusStatus) {
 				require.Equal(t, 30, c.PeakDrainedNodes())
 				require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
 					slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
 			}),
 		"procedure | list of in-progress and completed": all(
-			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, ended crus.Status) {
+			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, ended api.CrusStatus) {
 				require.Contains(t, r.sendRequest(r.read, "GET", "/session", "").body, ended.UpgradeID)
 			}),
 		"procedure | HSM groups viewed and modified": all(
-			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ api.CrusStatus) {
 				require.Len(t, c.GroupMembers("nodes-that-failed"), 1)
 				require.Empty(t, c.GroupMembers("nodes-currently-upgrading"))
 			}),
@@ -169,11 +169,11 @@ func crusRows() map[string]rowCheck {
 			require.Equal(t, want, got)
 		},
 		"endpoints | GET /session": all(
-			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, ended crus.Status) {
-				var list []crus.Status
+			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, ended api.CrusStatus) {
+				var list []api.CrusStatus
 				require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/apis/crus/session", "").body),
 					&list))
-				require.True(t, slices.ContainsFunc(list, func(s crus.Status) bool {
+				require.True(t, slices.ContainsFunc(list, func(s api.CrusStatus) bool {
 					return s.UpgradeID == ended.UpgradeID && s.Completed
 				}))
 			}),
@@ -193,7 +193,7 @@ func crusRows() map[string]rowCheck {
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", good), 422, "failed_label")
 		},
 		"endpoints | code 200 of the list": all(
-			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, _ crus.Status) {
+			func(t require.TestingT, r *serverFixture, _ memcompute.Admin, _ api.CrusStatus) {
 				require.Equal(t, 200, r.sendRequest(r.read, "GET", "/session", "").code)
 			}),
 		"endpoints | codes 200 404 of GET":    unknown("GET"),
@@ -230,7 +230,7 @@ func crusRows() map[string]rowCheck {
 			case "messages":
 				require.Greater(t, len(ended.Messages), 10)
 			case "state":
-				require.Contains(t, []string{crus.Created, crus.Updating}, decodeCRUSStatus(t, created, 201).State)
+				require.Contains(t, []string{"CREATED", "UPDATING"}, decodeCRUSStatus(t, created, 201).State)
 				fallthrough
 			default:
 				require.Equal(t, value, string(fields[field]))

@@ -61,7 +61,7 @@ var sessionStates = []any{
 var fieldEnums = map[string][]any{
 	"CrusSession.workload_manager_type": {"slurm"},
 	"CrusStatus.workload_manager_type":  {"slurm"},
-	"CrusStatus.state":                  {crus.Created, crus.Updating, crus.Deleting, crus.Ready},
+	"CrusStatus.state":                  {crusCreated, crusUpdating, crusDeleting, crusReady},
 	"MaintenanceSession.state":          {maintenance.StateWaiting},
 	"MaintenanceAction.type":            {maintenance.ActionPre, maintenance.ActionHost, maintenance.ActionPost},
 	"SessionState.state":                sessionStates,

@@ -395,16 +395,19 @@ func (f Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileS
 
 // summarizeRestoreChanges describes how many files a restore adds and replaces.
 func summarizeRestoreChanges(m backup.Manifest, had map[string]fileStat) string {
-	sums := map[string]string{}
-	for path, f := range had {
-		sums[path] = f.sum
+	var added, replaced, same int
+	for _, e := range m.Entries {
+		switch old, existed := had[e.Path]; {
+		case e.Type != backup.File:
+		case !existed:
+			added++
+		case old.sum != e.SHA256:
+			replaced++
+		default:
+			same++
+		}
 	}
-	n := map[backup.Effect]int{}
-	for _, c := range backup.PredictRestoreChanges(m, sums) {
-		n[c.Effect]++
-	}
-	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", n[backup.Added], n[backup.Replaced],
-		n[backup.Unchanged])
+	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", added, replaced, same)
 }
 
 func restoreCommand(args []string, tar io.Reader) lifecycle.Command {

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"archive/tar"
 	"bytes"
 	"context"
 	"errors"
@@ -523,9 +524,11 @@ func TestBackupOfPathWithBackslash(t *testing.T) {
 		_, err := shellRunner{box.shell, box.path, 0, 0}.Run(t.Context(), lifecycle.Node{},
 			backupCommand([]string{file[1:]}, &out))
 		require.NoError(t, err, box.name)
-		entries, err := backup.ValidateTar(t.Context(), &out)
+		archive := tar.NewReader(&out)
+		header, err := archive.Next()
 		require.NoError(t, err, box.name)
-		require.Len(t, entries, 1, box.name)
-		require.Equal(t, file[1:], entries[0].Path, box.name)
+		require.Equal(t, file[1:], header.Name, box.name)
+		_, err = archive.Next()
+		require.ErrorIs(t, err, io.EOF, box.name)
 	}
 }

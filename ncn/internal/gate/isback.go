@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -79,7 +80,7 @@ func (b *bootWatch) checkMinUptime(steady time.Duration) error {
 }
 
 func (b *bootWatch) checkNewKubeletHeartbeat(ctx context.Context, api kube.API, node string) error {
-	last, err := kube.LastHeartbeat(ctx, api, node)
+	last, err := kubelease.LastHeartbeat(ctx, api, node)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
 )
 
 // Masters exclude each other by a lock in Kubernetes, and so do storage nodes. The lock does not
@@ -13,19 +13,19 @@ import (
 
 func roleLockName(node lifecycle.Node) string { return "lifecycle-" + string(node.Role) + "-nodes" }
 
-func lockHolderForRun(ctx context.Context, node lifecycle.Node) kube.LockHolder {
+func lockHolderForRun(ctx context.Context, node lifecycle.Node) kubelease.Holder {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	return kube.LockHolder{Owner: e.Run, Node: node.Name}
+	return kubelease.Holder{Owner: e.Run, Node: node.Name}
 }
 
 // AcquireRoleLock takes the lock of the node's role for the run of ctx. The lock of another run is
 // a [Blocker].
 func (c Cluster) AcquireRoleLock(ctx context.Context, node lifecycle.Node) error {
 	name, ours := roleLockName(node), lockHolderForRun(ctx, node)
-	holder, err := kube.TryLock(ctx, c.Kube, name, ours)
+	holder, err := kubelease.TryLock(ctx, c.Kube, name, ours)
 	if err == nil && holder != ours && c.HasEnded(ctx, holder.Owner) {
-		if err = kube.Unlock(ctx, c.Kube, name, holder.Owner); err == nil {
-			holder, err = kube.TryLock(ctx, c.Kube, name, ours)
+		if err = kubelease.Unlock(ctx, c.Kube, name, holder.Owner); err == nil {
+			holder, err = kubelease.TryLock(ctx, c.Kube, name, ours)
 		}
 	}
 	if err == nil && holder != ours {
@@ -36,19 +36,19 @@ func (c Cluster) AcquireRoleLock(ctx context.Context, node lifecycle.Node) error
 
 // ReleaseRoleLock releases the lock if the run of ctx holds it.
 func (c Cluster) ReleaseRoleLock(ctx context.Context, node lifecycle.Node) error {
-	return kube.Unlock(ctx, c.Kube, roleLockName(node), lockHolderForRun(ctx, node).Owner)
+	return kubelease.Unlock(ctx, c.Kube, roleLockName(node), lockHolderForRun(ctx, node).Owner)
 }
 
 // HoldsRoleLock reports whether the run of ctx holds the lock of the node's role.
 func (c Cluster) HoldsRoleLock(ctx context.Context, node lifecycle.Node) (bool, error) {
-	holder, err := kube.ReadLockHolder(ctx, c.Kube, roleLockName(node))
+	holder, err := kubelease.ReadHolder(ctx, c.Kube, roleLockName(node))
 	return err == nil && holder == lockHolderForRun(ctx, node), err
 }
 
 // CheckRoleLockAvailable returns a [Blocker] while another run holds the lock of the node's role.
 func (c Cluster) CheckRoleLockAvailable(ctx context.Context, node lifecycle.Node) error {
-	holder, err := kube.ReadLockHolder(ctx, c.Kube, roleLockName(node))
-	if err != nil || holder == (kube.LockHolder{}) || holder == lockHolderForRun(ctx, node) ||
+	holder, err := kubelease.ReadHolder(ctx, c.Kube, roleLockName(node))
+	if err != nil || holder == (kubelease.Holder{}) || holder == lockHolderForRun(ctx, node) ||
 		c.HasEnded(ctx, holder.Owner) {
 		return err
 	}
@@ -61,17 +61,18 @@ func (c Cluster) CheckNotLockedByOtherRun(ctx context.Context, node lifecycle.No
 	if node.Role == lifecycle.Worker {
 		return nil
 	}
-	if holder, err := kube.ReadLockHolder(ctx, c.Kube, roleLockName(node)); err == nil && holder.Node == node.Name {
+	if holder, err := kubelease.ReadHolder(ctx, c.Kube, roleLockName(node)); err == nil && holder.Node == node.Name {
 		return c.CheckRoleLockAvailable(ctx, node)
 	}
 	return nil
 }
 
-func lockedError(node lifecycle.Node, holder kube.LockHolder) error {
+func lockedError(node lifecycle.Node, holder kubelease.Holder) error {
 	return &Blocker{
 		Reason: fmt.Sprintf(
 			"run %s is at work on %s; wait for its end, or resume or cancel it; if its journal is lost: "+
-				"kubectl delete lease -n %s %s", holder.Owner, holder.Node, kube.LockNamespace, roleLockName(node)),
+				"kubectl delete lease -n %s %s",
+			holder.Owner, holder.Node, kubelease.LockNamespace, roleLockName(node)),
 		Locked: &lifecycle.LockedError{Resource: roleLockName(node), Run: holder.Owner},
 	}
 }

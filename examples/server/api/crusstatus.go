@@ -1,52 +1,47 @@
-package crus
+package api
 
 import (
 	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/journal"
 )
 
-// The states of a session.
+// The states of a CRUS session.
 const (
-	Created  = "CREATED"  // no step has begun
-	Updating = "UPDATING" // steps are under way
-	Deleting = "DELETING" // the session was deleted, and is finishing its step
-	Ready    = "READY"    // the session has ended
+	crusCreated  = "CREATED"  // no step has begun
+	crusUpdating = "UPDATING" // steps are under way
+	crusDeleting = "DELETING" // the session was deleted, and is finishing its step
+	crusReady    = "READY"    // the session has ended
 )
 
-// The values that are the same for every session.
-const (
-	APIVersion = "1.0.0"
-	APIKind    = "ComputeUpgradeSession"
-)
-
-// Status is a session as the CRUS API shows it.
-type Status struct {
+// CrusStatus is a session as the CRUS API shows it.
+type CrusStatus struct {
 	APIVersion string `json:"api_version"`
 	Completed  bool   `json:"completed"`
 	Kind       string `json:"kind"`
-	Spec
+	crus.Spec
 	Messages  []string `json:"messages"`
 	State     string   `json:"state"`
 	UpgradeID string   `json:"upgrade_id"`
 }
 
-// Summarize returns a session in the form of the CRUS API, from the result of
-// [job.WithSteps]. The messages name the nodes that failed, are left alone, or stay out of
-// service. In the order [InSteps], the other messages have the words of the original CRUS. A job of
-// another kind has an empty Spec.
-func Summarize(j job.Status) Status {
-	spec, _ := job.SpecOf[Spec](j)
-	s := Status{
-		APIVersion: APIVersion, Kind: APIKind, Spec: spec, UpgradeID: j.ID, State: Created, Messages: []string{},
+// summarizeCRUSSession returns a session in the form of the CRUS API, from a status that was read
+// with [job.WithSteps]. The messages name the nodes that failed, are left alone, or stay out of
+// service. In the order [crus.InSteps], the other messages have the words of the original CRUS.
+func summarizeCRUSSession(j job.Status) CrusStatus {
+	spec, _ := job.SpecOf[crus.Spec](j)
+	s := CrusStatus{
+		APIVersion: "1.0.0", Kind: "ComputeUpgradeSession", Spec: spec, UpgradeID: j.ID,
+		State: crusCreated, Messages: []string{},
 	}
-	var selection Selection
-	_ = json.Unmarshal(j.Facts, &selection) // a job of another kind has none
+	var selection crus.Selection
+	_ = json.Unmarshal(j.Facts, &selection)
 	left := len(selection.Hosts()) - len(selection.Nodes)
 	upgraded := j.Hosts[min(left, len(j.Hosts)):]
 	steps := slices.Collect(slices.Chunk(upgraded, max(1, spec.UpgradeStepSize)))
@@ -54,8 +49,8 @@ func Summarize(j job.Status) Status {
 		s.addMessage("Warning: %s", warning)
 	}
 	if slices.ContainsFunc(j.Hosts, hasHostStarted) {
-		s.State = Updating
-		if spec.Order == AsFree {
+		s.State = crusUpdating
+		if spec.Order == crus.AsFree {
 			s.addNodeSummaryMessages(j.Hosts)
 		} else {
 			for i, nodes := range steps {
@@ -65,15 +60,15 @@ func Summarize(j job.Status) Status {
 	}
 	s.addExceptionMessages(j.Hosts, selection)
 	if j.Canceled != "" {
-		s.State = Deleting
+		s.State = crusDeleting
 	}
 	if j.State == lifecycle.StateOpen {
 		return s
 	}
-	s.State, s.Completed = Ready, true
+	s.State, s.Completed = crusReady, true
 	switch {
 	case j.State == lifecycle.StateDone:
-		if spec.Order != AsFree {
+		if spec.Order != crus.AsFree {
 			s.addMessage("No nodes in step %d: moving to CLEANUP", len(steps))
 		}
 		s.addMessage("Upgrade Session Completed")
@@ -85,12 +80,12 @@ func Summarize(j job.Status) Status {
 	return s
 }
 
-func (s *Status) addMessage(format string, args ...any) {
+func (s *CrusStatus) addMessage(format string, args ...any) {
 	s.Messages = append(s.Messages, fmt.Sprintf(format, args...))
 }
 
 // addExceptionMessages tells what is planned for unusual nodes, and then what became of them.
-func (s *Status) addExceptionMessages(nodes []job.HostStatus, selection Selection) {
+func (s *CrusStatus) addExceptionMessages(nodes []job.HostStatus, selection crus.Selection) {
 	planned := map[string]string{}
 	for _, e := range selection.Exceptions {
 		planned[e.Node] = e.String()
@@ -106,9 +101,9 @@ func (s *Status) addExceptionMessages(nodes []job.HostStatus, selection Selectio
 	}
 }
 
-func (s *Status) addNodeSummaryMessages(nodes []job.HostStatus) {
+func (s *CrusStatus) addNodeSummaryMessages(nodes []job.HostStatus) {
 	count := func(is func(job.HostStatus) bool) int { return len(filterHosts(nodes, is)) }
-	booting := count(func(h job.HostStatus) bool { return isHostRunning(h) && hasBegunReboot(h) })
+	booting := count(func(h job.HostStatus) bool { return isHostRunning(h) && crus.HasBegunReboot(h) })
 	s.addMessage("Of %d nodes, %d are upgraded, %d booting, %d draining, %d failed",
 		len(nodes), count(isHostDone), booting, count(isHostRunning)-booting, count(hasHostFailed))
 	for _, h := range filterHosts(nodes, hasHostFailed) {
@@ -116,13 +111,13 @@ func (s *Status) addNodeSummaryMessages(nodes []job.HostStatus) {
 	}
 }
 
-func (s *Status) addStepMessages(i int, nodes []job.HostStatus) {
+func (s *CrusStatus) addStepMessages(i int, nodes []job.HostStatus) {
 	if !slices.ContainsFunc(nodes, hasHostStarted) {
 		return
 	}
 	s.addMessage("Quiesce requested in step %d: moving to QUIESCING", i)
 	stage := "QUIESCING"
-	if slices.ContainsFunc(nodes, hasBegunReboot) {
+	if slices.ContainsFunc(nodes, crus.HasBegunReboot) {
 		stage = "BOOTING"
 		s.addMessage("All nodes quiesced in step %d: moving to QUIESCED", i)
 		s.addMessage("Began the boot session for step %d: moving to BOOTING", i)
@@ -142,25 +137,21 @@ func (s *Status) addStepMessages(i int, nodes []job.HostStatus) {
 func hasHostStarted(h job.HostStatus) bool { return h.Attempts > 0 }
 func isHostRunning(h job.HostStatus) bool  { return h.State == job.HostRunning }
 func isHostDone(h job.HostStatus) bool     { return h.State == job.HostDone }
-func hasHostFailed(h job.HostStatus) bool  { return h.State.IsFailure() && h.State != job.HostCanceled }
 
-func hasBegunReboot(h job.HostStatus) bool { return slices.ContainsFunc(h.Steps, isBegunReboot) }
-
-// isBegunReboot reports whether the step may have requested a reboot. The steps of a node that is
-// left alone have the outcome "found".
-func isBegunReboot(s journal.StepStatus) bool {
-	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeFound
-	return s.ID == stepReboot && (s.Begun || hasRun)
-}
+func hasHostFailed(h job.HostStatus) bool { return h.State.IsFailure() && h.State != job.HostCanceled }
 
 func filterHosts(nodes []job.HostStatus, keep func(job.HostStatus) bool) []job.HostStatus {
 	return slices.DeleteFunc(slices.Clone(nodes), func(h job.HostStatus) bool { return !keep(h) })
 }
 
+// describeFailures names the first few nodes with their failures, and counts the rest.
 func describeFailures(nodes []job.HostStatus) string {
-	texts := make([]string, len(nodes))
+	var texts []string
 	for i, h := range nodes {
-		texts[i] = h.Name + " (" + h.Message + ")"
+		if i == 3 && len(nodes) > 4 {
+			return fmt.Sprintf("%s and %d more", strings.Join(texts, ", "), len(nodes)-i)
+		}
+		texts = append(texts, h.Name+" ("+h.Message+")")
 	}
-	return abbreviateList(texts)
+	return strings.Join(texts, ", ")
 }

@@ -1,4 +1,4 @@
-package kube_test
+package workload_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -117,12 +118,12 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			before, err := kube.ReadWorkloads(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
+			before, err := workload.Read(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
 			require.NoError(t, err)
 			now := stillCluster{
 				pods: podsOf(tt.after), owners: map[string]string{tt.owner: tt.size}, cordoned: tt.cordoned,
 			}
-			if err := kube.CheckWorkloads(t.Context(), now, "a", before); tt.isBack {
+			if err := workload.Check(t.Context(), now, "a", before); tt.isBack {
 				require.NoError(t, err)
 			} else {
 				require.ErrorIs(t, err, lifecycle.Precondition)

@@ -1,4 +1,6 @@
-package kube
+// Package kubelease uses the Leases of Kubernetes: as locks between processes that maintain the
+// same cluster, and as the heartbeats of kubelets.
+package kubelease
 
 import (
 	"cmp"
@@ -8,15 +10,19 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
 )
 
 // LockNamespace is the namespace of the Leases that [TryLock] creates.
 const LockNamespace = "kube-system"
 
-const lockNodeAnnotation = "lifecycle.ncnkit.io/node"
+const (
+	lockNodeAnnotation = "lifecycle.ncnkit.io/node"
+	callTimeout        = 30 * time.Second // so that a server that hangs does not use up a whole wait
+)
 
-// LockHolder tells who holds a lock, and for which node. The zero LockHolder means unlocked.
-type LockHolder struct{ Owner, Node string }
+// Holder tells who holds a lock, and for which node. The zero Holder means unlocked.
+type Holder struct{ Owner, Node string }
 
 // TryLock tries once to take the named lock for h, and returns the holder afterwards: h on success,
 // also if h held the lock before. A lock of another holder is not an error.
@@ -26,10 +32,10 @@ type LockHolder struct{ Owner, Node string }
 //
 // Errors: Invalid without a name or an owner; Unknown when the answer was lost and the request may
 // still take effect; Unavailable when the lock has just changed hands; and those of the API.
-// Calling Lock again is safe.
-func TryLock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, error) {
+// Calling TryLock again is safe.
+func TryLock(ctx context.Context, api kube.API, name string, h Holder) (Holder, error) {
 	if h.Owner == "" {
-		return LockHolder{}, lifecycle.Wrap(lifecycle.Invalid.Errorf("the lock's owner is empty: set one"), h.Node)
+		return Holder{}, lifecycle.Wrap(lifecycle.Invalid.Errorf("the lock's owner is empty: set one"), h.Node)
 	}
 	holder, _, err := readLockLease(ctx, api, name)
 	if err != nil || holder.Owner != "" {
@@ -38,7 +44,7 @@ func TryLock(ctx context.Context, api API, name string, h LockHolder) (LockHolde
 	createErr := createLockLease(ctx, api, name, h)
 	kind := lifecycle.KindOf(createErr)
 	if createErr != nil && kind != lifecycle.Conflict && kind != lifecycle.Unknown {
-		return LockHolder{}, lifecycle.Wrap(createErr, h.Node)
+		return Holder{}, lifecycle.Wrap(createErr, h.Node)
 	}
 	holder, _, err = readLockLease(ctx, api, name)
 	switch {
@@ -51,9 +57,9 @@ func TryLock(ctx context.Context, api API, name string, h LockHolder) (LockHolde
 	return holder, lifecycle.Wrap(err, h.Node)
 }
 
-// ReadLockHolder returns the holder of the named lock, or the zero LockHolder if the lock is free.
+// ReadHolder returns the holder of the named lock, or the zero Holder if the lock is free.
 // Errors: Invalid without a name, and those of the API.
-func ReadLockHolder(ctx context.Context, api Objects, name string) (LockHolder, error) {
+func ReadHolder(ctx context.Context, api kube.Objects, name string) (Holder, error) {
 	holder, _, err := readLockLease(ctx, api, name)
 	return holder, lifecycle.Wrap(err, "")
 }
@@ -63,14 +69,14 @@ func ReadLockHolder(ctx context.Context, api Objects, name string) (LockHolder, 
 //
 // Errors: Invalid without a name, Unavailable when the Lease outlives its deletion, and those of
 // the API. Calling Unlock again is safe.
-func Unlock(ctx context.Context, api API, name, owner string) error {
+func Unlock(ctx context.Context, api kube.API, name, owner string) error {
 	holder, uid, err := readLockLease(ctx, api, name)
 	if err != nil || uid == "" || holder.Owner != owner {
 		return lifecycle.Wrap(err, "")
 	}
-	_, deleteErr := callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, api.DeleteObject(ctx, leaseQuery(LockNamespace, name), uid)
-	})
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	deleteErr := api.DeleteObject(call, leaseQuery(LockNamespace, name), uid)
 	_, current, err := readLockLease(ctx, api, name)
 	if err == nil && current == uid {
 		err = cmp.Or[error](deleteErr,
@@ -79,7 +85,7 @@ func Unlock(ctx context.Context, api API, name, owner string) error {
 	return lifecycle.Wrap(err, holder.Node)
 }
 
-func createLockLease(ctx context.Context, api ObjectWriter, name string, h LockHolder) error {
+func createLockLease(ctx context.Context, api kube.ObjectWriter, name string, h Holder) error {
 	manifest, err := json.Marshal(map[string]any{
 		"apiVersion": "coordination.k8s.io/v1",
 		"kind":       "Lease",
@@ -95,15 +101,18 @@ func createLockLease(ctx context.Context, api ObjectWriter, name string, h LockH
 }
 
 // readLockLease returns zero values if the lock is free. A Lease without a holder counts as locked.
-func readLockLease(ctx context.Context, api Objects, name string) (holder LockHolder, uid string, err error) {
+func readLockLease(ctx context.Context, api kube.Objects, name string) (holder Holder, uid string, err error) {
 	if api == nil || name == "" {
 		return holder, "", lifecycle.Invalid.Errorf("a lock needs a kube.API and a name: set both")
 	}
 	meta, spec, err := readLease(ctx, api, LockNamespace, name)
-	if err != nil {
-		return holder, "", ignoreNotFound(err)
+	if lifecycle.KindOf(err) == lifecycle.NotFound {
+		return holder, "", nil
 	}
-	return LockHolder{cmp.Or(spec.Holder, "an administrator"), meta.Annotations[lockNodeAnnotation]}, meta.UID, nil
+	if err != nil {
+		return holder, "", err
+	}
+	return Holder{cmp.Or(spec.Holder, "an administrator"), meta.Annotations[lockNodeAnnotation]}, meta.UID, nil
 }
 
 // LastHeartbeat returns when the node's kubelet last renewed its Lease in kube-node-lease, which it
@@ -111,10 +120,7 @@ func readLockLease(ctx context.Context, api Objects, name string) (holder LockHo
 // clock: compare it with another heartbeat, not with the time of this machine.
 //
 // Errors: NotFound if the node has no heartbeat, and those of the API.
-func LastHeartbeat(ctx context.Context, api Objects, node string) (time.Time, error) {
-	if err := validateAPIAndNodeName(api, node); err != nil {
-		return time.Time{}, err
-	}
+func LastHeartbeat(ctx context.Context, api kube.Objects, node string) (time.Time, error) {
 	_, spec, err := readLease(ctx, api, "kube-node-lease", node)
 	if err == nil && spec.Renewed.IsZero() {
 		err = lifecycle.NotFound.Errorf("the node's Lease was never renewed: check its kubelet")
@@ -127,19 +133,25 @@ type leaseSpec struct {
 	Renewed time.Time `json:"renewTime,omitzero"`
 }
 
-func leaseQuery(namespace, name string) ObjectQuery {
-	return ObjectQuery{
+func leaseQuery(namespace, name string) kube.ObjectQuery {
+	return kube.ObjectQuery{
 		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: namespace, Name: name,
 	}
 }
 
-func readLease(ctx context.Context, api Objects, namespace, name string) (Meta, leaseSpec, error) {
-	list, err := readObjects[struct{ Spec leaseSpec }](ctx, api, leaseQuery(namespace, name))
+func readLease(ctx context.Context, api kube.Objects, namespace, name string) (kube.Meta, leaseSpec, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	list, err := api.Objects(ctx, leaseQuery(namespace, name))
 	if err != nil {
-		return Meta{}, leaseSpec{}, err
+		return kube.Meta{}, leaseSpec{}, err
 	}
 	if len(list) == 0 {
-		return Meta{}, leaseSpec{}, fmt.Errorf("lease %s/%s: %w", namespace, name, lifecycle.NotFound)
+		return kube.Meta{}, leaseSpec{}, fmt.Errorf("lease %s/%s: %w", namespace, name, lifecycle.NotFound)
 	}
-	return list[0].Meta, list[0].body.Spec, nil
+	var lease struct{ Spec leaseSpec }
+	if err := json.Unmarshal(list[0].JSON, &lease); err != nil {
+		return kube.Meta{}, leaseSpec{}, fmt.Errorf("cannot decode lease %s/%s: %w", namespace, name, err)
+	}
+	return list[0].Meta, lease.Spec, nil
 }

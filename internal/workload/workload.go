@@ -1,4 +1,5 @@
-package kube
+// Package workload tells whether the work that ran on a Kubernetes node is back after an outage.
+package workload
 
 import (
 	"context"
@@ -7,11 +8,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Workload is a controller that had ready pods on a node: see [ReadWorkloads]. Store it as JSON to
+// Workload is a controller that had ready pods on a node: see [Read]. Store it as JSON to
 // ask for its pods after the node's outage.
 type Workload struct {
 	Namespace  string `json:"namespace"`
@@ -29,7 +32,10 @@ type Workload struct {
 	On []string `json:"on,omitempty"`
 }
 
-const maxPodsElsewhere = 20
+const (
+	maxPodsElsewhere = 20
+	callTimeout      = 30 * time.Second // so that a server that hangs does not use up a whole wait
+)
 
 // IsDaemonSet reports whether the workload's pods stay on a cordoned node.
 func (w Workload) IsDaemonSet() bool { return w.Kind == "DaemonSet" && w.APIVersion == "apps/v1" }
@@ -37,13 +43,13 @@ func (w Workload) IsDaemonSet() bool { return w.Kind == "DaemonSet" && w.APIVers
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
 
 // includes reports whether the pod is of the workload, or of the same Deployment.
-func (w Workload) includes(pod Pod) bool {
+func (w Workload) includes(pod kube.Pod) bool {
 	return w.owns(pod) || w.Deployment != "" && pod.Namespace == w.Namespace && deploymentOf(pod) == w.Deployment
 }
 
 // deploymentOf returns the name of the pod's Deployment, or "". A Deployment names its ReplicaSets
 // NAME-HASH, and gives their pods the hash as a label (Kubernetes, "Deployments").
-func deploymentOf(pod Pod) string {
+func deploymentOf(pod kube.Pod) string {
 	owner := pod.ControlledBy()
 	if owner == nil || owner.Kind != "ReplicaSet" {
 		return ""
@@ -54,28 +60,25 @@ func deploymentOf(pod Pod) string {
 	return ""
 }
 
-func (w Workload) owns(pod Pod) bool {
+func (w Workload) owns(pod kube.Pod) bool {
 	o := pod.ControlledBy()
 	return o != nil && pod.Namespace == w.Namespace && o.UID == w.UID && o.Kind == w.Kind && o.Name == w.Name
 }
 
-// ReadWorkloads returns the controllers of the ready pods on a node. Jobs, static pods and pods
+// Read returns the controllers of the ready pods on a node. Jobs, static pods and pods
 // without a controller are left out, because nothing keeps up their number.
 //
-// Options: [WithTimeout], [WithPollInterval]. Errors: Invalid, Timeout when the server could not be
-// reached, and those of the API.
-func ReadWorkloads(ctx context.Context, api API, node string, opts ...Option) ([]Workload, error) {
-	if err := validateAPIAndNodeName(api, node); err != nil {
-		return nil, err
+// Errors: Timeout when the server could not be reached for a minute, and those of the API.
+func Read(ctx context.Context, api kube.API, node string) (all []Workload, err error) {
+	read := func(ctx context.Context) (_ bool, _ string, err error) {
+		all, err = newPodCensus(api, node).readWorkloads(ctx)
+		return err == nil, "", err
 	}
-	o := newOptions(ctx, opts, shortTimeout)
-	ctx, cancel := context.WithTimeout(ctx, o.timeout)
-	defer cancel()
-	all, err := retryRead(ctx, o, newPodCensus(api, node).readWorkloads)
+	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute, read)
 	return all, lifecycle.Wrap(err, node)
 }
 
-// CheckWorkloads returns nil if the workloads that [ReadWorkloads] has found on the node have as
+// Check returns nil if the workloads that [Read] has found on the node have as
 // many ready pods again. These pods are not waited for:
 //
 //   - those of a workload that was deleted or scaled down, or no longer selects the node;
@@ -85,11 +88,8 @@ func ReadWorkloads(ctx context.Context, api API, node string, opts ...Option) ([
 // Only the size of a ReplicaSet, StatefulSet or DaemonSet is known. Another workload, such as a
 // custom resource, also passes if all pods that it has are ready.
 //
-// Errors: Precondition (names the workloads), Invalid, and those of the API; no read is retried.
-func CheckWorkloads(ctx context.Context, api API, node string, before []Workload) error {
-	if err := validateAPIAndNodeName(api, node); err != nil {
-		return err
-	}
+// Errors: Precondition (names the workloads), and those of the API; no read is retried.
+func Check(ctx context.Context, api kube.API, node string, before []Workload) error {
 	census := newPodCensus(api, node)
 	var lacking []string
 	for _, w := range before {
@@ -109,35 +109,37 @@ func CheckWorkloads(ctx context.Context, api API, node string, before []Workload
 
 // podCensus reads each list of pods once.
 type podCensus struct {
-	api   API
+	api   kube.API
 	node  string
-	lists map[PodQuery][]Pod
+	lists map[kube.PodQuery][]kube.Pod
 }
 
-func newPodCensus(api API, node string) podCensus {
-	return podCensus{api: api, node: node, lists: map[PodQuery][]Pod{}}
+func newPodCensus(api kube.API, node string) podCensus {
+	return podCensus{api: api, node: node, lists: map[kube.PodQuery][]kube.Pod{}}
 }
 
 // listLivePods leaves out the pods that are ending or have ended.
-func (c podCensus) listLivePods(ctx context.Context, q PodQuery) ([]Pod, error) {
+func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, error) {
 	if pods, ok := c.lists[q]; ok {
 		return pods, nil
 	}
-	list, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) { return c.api.Pods(ctx, q) })
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	list, err := c.api.Pods(call, q)
 	if err != nil {
 		return nil, err
 	}
-	c.lists[q] = slices.DeleteFunc(slices.Clone(list.Pods), func(p Pod) bool {
+	c.lists[q] = slices.DeleteFunc(slices.Clone(list.Pods), func(p kube.Pod) bool {
 		return p.IsFinished() || !p.Deleting.IsZero()
 	})
 	return c.lists[q], nil
 }
 
 // splitPods returns the workload's pods that are ready, and its other pods.
-func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []Pod, err error) {
-	q := PodQuery{Namespace: w.Namespace}
+func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []kube.Pod, err error) {
+	q := kube.PodQuery{Namespace: w.Namespace}
 	if w.IsDaemonSet() {
-		q = PodQuery{Node: c.node}
+		q = kube.PodQuery{Node: c.node}
 	}
 	pods, err := c.listLivePods(ctx, q)
 	for _, pod := range pods {
@@ -153,7 +155,7 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 }
 
 func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error) {
-	pods, err := c.listLivePods(ctx, PodQuery{Node: c.node})
+	pods, err := c.listLivePods(ctx, kube.PodQuery{Node: c.node})
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +187,7 @@ func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error
 	return all, nil
 }
 
-func (c podCensus) listNodesOf(pods []Pod) []string {
+func (c podCensus) listNodesOf(pods []kube.Pod) []string {
 	var here, elsewhere []string
 	for _, pod := range pods {
 		if pod.Node == c.node {
@@ -204,7 +206,7 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 		return "", err
 	}
 	pods := slices.Concat(ready, unready)
-	ofOtherRevisions := countPods(pods, func(p Pod) bool { return !w.owns(p) })
+	ofOtherRevisions := countPods(pods, func(p kube.Pod) bool { return !w.owns(p) })
 	size, err := c.readSize(ctx, w, len(pods)-ofOtherRevisions)
 	if err != nil {
 		return "", fmt.Errorf("%s has %d of %d pods ready, and cannot be read: %w", w, len(ready), w.Ready, err)
@@ -230,10 +232,12 @@ func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int,
 	if w.APIVersion != "apps/v1" || !slices.Contains([]string{"ReplicaSet", "StatefulSet", "DaemonSet"}, w.Kind) {
 		return existing, nil
 	}
-	q := ObjectQuery{
+	q := kube.ObjectQuery{
 		Group: "apps", Version: "v1", Resource: strings.ToLower(w.Kind) + "s", Namespace: w.Namespace, Name: w.Name,
 	}
-	found, err := callWithTimeout(ctx, func(ctx context.Context) ([]Object, error) { return c.api.Objects(ctx, q) })
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	found, err := c.api.Objects(call, q)
 	if errors.Is(err, lifecycle.NotFound) {
 		return 0, nil
 	}
@@ -268,12 +272,12 @@ func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int,
 // areAllPodsElsewhere reports whether a DaemonSet has the desired number of pods on other nodes,
 // ready or not. A pod that is not scheduled may be meant for this node.
 func (c podCensus) areAllPodsElsewhere(ctx context.Context, w Workload, desired int) (bool, error) {
-	pods, err := c.listLivePods(ctx, PodQuery{Namespace: w.Namespace})
-	mayBeHere := func(p Pod) bool { return w.owns(p) && (p.Node == "" || p.Node == c.node) }
+	pods, err := c.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
+	mayBeHere := func(p kube.Pod) bool { return w.owns(p) && (p.Node == "" || p.Node == c.node) }
 	return countPods(pods, w.owns) >= desired && !slices.ContainsFunc(pods, mayBeHere), err
 }
 
-func countPods(pods []Pod, matches func(Pod) bool) (count int) {
+func countPods(pods []kube.Pod, matches func(kube.Pod) bool) (count int) {
 	for _, pod := range pods {
 		if matches(pod) {
 			count++
@@ -284,7 +288,7 @@ func countPods(pods []Pod, matches func(Pod) bool) (count int) {
 
 // countTiedToCordons returns the number of unscheduled pods that may be waiting for a cordoned
 // node. Such a node excuses only the pods that it has lost.
-func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []Pod) (int, error) {
+func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []kube.Pod) (int, error) {
 	podsOn := map[string]int{}
 	for _, pod := range pods {
 		podsOn[pod.Node]++
@@ -299,8 +303,10 @@ func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []Po
 			podsOn[name]--
 			continue
 		}
-		n, _, err := lookupNode(ctx, c.api, name)
-		if err != nil {
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		n, err := c.api.Node(call, name)
+		cancel()
+		if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
 			return 0, err
 		}
 		if n.Unschedulable {

@@ -1,0 +1,123 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// The original CRUS dropped a message that was part of an earlier one, cleared its messages at the
+// end, and did not say which node had failed.
+func TestCRUSMessagesAreCompleteAndNameNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Compute: 47})
+		c := w.Compute()
+		broken, dead := c.Nodes()[5], c.Nodes()[46]
+		c.CreateGroup("to-upgrade", c.Nodes()...)
+		c.CreateGroup("upgrading")
+		c.CreateGroup("failed")
+		c.CreateBOSTemplate("cos-2.5", "to-upgrade")
+		c.SetBootFault(broken, memcompute.NeverBoots)
+		c.PowerOff(dead)
+		time.Sleep(time.Hour)
+		jobs := job.New(w.Journal(), crus.Kind(crus.Session{Groups: w.Groups(), Boot: w.BOS(), WLM: w.Slurm()}))
+		id, err := jobs.Submit(t.Context(), crus.Spec{
+			StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
+			UpgradeStepSize: 4, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+		})
+		require.NoError(t, err)
+		statusAfter := func(d time.Duration) CrusStatus {
+			time.Sleep(d)
+			status, err := jobs.Get(t.Context(), id, job.WithSteps)
+			require.NoError(t, err)
+			return summarizeCRUSSession(status)
+		}
+		require.Equal(t, "CREATED", statusAfter(0).State)
+		go func() { _ = jobs.Serve(t.Context()) }()
+
+		got := statusAfter(time.Minute)
+		require.Equal(t, "UPDATING", got.State)
+		require.Len(t, got.Messages, 4)
+		begun := []string{
+			"Quiesce requested in step 0: moving to QUIESCING",
+			"All nodes quiesced in step 0: moving to QUIESCED",
+			"Began the boot session for step 0: moving to BOOTING",
+		}
+		require.Equal(t, begun, got.Messages[:3])
+
+		got = statusAfter(6 * time.Hour)
+		require.Equal(t, "READY", got.State)
+		require.True(t, got.Completed)
+		require.Len(t, got.Messages, 12*6-2+3, "%q", got.Messages)
+		require.Equal(t, begun, got.Messages[:3])
+		require.Contains(t, got.Messages[9], "1 of 4 nodes failed: "+broken)
+		for _, step := range []int{0, 10, 11} {
+			message := fmt.Sprintf("Step %d boot session succeeded: moving to WLM_WAITING", step)
+			require.Contains(t, got.Messages, message)
+		}
+		require.Contains(t, strings.Join(got.Messages, "\n"), dead)
+		require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
+	})
+}
+
+func TestCRUSRequestNamesWrongFields(t *testing.T) {
+	parse := func(text []byte) (crus.Spec, error) {
+		var request Session
+		if err := request.UnmarshalJSON(text); err != nil {
+			return crus.Spec{}, err
+		}
+		if _, err := crus.Preview(t.Context(), crus.Session{Spec: request.Spec}); errors.As(err, &crus.FieldErrors{}) {
+			return crus.Spec{}, err
+		}
+		return request.Spec, nil
+	}
+	const good = `{"failed_label":"nodes-that-failed","starting_label":"nodes-to-upgrade","upgrade_step_size":30,` +
+		`"upgrade_template_id":"my-bos-session-template","upgrading_label":"nodes-currently-upgrading",` +
+		`"workload_manager_type":"slurm"}`
+	s, err := parse([]byte(good))
+	require.NoError(t, err)
+	require.Equal(t, crus.Spec{
+		FailedLabel: "nodes-that-failed", StartingLabel: "nodes-to-upgrade",
+		UpgradingLabel:  "nodes-currently-upgrading",
+		UpgradeStepSize: 30, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm",
+	}, s)
+	s, err = parse([]byte(
+		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,"reboot_current":true,`, 1)))
+	require.NoError(t, err)
+	require.Equal(t, []any{crus.AsFree, 90, 5, true}, []any{s.Order, s.MaxDraining, s.MaxFailed, s.RebootCurrent})
+	for _, tt := range []struct{ from, to, field string }{
+		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"},
+		{`30`, `1.5`, "upgrade_step_size"},
+		{`"slurm"`, `"pbs"`, "workload_manager_type"},
+		{`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
+		{`"my-bos-session-template"`, `""`, "upgrade_template_id"}, {`nodes-that-failed`, `a/b`, "failed_label"},
+		{`nodes-that-failed`, `nodes-to-upgrade`, "failed_label"}, {`{`, `{"more":1,`, "more"},
+		{`{`, `{"order":"random",`, "order"}, {`{`, `{"max_draining":5,`, "max_draining"},
+		{`{`, `{"max_failed":-1,`, "max_failed"},
+		{``, `[]`, ""}, {``, ``, ""}, {``, `null`, ""}, {`}`, ``, ""},
+	} {
+		text := tt.to
+		if tt.from != "" {
+			text = strings.Replace(good, tt.from, tt.to, 1)
+		}
+		_, err := parse([]byte(text))
+		require.ErrorIs(t, err, lifecycle.Invalid, text)
+		var wrong crus.FieldErrors
+		require.Equal(t, tt.field != "", errors.As(err, &wrong), text)
+		if tt.field != "" {
+			require.Len(t, wrong, 1, "%s: %v", text, err)
+			require.NotEmpty(t, wrong[tt.field], "%s: %v", text, err)
+		}
+	}
+}
