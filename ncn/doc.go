@@ -1,43 +1,63 @@
-// Package ncn backs up, drains, wipes, reboots, rebuilds and validates the management nodes of a
-// cluster (NCNs, non-compute nodes).
+// Package ncn reboots, maintains, rebuilds and upgrades the nodes of a cluster without losing its
+// quorum or its data. NCN, non-compute node, is the name for a master, worker or storage node.
 //
-// Each operation, called a verb, takes a host of a site. A verb checks the state first, and returns
-// when its result is verified:
+// # Sites and verbs
 //
-//	err := ncn.PreRebuild(ctx, site.Host("ncn-w001"))
-//	err = ncn.Backup(ctx, site.Host("ncn-w001"))
-//	err = ncn.Drain(ctx, site.Host("ncn-w001"))
-//	err = ncn.Wipe(ctx, site.Host("ncn-w001"), ncn.Worker)
-//	err = ncn.SetBootParameters(ctx, site.Host("ncn-w001"), ncn.Image("ncn-images/k8s", "0.1.110"))
-//	err = ncn.Reboot(ctx, site.Host("ncn-w001"))
-//	err = ncn.Restore(ctx, site.Host("ncn-w001"))
-//	err = ncn.PostRebuild(ctx, site.Host("ncn-w001"))
-//	err = ncn.PostRebuildKube(ctx, site.Host("ncn-w001"))
-//	err = ncn.Validate(ctx, site.Host("ncn-w001"))
-//	err = ncn.PostUpgrade(ctx, site.Host("ncn-m001"))  // once, when all nodes run the new image
+// A [Site] is one cluster, with the transports to reach it. Each operation, called a verb, takes a
+// [Host] of a site. A verb checks the state first, and returns when its result is verified:
 //
-// [Rebuild] does all of these except the last. A verb is short for the job of a [Spec] of one node.
-// A Spec is data, and can be planned, or run on many nodes:
+//	site := &ncn.Site{Inventory: nodes, Exec: ssh, Kube: api, Journal: j}
+//	err := ncn.Reboot(ctx, site.Host("worker1"))
+//
+// These verbs take a node out of service, and return it:
+//
+//   - [Reboot] restarts the node.
+//   - [Maintain] runs the site's actions on the drained node.
+//   - [Rebuild] reinstalls the node, and [Rollback] does so with the previous image.
+//   - [Upgrade] rebuilds many nodes with new images, in the order that their roles require.
+//
+// [Uncordon], [Disarm], [PowerOn], [PowerOff] and [PowerCycle] serve repairs. The other verbs are
+// the parts of a rebuild:
+//
+//	host := site.Host("ncn-w001")
+//	err := ncn.PreRebuild(ctx, host)
+//	err = ncn.Backup(ctx, host)
+//	err = ncn.Drain(ctx, host)
+//	err = ncn.Wipe(ctx, host, ncn.Worker)
+//	err = ncn.SetBootParameters(ctx, host, ncn.Image("ncn-images/k8s", "0.1.110"))
+//	err = ncn.Reboot(ctx, host)
+//	err = ncn.Restore(ctx, host)
+//	err = ncn.PostRebuild(ctx, host)
+//	err = ncn.PostRebuildKube(ctx, host)
+//	err = ncn.Validate(ctx, host)
+//	err = ncn.PostUpgrade(ctx, site.Host("ncn-m001")) // once, when all nodes run the new image
+//
+// A master also needs [PrepareEtcd] before its wipe. A storage node needs only [SetBootParameters],
+// [Wipe], [Reboot], [Restore], [PostRebuild] and [Validate], in this order.
+//
+// # Specs and jobs
+//
+// A [Spec] is a request as data. A verb is short for the job of a Spec of one node, and each
+// [Option] sets fields of that Spec. A Spec can be planned, or run on many nodes:
 //
 //	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
-//	plans, err := site.Plan(ctx, spec)                           // the steps; nothing is changed
-//	forecast, err := site.Preflight(ctx, spec)                   // disks, images, refusals; nothing is changed
-//	err = job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)   // under spec.Policy; outlives this program
+//	plans, err := site.Plan(ctx, spec)                         // the steps; changes nothing
+//	forecast, err := site.Preflight(ctx, spec)                 // disks, images, refusals; changes nothing
+//	err = job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec) // under spec.Policy; outlives this program
+//
+// # Failures and refusals
 //
 // The [lifecycle.StateError] of a verb has the state of the node's run, and the ID of the job.
 // [job.Service.Continue] goes on after a crash or a failure. After a crash, so does the same call.
-// [Site.NodeStates] tells what failed runs have left undone.
+// [Site.NodeStates] tells what failed runs have left undone, and [Site.Timeouts] limits the waits.
 //
-// A storage node needs only [SetBootParameters], [Wipe], [Reboot], [Restore], [PostRebuild] and
-// [Validate], in this order.
+// A refusal changes nothing. Some refusals ask a person for a decision, which an option gives:
 //
-// [Upgrade] rebuilds all nodes of a cluster with new images, in the order that their roles require.
-//
-// [CheckPrerequisites] tells what a site lacks, [Waive] lets a run pass a health check, and
-// [Site.Timeouts] limits the waits.
-//
-// [Scripts] returns all programs that run on nodes, except those of actions, checks and the
-// platform. The programs are constant, and read their arguments from standard input.
+//   - [UnreachableError]: the node does not answer; see [Unreachable].
+//   - [BackupChoiceError]: it is unclear which files the node must get; see [FromBackup].
+//   - [DiskChoiceError]: it is unclear which disks may be erased; see [EraseDisks].
+//   - [OSDRiskError]: a boot could destroy the OSDs of Ceph; see [DestroyOSDs] and [Force].
+//   - A failed health check names its waiver; see [Waive].
 //
 // # The procedure
 //
@@ -57,9 +77,11 @@
 //	settle     ?NextNode
 //	job        [Upgraded], in an upgrade; [AfterJob]
 //
-// [Maintain] leaves out stop and start. The other verbs run one part: see docs/actions.md.
-// A run that ends before "return" uncordons its node only if the run has made the
-// cordon, has only evicted pods since, and has seen no check fail. docs/actions.md is the guide.
+// [Maintain] leaves out stop and start. The other verbs run one part; docs/actions.md lists their
+// phases, and is the guide. A run that ends before "return" uncordons its node only if the run has
+// made the cordon, has only evicted pods since, and has seen no check fail.
+//
+// An action runs a [Func], a [Script], [Steps], or another [Work]. Actions and checks get a [Task].
 //
 // # Installers and platforms
 //
@@ -72,13 +94,8 @@
 // boots again after a refusal. Package cmdinstall runs a site's own commands, and package kubeadm
 // joins the new system. docs/reinstall.md is the guide.
 //
-// # Where the steps are
-//
-// worker.go, master.go and storage.go list the steps of each role, top to bottom, reinstall.go
-// those of a rebuild without a wipe, and restart.go those of reboots. outage.go has the parts that
-// they share, and install.go and ordersteps.go the calls of the installer. The steps themselves are
-// in the packages beneath internal: disk, boot, ceph, controlplane, database, kubenode, files,
-// script and gate.
+// Only the authors of such packages need [Order], [InstallStatus], [BootService], [Layout],
+// [Outline] and [Tester].
 //
 // # Gates
 //
@@ -91,6 +108,9 @@
 // A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it
 // ends, also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with
 // different journals exclude each other too.
+//
+// Programs can ask the gates too, which changes nothing. [CheckPrerequisites] tells what a site
+// lacks for an upgrade, and [PredictDrain] which pods would block a drain.
 //
 // On plain Kubernetes, [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
 // Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
@@ -149,4 +169,13 @@
 // An armed node starts an installation at its next network boot: see [BootSettings]. A rebuild
 // disarms the node as soon as it is back, and again at the end, however the rebuild ends. So does
 // the end of a reboot that has turned an armed node on.
+//
+// [Scripts] returns all programs that run on nodes, except those of actions, checks and the
+// platform. The programs are constant, and read their arguments from standard input.
 package ncn
+
+// worker.go, master.go and storage.go list the steps of each role, top to bottom, reinstall.go
+// those of a rebuild without a wipe, and restart.go those of reboots. outage.go has the parts that
+// they share, and install.go and ordersteps.go the calls of the installer. The steps themselves are
+// in the packages beneath internal: disk, boot, ceph, controlplane, database, kubenode, files,
+// script and gate.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -24,15 +23,17 @@ func ExampleRebuild() {
 	w := newFastCluster(fakes.Layout{Workers: 1})
 	site := withShortWaits(w.Site())
 
-	plan, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+	image := ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
+	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker, Image: &image}
+	plans, err := site.Plan(ctx, spec)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	for _, step := range plan.Steps {
+	for _, step := range plans[0].Steps {
 		fmt.Println(step.ID)
 	}
-	err = engine.Run(ctx, plan, engine.WithJournal(w.Journal()))
+	err = ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker, ncn.Image(image.Path, image.Version))
 	fmt.Println("error:", err)
 	fmt.Println("installations:", w.Machine("ncn-w001").Generation())
 	// Output:
@@ -96,22 +97,27 @@ func ExampleKind() {
 	// refused, nothing was changed: the operation backup does not use unreachable; leave it out
 }
 
-// A stopped run resumes at the step where it stopped, in this process or another one.
-func ExamplePlanner() {
+// A failed job is continued after the repair, in this process or another one.
+func ExampleKind_continue() {
 	ctx := context.Background()
-	w := newFastCluster(fakes.Layout{Workers: 1})
-	site := withShortWaits(w.Site())
-	plan, _ := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
+	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 1}).Site())
+	fault := errors.New("the fan is broken")
+	site.Actions = []ncn.Action{{
+		Name: "burn-in", Phase: ncn.Booted, Applies: ncn.Always,
+		Do: ncn.Func(func(context.Context, ncn.Task) error { return fault }),
+	}}
+	jobs := job.New(site.Journal, ncn.Kind(site))
+	jobs.PollInterval = site.PollInterval
 
-	stop := make(chan struct{})
-	close(stop) // as Ctrl-C does
-	err := engine.Run(ctx, plan, engine.WithJournal(w.Journal()), lifecycle.WithStop(stop))
-	fmt.Println(lifecycle.StateOf(err))
+	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}
+	fmt.Println(lifecycle.StateOf(jobs.Run(ctx, spec, job.WithID("reboot-1"))))
 
-	err = engine.Resume(ctx, plan.ID, ncn.Planner(site), engine.WithJournal(w.Journal()))
-	fmt.Println(lifecycle.StateOf(err))
+	fault = nil
+	fmt.Println(jobs.Continue(ctx, "reboot-1"))
+	fmt.Println(lifecycle.StateOf(jobs.Drive(ctx, "reboot-1")))
 	// Output:
-	// open
+	// failed
+	// <nil>
 	// done
 }
 

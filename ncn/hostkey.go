@@ -20,12 +20,12 @@ type HostKeySource string
 const (
 	// HostKeyFirstBoot accepts the key of the machine that answers at the node's
 	// address. It needs nothing from the site.
-	HostKeyFirstBoot HostKeySource = boot.HostKeyFirstBoot
+	HostKeyFirstBoot HostKeySource = boot.HostKeyFirstBoot // "first-boot"
 	// HostKeyAnnounced accepts only a key that the node has announced to the installer. The
 	// images of CSM 1.2 to 1.6 post nothing: the site must add a command to runcmd.
-	HostKeyAnnounced HostKeySource = boot.HostKeyAnnounced
+	HostKeyAnnounced HostKeySource = boot.HostKeyAnnounced // "announced"
 	// HostKeyCA accepts only a certificate of a host CA that Site.Exec trusts, and stores no key.
-	HostKeyCA HostKeySource = boot.HostKeyCA
+	HostKeyCA HostKeySource = boot.HostKeyCA // "ca"
 )
 
 // validate refuses an unknown source as Invalid. For the empty source, see [Site.HostKeys].

@@ -121,7 +121,7 @@ type InstallStatus struct {
 }
 
 // FetchUnknown is the [InstallStatus].Fetched of an installer that does not see the boots of nodes.
-const FetchUnknown int64 = boot.FetchUnknown
+const FetchUnknown int64 = boot.FetchUnknown // -1
 
 // InstallStage is the progress of an order at an [AskingInstaller].
 type InstallStage string

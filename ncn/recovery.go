@@ -25,10 +25,10 @@ import (
 const (
 	// CurrentFiles declares that the files on the node are the right ones, although the node was
 	// installed and never restored. It is ignored unless a [BackupChoiceError] would be returned.
-	CurrentFiles = files.Current
+	CurrentFiles = files.Current // "current"
 	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused,
 	// unless it does not answer and keeps its OSDs: intact system disks then keep these files too.
-	NoFiles = files.None
+	NoFiles = files.None // "none"
 )
 
 // BackupChoiceError refuses a plan because it is unclear which files the node must get. Its kind is

@@ -60,7 +60,7 @@ type accessInfo struct {
 	secrets        map[string]credential // by the name under which programs ask for them
 }
 
-// credential is a credential as csm.CredentialsFile reads it.
+// credential is a credential as csm.NewCredentialsFile reads it.
 type credential struct {
 	Username string `json:"username"`
 	Password string `json:"password"`

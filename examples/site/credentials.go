@@ -26,7 +26,7 @@ type Secret struct {
 	Username    string `json:"username,omitempty"`    // instead of usernameKey, if the Secret has none
 }
 
-// Vault has the credentials of the BMCs: see [csm.Vault]. Without Role and Token, Vault's
+// Vault has the credentials of the BMCs: see [csm.NewVault]. Without Role and Token, Vault's
 // token is the password of the credential "vault".
 type Vault struct {
 	URL   string `json:"url"`             // such as http://cray-vault.vault:8200

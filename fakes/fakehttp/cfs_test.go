@@ -30,7 +30,7 @@ func TestConfigurationConforms(t *testing.T) {
 	wire := func(version int) face {
 		return func(t *testing.T, w *fakes.Cluster) csm.Configuration {
 			server := startTestServer(t, fakehttp.Config{Cluster: w})
-			return csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: version})
+			return csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: version}).CFS
 		}
 	}
 	for name, face := range map[string]face{
@@ -93,7 +93,7 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 		defer mu.Unlock()
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Status))
 	}})
-	cfs := csm.NewCFS(csm.Config{Gateway: server.URL + "/", HTTP: server.Client()})
+	cfs := csm.NewServices(csm.Config{Gateway: server.URL + "/", HTTP: server.Client()}).CFS
 	for range 2 {
 		_, err := cfs.Component(t.Context(), xname)
 		require.NoError(t, err)
@@ -106,8 +106,8 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 		"GET /apis/cfs/v2/components/" + xname + " 200",
 		"GET /apis/cfs/v2/components/" + xname + " 200",
 	}, got)
-	_, err := csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: 3}).Component(t.Context(),
-		xname)
+	onlyV3 := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: 3}).CFS
+	_, err := onlyV3.Component(t.Context(), xname)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 }
 
@@ -209,7 +209,7 @@ func ExampleNew_configuration() {
 	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: world}))
 	defer server.Close()
 
-	cfs := csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client()})
+	cfs := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CFS
 	comp, err := cfs.Component(context.Background(), xname)
 	fmt.Println(comp.Desired, comp.Status, comp.Enabled, err)
 	// Output: management-23.11 configured true <nil>

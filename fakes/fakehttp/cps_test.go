@@ -35,10 +35,10 @@ func TestProjectionConforms(t *testing.T) {
 	for name, face := range map[string]func(w *fakes.Cluster) csm.Projection{
 		"face 1": func(w *fakes.Cluster) csm.Projection { return w.CPS() },
 		"wire": func(w *fakes.Cluster) csm.Projection {
-			return csm.NewCPS(csm.Config{
+			return csm.NewServices(csm.Config{
 				Gateway: "http://gw.test",
 				HTTP:    &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}},
-			})
+			}).CPS
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestProjectionConforms(t *testing.T) {
 func TestCPSLosesAnswersOnTheWire(t *testing.T) {
 	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 	server := startTestServer(t, fakehttp.Config{Cluster: w})
-	cps := csm.NewCPS(csm.Config{Gateway: server.URL, HTTP: server.Client()})
+	cps := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CPS
 	w.LoseReply(fakes.CPSDeploy.On("ncn-w002"))
 	err := cps.Project(t.Context(), "ncn-w002")
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
@@ -168,7 +168,7 @@ func ExampleNew_projection() {
 	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: world}))
 	defer server.Close()
 
-	cps := csm.NewCPS(csm.Config{Gateway: server.URL, HTTP: server.Client()})
+	cps := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CPS
 	all, err := cps.Projectors(context.Background())
 	fmt.Println(len(all), all[0].Node, all[0].State, err)
 	// Output: 1 ncn-w001 running <nil>

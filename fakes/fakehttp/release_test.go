@@ -15,7 +15,7 @@ func TestDesiredConfigurationIsSetInEachVersion(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM14, fakes.CSM16} {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Release: release})
 		server := startTestServer(t, fakehttp.Config{Cluster: w})
-		cfs := csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client()})
+		cfs := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CFS
 		require.ErrorIs(t, cfs.CheckConfiguration(t.Context(), "next"), lifecycle.NotFound)
 		require.ErrorIs(t, cfs.CheckConfiguration(t.Context(), "../components"), lifecycle.Invalid)
 		w.AddCFSConfiguration("next")

@@ -24,19 +24,19 @@ type Config struct {
 	Timeout time.Duration
 }
 
-// Installer implements [ncn.Installer].
-type Installer struct {
+type installer struct {
 	check, arm, status, disarm command
 }
 
-var _ ncn.Installer = (*Installer)(nil)
-
-// New does no I/O. Check refuses a configuration that is incomplete.
-func New(cfg Config) *Installer {
+// New returns the installer, and does no I/O. Its Check refuses an incomplete configuration, and an
+// order that the commands could not carry out. Its Status has [ncn.FetchUnknown]. Errors of Status:
+// Unavailable if the command fails or hangs, Internal for an unknown output, Invalid if the program
+// cannot be run.
+func New(cfg Config) ncn.Installer {
 	named := func(name string, words []string) command {
 		return command{"the installer's " + name + " command", slices.Clone(words), cmp.Or(cfg.Timeout, 2*time.Minute)}
 	}
-	return &Installer{
+	return &installer{
 		check: named("check", cfg.Check), arm: named("arm", cfg.Arm),
 		status: named("status", cfg.Status), disarm: named("disarm", cfg.Disarm),
 	}
@@ -44,7 +44,7 @@ func New(cfg Config) *Installer {
 
 // Check refuses an order that the commands could not carry out: a program is missing, the status or
 // check command fails, or nothing shows that the order's image would be installed.
-func (i *Installer) Check(ctx context.Context, order ncn.Order) error {
+func (i *installer) Check(ctx context.Context, order ncn.Order) error {
 	if err := cmp.Or(checkSupported(order), i.arm.checkRunnable(), i.disarm.checkRunnable()); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func checkSupported(order ncn.Order) error {
 // statusTryLater is EX_TEMPFAIL of sysexits.h.
 const statusTryLater = 75
 
-func (i *Installer) runCheck(ctx context.Context, order ncn.Order) (canSetImage bool, err error) {
+func (i *installer) runCheck(ctx context.Context, order ncn.Order) (canSetImage bool, err error) {
 	if len(i.check.words) == 0 {
 		return false, nil
 	}
@@ -97,7 +97,7 @@ func (i *Installer) runCheck(ctx context.Context, order ncn.Order) (canSetImage 
 
 // Arm runs the arm command. The status command must then show the node as armed, and the order's
 // image if the order has one.
-func (i *Installer) Arm(ctx context.Context, order ncn.Order) error {
+func (i *installer) Arm(ctx context.Context, order ncn.Order) error {
 	if err := checkSupported(order); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (i *Installer) Arm(ctx context.Context, order ncn.Order) error {
 }
 
 // Disarm runs the disarm command. The status command must then show the node as disarmed.
-func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
+func (i *installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	next, err := i.change(ctx, i.disarm, node, nodeVariables(node))
 	if err == nil && next.Armed {
 		return lifecycle.Internal.Errorf(
@@ -125,7 +125,7 @@ func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 }
 
 // change runs a command, and returns the status after it.
-func (i *Installer) change(
+func (i *installer) change(
 	ctx context.Context, c command, node lifecycle.Node, env []string,
 ) (ncn.BootSettings, error) {
 	if err := lifecycle.CheckLease(ctx); err != nil {
@@ -140,7 +140,7 @@ func (i *Installer) change(
 
 // Status runs the status command. Fetched is always [ncn.FetchUnknown]. Errors: Unavailable if the
 // command fails or hangs, Internal for an unknown output, Invalid if the program cannot be run.
-func (i *Installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	status := ncn.InstallStatus{Fetched: ncn.FetchUnknown}
 	out, err := i.status.run(ctx, nodeVariables(node))
 	if err != nil {

@@ -18,9 +18,9 @@ const defaultCacheTTL = time.Minute
 //	creds := csm.NewCache(csm.Chain{csm.NewVault(…), csm.NewSCSD(cfg)}, 0)
 //
 // By default, credentials are cached for a minute. Errors are not cached. When a secret is refused,
-// call [Cache.Invalidate], as [Tokens], ncn/sshrun and the packages under power do; otherwise, the
-// cache returns the old secret until it expires. A Cache is safe for concurrent use; a call during
-// a request for the same name waits for its answer.
+// call [Cache.Invalidate], as the source of [NewTokens], ncn/sshrun and the packages under power
+// do; otherwise, the cache returns the old secret until it expires. A Cache is safe for concurrent
+// use; a call during a request for the same name waits for its answer.
 type Cache struct {
 	source lifecycle.Credentials
 	ttl    time.Duration

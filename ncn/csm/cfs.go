@@ -11,23 +11,23 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// CFS is the [Configuration] of the Configuration Framework Service
+// cfsClient is the [Configuration] of the Configuration Framework Service
 // (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET
 // {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
-// Config.CFSVersion selects the version. By default, a CFS tries v3 and then v2, and remembers the
-// version that answered. A CFS is safe for concurrent use.
-type CFS struct {
+// Config.CFSVersion selects the version. By default, the client tries v3 and then v2, and remembers
+// the version that answered. The client is safe for concurrent use.
+type cfsClient struct {
 	http            *httpx.Client
 	version         int
 	detectedVersion atomic.Int32 // the version that answered; 0 until then
 }
 
-var _ Configuration = (*CFS)(nil)
+var _ Configuration = (*cfsClient)(nil)
 
-// NewCFS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
-func NewCFS(cfg Config) *CFS {
-	return &CFS{
+// newCFSClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+func newCFSClient(cfg Config) *cfsClient {
+	return &cfsClient{
 		http:    cfg.newServiceClient("CFS", "/apis/cfs", 1<<20),
 		version: cfg.CFSVersion,
 	}
@@ -40,12 +40,12 @@ func NewCFS(cfg Config) *CFS {
 //   - Internal: the answer violates the CFS API, for example with an unknown status. A guess could
 //     mistake an unconfigured node for a configured one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
-func (c *CFS) Component(ctx context.Context, xname string) (Component, error) {
+func (c *cfsClient) Component(ctx context.Context, xname string) (Component, error) {
 	comp, err := c.getComponent(ctx, xname)
 	return comp, lifecycle.Wrap(err, "")
 }
 
-func (c *CFS) getComponent(ctx context.Context, xname string) (Component, error) {
+func (c *cfsClient) getComponent(ctx context.Context, xname string) (Component, error) {
 	if !nodeXNamePattern.MatchString(xname) { // xname becomes part of the URL path
 		return Component{}, lifecycle.Invalid.Errorf(
 			"%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
@@ -84,7 +84,7 @@ func formatCFSVersions(versions []int) string {
 // errNoRoute means that the service does not know the path. The component may exist.
 var errNoRoute = errors.New("CFS has no such version of its API")
 
-func (c *CFS) getComponentViaAPIVersion(ctx context.Context, version int, xname string) (Component, error) {
+func (c *cfsClient) getComponentViaAPIVersion(ctx context.Context, version int, xname string) (Component, error) {
 	var answer componentV3
 	var err error
 	if version == 2 {
@@ -162,8 +162,8 @@ func (a componentV3) toComponent(xname string) (Component, error) {
 }
 
 // CheckConfiguration returns nil if CFS has the configuration (GET /configurations/NAME).
-// Errors: NotFound, and those of [CFS.Component].
-func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
+// Errors: NotFound, and those of Component.
+func (c *cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	if !configurationName.MatchString(name) {
 		return lifecycle.Invalid.Errorf("%.100q is not the name of a configuration", name)
 	}
@@ -175,8 +175,8 @@ func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
 }
 
 // SetDesired sets the desired configuration of a node, and enables or disables the node (PATCH
-// /components/XNAME). A boot enables it too. Errors: those of [CFS.Component].
-func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
+// /components/XNAME). A boot enables it too. Errors: those of Component.
+func (c *cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	if _, err := c.getComponent(ctx, xname); err != nil { // detects the API version
 		return lifecycle.Wrap(err, "")
 	}

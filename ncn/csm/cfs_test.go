@@ -107,7 +107,7 @@ func TestComponentVersions(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var asked []string
-			cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: tt.version,
+			cfs := csm.NewServices(csm.Config{Gateway: "https://gw.test", CFSVersion: tt.version,
 				HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 					path, ok := strings.CutPrefix(r.URL.String(), "https://gw.test/apis/cfs")
 					assert.True(t, ok, r.URL.String())
@@ -118,7 +118,7 @@ func TestComponentVersions(t *testing.T) {
 					} else {
 						tt.v3.writeResponse(w, r)
 					}
-				})})
+				})}).CFS
 			for range 2 {
 				got, err := cfs.Component(t.Context(), xname)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -212,10 +212,10 @@ func TestComponentAnswers(t *testing.T) {
 		}
 		for version, body := range bodies {
 			t.Run(fmt.Sprintf("%s in v%d", tt.name, version), func(t *testing.T) {
-				cfs := csm.NewCFS(csm.Config{
+				cfs := csm.NewServices(csm.Config{
 					Gateway: "https://gw.test", CFSVersion: version,
 					HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse),
-				})
+				}).CFS
 				got, err := cfs.Component(t.Context(), xname)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				require.Empty(t, cmp.Diff(tt.want, got))
@@ -230,10 +230,10 @@ func TestComponentAnswers(t *testing.T) {
 
 // A malformed xname is refused without a request.
 func TestComponentNames(t *testing.T) {
-	cfs := csm.NewCFS(csm.Config{
+	cfs := csm.NewServices(csm.Config{
 		Gateway: "https://gw.test",
 		HTTP:    newHandlerClient(func(http.ResponseWriter, *http.Request) { t.Error("it was asked for") }),
-	})
+	}).CFS
 	for _, name := range []string{
 		"", "ncn-w001", "x3000c0s7b0", "x3000c0s7b0n0/../../v2/sessions", "x3000c0s7b0n0?a=b", "X3000C0S7B0N0",
 		"x3000c0s7b0n0\n", " x3000c0s7b0n0", "x3000c0s7b0n0%2f",
@@ -241,7 +241,7 @@ func TestComponentNames(t *testing.T) {
 		_, err := cfs.Component(t.Context(), name)
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), name)
 	}
-	_, err := csm.NewCFS(csm.Config{}).Component(t.Context(), xname)
+	_, err := csm.NewServices(csm.Config{}).CFS.Component(t.Context(), xname)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
@@ -280,15 +280,17 @@ var verbs = map[string]struct {
 	write bool
 }{
 	"Component": {func(ctx context.Context, cfg csm.Config) error {
-		_, err := csm.NewCFS(cfg).Component(ctx, xname)
+		_, err := csm.NewServices(cfg).CFS.Component(ctx, xname)
 		return err
 	}, false},
 	"Projectors": {func(ctx context.Context, cfg csm.Config) error {
-		_, err := csm.NewCPS(cfg).Projectors(ctx)
+		_, err := csm.NewServices(cfg).CPS.Projectors(ctx)
 		return err
 	}, false},
 	"Project": {
-		func(ctx context.Context, cfg csm.Config) error { return csm.NewCPS(cfg).Project(ctx, "ncn-w001") }, true,
+		func(ctx context.Context, cfg csm.Config) error {
+			return csm.NewServices(cfg).CPS.Project(ctx, "ncn-w001")
+		}, true,
 	},
 }
 
@@ -332,8 +334,9 @@ func TestServiceTimeouts(t *testing.T) {
 						return nil, r.Context().Err()
 					}
 				})}
+				impatient := http.Client{Transport: hc.Transport, Timeout: time.Second}
 				start := time.Now()
-				err := v.call(t.Context(), csm.Config{Gateway: "https://gw.test", HTTP: hc, Timeout: time.Second})
+				err := v.call(t.Context(), csm.Config{Gateway: "https://gw.test", HTTP: &impatient})
 				want := lifecycle.Unavailable
 				if v.write {
 					want = lifecycle.Unknown
@@ -377,10 +380,10 @@ func FuzzComponent(f *testing.F) {
 		if v2 {
 			version = 2
 		}
-		cfs := csm.NewCFS(csm.Config{
+		cfs := csm.NewServices(csm.Config{
 			Gateway: "https://gw.test", CFSVersion: version,
 			HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse),
-		})
+		}).CFS
 		got, err := cfs.Component(t.Context(), xname)
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid}, lifecycle.KindOf(err))

@@ -11,17 +11,17 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// CPS is the [Projection] of the Content Projection Service, version 2 of its API:
-// /apis/v2/cps/deployment. A CPS is safe for concurrent use.
+// cpsClient is the [Projection] of the Content Projection Service, version 2 of its API:
+// /apis/v2/cps/deployment. The client is safe for concurrent use.
 //
 // A site without CPS answers 404. CSM 1.7 and later have no CPS; before, CPS came with COS.
-type CPS struct{ http *httpx.Client }
+type cpsClient struct{ http *httpx.Client }
 
-var _ Projection = (*CPS)(nil)
+var _ Projection = (*cpsClient)(nil)
 
-// NewCPS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
-func NewCPS(cfg Config) *CPS {
-	return &CPS{cfg.newServiceClient("CPS", "/apis/v2/cps", 8<<20)}
+// newCPSClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+func newCPSClient(cfg Config) *cpsClient {
+	return &cpsClient{cfg.newServiceClient("CPS", "/apis/v2/cps", 8<<20)}
 }
 
 // Projectors returns the cm-pm pods on these nodes, or on all, sorted by node (GET /deployment).
@@ -29,7 +29,7 @@ func NewCPS(cfg Config) *CPS {
 // the first container that is not; "" means that CPS lists no containers. Workers without a pod are
 // left out. NotFound: the service is not installed. Other kinds: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout, and Internal for an entry that names a pod and no node.
-func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]Projector, error) {
+func (c *cpsClient) Projectors(ctx context.Context, nodes ...string) ([]Projector, error) {
 	host := ""
 	if len(nodes) == 1 {
 		host = nodes[0]
@@ -92,12 +92,12 @@ func (w cpsWorkerEntry) podState() string {
 }
 
 // Project asks CPS to start a cm-pm pod on the node (PUT /deployment). CPS does nothing if the node
-// has such a pod. The pod starts later: check with [CPS.Projectors].
+// has such a pod. The pod starts later: check with Projectors.
 //
 // Errors: NotFound if the service is not installed or does not know the node; Unknown if the
 // request was sent and its answer lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled,
 // Timeout.
-func (c *CPS) Project(ctx context.Context, node string) error {
+func (c *cpsClient) Project(ctx context.Context, node string) error {
 	if err := lifecycle.CheckName(node); err != nil {
 		return lifecycle.Wrap(err, "")
 	}

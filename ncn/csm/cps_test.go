@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-func newTestCPS(r cannedResponse) *csm.CPS {
-	return csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse)})
+func newTestCPS(r cannedResponse) csm.Projection {
+	return csm.NewServices(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse)}).CPS
 }
 
 // deployment has the form of the API document: one worker with a pod of two containers, one whose
@@ -75,7 +75,7 @@ func TestProjectors(t *testing.T) {
 // The requests are the same as those of the cray command.
 func TestProjectionRequests(t *testing.T) {
 	var seen []string
-	cps := csm.NewCPS(csm.Config{Gateway: "https://gw.test/",
+	cps := csm.NewServices(csm.Config{Gateway: "https://gw.test/",
 		HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			seen = append(seen, strings.TrimSpace(
@@ -83,7 +83,7 @@ func TestProjectionRequests(t *testing.T) {
 			if r.Method == http.MethodGet {
 				_, _ = io.WriteString(w, "[]")
 			}
-		})})
+		})}).CPS
 	for _, nodes := range [][]string{nil, {"ncn-w001"}, {"ncn-w001", "ncn-w002"}} {
 		_, err := cps.Projectors(t.Context(), nodes...)
 		require.NoError(t, err)
@@ -100,7 +100,8 @@ func TestProjectionRequests(t *testing.T) {
 	}, seen)
 	require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(
 		newTestCPS(cannedResponse{404, "", `{"title":"Not Found","status":404}`}).Project(t.Context(), "ncn-w001")))
-	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(csm.NewCPS(csm.Config{}).Project(t.Context(), "ncn-w001")))
+	err := csm.NewServices(csm.Config{}).CPS.Project(t.Context(), "ncn-w001")
+	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
 // FuzzProjectors checks that any answer gives an error or only pods on the requested nodes.

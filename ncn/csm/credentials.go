@@ -15,29 +15,29 @@ import (
 // maxCredentialsBytes limits the size of the file. A site has a few hundred BMCs.
 const maxCredentialsBytes = 1 << 20
 
-// CredentialsFile is a [lifecycle.Credentials] kept in a JSON file:
+type credentialsFile struct{ path string }
+
+// NewCredentialsFile returns a [lifecycle.Credentials] kept in a JSON file:
 //
 //	{"admin-client": {"username": "admin-client", "password": "…"}, "bmc/x3000c0s7b0": {"username": "root", "password": "…"}}
 //
 // The file must be a regular one that only its owner can read (mode 0600 or less). Each call reads
 // the file again, so a new secret takes effect at once. Replace the file by renaming a new one, not
-// by writing into it. A CredentialsFile is safe for concurrent use.
-type CredentialsFile struct{ path string }
-
-var _ lifecycle.Credentials = (*CredentialsFile)(nil)
-
-// NewCredentialsFile returns the credentials in the file at path, and does no I/O.
-func NewCredentialsFile(path string) *CredentialsFile { return &CredentialsFile{path} }
+// by writing into it.
+//
+// Errors of a lookup: NotFound, Precondition (other users can read the file, or it is not a regular
+// file), Invalid (the file has another form), Denied, Unavailable.
+func NewCredentialsFile(path string) lifecycle.Credentials { return &credentialsFile{path} }
 
 // Credential returns the credential of that name, or a NotFound error. Other kinds: Precondition
 // when other users can read the file, or when it is not a regular file; NotFound, Denied or
 // Unavailable when the file cannot be read; Invalid when the file has another form.
-func (c *CredentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (c *credentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
 }
 
-func (c *CredentialsFile) lookupCredential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Credential{}, err
 	}
@@ -75,7 +75,7 @@ func describeJSONErrorOffset(err error) string {
 	return "it ends too early"
 }
 
-func (c *CredentialsFile) readFile() ([]byte, error) {
+func (c *credentialsFile) readFile() ([]byte, error) {
 	// Check the file before opening it, because opening a pipe blocks; and again afterwards,
 	// because the file may have been replaced.
 	info, err := os.Stat(c.path)
@@ -106,7 +106,7 @@ func (c *CredentialsFile) readFile() ([]byte, error) {
 	return b, nil
 }
 
-func (c *CredentialsFile) checkPermissions(info fs.FileInfo) error {
+func (c *credentialsFile) checkPermissions(info fs.FileInfo) error {
 	switch {
 	case !info.Mode().IsRegular():
 		return lifecycle.Precondition.Errorf("%s is not a regular file", c.path)

@@ -3,7 +3,6 @@ package csm
 import (
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/httpx"
@@ -12,16 +11,15 @@ import (
 // Config configures the clients of the site's services.
 type Config struct {
 	Gateway string                // base URL of the API gateway: "https://api-gw-service-nmn.local"
-	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
+	HTTP    *http.Client          // for CA bundle, proxy and the timeout of an attempt; default: 30 s
 	Tokens  lifecycle.TokenSource // default: no token is sent
-	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 	Nodes   map[string]Override   // addresses by node name that differ from SLS; names that SLS lacks are ignored
 
 	CFSVersion int // version of the CFS API, 2 or 3; default: detected
 
 	// DeputyKeys provides the keys of the HSM reservations under which this program works. The
-	// password of "deputy/<xname>" is the deputy key of the BMC or node at xname. [Locks] queries
-	// DeputyKeys whenever it finds a reservation. Default: no keys.
+	// password of "deputy/<xname>" is the deputy key of the BMC or node at xname. The client of
+	// [NewLocks] queries DeputyKeys whenever it finds a reservation. Default: no keys.
 	DeputyKeys lifecycle.Credentials
 }
 
@@ -35,7 +33,7 @@ type Override struct {
 func (cfg Config) newServiceClient(service, path string, maxBytes int64) *httpx.Client {
 	return httpx.New(httpx.Config{
 		Service: service, URL: joinGatewayURL(cfg.Gateway, path), HTTP: cfg.HTTP, Tokens: cfg.Tokens,
-		Timeout: cfg.Timeout, MaxBytes: maxBytes,
+		MaxBytes: maxBytes,
 	})
 }
 

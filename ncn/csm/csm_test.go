@@ -59,14 +59,14 @@ func slsEntryJSON(xname, subRole string, aliases ...string) string {
 	)
 }
 
-func newTestInventory(body string, nodes map[string]csm.Override) *csm.Inventory {
-	return csm.NewInventory(csm.Config{Gateway: "https://gw.test", Nodes: nodes,
+func newTestInventory(body string, nodes map[string]csm.Override) lifecycle.Inventory {
+	return csm.NewServices(csm.Config{Gateway: "https://gw.test", Nodes: nodes,
 		HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.String() != "https://gw.test/apis/sls/v1/search/hardware?extra_properties.Role=Management" {
 				w.WriteHeader(http.StatusNotFound)
 			}
 			_, _ = io.WriteString(w, body)
-		})})
+		})}).Inventory
 }
 
 func TestInventory(t *testing.T) {
@@ -160,14 +160,14 @@ func TestInventoryRefuses(t *testing.T) {
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 		})
 	}
-	_, err := csm.NewInventory(csm.Config{}).Nodes(t.Context())
+	_, err := csm.NewServices(csm.Config{}).Inventory.Nodes(t.Context())
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
 func TestInventoryIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
-		inv := csm.NewInventory(csm.Config{Gateway: "https://gw.test",
+		inv := csm.NewServices(csm.Config{Gateway: "https://gw.test",
 			HTTP: newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
 				if asked.Add(1) == 1 {
 					w.WriteHeader(http.StatusForbidden) // is not kept
@@ -175,7 +175,7 @@ func TestInventoryIsCached(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				_, _ = io.WriteString(w, "["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]")
-			})})
+			})}).Inventory
 		_, err := inv.Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Denied)
 		var wg sync.WaitGroup
@@ -262,7 +262,7 @@ func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 	return c.cred, c.err
 }
 
-func newTestTokens(k *fakeKeycloak, c lifecycle.Credentials) *csm.Tokens {
+func newTestTokens(k *fakeKeycloak, c lifecycle.Credentials) lifecycle.TokenSource {
 	return csm.NewTokens(csm.TokensConfig{
 		Gateway: "https://gw.test/", HTTP: newHandlerClient(k.handleRequest), Credentials: c, Name: "admin-client",
 	})

@@ -92,7 +92,11 @@
 //
 // # Clients
 //
-// [Inventory] tells which nodes of SLS are accepted, [CFS] and [CPS] how answers are interpreted,
-// and [Locks] what counts as locked in HSM. Secrets come from [CredentialsFile], [SCSD] and
-// [Vault], combined by [Chain] and [Cache]. [Tokens] renews the tokens for all of them.
+// [NewServices] describes the clients of SLS, CFS and the other services, and [NewLocks] what
+// counts as locked in HSM. Secrets come from [NewCredentialsFile], [NewSCSD] and [NewVault],
+// combined by [Chain] and [Cache]. [NewTokens] renews the tokens for the gateway.
+//
+// Constructors do no I/O: the first use reports a bad configuration as Invalid. All clients are
+// safe for concurrent use. A failed request is Unauthenticated, Denied, Unavailable, Canceled or
+// Timeout, and a write whose answer was lost is Unknown.
 package csm

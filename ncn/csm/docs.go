@@ -167,7 +167,7 @@ func fetchDocs(ctx context.Context, t ncn.Task, needy machine) (data []byte, fro
 		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", needy.Name, docsMissing))
 	}
 	var rpm bytes.Buffer
-	fetch := command("csm.docs-fetch")
+	fetch := scripts.Command("csm.docs-fetch")
 	fetch.ReadOnly = true
 	fetch.Stdout = &limitedWriter{&rpm, maxRPMSize}
 	_, err = source.run(ctx, fetch)
@@ -183,7 +183,7 @@ type rpmInstaller struct {
 }
 
 func (i rpmInstaller) isInstalled(ctx context.Context) (bool, error) {
-	answer, err := i.ask(ctx, command("csm.docs-status", i.rpm.Name, i.rpm.NEVRA))
+	answer, err := i.ask(ctx, scripts.Command("csm.docs-status", i.rpm.Name, i.rpm.NEVRA))
 	return answer == "installed", err
 }
 
@@ -224,7 +224,7 @@ func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
 		}
 	}
 	defer func() { _ = f.Close() }()
-	cmd := command("csm.docs", i.rpm.Name, i.rpm.NEVRA, i.rpm.SHA256)
+	cmd := scripts.Command("csm.docs", i.rpm.Name, i.rpm.NEVRA, i.rpm.SHA256)
 	cmd.Stdin = f
 	out, err := i.run(ctx, cmd)
 	var exit *lifecycle.ExitError

@@ -25,7 +25,7 @@ func ExampleNewLocks() {
 	world := fakes.New(fakes.Layout{Workers: 1})
 	gw := startExampleServer(world)
 	defer gw.Close()
-	var locks power.Locks = csm.NewLocks(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
+	locks := csm.NewLocks(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	bmc := power.BMC{Name: "x3000c0s1b0", Host: "ncn-w001-mgmt"}
 
 	lock, err := locks.LookupLock(context.Background(), bmc)
@@ -43,7 +43,7 @@ func ExampleNewLocks() {
 func ExampleNewSCSD() {
 	gw := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
 	defer gw.Close()
-	var creds lifecycle.Credentials = csm.NewSCSD(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
+	creds := csm.NewSCSD(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")
 	fmt.Println(cred.Username, cred.Password, err)
 	// Output: root [redacted] <nil>
@@ -63,7 +63,7 @@ func ExampleNewVault() {
 func ExampleNewVaultLogin() {
 	server := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
 	defer server.Close()
-	var tokens lifecycle.TokenSource = csm.NewVaultLogin(
+	tokens := csm.NewVaultLogin(
 		csm.VaultLoginConfig{URL: server.URL, HTTP: server.Client(), Role: "ncn",
 			JWT: staticTokenSource("another's")})
 	_, err := tokens.Token(context.Background(), false)

@@ -28,8 +28,8 @@ func ExampleConfigure() {
 	// iscsi-logout
 }
 
-func ExampleNewInventory() {
-	var inv lifecycle.Inventory = newTestInventory("["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]", nil)
+func ExampleNewServices_inventory() {
+	inv := newTestInventory("["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]", nil)
 	node, err := inv.Node(context.Background(), "ncn-w001")
 	fmt.Println(node.Name, node.Role, node.XName, node.BMC, err)
 	_, err = inv.Node(context.Background(), "ncn-w00")
@@ -62,24 +62,24 @@ func ExampleNewCredentialsFile() {
 	// Output: root [redacted] <nil>
 }
 
-func ExampleNewCFS() {
-	var cfs csm.Configuration = csm.NewCFS(csm.Config{
+func ExampleConfiguration() {
+	cfs := csm.NewServices(csm.Config{
 		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", v3Body}.writeResponse),
-	})
+	}).CFS
 	comp, err := cfs.Component(context.Background(), "x3000c0s7b0n0")
 	fmt.Println(comp.Desired, comp.Status, comp.Errors, err)
 	// Output: management-23.11 pending 1 <nil>
 }
 
-func ExampleNewCPS() {
-	var cps csm.Projection = csm.NewCPS(csm.Config{
+func ExampleProjection() {
+	cps := csm.NewServices(csm.Config{
 		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", deployment}.writeResponse),
-	})
+	}).CPS
 	all, err := cps.Projectors(context.Background(), "ncn-w001")
 	fmt.Println(all, err)
-	cps = csm.NewCPS(csm.Config{
+	cps = csm.NewServices(csm.Config{
 		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{404, "", ""}.writeResponse),
-	})
+	}).CPS
 	_, err = cps.Projectors(context.Background())
 	fmt.Println(lifecycle.KindOf(err)) // the service is not installed
 	// Output:

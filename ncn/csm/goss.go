@@ -43,7 +43,7 @@ func (goss) Run(ctx context.Context, t ncn.Task, suite string) ([]ncn.Test, erro
 	if err != nil {
 		return nil, err
 	}
-	cmd := command("csm.validate", suite)
+	cmd := scripts.Command("csm.validate", suite)
 	cmd.ReadOnly = true
 	cmd.Stdin = strings.NewReader(password.Reveal() + "\n")
 	var output strings.Builder // the output can exceed the limit of Result

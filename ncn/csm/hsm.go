@@ -21,17 +21,19 @@ type ManagedNode struct {
 	Ready bool // the node sends heartbeats
 }
 
-// HSM is a client of the Hardware State Manager, version 2 of its API (docs-csm, api/smd.md). An
-// HSM is safe for concurrent use.
-type HSM struct{ http *httpx.Client }
+// hsmClient is a client of the Hardware State Manager, version 2 of its API (docs-csm, api/smd.md).
+// The client is safe for concurrent use.
+type hsmClient struct{ http *httpx.Client }
 
-// NewHSM returns the client, and does no I/O; the first use reports a bad Config as Invalid.
-func NewHSM(cfg Config) *HSM { return &HSM{cfg.newServiceClient("HSM", "/apis/smd/hsm/v2", 64<<20)} }
+// newHSMClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+func newHSMClient(cfg Config) *hsmClient {
+	return &hsmClient{cfg.newServiceClient("HSM", "/apis/smd/hsm/v2", 64<<20)}
+}
 
 // ManagedNodes implements [Hardware] (GET /State/Components). Empty slots are left out. Disabled
 // nodes are not, because they may still run. Kinds of errors: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout.
-func (c *HSM) ManagedNodes(ctx context.Context) (nodes []ManagedNode, err error) {
+func (c *hsmClient) ManagedNodes(ctx context.Context) (nodes []ManagedNode, err error) {
 	var answer struct{ Components []struct{ ID, State string } }
 	r := httpx.Request{
 		Method: http.MethodGet, Path: "/State/Components",

@@ -9,17 +9,19 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// IMS is a client of the Image Management Service, version 3 of its API (docs-csm, api/ims.md).
-// An IMS is safe for concurrent use.
-type IMS struct{ http *httpx.Client }
+// imsClient is a client of the Image Management Service, version 3 of its API (docs-csm,
+// api/ims.md). The client is safe for concurrent use.
+type imsClient struct{ http *httpx.Client }
 
-// NewIMS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
-func NewIMS(cfg Config) *IMS { return &IMS{cfg.newServiceClient("IMS", "/apis/ims/v3", 1<<20)} }
+// newIMSClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+func newIMSClient(cfg Config) *imsClient {
+	return &imsClient{cfg.newServiceClient("IMS", "/apis/ims/v3", 1<<20)}
+}
 
 // ImageName returns the name of an image (GET /images/ID). NotFound: the image is unknown or
 // deleted, or its upload has not finished. Other kinds: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout.
-func (c *IMS) ImageName(ctx context.Context, id string) (string, error) {
+func (c *imsClient) ImageName(ctx context.Context, id string) (string, error) {
 	if err := (bss.Image{Path: "boot-images", Version: id}).Check(); err != nil {
 		return "", lifecycle.Wrap(err, "")
 	}

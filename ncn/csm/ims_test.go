@@ -19,7 +19,7 @@ func TestIMS(t *testing.T) {
 	ask := func(h http.Handler) (string, error) {
 		server := httptest.NewServer(h)
 		defer server.Close()
-		return csm.NewIMS(csm.Config{Gateway: server.URL}).ImageName(t.Context(), id)
+		return csm.NewServices(csm.Config{Gateway: server.URL}).IMS.ImageName(t.Context(), id)
 	}
 	w := fakes.New(fakes.Layout{})
 	gateway := fakehttp.New(fakehttp.Config{Cluster: w})

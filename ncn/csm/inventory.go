@@ -18,7 +18,7 @@ import (
 // inventoryTTL is how long an answer of SLS is cached. Nodes are added by hand, over hours.
 const inventoryTTL = 30 * time.Second
 
-// Inventory is the [lifecycle.Inventory] of SLS: GET
+// slsInventory is the [lifecycle.Inventory] of SLS: GET
 // {gateway}/apis/sls/v1/search/hardware?extra_properties.Role=Management.
 //
 // A node is an entry of role Management whose sub-role is Master, Worker or Storage; other
@@ -32,9 +32,9 @@ const inventoryTTL = 30 * time.Second
 // Conflict: two nodes with the same alias. No nodes at all is NotFound. The kinds of failed
 // requests are Unauthenticated, Denied, Unavailable, Invalid, Canceled and Timeout.
 //
-// Answers are cached for 30 s; errors are not cached. An Inventory is safe for concurrent use, and
+// Answers are cached for 30 s; errors are not cached. The client is safe for concurrent use, and
 // a call during a request to SLS waits for its answer.
-type Inventory struct {
+type slsInventory struct {
 	http   *httpx.Client
 	nodes  map[string]Override
 	cached *cache.Value[*inventorySnapshot]
@@ -47,12 +47,12 @@ type inventorySnapshot struct {
 	otherSubRoles map[string]string // alias -> sub-role, of management nodes with other sub-roles
 }
 
-var _ lifecycle.Inventory = (*Inventory)(nil)
+var _ lifecycle.Inventory = (*slsInventory)(nil)
 
-// NewInventory returns the inventory, and does no I/O; the first use reports a bad Config as
+// newSLSInventory returns the inventory, and does no I/O; the first use reports a bad Config as
 // Invalid.
-func NewInventory(cfg Config) *Inventory {
-	return &Inventory{
+func newSLSInventory(cfg Config) *slsInventory {
+	return &slsInventory{
 		http:   cfg.newServiceClient("SLS", "/apis/sls", 8<<20),
 		nodes:  maps.Clone(cfg.Nodes),
 		cached: cache.NewValue[*inventorySnapshot](),
@@ -60,7 +60,7 @@ func NewInventory(cfg Config) *Inventory {
 }
 
 // Node returns the node of that name or alias, or a NotFound error. A malformed name is Invalid.
-func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (i *slsInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	if err := lifecycle.CheckName(name); err != nil {
 		return lifecycle.Node{}, lifecycle.Wrap(err, "")
 	}
@@ -87,7 +87,7 @@ func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, erro
 }
 
 // Nodes returns all nodes, sorted by name. An empty inventory is a NotFound error.
-func (i *Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
+func (i *slsInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
@@ -95,11 +95,11 @@ func (i *Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	return slices.Clone(k.nodes), nil
 }
 
-func (i *Inventory) cachedSnapshot(ctx context.Context) (*inventorySnapshot, error) {
+func (i *slsInventory) cachedSnapshot(ctx context.Context) (*inventorySnapshot, error) {
 	return i.cached.Get(ctx, false, "SLS to answer another caller", i.fetchSnapshot)
 }
 
-func (i *Inventory) fetchSnapshot(ctx context.Context) (*inventorySnapshot, time.Time, error) {
+func (i *slsInventory) fetchSnapshot(ctx context.Context) (*inventorySnapshot, time.Time, error) {
 	var found []slsHardware
 	r := httpx.Request{
 		Method: http.MethodGet, Path: "/v1/search/hardware", Query: url.Values{"extra_properties.Role": {"Management"}},
@@ -128,7 +128,7 @@ var (
 	nodeXNamePattern = regexp.MustCompile(`^(x[0-9]+c[0-9]+s[0-9]+b[0-9]+)n[0-9]+$`)
 )
 
-func (i *Inventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, error) {
+func (i *slsInventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, error) {
 	k := &inventorySnapshot{byAlias: map[string]int{}, otherSubRoles: map[string]string{}}
 	slices.SortFunc(found, func(a, b slsHardware) int { return strings.Compare(a.firstAlias(), b.firstAlias()) })
 	for _, h := range found {
@@ -168,7 +168,7 @@ func (h slsHardware) firstAlias() string {
 	return h.ExtraProperties.Aliases[0]
 }
 
-func (i *Inventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
+func (i *slsInventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 	fail := func(format string, args ...any) (lifecycle.Node, error) {
 		return lifecycle.Node{}, lifecycle.Invalid.Errorf("SLS entry %q: "+format, append([]any{h.Xname}, args...)...)
 	}

@@ -345,7 +345,7 @@ func readTargets(ctx context.Context, m machine) ([]iscsiTarget, error) {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			answer, err := worker.ask(ctx, command("csm.iscsi-target"))
+			answer, err := worker.ask(ctx, scripts.Command("csm.iscsi-target"))
 			targets[i] = parseTarget(worker.Name, answer)
 			targets[i].hasAnswered = err == nil
 		})
@@ -459,12 +459,12 @@ func (m machine) relay(
 
 func (m machine) relayToBatch(ctx context.Context, worker, clients string, request clientRequest) (string, error) {
 	if request == askStatus {
-		return m.ask(ctx, command("csm.iscsi-status", worker, clients))
+		return m.ask(ctx, scripts.Command("csm.iscsi-status", worker, clients))
 	}
 	const timeout = 7 * time.Minute
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	out, err := m.run(limited, command("csm.iscsi-change", worker, clients, string(request)))
+	out, err := m.run(limited, scripts.Command("csm.iscsi-change", worker, clients, string(request)))
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		err = lifecycle.Unavailable.Errorf("%s gives no answer within %v", m.Name, timeout)
 	}

@@ -488,7 +488,7 @@ func TestHSMListsManagedNodes(t *testing.T) {
 		_, _ = io.WriteString(w, `{"Components":[{"ID":"x1c0s0b0n0","State":"Ready","Enabled":false},
 			{"ID":"x1c0s0b0n1","State":"Standby"},{"ID":"x1c0s1b0n0","State":"Empty"}]}`)
 	})
-	nodes, err := csm.NewHSM(csm.Config{Gateway: "https://gateway", HTTP: client}).ManagedNodes(t.Context())
+	nodes, err := csm.NewServices(csm.Config{Gateway: "https://gateway", HTTP: client}).HSM.ManagedNodes(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, []csm.ManagedNode{{XName: "x1c0s0b0n0", Ready: true}, {XName: "x1c0s0b0n1"}}, nodes)
 }

@@ -63,7 +63,7 @@ func (p *plugin) renewOnFirstMaster(ctx context.Context, t ncn.Task) error {
 // images give the first master renews the token, but never uploads the certificates (node-images,
 // kubernetes-cloudinit.sh). An upload by hand is no cure: its key is not in the join command.
 func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
-	out, err := first.run(ctx, command("csm.renew-join"))
+	out, err := first.run(ctx, scripts.Command("csm.renew-join"))
 	if err == nil && t.Node.Role == lifecycle.Master && strings.TrimSpace(string(out.Stdout)) != "uploaded" {
 		err = lifecycle.Precondition.Errorf("%s has not uploaded the certificates with the command's key", first.Name)
 	}

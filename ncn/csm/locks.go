@@ -15,31 +15,32 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Locks is the [power.Locks] of the Hardware State Manager, version 2 of its API (Cray-HPE/hms-smd,
-// api/swagger_v2.yaml): POST {gateway}/apis/smd/hsm/v2/locks/status, and
+type hsmLocks struct {
+	http *httpx.Client
+	keys lifecycle.Credentials
+}
+
+// NewLocks returns the [power.Locks] of the Hardware State Manager, version 2 of its API
+// (Cray-HPE/hms-smd, api/swagger_v2.yaml): POST {gateway}/apis/smd/hsm/v2/locks/status, and
 // .../locks/service/reservations/check for the keys in Config.DeputyKeys.
 //
 //	ctl := power.Guard(ipmi.New(…), csm.NewLocks(cfg))
 //
 // HSM has a separate lock for a BMC (x3000c0s7b0) and for each of its nodes (x3000c0s7b0n0 to n3).
-// Locks treats them as one: the BMC counts as locked if any of these components is locked,
+// The client treats them as one: the BMC counts as locked if any of these components is locked,
 // reserved, or closed to reservations, unless this program has the key of that component's
 // reservation (Config.DeputyKeys). CSM advises to keep the management nodes and their BMCs locked
 // against the power control and firmware services. These locks bind this program too, unless it has
 // a reservation, or the caller allows locked BMCs ([power.AllowLocked]). HSM does not tell who
 // locked a component.
 //
-// Locks caches nothing, and is safe for concurrent use.
-type Locks struct {
-	http *httpx.Client
-	keys lifecycle.Credentials
-}
-
-var _ power.Locks = (*Locks)(nil)
-
-// NewLocks returns the client, and does no I/O; the first use reports a bad Config as Invalid.
-func NewLocks(cfg Config) *Locks {
-	return &Locks{
+// Nothing is cached.
+//
+// Errors of a lookup: NotFound (HSM knows neither the BMC nor its nodes, as is common for
+// ncn-m001), Invalid (the BMC's Name is no xname), Internal (the answer violates the API), and
+// those of Config.DeputyKeys except NotFound.
+func NewLocks(cfg Config) power.Locks {
+	return &hsmLocks{
 		http: cfg.newServiceClient("HSM", "/apis/smd/hsm/v2", 1<<20),
 		keys: cfg.DeputyKeys,
 	}
@@ -56,7 +57,7 @@ func NewLocks(cfg Config) *Locks {
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 //   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to
 //     somebody else.
-func (l *Locks) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+func (l *hsmLocks) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	lock, err := l.queryHSMLock(ctx, bmc)
 	return lock, lifecycle.Wrap(err, bmc.String())
 }
@@ -67,7 +68,7 @@ var bmcXNamePattern = regexp.MustCompile(`^x(0|[1-9][0-9]{0,3})c(0|[1-9][0-9]?)s
 // maxNodesPerBMC is the maximum number of nodes behind one BMC (HPE Cray EX blades).
 const maxNodesPerBMC = 4
 
-func (l *Locks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+func (l *hsmLocks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if !bmcXNamePattern.MatchString(bmc.Name) { // an empty list of components would mean all components
 		return power.Lock{}, lifecycle.Invalid.Errorf("%.64q is not the xname of a BMC, which HSM requires for "+
 			"locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
@@ -155,7 +156,7 @@ func (s lockStatus) checkCoversComponents(ids []string) error {
 }
 
 // combineLocks combines the locks of all components into one.
-func (l *Locks) combineLocks(ctx context.Context, all []componentLock) (power.Lock, error) {
+func (l *hsmLocks) combineLocks(ctx context.Context, all []componentLock) (power.Lock, error) {
 	var lock power.Lock
 	var locked, reserved, disabled []string
 	var own *componentLock
@@ -212,7 +213,7 @@ func parseTimeOrZero(text string) time.Time {
 
 // ownsReservation reports whether DeputyKeys has a key for the component that HSM accepts as the
 // key of its reservation.
-func (l *Locks) ownsReservation(ctx context.Context, id string) (bool, error) {
+func (l *hsmLocks) ownsReservation(ctx context.Context, id string) (bool, error) {
 	if l.keys == nil {
 		return false, nil
 	}

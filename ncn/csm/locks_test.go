@@ -34,7 +34,7 @@ func lockStatusJSON(bmc, n0 string) string {
 
 const rfc9457 = "application/problem+json"
 
-func newTestLocks(r cannedResponse) *csm.Locks {
+func newTestLocks(r cannedResponse) power.Locks {
 	return csm.NewLocks(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse)})
 }
 

@@ -11,31 +11,17 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scriptdir"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// scripts are the programs that run on nodes. Each is constant, and reads its arguments from
-// standard input. The command csm.promote runs scripts/promote.sh.
-//
 //go:embed scripts/*.sh
-var scripts embed.FS
+var scriptFiles embed.FS
+
+var scripts = scriptdir.Dir{Prefix: "csm.", Files: scriptFiles}
 
 // Scripts returns all programs that this package runs on nodes, like [ncn.Scripts].
-func Scripts() map[string]string {
-	all := map[string]string{}
-	files, _ := scripts.ReadDir("scripts") // never fails
-	for _, f := range files {
-		name := "csm." + strings.TrimSuffix(f.Name(), ".sh")
-		all[name] = command(name).Script
-	}
-	return all
-}
-
-func command(name string, args ...string) lifecycle.Command {
-	// a runner refuses a command without a script
-	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "csm.") + ".sh")
-	return lifecycle.Command{Name: name, Script: string(script), Args: args}
-}
+func Scripts() map[string]string { return scripts.All() }
 
 // withCount prefixes a list of arguments with its length, as the scripts expect.
 func withCount(list []string) []string { return append([]string{strconv.Itoa(len(list))}, list...) }
@@ -90,7 +76,7 @@ func (m machine) run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Resu
 
 // runScript is run for a script whose output does not matter.
 func (m machine) runScript(ctx context.Context, name string, args ...string) error {
-	_, err := m.run(ctx, command(name, args...))
+	_, err := m.run(ctx, scripts.Command(name, args...))
 	return err
 }
 
@@ -124,7 +110,7 @@ const (
 
 // has reports whether the node has a file or a working service.
 func (m machine) has(ctx context.Context, what string) (bool, error) {
-	answer, err := m.ask(ctx, command("csm.has-resource", what))
+	answer, err := m.ask(ctx, scripts.Command("csm.has-resource", what))
 	return answer == "yes", err
 }
 
@@ -151,7 +137,7 @@ const (
 
 // features returns the optional parts of CSM that the node has.
 func (m machine) features(ctx context.Context) ([]string, error) {
-	answer, err := m.ask(ctx, command("csm.features"))
+	answer, err := m.ask(ctx, scripts.Command("csm.features"))
 	return strings.Fields(answer), err
 }
 
@@ -192,7 +178,7 @@ func (m machine) findMasterWith(ctx context.Context, feature string) (*machine, 
 // runningImage returns the image on the node's kernel command line, which is zero after a boot from
 // disk.
 func (m machine) runningImage(ctx context.Context) (ncn.ImageRef, error) {
-	cmdline, err := m.ask(ctx, command("csm.cmdline"))
+	cmdline, err := m.ask(ctx, scripts.Command("csm.cmdline"))
 	settings, _ := readCmdline(m.Node, cmdline)
 	return settings.Image, err
 }

@@ -117,7 +117,7 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 		nodes = slices.Insert(nodes, 0, b.node.Node)
 	}
 	for _, from := range nodes {
-		answer, err := b.node.peer(from).ask(ctx, command("csm.http-status", withCount(urls)...))
+		answer, err := b.node.peer(from).ask(ctx, scripts.Command("csm.http-status", withCount(urls)...))
 		statuses := strings.Fields(answer)
 		if err != nil || len(statuses) != len(urls) {
 			why = cmp.Or(why, err, fmt.Errorf("%s answered %q", from.Name, statuses))

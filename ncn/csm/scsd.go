@@ -12,32 +12,33 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// SCSD is the [lifecycle.Credentials] of the System Configuration Service (Cray-HPE/hms-scsd): the
-// credential "bmc/<xname>" is read by GET
+type scsdClient struct{ http *httpx.Client }
+
+// NewSCSD returns the [lifecycle.Credentials] of the System Configuration Service
+// (Cray-HPE/hms-scsd): the credential "bmc/<xname>" is read by GET
 // {gateway}/apis/scsd/v1/bmc/creds?targets=<xname>&type=NodeBMC.
 //
-// An SCSD accepts both forms of an answer: the object with "Targets" that the service sends, and
+// The client accepts both forms of an answer: the object with "Targets" that the service sends, and
 // the bare array of its API document. Nothing is cached, so a rotated secret takes effect at once.
-// To send fewer requests, use a [Cache]. An SCSD is safe for concurrent use.
-type SCSD struct{ http *httpx.Client }
-
-var _ lifecycle.Credentials = (*SCSD)(nil)
-
-// NewSCSD returns the client, and does no I/O; the first use reports a bad Config as Invalid.
-func NewSCSD(cfg Config) *SCSD {
-	return &SCSD{cfg.newServiceClient("SCSD", "/apis/scsd/v1", 1<<20)}
+// To send fewer requests, use a [Cache].
+//
+// Errors of a lookup: NotFound (another form of name, a BMC that HSM does not have as On or Ready,
+// or one without a password), Unavailable (SCSD could not look it up), Internal (an answer about
+// another BMC).
+func NewSCSD(cfg Config) lifecycle.Credentials {
+	return &scsdClient{cfg.newServiceClient("SCSD", "/apis/scsd/v1", 1<<20)}
 }
 
 // Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the
 // form bmc/<xname>, for a BMC that HSM does not have as On or Ready (SCSD leaves it out), and for
 // one without a password; Unavailable when SCSD could not look it up; Internal for an answer about
 // another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
-func (s *SCSD) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (s *scsdClient) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
 }
 
-func (s *SCSD) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+func (s *scsdClient) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	xname, err := parseBMCCredentialName(name, "SCSD") // without a target, SCSD would answer for all BMCs
 	if err != nil {
 		return none, err

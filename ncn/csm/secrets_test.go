@@ -59,7 +59,7 @@ func assertNoSecretInError(t *testing.T, err error) {
 
 const bmcName = "bmc/x3000c0s7b0"
 
-func newTestSCSD(r cannedResponse) *csm.SCSD {
+func newTestSCSD(r cannedResponse) lifecycle.Credentials {
 	return csm.NewSCSD(csm.Config{
 		Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse), Tokens: staticTokenSource("canary-token"),
 	})
@@ -231,7 +231,7 @@ func (v *fakeVault) handleRequest(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (v *fakeVault) newClients() (*csm.Vault, *csm.VaultLogin) {
+func (v *fakeVault) newClients() (lifecycle.Credentials, lifecycle.TokenSource) {
 	hc := newHandlerClient(v.handleRequest)
 	login := csm.NewVaultLogin(csm.VaultLoginConfig{
 		URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: staticTokenSource("canary-jwt"),

@@ -35,16 +35,28 @@ type Images interface {
 }
 
 // NewServices returns the clients of all services behind the gateway, without I/O.
+//
+// The Inventory has the entries of SLS with the role Management, and the sub-role Master, Worker or
+// Storage. A node's name is its first alias, and its BMC is "<name>-mgmt": see [Config.Nodes]. One
+// bad entry makes the whole inventory an error, because a missing node makes a quorum look safer
+// than it is. An entry is bad if it has no alias, if an alias is a duplicate, no RFC 1123 name,
+// "reboot" or "rebuild", or if its parent is not its BMC. Answers are cached for 30 s.
+//
+// CFS uses version 3 of its API, or else 2: see [Config.CFSVersion]. An answer that violates the
+// API is Internal, because a guess could mistake an unconfigured node for a configured one.
+//
+// CPS reports NotFound at a site without that service, such as CSM 1.7. A [Projector] is "running"
+// when all its containers are. HSM lists disabled nodes too, because they may still run.
 func NewServices(cfg Config) Services {
 	return Services{
-		Inventory: NewInventory(cfg),
+		Inventory: newSLSInventory(cfg),
 		BSS: bss.New(bss.Config{
-			URL: joinGatewayURL(cfg.Gateway, "/apis/bss"), HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout,
+			URL: joinGatewayURL(cfg.Gateway, "/apis/bss"), HTTP: cfg.HTTP, Tokens: cfg.Tokens,
 		}),
-		CFS: NewCFS(cfg),
-		CPS: NewCPS(cfg),
-		IMS: NewIMS(cfg),
-		HSM: NewHSM(cfg),
+		CFS: newCFSClient(cfg),
+		CPS: newCPSClient(cfg),
+		IMS: newIMSClient(cfg),
+		HSM: newHSMClient(cfg),
 	}
 }
 

@@ -137,8 +137,8 @@ func (m machine) startS3Balancer(ctx context.Context) error {
 }
 
 func (m machine) copyKubeconfigFromMaster(ctx context.Context) error {
-	return m.runOnAnyMaster(ctx, command("csm.admin-conf"), func(conf []byte) error {
-		install := command("csm.admin-conf-install", fmt.Sprintf("%x", sha256.Sum256(conf)))
+	return m.runOnAnyMaster(ctx, scripts.Command("csm.admin-conf"), func(conf []byte) error {
+		install := scripts.Command("csm.admin-conf-install", fmt.Sprintf("%x", sha256.Sum256(conf)))
 		install.Stdin = bytes.NewReader(conf)
 		if _, err := m.run(ctx, install); err != nil {
 			return err
@@ -148,12 +148,12 @@ func (m machine) copyKubeconfigFromMaster(ctx context.Context) error {
 }
 
 func (m machine) joinSpire(ctx context.Context) error {
-	keys, err := m.ask(ctx, command("csm.public-keys"))
+	keys, err := m.ask(ctx, scripts.Command("csm.public-keys"))
 	if err != nil {
 		return err
 	}
 	lines := strings.FieldsFunc(keys, func(r rune) bool { return r == '\n' })
-	join := command("csm.spire-join", append([]string{m.Name}, withCount(lines)...)...)
+	join := scripts.Command("csm.spire-join", append([]string{m.Name}, withCount(lines)...)...)
 	return m.runOnAnyMaster(ctx, join, func([]byte) error {
 		return m.waitFor(ctx, spireAgent, "see systemctl status spire-agent, then run the operation post-rebuild")
 	})
@@ -198,7 +198,7 @@ func checkCephImagesNotLocal(ctx context.Context, t ncn.Task) error {
 	peers, err := machineOf(t).listPeers(ctx, lifecycle.Storage)
 	for _, peer := range peers {
 		var images string
-		if images, err = peer.ask(ctx, command("csm.ceph-images")); err != nil {
+		if images, err = peer.ask(ctx, scripts.Command("csm.ceph-images")); err != nil {
 			continue
 		}
 		for image := range strings.FieldsSeq(images) {

@@ -16,36 +16,33 @@ import (
 // does not expire during a request.
 const tokenMargin = 30 * time.Second
 
-// TokensConfig configures [Tokens].
+// TokensConfig configures [NewTokens].
 type TokensConfig struct {
 	Gateway     string                // base URL of the API gateway: "https://api-gw-service-nmn.local"
-	HTTP        *http.Client          // for CA bundle, proxy and tracing; default: a plain client
+	HTTP        *http.Client          // for CA bundle, proxy and the timeout of an attempt; default: 30 s
 	Credentials lifecycle.Credentials // queried for each new token, so that the secret can be rotated
 	// name of the credential with the client ID (default: "admin-client") and client secret
-	Name    string
-	Timeout time.Duration // for one attempt at a request; default: the timeout of HTTP, or 30 s
+	Name string
 }
 
-// Tokens is the [lifecycle.TokenSource] of the site's Keycloak: a client_credentials grant (RFC
-// 6749 section 4.4) at {gateway}/keycloak/realms/shasta/protocol/openid-connect/token. A token is
-// cached until 30 s before it expires (expires_in).
-//
-// Tokens is safe for concurrent use; a call during a request for a token waits for that token.
-type Tokens struct {
+type keycloakTokens struct {
 	cfg  TokensConfig
 	http *httpx.Client
 
 	cached *cache.Value[lifecycle.Secret]
 }
 
-var _ lifecycle.TokenSource = (*Tokens)(nil)
-
-// NewTokens returns the source, and does no I/O; the first use reports a bad config as Invalid.
-func NewTokens(cfg TokensConfig) *Tokens {
-	return &Tokens{
+// NewTokens returns the [lifecycle.TokenSource] of the site's Keycloak: a client_credentials grant
+// (RFC 6749 section 4.4) at {gateway}/keycloak/realms/shasta/protocol/openid-connect/token. A token
+// is cached until 30 s before it expires (expires_in).
+//
+// A call during a request for a token waits for that token. A wrong client or secret is
+// Unauthenticated.
+func NewTokens(cfg TokensConfig) lifecycle.TokenSource {
+	return &keycloakTokens{
 		cfg: cfg,
 		http: httpx.New(httpx.Config{Service: "Keycloak", URL: joinGatewayURL(cfg.Gateway, "/keycloak"), HTTP: cfg.HTTP,
-			Timeout: cfg.Timeout, MaxBytes: 1 << 20}),
+			MaxBytes: 1 << 20}),
 		cached: cache.NewValue[lifecycle.Secret](),
 	}
 }
@@ -54,14 +51,14 @@ func NewTokens(cfg TokensConfig) *Tokens {
 // returns only a token that arrived after the call began. Its errors are Invalid, Unauthenticated
 // (wrong client or secret), Denied, Unavailable, Canceled and Timeout, and those of the
 // credentials.
-func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
+func (t *keycloakTokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := t.cached.Get(ctx, fresh, "a token", t.requestTokenWithRetry)
 	return token, lifecycle.Wrap(err, "")
 }
 
 // requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache,
 // requestTokenWithRetry clears the cached secret and tries once more.
-func (t *Tokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
+func (t *keycloakTokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
 	token, end, err = t.requestToken(ctx)
 	if f, ok := t.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		f.Invalidate(t.cfg.Name)
@@ -70,7 +67,7 @@ func (t *Tokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Sec
 	return token, end, err
 }
 
-func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
+func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if t.cfg.Credentials == nil || t.cfg.Name == "" {
 		return none, end, lifecycle.Invalid.Errorf(
 			"TokensConfig needs Credentials and Name to fetch a token: correct the configuration")

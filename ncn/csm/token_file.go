@@ -15,25 +15,25 @@ const ServiceAccountToken = "/var/run/secrets/kubernetes.io/serviceaccount/token
 // maxTokenBytes limits the size of a token. Service account tokens have a few thousand bytes.
 const maxTokenBytes = 64 << 10
 
-// TokenFile is a [lifecycle.TokenSource] that reads a token from a file: that of a service account,
-// or of a Vault agent. Each call reads the file again, because other programs renew the token.
-// White space around the token is ignored. A TokenFile is safe for concurrent use.
-type TokenFile struct{ path string }
+type tokenFile struct{ path string }
 
-var _ lifecycle.TokenSource = (*TokenFile)(nil)
-
-// NewTokenFile returns the token in the file at path, and does no I/O.
-func NewTokenFile(path string) *TokenFile { return &TokenFile{path} }
+// NewTokenFile returns a [lifecycle.TokenSource] that reads a token from a file: that of a service
+// account, or of a Vault agent. Each call reads the file again, because other programs renew the
+// token. White space around the token is ignored.
+//
+// Errors: NotFound, Denied or Unavailable (the file cannot be read), Precondition (it is not a
+// regular file), Invalid (it does not contain exactly one printable word, or is too large).
+func NewTokenFile(path string) lifecycle.TokenSource { return &tokenFile{path} }
 
 // Token returns the token in the file. Kinds: NotFound, Denied or Unavailable when the file cannot
 // be read; Precondition when it is not a regular file; Invalid when it does not contain exactly one
 // printable word, or is too large.
-func (t *TokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
+func (t *tokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
 	token, err := t.readToken(ctx)
 	return token, lifecycle.Wrap(err, "")
 }
 
-func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err error) {
+func (t *tokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}

@@ -13,39 +13,37 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// VaultConfig configures a [Vault]. URL and Tokens are required.
+// VaultConfig configures [NewVault]. URL and Tokens are required.
 type VaultConfig struct {
-	URL     string                // "http://cray-vault.vault:8200"
-	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
-	Tokens  lifecycle.TokenSource // source of Vault tokens: a [VaultLogin] or a [TokenFile]
-	Path    string                // parent path of the BMCs' secrets; default: "secret/hms-creds"
-	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
+	URL    string                // "http://cray-vault.vault:8200"
+	HTTP   *http.Client          // for CA bundle, proxy and the timeout of an attempt; default: 30 s
+	Tokens lifecycle.TokenSource // source of Vault tokens: [NewVaultLogin] or [NewTokenFile]
+	Path   string                // parent path of the BMCs' secrets; default: "secret/hms-creds"
 }
 
-// Vault is the [lifecycle.Credentials] of the site's Vault: the credential "bmc/<xname>" is the
-// secret secret/hms-creds/<xname>, {"Username":"…","Password":"…"}, of its key-value store, version
-// 1 (GET /v1/{path}/{xname}, with the token in X-Vault-Token).
-//
-// Only the token is cached, so a rotated secret takes effect at once. To send fewer requests, use a
-// [Cache]. A Vault is safe for concurrent use.
-type Vault struct {
+type vaultClient struct {
 	configErr            error
 	path                 string
 	http, freshTokenHTTP *httpx.Client // with the cached token, and with a fresh token
 }
 
-var _ lifecycle.Credentials = (*Vault)(nil)
-
-// NewVault returns the client, and does no I/O; the first use reports a bad config as Invalid.
-func NewVault(cfg VaultConfig) *Vault {
-	v := &Vault{path: "/" + strings.Trim(cmp.Or(cfg.Path, "secret/hms-creds"), "/") + "/"}
+// NewVault returns the [lifecycle.Credentials] of the site's Vault: the credential "bmc/<xname>" is
+// the secret secret/hms-creds/<xname>, {"Username":"…","Password":"…"}, of its key-value store,
+// version 1 (GET /v1/{path}/{xname}, with the token in X-Vault-Token).
+//
+// Only the token is cached, so a rotated secret takes effect at once. To send fewer requests, use a
+// [Cache].
+//
+// Errors of a lookup: NotFound (another form of name, or a secret that is missing or incomplete),
+// Denied (Vault refuses a fresh token, or does not let it read the secret).
+func NewVault(cfg VaultConfig) lifecycle.Credentials {
+	v := &vaultClient{path: "/" + strings.Trim(cmp.Or(cfg.Path, "secret/hms-creds"), "/") + "/"}
 	if cfg.Tokens == nil {
 		v.configErr = lifecycle.Invalid.Errorf("VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
 	}
 	open := func(tokens lifecycle.TokenSource) *httpx.Client {
 		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"),
-			HTTP: clientWithVaultTokenHeader(cfg.HTTP), Tokens: tokens,
-			Timeout: cfg.Timeout, MaxBytes: 1 << 20})
+			HTTP: clientWithVaultTokenHeader(cfg.HTTP), Tokens: tokens, MaxBytes: 1 << 20})
 	}
 	v.http, v.freshTokenHTTP = open(cfg.Tokens), open(freshTokenSource{cfg.Tokens})
 	return v
@@ -55,12 +53,12 @@ func NewVault(cfg VaultConfig) *Vault {
 // form bmc/<xname>, and for a BMC whose secret is missing, or lacks the name or password; Denied
 // when Vault refuses a fresh token, or does not let it read the secret; Invalid, Unavailable,
 // Canceled, Timeout, and those of the tokens.
-func (v *Vault) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (v *vaultClient) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := v.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
 }
 
-func (v *Vault) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+func (v *vaultClient) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	xname, err := parseBMCCredentialName(name, "Vault")
 	if err != nil {
 		return none, err
@@ -118,36 +116,32 @@ func (t vaultTokenTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	return next.RoundTrip(r)
 }
 
-// VaultLoginConfig configures a [VaultLogin]. URL, Role and JWT are required.
+// VaultLoginConfig configures [NewVaultLogin]. URL, Role and JWT are required.
 type VaultLoginConfig struct {
-	URL     string                // "http://cray-vault.vault:8200"
-	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
-	Mount   string                // mount path of the auth method; default: "kubernetes"
-	Role    string                // the Vault role to which the service account is bound
-	JWT     lifecycle.TokenSource // the service account's token; in a pod, NewTokenFile(ServiceAccountToken)
-	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
+	URL   string                // "http://cray-vault.vault:8200"
+	HTTP  *http.Client          // for CA bundle, proxy and the timeout of an attempt; default: 30 s
+	Mount string                // mount path of the auth method; default: "kubernetes"
+	Role  string                // the Vault role to which the service account is bound
+	JWT   lifecycle.TokenSource // the service account's token; in a pod, NewTokenFile(ServiceAccountToken)
 }
 
-// VaultLogin is the [lifecycle.TokenSource] of Vault's Kubernetes auth method: POST
-// /v1/auth/kubernetes/login with {"role","jwt"}. A token is cached until 30 s before it expires
-// (lease_duration), and at most for a day. Then, or when a [Vault] finds the token refused,
-// VaultLogin logs in again with the service account's current token.
-//
-// A VaultLogin is safe for concurrent use; a call during a login waits for its token.
-type VaultLogin struct {
+type vaultLogin struct {
 	cfg    VaultLoginConfig
 	http   *httpx.Client
 	cached *cache.Value[lifecycle.Secret]
 }
 
-var _ lifecycle.TokenSource = (*VaultLogin)(nil)
-
-// NewVaultLogin returns the source, and does no I/O; the first use reports a bad config as Invalid.
-func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
-	return &VaultLogin{
+// NewVaultLogin returns the [lifecycle.TokenSource] of Vault's Kubernetes auth method: POST
+// /v1/auth/kubernetes/login with {"role","jwt"}. A token is cached until 30 s before it expires
+// (lease_duration), and at most for a day. Then, or when Vault has refused the token, the source
+// logs in again with the service account's current token.
+//
+// A call during a login waits for its token. A login that Vault refuses is Unauthenticated.
+func NewVaultLogin(cfg VaultLoginConfig) lifecycle.TokenSource {
+	return &vaultLogin{
 		cfg: cfg,
 		http: httpx.New(httpx.Config{
-			Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: cfg.HTTP, Timeout: cfg.Timeout,
+			Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: cfg.HTTP,
 			MaxBytes: 1 << 20,
 		}),
 		cached: cache.NewValue[lifecycle.Secret](),
@@ -157,12 +151,12 @@ func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 // Token returns a cached token that is valid for another 30 s, or a new one. With fresh set, Token
 // returns only a token that arrived after the call began. Kinds: Unauthenticated when Vault refuses
 // the login; Invalid, Unavailable, Canceled, Timeout, and those of the JWT.
-func (l *VaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
+func (l *vaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.logInWithJWT)
 	return token, lifecycle.Wrap(err, "")
 }
 
-func (l *VaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
+func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if l.cfg.JWT == nil || l.cfg.Role == "" {
 		return none, end, lifecycle.Invalid.Errorf("VaultLoginConfig needs Role and JWT: correct the configuration")
 	}

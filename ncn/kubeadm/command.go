@@ -9,31 +9,17 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scriptdir"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// scripts are the programs that run on nodes. Each is constant, and reads its arguments from
-// standard input. The command kubeadm.join runs scripts/join.sh.
-//
 //go:embed scripts/*.sh
-var scripts embed.FS
+var scriptFiles embed.FS
+
+var scripts = scriptdir.Dir{Prefix: "kubeadm.", Files: scriptFiles}
 
 // Scripts returns all programs that this package runs on nodes, like [ncn.Scripts].
-func Scripts() map[string]string {
-	all := map[string]string{}
-	files, _ := scripts.ReadDir("scripts") // never fails
-	for _, f := range files {
-		name := "kubeadm." + strings.TrimSuffix(f.Name(), ".sh")
-		all[name] = command(name).Script
-	}
-	return all
-}
-
-func command(name string, args ...string) lifecycle.Command {
-	// a runner refuses a command without a script
-	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "kubeadm.") + ".sh")
-	return lifecycle.Command{Name: name, Script: string(script), Args: args}
-}
+func Scripts() map[string]string { return scripts.All() }
 
 // commandTimeout limits each command but the join itself.
 const commandTimeout = 2 * time.Minute

@@ -132,7 +132,7 @@ type state struct {
 }
 
 func (j join) readState(ctx context.Context) (state, error) {
-	a, err := ask(ctx, j.task.Host, command("kubeadm.state", strings.TrimPrefix(j.CRISocket, "unix://")))
+	a, err := ask(ctx, j.task.Host, scripts.Command("kubeadm.state", strings.TrimPrefix(j.CRISocket, "unix://")))
 	if err != nil {
 		return state{}, err
 	}
@@ -172,7 +172,7 @@ func (j join) do(ctx context.Context) error {
 	if err := awaitMaster(ctx, j.task, func(ctx context.Context) error { return revoke(ctx, j.task) }); err != nil {
 		return fmt.Errorf("the token is not deleted: %w", err)
 	}
-	_, err = run(ctx, j.task.Host, command("kubeadm.finish", ncn.JoinTaint))
+	_, err = run(ctx, j.task.Host, scripts.Command("kubeadm.finish", ncn.JoinTaint))
 	return err
 }
 
@@ -226,7 +226,7 @@ func (j join) runKubeadm(ctx context.Context, s state) error {
 	if s.isRegistered {
 		registered = "yes"
 	}
-	cmd := command("kubeadm.join", registered)
+	cmd := scripts.Command("kubeadm.join", registered)
 	cmd.Stdin = bytes.NewReader(j.configuration(inv, s.hasSocket))
 	_, err = j.task.Host.Exec(ctx, cmd)
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == statusBusy {

@@ -62,7 +62,7 @@ func awaitMaster(ctx context.Context, t ncn.Task, call func(context.Context) err
 }
 
 func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (answer, error) {
-	probe, err := ask(ctx, master, command("kubeadm.probe", string(role)))
+	probe, err := ask(ctx, master, scripts.Command("kubeadm.probe", string(role)))
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ type invitation struct {
 
 func invite(ctx context.Context, t ncn.Task) (inv invitation, err error) {
 	err = onOtherMaster(ctx, t, func(master ncn.Host, _ answer) error {
-		a, err := run(ctx, master, command("kubeadm.token", t.Node.Name, string(t.Node.Role)))
+		a, err := run(ctx, master, scripts.Command("kubeadm.token", t.Node.Name, string(t.Node.Role)))
 		if err == nil {
 			inv, err = parseInvitation(a, t.Node.Role)
 		}
@@ -156,7 +156,7 @@ func parseInvitation(a answer, role lifecycle.Role) (invitation, error) {
 // revoke deletes the node's tokens, also those that a dead driver has left.
 func revoke(ctx context.Context, t ncn.Task) error {
 	return onOtherMaster(ctx, t, func(master ncn.Host, _ answer) error {
-		_, err := run(ctx, master, command("kubeadm.revoke", t.Node.Name, string(t.Node.Role)))
+		_, err := run(ctx, master, scripts.Command("kubeadm.revoke", t.Node.Name, string(t.Node.Role)))
 		return err
 	})
 }

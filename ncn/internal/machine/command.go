@@ -3,33 +3,22 @@ package machine
 import (
 	"embed"
 	"strconv"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scriptdir"
 )
 
-// scripts are the programs that run on nodes. Each is constant, and reads its arguments from
-// standard input. The command ncn.wipe-start runs scripts/wipe-start.sh.
-//
 //go:embed scripts/*.sh
-var scripts embed.FS
+var scriptFiles embed.FS
+
+var scripts = scriptdir.Dir{Prefix: "ncn.", Files: scriptFiles}
 
 // Scripts returns all scripts, by the names of their commands.
-func Scripts() map[string]string {
-	all := map[string]string{}
-	files, _ := scripts.ReadDir("scripts") // never fails
-	for _, f := range files {
-		name := "ncn." + strings.TrimSuffix(f.Name(), ".sh")
-		all[name] = ScriptCommand(name).Script
-	}
-	return all
-}
+func Scripts() map[string]string { return scripts.All() }
 
 // ScriptCommand returns the command of a script, such as "ncn.inspect".
 func ScriptCommand(name string, args ...string) lifecycle.Command {
-	// a runner refuses a command without a script
-	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "ncn.") + ".sh")
-	return lifecycle.Command{Name: name, Script: string(script), Args: args}
+	return scripts.Command(name, args...)
 }
 
 // PrefixWithCount prefixes a list of arguments with its length, as the scripts expect.
