@@ -71,7 +71,9 @@ func findCordonFieldManager(fields []metav1.ManagedFieldsEntry) (manager string,
 		var owned struct {
 			Spec map[string]json.RawMessage `json:"f:spec"`
 		}
-		if f.FieldsV1 == nil || json.Unmarshal([]byte(f.FieldsV1.GetRawString()), &owned) != nil {
+		// FieldsV1.Raw is deprecated, and the oldest supported apimachinery has no accessor for it.
+		raw, err := json.Marshal(f.FieldsV1)
+		if err != nil || json.Unmarshal(raw, &owned) != nil {
 			continue
 		}
 		if _, ok := owned.Spec["f:unschedulable"]; ok && manager != kube.FieldManager {
