@@ -7,7 +7,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -40,6 +42,17 @@ func List(ctx context.Context, dir string, patterns ...string) ([]Package, error
 		all = append(all, p)
 	}
 	return all, nil
+}
+
+// DependOnTree makes the cached result of the calling test depend on every file below root. The
+// test cache knows the directories that a test reads, but not those that its subprocesses read.
+func DependOnTree(root string) error {
+	return filepath.WalkDir(root, func(_ string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() && entry.Name() == ".git" {
+			return fs.SkipDir
+		}
+		return err
+	})
 }
 
 // DepsUnder returns the dependencies of p that equal, or are below, one of the prefixes.

@@ -183,6 +183,8 @@ func TestAllowedImports(t *testing.T) {
 		"internal/scaletest":   {"", "job/rollout", "journal"},
 		"internal/mutant":      {},
 		"internal/deptest":     {},
+		"internal/apitest":     {},
+		"internal/releasetest": {},
 		"internal/rpmfile":     {},
 		"internal/bmcpeer":     {"", "power"},
 		"internal/cache":       {"", "internal/guard"},
