@@ -11,7 +11,7 @@ TESTFLAGS ?= -v
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
-.PHONY: demo page test race test-all release seeds mutants schedules sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
+.PHONY: demo page test race test-all release proxy rehearsal api seeds mutants schedules sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -50,6 +50,19 @@ release:
 			-o "../dist/$${program}_$(VERSION)_linux_$$arch" ./$$program || exit 1; \
 	done; done
 	cd dist && $(if $(shell command -v sha256sum),sha256sum,shasum -a 256) *_linux_* | tee SHA256SUMS
+
+## proxy: publish the checkout into a local module proxy, and print the environment that uses it: eval "$(make proxy DIR=...)"
+proxy:
+	@bash internal/releasetest/publish.sh '$(DIR)'
+
+## rehearsal: go get, the README's programs and go install, through such a proxy
+rehearsal:
+	$(GO) test -count=1 -timeout 30m ./internal/releasetest -compile
+
+## api: rewrite api.txt, the listing of the public API, and print its size for each package
+api:
+	@$(GO) test ./internal/apitest -run TestListingIsCurrent -update
+	@cut -d, -f1 api.txt | cut -d' ' -f2 | uniq -c | awk '{ print; total += $$1 } END { printf "%7d total\n", total }'
 
 ## seeds: the rows of the documents that the server replaces: which work, which differ on purpose, and which are missing
 seeds:
