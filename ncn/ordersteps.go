@@ -45,15 +45,17 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 		return "", lifecycle.Precondition.Errorf("the installer does not have the order of this run; " +
 			"continue the job to plan the node again")
 	case status.Stage == InstallRefused:
-		advice := "correct that"
-		if o.order.Silent { // the planned disks may have been replaced
-			advice += ", or name other disks (option disks)"
+		const refusal = "the installer was refused, and has written nothing: %s; %s, then continue the job"
+		if !o.order.Silent {
+			return status.Stage, lifecycle.Precondition.Errorf(refusal, reason, "correct that")
 		}
-		return status.Stage, lifecycle.Precondition.Errorf("the installer was refused, and has written nothing: "+
-			"%s; %s, then continue the job", reason, advice)
+		// The planned disks may have been replaced.
+		err := lifecycle.Precondition.Errorf(refusal, reason, "correct that, or name other disks (option disks)")
+		return status.Stage, lifecycle.WrapOption(err, "Spec.Disks")
 	case status.Stage == InstallFailed:
-		return status.Stage, lifecycle.Precondition.Errorf("the installation has failed: %s; check the node's "+
+		err := lifecycle.Precondition.Errorf("the installation has failed: %s; check the node's "+
 			"console, then rebuild the node from its backup (option unreachable)", reason)
+		return status.Stage, lifecycle.WrapOption(err, "Spec.Unreachable")
 	}
 	return status.Stage, nil
 }

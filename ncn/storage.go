@@ -249,6 +249,7 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	if !destroysOSDs {
 		n.restart.BootHelp = "Only an armed boot partitions new system disks: if the node has such disks, " +
 			"rebuild it again, and give up its OSDs (option destroyOSDs)."
+		n.restart.BootHelpOption = "Spec.DestroyOSDs"
 	}
 	n.awaitNetworkBoot(r)
 	s.restoreAndReturn(r)

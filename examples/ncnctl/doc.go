@@ -56,7 +56,8 @@
 // for the node's name. For several nodes the command asks for CLUSTER:COUNT, such as prod:12.
 // Without a terminal, pass that answer, or the names of all nodes, as --confirm. The job keeps the
 // IDs of the disks that were shown, and refuses a node whose disks have changed since. "continue"
-// asks again before it reopens a job that erases nodes.
+// asks again before it reopens a job that erases nodes. Of more than three nodes, those that are
+// alike share one entry, without the IDs of their disks; --dry-run lists each disk.
 //
 // # Reinstalling without CSM
 //

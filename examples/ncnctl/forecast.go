@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -13,42 +15,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// printForecast prints what a request does to each node, and which data is lost.
-func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
+// maxNodesInFull is the number of nodes up to which a confirmation lists each disk.
+const maxNodesInFull = 3
+
+// printForecast prints what a request does to each node, and which data is lost. Unless inFull is
+// set, many nodes that are alike share one entry.
+func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inFull bool) {
 	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
-	for _, n := range f.Nodes {
-		printSanitizedLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
-		if n.Idle && spec.Op == ncn.OpRollback && n.Err == nil {
-			printSanitizedLine(w, "  Was not reached by the change that is rolled back, and is left alone.")
-			continue
+	for _, group := range groupNodes(f.Nodes, inFull || len(f.Nodes) <= maxNodesInFull) {
+		if len(group) == 1 {
+			printNodeForecast(w, s, spec, group[0])
+		} else {
+			printGroupForecast(w, s, spec, group)
 		}
-		printFieldIfSet(w, "  Runs", n.RunningImage)
-		printFieldIfSet(w, "  Boots", n.NextImage)
-		if n.UpToDate {
-			printSanitizedLine(w, "  Runs that image already, and is only validated.")
-		}
-		if n.Idle {
-			printSanitizedLine(w, "  Needs nothing, and is left alone.")
-		}
-		isDrained := spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
-		if n.PodsCannotMove && isDrained {
-			printSanitizedLine(w, "  WARNING: no pod can move, unless it tolerates another node's taints. "+
-				"Evicted pods wait for %s; --no-drain leaves them in place.", n.Node)
-		}
-		printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
-		printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
-		printDisks(w, "Erased at once, with all data", n.Erases)
-		printDisksAtBoot(w, s, n)
-		if len(n.OSDs) > 0 {
-			printSanitizedLine(w, "  Destroyed: the OSDs %v", n.OSDs)
-		}
-		printFieldIfSet(w, "  Gets the files of", n.Backup)
-		warnOfUnreachableNode(w, s, n)
-		if n.Armed && !spec.Op.Erases() {
-			printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.",
-				n.Node)
-		}
-		printFieldIfSet(w, "  Would be refused", n.Refused)
 	}
 	printFieldIfSet(w, "Actions, once for the job", strings.Join(f.Actions, ", "))
 	if slices.ContainsFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Drains }) {
@@ -67,13 +46,127 @@ func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
 	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
 }
 
+// groupNodes returns the nodes in groups whose forecasts differ only in the names of nodes and
+// disks. A node that needs the reader's attention has a group of its own.
+func groupNodes(nodes []ncn.NodeForecast, keepApart bool) (groups [][]ncn.NodeForecast) {
+	for _, n := range nodes {
+		isUnusual := n.Unreachable || n.Armed || n.Err != nil || n.Backup != "" || len(n.OSDs) > 0
+		at := slices.IndexFunc(groups, func(group []ncn.NodeForecast) bool {
+			return reflect.DeepEqual(withoutIdentity(group[0]), withoutIdentity(n))
+		})
+		if at < 0 || isUnusual || keepApart {
+			groups = append(groups, []ncn.NodeForecast{n})
+		} else {
+			groups[at] = append(groups[at], n)
+		}
+	}
+	return groups
+}
+
+func withoutIdentity(n ncn.NodeForecast) ncn.NodeForecast {
+	n.Node, n.XName = "", ""
+	for _, disks := range []*[]ncn.Disk{&n.Erases, &n.ErasesAtBoot, &n.KeptDisks} {
+		var alike []ncn.Disk
+		for _, d := range *disks {
+			alike = append(alike, ncn.Disk{Size: d.Size})
+		}
+		slices.SortFunc(alike, func(a, b ncn.Disk) int { return cmp.Compare(a.Size, b.Size) })
+		*disks = alike
+	}
+	return n
+}
+
+func printNodeForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodeForecast) {
+	printSanitizedLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
+	if isMissedByRollback(spec, n) {
+		printSanitizedLine(w, "  Was not reached by the change that is rolled back, and is left alone.")
+		return
+	}
+	printFieldIfSet(w, "  Runs", n.RunningImage)
+	printFieldIfSet(w, "  Boots", n.NextImage)
+	printWork(w, spec, n)
+	printDisks(w, "Erased at once, with all data", n.Erases)
+	printDisksAtBoot(w, s, n)
+	if len(n.OSDs) > 0 {
+		printSanitizedLine(w, "  Destroyed: the OSDs %v", n.OSDs)
+	}
+	printFieldIfSet(w, "  Gets the files of", n.Backup)
+	warnOfUnreachableNode(w, s, n)
+	if n.Armed && !spec.Op.Erases() {
+		printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
+	}
+	printFieldIfSet(w, "  Would be refused", n.Refused)
+}
+
+// printGroupForecast prints nodes that are alike. The disks have no IDs: --dry-run lists those.
+func printGroupForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, group []ncn.NodeForecast) {
+	var names []string
+	for _, n := range group {
+		names = append(names, n.Node)
+	}
+	n := group[0]
+	n.Node = "each node"
+	printSanitizedLine(w, "%s (%s)", strings.Join(names, ", "), joinNonEmpty(", ", string(n.Role), n.Kubelet))
+	if isMissedByRollback(spec, n) {
+		printSanitizedLine(w, "  Were not reached by the change that is rolled back, and are left alone.")
+		return
+	}
+	printFieldIfSet(w, "  Image", joinNonEmpty(" -> ", slices.Compact([]string{n.RunningImage, n.NextImage})...))
+	printWork(w, spec, n)
+	if erased := slices.Concat(n.Erases, n.ErasesAtBoot); len(erased) > 0 {
+		printSanitizedLine(w, "  Erased on each, with all data: %s", summarizeDisks(erased, n.KeptDisks))
+	}
+	warnOfUnenforcedDisks(w, n)
+	warnOfUnreachableNode(w, s, n)
+}
+
+// summarizeDisks returns a text such as "2 of 6 disks (480.1 GB, 480.1 GB)".
+func summarizeDisks(erased, kept []ncn.Disk) string {
+	sizes := map[string]int64{} // by ID: a disk may be erased at once, and again at the boot
+	for _, d := range erased {
+		sizes[d.ID] = d.Size
+	}
+	var parts []string
+	for _, size := range slices.Sorted(maps.Values(sizes)) {
+		parts = append(parts, formatBytes(size))
+	}
+	return fmt.Sprintf("%d of %d disks (%s)", len(sizes), len(sizes)+len(kept), strings.Join(parts, ", "))
+}
+
+func isMissedByRollback(spec ncn.Spec, n ncn.NodeForecast) bool {
+	return n.Idle && spec.Op == ncn.OpRollback && n.Err == nil
+}
+
+// printWork prints what happens to a node apart from its disks.
+func printWork(w io.Writer, spec ncn.Spec, n ncn.NodeForecast) {
+	if n.UpToDate {
+		printSanitizedLine(w, "  Runs that image already, and is only validated.")
+	}
+	if n.Idle {
+		printSanitizedLine(w, "  Needs nothing, and is left alone.")
+	}
+	isDrained := spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
+	if n.PodsCannotMove && isDrained {
+		printSanitizedLine(w, "  WARNING: no pod can move, unless it tolerates another node's taints. "+
+			"Evicted pods wait for %s; --no-drain leaves them in place.", n.Node)
+	}
+	printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
+	printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
+}
+
+func warnOfUnenforcedDisks(w io.Writer, n ncn.NodeForecast) {
+	if n.DisksNotEnforced {
+		printSanitizedLine(w, "  WARNING: disks are not enforced. The site's installer may erase any disk of %s.",
+			n.Node)
+	}
+}
+
 func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
 	switch {
 	case n.DisksNotEnforced:
 		printDisks(w, "Expected to be erased by the installer", n.ErasesAtBoot)
 		printDisks(w, "Expected to be kept", n.KeptDisks)
-		printSanitizedLine(w, "  WARNING: disks are not enforced. The site's installer may erase any disk of %s.",
-			n.Node)
+		warnOfUnenforcedDisks(w, n)
 	case enforcesDisks(s):
 		printDisks(w, "Erased by the installer, with all data", n.ErasesAtBoot)
 		printDisks(w, "Kept", n.KeptDisks)

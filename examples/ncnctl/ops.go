@@ -52,7 +52,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 
 func reviewForecast(ctx context.Context, s *ncn.Site, spec ncn.Spec, forecast *ncn.Forecast, isDryRun bool) jobReview {
 	r := jobReview{spec: spec, forecast: forecast, describe: func(w io.Writer) {
-		printForecast(w, s, spec, forecast)
+		printForecast(w, s, spec, forecast, isDryRun)
 		if isDryRun {
 			warnOfUnevictablePods(ctx, w, s, spec, forecast)
 		}

@@ -202,8 +202,14 @@ func listEntries() []entry {
 			if path := "POST /ncn/" + string(r.spec.Op); strings.HasPrefix(r.route, path+" ") {
 				return t.send(path + "/" + id + "/continue")
 			}
-			return continueJob(t, r, id) // the routes for one node have no continue
+			return t.send("POST /jobs/" + id + "/continue") // the routes for one node have no continue
 		}},
+		{"jobs", always, func(t *trial, r request) bool {
+			r.spec.Hosts = []string{r.host}
+			spec, err := json.Marshal(r.spec)
+			require.NoError(t.t, err)
+			return t.send(`POST /jobs {"kind": "ncn", "spec": ` + string(spec) + "}")
+		}, func(t *trial, _ request, id string) bool { return t.send("POST /jobs/" + id + "/continue") }},
 		{"CLI", always, func(t *trial, r request) bool {
 			return t.typeCommand(r.command + " " + r.host + " --confirm " + r.host)
 		}, func(t *trial, r request, id string) bool {
@@ -537,6 +543,7 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 					want := map[string][]any{
 						"job": {c.kind}, "verb": {c.kind}, "CLI": {c.code}, "session": {http.StatusConflict},
 						"REST": {http.StatusBadRequest, c.kind}, // a job may be accepted, and then refuse its node
+						"jobs": {c.kind.HTTPStatus(), c.kind},
 					}
 					require.Contains(o.t, want[e.name], trial.answer)
 					require.Empty(o.t, o.Calls())

@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/server/bearer"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
@@ -28,6 +29,7 @@ type config struct {
 	Tokens     tokenConfig    `json:"tokens"`
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	Docs       string         `json:"docs,omitempty"`
+	Allow      api.Allow      `json:"allow,omitzero"`
 	Boot       *site.Boot     `json:"boot,omitempty"` // nil: nodes that boot are not served
 }
 

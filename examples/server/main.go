@@ -103,7 +103,8 @@ func runServer(ctx context.Context, path string, stop <-chan struct{}) error {
 	jobs := place.Jobs(lifecycle.WithStop(stop), tell, lifecycle.WithObserver(figures.Observe))
 	s := api.New(api.Config{
 		Site: place.NCN, Jobs: jobs, Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
-		Cluster: place.File.Cluster, BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs, Log: logs,
+		Cluster: place.File.Cluster, BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs,
+		Allow: c.Allow, Log: logs,
 	})
 	if err := s.CheckInventory(ctx); errors.Is(err, lifecycle.Invalid) {
 		return err

@@ -204,6 +204,7 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		newFlashAction(func(ncn.Task) []lifecycle.Step {
 			return []lifecycle.Step{{Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash}}
 		}))
+	e.Cluster = "lab"
 	e.Jobs = e.Jobs.With(lifecycle.WithActor("alice"), lifecycle.WithOwner("lifecycle@admin01 pid 4711"))
 	var id string
 	submit := func(spec job.Spec) {

@@ -29,6 +29,9 @@ func (s *Server) runOperationOnNode(c *Call, spec ncn.Spec) (string, error) {
 	if err == nil { // the job would stay open, and the request would never end
 		err = s.Site.CheckNotLocal(spec.Op, hosts[0].Name)
 	}
+	if err == nil {
+		spec, err = s.withServerValues(spec)
+	}
 	if err != nil {
 		return "", err
 	}
@@ -141,10 +144,8 @@ func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 		if spec.DestroyOSDs, err = in.DestroyOSDs.selectFrom(in.Hosts); err != nil {
 			return job.Status{}, err
 		}
-		if op.Rebuilds() {
-			if spec.Docs, err = findNewestDocsRPM(s.Docs); err != nil {
-				return job.Status{}, err
-			}
+		if spec, err = s.withServerValues(spec); err != nil {
+			return job.Status{}, err
 		}
 		if in.DryRun {
 			status, err := s.Jobs.DryRun(c.Context(), spec)
@@ -157,13 +158,15 @@ func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 }
 
 // submitJobAndAccept answers 202, with the job's address below path.
-func (s *Server) submitJobAndAccept(c *Call, path string, spec ncn.Spec, opts ...job.Option) (job.Status, error) {
+func (s *Server) submitJobAndAccept(c *Call, path string, spec job.Spec, opts ...job.Option) (job.Status, error) {
 	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), spec, opts...)
 	if err != nil {
 		return job.Status{}, err
 	}
 	c.Accepted(path + "/" + id)
-	return s.Jobs.Get(c.Context(), id, job.WithSteps)
+	status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
+	redactJob(c, &status)
+	return status, err
 }
 
 // JobList has the jobs that were not deleted, newest first.
@@ -193,7 +196,7 @@ func (s *Server) newListJobsHandler(op ncn.Op) Handler {
 		all, err := s.listJobsOfKind(c, ncn.Spec{})
 		all = slices.DeleteFunc(all, func(j job.Status) bool { return !isJobOfOperation(j, op) })
 		for i := range all {
-			hideParameters(c, &all[i])
+			redactJob(c, &all[i])
 		}
 		return JobList{all}, err
 	})
@@ -219,44 +222,8 @@ func (s *Server) newGetJobHandler(op ncn.Op) Handler {
 			return job.Status{}, err
 		}
 		status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
-		hideParameters(c, &status)
+		redactJob(c, &status)
 		return status, err
-	})
-}
-
-// hideParameters removes the parameters of actions and checks from a job on nodes, unless the
-// caller has the scope admin.
-func hideParameters(c *Call, status *job.Status) {
-	spec, err := job.SpecOf[ncn.Spec](*status)
-	if err != nil || c.Caller.hasScope(Admin) || !hasParameters(spec) {
-		return
-	}
-	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
-		for i := range uses {
-			uses[i].Params = nil
-		}
-	}
-	status.Spec, _ = json.Marshal(spec) // the spec was read from JSON
-	hideCopiesOfParameters(status)
-}
-
-func hasParameters(spec ncn.Spec) bool {
-	return slices.ContainsFunc(slices.Concat(spec.Actions, spec.Checks), func(u ncn.Use) bool {
-		return len(u.Params) > 0
-	})
-}
-
-// hideCopiesOfParameters removes the arguments of the steps, which an action may make of its
-// parameters, and the advice whose spec has parameters.
-func hideCopiesOfParameters(status *job.Status) {
-	for _, h := range status.Hosts {
-		for i := range h.Steps {
-			h.Steps[i].Args = nil
-		}
-	}
-	status.Advice = slices.DeleteFunc(status.Advice, func(a job.Advice) bool {
-		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
-		return a.Spec != nil && (err != nil || hasParameters(spec))
 	})
 }
 

@@ -101,19 +101,9 @@ func (s *Server) getMaintenanceDetail(c *Call, _ None) (SessionDetail, error) {
 	if err == nil {
 		status, err = s.Jobs.Get(c.Context(), status.ID, job.WithSteps)
 	}
-	status.Spec = nil // has the metadata, and the whole URLs of downloads
-	if !c.Caller.hasScope(Admin) {
-		redactPluginMetadata(&session, &status)
-	}
-	return SessionDetail{status.ID, maintenance.StateOf(status), session.Redacted(), status}, err
-}
-
-func redactPluginMetadata(session *maintenance.Session, status *job.Status) {
-	session.Metadata = nil
-	for i := range session.Actions {
-		session.Actions[i].Metadata = nil
-	}
-	hideCopiesOfParameters(status)
+	redactJob(c, &status)
+	status.Spec = nil // the reply has the session
+	return SessionDetail{status.ID, maintenance.StateOf(status), redactSession(c, session), status}, err
 }
 
 // newOptionalBodyHandler returns a handler for requests whose body may be missing, which means {}.

@@ -50,7 +50,7 @@ func (s *Server) ncnContract() Contract {
 			{"restoreNode", "POST", "/ncn/{hostname}/restore", adminScopes, ok,
 				"Restore a NCN backup", s.newNodeOperationHandler(ncn.OpRestore)},
 			{"postRebuildNode", "POST", "/ncn/{hostname}/post-rebuild", adminScopes, ok,
-				"Perform post rebuild action on a NCN", newAsyncCapableHandler(s.runPostRebuild)},
+				"Perform post rebuild action on a NCN", s.newNodeOperationHandler(ncn.OpPostRebuild)},
 			{"validateNode", "POST", "/ncn/{hostname}/validate", readScopes, ok,
 				"Perform validation on a NCN", s.newNodeOperationHandler(ncn.OpValidate)},
 			{"postUpgrade", "POST", "/ncn/{type}/post-upgrade", adminScopes, accepted,
@@ -123,9 +123,7 @@ func (s *Server) setBootParameters(c *Call, in BootParameters) (string, error) {
 	if in.Image == nil {
 		return "", lifecycle.Invalid.Errorf("the image is missing; give its path and version")
 	}
-	return s.runOperationOnNode(c, ncn.Spec{
-		Op: ncn.OpSetBootParameters, Image: (*ncn.ImageRef)(in.Image), GlobalData: s.GlobalData,
-	})
+	return s.runOperationOnNode(c, ncn.Spec{Op: ncn.OpSetBootParameters, Image: (*ncn.ImageRef)(in.Image)})
 }
 
 // parseImage splits "PATH/VERSION", and returns nil for "".
@@ -135,14 +133,6 @@ func parseImage(id string) *ncn.ImageRef {
 	}
 	at := max(0, strings.LastIndex(id, "/"))
 	return &ncn.ImageRef{Path: id[:at], Version: strings.TrimPrefix(id[at:], "/")}
-}
-
-func (s *Server) runPostRebuild(c *Call, _ None) (string, error) {
-	docs, err := findNewestDocsRPM(s.Docs)
-	if err != nil {
-		return "", err
-	}
-	return s.runOperationOnNode(c, ncn.Spec{Op: ncn.OpPostRebuild, Docs: docs})
 }
 
 // findNewestDocsRPM returns the documentation package that was put into the folder last; "" when

@@ -69,9 +69,11 @@ func (c *Contract) openAPIOperation(r Route, named schemaRegistry) object {
 		"parameters": openAPIParameters(r), "responses": c.openAPIResponses(r, named),
 	}
 	if h := r.Handler; h.request != nil {
-		op["requestBody"] = object{
-			"required": !h.optional, "content": openAPIContent("application/json", named.schemaForType(h.request)),
+		schema := named.schemaForType(h.request)
+		if h.requestSchema != nil {
+			schema = h.requestSchema(named)
 		}
+		op["requestBody"] = object{"required": !h.optional, "content": openAPIContent("application/json", schema)}
 	}
 	return op
 }

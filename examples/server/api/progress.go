@@ -2,7 +2,6 @@ package api
 
 import (
 	"cmp"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -17,32 +16,6 @@ const (
 	defaultJobLimit = 50
 	maxJobLimit     = 1000
 )
-
-// progressContract shows the jobs of all kinds, and changes nothing. The page uses only these
-// routes.
-func (s *Server) progressContract() Contract {
-	const ok = http.StatusOK
-	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
-	return Contract{
-		Title: "Progress", Description: "The state of jobs of all kinds, and of the cluster.",
-		Codes: map[lifecycle.Kind]int{
-			lifecycle.Invalid: 400, lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
-		},
-		Routes: []Route{
-			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first",
-				Handle(s.listJobSummaries).withParameters(
-					parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
-					parameter{"limit", "The maximum number of jobs.", limit})},
-			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", Handle(s.getJobProgress)},
-			{
-				"getRun", "GET", "/runs/{id}", readScopes, ok, "Get the steps of one host's run",
-				Handle(s.getRunProgress),
-			},
-			{"getTolerance", "GET", "/tolerance", readScopes, ok,
-				"Get the fault tolerance of etcd and Ceph", Handle(s.getCachedFaultTolerance)},
-		},
-	}
-}
 
 // JobSummary is a job without its hosts.
 type JobSummary struct {

@@ -50,6 +50,8 @@ type Handler struct {
 	otherCode      int          // a second code whose body is the reply; 0 means none
 	parameters     []parameter  // those that are not in the route's path are in the query
 	call           func(*Call) (any, error)
+
+	requestSchema func(schemaRegistry) object // default: that of the type request
 }
 
 // withParameters documents parameters.
@@ -105,6 +107,10 @@ func decodeJSONBody(r *http.Request, in any) error {
 	case len(bytes.TrimSpace(text)) == 0:
 		return lifecycle.Invalid.Errorf("the body is missing: send JSON, see /openapi.json")
 	}
+	return decodeJSON(text, in)
+}
+
+func decodeJSON(text []byte, in any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	d.UseNumber() // a plug-in must not get the version 1.1 for 1.10

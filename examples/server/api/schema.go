@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // schemaRegistry are the named schemas of an OpenAPI document.
@@ -49,7 +50,15 @@ var enums = map[reflect.Type][]any{
 		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit, job.RemedyUpdate, job.RemedySkip,
 		job.RemedySetOption,
 	},
+	reflect.TypeFor[ncn.Op]():     toValues(ncn.Ops()),
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
+}
+
+func toValues[T any](list []T) (values []any) {
+	for _, v := range list {
+		values = append(values, v)
+	}
+	return values
 }
 
 var sessionStates = []any{
@@ -68,10 +77,12 @@ var fieldEnums = map[string][]any{
 	"SessionDetail.state":               sessionStates,
 }
 
-// optionalFields may be missing in a request, although their tags lack omitempty.
+// optionalFields may be missing or null, although their tags lack omitempty.
 var optionalFields = map[string][]string{
 	"CrusSession":        {"starting_label", "upgrading_label", "failed_label", "upgrade_template_id"},
 	"MaintenanceSession": {"metadata", "download", "actions"},
+	"RolloutSchedule":    {"hosts", "waves"},
+	"RolloutMoment":      {"hosts"},
 }
 
 func stringSchema(values ...any) object {

@@ -1,5 +1,5 @@
-// Package api serves the library over HTTP, with the routes, codes and bodies of the APIs that it
-// replaces.
+// Package api serves the library over HTTP: jobs of every kind under /jobs, and the routes, codes
+// and bodies of the APIs that the library replaces.
 //
 //	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: authorize, BasePath: "/lifecycle"})
 //	go s.Serve(ctx) // drives the jobs
@@ -10,10 +10,10 @@
 // Each API is a [Contract]: a table of routes in a file of its own. A handler decodes the request,
 // calls one function of the library, and encodes its result.
 //
-// Every operation that changes something is a durable job. The reply is sent when the job has
-// ended, or at once, with 202 and a Location, if the client sends "Prefer: respond-async". The job
-// continues when the client hangs up, and when the server is started again. A repeated request
-// joins its unfinished job.
+// Every operation that changes something is a durable job. A route for one node replies when the
+// job has ended, or at once, with 202 and a Location, if the client sends "Prefer: respond-async".
+// The job continues when the client hangs up, and when the server is started again. A repeated
+// request joins its unfinished job.
 package api
 
 import (
@@ -46,7 +46,11 @@ type Config struct {
 	GlobalData map[string]any // is written with boot parameters, see [ncn.Spec.GlobalData]
 	// folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
 	Docs string
-	Log  *slog.Logger // nil means discard
+	// OwnKinds has an empty spec of each further kind of Jobs that administrators may submit under
+	// /jobs, with any values. Default: jobs of such kinds can only be shown, paused and canceled.
+	OwnKinds []job.Spec
+	Allow    Allow
+	Log      *slog.Logger // nil means discard
 }
 
 // Server serves the contracts. A Server is safe for concurrent use.
@@ -75,7 +79,7 @@ func (s *Server) Contracts() []Contract {
 	if s.Jobs.SupportsKind(crus.Spec{}) {
 		all = append(all, s.crusContract())
 	}
-	return append(all, s.progressContract())
+	return append(all, s.jobsContract())
 }
 
 // Serve drives all jobs of the site until ctx ends, also those that other programs created.
@@ -98,7 +102,8 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if err := s.CheckInventory(r.Context()); err != nil {
-			writeJSON(w, http.StatusServiceUnavailable, ResponseError{Message: err.Error()})
+			s.Log.WarnContext(r.Context(), "not ready", "error", err) // the caller may be a stranger
+			writeJSON(w, http.StatusServiceUnavailable, ResponseError{Message: "not ready; the server's log says why"})
 			return
 		}
 		writeJSON(w, http.StatusOK, "ok")

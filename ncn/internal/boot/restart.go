@@ -59,7 +59,8 @@ type Restart struct {
 	// run has turned the node on.
 	MayHaveErased func(context.Context) bool
 
-	BootHelp string // further help for the step "boot", and for its timeout
+	BootHelp       string // further help for the step "boot", and for its timeout
+	BootHelpOption string // the setting that BootHelp names: see [lifecycle.OptionError]
 
 	seen          preShutdownState
 	turnedOnAgain int

@@ -82,7 +82,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 		Do: func(ctx context.Context) error {
 			err := r.waitForNewBoot(ctx, timeout, r.checkBootedPlannedSystem)
 			if errors.Is(err, lifecycle.Timeout) && r.BootHelp != "" {
-				return fmt.Errorf("%w. %s", err, r.BootHelp)
+				return lifecycle.WrapOption(fmt.Errorf("%w. %s", err, r.BootHelp), r.BootHelpOption)
 			}
 			return err
 		},

@@ -30,6 +30,8 @@ await withPage(ORIGIN, async (page) => {
   // An upgrade that runs. From here on the page is never loaded again.
   await open('upgrade');
   await see(`${row('ncn-m003')} .waits`, 'ncn-m003');
+  await see('h1', /upgrade on lab.*running/);
+  await see('.image', 'set to boot');
   await see('.figures', /5 of 13 done.*about .* left/);
   await see('#tolerance', /etcd can spare no master.*Ceph can spare 1/);
   assert.ok(await page.locator(`${row('ncn-m002')} .timeline rect`).count() > 20, 'a bar for each step');

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// getAsPage returns what the page gets from a server of the operator's site.
+func getAsPage[T any](o operator, path string) (reply T) {
+	server := api.New(api.Config{
+		Site: o.site, Jobs: o.newServer(), Cluster: "lab",
+		Authorize: func(*http.Request) (api.Caller, error) { return api.Caller{Scopes: []string{api.Read}}, nil },
+	})
+	w := httptest.NewRecorder()
+	server.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	require.NoError(o.t, json.Unmarshal(w.Body.Bytes(), &reply))
+	return reply
+}
+
+func TestTerminalAndPageGiveOneAccountOfAFailedNode(t *testing.T) {
+	asOperator(t, fakes.CSM12, func(o operator) {
+		var bar progressBar
+		o.site.Observer = func(e lifecycle.Event) {
+			if e.Step != "" || e.Type == lifecycle.EventEnd {
+				bar.applyEvent(e)
+			}
+		}
+		o.failAt("ncn-w001", "restore")
+		_, _, said := o.run("rebuild", "ncn-w001", "--image", "ncn-images/k8s:0.1.110", "--confirm", "ncn-w001")
+		_, shown, _ := o.run("show", "ncn-w001")
+		page := getAsPage[api.JobProgress](o, "/jobs/"+o.newestJob().ID)
+		run := getAsPage[api.RunProgress](o, "/runs/"+page.Job.Hosts[0].Run)
+
+		require.Equal(o.t, "restore", run.Steps[run.Step-1].ID)
+		count := fmt.Sprintf(" %d/%d ", run.Step, len(run.Steps))
+		require.Contains(o.t, said, count+"restore: failed")
+		require.Regexp(o.t, `ncn-w001 +failed +1 +`+count[1:], shown)
+		require.Equal(o.t, count, fmt.Sprintf(" %d/%d ", bar.index, bar.total))
+
+		require.Contains(o.t, page.Job.Image, "0.1.110")
+		require.Contains(o.t, shown, "Cluster: "+page.Cluster+"; image: "+page.Job.Image+"\n")
+
+		at := slices.IndexFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == "final-cordon" })
+		require.Equal(o.t, "warning", run.Steps[at].Label)
+		require.Regexp(o.t, `final-cordon +warning `, shown)
+		require.Contains(o.t, said, "final-cordon: warning")
+	})
+}
+
+func TestTerminalAndPageGiveOneAccountOfARunningNode(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		var shown, listed string
+		var page api.JobProgress
+		var run api.RunProgress
+		o.site.Actions = []ncn.Action{{
+			Name: "look", Phase: ncn.Drained, Applies: ncn.Always,
+			Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
+				_, shown, _ = o.run("show", task.Job)
+				_, listed, _ = o.run("jobs")
+				page = getAsPage[api.JobProgress](o, "/jobs/"+task.Job)
+				run = getAsPage[api.RunProgress](o, "/runs/"+page.Job.Hosts[0].Run)
+				return nil
+			}),
+		}}
+		jobs := job.New(o.site.Journal, ncn.Kind(o.site))
+		require.NoError(o.t, jobs.Run(o.t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}))
+
+		require.Equal(o.t, "running", page.Job.Activity)
+		require.Contains(o.t, shown, "reboot, running;")
+		require.Regexp(o.t, ` reboot +running `, listed)
+		require.Equal(o.t, "running", run.Steps[run.Step-1].Label)
+		require.Regexp(o.t, fmt.Sprintf(` %d/%d .* action-look: `, run.Step, len(run.Steps)), shown)
+		require.Regexp(o.t, fmt.Sprintf(`\n%d +action-look +running `, run.Step), shown)
+	})
+}
+
+const upgradeOfNineNodes = "upgrade ncn-m[001-003] ncn-w[001-003] ncn-s[001-003]"
+
+func TestConfirmationOfNineNodesFitsOnAScreen(t *testing.T) {
+	for release, images := range map[fakes.Release]string{
+		fakes.CSM12: " --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113", fakes.CSM16: "",
+	} {
+		asOperator(t, release, func(o operator) {
+			_, _, said := o.run(strings.Fields(upgradeOfNineNodes + images)...)
+			question, _, found := strings.Cut(said, "ncnctl: the command was not confirmed")
+			require.True(o.t, found)
+			rows := 1 // the prompt
+			for line := range strings.Lines(question) {
+				rows += 1 + (len(line)-2)/120
+			}
+			require.LessOrEqual(o.t, rows, 24)
+			for _, n := range []string{"m001", "m002", "m003", "w001", "w002", "w003", "s001", "s002", "s003"} {
+				require.Contains(o.t, question, "ncn-"+n)
+			}
+			require.NotContains(o.t, question, "wwn-")
+			_, all, _ := o.run(strings.Fields(upgradeOfNineNodes + images + " --dry-run")...)
+			require.GreaterOrEqual(o.t, strings.Count(all, "wwn-"), 9)
+		})
+	}
+}
+
+func TestShortConfirmationShowsAnUnusualNodeInFull(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.backUp("ncn-w002")
+		o.kill("ncn-w002")
+		_, _, said := o.run(strings.Fields("rebuild ncn-w[001-003] ncn-m[002-003] --unreachable ncn-w002")...)
+		require.Contains(o.t, said, "\nncn-w001, ncn-w003 (worker")
+		require.Regexp(o.t, `\nncn-w002 \(worker.*\n(  .*\n)*  WARNING: ncn-w002 does not answer`, said)
+	})
+}

@@ -1,0 +1,193 @@
+package api
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// jobsContract submits, shows and controls the jobs of all kinds. The page uses only its GET
+// routes. An administrator can pause, stop, hold and cancel any job. The other controls need a job
+// that the server would accept: see [Server.controllableJob].
+func (s *Server) jobsContract() Contract {
+	const ok, accepted = http.StatusOK, http.StatusAccepted
+	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
+	perHost := parameter{"duration", "Time that each host takes, for the schedule. Default: 1h.", stringSchema()}
+	return Contract{
+		Title: "Jobs", Description: "Jobs of all kinds, and the state of the cluster.",
+		Codes: map[lifecycle.Kind]int{
+			lifecycle.Invalid: 400, lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
+			lifecycle.Conflict: 409, lifecycle.Precondition: 422,
+		},
+		Routes: []Route{
+			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first",
+				Handle(s.listJobSummaries).withParameters(
+					parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
+					parameter{"limit", "The maximum number of jobs.", limit})},
+			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", Handle(s.getJobProgress)},
+			{"getJobDetail", "GET", "/jobs/{id}/detail", readScopes, ok,
+				"Get a job with its spec, its steps and all advice", Handle(s.getJobDetail)},
+			{"getRun", "GET", "/runs/{id}", readScopes, ok,
+				"Get the steps of one host's run", Handle(s.getRunProgress)},
+			{"getTolerance", "GET", "/tolerance", readScopes, ok,
+				"Get the fault tolerance of etcd and Ceph", Handle(s.getCachedFaultTolerance)},
+
+			{"submitJob", "POST", "/jobs", adminScopes, accepted,
+				"Submit a job", s.newSpecHandler(Handle(s.submitSpec))},
+			{"previewJob", "POST", "/jobs/preview", adminScopes, ok, "Tell what a job would do, and change nothing",
+				s.newSpecHandler(Handle(s.previewSpec)).withParameters(perHost)},
+			{"updateJob", "PUT", "/jobs/{id}", adminScopes, ok,
+				"Reopen a failed or canceled job with a changed spec", s.newSpecHandler(Handle(s.updateJob))},
+			{"deleteJob", "DELETE", "/jobs/{id}", adminScopes, ok,
+				"Cancel a job, and hide it once it has ended", Handle(s.deleteJob)},
+			{"pauseJob", "POST", "/jobs/{id}/pause", adminScopes, ok,
+				"Start no further host", s.newHaltHandler((*job.Service).Pause)},
+			{"stopJob", "POST", "/jobs/{id}/stop", adminScopes, ok,
+				"Pause a job, and stop running hosts at their next safe point", s.newHaltHandler((*job.Service).Stop)},
+			{"cancelJob", "POST", "/jobs/{id}/cancel", adminScopes, ok,
+				"End a job; the final steps of running hosts still run", s.newHaltHandler((*job.Service).Cancel)},
+			{"resumeJob", "POST", "/jobs/{id}/resume", adminScopes, ok,
+				"End a pause, and keep held hosts held", Handle(s.unpauseJob)},
+			{"continueJob", "POST", "/jobs/{id}/continue", adminScopes, ok,
+				"Reopen a job, end its pause, and release its held hosts", newOptionalBodyHandler(s.continueAnyJob)},
+			{"rerunJob", "POST", "/jobs/{id}/rerun", adminScopes, accepted,
+				"Submit the spec of a job as a new job", Handle(s.rerunJob)},
+			{"holdHost", "POST", "/jobs/{id}/hosts/{host}/hold", adminScopes, ok,
+				"Keep a job from starting a host", Handle(s.holdHost)},
+			{"releaseHost", "POST", "/jobs/{id}/hosts/{host}/release", adminScopes, ok,
+				"Let a job start a held host", Handle(s.releaseHost)},
+			{"skipHost", "POST", "/jobs/{id}/hosts/{host}/skip", adminScopes, ok,
+				"Leave out a host that is waiting, is held, or has failed", Handle(s.skipHost)},
+		},
+	}
+}
+
+// Reason is the body of a control that the journal records with its reason.
+type Reason struct {
+	Reason string `json:"reason"`
+}
+
+func (s *Server) getJobDetail(c *Call, _ None) (job.Status, error) {
+	status, err := s.Jobs.Get(c.Context(), c.PathValue("id"), job.WithSteps)
+	redactJob(c, &status)
+	return status, err
+}
+
+// controlJob calls a control with the ID in the path, which must name a job.
+func (s *Server) controlJob(c *Call, control func(jobs *job.Service, id string) error) (string, error) {
+	status, err := s.Jobs.Get(c.Context(), c.PathValue("id"))
+	if err != nil {
+		return "", err
+	}
+	return "ok", control(s.jobServiceAsCaller(c), status.ID)
+}
+
+func (s *Server) newHaltHandler(halt func(*job.Service, context.Context, string, string) error) Handler {
+	return Handle(func(c *Call, in Reason) (string, error) {
+		return s.controlJob(c, func(jobs *job.Service, id string) error {
+			return halt(jobs, c.Context(), id, in.Reason)
+		})
+	})
+}
+
+func (s *Server) holdHost(c *Call, in Reason) (string, error) {
+	return s.controlJob(c, func(jobs *job.Service, id string) error {
+		return jobs.Hold(c.Context(), id, c.PathValue("host"), in.Reason)
+	})
+}
+
+// controllableJob returns the job that the path names, if the caller may let it go on. The job may
+// be from another program, so it needs a kind that the server accepts. A job that returns its nodes
+// to service may have any field. Other jobs, such as a forced power-off, must pass as new ones.
+func (s *Server) controllableJob(c *Call) (job.Status, job.Spec, error) {
+	status, err := s.Jobs.Get(c.Context(), c.PathValue("id"))
+	if err != nil {
+		return status, nil, err
+	}
+	spec, err := s.decodeSpec(status.Kind, status.Spec)
+	if err != nil {
+		return status, nil, lifecycle.Denied.Errorf("the server can only pause, stop, hold and cancel job %s: %w",
+			status.ID, err)
+	}
+	nodes, isForNodes := spec.(ncn.Spec)
+	returnsNodes := nodes.Op.Rebuilds() || nodes.Op == ncn.OpReboot || nodes.Op == ncn.OpMaintain
+	if isForNodes && !returnsNodes {
+		_, err = s.admitSpec(spec)
+	}
+	return status, spec, err
+}
+
+// advanceJob is controlJob for a control that can make a job do more.
+func (s *Server) advanceJob(c *Call, control func(jobs *job.Service, id string) error) (string, error) {
+	status, _, err := s.controllableJob(c)
+	if err != nil {
+		return "", err
+	}
+	return "ok", maskAuthErrorAsInternal(control(s.jobServiceAsCaller(c), status.ID))
+}
+
+func (s *Server) unpauseJob(c *Call, _ None) (string, error) {
+	return s.advanceJob(c, func(jobs *job.Service, id string) error { return jobs.Unpause(c.Context(), id) })
+}
+
+func (s *Server) continueAnyJob(c *Call, in JobDecisions) (string, error) {
+	return s.advanceJob(c, func(jobs *job.Service, id string) error {
+		return continueJob(c.Context(), jobs, id, advice.Decisions(in))
+	})
+}
+
+func (s *Server) releaseHost(c *Call, _ None) (string, error) {
+	return s.advanceJob(c, func(jobs *job.Service, id string) error {
+		return jobs.Unhold(c.Context(), id, c.PathValue("host"))
+	})
+}
+
+func (s *Server) skipHost(c *Call, in Reason) (string, error) {
+	return s.advanceJob(c, func(jobs *job.Service, id string) error {
+		return jobs.Skip(c.Context(), id, c.PathValue("host"), in.Reason)
+	})
+}
+
+func (s *Server) deleteJob(c *Call, _ None) (string, error) {
+	return s.advanceJob(c, func(jobs *job.Service, id string) error {
+		return jobs.Delete(c.Context(), id, "deleted over HTTP")
+	})
+}
+
+func (s *Server) updateJob(c *Call, in SpecRequest) (string, error) {
+	status, old, err := s.controllableJob(c)
+	if err != nil {
+		return "", err
+	}
+	if len(in.Labels) > 0 {
+		return "", lifecycle.Invalid.Errorf("a job keeps its labels; leave them out")
+	}
+	spec, err := s.decodeSpec(in.Kind, in.Spec)
+	if nodes, isForNodes := spec.(ncn.Spec); isForNodes {
+		known, _ := old.(ncn.Spec) // Update refuses another kind
+		err = s.checkFields(nodes, known)
+	}
+	if err != nil {
+		return "", err
+	}
+	return "ok", maskAuthErrorAsInternal(s.jobServiceAsCaller(c).Update(c.Context(), status.ID, spec))
+}
+
+// rerunJob makes a new job, so the rules of POST /jobs apply. The old job's consent to a loss was
+// for the nodes as they were then, and is not renewed.
+func (s *Server) rerunJob(c *Call, _ None) (job.Status, error) {
+	status, spec, err := s.controllableJob(c)
+	if err != nil {
+		return job.Status{}, err
+	}
+	nodes, _ := spec.(ncn.Spec)
+	if len(nodes.Unreachable)+len(nodes.DestroyOSDs)+len(nodes.Backup)+len(nodes.Disks) > 0 {
+		return job.Status{}, lifecycle.Precondition.Errorf("job %s has unreachable, destroyOSDs, backup or disks, "+
+			"which hold for one installation; submit a new spec", status.ID)
+	}
+	return s.submitSpec(c, SpecRequest{Kind: status.Kind, Spec: status.Spec, Labels: status.Labels})
+}

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// redactJob removes from a job what the caller may not see. Nobody sees the queries of downloads.
+// Only the scope admin sees the server's own values, parameters, metadata, and specs of own kinds.
+func redactJob(c *Call, status *job.Status) {
+	isAdmin := c.Caller.hasScope(Admin)
+	switch session, err := job.SpecOf[maintenance.Session](*status); {
+	case err == nil:
+		status.Spec, _ = json.Marshal(redactSession(c, session)) // the session was read from JSON
+	case !isAdmin && status.Kind != (crus.Spec{}).JobKind():
+		status.Spec, _ = redactSpec(status.Kind, status.Spec)
+	}
+	if isAdmin {
+		return
+	}
+	for _, h := range status.Hosts {
+		for i := range h.Steps {
+			h.Steps[i].Args = nil // an action may make them of its parameters
+		}
+	}
+	var kept []job.Advice
+	for _, a := range status.Advice {
+		isComplete := true
+		if a.Spec != nil {
+			a.Spec, isComplete = redactSpec(a.Kind, a.Spec)
+		}
+		if isComplete { // a job without its parameters would do something else
+			kept = append(kept, a)
+		}
+	}
+	status.Advice = kept
+}
+
+// redactSpec returns an [ncn.Spec] as a reader sees it, and nil for another kind. isComplete
+// reports that only values are missing which the server sets itself.
+func redactSpec(kind string, text json.RawMessage) (_ json.RawMessage, isComplete bool) {
+	spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: kind, Spec: text})
+	if err != nil {
+		return nil, false
+	}
+	spec.Docs = ""
+	spec.GlobalData = nil
+	isComplete = true
+	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
+		for i := range uses {
+			isComplete = isComplete && len(uses[i].Params) == 0
+			uses[i].Params = nil
+		}
+	}
+	text, _ = json.Marshal(spec) // the spec was read from JSON
+	return text, isComplete
+}
+
+func redactSession(c *Call, session maintenance.Session) maintenance.Session {
+	session = session.Redacted()
+	if c.Caller.hasScope(Admin) {
+		return session
+	}
+	session.Metadata = nil
+	session.Actions = slices.Clone(session.Actions)
+	for i := range session.Actions {
+		session.Actions[i].Metadata = nil
+	}
+	return session
+}

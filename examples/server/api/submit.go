@@ -1,0 +1,207 @@
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// SpecRequest is a job of any kind that the server accepts.
+type SpecRequest struct {
+	Kind   string            `json:"kind"` // "ncn", "maintenance", "crus", or one of [Config].OwnKinds
+	Spec   json.RawMessage   `json:"spec"`
+	Labels map[string]string `json:"labels,omitempty"`
+}
+
+// JobPreview tells what a job would do if it began now.
+type JobPreview struct {
+	Cluster string `json:"cluster,omitempty"`
+	// Request is the request to submit. If the job erases disks, its spec has the disks of Forecast
+	// as expectedDisks, so that the job erases no others.
+	Request SpecRequest `json:"request"`
+	// Refusal tells why the job would refuse a host, or would not start one.
+	Refusal  string           `json:"refusal,omitempty"`
+	Forecast *ncn.Forecast    `json:"forecast,omitempty"` // only for the kind ncn
+	Schedule rollout.Schedule `json:"schedule"`
+	Job      job.Status       `json:"job"` // the dry run, with a verdict on each step
+}
+
+// Allow permits fields of an [ncn.Spec] that override a safeguard, or that name things on a node.
+// By default, POST /jobs refuses them. A caller can never set docs and globalData.
+type Allow struct {
+	Force    bool `json:"force,omitempty"`    // cut or turn on the power without the gates
+	Drain    bool `json:"drain,omitempty"`    // delete pods against their budgets, or leave pods on a node
+	Paths    bool `json:"paths,omitempty"`    // copy any file of a node into its backup
+	Validate bool `json:"validate,omitempty"` // choose the test suites that prove a node
+}
+
+// openFields are the fields of an [ncn.Spec] that every administrator may set.
+const openFields = "op hosts role image workerImage storageImage configuration storageConfiguration destroyOSDs " +
+	"backup unreachable disks bootTimeoutSeconds actions checks if waive expectedDisks policy"
+
+// listKinds returns an empty spec of each kind that callers may submit.
+func (s *Server) listKinds() []job.Spec {
+	all := append([]job.Spec{ncn.Spec{}, maintenance.Session{}, Session{}}, s.OwnKinds...)
+	return slices.DeleteFunc(all, func(kind job.Spec) bool { return !s.Jobs.SupportsKind(kind) })
+}
+
+// decodeSpec refuses a kind that the server does not accept, and unknown fields.
+func (s *Server) decodeSpec(kind string, text json.RawMessage) (job.Spec, error) {
+	var names []string
+	for _, empty := range s.listKinds() {
+		if names = append(names, empty.JobKind()); empty.JobKind() != kind {
+			continue
+		}
+		if len(text) == 0 || string(text) == "null" {
+			return nil, lifecycle.Invalid.Errorf("the spec is missing; see /openapi.json")
+		}
+		spec := reflect.New(reflect.TypeOf(empty))
+		if err := decodeJSON(text, spec.Interface()); err != nil {
+			return nil, err
+		}
+		return spec.Elem().Interface().(job.Spec), nil
+	}
+	return nil, lifecycle.Invalid.Errorf("the server accepts no jobs of the kind %.40q; use %s", kind,
+		strings.Join(names, ", "))
+}
+
+// admitSpec returns a caller's spec with the server's own values, unless the caller may not set one
+// of its fields.
+func (s *Server) admitSpec(requested job.Spec) (job.Spec, error) {
+	spec, isForNodes := requested.(ncn.Spec)
+	if !isForNodes {
+		return requested, nil
+	}
+	own, err := s.withServerValues(spec)
+	if err != nil {
+		return nil, err
+	}
+	return own, s.checkFields(spec, ncn.Spec{Docs: own.Docs, GlobalData: own.GlobalData})
+}
+
+// withServerValues sets the fields that come from the server's configuration.
+func (s *Server) withServerValues(spec ncn.Spec) (_ ncn.Spec, err error) {
+	spec.Docs = ""
+	spec.GlobalData = nil
+	switch {
+	case spec.Op == ncn.OpSetBootParameters:
+		spec.GlobalData = s.GlobalData
+	case spec.Op.Rebuilds(), spec.Op == ncn.OpPostRebuild:
+		spec.Docs, err = findNewestDocsRPM(s.Docs)
+	}
+	return spec, err
+}
+
+// checkFields refuses each field that is neither open, nor allowed, nor equal to that of known.
+// Advice repeats the values of the server and of the job, so a caller may send those back.
+func (s *Server) checkFields(spec, known ncn.Spec) error {
+	allowed, repeated, fields := splitFields(s.Allow), splitFields(known), splitFields(spec)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		isOpen := slices.Contains(strings.Fields(openFields), name)
+		switch {
+		case isOpen, allowed[name] != nil, bytes.Equal(fields[name], repeated[name]):
+		case name == "docs", name == "globalData":
+			return lifecycle.Denied.Errorf("only the server's configuration sets %s; leave it out, or use ncnctl", name)
+		default:
+			return lifecycle.Denied.Errorf("the server does not allow %s in a spec; leave it out, use ncnctl, "+
+				"or set allow.%[1]s in the server's configuration", name)
+		}
+	}
+	return nil
+}
+
+// splitFields returns the fields that a struct has as JSON.
+func splitFields(v any) (fields map[string]json.RawMessage) {
+	text, _ := json.Marshal(v) // the values were read from JSON; Submit refuses others
+	_ = json.Unmarshal(text, &fields)
+	return fields
+}
+
+func (s *Server) submitSpec(c *Call, in SpecRequest) (job.Status, error) {
+	spec, err := s.decodeSpec(in.Kind, in.Spec)
+	if err == nil {
+		spec, err = s.admitSpec(spec)
+	}
+	if err != nil {
+		return job.Status{}, err
+	}
+	status, err := s.submitJobAndAccept(c, "/jobs", spec, job.WithLabels(in.Labels))
+	return status, maskAuthErrorAsInternal(err)
+}
+
+func (s *Server) previewSpec(c *Call, in SpecRequest) (JobPreview, error) {
+	perHost, err := time.ParseDuration(cmp.Or(c.URL.Query().Get("duration"), "1h"))
+	if err != nil || perHost <= 0 {
+		return JobPreview{}, lifecycle.Invalid.Errorf("duration is %.40q; want a time such as 40m",
+			c.URL.Query().Get("duration"))
+	}
+	requested, err := s.decodeSpec(in.Kind, in.Spec)
+	if err != nil {
+		return JobPreview{}, err
+	}
+	spec, err := s.admitSpec(requested)
+	if err != nil {
+		return JobPreview{}, err
+	}
+	p, err := s.buildPreview(c, spec, perHost)
+	if err != nil {
+		return JobPreview{}, maskAuthErrorAsInternal(err)
+	}
+	p.Request = in
+	if pinned, ok := requested.(ncn.Spec); ok && len(pinned.ExpectedDisks) == 0 {
+		pinned.ExpectedDisks = p.Forecast.ExpectedDisks()
+		p.Request.Spec, err = json.Marshal(pinned)
+	}
+	return p, err
+}
+
+func (s *Server) buildPreview(c *Call, spec job.Spec, perHost time.Duration) (JobPreview, error) {
+	ctx, p := c.Context(), JobPreview{Cluster: s.Cluster}
+	r, err := s.Jobs.Preview(ctx, spec)
+	if err != nil {
+		return p, err
+	}
+	if p.Schedule, err = job.EstimateSchedule(ctx, r, perHost); err != nil {
+		return p, err
+	}
+	if p.Job, err = s.Jobs.DryRun(ctx, spec); err != nil {
+		return p, err
+	}
+	if err := p.Job.Err(); err != nil {
+		p.Refusal = err.Error()
+	} else if left := p.Schedule.NotStarted; len(left) > 0 {
+		p.Refusal = "the job would not start " + left[0] + ": " + p.Schedule.Reason
+	}
+	p.Job.State = dryRunState
+	redactJob(c, &p.Job)
+	if nodes, ok := spec.(ncn.Spec); ok {
+		p.Forecast, err = s.Site.Preflight(ctx, nodes)
+	}
+	return p, err
+}
+
+// newSpecHandler documents the spec of each kind in the request's schema.
+func (s *Server) newSpecHandler(h Handler) Handler {
+	h.requestSchema = func(named schemaRegistry) object {
+		var kinds []object
+		for _, kind := range s.listKinds() {
+			kinds = append(kinds, object{"type": "object", "required": []string{"kind", "spec"}, "properties": object{
+				"kind": stringSchema(kind.JobKind()), "spec": named.schemaForValue(kind),
+				"labels": named.schemaForValue(map[string]string{}),
+			}})
+		}
+		return object{"oneOf": kinds}
+	}
+	return h
+}
