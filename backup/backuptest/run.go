@@ -5,11 +5,15 @@ import (
 	"fmt"
 
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/internal/conformance"
 )
 
-// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
-type TB = conformance.TB
+// TB is the part of testing.TB that the suite uses. Fatalf must not return.
+type TB interface {
+	Helper()
+	Context() context.Context
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+}
 
 // Config configures the suite. The zero Config is valid.
 type Config struct {

@@ -8,8 +8,13 @@
 package bootsrvtest
 
 import (
-	"github.com/ncnkit/lifecycle/internal/conformance"
+	"context"
 )
 
-// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
-type TB = conformance.TB
+// TB is the part of testing.TB that the suite uses. Fatalf must not return.
+type TB interface {
+	Helper()
+	Context() context.Context
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+}

@@ -13,8 +13,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/conformance"
 )
 
-// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
-type TB = conformance.TB
+// TB is the part of testing.TB that the suite uses. Fatalf must not return.
+type TB interface {
+	Helper()
+	Context() context.Context
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+}
 
 // Check is one test of a [bss.API].
 type Check struct {

@@ -17,7 +17,12 @@
 // Next: [Run] and [Store].
 package journaltest
 
-import "github.com/ncnkit/lifecycle/internal/conformance"
+import "context"
 
-// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
-type TB = conformance.TB
+// TB is the part of testing.TB that the suite uses. Fatalf must not return.
+type TB interface {
+	Helper()
+	Context() context.Context
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+}

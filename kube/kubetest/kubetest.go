@@ -13,8 +13,13 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
-type TB = conformance.TB
+// TB is the part of testing.TB that the suite uses. Fatalf must not return.
+type TB interface {
+	Helper()
+	Context() context.Context
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+}
 
 // Harness is the API under test, with functions for actions that the API lacks.
 type Harness struct {

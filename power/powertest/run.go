@@ -7,12 +7,16 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/conformance"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
-type TB = conformance.TB
+// TB is the part of testing.TB that the suite uses. Fatalf must not return.
+type TB interface {
+	Helper()
+	Context() context.Context
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+}
 
 // Harness is the subject of [Run]: a Controller, and a BMC whose machine may be turned off and on.
 // The other fields declare known differences of the BMC. A power strip has NoCycle, ResetIgnored,
