@@ -143,11 +143,9 @@ func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
 	c.bss.PutInitialEntry(bss.Global, global)
 }
 
-// Further operations, which only the boot script service's HTTP server uses.
-const (
-	BSSDelete Op = "bss.delete"
-	BSSNode   Op = "bss.node" // a node fetches its boot script or cloud-init data, or phones home
-)
+// BSSNode is a node's request to the boot script service's HTTP server: the node fetches its boot
+// script or cloud-init data, or phones home.
+const BSSNode Op = "bss.node"
 
 // BootStore implements the operations of the boot script service's HTTP API, for HTTP servers
 // (hms-bss, cmd/boot-script-service/boot_data.go). The cluster's faults apply to the methods, and
@@ -197,17 +195,6 @@ func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.Bo
 		return err
 	})
 	return found, err
-}
-
-// Post creates entries and returns their referral token. An existing entry is a Conflict
-// [membss.Error].
-func (s BootStore) Post(ctx context.Context, p membss.BootParams) (token string, err error) {
-	var there string
-	s.withStore(func(b *membss.Store) { there = b.FirstExistingName(p) })
-	if there != "" {
-		return "", &membss.Error{Kind: lifecycle.Conflict, Detail: "Already exists: " + there}
-	}
-	return s.Put(ctx, p)
 }
 
 // Put replaces the entries of hosts, one after the other, and returns their new referral token. If
@@ -299,16 +286,6 @@ func (s BootStore) PhoneHome(
 		err = &membss.Error{Kind: no.Kind, Detail: "Not Found: " + no.Detail}
 	}
 	return p, err
-}
-
-// Delete removes the entries of hosts, MAC addresses and NIDs, and the kernel and initrd from the
-// list of images and from every entry. Delete continues after a host without an entry, and returns
-// an Invalid [membss.Error] for the first such host.
-func (s BootStore) Delete(ctx context.Context, p membss.BootParams) error {
-	return s.c.runCallUnderLock(ctx, Call{Op: BSSDelete, Host: s.firstHostName(p.Hosts), Writes: true},
-		func(*Call) error {
-			return s.c.bss.Delete(p)
-		})
 }
 
 // EndpointHistory returns the endpoint history, like GET /boot/v1/endpoint-history: of all nodes,

@@ -138,16 +138,10 @@ func TestImages(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []membss.BootParams{{Kernel: kernel, Params: "oops=1"}}, found)
 
-	_, err = s.Post(ctx, membss.BootParams{Kernel: kernel})
-	require.EqualError(t, err, "Already exists: "+kernel)
 	token, err := s.Put(ctx, membss.BootParams{Kernel: kernel, Params: "metal.no-wipe=0"})
 	require.NoError(t, err)
 	require.Empty(t, token, "images have no referral token")
 	require.NotEmpty(t, c.Check(), "the image's parameters arm the node, and the invariant I7 sees it")
-
-	require.NoError(t, s.Delete(ctx, membss.BootParams{Kernel: kernel}))
-	require.Empty(t, findEntry(t, s, worker).Kernel, "who boots a deleted image loses it")
-	require.Equal(t, initrd, findEntry(t, s, worker).Initrd)
 }
 
 func TestPatchRules(t *testing.T) {

@@ -107,19 +107,6 @@ func (c *Cluster) AddCFSConfiguration(name string) {
 	c.configurations = append(c.configurations, name)
 }
 
-// CFSComponents returns all components by xname, for HTTP servers. Each call is one [CFSRead]
-// without a host.
-func (c *Cluster) CFSComponents(ctx context.Context) (map[string]csm.Component, error) {
-	all := map[string]csm.Component{}
-	err := c.runCallUnderLock(ctx, Call{Op: CFSRead}, func(*Call) error {
-		for xname, comp := range c.components {
-			all[xname] = comp.now
-		}
-		return nil
-	})
-	return all, err
-}
-
 // SetCFSComponent sets or adds a node's component, until the next boot of the node.
 func (c *Cluster) SetCFSComponent(xname string, now csm.Component) {
 	c.mu.Lock()

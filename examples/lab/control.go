@@ -123,7 +123,7 @@ func (l *Lab) readNodeState(n lifecycle.Node) Node {
 var networkOps = []fakes.Op{
 	fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.PowerUUID, fakes.PowerSet,
 	fakes.PowerSetBoot, fakes.Exec,
-	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut, fakes.BSSDelete,
+	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut,
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
 	fakes.KubeCreateObject, fakes.KubeDeleteObject,
 	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy,

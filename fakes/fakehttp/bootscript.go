@@ -221,7 +221,7 @@ func (s *server) presignS3URL(raw string, now time.Time) (string, error) {
 	if s.S3 == nil {
 		return "", &membss.Error{Kind: lifecycle.NotFound, Detail: "EmptyStaticCreds: static credentials are empty"}
 	}
-	region := cmp.Or(s.S3.Region, "default")
+	const region = "default"
 	signed := fmt.Sprintf(
 		"%s/%s%s?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=%s%%2F%s%%2F%s%%2Fs3%%2Faws4_request&X-Amz-Date=%s"+
 			"&X-Amz-Expires=86400&X-Amz-SignedHeaders=host", s.S3.Endpoint, u.Host, u.Path,

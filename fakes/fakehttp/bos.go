@@ -18,7 +18,6 @@ import (
 // components.
 func (s *server) routeBOS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v2/sessiontemplates/{name}", s.handleGetBOSTemplate)
-	mux.HandleFunc("PUT /v2/sessiontemplates/{name}", s.handlePutBOSTemplate)
 	mux.HandleFunc("POST /v2/sessions", s.handleCreateBOSSession)
 	mux.HandleFunc("GET /v2/sessions/{name}", s.handleGetBOSSession)
 	mux.HandleFunc("GET /v2/sessiontemplatesvalid/{name}", s.handleValidateBOSTemplate)
@@ -72,23 +71,6 @@ func (s *server) handleGetBOSTemplate(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, map[string]any{
 		"name": r.PathValue("name"), "enable_cfs": true, "boot_sets": map[string]bootSet{"compute": {groups}},
 	})
-}
-
-func (s *server) handlePutBOSTemplate(w http.ResponseWriter, r *http.Request) {
-	var template struct {
-		Sets map[string]bootSet `json:"boot_sets"`
-	}
-	if err := json.NewDecoder(r.Body).Decode(&template); err != nil || len(template.Sets) == 0 {
-		writeBOSProblem(w, http.StatusBadRequest, "Bad Request",
-			"The session template could not be created: 'boot_sets' is a required property")
-		return
-	}
-	var groups []string
-	for _, set := range template.Sets {
-		groups = append(groups, set.Groups...)
-	}
-	s.Cluster.Compute().CreateBOSTemplate(r.PathValue("name"), groups...)
-	s.handleGetBOSTemplate(w, r)
 }
 
 func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) {

@@ -3,12 +3,7 @@ package fakehttp
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/http"
-	"net/url"
-	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -23,9 +18,6 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 	}
 	for _, version := range versions {
 		path := fmt.Sprintf("/v%d/components", version)
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-			s.handleListCFSComponents(w, r, version)
-		})
 		mux.HandleFunc("GET "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) {
 			s.handleGetCFSComponent(w, r, version)
 		})
@@ -33,12 +25,8 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 			s.handlePatchCFSComponent(w, r, version)
 		})
 		mux.HandleFunc(fmt.Sprintf("GET /v%d/configurations/{name}", version), s.handleGetCFSConfiguration)
-		mux.HandleFunc(path, handleCFSMethodNotAllowed)
 		mux.HandleFunc(path+"/{xname}", handleCFSMethodNotAllowed)
 	}
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		writeCFSResponse(w, http.StatusOK, map[string]any{"db_status": "ok", "kafka_status": "ok"})
-	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		writeCFSProblem(w, http.StatusNotFound, "Not Found", "The requested URL was not found on the server. "+
 			"If you entered the URL manually please check your spelling and try again.")
@@ -151,108 +139,4 @@ func cfsLayerJSON(version int) map[string]any {
 		"clone_url": clone, "commit": commit, "playbook": "ncn-worker_nodes.yml", "session_name": "batcher-1",
 		"status": "applied",
 	}
-}
-
-// cfsFilter has the filters of a list. Empty fields match all components.
-type cfsFilter struct {
-	ids, status []string
-	enabled     *bool
-	config      string
-	tags        bool // matches nothing, because no component here has tags
-	limit       int
-	after       string
-}
-
-const cfsPage = 1000 // default_page_size
-
-func parseCFSFilter(q url.Values, version int) (f cfsFilter, title, detail string) {
-	list := func(key string) []string {
-		if text := q.Get(key); text != "" {
-			return strings.Split(text, ",")
-		}
-		return nil
-	}
-	f = cfsFilter{
-		ids: list("ids"), status: list("status"), config: q.Get("config_name"), tags: q.Has("tags"), limit: cfsPage,
-		after: q.Get("after_id"),
-	}
-	if version == 2 {
-		f.config, f.after = q.Get("configName"), ""
-	}
-	for _, status := range f.status {
-		if !slices.Contains([]string{"unconfigured", "failed", "pending", "configured"}, status) {
-			return f, "Bad Request", fmt.Sprintf(
-				"'%s' is not one of ['unconfigured', 'failed', 'pending', 'configured']", status)
-		}
-	}
-	if text := q.Get("enabled"); text != "" {
-		enabled, err := strconv.ParseBool(text)
-		if err != nil {
-			return f, "Bad Request", "Wrong type, expected 'boolean' for query parameter 'enabled'"
-		}
-		f.enabled = &enabled
-	}
-	if text := q.Get("limit"); text != "" && version == 3 {
-		limit, err := strconv.Atoi(text)
-		if err != nil || limit < 1 {
-			return f, "Bad Request", text + " is less than the minimum of 1"
-		}
-		f.limit = limit
-	}
-	return f, "", ""
-}
-
-func (f cfsFilter) matchesComponent(xname string, comp csm.Component) bool {
-	return xname > f.after && !f.tags &&
-		(len(f.ids) == 0 || slices.Contains(f.ids, xname)) &&
-		(len(f.status) == 0 || slices.Contains(f.status, string(comp.Status))) &&
-		(f.enabled == nil || *f.enabled == comp.Enabled) &&
-		(f.config == "" || f.config == comp.Desired)
-}
-
-// handleListCFSComponents serves GET /components: an array in version 2, pages in version 3.
-func (s *server) handleListCFSComponents(w http.ResponseWriter, r *http.Request, version int) {
-	q := r.URL.Query()
-	f, title, detail := parseCFSFilter(q, version)
-	if detail != "" {
-		writeCFSProblem(w, http.StatusBadRequest, title, detail)
-		return
-	}
-	all, err := s.Cluster.CFSComponents(r.Context())
-	if err != nil {
-		writeInjectedFault(w, err)
-		return
-	}
-	page, more := []any{}, false
-	last := ""
-	for _, xname := range slices.Sorted(maps.Keys(all)) {
-		if !f.matchesComponent(xname, all[xname]) {
-			continue
-		}
-		if more = len(page) == f.limit; more {
-			break
-		}
-		page, last = append(page, cfsComponentJSON(version, xname, all[xname], q.Get("state_details") == "true")), xname
-	}
-	switch {
-	case version == 2 && more:
-		writeCFSProblem(w, http.StatusBadRequest, "The response size is too large",
-			"The response size exceeds the default_page_size.  Use the v3 API to page through the results.")
-	case version == 2:
-		writeCFSResponse(w, http.StatusOK, page)
-	default:
-		writeCFSResponse(w, http.StatusOK, map[string]any{
-			"components": page, "next": cfsNextPageParams(q, f, last, more),
-		})
-	}
-}
-
-// cfsNextPageParams returns the parameters of the next page, or nil.
-func cfsNextPageParams(q url.Values, f cfsFilter, last string, more bool) any {
-	if !more {
-		return nil
-	}
-	return map[string]any{"ids": q.Get("ids"), "status": q.Get("status"), "enabled": f.enabled, "config_name": f.config,
-		"state_details": q.Get("state_details") == "true", "config_details": q.Get("config_details") == "true",
-		"tags": q.Get("tags"), "limit": f.limit, "after_id": last}
 }

@@ -2,7 +2,6 @@ package fakehttp_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -129,34 +128,13 @@ func TestCFSBodies(t *testing.T) {
 		status int
 		body   string
 	}{
-		"/v2/components/x3000c0s3b0n0":                       {200, pending2},
-		"/v3/components/x3000c0s3b0n0":                       {200, pending3},
-		"/v3/components/x3000c0s3b0n0?state_details=true":    {200, pending3[:len(pending3)-1] + `,"state":[]}`},
-		"/v2/components/x1":                                  {404, notFound},
-		"/v3/components/x1":                                  {404, notFound},
-		"/v4/components/x1":                                  {404, noRoute},
-		"/v2/components?status=pending":                      {200, "[" + pending2 + "]"},
-		"/v2/components?status=pending&ids=x3000c0s1b0n0,x9": {200, "[]"},
-		"/v3/components?status=pending":                      {200, `{"components":[` + pending3 + `],"next":null}`},
-		"/v3/components?status=pending,failed&enabled=false": {200, `{"components":[` + failed3 + `],"next":null}`},
-		"/v3/components?config_name=other":                   {200, `{"components":[` + pending3 + `],"next":null}`},
-		"/v2/components?configName=other":                    {200, "[" + pending2 + "]"},
-		"/v2/components?tags=a%3Db":                          {200, "[]"},
-		"/v3/components?ids=x3000c0s4b0n0,x3000c0s3b0n0": {
-			200, `{"components":[` + pending3 + "," + failed3 + `],"next":null}`,
-		},
-		"/v3/components?limit=1&after_id=x3000c0s3b0n0&ids=":  {200, `{"components":[` + failed3 + `],"next":null}`},
-		"/v3/components?limit=1&after_id=x3000c0s2b0n0&tags=": {200, `{"components":[],"next":null}`},
-		"/v3/components?limit=0": {
-			400, `{"type":"about:blank","title":"Bad Request","detail":"0 is less than the minimum of 1","status":400}`,
-		},
-		"/v2/components?status=done": {
-			400, `{"type":"about:blank","title":"Bad Request","detail":"'done' is not one of ['unconfigured', 'failed', 'pending', 'configured']","status":400}`,
-		},
-		"/v2/components?enabled=maybe": {
-			400, `{"type":"about:blank","title":"Bad Request","detail":"Wrong type, expected 'boolean' for query parameter 'enabled'","status":400}`,
-		},
-		"/healthz": {200, `{"db_status":"ok","kafka_status":"ok"}`},
+		"/v2/components/x3000c0s3b0n0":                    {200, pending2},
+		"/v3/components/x3000c0s3b0n0":                    {200, pending3},
+		"/v3/components/x3000c0s3b0n0?state_details=true": {200, pending3[:len(pending3)-1] + `,"state":[]}`},
+		"/v2/components/x1":                               {404, notFound},
+		"/v3/components/x1":                               {404, notFound},
+		"/v4/components/x1":                               {404, noRoute},
+		"/v3/components/x3000c0s4b0n0":                    {200, failed3},
 	} {
 		t.Run(path, func(t *testing.T) {
 			status, body := sendRequest(h, http.MethodGet, "/apis/cfs"+path, "")
@@ -164,44 +142,15 @@ func TestCFSBodies(t *testing.T) {
 			require.JSONEq(t, want.body, body)
 		})
 	}
-	for _, path := range []string{"/v3/components", "/v2/components/x3000c0s3b0n0"} {
+	for _, path := range []string{"/v3/components/x3000c0s3b0n0", "/v2/components/x3000c0s3b0n0"} {
 		for _, method := range []string{http.MethodDelete, http.MethodPut} {
 			status, _ := sendRequest(h, method, "/apis/cfs"+path, "{}")
 			require.Equal(t, http.StatusMethodNotAllowed, status)
 		}
 	}
 	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet,
-		"/apis/cfs/v3/components", "")
+		"/apis/cfs/v3/components/x3000c0s3b0n0", "")
 	require.Equal(t, http.StatusUnauthorized, status)
-}
-
-// TestCFSPages reads all components by following each page's link to the next.
-func TestCFSPages(t *testing.T) {
-	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{Workers: 5, Release: fakes.CSM16})})
-	query, seen := "limit=2", []string{}
-	for range 10 {
-		var page struct {
-			Components []struct{ ID string }
-			Next       *struct {
-				Limit   int
-				AfterID string `json:"after_id"`
-			}
-		}
-		status, body := sendRequest(h, http.MethodGet, "/apis/cfs/v3/components?"+query, "")
-		require.Equal(t, http.StatusOK, status)
-		require.NoError(t, json.Unmarshal([]byte(body), &page))
-		for _, c := range page.Components {
-			seen = append(seen, c.ID)
-		}
-		if page.Next == nil {
-			break
-		}
-		require.Len(t, page.Components, 2)
-		query = fmt.Sprintf("limit=%d&after_id=%s", page.Next.Limit, page.Next.AfterID)
-	}
-	require.Equal(t, []string{
-		"x3000c0s1b0n0", "x3000c0s2b0n0", "x3000c0s3b0n0", "x3000c0s4b0n0", "x3000c0s5b0n0",
-	}, seen)
 }
 
 func ExampleNew_configuration() {

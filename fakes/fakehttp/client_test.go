@@ -1,7 +1,9 @@
 package fakehttp_test
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -17,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss/bsstest"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -49,20 +52,31 @@ func TestClientConformance(t *testing.T) {
 
 // newClusterWithoutBootParams returns a cluster with hardware but no stored boot parameters.
 func newClusterWithoutBootParams(t *testing.T) *fakes.Cluster {
-	c := fakes.New(fakes.Layout{Workers: 7})
-	s := c.BootStore()
-	all, err := s.All(t.Context())
-	require.NoError(t, err)
-	for _, e := range all {
-		require.NoError(t, s.Delete(t.Context(), e))
+	var nodes []membss.Component
+	for slot := 1; slot <= 7; slot++ {
+		nodes = append(nodes, membss.Component{
+			ID: fmt.Sprintf("x3000c0s%db0n0", slot), Type: "Node", State: "Ready", Role: "Management",
+			NID: json.Number(fmt.Sprint(100000 + slot)), EndpointEnabled: true,
+		})
 	}
+	hardware, err := json.Marshal(map[string]any{"Components": nodes})
+	require.NoError(t, err)
+	c := fakes.New(fakes.Layout{})
+	require.NoError(t, c.LoadHSM(bytes.NewReader(hardware)))
 	return c
+}
+
+// newSlowlyStoringHandler returns a server whose BSS needs 2 ms between reading and storing.
+func newSlowlyStoringHandler(w *fakes.Cluster) http.Handler {
+	return fakehttp.New(fakehttp.WithBeforeStore(fakehttp.Config{Cluster: w}, func() {
+		time.Sleep(2 * time.Millisecond)
+	}))
 }
 
 // bssClientFactories returns a client factory for each implementation of the boot script service.
 // Each client acts as a separate process.
 func bssClientFactories(w *fakes.Cluster) map[string]func() bss.API {
-	h := fakehttp.New(fakehttp.Config{Cluster: w, BeforeStore: func() { time.Sleep(2 * time.Millisecond) }})
+	h := newSlowlyStoringHandler(w)
 	return map[string]func() bss.API{
 		"memory": w.BSS,
 		"wire": func() bss.API {
@@ -120,7 +134,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 			require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))
 		},
 		"wire": func(t *testing.T, w *fakes.Cluster) {
-			h := fakehttp.New(fakehttp.Config{Cluster: w, BeforeStore: func() { time.Sleep(2 * time.Millisecond) }})
+			h := newSlowlyStoringHandler(w)
 			time.AfterFunc(4*time.Second, func() {
 				status, text := sendRequest(h, http.MethodPost, "/phone-home", `{"hostname":"ncn-w001"}`,
 					"X-Forwarded-For", "10.252.1.4")

@@ -166,6 +166,21 @@ var knownDifferences = map[string]struct {
 	},
 }
 
+// servedRequest matches the requests that this module or a booting node makes.
+var servedRequest = regexp.MustCompile(`^((GET|PUT|PATCH) /boot/v1/bootparameters|POST /phone-home|` +
+	`GET /(boot/v1/bootscript|boot/v1/endpoint-history|meta-data|user-data|v1/search/hardware))`)
+
+func (e exchange) isCreationOfEntry() bool {
+	return e.method == http.MethodPost && e.path == bootParametersPath && e.status == http.StatusCreated
+}
+
+// recordedHardware returns all hardware that SLS had during the recording.
+func recordedHardware(t *testing.T, rec recording) []byte {
+	at := slices.IndexFunc(rec.sections["F"], func(e exchange) bool { return strings.HasSuffix(e.path, "=Management") })
+	require.GreaterOrEqual(t, at, 0)
+	return []byte(rec.sections["F"][at].answer)
+}
+
 // TestRecordedExchanges replays the recorded requests to the real services, in order and against an
 // empty store.
 func TestRecordedExchanges(t *testing.T) {
@@ -174,21 +189,22 @@ func TestRecordedExchanges(t *testing.T) {
 	used := map[string]bool{}
 	for _, run := range []struct {
 		section string
-		count   int
+		count   int // in the document
+		served  int // of these, requests of a kind that this module or a node makes
 		cfg     fakehttp.Config
 	}{
-		{"A", 47, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"}},
+		{"A", 47, 0, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"}},
 		{
-			"A with S3", 7, fakehttp.Config{
+			"A with S3", 7, 7, fakehttp.Config{
 				ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778", S3: s3,
 			},
 		},
 		{
-			"D", 18, fakehttp.Config{
+			"D", 18, 0, fakehttp.Config{
 				ChainURL: "http://127.0.0.1:27788", AdvertiseURL: "127.0.0.1:27788", OpenCHAMI: true,
 			},
 		},
-		{"F", 10, fakehttp.Config{}},
+		{"F", 10, 3, fakehttp.Config{SLS: recordedHardware(t, rec)}},
 	} {
 		t.Run(run.section, func(t *testing.T) {
 			exchanges := rec.sections[run.section]
@@ -197,11 +213,21 @@ func TestRecordedExchanges(t *testing.T) {
 			require.NoError(t, run.cfg.Cluster.LoadHSM(strings.NewReader(rec.hsm)))
 			server := httptest.NewServer(fakehttp.New(run.cfg))
 			defer server.Close()
+			served := 0
 			for _, e := range exchanges {
+				if e.isCreationOfEntry() { // later answers contain the entry
+					status, _ := sendRequest(server.Config.Handler, http.MethodPut, e.path, e.body)
+					require.Equal(t, http.StatusOK, status, e.title)
+				}
+				if !servedRequest.MatchString(e.method + " " + e.path) {
+					continue
+				}
+				served++
 				name := run.section + ": " + e.title
 				used[name] = true
 				replayExchange(t, server, e, knownDifferences[name].adapt)
 			}
+			require.Equal(t, run.served, served, "replayed exchanges")
 		})
 	}
 	for name := range knownDifferences {
@@ -217,10 +243,6 @@ func replayExchange(t *testing.T, server *httptest.Server, e exchange, adapt fun
 		req.Header.Set("Content-Type", e.contentType)
 	}
 	res, err := server.Client().Do(req)
-	if e.status == 0 {
-		require.ErrorIs(t, err, io.EOF, "%s: want no answer", e.title)
-		return
-	}
 	require.NoError(t, err, e.title)
 	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)

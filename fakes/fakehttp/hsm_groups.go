@@ -8,10 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// routeHSMGroups serves groups and their members, and the NIDs of compute nodes (Cray-HPE/hms-smd,
+// routeHSMGroups serves the members of groups, and the NIDs of compute nodes (Cray-HPE/hms-smd,
 // version 2 of its API).
 func (s *server) routeHSMGroups(mux *http.ServeMux) {
-	mux.HandleFunc("POST /hsm/v2/groups", s.handleCreateGroup)
 	mux.HandleFunc("GET /hsm/v2/groups/{label}/members", s.handleListGroupMembers)
 	mux.HandleFunc("POST /hsm/v2/groups/{label}/members", s.handleAddGroupMember)
 	mux.HandleFunc("DELETE /hsm/v2/groups/{label}/members/{xname}", s.handleRemoveGroupMember)
@@ -36,26 +35,6 @@ func writeJSONWithStatus(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v)
-}
-
-func (s *server) handleCreateGroup(w http.ResponseWriter, r *http.Request) {
-	var group struct {
-		Label   string `json:"label"`
-		Members struct {
-			IDs []string `json:"ids"`
-		} `json:"members"`
-	}
-	if err := json.NewDecoder(r.Body).Decode(&group); err != nil || group.Label == "" {
-		writeProblemJSON(w, http.StatusBadRequest, "Invalid group label.")
-		return
-	}
-	if _, err := s.Cluster.Groups().Members(r.Context(), group.Label); err == nil {
-		writeProblemJSON(w, http.StatusConflict,
-			"operation would conflict with an existing group that has the same label.")
-		return
-	}
-	s.Cluster.Compute().CreateGroup(group.Label, group.Members.IDs...)
-	writeJSONWithStatus(w, http.StatusCreated, []resourceURI{{"/hsm/v2/groups/" + group.Label}})
 }
 
 func (s *server) handleListGroupMembers(w http.ResponseWriter, r *http.Request) {

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"regexp"
-	"slices"
 	"time"
 )
 
@@ -12,8 +11,6 @@ import (
 // (Cray-HPE/hms-smd, version 2 of its API). Components are selected by their IDs only.
 func (s *server) routeHSM(mux *http.ServeMux) {
 	mux.HandleFunc("POST /hsm/v2/locks/status", s.handleLockStatus)
-	mux.HandleFunc("POST /hsm/v2/locks/lock", s.newLockOrUnlockHandler(true))
-	mux.HandleFunc("POST /hsm/v2/locks/unlock", s.newLockOrUnlockHandler(false))
 	mux.HandleFunc("POST /hsm/v2/locks/service/reservations/check", s.handleCheckReservations)
 	mux.HandleFunc("GET /hsm/v2/Inventory/EthernetInterfaces", s.handleListEthernetInterfaces)
 	s.routeHSMGroups(mux)
@@ -147,50 +144,4 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		return
 	}
 	writeJSON(w, answer)
-}
-
-// newLockOrUnlockHandler serves POST /locks/lock and /locks/unlock, in the processing model rigid:
-// all or nothing.
-func (s *server) newLockOrUnlockHandler(lock bool) http.HandlerFunc {
-	change, already := func(id string) { s.Cluster.LockBMC(id, "", "") }, "Component is Locked"
-	if !lock {
-		change, already = s.Cluster.UnlockBMC, "Component is Unlocked"
-	}
-	return func(w http.ResponseWriter, r *http.Request) {
-		ids, ok := readComponentIDs(w, r)
-		if !ok {
-			return
-		}
-		all, err := s.Cluster.ComponentLocks(r.Context(), ids)
-		if err != nil {
-			writeInjectedFault(w, err)
-			return
-		}
-		for _, id := range ids {
-			l, known := all[id]
-			switch {
-			case !known:
-				writeProblemJSON(w, http.StatusBadRequest, "Component not found")
-				return
-			case l.Locked == lock:
-				writeProblemJSON(w, http.StatusBadRequest, already)
-				return
-			case l.Disabled:
-				writeProblemJSON(w, http.StatusBadRequest, "Component reservations are disabled")
-				return
-			}
-		}
-		if slices.ContainsFunc(ids, func(id string) bool { return all[id].Reserved }) {
-			writeProblemJSON(w, http.StatusBadRequest, "Component is Reserved")
-			return
-		}
-		for _, id := range ids {
-			change(id)
-		}
-		writeJSON(w, map[string]any{
-			"Counts":  map[string]int{"Total": len(ids), "Success": len(ids), "Failure": 0},
-			"Success": map[string]any{"ComponentIDs": ids},
-			"Failure": []any{},
-		})
-	}
 }

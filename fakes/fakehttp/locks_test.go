@@ -120,9 +120,7 @@ func TestCredentialsConform(t *testing.T) {
 			})
 		},
 		"Vault": func(w *fakes.Cluster) lifecycle.Credentials {
-			hc := newInProcessClient(fakehttp.Config{
-				Cluster: w, VaultRole: "ncn", VaultJWT: jwt, TokenTTL: 2 * time.Minute,
-			})
+			hc := newInProcessClient(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: jwt})
 			return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc,
 				Tokens: csm.NewVaultLogin(csm.VaultLoginConfig{
 					URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: tokenSource{jwt},
@@ -178,7 +176,6 @@ func TestLocksAnswers(t *testing.T) {
 		return fmt.Sprintf(`%d {"type":"about:blank","title":%q,"detail":%q,"status":%d}`+"\n", status,
 			http.StatusText(status), text, status)
 	}
-	const done = `200 {"Counts":{"Failure":0,"Success":1,"Total":1},"Failure":[],"Success":{"ComponentIDs":["x3000c0s1b0"]}}` + "\n"
 	for i, tt := range []struct{ path, body, want string }{
 		{
 			"status", `{"ComponentIDs":["x3000c0s1b0"]}`,
@@ -192,16 +189,6 @@ func TestLocksAnswers(t *testing.T) {
 		{"status", `{"ComponentIDs":["x3000c0s9b0"]}`, detail(400, "Component not found")},
 		{"status", `{"ComponentIDs":["foo","bar"]}`, detail(400, "Argument was not a valid xname ID")},
 		{"status", `{"ProcessingModel":"fail"}`, detail(400, "Invalid Processing Model")},
-		{"lock", `{"ComponentIDs":["x3000c0s1b0"]}`, done},
-		{"lock", `{"ComponentIDs":["x3000c0s1b0"],"ProcessingModel":"rigid"}`, detail(400, "Component is Locked")},
-		{
-			"status", `{"ComponentIDs":["x3000c0s1b0"]}`,
-			`200 {"Components":[{"ID":"x3000c0s1b0","Locked":true,"Reserved":false,"ReservationDisabled":false}]}` +
-				"\n",
-		},
-		{"lock", `{"ComponentIDs":["x3000c0s9b0"]}`, detail(400, "Component not found")},
-		{"unlock", `{"ComponentIDs":["x3000c0s1b0"]}`, done},
-		{"unlock", `{"ComponentIDs":["x3000c0s1b0"]}`, detail(400, "Component is Unlocked")},
 		{"service/reservations/check", `{}`, detail(400, "Deputy Key required for operation")},
 		{
 			"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":""}]}`,
@@ -215,7 +202,7 @@ func TestLocksAnswers(t *testing.T) {
 		status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+tt.path, tt.body)
 		require.Equal(t, tt.want, fmt.Sprintf("%d %s", status, text), "%d: %s %s", i, tt.path, tt.body)
 	}
-	for _, path := range []string{"status", "lock", "unlock", "service/reservations/check"} {
+	for _, path := range []string{"status", "service/reservations/check"} {
 		status, _ := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+path, `{`)
 		require.Equal(t, 500, status, path)
 	}
@@ -223,17 +210,12 @@ func TestLocksAnswers(t *testing.T) {
 	_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check",
 		`{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
 	require.Contains(t, text, `{"Success":[{"ID":"x3000c0s1b0","DeputyKey":"`+key+`","CreationTime":"`)
-	status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/lock", `{"ComponentIDs":["x3000c0s1b0"]}`)
-	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text))
-	w.LockBMC("ncn-w001", "", "")
-	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
-	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text),
-		"a reservation holds the lock")
-	w.DisableBMCReservations("ncn-w001")
-	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
-	require.Equal(t, detail(400, "Component reservations are disabled"), fmt.Sprintf("%d %s", status, text))
+	w.LockBMC("ncn-w002", "", "")
+	_, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s2b0"]}`)
+	require.JSONEq(t,
+		`{"Components":[{"ID":"x3000c0s2b0","Locked":true,"Reserved":false,"ReservationDisabled":false}]}`, text)
 
-	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodPost,
+	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodPost,
 		"/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, 401, status)
 }

@@ -2,6 +2,7 @@ package fakehttp
 
 import (
 	"net/http"
+	"regexp"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -68,3 +69,6 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 	}
 	writeJSON(w, answer)
 }
+
+// componentXName matches the xnames from cabinet to node.
+var componentXName = regexp.MustCompile(`^x[0-9]{1,4}(c[0-7](s[0-9]+(b[0-9]+(n[0-9]+)?)?)?)?$`)

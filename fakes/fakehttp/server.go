@@ -15,8 +15,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
-// TokenPath is the path of the token endpoint.
-const TokenPath = "/keycloak/realms/shasta/protocol/openid-connect/token"
+const (
+	tokenPath     = "/keycloak/realms/shasta/protocol/openid-connect/token"
+	tokenLifetime = 5 * time.Minute
+)
 
 // Config configures the handler of [New]. Only Cluster is required.
 type Config struct {
@@ -28,9 +30,6 @@ type Config struct {
 
 	// OpenCHAMI makes BSS behave like OpenCHAMI/bss instead of hms-bss.
 	OpenCHAMI bool
-	// Version is the version of BSS. An empty one simulates an installation without a version file,
-	// which answers 500.
-	Version string
 	// S3 has BSS's access to the object store. Without S3, boot scripts for s3:// images are
 	// refused.
 	S3 *S3
@@ -39,21 +38,15 @@ type Config struct {
 	ChainURL string
 	// AdvertiseURL is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
 	AdvertiseURL string
-	// BeforeStore is called in every PATCH and phone-home request between its read and its write,
-	// without any lock held, so that a test can cause a lost update. Nil yields the processor.
-	// BeforeStore must be safe for concurrent use.
-	BeforeStore func()
 
 	// SLS is the hardware in SLS, in the form of its JSON answers; nil means the cluster's own
 	// nodes.
 	SLS []byte
 
 	// ClientID and ClientSecret are the credentials for a token. The default ClientID is
-	// admin-client. Without a ClientSecret, no token is issued.
+	// admin-client. Without a ClientSecret, no token is issued. A token lasts 5 minutes.
 	ClientID     string
 	ClientSecret lifecycle.Secret
-	// TokenTTL is the lifetime of a token; 0 means 5 minutes.
-	TokenTTL time.Duration
 	// RequireToken refuses requests under /apis/ without a valid token.
 	RequireToken bool
 
@@ -64,13 +57,16 @@ type Config struct {
 
 	// OnEvent is called after each answer. OnEvent must be safe for concurrent use.
 	OnEvent func(Event)
+
+	// beforeStore is called in every PATCH and phone-home request between its read and its write,
+	// without any lock held, so that a test can cause a lost update. Nil yields the processor.
+	beforeStore func()
 }
 
 // S3 is the object store in the URLs of boot scripts.
 type S3 struct {
 	Endpoint  string // "http://rgw-vip.nmn"
 	AccessKey string
-	Region    string // empty means "default"
 }
 
 // Event is a received request.
@@ -88,7 +84,6 @@ func New(cfg Config) http.Handler {
 	cfg.ChainURL = cmp.Or(cfg.ChainURL, "https://api-gw-service-nmn.local/apis/bss")
 	cfg.AdvertiseURL = cmp.Or(cfg.AdvertiseURL, "http://10.92.100.81:8888")
 	cfg.ClientID = cmp.Or(cfg.ClientID, "admin-client")
-	cfg.TokenTTL = cmp.Or(cfg.TokenTTL, 5*time.Minute)
 	if cfg.Cluster == nil {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			writeProblemJSON(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")
@@ -99,7 +94,7 @@ func New(cfg Config) http.Handler {
 		vaultTokens: map[string]time.Time{},
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc(TokenPath, s.handleTokenRequest)
+	mux.HandleFunc(tokenPath, s.handleTokenRequest)
 	if cfg.Bare {
 		s.routeBSS(mux)
 		s.routeSLS(mux)

@@ -51,12 +51,13 @@ func sendRequest(h http.Handler, method, path, body string, header ...string) (s
 func TestLostUpdates(t *testing.T) {
 	const writers = 200
 	meet := make(chan struct{})
-	server := startTestServer(t, fakehttp.Config{Bare: true, BeforeStore: func() { // two have read before either stores
+	waitForSecondReader := func() { // two have read before either stores
 		select {
 		case meet <- struct{}{}:
 		case <-meet:
 		}
-	}})
+	}
+	server := startTestServer(t, fakehttp.WithBeforeStore(fakehttp.Config{Bare: true}, waitForSecondReader))
 	send := func(method, body string) {
 		req, err := http.NewRequest(method, server.URL+bootParametersPath, strings.NewReader(body))
 		if err != nil {
@@ -96,7 +97,7 @@ func TestTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := fakehttp.New(fakehttp.Config{
 			Cluster: fakes.New(fakes.Layout{Workers: 1}), ClientSecret: lifecycle.NewSecret("s3cr3t"),
-			TokenTTL: time.Minute, RequireToken: true,
+			RequireToken: true,
 		})
 		form := func(kv ...string) (int, map[string]any) {
 			values := url.Values{}
@@ -128,13 +129,13 @@ func TestTokens(t *testing.T) {
 		status, answer := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type",
 			"client_credentials")
 		require.Equal(t, 200, status)
-		require.EqualValues(t, 60, answer["expires_in"])
+		require.EqualValues(t, 300, answer["expires_in"])
 		require.Equal(t, "Bearer", answer["token_type"])
 		token := answer["access_token"].(string)
 		_, another := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type", "client_credentials")
 		require.NotEqual(t, token, another["access_token"])
 
-		for _, path := range []string{"/apis/bss" + bootParametersPath, "/apis/sls/v1/health"} {
+		for _, path := range []string{"/apis/bss" + bootParametersPath, "/apis/sls/v1/search/hardware?class=River"} {
 			status, text := sendRequest(h, http.MethodGet, path, "")
 			require.Equal(t, 401, status)
 			require.Equal(t, "Jwt is missing", text)
@@ -146,7 +147,7 @@ func TestTokens(t *testing.T) {
 		}
 		status, _ = sendRequest(h, http.MethodGet, "/meta-data", "", "X-Forwarded-For", "10.252.1.4")
 		require.Equal(t, 200, status, "a node that boots has no token")
-		time.Sleep(time.Minute)
+		time.Sleep(5 * time.Minute)
 		status, text := sendRequest(h, http.MethodGet, "/apis/bss"+bootParametersPath, "", "Authorization",
 			"Bearer "+token)
 		require.Equal(t, 401, status)
@@ -261,7 +262,6 @@ func TestSLSOfTheCluster(t *testing.T) {
 		"/apis/sls/v1/search/hardware?type=comptype_node":                          3,
 		"/apis/sls/v1/search/hardware?extra_properties.Aliases=ncn-w001":           0,
 		"/apis/sls/v1/search/hardware?extra_properties.Role=Management&xname=x1":   0,
-		"/apis/sls/v1/hardware": 3,
 	} {
 		status, text := sendRequest(h, http.MethodGet, path, "")
 		require.Equal(t, 200, status, path)
@@ -275,12 +275,6 @@ func TestSLSOfTheCluster(t *testing.T) {
 	}{
 		{"GET", "/apis/sls/v1/search/hardware", "", 400},
 		{"GET", "/apis/sls/v1/search/hardware?extra_properties.=a", "", 400},
-		{"GET", "/apis/sls/v1/hardware/x3000c0s49b0n0", "", 404},
-		{"POST", "/apis/sls/v1/hardware", `{"Xname":"x3000c0s1b0n0","Class":"River"}`, 409},
-		{"POST", "/apis/sls/v1/hardware", `{"Xname":"x3000c0s49b0","Class":"River"}`, 400},
-		{"POST", "/apis/sls/v1/hardware", `{"Xname":"x3000c0s49b0n0","Class":"Ocean"}`, 400},
-		{"POST", "/apis/sls/v1/hardware", `{`, 400},
-		{"DELETE", "/apis/sls/v1/hardware/x3000c0s1b0n0", "", 405},
 	} {
 		status, text := sendRequest(h, tc.method, tc.path, tc.body)
 		require.Equal(t, tc.status, status, "%s %s: %s", tc.method, tc.path, text)
@@ -374,7 +368,7 @@ func TestMetaDataOfRole(t *testing.T) {
 }
 
 func FuzzBootParameters(f *testing.F) {
-	for _, method := range []string{"PUT", "POST", "PATCH", "DELETE"} {
+	for _, method := range []string{"PUT", "PATCH"} {
 		f.Add(
 			method,
 			`{"hosts":["x3000c0s1b0n0"],"params":"a=b","cloud-init":{"meta-data":{"a":null,"b":{"c":[1,{}]}},"user-data":null}}`,
@@ -385,7 +379,7 @@ func FuzzBootParameters(f *testing.F) {
 		f.Add(method, `{"hosts":`)
 	}
 	f.Fuzz(func(t *testing.T, method, body string) {
-		if method != "PUT" && method != "PATCH" && method != "POST" && method != "DELETE" {
+		if method != "PUT" && method != "PATCH" {
 			return
 		}
 		for _, openCHAMI := range []bool{false, true} {
@@ -395,7 +389,7 @@ func FuzzBootParameters(f *testing.F) {
 				OnEvent: func(fakehttp.Event) {},
 			})
 			switch status, text := sendRequest(h, method, bootParametersPath, body); status {
-			case 200, 201:
+			case 200:
 				if text != "" {
 					t.Errorf("%d with a body: %q", status, text)
 				}
@@ -408,7 +402,7 @@ func FuzzBootParameters(f *testing.F) {
 			}
 			// Whatever was stored can be read, and booted.
 			for _, path := range []string{
-				bootParametersPath, "/boot/v1/dumpstate", "/boot/v1/bootscript?name=x3000c0s1b0n0",
+				bootParametersPath, "/boot/v1/bootscript?name=x3000c0s1b0n0",
 				"/meta-data", "/user-data",
 			} {
 				if status, text := sendRequest(h, "GET", path, "", "X-Forwarded-For", "10.252.1.4"); status != 200 &&

@@ -2,9 +2,7 @@ package fakehttp
 
 import (
 	"encoding/json"
-	"io"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -12,20 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// routeSLS serves the hardware of hms-sls.
+// routeSLS serves the search for hardware of hms-sls.
 func (s *server) routeSLS(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/liveness", func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusNoContent)
-	})
-	mux.HandleFunc("GET /v1/health", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `{"Vault":"Not checked","DBConnection":"Ready"}`)
-	})
 	mux.HandleFunc("GET /v1/search/hardware", s.handleSearchSLSHardware)
-	mux.HandleFunc("GET /v1/hardware", func(w http.ResponseWriter, r *http.Request) {
-		s.withSLSHardware(w, r, func(all []fakes.SLSHardware) { writeSLSResponse(w, all) })
-	})
-	mux.HandleFunc("GET /v1/hardware/{xname}", s.handleGetSLSHardware)
-	mux.HandleFunc("POST /v1/hardware", s.handlePostSLSHardware)
 }
 
 // writeSLSResponse sends v like SLS, as JSON without a newline.
@@ -57,7 +44,7 @@ func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func(
 			for _, n := range nodes {
 				s.sls = append(s.sls, withLastUpdated(s.Cluster.SLSHardwareOf(n), now))
 			}
-			sortHardwareByXName(s.sls)
+			slices.SortFunc(s.sls, func(a, b fakes.SLSHardware) int { return strings.Compare(a.XName, b.XName) })
 		}
 	}
 	all, err := slices.Clone(s.sls), s.slsErr
@@ -82,10 +69,6 @@ func parseSLSHardware(text []byte) ([]fakes.SLSHardware, error) {
 func withLastUpdated(h fakes.SLSHardware, now time.Time) fakes.SLSHardware {
 	h.LastUpdated, h.LastUpdatedTime = now.Unix(), now.UTC().Round(time.Microsecond).String()
 	return h
-}
-
-func sortHardwareByXName(all []fakes.SLSHardware) {
-	slices.SortFunc(all, func(a, b fakes.SLSHardware) int { return strings.Compare(a.XName, b.XName) })
 }
 
 // handleSearchSLSHardware compares properties as text, so properties that are lists never match
@@ -136,62 +119,4 @@ func hardwareMatches(h fakes.SLSHardware, wanted map[string]string) bool {
 		}
 	}
 	return true
-}
-
-// componentXName matches the xnames from cabinet to node.
-var componentXName = regexp.MustCompile(`^x[0-9]{1,4}(c[0-7](s[0-9]+(b[0-9]+(n[0-9]+)?)?)?)?$`)
-
-func (s *server) handleGetSLSHardware(w http.ResponseWriter, r *http.Request) {
-	xname := r.PathValue("xname")
-	if !componentXName.MatchString(xname) {
-		writeProblemJSON(w, http.StatusBadRequest, "invalid xname")
-		return
-	}
-	s.withSLSHardware(w, r, func(all []fakes.SLSHardware) {
-		i := slices.IndexFunc(all, func(h fakes.SLSHardware) bool { return h.XName == xname })
-		if i < 0 {
-			writeProblemJSON(w, http.StatusNotFound, "no such component not in DB")
-			return
-		}
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(all[i]) // unlike other answers of SLS, this one ends with a newline
-	})
-}
-
-// handlePostSLSHardware inserts a node.
-func (s *server) handlePostSLSHardware(w http.ResponseWriter, r *http.Request) {
-	var h fakes.SLSHardware
-	switch err := json.NewDecoder(r.Body).Decode(&h); {
-	case err != nil:
-		writeProblemJSON(w, http.StatusBadRequest, "error decoding JSON")
-		return
-	case h.XName == "":
-		writeProblemJSON(w, http.StatusBadRequest, "missing required Xname field")
-		return
-	case !nodeXName.MatchString(h.XName):
-		writeProblemJSON(w, http.StatusBadRequest, "invalid Xname field")
-		return
-	case h.Class == "":
-		writeProblemJSON(w, http.StatusBadRequest, "missing required Class field")
-		return
-	case !slices.Contains([]string{"River", "Mountain", "Hill"}, h.Class):
-		writeProblemJSON(w, http.StatusBadRequest, "invalid Class field")
-		return
-	}
-	h.Parent, h.Type, h.TypeString = h.XName[:strings.LastIndexByte(h.XName, 'n')], "comptype_node", "Node"
-	s.withSLSHardware(w, r, func([]fakes.SLSHardware) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if slices.ContainsFunc(s.sls, func(old fakes.SLSHardware) bool { return old.XName == h.XName }) {
-			writeProblemJSON(w, http.StatusConflict, "object already exists")
-			return
-		}
-		s.sls = append(s.sls, withLastUpdated(h, time.Now()))
-		if s.SLS == nil {
-			sortHardwareByXName(s.sls)
-		}
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusCreated)
-		_, _ = io.WriteString(w, `{"code":0,"message":"inserted new entry"}`+"\n")
-	})
 }

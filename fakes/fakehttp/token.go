@@ -44,13 +44,17 @@ func (s *server) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 func (s *server) issueToken(w http.ResponseWriter) {
 	token := rand.Text() + "." + rand.Text() + "." + rand.Text()
 	s.mu.Lock()
-	s.tokens[token] = time.Now().Add(s.TokenTTL)
+	s.tokens[token] = time.Now().Add(tokenLifetime)
 	s.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = json.NewEncoder(w).Encode(map[string]any{
-		"access_token": token, "expires_in": int(s.TokenTTL.Seconds()), "refresh_expires_in": 0, "token_type": "Bearer",
-		"not-before-policy": 0, "scope": "email profile",
+		"access_token":       token,
+		"expires_in":         int(tokenLifetime.Seconds()),
+		"refresh_expires_in": 0,
+		"token_type":         "Bearer",
+		"not-before-policy":  0,
+		"scope":              "email profile",
 	})
 }
 

@@ -62,12 +62,12 @@ func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 	default:
 		token := "hvs." + rand.Text() + rand.Text()
 		s.mu.Lock()
-		s.vaultTokens[token] = time.Now().Add(s.TokenTTL)
+		s.vaultTokens[token] = time.Now().Add(tokenLifetime)
 		s.mu.Unlock()
 		writeJSON(w, vaultResponse{RequestID: rand.Text(), Auth: map[string]any{
 			"client_token": token, "accessor": rand.Text(), "policies": []string{"default", s.VaultRole},
 			"token_policies": []string{"default", s.VaultRole}, "metadata": map[string]string{"role": s.VaultRole},
-			"lease_duration": int(s.TokenTTL.Seconds()), "renewable": true, "entity_id": "", "token_type": "service",
+			"lease_duration": int(tokenLifetime.Seconds()), "renewable": true, "entity_id": "", "token_type": "service",
 			"orphan": true,
 		}})
 	}

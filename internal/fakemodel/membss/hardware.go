@@ -11,7 +11,7 @@ import (
 )
 
 // Component is a node in the boot script service's copy of the hardware inventory (State/Components
-// and Inventory of HSM v2, joined). GET /boot/v1/hosts returns Components.
+// and Inventory of HSM v2, joined).
 type Component struct {
 	ID              string      `json:"ID"`
 	Type            string      `json:"Type"`
@@ -32,7 +32,6 @@ type Component struct {
 type inventory struct {
 	components []Component
 	addresses  map[string]string // IP address -> xname
-	file       bool              // loaded from a file, so there is no HSM
 }
 
 // addNode adds a node with generated data: NIDs from 100001, addresses from 10.252.1.4, and MAC
@@ -88,5 +87,5 @@ func (h *inventory) componentByNID(nid int64) (Component, bool) {
 // SetInventory replaces the hardware inventory, as the option `-hsm file:` of hms-bss does.
 // addresses maps IP addresses to xnames.
 func (s *Store) SetInventory(components []Component, addresses map[string]string) {
-	s.hsm = inventory{components: components, addresses: addresses, file: true}
+	s.hsm = inventory{components: components, addresses: addresses}
 }

@@ -2,7 +2,6 @@ package membss
 
 import (
 	"encoding/json"
-	"slices"
 
 	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 )
@@ -14,13 +13,6 @@ type NodeView struct{ s *Store }
 
 // NodeView returns the NodeView of the store.
 func (s *Store) NodeView() NodeView { return NodeView{s} }
-
-// Components returns the nodes in the hardware inventory.
-func (v NodeView) Components() []Component { return slices.Clone(v.s.hsm.components) }
-
-// IsInventoryFromFile reports whether the hardware inventory was loaded from a file, so that there
-// is no HSM.
-func (v NodeView) IsInventoryFromFile() bool { return v.s.hsm.file }
 
 // ComponentByXName returns the component of that xname.
 func (v NodeView) ComponentByXName(xname string) (Component, bool) {

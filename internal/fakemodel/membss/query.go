@@ -104,29 +104,6 @@ func (s *Store) ResolveHosts(p BootParams) []string {
 	return hosts
 }
 
-// FirstExistingName returns the first host or image in p that has an entry already, or "".
-func (s *Store) FirstExistingName(p BootParams) string {
-	switch {
-	case len(p.Hosts) > 0 || len(p.MACs) > 0 || len(p.NIDs) > 0:
-		for i, host := range s.ResolveHosts(p) {
-			if _, ok := s.hosts[host]; ok {
-				switch {
-				case len(p.Hosts) > 0:
-					return host
-				case len(p.MACs) > 0:
-					return p.MACs[i]
-				}
-				return fmt.Sprint(p.NIDs[i])
-			}
-		}
-	case p.Kernel != "":
-		return s.images[imageKey(kernelImage, p.Kernel)].path
-	case p.Initrd != "":
-		return s.images[imageKey(initrdImage, p.Initrd)].path
-	}
-	return ""
-}
-
 // Entry returns the entry of a host in the form of [bss.Client], or a NotFound [Error]. If stale is
 // set, Entry returns the state before the last write.
 func (s *Store) Entry(host string, stale bool) (bss.Entry, error) {

@@ -269,39 +269,6 @@ func deepCopyJSONValue(v any) any {
 	return v
 }
 
-// Delete removes the entries and images in p. The error is an Invalid [Error] for the first host
-// without an entry.
-func (s *Store) Delete(p BootParams) error {
-	var first error
-	hosts := slices.Clone(p.Hosts)
-	for _, mac := range p.MACs {
-		if c, ok := s.hsm.componentByMAC(mac); ok {
-			hosts = append(hosts, c.ID)
-		}
-	}
-	hosts = append(hosts, s.ResolveHosts(BootParams{NIDs: p.NIDs})...)
-	for _, host := range hosts {
-		if _, ok := s.hosts[host]; !ok && first == nil {
-			first = &Error{lifecycle.Invalid, fmt.Sprintf("Key %s deletion: Key /params/%s does not exist", host, host)}
-		}
-		s.saveForStaleReads(host)
-		delete(s.hosts, host)
-	}
-	delete(s.images, imageKey(kernelImage, p.Kernel))
-	delete(s.images, imageKey(initrdImage, p.Initrd))
-	for host, r := range s.hosts {
-		old := r
-		if r.kernel == p.Kernel {
-			r.kernel = ""
-		}
-		if r.initrd == p.Initrd {
-			r.initrd = ""
-		}
-		s.writeIfChanged(host, old, r)
-	}
-	return first
-}
-
 // LoadDump stores the entries of a dump. Entries of other hosts stay.
 func (s *Store) LoadDump(dump []BootParams) {
 	for _, p := range dump {
