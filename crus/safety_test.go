@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -186,8 +187,11 @@ func TestBOSSessionDeleted(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.KeepAllNodesBusy(time.Hour)
 		c.afterFirstStart(18*time.Second, func() {
-			all, _ := c.w.ComputeStore().ListBootSessions(context.Background())
-			require.NoError(t, c.w.ComputeStore().DeleteBootSession(context.Background(), all[0].Name))
+			all, _ := fakeaccess.ClusterOf(c.w).ComputeStore().ListBootSessions(context.Background())
+			require.NoError(
+				t,
+				fakeaccess.ClusterOf(c.w).ComputeStore().DeleteBootSession(context.Background(), all[0].Name),
+			)
 		})
 		require.NoError(t, c.runSession())
 		require.Equal(t, 1, c.BootCount(c.nodes[0]))
@@ -315,7 +319,14 @@ func TestOtherImageIsNoSuccess(t *testing.T) {
 		c.CreateBOSTemplate("old", "to-upgrade")
 		c.SetBootTime(c.nodes[1], time.Hour)
 		c.afterFirstStart(2*time.Minute, func() {
-			_, _ = c.w.ComputeStore().CreateRebootSession(context.Background(), "by-hand", "old", x)
+			_, _ = fakeaccess.ClusterOf(
+				c.w,
+			).ComputeStore().CreateRebootSession(
+				context.Background(),
+				"by-hand",
+				"old",
+				x,
+			)
 		})
 		time.AfterFunc(40*time.Minute, func() { c.resumeNodes(x) })
 		requireFailed(t, c.runSession(), x)
@@ -413,7 +424,7 @@ func TestLimitsOfDrainingAndBooting(t *testing.T) {
 		s.Groups = nil
 		require.NoError(t, runSession(t, w, s))
 		require.Equal(t, 5+2, c.PeakDrainedNodes())
-		sessions, err := w.ComputeStore().ListBootSessions(t.Context())
+		sessions, err := fakeaccess.ClusterOf(w).ComputeStore().ListBootSessions(t.Context())
 		require.NoError(t, err)
 		for _, b := range sessions {
 			require.LessOrEqual(t, strings.Count(b.Limit, "x"), 2)

@@ -16,7 +16,6 @@ type Op string
 // its further operations.
 const (
 	InventoryRead Op = "inventory.read"
-	OutRead       Op = "out.read"
 	PowerState    Op = "power.state"
 	PowerBoot     Op = "power.boot"
 	PowerUUID     Op = "power.uuid"
@@ -158,7 +157,7 @@ func (c *Cluster) runAndRecordWrite(call *Call, effect func(*Call) error) error 
 //
 // A fault of [Cluster.DelayEffect] is a [lifecycle.Invalid] error, because a command's input and
 // output end with the session. [Cluster.ServeStale] has no effect.
-func (c *Cluster) Intercept(ctx context.Context, call Call, effect func(*Call) error) error {
+func (c clusterInternals) Intercept(ctx context.Context, call Call, effect func(*Call) error) error {
 	if call.Op == Exec {
 		call.Writes = isWriteCommand(call.Name)
 	}

@@ -92,7 +92,7 @@ func (m *Machine) cephDaemons() (daemons []string) {
 }
 
 // RunsCeph reports whether daemons of Ceph run on the node.
-func (m *Machine) RunsCeph() bool {
+func (m machineInternals) RunsCeph() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.runsCeph()
@@ -104,7 +104,7 @@ func (m *Machine) runsCeph() bool {
 
 // ReportCephCrash adds a crash report of a daemon that has since restarted. Ceph warns until the
 // report is archived (Ceph's health check RECENT_CRASH).
-func (c *Cluster) ReportCephCrash() {
+func (c clusterInternals) ReportCephCrash() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ceph.AddCrashReport()

@@ -346,19 +346,19 @@ func (c *Cluster) Site() *ncn.Site {
 // CSM returns the cluster's services. To replace one of them in a site, change the result, and pass
 // it to [csm.Configure].
 func (c *Cluster) CSM() csm.Services {
-	return csm.Services{BSS: c.BSS(), CFS: c.CFS(), CPS: c.CPS(), IMS: c, HSM: c}
+	return csm.Services{BSS: c.BSS(), CFS: c.CFS(), CPS: c.CPS(), IMS: clusterInternals{c}, HSM: clusterInternals{c}}
 }
 
 // MachineAtAddress returns the machine that answers at the address of the node name, or nil. This
 // is the node's own machine, unless [Cluster.Misroute] has redirected the name.
-func (c *Cluster) MachineAtAddress(name string) *Machine {
+func (c clusterInternals) MachineAtAddress(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machineAtAddress(name)
 }
 
-// RunDueTimers runs the timers that are due. Network servers call Advance periodically, so that
-// machines boot without requests.
+// RunDueTimers runs the timers that are due. Network servers call RunDueTimers periodically, so
+// that machines boot without requests.
 func (c *Cluster) RunDueTimers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

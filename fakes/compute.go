@@ -39,7 +39,7 @@ const (
 func (c *Cluster) Compute() memcompute.Admin { return c.compute.Admin() }
 
 // ComputeStore returns the records of BOS and the groups of HSM, for HTTP servers.
-func (c *Cluster) ComputeStore() computemodel.Store { return c.compute.Store() }
+func (c clusterInternals) ComputeStore() computemodel.Store { return c.compute.Store() }
 
 // BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot
 // takes the times in [Layout], and up to a minute more until BOS notices the end.
@@ -59,7 +59,7 @@ func (c *Cluster) Groups() crus.Groups { return c.compute.Groups() }
 // Scontrol simulates the command scontrol, version 22.05: `--version`, `show config`,
 // `-a -o show node [LIST]` and `update NodeName=LIST State=… Reason=…`, where LIST has names
 // separated by commas. SSH servers use Scontrol.
-func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
+func (m machineInternals) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
@@ -68,7 +68,7 @@ func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int)
 
 // Squeue simulates `squeue --format=%N --nodelist=LIST` for jobs in any state. SSH servers use
 // Squeue.
-func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
+func (m machineInternals) Squeue(list string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 var (
@@ -58,7 +59,7 @@ func TestScontrolAsRecorded(t *testing.T) {
 					list = append(list, "Reason="+reason)
 				}
 				var out bytes.Buffer
-				status := w.Machine("ncn-w001").Scontrol(list, &out, &out)
+				status := fakeaccess.MachineOf(w.Machine("ncn-w001")).Scontrol(list, &out, &out)
 				asked, want, got = rest, nil, nil
 				for said := range strings.Lines(out.String()) {
 					got = append(got, normalizeScontrolLine(strings.TrimSuffix(said, "\n")))

@@ -147,17 +147,17 @@ func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
 // script or cloud-init data, or phones home.
 const BSSNode Op = "bss.node"
 
-// BootStore implements the operations of the boot script service's HTTP API, for HTTP servers
+// bootStore implements the operations of the boot script service's HTTP API, for HTTP servers
 // (hms-bss, cmd/boot-script-service/boot_data.go). The cluster's faults apply to the methods, and
-// the cluster records them as calls. A write is a separate call for each host. A BootStore is safe
+// the cluster records them as calls. A write is a separate call for each host. A bootStore is safe
 // for concurrent use.
-type BootStore struct{ c *Cluster }
+type bootStore struct{ c *Cluster }
 
 // BootStore returns the store of the boot script service.
-func (c *Cluster) BootStore() BootStore { return BootStore{c} }
+func (c clusterInternals) BootStore() bootStore { return bootStore{c.Cluster} }
 
 // withStore calls f with the current state of the store.
-func (s BootStore) withStore(f func(*membss.Store)) {
+func (s bootStore) withStore(f func(*membss.Store)) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	s.c.clock.RunDueTimers()
@@ -166,7 +166,7 @@ func (s BootStore) withStore(f func(*membss.Store)) {
 
 // firstHostName returns the first host's name, which faults and records use for a call with several
 // hosts.
-func (s BootStore) firstHostName(hosts []string) string {
+func (s bootStore) firstHostName(hosts []string) string {
 	if len(hosts) == 0 {
 		return ""
 	}
@@ -176,7 +176,7 @@ func (s BootStore) firstHostName(hosts []string) string {
 // All returns all entries: kernels, initrds, then hosts, each in the order of the service's keys. A
 // real service with etcd has the same order. With an in-memory store, hms-bss returns a random
 // order within each group.
-func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
+func (s bootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 	var all []membss.BootParams
 	err := s.c.runCallUnderLock(ctx, Call{Op: BSSGet}, func(*Call) error {
 		all = s.c.bss.All()
@@ -188,7 +188,7 @@ func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 // Find returns the entries for the hosts, MAC addresses, NIDs, kernel and initrd in sel. Unknown
 // hosts, MAC addresses and NIDs are left out. If there is no result, the error is a NotFound
 // [membss.Error], or an Invalid one for an empty sel.
-func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.BootParams, error) {
+func (s bootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.BootParams, error) {
 	var found []membss.BootParams
 	err := s.c.runCallUnderLock(ctx, Call{Op: BSSGet, Host: s.firstHostName(sel.Hosts)}, func(call *Call) (err error) {
 		found, err = s.c.bss.Find(sel, call.fault.stale)
@@ -201,7 +201,7 @@ func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.Bo
 // p has no host, MAC address or NID, the parameters are stored for its kernel, or else its initrd,
 // and apply to all hosts that boot it. In that case, the token is empty. An empty p changes
 // nothing.
-func (s BootStore) Put(ctx context.Context, p membss.BootParams) (token string, err error) {
+func (s bootStore) Put(ctx context.Context, p membss.BootParams) (token string, err error) {
 	var hosts []string
 	s.withStore(func(b *membss.Store) {
 		if hosts = b.ResolveHosts(p); len(hosts) > 0 {
@@ -230,11 +230,11 @@ func (s BootStore) Put(ctx context.Context, p membss.BootParams) (token string, 
 //
 // Unknown MAC addresses and NIDs are ignored. If no host is left and p has a kernel or initrd, the
 // parameters are stored for that image. A host without an entry is a NotFound [membss.Error].
-func (s BootStore) Patch(ctx context.Context, p membss.BootParams, pause func()) error {
+func (s bootStore) Patch(ctx context.Context, p membss.BootParams, pause func()) error {
 	return s.patch(ctx, Call{Op: BSSPatch, Writes: true, Detail: p.Params}, p, pause)
 }
 
-func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pause func()) error {
+func (s bootStore) patch(ctx context.Context, call Call, p membss.BootParams, pause func()) error {
 	var commits map[string]func()
 	var refused error
 	s.withStore(func(b *membss.Store) { commits, refused = b.PreparePatch(p) })
@@ -265,10 +265,10 @@ func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pa
 }
 
 // PhoneHome stores the phone-home message of the node at an IP address, together with the
-// cloud-init data that the service found for the node, and returns both. Like [BootStore.Patch],
+// cloud-init data that the service found for the node, and returns both. Like [bootStore.Patch],
 // PhoneHome can overwrite concurrent changes, and calls pause. An unknown address, and a node
 // without its own entry, are NotFound [membss.Error]s.
-func (s BootStore) PhoneHome(
+func (s bootStore) PhoneHome(
 	ctx context.Context, ip string, message membss.PhoneHome, pause func(),
 ) (membss.BootParams, error) {
 	var p membss.BootParams
@@ -291,7 +291,7 @@ func (s BootStore) PhoneHome(
 // EndpointHistory returns the endpoint history, like GET /boot/v1/endpoint-history: of all nodes,
 // of a name, or of a name and an endpoint. For a known endpoint that the node has never fetched,
 // the result is an entry with the time 0. An endpoint without a name is an Internal [membss.Error].
-func (s BootStore) EndpointHistory(ctx context.Context, name, endpoint string) ([]membss.EndpointAccess, error) {
+func (s bootStore) EndpointHistory(ctx context.Context, name, endpoint string) ([]membss.EndpointAccess, error) {
 	lines := []membss.EndpointAccess{}
 	err := s.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: s.c.nodeNameOrXName(name)}, func(*Call) (err error) {
 		lines, err = s.c.bss.EndpointHistory(name, endpoint)
@@ -302,7 +302,7 @@ func (s BootStore) EndpointHistory(ctx context.Context, name, endpoint string) (
 
 // WithNodeView calls f with a consistent view of the service, to answer a node's request. Faults
 // for [BSSNode] apply. name selects the node's faults, and may be empty.
-func (s BootStore) WithNodeView(ctx context.Context, name string, f func(membss.NodeView) error) error {
+func (s bootStore) WithNodeView(ctx context.Context, name string, f func(membss.NodeView) error) error {
 	return s.c.runCallUnderLock(ctx, Call{Op: BSSNode, Host: s.c.nodeNameOrXName(name)}, func(*Call) error {
 		return f(s.c.bss.NodeView())
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/bss/bsstest"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
@@ -26,7 +27,7 @@ func TestBSSConformance(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := fakes.New(fakes.Layout{})
 				check.Run(t, c.BSS(), bsstest.WithFetch(func(ctx context.Context, host, endpoint string) error {
-					return c.BootStore().WithNodeView(ctx, host, func(v membss.NodeView) error {
+					return fakeaccess.BootStoreOf(c).WithNodeView(ctx, host, func(v membss.NodeView) error {
 						v.RecordFetch(host, endpoint)
 						return nil
 					})
@@ -42,12 +43,12 @@ const (
 	initrd = "s3://boot-images/k/initrd"
 )
 
-func newBootStoreCluster(t *testing.T) (*fakes.Cluster, fakes.BootStore) {
+func newBootStoreCluster(t *testing.T) (*fakes.Cluster, fakeaccess.BootStore) {
 	c := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
-	return c, c.BootStore()
+	return c, fakeaccess.BootStoreOf(c)
 }
 
-func findEntry(t *testing.T, s fakes.BootStore, host string) membss.BootParams {
+func findEntry(t *testing.T, s fakeaccess.BootStore, host string) membss.BootParams {
 	t.Helper()
 	found, err := s.Find(t.Context(), membss.BootParams{Hosts: []string{host}})
 	require.NoError(t, err)

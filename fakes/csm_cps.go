@@ -19,9 +19,6 @@ const (
 // projectorStartTime is the time until a new projector is running.
 const projectorStartTime = 10 * time.Second
 
-// NoPod is CPS's pod name for a worker without a projector.
-const NoPod = "NA"
-
 const (
 	projectorWaiting = "waiting"
 	projectorRunning = "running"
@@ -66,13 +63,13 @@ type cpsClient struct{ c *Cluster }
 
 // Projectors implements [csm.Projection].
 func (f cpsClient) Projectors(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
-	all, err := f.c.ListCPSWorkers(ctx, nodes...)
-	return slices.DeleteFunc(all, func(p csm.Projector) bool { return p.Pod == NoPod }), err
+	all, err := clusterInternals{f.c}.ListCPSWorkers(ctx, nodes...)
+	return slices.DeleteFunc(all, func(p csm.Projector) bool { return p.Pod == "" }), err
 }
 
 // ListCPSWorkers returns CPS's list of workers, for HTTP servers: all workers, or the given nodes.
-// The Pod of a worker without a projector is [NoPod]. Each call is one [CPSRead].
-func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
+// The Pod of a worker without a projector is empty. Each call is one [CPSRead].
+func (c clusterInternals) ListCPSWorkers(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
 	call := Call{Op: CPSRead}
 	if len(nodes) == 1 {
 		call.Host = nodes[0]
@@ -86,7 +83,7 @@ func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]csm.Pr
 			if m.node.Role != lifecycle.Worker || len(nodes) > 0 && !slices.Contains(nodes, m.node.Name) {
 				continue
 			}
-			p := csm.Projector{Node: m.node.Name, Pod: NoPod}
+			p := csm.Projector{Node: m.node.Name}
 			if pod := c.cps.pods[m.node.Name]; pod != nil {
 				p = *pod
 			}
@@ -134,14 +131,14 @@ func (c *Cluster) SetCPSPodState(node, state string) {
 }
 
 // RemoveCPS removes the projection service from the site.
-func (c *Cluster) RemoveCPS() {
+func (c clusterInternals) RemoveCPS() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cps.removed = true
 }
 
 // HasCPS reports whether the site has the projection service.
-func (c *Cluster) HasCPS() bool {
+func (c clusterInternals) HasCPS() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.cps.removed

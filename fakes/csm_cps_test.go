@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -91,7 +92,7 @@ func TestProjectorDoors(t *testing.T) {
 	require.Contains(t, projectorStates(t, w), "ncn-w001", "its effect happened")
 	require.Len(t, w.Calls(), 1)
 
-	w.RemoveCPS()
+	fakeaccess.ClusterOf(w).RemoveCPS()
 	_, err = w.CPS().Projectors(t.Context())
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.ErrorIs(t, w.CPS().Project(t.Context(), "ncn-w002"), lifecycle.NotFound)

@@ -26,7 +26,7 @@ func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 // BMCCredential returns the stored credential of the BMC with that xname, or a NotFound error. At
 // the start, each BMC has a different credential. Each call is one [CredentialRead].
 // [Cluster.Check] reports a violation if a returned password appears in a record.
-func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Credential, error) {
+func (c clusterInternals) BMCCredential(ctx context.Context, xname string) (lifecycle.Credential, error) {
 	var cred lifecycle.Credential
 	host := c.hostOfComponents([]string{xname})
 	err := c.runCallUnderLock(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
@@ -66,5 +66,5 @@ func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle
 			name,
 		)
 	}
-	return f.c.BMCCredential(ctx, xname)
+	return clusterInternals{f.c}.BMCCredential(ctx, xname)
 }

@@ -43,25 +43,13 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	return nil
 }
 
-// SLSHardware is an entry of the system layout service, SLS (hms-sls, GenericHardware).
-type SLSHardware struct {
-	Parent          string         `json:"Parent"`
-	XName           string         `json:"Xname"`
-	Type            string         `json:"Type"`
-	Class           string         `json:"Class"`
-	TypeString      string         `json:"TypeString"`
-	LastUpdated     int64          `json:"LastUpdated,omitempty"` // Unix seconds
-	LastUpdatedTime string         `json:"LastUpdatedTime,omitempty"`
-	ExtraProperties map[string]any `json:"ExtraProperties,omitempty"`
-}
-
 // NodesFromSLS returns the nodes in SLS's answer to GET
 // /v1/search/hardware?extra_properties.Role=Management, sorted by name. Name is the first alias,
 // Role the SubRole, and BMC the Parent. Use the nodes in a [Layout] to simulate a real site. Errors
 // are Invalid: a malformed answer, an entry without an alias, an unknown sub-role, or a duplicate
 // name.
 func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
-	var answer []SLSHardware
+	var answer []membss.SLSHardware
 	if err := json.NewDecoder(r).Decode(&answer); err != nil {
 		return nil, lifecycle.Invalid.Errorf("want the array that the search for management nodes answers: %w", err)
 	}
@@ -82,7 +70,7 @@ func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	return nodes, nil
 }
 
-func nodeFromSLS(h SLSHardware) (lifecycle.Node, error) {
+func nodeFromSLS(h membss.SLSHardware) (lifecycle.Node, error) {
 	sub, _ := h.ExtraProperties["SubRole"].(string)
 	n := lifecycle.Node{XName: h.XName, BMC: h.Parent, Role: lifecycle.Role(strings.ToLower(sub))}
 	if aliases, _ := h.ExtraProperties["Aliases"].([]any); len(aliases) > 0 {
@@ -98,7 +86,7 @@ func nodeFromSLS(h SLSHardware) (lifecycle.Node, error) {
 }
 
 // SLSHardwareOf returns the node's entry in SLS, with the NID but without times.
-func (c *Cluster) SLSHardwareOf(n lifecycle.Node) SLSHardware {
+func (c clusterInternals) SLSHardwareOf(n lifecycle.Node) membss.SLSHardware {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	extra := map[string]any{"Aliases": []any{n.Name}, "Role": "Management", "SubRole": membss.FormatSubRole(n.Role)}
@@ -109,7 +97,7 @@ func (c *Cluster) SLSHardwareOf(n lifecycle.Node) SLSHardware {
 	if i := strings.LastIndexByte(n.XName, 'n'); i > 0 {
 		parent = n.XName[:i]
 	}
-	return SLSHardware{
+	return membss.SLSHardware{
 		Parent: parent, XName: n.XName, Type: "comptype_node", Class: "River", TypeString: "Node",
 		ExtraProperties: extra,
 	}
@@ -118,7 +106,7 @@ func (c *Cluster) SLSHardwareOf(n lifecycle.Node) SLSHardware {
 // LoadHSM replaces the boot script service's hardware inventory by that in a file. The file has the
 // form of hms-bss's option `-hsm file:`, with Components, and IPAddresses to identify calling
 // nodes. LoadHSM changes no machine. A malformed file is Invalid, and changes nothing.
-func (c *Cluster) LoadHSM(r io.Reader) error {
+func (c clusterInternals) LoadHSM(r io.Reader) error {
 	var file struct {
 		Components  []membss.Component
 		IPAddresses map[string]struct{ ComponentID string }

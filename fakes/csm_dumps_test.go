@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -43,7 +44,7 @@ func TestRealSystem(t *testing.T) {
 		require.NoError(t, c.LoadBSS(bytes.NewReader(entries)))
 
 		// Loaded data are returned as by the real system, in its order.
-		all, err := c.BootStore().All(t.Context())
+		all, err := fakeaccess.BootStoreOf(c).All(t.Context())
 		require.NoError(t, err)
 		text, err := json.Marshal(all)
 		require.NoError(t, err)
@@ -79,7 +80,7 @@ func TestRealSystem(t *testing.T) {
 
 func TestLoadBSS(t *testing.T) {
 	c := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
-	s := c.BootStore()
+	s := fakeaccess.BootStoreOf(c)
 	other := findEntry(t, s, "x3000c0s1b0n0")
 	for name, text := range map[string]string{
 		"no JSON": `[{`, "no array": `{"hosts":["x"]}`,
@@ -125,10 +126,10 @@ func TestNodesFromSLS(t *testing.T) {
 
 func TestLoadHSM(t *testing.T) {
 	c := fakes.New(fakes.Layout{Masters: 1})
-	require.ErrorIs(t, c.LoadHSM(strings.NewReader(`[]`)), lifecycle.Invalid)
-	require.NoError(t, c.LoadHSM(
+	require.ErrorIs(t, fakeaccess.ClusterOf(c).LoadHSM(strings.NewReader(`[]`)), lifecycle.Invalid)
+	require.NoError(t, fakeaccess.ClusterOf(c).LoadHSM(
 		strings.NewReader(`{"Components":[{"ID":"x1","NID":7}],"IPAddresses":{"10.0.0.1":{"ComponentID":"x1"}}}`)))
-	require.NoError(t, c.BootStore().WithNodeView(t.Context(), "", func(v membss.NodeView) error {
+	require.NoError(t, fakeaccess.BootStoreOf(c).WithNodeView(t.Context(), "", func(v membss.NodeView) error {
 		comp, ok := v.ComponentByNID(7)
 		require.True(t, ok)
 		require.Equal(t, "x1", comp.ID)
@@ -161,7 +162,7 @@ func FuzzLoadBSS(f *testing.F) {
 		if c.LoadBSS(strings.NewReader(text)) != nil {
 			return
 		}
-		if _, err := c.BootStore().All(t.Context()); err != nil {
+		if _, err := fakeaccess.BootStoreOf(c).All(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -99,7 +99,7 @@ func (c *Cluster) HealGossTest(node, title string, after time.Duration) {
 }
 
 // RequireSwitchPassword makes the test of the switches fail unless it is run with this password.
-func (c *Cluster) RequireSwitchPassword(password lifecycle.Secret) {
+func (c clusterInternals) RequireSwitchPassword(password lifecycle.Secret) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.goss.password = password
@@ -107,7 +107,7 @@ func (c *Cluster) RequireSwitchPassword(password lifecycle.Secret) {
 
 // RunGoss simulates `goss -g .../SUITE.yaml validate --format json` with SW_ADMIN_PASSWORD, and
 // returns the output and exit status. ok is false for a suite that is not installed.
-func (m *Machine) RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool) {
+func (m machineInternals) RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()

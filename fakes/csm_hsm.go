@@ -35,7 +35,7 @@ func (c *Cluster) UnlockBMC(name string) {
 
 // ReserveBMC reserves a BMC in HSM for the time life, or for ever if life is 0. ReserveBMC returns
 // the deputy key, with which other programs can work under the reservation.
-func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKey string) {
+func (c clusterInternals) ReserveBMC(name, by, why string, life time.Duration) (deputyKey string) {
 	c.changeHSMLock(name, func(l *hsmLock) {
 		l.Reserved, l.By, l.Reason, l.Since, l.Until = true, by, why, c.clock.Now(), time.Time{}
 		if life > 0 {
@@ -48,17 +48,17 @@ func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKe
 }
 
 // ReleaseBMCReservation ends a reservation.
-func (c *Cluster) ReleaseBMCReservation(name string) {
+func (c clusterInternals) ReleaseBMCReservation(name string) {
 	c.changeHSMLock(name, (*hsmLock).endReservation)
 }
 
 // DisableBMCReservations ends a reservation, and prevents new ones, like an emergency power off.
-func (c *Cluster) DisableBMCReservations(name string) {
+func (c clusterInternals) DisableBMCReservations(name string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.endReservation(); l.Disabled = true })
 }
 
-// EnableBMCReservations permits reservations again after [Cluster.DisableBMCReservations].
-func (c *Cluster) EnableBMCReservations(name string) {
+// EnableBMCReservations permits reservations again after DisableBMCReservations.
+func (c clusterInternals) EnableBMCReservations(name string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.Disabled = false })
 }
 
@@ -111,7 +111,11 @@ func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 // ComponentLocks returns the locks of these components, for HTTP servers. Unknown components are
 // left out. Each call is one [HSMLocks]. Reservations with one of the deputy keys have
 // OwnReservation set.
-func (c *Cluster) ComponentLocks(ctx context.Context, xnames []string, keys ...string) (map[string]power.Lock, error) {
+func (c clusterInternals) ComponentLocks(
+	ctx context.Context,
+	xnames []string,
+	keys ...string,
+) (map[string]power.Lock, error) {
 	found := map[string]power.Lock{}
 	err := c.runCallUnderLock(ctx, Call{Op: HSMLocks, Host: c.hostOfComponents(xnames)}, func(*Call) error {
 		for _, xname := range xnames {
@@ -169,7 +173,7 @@ func (f locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock,
 		)
 	}
 	xnames := []string{bmc.Name, bmc.Name + "n0", bmc.Name + "n1", bmc.Name + "n2", bmc.Name + "n3"}
-	all, err := f.c.ComponentLocks(ctx, xnames, f.keys...)
+	all, err := clusterInternals{f.c}.ComponentLocks(ctx, xnames, f.keys...)
 	if err == nil && len(all) == 0 {
 		err = lifecycle.Wrap(lifecycle.NotFound.Errorf("HSM knows neither the BMC nor any of its nodes"), bmc.Name)
 	}

@@ -62,7 +62,7 @@ func (c *Cluster) isImageUnbootable(url string) bool {
 }
 
 // ImageName returns the name of an image in IMS.
-func (c *Cluster) ImageName(ctx context.Context, id string) (name string, err error) {
+func (c clusterInternals) ImageName(ctx context.Context, id string) (name string, err error) {
 	err = c.runCallUnderLock(ctx, Call{Op: IMSRead}, func(*Call) error {
 		var ok bool
 		if name, ok = c.bootImages["boot-images/"+id]; !ok {
@@ -100,7 +100,7 @@ func (c *Cluster) hasS3ServerExcept(without *Machine) bool {
 
 // S3HTTPStatus returns the status of an anonymous request from the machine to S3, or to its own
 // haproxy at 127.0.0.1. 0 means no answer. Only the files in ncn-images are public.
-func (m *Machine) S3HTTPStatus(url string) int {
+func (m machineInternals) S3HTTPStatus(url string) int {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.s3HTTPStatus(url)

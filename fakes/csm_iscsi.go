@@ -75,7 +75,7 @@ func (c *Cluster) EnableISCSIProjection(workers ...string) {
 // SetProjectedImages sets the number of images, from 0 to the default of 3, for which a new target
 // makes LUNs. Existing targets keep theirs. With 0 before [Cluster.EnableISCSIProjection], the site
 // is one of CSM 1.6 that boots by DVS: it has targets, and neither LUNs nor sessions.
-func (c *Cluster) SetProjectedImages(count int) {
+func (c clusterInternals) SetProjectedImages(count int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -85,7 +85,7 @@ func (c *Cluster) SetProjectedImages(count int) {
 func (c *Cluster) countProjectedImages() int { return lunCount - c.unprojectedImages }
 
 // ManagedNodes implements [csm.Hardware].
-func (c *Cluster) ManagedNodes(ctx context.Context) (nodes []csm.ManagedNode, err error) {
+func (c clusterInternals) ManagedNodes(ctx context.Context) (nodes []csm.ManagedNode, err error) {
 	err = c.runCallUnderLock(ctx, Call{Op: HSMNodesRead}, func(*Call) error {
 		nodes = c.listManagedNodes()
 		return nil

@@ -80,9 +80,9 @@ func (cl *ISCSIClient) Targets() (workers []string) {
 }
 
 // ConnectToClient simulates ssh from a management node to an iSCSI client, for SSH servers. It
-// returns a machine that has only files, services and [Machine.Iscsiadm], or else the message of
+// returns a machine that has only files, services and Iscsiadm, or else the message of
 // ssh.
-func (c *Cluster) ConnectToClient(xname string) (m *Machine, failure string) {
+func (c clusterInternals) ConnectToClient(xname string) (m *Machine, failure string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -172,13 +172,13 @@ func (cl *ISCSIClient) listDisks(s *iscsiSession) (disks []*File) {
 	return disks
 }
 
-// Iscsiadm simulates these commands of open-iscsi 2.1 on a machine of [Cluster.ConnectToClient],
+// Iscsiadm simulates these commands of open-iscsi 2.1 on a machine of ConnectToClient,
 // for SSH servers. Other arguments end with status 64.
 //
 //	iscsiadm -m session -r ID -u
 //	iscsiadm -m discovery -t sendtargets -p PORTAL
 //	iscsiadm -m node -T TARGET -p PORTAL -l
-func (m *Machine) Iscsiadm(args []string, stderr io.Writer) (status int) {
+func (m machineInternals) Iscsiadm(args []string, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // documentedDevice is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of
@@ -82,8 +83,8 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 			}
 			anonymous := func(lines []string) string { return uuid.ReplaceAllString(strings.Join(lines, "\n"), "UUID") }
 			require.Empty(t, cmp.Diff(anonymous(want), anonymous(got)))
-			require.Len(t, m.ListDevices(""), len(want))
-			for _, d := range m.ListDevices("") {
+			require.Len(t, fakeaccess.MachineOf(m).ListDevices(""), len(want))
+			for _, d := range fakeaccess.MachineOf(m).ListDevices("") {
 				if d.Type == "disk" {
 					require.NotEmpty(t, d.WWN)
 					require.NotEmpty(t, d.Serial)
@@ -97,10 +98,10 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 // overlay.
 func TestContainerdMounts(t *testing.T) {
 	old := fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM14}).Machine("ncn-w001")
-	require.ErrorContains(t, old.Unmount("/run/lib-containerd"), "target is busy")
-	require.NoError(t, old.Unmount("/var/lib/containerd"))
-	require.NoError(t, old.Unmount("/run/lib-containerd"))
+	require.ErrorContains(t, fakeaccess.MachineOf(old).Unmount("/run/lib-containerd"), "target is busy")
+	require.NoError(t, fakeaccess.MachineOf(old).Unmount("/var/lib/containerd"))
+	require.NoError(t, fakeaccess.MachineOf(old).Unmount("/run/lib-containerd"))
 	now := fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM16}).Machine("ncn-w001")
-	require.ErrorContains(t, now.Unmount("/run/lib-containerd"), "not mounted")
-	require.NoError(t, now.Unmount("/var/lib/containerd"))
+	require.ErrorContains(t, fakeaccess.MachineOf(now).Unmount("/run/lib-containerd"), "not mounted")
+	require.NoError(t, fakeaccess.MachineOf(now).Unmount("/var/lib/containerd"))
 }

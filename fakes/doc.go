@@ -15,14 +15,24 @@
 // same cluster over the network: [fakes/fakessh], [fakes/fakehttp], [fakes/fakebmc],
 // [fakes/fakekube], [fakes/fakeetcd].
 //
-// # Faults
+// # Where to start
 //
-// A test injects a fault into the calls that a [Match] selects: [Cluster.Fail], [Cluster.Slow],
-// [Cluster.Hang], [Cluster.LoseReply], [Cluster.Ignore], [Cluster.DelayEffect],
-// [Cluster.ServeStale], [Cluster.MisreportPower] and [Cluster.Crash]. [Cluster.OnCall] runs code
-// around each call, and [Cluster.Calls] lists the writes. [Cluster.Check] returns the violated
-// invariants. [NewCluster] fails the test for each violation, and for each fault that no call has
-// triggered.
+//   - Build a cluster: [NewCluster] with a [Layout]. [Cluster.Site] returns the site for package
+//     ncn. [Cluster.Power], [Cluster.Exec], [Cluster.Kube] and others return single transports, so
+//     that your own PDU or runner can wrap one.
+//   - Inject a fault into the calls that a [Match] selects: [Cluster.Fail], [Cluster.Slow],
+//     [Cluster.Hang], [Cluster.LoseReply], [Cluster.Ignore], [Cluster.DelayEffect],
+//     [Cluster.ServeStale], [Cluster.MisreportPower] and [Cluster.Crash].
+//   - Kill or pause your program at a call: [Cluster.OnCall].
+//   - Play your own commands and scripts: [Cluster.HandleCommand].
+//   - Play your own installer: [Layout].Stock with [Cluster.SetBuildFlag], or [Cluster.ServeBoot].
+//   - Act as an administrator: [Cluster.Kubernetes], [Cluster.Compute], [Cluster.RunCeph], and the
+//     files and disks of a [Machine].
+//   - Assert effects: [Machine.Generation] counts installations, [Machine.BootID] changes with each
+//     boot, and [Cluster.Calls] lists the writes.
+//
+// [NewCluster] fails the test for each violated invariant ([Cluster.Check]), and for each fault
+// that no call has triggered.
 //
 // # Invariants
 //
@@ -69,9 +79,6 @@
 //     node's installation, or has consent for a silent node that was not installed since. A run
 //     that has stored a permit changes the node's power only under that permit.
 //
-// [Machine.ConnectHardware] replaces a simulated machine by a virtual machine, or by a node of a
-// hardware lab.
-//
 // # A site without CSM
 //
 // With [Layout.Stock], the machines run Debian from a system disk, and have a data disk. They form
@@ -90,16 +97,6 @@
 // up a data disk (I3), a Node that a run has joined accepts no pods before its cordon (I20), and
 // tickets and tokens count as secrets (I13). Templates are rendered, but only the boot script is
 // interpreted. An installation takes [Layout.Boot], and uses only the first of its disks.
-//
-// # Kubernetes
-//
-// Masters and workers are nodes; the API server runs on the masters, where there are any. 40 s
-// after a machine's system ends, its node is not ready, and 5 minutes later, its pods are deleted.
-// A booted machine joins 10 s after the end of cloud-init, with only the labels of the kubelet and
-// kubeadm. A new cluster has a few services, including an etcd and a Postgres cluster in pods.
-// Deployments, StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to
-// nodes. Pods are ready after 10 s, and end within 2 s. Budgets are updated at each change.
-// [Cluster.Kube] is the API. [Cluster.Kubernetes] has the actions of tests and administrators.
 //
 // # What is not simulated
 //
@@ -120,21 +117,10 @@
 // real ones, BMCs ignore these locks. [Cluster.Power] does not check the BMCs' passwords
 // ([Cluster.SetBMCCredential]).
 //
-// In Kubernetes, pods have no resource requests, affinities or node-bound volumes. Pods tolerate no
-// taints, except that of a cordon if their [memkube.Workload] sets it. DaemonSets have a pod on
-// every node. Controllers react at once. Kubelets write no heartbeats, so resource versions change
-// only with relevant updates. Objects other than nodes, pods and budgets never change by
-// themselves, except the leader records of Postgres clusters. The checks do not know a drain's
-// policy: use [memkube.Admin.AllowBudgetOverride].
-//
 // The masters' etcd ([Cluster.Etcd]) has members, health and snapshots, but no keys.
 //
-// # Compute nodes
-//
-// [Layout.Compute] diskless nodes run jobs under Slurm, are booted by BOS, and are in groups of
-// HSM: [Cluster.Slurm], [Cluster.BOS] and [Cluster.Groups]. [Cluster.Compute] has the actions of
-// tests and administrators. A job killed by a reboot violates I8. A job uses a whole node, and
-// there is no queue. Templates of BOS have only groups.
+// Packages [fakes/memkube] and [fakes/memcompute] describe the simulation of Kubernetes, and that
+// of compute nodes with Slurm and BOS.
 //
 // After [Cluster.EnableISCSIProjection], the compute nodes are iSCSI clients of the workers. A
 // session that outlasts the installation of its target violates I8.
@@ -161,44 +147,15 @@
 //	               put is one write                     that is public is seen only where its policy can be read
 //	Kubernetes     fakekube: no admission, no           kubectl's own commands and drain work against it and leave the
 //	               server-side apply, one user          same state; a real API server is still to come
-//	BSS            map order in "GET everything"        82 recorded exchanges of hms-bss and OpenCHAMI, all but that
+//	BSS            map order in "GET everything"        57 recorded exchanges of BSS, OpenCHAMI and SLS, all but that
 //	stock site     FAI, guard.sh and kubeadm 1.34 are   "make reinstall" runs the real ones on guests
 //	               simulated after their source
 //	Slurm          one partition, whole nodes           slurmctld and 8 slurmd 22.05.8: a recording is replayed
 //	CFS, SCSD,     follow API document and source       never seen; of CPS and Vault only documents
 //	HSM, BOS
 //
-// # Source files
-//
-//	cluster.go             Layout and Cluster
-//	call.go, fault.go      the path of each call: hooks, injected faults, the record
-//	check*.go              the invariants
-//	outage.go, snapshot.go nodes that are out of service; a node's state as text
-//	machine*.go            one node: power, boot, disks, files, services, packages, real hardware
-//	exec*.go               the command runner, and the simulated scripts of this module
-//	csm_*.go               the services and releases of CSM: BSS, CFS, CPS, HSM, goss, images, credentials
-//	stock*.go              a site without CSM: its system, installer and kubeadm
-//	backup_store.go        the object store
-//	kube.go, compute.go,   the connections between the cluster and the models below
-//	etcd.go, ceph.go
-//
-// The larger models are packages of their own, which do not import this one. Tests reach all of
-// them through a [Cluster]:
-//
-//   - [fakes/memkube]: the API server of Kubernetes, its controllers, and the actions of
-//     administrators
-//   - [fakes/memcompute]: compute nodes, Slurm, BOS and the groups of HSM
-//   - [fakes/blockdev]: block devices, their layout by role, and the commands that change them
-//   - [fakes/membss]: the boot parameter store
-//   - [fakes/memetcd]: the masters' etcd
-//   - internal/memceph: the storage nodes' Ceph, and its command line
-//   - internal/simenv: the clock, lock, faults and violations that the models share
-//
 // [fakes/memkube]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/memkube
 // [fakes/memcompute]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/memcompute
-// [fakes/blockdev]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/blockdev
-// [fakes/membss]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/membss
-// [fakes/memetcd]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/memetcd
 // [fakes/fakekube]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakekube
 // [fakes/fakeetcd]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakeetcd
 // [fakes/fakessh]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakessh

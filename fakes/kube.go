@@ -32,7 +32,7 @@ func (c *Cluster) Kube() kube.API { return c.kube.API() }
 func (c *Cluster) Kubernetes() memkube.Admin { return c.kube.Admin() }
 
 // KubeStore returns the objects of the Kubernetes API, for HTTP servers.
-func (c *Cluster) KubeStore() kubemodel.Store { return c.kube.Store() }
+func (c clusterInternals) KubeStore() kubemodel.Store { return c.kube.Store() }
 
 // initKubernetes creates the Kubernetes cluster on the machines.
 func (c *Cluster) initKubernetes() {

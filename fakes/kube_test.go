@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
@@ -695,7 +696,7 @@ func TestKubeOut(t *testing.T) {
 		d.ChangeNode("ncn-w004", func(n *kube.Node) { n.Conditions[0].Status = "False" })
 		setPower(t, w, "ncn-w005", power.ActionOff)
 		time.Sleep(5 * time.Second)
-		out, err := w.UnavailableNodes(t.Context())
+		out, err := fakeaccess.ClusterOf(w).UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, cmp.Diff([]lifecycle.Outage{
 			{Host: "ncn-w001", By: "ops", Reason: "a broken switch"}, {Host: "ncn-w002", By: "noc", Reason: "cordoned"},
@@ -778,7 +779,7 @@ func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 		seen := map[string]string{} // by version
 		var first int64
 		for range 20 {
-			list, version, err := w.KubeStore().List(t.Context(), query, "")
+			list, version, err := fakeaccess.ClusterOf(w).KubeStore().List(t.Context(), query, "")
 			require.NoError(t, err)
 			require.Len(t, list, 1)
 			o := list[0].Object
@@ -793,11 +794,15 @@ func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 		}
 		require.GreaterOrEqual(t, len(seen), 10, "a leader renews its record every 10 s")
 		told, enough := 0, errors.New("enough")
-		require.ErrorIs(t, w.KubeStore().Watch(t.Context(), query, first, "", func(kubemodel.Change) error {
-			if told++; told == len(seen)-1 {
-				return enough
-			}
-			return nil
-		}), enough)
+		require.ErrorIs(
+			t,
+			fakeaccess.ClusterOf(w).KubeStore().Watch(t.Context(), query, first, "", func(kubemodel.Change) error {
+				if told++; told == len(seen)-1 {
+					return enough
+				}
+				return nil
+			}),
+			enough,
+		)
 	})
 }

@@ -69,7 +69,7 @@ func (c *Cluster) applyKubeadmPreparation() {
 
 // UpgradeControlPlane simulates upgrade_control_plane.sh on the master: all API servers get the
 // version of this master's kubeadm.
-func (m *Machine) UpgradeControlPlane() {
+func (m machineInternals) UpgradeControlPlane() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.upgradeControlPlane()

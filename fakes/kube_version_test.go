@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -37,7 +38,7 @@ func TestEachReleaseHasItsKubernetes(t *testing.T) {
 			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-m002"), ncn.Master,
 				ncn.Image(next.Path, next.Version)))
 			requireVersions(t, w, "ncn-m002", want, want)
-			require.Equal(t, want, w.KubeStore().ServerVersion())
+			require.Equal(t, want, fakeaccess.ClusterOf(w).KubeStore().ServerVersion())
 		})
 	}
 }
@@ -61,12 +62,12 @@ func TestAPIServersKeepTheirVersionUntilTheControlPlaneIsUpgraded(t *testing.T) 
 		w := rebuildWithLaterRelease(t, "1.5.0", "master-secure-kubernetes-5.2.54-x86_64.squashfs")
 		time.Sleep(time.Minute)
 		requireVersions(t, w, "ncn-m002", "v1.22.13", "v1.21.12")
-		require.Equal(t, "v1.21.12", w.KubeStore().ServerVersion())
+		require.Equal(t, "v1.21.12", fakeaccess.ClusterOf(w).KubeStore().ServerVersion())
 
-		w.Machine("ncn-m002").UpgradeControlPlane()
+		fakeaccess.MachineOf(w.Machine("ncn-m002")).UpgradeControlPlane()
 		requireVersions(t, w, "ncn-m002", "v1.22.13", "v1.22.13")
 		requireVersions(t, w, "ncn-m003", "v1.21.12", "v1.22.13")
-		require.Equal(t, "v1.22.13", w.KubeStore().ServerVersion())
+		require.Equal(t, "v1.22.13", fakeaccess.ClusterOf(w).KubeStore().ServerVersion())
 	})
 }
 

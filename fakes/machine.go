@@ -56,7 +56,7 @@ type Machine struct {
 	loadedKeys      string // those that its API server has loaded
 
 	stock    *stockMachine // nil at a site with CSM
-	hardware *RealHardware // real hardware that replaces this machine, or nil
+	hardware *realHardware // real hardware that replaces this machine, or nil
 
 	unpermittedBoot string // the breach of I21, if the boot that a run has started erases the machine
 
@@ -127,7 +127,7 @@ func (m *Machine) IsUp() bool {
 }
 
 // ShutdownChan returns a channel that is closed when the present boot ends.
-func (m *Machine) ShutdownChan() <-chan struct{} {
+func (m machineInternals) ShutdownChan() <-chan struct{} {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.down
@@ -163,7 +163,7 @@ func (m *Machine) cachedPublicHostKey() string {
 }
 
 // NextPID returns the process ID for a new process.
-func (m *Machine) NextPID() int {
+func (m machineInternals) NextPID() int {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.pid++

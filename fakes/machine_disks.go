@@ -19,14 +19,14 @@ func (m *Machine) BlockDevice(name string) *blockdev.Device {
 }
 
 // ListDevices returns the device and those on top of it, in lsblk's order, or all devices for "".
-func (m *Machine) ListDevices(name string) []blockdev.Device {
+func (m machineInternals) ListDevices(name string) []blockdev.Device {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.ListDevices(name)
 }
 
 // ProbeSignature returns the signature that `blkid --probe` finds on the device, or "".
-func (m *Machine) ProbeSignature(name string) string {
+func (m machineInternals) ProbeSignature(name string) string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.ProbeSignature(name)
@@ -34,7 +34,7 @@ func (m *Machine) ProbeSignature(name string) string {
 
 // VolumeGroup returns the volume group of a physical volume, or "" if it is in no group. known is
 // false if LVM cannot tell.
-func (m *Machine) VolumeGroup(name string) (group string, known bool) {
+func (m machineInternals) VolumeGroup(name string) (group string, known bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	if d := m.devices.FindDevice(name); d != nil {
@@ -52,7 +52,7 @@ func (m *Machine) ChangeDisks(change func(disks []*blockdev.Device) []*blockdev.
 }
 
 // Unmount simulates `umount --recursive`.
-func (m *Machine) Unmount(at string) error {
+func (m machineInternals) Unmount(at string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.Unmount(at, m.hasPods)
@@ -61,7 +61,7 @@ func (m *Machine) Unmount(at string) error {
 // RunningPodIDs returns the IDs of the pods that are still running after a drain: a single pod,
 // which represents those of DaemonSets. The pod has its own mount namespace, so an unmounted disk
 // stays in use until the pod is stopped.
-func (m *Machine) RunningPodIDs() []string {
+func (m machineInternals) RunningPodIDs() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	if !m.hasPods {
@@ -71,56 +71,56 @@ func (m *Machine) RunningPodIDs() []string {
 }
 
 // StopPods simulates `crictl stopp` for all pods.
-func (m *Machine) StopPods() {
+func (m machineInternals) StopPods() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.stopPods()
 }
 
 // Mount simulates mount(8). The arguments are the first four fields of /proc/mounts.
-func (m *Machine) Mount(source, at, kind, options string) error {
+func (m machineInternals) Mount(source, at, kind, options string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.Mount(source, at, kind, options)
 }
 
 // DeactivateVolumeGroup simulates `vgchange --activate n`.
-func (m *Machine) DeactivateVolumeGroup(group string) error {
+func (m machineInternals) DeactivateVolumeGroup(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.DeactivateVolumeGroup(group)
 }
 
 // ActivateVolumeGroup simulates `vgchange --activate y`.
-func (m *Machine) ActivateVolumeGroup(group string) {
+func (m machineInternals) ActivateVolumeGroup(group string) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.devices.ActivateVolumeGroup(group)
 }
 
 // RemoveVolumeGroup simulates `vgremove --force`. The physical volumes stay, without a group.
-func (m *Machine) RemoveVolumeGroup(group string) error {
+func (m machineInternals) RemoveVolumeGroup(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.removeVolumeGroup(group)
 }
 
 // StopRAIDArray simulates `mdadm --stop`.
-func (m *Machine) StopRAIDArray(name string) error {
+func (m machineInternals) StopRAIDArray(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.StopRAIDArray(name)
 }
 
 // CloseLUKSDevice simulates `cryptsetup close`.
-func (m *Machine) CloseLUKSDevice(name string) error {
+func (m machineInternals) CloseLUKSDevice(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.CloseLUKSDevice(name)
 }
 
 // Eject simulates `eject`.
-func (m *Machine) Eject(name string) error {
+func (m machineInternals) Eject(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.Eject(name)
@@ -128,14 +128,14 @@ func (m *Machine) Eject(name string) error {
 
 // TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL. TryOpenExclusive returns nil if the
 // device is free, and otherwise an error with the text of strerror(3).
-func (m *Machine) TryOpenExclusive(name string) error {
+func (m machineInternals) TryOpenExclusive(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.TryOpenExclusive(name)
 }
 
 // Wipefs simulates `wipefs --all` without --force, which refuses a device in use.
-func (m *Machine) Wipefs(name string) error {
+func (m machineInternals) Wipefs(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.WipeSignatures(name)
@@ -143,14 +143,14 @@ func (m *Machine) Wipefs(name string) error {
 
 // ForceWipefs simulates `wipefs --all --force` on a disk in use. The kernel keeps the partitions
 // until the next boot.
-func (m *Machine) ForceWipefs(name string) error {
+func (m machineInternals) ForceWipefs(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.ForceWipeSignatures(name)
 }
 
 // ZapPartitionTable simulates `sgdisk --zap-all`.
-func (m *Machine) ZapPartitionTable(name string) error {
+func (m machineInternals) ZapPartitionTable(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.ZapPartitionTable(name)
@@ -158,7 +158,7 @@ func (m *Machine) ZapPartitionTable(name string) error {
 
 // LsblkJSON returns the output of `lsblk --json --bytes --paths --output
 // NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT` (util-linux 2.38.1).
-func (m *Machine) LsblkJSON() []byte {
+func (m machineInternals) LsblkJSON() []byte {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.LsblkJSON()
@@ -166,7 +166,7 @@ func (m *Machine) LsblkJSON() []byte {
 
 // FormatLVSOutput returns the output of `lvs --noheadings --separator ' ' --options
 // lv_dm_path,lv_tags`.
-func (m *Machine) FormatLVSOutput() string {
+func (m machineInternals) FormatLVSOutput() string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.FormatLVSOutput()

@@ -143,7 +143,7 @@ func (m *Machine) WriteFile(name string, f File) error {
 }
 
 // Mkdir creates a directory, like mkdir(2). The parent must exist, and name must not.
-func (m *Machine) Mkdir(name string, mode fs.FileMode) error {
+func (m machineInternals) Mkdir(name string, mode fs.FileMode) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.makeDir(name, mode)
@@ -237,7 +237,7 @@ func (m *Machine) checkParentDir(op, name string) error {
 
 // CreateFile simulates open(2) with O_CREAT. CreateFile makes a missing file with the given mode,
 // and empties an existing one if truncate is set. Kernel files and block devices are refused.
-func (m *Machine) CreateFile(name string, mode fs.FileMode, truncate bool) error {
+func (m machineInternals) CreateFile(name string, mode fs.FileMode, truncate bool) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	name = m.resolveSymlinks(name)
@@ -260,7 +260,7 @@ func (m *Machine) CreateFile(name string, mode fs.FileMode, truncate bool) error
 }
 
 // AppendToFile appends data to an existing file.
-func (m *Machine) AppendToFile(name string, data []byte) error {
+func (m machineInternals) AppendToFile(name string, data []byte) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	f, ok := m.files[m.resolveSymlinks(name)]
@@ -292,7 +292,7 @@ func (m *Machine) PutFile(name string, f File) error {
 }
 
 // Rename simulates rename(2).
-func (m *Machine) Rename(from, to string) error {
+func (m machineInternals) Rename(from, to string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	from, to = path.Clean(from), path.Clean(to)
@@ -319,7 +319,7 @@ func (m *Machine) Rename(from, to string) error {
 
 // FilesChangedAfter returns the files and links at and under dir that were created or changed after
 // a time, as find -cnewer does.
-func (m *Machine) FilesChangedAfter(dir string, after time.Time) []string {
+func (m machineInternals) FilesChangedAfter(dir string, after time.Time) []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.filesChangedAfter(dir, after)

@@ -1,12 +1,13 @@
 package fakes
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/fakemodel/imagename"
 )
 
 // pullImageCommand is the name of the command that pulls a container image.
@@ -30,14 +31,14 @@ func (c *Cluster) FailImagePull(image string) {
 
 // PullImage pulls an image and returns its constant ID, "sha256:…". Errors have the text of the
 // container runtime.
-func (m *Machine) PullImage(image string) (id string, err error) {
+func (m machineInternals) PullImage(image string) (id string, err error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.pullImage(image)
 }
 
 func (m *Machine) pullImage(image string) (id string, err error) {
-	name := QualifyImage(image)
+	name := imagename.Qualify(image)
 	switch {
 	case strings.ContainsAny(image, " \t\r\n\"") || strings.HasPrefix(image, "-"):
 		return "", fmt.Errorf(
@@ -50,28 +51,7 @@ func (m *Machine) pullImage(image string) (id string, err error) {
 		m.images = map[string]bool{}
 	}
 	m.images[image] = true
-	return ImageID(image), nil
-}
-
-// ImageID returns the ID of an image, which is the same on all machines.
-func ImageID(image string) string {
-	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte("image "+QualifyImage(image))))
-}
-
-// QualifyImage returns an image's full name, like containerd: "docker.io/library/nginx:latest" for
-// "nginx".
-func QualifyImage(image string) string {
-	first, rest, found := strings.Cut(image, "/")
-	switch {
-	case !found:
-		image = "docker.io/library/" + image
-	case !strings.ContainsAny(first, ".:") && first != "localhost":
-		image = "docker.io/" + first + "/" + rest
-	}
-	if name := image[strings.LastIndexByte(image, '/')+1:]; !strings.ContainsAny(name, ":@") {
-		image += ":latest"
-	}
-	return image
+	return imagename.ID(image), nil
 }
 
 // crictlPull simulates `crictl pull IMAGE`.

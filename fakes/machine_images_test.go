@@ -78,17 +78,3 @@ func TestContainerImagesForOthers(t *testing.T) {
 	require.NoError(t, w.CPS().Project(t.Context(), "ncn-w002"))
 	require.Len(t, w.Check(), 1)
 }
-
-func TestQualifyImage(t *testing.T) {
-	for image, want := range map[string]string{
-		"nginx":                               "docker.io/library/nginx:latest",
-		"nginx:1.27":                          "docker.io/library/nginx:1.27",
-		"sonatype/nexus3:3.38":                "docker.io/sonatype/nexus3:3.38",
-		"registry.local/nexus":                "registry.local/nexus:latest",
-		"localhost/nexus":                     "localhost/nexus:latest",
-		"registry:5000/a/b/nexus":             "registry:5000/a/b/nexus:latest",
-		"artifactory.algol60.net/n:1@sha256:": "artifactory.algol60.net/n:1@sha256:",
-	} {
-		require.Equal(t, want, fakes.QualifyImage(image), image)
-	}
-}

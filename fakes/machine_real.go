@@ -8,8 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// RealHardware gives access to a virtual machine, or to a node of a hardware lab.
-type RealHardware struct {
+// realHardware gives access to a virtual machine, or to a node of a hardware lab.
+type realHardware struct {
 	Exec  lifecycle.Runner // runs commands on the hardware
 	Power power.Controller // the hardware's BMC
 }
@@ -18,17 +18,17 @@ type RealHardware struct {
 // [Cluster.Power] then use the hardware, and the simulated files, disks and firmware are no longer
 // used. The inventory, boot parameters, Kubernetes and other services stay simulated, and so do the
 // machine's etcd member and OSDs, which run while the hardware is up. Report the state of the
-// hardware with [Machine.ReportUp] and [Machine.ReportDown]. The faults Fail, Slow, Hang, LoseReply
+// hardware with ReportUp and ReportDown. The faults Fail, Slow, Hang, LoseReply
 // and Ignore apply to calls to the hardware. Call ConnectHardware before any other call.
-func (m *Machine) ConnectHardware(o RealHardware) {
+func (m machineInternals) ConnectHardware(exec lifecycle.Runner, bmc power.Controller) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.hardware = &o
+	m.hardware = &realHardware{Exec: exec, Power: bmc}
 }
 
 // ReportUp records that the hardware has booted with the kernel command line params, and that
 // cloud-init has finished. installed tells whether this boot installed the operating system.
-func (m *Machine) ReportUp(bootID, params string, installed bool) {
+func (m machineInternals) ReportUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
@@ -36,7 +36,7 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 	m.power, m.bootID, m.cmdline, m.image = power.On, bootID, params, cmdline.Value(params, "metal.server")
 	if installed {
 		if cmdline.NoWipeValue(params) != "1" {
-			m.c.checkArmedBootHasRun(m)
+			m.c.checkArmedBootHasRun(m.Machine)
 		}
 		m.generation++
 		switch m.node.Role {
@@ -56,7 +56,7 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 }
 
 // ReportDown records that the hardware's operating system has stopped.
-func (m *Machine) ReportDown() {
+func (m machineInternals) ReportDown() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
@@ -78,7 +78,7 @@ func (c *Cluster) machineOnRealHardware(name string) *Machine {
 func (m *Machine) callHardware(ctx context.Context, call Call, do func() error) error {
 	call.Host = m.node.Name
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
-	return m.c.Intercept(ctx, call, func(*Call) error { return do() })
+	return clusterInternals{m.c}.Intercept(ctx, call, func(*Call) error { return do() })
 }
 
 func (m *Machine) runOnHardware(

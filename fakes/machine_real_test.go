@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -21,7 +22,7 @@ func TestRebootOfConnectedHardware(t *testing.T) {
 		hardware := outside.Machine(name)
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		node := w.Machine(name)
-		node.ConnectHardware(fakes.RealHardware{Exec: outside.Exec(), Power: outside.Power()})
+		fakeaccess.MachineOf(node).ConnectHardware(outside.Exec(), outside.Power())
 		w.LoseReply(fakes.PowerSet.On(name))
 
 		old := hardware.BootID()
@@ -29,12 +30,12 @@ func TestRebootOfConnectedHardware(t *testing.T) {
 			for hardware.BootID() == old || !hardware.IsUp() {
 				time.Sleep(time.Second)
 			}
-			_ = w.BootStore().WithNodeView(t.Context(), name, func(v membss.NodeView) error {
+			_ = fakeaccess.BootStoreOf(w).WithNodeView(t.Context(), name, func(v membss.NodeView) error {
 				v.RecordFetch(node.XName(), "bootscript")
 				return nil
 			})
 			cmdline, _ := hardware.ReadFile("/proc/cmdline")
-			node.ReportUp(hardware.BootID(), string(cmdline), false)
+			fakeaccess.MachineOf(node).ReportUp(hardware.BootID(), string(cmdline), false)
 		}()
 		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host(name)))
 		require.NotEqual(t, old, hardware.BootID())

@@ -43,7 +43,7 @@ func writeRPMHeader(b *bytes.Buffer, tags []rpmTag) {
 }
 
 // LockRPMDatabase locks a node's package database for a time, like a configuration run.
-func (c *Cluster) LockRPMDatabase(node string, d time.Duration) {
+func (c clusterInternals) LockRPMDatabase(node string, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -53,7 +53,7 @@ func (c *Cluster) LockRPMDatabase(node string, d time.Duration) {
 }
 
 // InstalledPackage returns the name, version and architecture (NEVRA) of an installed package, and
-// whether it is installed. Only packages installed with [Machine.InstallPackage] are known.
+// whether it is installed. Only packages installed with InstallPackage are known.
 func (m *Machine) InstalledPackage(name string) (nevra string, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -63,7 +63,7 @@ func (m *Machine) InstalledPackage(name string) (nevra string, ok bool) {
 }
 
 // InstallPackage simulates `rpm -Uvh --force`. Errors have the text of rpm.
-func (m *Machine) InstallPackage(data []byte) error {
+func (m machineInternals) InstallPackage(data []byte) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()

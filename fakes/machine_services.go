@@ -85,7 +85,7 @@ func (m *Machine) runsS3LoadBalancer() bool {
 }
 
 // CephUnits returns the units that `cephadm ls` lists.
-func (m *Machine) CephUnits() (units []string) {
+func (m machineInternals) CephUnits() (units []string) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	for _, daemon := range m.cephDaemons() {
@@ -95,7 +95,7 @@ func (m *Machine) CephUnits() (units []string) {
 }
 
 // JoinSpire simulates fix-spire-on-storage.sh, which starts the agent on each storage node.
-func (c *Cluster) JoinSpire() {
+func (c clusterInternals) JoinSpire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.joinSpire()
@@ -121,7 +121,7 @@ func (m *Machine) encryptionKeys() string {
 // encryption on by writing a key into /etc/cray/kubernetes/encryption/current.yaml. After a
 // reinstallation, the server needs that file back, and a restart (docs-csm, "Kubernetes
 // kube-apiserver Failing").
-func (m *Machine) CanDecryptSecrets() bool {
+func (m machineInternals) CanDecryptSecrets() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
@@ -133,7 +133,7 @@ func (m *Machine) canDecryptSecrets() bool {
 }
 
 // RestartAPIServer makes the master's API server load its encryption keys.
-func (m *Machine) RestartAPIServer() {
+func (m machineInternals) RestartAPIServer() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.loadedKeys = m.encryptionKeys()

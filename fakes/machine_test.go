@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -30,14 +31,14 @@ func TestReplacedDisksAreBlankAndOSDsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 3})
 		m := w.Machine("ncn-s002")
-		system, osd := *m.BlockDevice("/dev/sde"), m.ListDevices("/dev/sdg")
+		system, osd := *m.BlockDevice("/dev/sde"), fakeaccess.MachineOf(m).ListDevices("/dev/sdg")
 		require.ErrorIs(t, m.ReplaceDisks(), lifecycle.Precondition)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: m.BMC()}))
 		require.NoError(t, m.ReplaceDisks())
 
 		require.NotEqual(t, system.WWN, m.BlockDevice("/dev/sde").WWN)
-		require.Empty(t, m.ProbeSignature("/dev/sde"))
-		require.Equal(t, osd, m.ListDevices("/dev/sdg"))
+		require.Empty(t, fakeaccess.MachineOf(m).ProbeSignature("/dev/sde"))
+		require.Equal(t, osd, fakeaccess.MachineOf(m).ListDevices("/dev/sdg"))
 		_, err := m.ReadFile("/root/.ssh/id_rsa")
 		require.ErrorIs(t, err, fs.ErrNotExist)
 	})

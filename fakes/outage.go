@@ -8,8 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// TakeOutOfService cordons nodes on behalf of the administrator by, and makes
-// [Cluster.UnavailableNodes] list them with the reason why. Nothing else changes on the nodes.
+// TakeOutOfService cordons nodes on behalf of the administrator by, for the reason why. Nothing
+// else changes on the nodes.
 func (c *Cluster) TakeOutOfService(by, why string, names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -29,12 +29,12 @@ func (c *Cluster) ReturnToService(names ...string) {
 	}
 }
 
-// UnavailableNodes returns the nodes that are out of service, for [rollout.Rollout]. These are the
+// UnavailableNodes returns the nodes that are out of service. These are the
 // nodes of [Cluster.TakeOutOfService], machines that do not answer, and Kubernetes nodes that are
 // not ready or were cordoned outside a run.
-func (c *Cluster) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
+func (c clusterInternals) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	var all []lifecycle.Outage
-	err := c.runCallUnderLock(ctx, Call{Op: OutRead}, func(*Call) error {
+	err := c.runCallUnderLock(ctx, Call{Op: "out.read"}, func(*Call) error {
 		for _, o := range c.outages {
 			all = append(all, o)
 		}

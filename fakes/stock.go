@@ -144,7 +144,7 @@ func (n netbootClient) call(ctx context.Context, call Call, do func() error) err
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
 	call.Writes = call.Op != InstallerRead
 	defer n.c.wakeGuards()
-	return n.c.Intercept(ctx, call, func(*Call) error { return do() })
+	return clusterInternals{n.c}.Intercept(ctx, call, func(*Call) error { return do() })
 }
 
 func (n netbootClient) Check(ctx context.Context, o ncn.Order) error {

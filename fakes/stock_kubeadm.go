@@ -42,7 +42,7 @@ type joinToken struct {
 }
 
 // JoinTokens returns the nodes for which a Stock site has a valid token of kubeadm, sorted.
-func (c *Cluster) JoinTokens() (nodes []string) {
+func (c clusterInternals) JoinTokens() (nodes []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, token := range c.stock.kubeadm.tokens {
@@ -56,7 +56,12 @@ func (c *Cluster) JoinTokens() (nodes []string) {
 
 // RunStockScript simulates a script of package kubeadm, such as "kubeadm.join", or "ncn.mounts" or
 // "ncn.mount". stdin has the arguments, a line each, and then the input. It is for SSH servers.
-func (m *Machine) RunStockScript(ctx context.Context, name string, stdin io.Reader, stdout, stderr io.Writer) int {
+func (m machineInternals) RunStockScript(
+	ctx context.Context,
+	name string,
+	stdin io.Reader,
+	stdout, stderr io.Writer,
+) int {
 	input, _ := io.ReadAll(stdin)
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

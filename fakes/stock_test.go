@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -119,7 +120,10 @@ func installByHand(t *testing.T, w *fakes.Cluster, name string, role lifecycle.R
 		var invitation, output strings.Builder
 		args := strings.NewReader(fmt.Sprintf("%s\n%s\n", name, role))
 		other := w.Machine("master3")
-		require.Zero(t, other.RunStockScript(t.Context(), "kubeadm.token", args, &invitation, io.Discard))
+		require.Zero(
+			t,
+			fakeaccess.MachineOf(other).RunStockScript(t.Context(), "kubeadm.token", args, &invitation, io.Discard),
+		)
 		words := strings.Fields(invitation.String())
 		config := fmt.Sprintf(`{"nodeRegistration":{"name":%q},"discovery":{"bootstrapToken":{"token":%q}}`,
 			name, words[len(words)-3])
@@ -127,7 +131,15 @@ func installByHand(t *testing.T, w *fakes.Cluster, name string, role lifecycle.R
 			config += fmt.Sprintf(`,"controlPlane":{"certificateKey":%q}`, words[1])
 		}
 		time.Sleep(after)
-		m.RunStockScript(t.Context(), "kubeadm.join", strings.NewReader("no\n"+config+"}\n"), &output, &output)
+		fakeaccess.MachineOf(
+			m,
+		).RunStockScript(
+			t.Context(),
+			"kubeadm.join",
+			strings.NewReader("no\n"+config+"}\n"),
+			&output,
+			&output,
+		)
 		time.Sleep(time.Minute)
 		return output.String()
 	}

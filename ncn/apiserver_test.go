@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -37,7 +38,7 @@ func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, link, current.Link)
 				require.Equal(t, 2, w.Machine(m).Generation())
-				require.True(t, w.Machine(m).CanDecryptSecrets())
+				require.True(t, fakeaccess.MachineOf(w.Machine(m)).CanDecryptSecrets())
 			}
 		})
 	}
@@ -52,7 +53,7 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 		}
 		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "operation restore")
 		require.NoError(t, ncn.Restore(t.Context(), s.Host(node)))
-		require.True(t, w.Machine(node).CanDecryptSecrets())
+		require.True(t, fakeaccess.MachineOf(w.Machine(node)).CanDecryptSecrets())
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))
 	})
 	withAllRoles(t, "the restart has no effect", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
@@ -61,7 +62,7 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Master), lifecycle.Timeout)
 		require.True(t, kubeNode(t, w.Kubernetes(), node).Unschedulable)
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))
-		require.True(t, w.Machine(node).CanDecryptSecrets())
+		require.True(t, fakeaccess.MachineOf(w.Machine(node)).CanDecryptSecrets())
 		require.False(t, kubeNode(t, w.Kubernetes(), node).Unschedulable)
 	})
 }

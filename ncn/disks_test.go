@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -22,7 +23,10 @@ func (n *stockNode) changeDataPartition(change func(*blockdev.Device)) {
 }
 
 func (n *stockNode) isMounted(at string) bool {
-	return slices.ContainsFunc(n.m.ListDevices(""), func(d blockdev.Device) bool { return d.Mount == at })
+	return slices.ContainsFunc(
+		fakeaccess.MachineOf(n.m).ListDevices(""),
+		func(d blockdev.Device) bool { return d.Mount == at },
+	)
 }
 
 func (n *stockNode) die() {

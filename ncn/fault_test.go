@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -168,7 +169,7 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 		})
 		require.Error(t, planAndRunRebuild(ctx, w, site, nil, engine.WithJournal(first)))
 		time.Sleep(5 * time.Minute)
-		require.NotEmpty(t, w.Machine("ncn-w001").ProbeSignature("/dev/sdc"), "not erased yet")
+		require.NotEmpty(t, fakeaccess.MachineOf(w.Machine("ncn-w001")).ProbeSignature("/dev/sdc"), "not erased yet")
 		began := time.Now()
 		require.NoError(t, engine.Resume(t.Context(), "run-1", ncn.Planner(site),
 			engine.WithJournal(w.Journal().Controller("second"))))
@@ -281,13 +282,13 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 			first.ExpireLeases()
 			require.NoError(t, engine.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs",
 				engine.WithJournal(second)))
-			inService = w.Machine("ncn-w001").ProbeSignature("/dev/sdc")
+			inService = fakeaccess.MachineOf(w.Machine("ncn-w001")).ProbeSignature("/dev/sdc")
 			return nil
 		})
 		require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, engine.WithJournal(first)))
 		time.Sleep(time.Hour)
 		require.NotEmpty(t, inService)
-		require.Equal(t, inService, w.Machine("ncn-w001").ProbeSignature("/dev/sdc"))
+		require.Equal(t, inService, fakeaccess.MachineOf(w.Machine("ncn-w001")).ProbeSignature("/dev/sdc"))
 	})
 }
 

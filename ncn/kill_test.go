@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -129,7 +130,7 @@ func rebuildKilledAt(
 		if role == ncn.Master {
 			requireMasters(t, w, masters...)
 		}
-		require.Empty(t, w.JoinTokens(), "killed %s", k.where)
+		require.Empty(t, fakeaccess.ClusterOf(w).JoinTokens(), "killed %s", k.where)
 	})
 	return k, end, breaches
 }

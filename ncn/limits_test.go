@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -81,7 +82,7 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 		op     ncn.Op
 		breaks func(w *fakes.Cluster, s *ncn.Site)
 	}{
-		"ceph-health": {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { w.ReportCephCrash() }},
+		"ceph-health": {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { fakeaccess.ClusterOf(w).ReportCephCrash() }},
 		"configured": {
 			"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, s *ncn.Site) { failConfiguration(w, s, "ncn-w002") },
 		},
@@ -137,7 +138,7 @@ func TestSafetyChecksCannotBeWaived(t *testing.T) {
 
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-s003").BMC()}))
 		require.Error(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", "haste")))
-		require.True(t, w.Machine("ncn-s002").RunsCeph())
+		require.True(t, fakeaccess.MachineOf(w.Machine("ncn-s002")).RunsCeph())
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -72,7 +73,7 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.LockRPMDatabase("ncn-w001", c.held)
+				fakeaccess.ClusterOf(w).LockRPMDatabase("ncn-w001", c.held)
 				tries := 0
 				w.OnCall(func(call fakes.Call) error {
 					if call.Name == "csm.docs" {

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
@@ -326,7 +327,7 @@ func TestCrashReportDoesNotFailTheRebuild(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.OnCall(func(c fakes.Call) error {
 			if c.Name == "ncn.ceph-return" {
-				w.ReportCephCrash()
+				fakeaccess.ClusterOf(w).ReportCephCrash()
 			}
 			return nil
 		}, nil)

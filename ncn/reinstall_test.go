@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -167,7 +168,7 @@ func (n *stockNode) rebuildDeadNode(opts ...ncn.Option) error {
 func (n *stockNode) requireDataDiskKept() {
 	n.Helper()
 	hasData := func(d blockdev.Device) bool { return d.UUID == n.dataFS }
-	require.True(n, slices.ContainsFunc(n.m.ListDevices(""), hasData), "the data disk is kept")
+	require.True(n, slices.ContainsFunc(fakeaccess.MachineOf(n.m).ListDevices(""), hasData), "the data disk is kept")
 }
 
 func (n *stockNode) requireDisarmed() {
@@ -196,10 +197,14 @@ func (n *stockNode) requireInService(generation int) {
 	require.Equal(n, n.before.Labels, node.Labels)
 	require.ElementsMatch(n, n.before.Taints, node.Taints)
 	requireMasters(n.T, n.w, "master1", "master2", "master3")
-	require.Empty(n, n.w.JoinTokens())
+	require.Empty(n, fakeaccess.ClusterOf(n.w).JoinTokens())
 	n.requireDataDiskKept()
 	isMounted := func(d blockdev.Device) bool { return d.UUID == n.dataFS && d.Mount == "/srv/data" }
-	require.True(n, slices.ContainsFunc(n.m.ListDevices(""), isMounted), "the data disk is mounted")
+	require.True(
+		n,
+		slices.ContainsFunc(fakeaccess.MachineOf(n.m).ListDevices(""), isMounted),
+		"the data disk is mounted",
+	)
 	n.requireDisarmed()
 }
 
@@ -636,7 +641,7 @@ func TestFailedJoinIsContinuedWithoutANewInstallation(t *testing.T) {
 		n.afterStep("kubeadm-join", func(lifecycle.Event) { failedAt = time.Now() })
 		require.ErrorAs(n, n.startJob(), new(*lifecycle.ExitError))
 		require.Less(n, time.Since(failedAt), 5*time.Minute, "the run does not wait for a boot")
-		require.Empty(n, n.w.JoinTokens())
+		require.Empty(n, fakeaccess.ClusterOf(n.w).JoinTokens())
 		require.NoError(n, n.continueJob())
 		n.requireInService(2)
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -96,7 +97,7 @@ func TestRestoreKeepsDirectories(t *testing.T) {
 		require.NoError(t, m.WriteFile("/root/.ssh/a", fakes.File{Data: []byte("other"), Mode: 0o600}))
 		for _, name := range []string{"/root/.ssh/config", "/root/.ssh/link"} {
 			require.NoError(t, m.Remove(name))
-			require.NoError(t, m.Mkdir(name, 0o700))
+			require.NoError(t, fakeaccess.MachineOf(m).Mkdir(name, 0o700))
 			require.NoError(t, m.WriteFile(name+"/new", fakes.File{Mode: 0o600}))
 			was := m.ListPathsUnder("/root")
 			err := ncn.Restore(t.Context(), host)

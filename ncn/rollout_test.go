@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -34,7 +35,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		begun := map[string]time.Time{}
 		r := scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
 			Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}},
-			Hosts:  hosts, Unavailable: w.UnavailableNodes, PollInterval: poll,
+			Hosts:  hosts, Unavailable: fakeaccess.ClusterOf(w).UnavailableNodes, PollInterval: poll,
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				mu.Lock()
 				begun[h] = time.Now()

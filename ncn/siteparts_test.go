@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -280,7 +281,9 @@ func TestRebuildOutlastsAnOutageOfHSMSCSDOrCPS(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 				p.EnableDVSProjection("ncn-w001", "ncn-w002", "ncn-w003")
-				p.site.PollInterval, p.site.Credentials = 20*time.Second, credentialsFunc(p.BMCCredential)
+				p.site.PollInterval, p.site.Credentials = 20*time.Second, credentialsFunc(
+					fakeaccess.ClusterOf(p.Cluster).BMCCredential,
+				)
 				p.site.Power = power.Guard(vaultedPower{p.site.Power, p.site.Credentials}, p.Locks())
 				startOutageAfterWipe(p.Cluster, service, time.Hour)
 				p.mustRunVerbs(ncn.Rebuild)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -126,7 +127,7 @@ func TestCordonedNodePassesItsOwnValidation(t *testing.T) {
 func TestDVSServersNeedNoPodAtASiteWithoutCPS(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.EnableDVSProjection("ncn-w001", "ncn-w002", "ncn-w003")
-		w.RemoveCPS()
+		fakeaccess.ClusterOf(w).RemoveCPS()
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), s.Host("ncn-w002")))
 
 		require.NoError(t, w.Machine("ncn-w003").Remove("/sys/module/dvs"))

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -28,7 +29,10 @@ func cephHealth(w *fakes.Cluster) string {
 
 func listOSDs(w *fakes.Cluster) []string {
 	m := w.Machine("ncn-s001")
-	return []string{m.ProbeSignature("/dev/sdg"), m.ProbeSignature("/dev/sdh")}
+	return []string{
+		fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg"),
+		fakeaccess.MachineOf(m).ProbeSignature("/dev/sdh"),
+	}
 }
 
 // A storage node gets a new system of either generation of images, and keeps its OSDs; it is never

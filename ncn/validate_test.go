@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -440,7 +441,7 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.RegisterSecret(password)
-		w.RequireSwitchPassword(lifecycle.NewSecret(password))
+		fakeaccess.ClusterOf(w).RequireSwitchPassword(lifecycle.NewSecret(password))
 		site := w.Site()
 		var heard strings.Builder
 		site.Exec = recordingRunner{Runner: site.Exec, heard: &heard}

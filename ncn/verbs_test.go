@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -48,8 +49,8 @@ func TestVerbs(t *testing.T) {
 		require.Len(t, list, 1)
 
 		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
-		require.Empty(t, m.ProbeSignature("/dev/sdc"))
-		require.Equal(t, "gpt", m.ProbeSignature("/dev/sda"),
+		require.Empty(t, fakeaccess.MachineOf(m).ProbeSignature("/dev/sdc"))
+		require.Equal(t, "gpt", fakeaccess.MachineOf(m).ProbeSignature("/dev/sda"),
 			"the disks of the running system are left to the armed boot")
 		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check(), "a wipe by itself answers for the node's being armed")

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -36,7 +37,7 @@ func addTwoDisks(w *fakes.Cluster) {
 // signaturesOf returns the signature that a probe finds on each device.
 func signaturesOf(w *fakes.Cluster) map[string]string {
 	all := map[string]string{}
-	for _, d := range w.Machine("ncn-w001").ListDevices("") {
+	for _, d := range fakeaccess.MachineOf(w.Machine("ncn-w001")).ListDevices("") {
 		all[d.Name] = d.Signature
 	}
 	return all

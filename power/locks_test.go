@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
@@ -342,14 +343,14 @@ func TestGuardOfACluster(t *testing.T) {
 		require.NoError(t, power.TurnOff(t.Context(), ctl, neighbour), "its neighbour is not locked")
 		require.NoError(t, power.TurnOn(t.Context(), ctl, neighbour))
 
-		key := w.ReserveBMC("ncn-w001", "us", "rebuild", time.Hour)
+		key := fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "rebuild", time.Hour)
 		refuses(lifecycle.Conflict, "reserved by us (rebuild)")
 		require.NoError(t, power.TurnOff(t.Context(), power.Guard(w.Power(), w.Locks(key)), bmc))
 		require.NoError(t, power.TurnOn(t.Context(), power.Guard(w.Power(), w.Locks(key)), bmc))
-		w.DisableBMCReservations("ncn-w001")
+		fakeaccess.ClusterOf(w).DisableBMCReservations("ncn-w001")
 		w.UnlockBMC("ncn-w001")
 		refuses(lifecycle.Conflict, "closed to reservations")
-		w.EnableBMCReservations("ncn-w001")
+		fakeaccess.ClusterOf(w).EnableBMCReservations("ncn-w001")
 		w.LockBMC("x3000c0s2b0n0", "bob", "")
 		refuses(lifecycle.Conflict, "locked by bob")
 		w.RemoveNodeFromHSM("ncn-w001")

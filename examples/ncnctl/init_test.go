@@ -146,7 +146,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 // work.
 func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	l := initStockLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
-	login, err := l.Cluster().BMCCredential(t.Context(), "x3000c0s1b0")
+	login, err := l.Cluster().Credentials().Credential(t.Context(), "bmc/x3000c0s1b0")
 	require.NoError(t, err)
 	l.Cluster().RemoveNodeFromHSM("ncn-m001")
 	requireExit(t, l, exitFailed, "doctor")

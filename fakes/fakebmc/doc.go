@@ -13,11 +13,7 @@
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}   // for ipmi.New(…), ipmitool -I lanplus, …
 //
 // The client gets an error of the backend as a completion code. For an Unknown error, the BMC sends
-// no answer, as if the answer were lost. A [Relay] between client and BMC can drop, delay or repeat
-// packets.
-//
-// The [Personality] of a Redfish BMC sets its quirks: ignored writes, wrong states, late effects,
-// required headers, and so on.
+// no answer, as if the answer were lost.
 //
 // # Limitations
 //
@@ -27,8 +23,7 @@
 // 10 to 1000 times slower, store fewer bits, and lose their settings at a restart. A repeated
 // datagram is executed twice here. A real BMC drops the second one by its sequence number.
 //
-// The Redfish server has the root, Systems, one machine with its reset and boot override, sessions,
-// and the monitors of tasks. There are no schemas, events, chassis, managers or accounts. Only the
-// first of several Systems has a machine. For cipher suite 0, only the first step of a session is
-// simulated, which is enough for a probe.
+// The Redfish server has the root, Systems, one machine with its reset and boot override, and
+// sessions. There are no schemas, events, chassis, managers or accounts. For cipher suite 0, only
+// the first step of a session is simulated, which is enough for a probe.
 package fakebmc

@@ -40,34 +40,3 @@ func ExampleServe() {
 	// x3000c0s7b0: session closed by root (suite 17)
 	// <nil> [on]
 }
-
-func ExampleNewRelay() {
-	root := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
-	machine := &powertest.Machine{}
-	srv, err := fakebmc.Serve(fakebmc.Config{Backend: machine, Username: root.Username, Password: root.Password})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer srv.Close()
-	// The answer to the command is lost, and the caller gives up.
-	ctx, giveUp := context.WithCancel(context.Background())
-	defer giveUp()
-	relay, err := fakebmc.NewRelay(srv.Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
-		if !p.ToBMC && p.Session != 0 && p.Seq == 2 {
-			giveUp()
-			return fakebmc.Verdict{Drop: true}
-		}
-		return fakebmc.Verdict{}
-	})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer relay.Close()
-
-	ctl := ipmi.New(ipmi.Config{Credentials: fixedCredentials(root)})
-	err = ctl.Do(ctx, power.BMC{Host: relay.Addr()}, power.ActionOn)
-	fmt.Println(lifecycle.KindOf(err), machine.RecordedActions())
-	// Output: outcome unknown [on]
-}

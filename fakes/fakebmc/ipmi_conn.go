@@ -14,7 +14,6 @@ const (
 	offAuthType  = 4
 	offPayload   = 5
 	offSession   = 6
-	offSequence  = 10
 	offData      = 16
 	rmcpPlus     = 0x06
 	payloadType  = 0x3f // mask; the two bits above it say encrypted and authenticated

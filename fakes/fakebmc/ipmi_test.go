@@ -21,6 +21,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
@@ -410,7 +411,7 @@ func TestInvalidConfig(t *testing.T) {
 	}
 	_, err := fakebmc.Serve(fakebmc.Config{Backend: m, Username: "root", Addr: "192.0.2.1:1"})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	_, err = fakebmc.NewRelay("nowhere", nil)
+	_, err = ipmirelay.New("nowhere", nil)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
@@ -449,21 +450,21 @@ func TestRelay(t *testing.T) {
 		}
 	}()
 	var clients atomic.Int32
-	relay, err := fakebmc.NewRelay(echo.LocalAddr().String(), func(p fakebmc.Packet) fakebmc.Verdict {
+	relay, err := ipmirelay.New(echo.LocalAddr().String(), func(p ipmirelay.Packet) ipmirelay.Verdict {
 		clients.Store(max(clients.Load(), int32(p.Client)))
 		switch {
 		case !p.ToBMC:
-			return fakebmc.Verdict{}
+			return ipmirelay.Verdict{}
 		case string(p.Data) == "drop":
-			return fakebmc.Verdict{Drop: true}
+			return ipmirelay.Verdict{Drop: true}
 		case string(p.Data) == "thrice":
-			return fakebmc.Verdict{Duplicates: 2}
+			return ipmirelay.Verdict{Duplicates: 2}
 		case string(p.Data) == "late":
-			return fakebmc.Verdict{Delay: 30 * time.Millisecond}
+			return ipmirelay.Verdict{Delay: 30 * time.Millisecond}
 		case string(p.Data) == "never":
-			return fakebmc.Verdict{Delay: time.Hour}
+			return ipmirelay.Verdict{Delay: time.Hour}
 		}
-		return fakebmc.Verdict{}
+		return ipmirelay.Verdict{}
 	})
 	require.NoError(t, err)
 	conn, err := net.Dial("udp", relay.Addr())

@@ -34,14 +34,6 @@ func (s *Server) handleSystemGUID(ctx context.Context, e *Event, _ []byte) ([]by
 	return guid, nil
 }
 
-// systemUUID returns the UUID of the ComputerSystem.
-func (s *RedfishServer) systemUUID(ctx context.Context) (string, error) {
-	if s.cfg.UUID != "" {
-		return s.cfg.UUID, nil
-	}
-	return power.SystemUUID(ctx, s.cfg.Backend, withDefaultHost(s.cfg.BMC))
-}
-
 // withDefaultHost fills in the Host, which package power requires and a server's configuration may
 // leave out.
 func withDefaultHost(b power.BMC) power.BMC {

@@ -63,7 +63,7 @@ type bootSet struct {
 }
 
 func (s *server) handleGetBOSTemplate(w http.ResponseWriter, r *http.Request) {
-	groups, _, err := s.Cluster.ComputeStore().TemplateGroupsAndValidity(r.Context(), r.PathValue("name"))
+	groups, _, err := s.internals.ComputeStore().TemplateGroupsAndValidity(r.Context(), r.PathValue("name"))
 	if err != nil {
 		writeBOSError(w, err)
 		return
@@ -91,7 +91,7 @@ func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) 
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates the operation reboot only")
 		return
 	}
-	session, err := s.Cluster.ComputeStore().CreateRebootSession(r.Context(), body.Name, body.Template, body.Limit)
+	session, err := s.internals.ComputeStore().CreateRebootSession(r.Context(), body.Name, body.Template, body.Limit)
 	if err != nil {
 		writeBOSError(w, err)
 		return
@@ -110,12 +110,12 @@ func writeBOSResult(w http.ResponseWriter, v any, err error) {
 
 // handleValidateBOSTemplate answers 200 for an invalid template too.
 func (s *server) handleValidateBOSTemplate(w http.ResponseWriter, r *http.Request) {
-	_, verdict, err := s.Cluster.ComputeStore().TemplateGroupsAndValidity(r.Context(), r.PathValue("name"))
+	_, verdict, err := s.internals.ComputeStore().TemplateGroupsAndValidity(r.Context(), r.PathValue("name"))
 	writeBOSResult(w, verdict, err)
 }
 
 func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
-	all, err := s.Cluster.ComputeStore().ListBootSessions(r.Context())
+	all, err := s.internals.ComputeStore().ListBootSessions(r.Context())
 	if i := slices.IndexFunc(
 		all,
 		func(b computemodel.BOSSession) bool { return b.Name == r.PathValue("name") },
@@ -127,7 +127,7 @@ func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleListBOSSessions(w http.ResponseWriter, r *http.Request) {
-	all, err := s.Cluster.ComputeStore().ListBootSessions(r.Context())
+	all, err := s.internals.ComputeStore().ListBootSessions(r.Context())
 	if status := r.URL.Query().Get("status"); status != "" {
 		all = slices.DeleteFunc(all, func(b computemodel.BOSSession) bool { return b.Status.Status != status })
 	}
@@ -135,7 +135,7 @@ func (s *server) handleListBOSSessions(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleDeleteBOSSession(w http.ResponseWriter, r *http.Request) {
-	if err := s.Cluster.ComputeStore().DeleteBootSession(r.Context(), r.PathValue("name")); err != nil {
+	if err := s.internals.ComputeStore().DeleteBootSession(r.Context(), r.PathValue("name")); err != nil {
 		writeBOSError(w, err)
 		return
 	}
@@ -143,7 +143,7 @@ func (s *server) handleDeleteBOSSession(w http.ResponseWriter, r *http.Request) 
 }
 
 func (s *server) handleListBOSComponents(w http.ResponseWriter, r *http.Request) {
-	nodes, err := s.Cluster.ComputeStore().BootComponents(r.Context(), strings.Split(r.URL.Query().Get("ids"), ","))
+	nodes, err := s.internals.ComputeStore().BootComponents(r.Context(), strings.Split(r.URL.Query().Get("ids"), ","))
 	writeBOSResult(w, append([]computemodel.BOSComponent{}, nodes...), err)
 }
 
@@ -153,5 +153,5 @@ func (s *server) handleDisableBOSComponent(w http.ResponseWriter, r *http.Reques
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates enabled: false only")
 		return
 	}
-	writeBOSResult(w, patch, s.Cluster.ComputeStore().DisableBootComponent(r.Context(), patch.ID, patch.Error))
+	writeBOSResult(w, patch, s.internals.ComputeStore().DisableBootComponent(r.Context(), patch.ID, patch.Error))
 }

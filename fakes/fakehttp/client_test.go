@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss/bsstest"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -62,7 +63,7 @@ func newClusterWithoutBootParams(t *testing.T) *fakes.Cluster {
 	hardware, err := json.Marshal(map[string]any{"Components": nodes})
 	require.NoError(t, err)
 	c := fakes.New(fakes.Layout{})
-	require.NoError(t, c.LoadHSM(bytes.NewReader(hardware)))
+	require.NoError(t, fakeaccess.ClusterOf(c).LoadHSM(bytes.NewReader(hardware)))
 	return c
 }
 

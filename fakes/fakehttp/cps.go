@@ -1,12 +1,12 @@
 package fakehttp
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
@@ -37,7 +37,7 @@ func (s *server) writeCPSError(w http.ResponseWriter, err error) {
 		writeInjectedFault(w, err)
 		return
 	}
-	if !s.Cluster.HasCPS() {
+	if !s.internals.HasCPS() {
 		w.WriteHeader(http.StatusNotFound)
 		return
 	}
@@ -49,7 +49,7 @@ var cpsContainers = [...]string{"cray-cps-cm", "cray-cps-pm", "istio-proxy"}
 
 // handleGetCPSDeployment serves GET /deployment[?nodes=a,b].
 func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) {
-	all, err := s.Cluster.ListCPSWorkers(r.Context(), parseNodesQuery(r.URL.Query()["nodes"])...)
+	all, err := s.internals.ListCPSWorkers(r.Context(), parseNodesQuery(r.URL.Query()["nodes"])...)
 	if err != nil {
 		s.writeCPSError(w, err)
 		return
@@ -57,7 +57,7 @@ func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) 
 	answer := []any{}
 	for _, host := range all {
 		answer = append(answer, map[string]any{
-			"node": host.Node, "podname": host.Pod, "cpspods": cpsContainerStatuses(host),
+			"node": host.Node, "podname": cmp.Or(host.Pod, "NA"), "cpspods": cpsContainerStatuses(host),
 		})
 	}
 	writeCFSResponse(w, http.StatusOK, answer)
@@ -65,7 +65,7 @@ func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) 
 
 func cpsContainerStatuses(host csm.Projector) []any {
 	list := []any{}
-	if host.Pod == fakes.NoPod {
+	if host.Pod == "" {
 		return list
 	}
 	for _, name := range cpsContainers {

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
@@ -74,7 +75,7 @@ func TestProjectionConforms(t *testing.T) {
 				_, err = cps.Projectors(t.Context())
 				require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 
-				w.RemoveCPS()
+				fakeaccess.ClusterOf(w).RemoveCPS()
 				_, err = cps.Projectors(t.Context())
 				require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), "%v", err)
 				require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(cps.Project(t.Context(), "ncn-w002")))
@@ -155,7 +156,7 @@ func TestCPSBodies(t *testing.T) {
 
 	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet, path, "")
 	require.Equal(t, http.StatusUnauthorized, status)
-	w.RemoveCPS()
+	fakeaccess.ClusterOf(w).RemoveCPS()
 	for _, method := range []string{http.MethodGet, http.MethodPut} {
 		status, body := sendRequest(h, method, path, `{"nodes":["ncn-w001"]}`)
 		require.Equal(t, http.StatusNotFound, status)

@@ -41,7 +41,7 @@
 // command line), signatures that an object store would accept, Keycloak's own keys (tokens are
 // opaque), SLS's networks, and sessions of CFS. CFS follows its API document and source, CPS only
 // its document, and HSM, BOS and SCSD their source. HSM has only compute and application nodes,
-// groups and locks, which are selected by component IDs. Use [fakes.Cluster.ReserveBMC] for
+// groups and locks, which are selected by component IDs. Use ReserveBMC for
 // reservations. SCSD requires a list of BMCs. Vault has one key-value store, version 1, and accepts
 // one service account.
 //

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // readRecordedFile returns a third-party dump from $LIFECYCLE_SHARED, or skips the test.
@@ -193,14 +194,14 @@ func TestRecordedExchanges(t *testing.T) {
 		served  int // of these, requests of a kind that this module or a node makes
 		cfg     fakehttp.Config
 	}{
-		{"A", 47, 0, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"}},
+		{"A", 47, 36, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"}},
 		{
 			"A with S3", 7, 7, fakehttp.Config{
 				ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778", S3: s3,
 			},
 		},
 		{
-			"D", 18, 0, fakehttp.Config{
+			"D", 18, 11, fakehttp.Config{
 				ChainURL: "http://127.0.0.1:27788", AdvertiseURL: "127.0.0.1:27788", OpenCHAMI: true,
 			},
 		},
@@ -210,7 +211,7 @@ func TestRecordedExchanges(t *testing.T) {
 			exchanges := rec.sections[run.section]
 			require.Len(t, exchanges, run.count, "exchanges in the document")
 			run.cfg.Cluster, run.cfg.Bare = fakes.New(fakes.Layout{}), true
-			require.NoError(t, run.cfg.Cluster.LoadHSM(strings.NewReader(rec.hsm)))
+			require.NoError(t, fakeaccess.ClusterOf(run.cfg.Cluster).LoadHSM(strings.NewReader(rec.hsm)))
 			server := httptest.NewServer(fakehttp.New(run.cfg))
 			defer server.Close()
 			served := 0

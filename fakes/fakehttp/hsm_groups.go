@@ -59,7 +59,7 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	label := r.PathValue("label")
-	if err := s.Cluster.ComputeStore().SetGroupMembership(r.Context(), label, member.ID, true); err != nil {
+	if err := s.internals.ComputeStore().SetGroupMembership(r.Context(), label, member.ID, true); err != nil {
 		writeGroupError(w, err)
 		return
 	}
@@ -67,7 +67,7 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleRemoveGroupMember(w http.ResponseWriter, r *http.Request) {
-	if err := s.Cluster.ComputeStore().SetGroupMembership(r.Context(), r.PathValue("label"), r.PathValue("xname"),
+	if err := s.internals.ComputeStore().SetGroupMembership(r.Context(), r.PathValue("label"), r.PathValue("xname"),
 		false); err != nil {
 		writeGroupError(w, err)
 		return
@@ -81,7 +81,7 @@ func (s *server) handleListManagedNodes(w http.ResponseWriter, r *http.Request) 
 		ID, Type, Role, State string
 		NID                   int
 	}
-	nodes, err := s.Cluster.ManagedNodes(r.Context())
+	nodes, err := s.Cluster.CSM().HSM.ManagedNodes(r.Context())
 	if err != nil {
 		writeInjectedFault(w, err)
 		return

@@ -59,7 +59,7 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	all, err := s.Cluster.ComponentLocks(r.Context(), ids)
+	all, err := s.internals.ComponentLocks(r.Context(), ids)
 	if err != nil {
 		writeInjectedFault(w, err)
 		return
@@ -124,7 +124,7 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		Failure []failure
 	}{[]success{}, []failure{}}
 	for _, k := range body.DeputyKeys {
-		all, err := s.Cluster.ComponentLocks(r.Context(), []string{k.ID}, k.Key)
+		all, err := s.internals.ComponentLocks(r.Context(), []string{k.ID}, k.Key)
 		switch l := all[k.ID]; {
 		case err != nil:
 			writeInjectedFault(w, err)

@@ -6,7 +6,7 @@ import "net/http"
 func (s *server) routeIMS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v3/images/{id}", func(w http.ResponseWriter, r *http.Request) {
 		id := r.PathValue("id")
-		name, err := s.Cluster.ImageName(r.Context(), id)
+		name, err := s.Cluster.CSM().IMS.ImageName(r.Context(), id)
 		if err != nil {
 			writeInjectedFault(w, err)
 			return

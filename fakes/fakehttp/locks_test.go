@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -71,7 +72,7 @@ func TestLocksConform(t *testing.T) {
 				sees(power.Lock{Locked: true})
 
 				now := time.Now()
-				key := w.ReserveBMC("ncn-w001", "us", "rebuild", time.Minute)
+				key := fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "rebuild", time.Minute)
 				reserved := power.Lock{Locked: true, Reserved: true, Since: now, Until: now.Add(time.Minute)}
 				sees(reserved)
 				sees(reserved, key+"x")
@@ -86,14 +87,14 @@ func TestLocksConform(t *testing.T) {
 				sees(power.Lock{Locked: true}, key)
 				w.UnlockBMC("ncn-w001")
 
-				key = w.ReserveBMC("ncn-w001", "us", "", 0)
+				key = fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "", 0)
 				sees(power.Lock{Reserved: true, OwnReservation: true, Since: time.Now()}, key)
-				w.ReleaseBMCReservation("ncn-w001")
+				fakeaccess.ClusterOf(w).ReleaseBMCReservation("ncn-w001")
 				sees(power.Lock{}, key)
-				key = w.ReserveBMC("ncn-w001", "us", "", 0)
-				w.DisableBMCReservations("ncn-w001")
+				key = fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "", 0)
+				fakeaccess.ClusterOf(w).DisableBMCReservations("ncn-w001")
 				sees(power.Lock{Disabled: true}, key)
-				w.EnableBMCReservations("ncn-w001")
+				fakeaccess.ClusterOf(w).EnableBMCReservations("ncn-w001")
 				sees(power.Lock{}, key)
 
 				w.Fail(fakes.HSMLocks.On("ncn-w003").Times(1000), lifecycle.Unavailable)
@@ -206,7 +207,7 @@ func TestLocksAnswers(t *testing.T) {
 		status, _ := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+path, `{`)
 		require.Equal(t, 500, status, path)
 	}
-	key := w.ReserveBMC("ncn-w001", "", "", 0)
+	key := fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "", "", 0)
 	_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check",
 		`{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
 	require.Contains(t, text, `{"Success":[{"ID":"x3000c0s1b0","DeputyKey":"`+key+`","CreationTime":"`)

@@ -34,7 +34,7 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	known, err := s.Cluster.ComponentLocks(r.Context(), xnames)
+	known, err := s.internals.ComponentLocks(r.Context(), xnames)
 	if err != nil {
 		writeProblemJSON(w, http.StatusInternalServerError, "ERROR: problem getting component info from HSM.")
 		return
@@ -51,7 +51,7 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 		if _, ok := known[xname]; !ok || strings.Contains(xname, "n") { // a node is not a BMC
 			continue
 		}
-		cred, err := s.Cluster.BMCCredential(r.Context(), xname)
+		cred, err := s.internals.BMCCredential(r.Context(), xname)
 		switch lifecycle.KindOf(err) {
 		case "":
 			answer.Targets = append(answer.Targets,

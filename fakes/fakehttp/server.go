@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
@@ -90,7 +91,10 @@ func New(cfg Config) http.Handler {
 		})
 	}
 	s := &server{
-		Config: cfg, store: cfg.Cluster.BootStore(), tokens: map[string]time.Time{},
+		Config:      cfg,
+		internals:   fakeaccess.ClusterOf(cfg.Cluster),
+		store:       fakeaccess.BootStoreOf(cfg.Cluster),
+		tokens:      map[string]time.Time{},
 		vaultTokens: map[string]time.Time{},
 	}
 	mux := http.NewServeMux()
@@ -115,12 +119,13 @@ func New(cfg Config) http.Handler {
 
 type server struct {
 	Config
-	store fakes.BootStore
+	internals fakeaccess.Cluster
+	store     fakeaccess.BootStore
 
 	mu          sync.Mutex
 	tokens      map[string]time.Time // expiry time by token
 	vaultTokens map[string]time.Time // expiry time by token
-	sls         []fakes.SLSHardware
+	sls         []membss.SLSHardware
 	slsErr      error
 	slsSet      bool
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
@@ -318,7 +319,7 @@ func TestBadConfig(t *testing.T) {
 // is unknown.
 func TestDisabledEndpoint(t *testing.T) {
 	c := fakes.New(fakes.Layout{})
-	require.NoError(t, c.LoadHSM(
+	require.NoError(t, fakeaccess.ClusterOf(c).LoadHSM(
 		strings.NewReader(`{"Components":[{"ID":"x3000c0s7b0n0","Type":"Node","State":"Ready","NID":100004}]}`)))
 	h := fakehttp.New(fakehttp.Config{Cluster: c, Bare: true, ChainURL: "http://127.0.0.1:27778"})
 	status, _ := sendRequest(h, http.MethodPut, bootParametersPath,

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 )
 
 // routeSLS serves the search for hardware of hms-sls.
@@ -29,7 +29,7 @@ func writeSLSResponse(w http.ResponseWriter, v any) {
 
 // withSLSHardware calls f with the hardware in SLS: the loaded hardware in its original order, or
 // else the cluster's nodes sorted by xname.
-func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func([]fakes.SLSHardware)) {
+func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func([]membss.SLSHardware)) {
 	nodes, err := s.Cluster.Nodes(r.Context())
 	if err != nil {
 		writeInjectedFault(w, err)
@@ -42,9 +42,9 @@ func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func(
 		if s.SLS == nil {
 			now := time.Now()
 			for _, n := range nodes {
-				s.sls = append(s.sls, withLastUpdated(s.Cluster.SLSHardwareOf(n), now))
+				s.sls = append(s.sls, withLastUpdated(s.internals.SLSHardwareOf(n), now))
 			}
-			slices.SortFunc(s.sls, func(a, b fakes.SLSHardware) int { return strings.Compare(a.XName, b.XName) })
+			slices.SortFunc(s.sls, func(a, b membss.SLSHardware) int { return strings.Compare(a.XName, b.XName) })
 		}
 	}
 	all, err := slices.Clone(s.sls), s.slsErr
@@ -57,16 +57,16 @@ func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func(
 	f(all)
 }
 
-func parseSLSHardware(text []byte) ([]fakes.SLSHardware, error) {
+func parseSLSHardware(text []byte) ([]membss.SLSHardware, error) {
 	if text == nil {
 		return nil, nil
 	}
-	var all []fakes.SLSHardware
+	var all []membss.SLSHardware
 	err := json.Unmarshal(text, &all)
 	return all, err
 }
 
-func withLastUpdated(h fakes.SLSHardware, now time.Time) fakes.SLSHardware {
+func withLastUpdated(h membss.SLSHardware, now time.Time) membss.SLSHardware {
 	h.LastUpdated, h.LastUpdatedTime = now.Unix(), now.UTC().Round(time.Microsecond).String()
 	return h
 }
@@ -90,8 +90,8 @@ func (s *server) handleSearchSLSHardware(w http.ResponseWriter, r *http.Request)
 		writeProblemJSON(w, http.StatusBadRequest, "no conditions/properties with which to search")
 		return
 	}
-	s.withSLSHardware(w, r, func(all []fakes.SLSHardware) {
-		var found []fakes.SLSHardware
+	s.withSLSHardware(w, r, func(all []membss.SLSHardware) {
+		var found []membss.SLSHardware
 		for _, h := range all {
 			if hardwareMatches(h, wanted) {
 				found = append(found, h)
@@ -101,7 +101,7 @@ func (s *server) handleSearchSLSHardware(w http.ResponseWriter, r *http.Request)
 	})
 }
 
-func hardwareMatches(h fakes.SLSHardware, wanted map[string]string) bool {
+func hardwareMatches(h membss.SLSHardware, wanted map[string]string) bool {
 	for key, want := range wanted {
 		got := map[string]string{"xname": h.XName, "parent": h.Parent, "type": h.Type, "class": h.Class}[key]
 		if property, ok := strings.CutPrefix(key, "extra_properties."); ok {

@@ -84,7 +84,7 @@ func (s *server) handleVaultBMCCredential(w http.ResponseWriter, r *http.Request
 		return
 	}
 	xname := r.PathValue("xname")
-	cred, err := s.Cluster.BMCCredential(r.Context(), xname)
+	cred, err := s.internals.BMCCredential(r.Context(), xname)
 	switch lifecycle.KindOf(err) {
 	case "":
 		writeJSON(w, vaultResponse{RequestID: rand.Text(), LeaseDuration: 2764800, Data: map[string]string{

@@ -2,7 +2,6 @@ package fakekube
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/subtle"
 	"io"
@@ -16,9 +15,12 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
+
+// userName is the name of the only user.
+const userName = "lifecycle"
 
 // Config configures a [Handler]. Only Cluster is required.
 type Config struct {
@@ -27,15 +29,11 @@ type Config struct {
 	// Token is the required bearer token of requests, except those for the version and the server's
 	// health. The zero Token means that no token is required.
 	Token lifecycle.Secret
-	// User is the user's name in errors; empty means "lifecycle".
-	User string
 	// Allow decides whether a request is permitted. verb is "get", "list", "watch", "create",
 	// "patch", "update" or "delete"; namespace is "" for all namespaces. Nil permits all requests.
 	// Allow must be safe for concurrent use.
 	Allow func(verb, group, resource, subresource, namespace string) bool
 
-	// Latency delays each answer.
-	Latency time.Duration
 	// NoWatchList refuses streamed lists, like servers before Kubernetes 1.32.
 	NoWatchList bool
 
@@ -71,10 +69,9 @@ type Handler struct {
 // New returns a handler that serves cfg, and does no I/O. Without a Cluster, all requests get the
 // status 500 with the reason.
 func New(cfg Config) *Handler {
-	cfg.User = cmp.Or(cfg.User, "lifecycle")
 	h := &Handler{cfg: cfg, codec: newCodec(cacheBytes), servers: map[*http.Server]context.Context{}}
 	if cfg.Cluster != nil {
-		h.store = cfg.Cluster.KubeStore()
+		h.store = fakeaccess.ClusterOf(cfg.Cluster).KubeStore()
 	}
 	h.ctx, h.end = context.WithCancel(context.Background())
 	return h
@@ -117,10 +114,6 @@ func (h *Handler) routeRequest(w http.ResponseWriter, q *request) {
 		return
 	}
 	q.body, q.event.Body = body, string(body)
-	if !h.simulateLatency(q) {
-		dropConnection(w)
-		return
-	}
 	if h.serveHealthAndVersion(w, q) {
 		return
 	}
@@ -134,14 +127,6 @@ func (h *Handler) routeRequest(w http.ResponseWriter, q *request) {
 	if err := h.serveResource(w, q); err != nil {
 		h.writeErrorOrDisconnect(w, q, err)
 	}
-}
-
-// simulateLatency waits for Config.Latency, and returns false if the request is canceled first.
-func (h *Handler) simulateLatency(q *request) bool {
-	if h.cfg.Latency <= 0 {
-		return true
-	}
-	return clock.Sleep(q.http.Context(), h.cfg.Latency) == nil
 }
 
 // isAuthenticated reports whether the request has the right token.
@@ -161,7 +146,7 @@ func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 	}
 	q.event.Verb, q.event.Resource = q.verb, q.qualifiedResource()
 	if h.cfg.Allow != nil && !h.cfg.Allow(q.verb, q.kind.Group, q.kind.Resource, q.subresource, q.namespace) {
-		return forbiddenError(q, h.cfg.User)
+		return forbiddenError(q, userName)
 	}
 	if err := negotiateMediaType(q); err != nil {
 		return err

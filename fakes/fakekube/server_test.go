@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -501,7 +500,7 @@ func TestToken(t *testing.T) {
 
 func TestForbidden(t *testing.T) {
 	clients, _, _ := startTestServer(t, fakekube.Config{
-		Cluster: newTestCluster(t), User: "system:serviceaccount:services:drainer",
+		Cluster: newTestCluster(t),
 		Allow: func(verb, _, resource, subresource, namespace string) bool {
 			return verb == "list" && resource == "pods" && subresource == "" && namespace == ""
 		},
@@ -509,7 +508,7 @@ func TestForbidden(t *testing.T) {
 	ctx := contextWithTimeout(t)
 	_, err := clients.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
 	require.NoError(t, err)
-	const user = `User "system:serviceaccount:services:drainer" cannot `
+	const user = `User "lifecycle" cannot `
 	_, err = clients.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	require.True(t, apierrors.IsForbidden(err))
 	require.EqualError(t, err, `nodes is forbidden: `+user+`list resource "nodes" in API group "" at the cluster scope`)
@@ -690,17 +689,6 @@ func TestAccessReview(t *testing.T) {
 		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &review))
 		require.Equal(t, want, review.Status.Allowed, verb)
 	}
-}
-
-func TestLatency(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := fakekube.New(fakekube.Config{
-			Cluster: fakes.New(fakes.Layout{Masters: 1}), Latency: 300 * time.Millisecond,
-		})
-		start := time.Now()
-		require.Equal(t, 200, sendRequest(h, "GET", "/api/v1/nodes", "").Code)
-		require.Equal(t, 300*time.Millisecond, time.Since(start))
-	})
 }
 
 // OnEvent receives every request, with its verb and resource.

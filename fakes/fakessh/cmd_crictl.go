@@ -8,7 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/imagename"
 )
 
 const apiServerContainer = "5d1c0a7e9b3f4"
@@ -26,22 +26,22 @@ func runCrictl(c *invocation) int {
 		c.printf("%s\n", apiServerContainer)
 		return 0
 	case c.argsEqual("stop", apiServerContainer):
-		c.sh.m.RestartAPIServer()
+		c.sh.system.RestartAPIServer()
 		return 0
 	case c.argsEqual("images"):
 		return crictlImages(c)
 	case c.argsEqual("pods", "--quiet"):
-		for _, pod := range c.sh.m.RunningPodIDs() {
+		for _, pod := range c.sh.system.RunningPodIDs() {
 			c.printf("%s\n", pod)
 		}
 		return 0
 	case len(c.args) == 4 && c.argsStartWith("--timeout", "60s", "stopp"):
-		if !slices.Contains(c.sh.m.RunningPodIDs(), c.args[3]) {
+		if !slices.Contains(c.sh.system.RunningPodIDs(), c.args[3]) {
 			return printLogrusFatal(c.err,
 				"stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find "+
 					"sandbox: not found")
 		}
-		c.sh.m.StopPods()
+		c.sh.system.StopPods()
 		c.printf("Stopped sandbox %s\n", c.args[3])
 		return 0
 	}
@@ -56,7 +56,7 @@ func crictlPull(c *invocation) int {
 	if len(rest) == 0 || rest[0] == "" {
 		return printLogrusFatal(c.err, "Image name cannot be empty")
 	}
-	id, err := c.sh.m.PullImage(rest[0])
+	id, err := c.sh.system.PullImage(rest[0])
 	if err != nil {
 		return printLogrusFatal(c.err, "pulling image: "+err.Error())
 	}
@@ -74,7 +74,7 @@ func printLogrusFatal(w io.Writer, message string) int {
 func crictlImages(c *invocation) int {
 	names := map[string]bool{}
 	for _, image := range c.sh.m.PulledImages() {
-		names[fakes.QualifyImage(image)] = true
+		names[imagename.Qualify(image)] = true
 	}
 	w := tabwriter.NewWriter(c.out, 20, 1, 3, ' ', 0)
 	_, _ = fmt.Fprintln(w, "IMAGE\tTAG\tIMAGE ID\tSIZE")
@@ -86,7 +86,7 @@ func crictlImages(c *invocation) int {
 		if name, _, byDigest := strings.Cut(repository, "@"); byDigest {
 			repository, tag = name, "<none>"
 		}
-		id := strings.TrimPrefix(fakes.ImageID(name), "sha256:")
+		id := strings.TrimPrefix(imagename.ID(name), "sha256:")
 		_, _ = fmt.Fprintf(w, "%s\t%s\t%.13s\t%dMB\n", repository, tag, id, 10+int(id[0]))
 	}
 	_ = w.Flush()

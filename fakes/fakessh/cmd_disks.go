@@ -10,7 +10,7 @@ import (
 // runLsblk simulates lsblk of util-linux 2.38.1, in the forms that the scripts use.
 func runLsblk(c *invocation) int {
 	if c.argsEqual("--json", "--bytes", "--paths", "--output", "NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT") {
-		_, _ = c.out.Write(c.sh.m.LsblkJSON())
+		_, _ = c.out.Write(c.sh.system.LsblkJSON())
 		return 0
 	}
 	args := c.args
@@ -32,7 +32,7 @@ func runLsblk(c *invocation) int {
 			return c.failWithMessage(32, "%s: not a block device", device)
 		}
 	}
-	for _, d := range c.sh.m.ListDevices(device) {
+	for _, d := range c.sh.system.ListDevices(device) {
 		switch args[1] {
 		case "NAME":
 			name := d.Name
@@ -96,7 +96,7 @@ func runFindmnt(c *invocation) int {
 	if len(c.args) != 3 || !c.argsStartWith("-no", "UUID,SOURCE") {
 		return c.failUnsupportedArgs()
 	}
-	for _, d := range c.sh.m.ListDevices("") {
+	for _, d := range c.sh.system.ListDevices("") {
 		if d.Mount == c.args[2] {
 			c.printf("%s %s\n", d.UUID, d.Name)
 			return 0
@@ -126,7 +126,7 @@ func runPvs(c *invocation) int {
 	if len(c.args) != 4 || !c.argsStartWith("--noheadings", "--options", "vg_name,pv_in_use") {
 		return c.failUnsupportedArgs()
 	}
-	group, known := c.sh.m.VolumeGroup(c.args[3])
+	group, known := c.sh.system.VolumeGroup(c.args[3])
 	switch {
 	case !known:
 		return c.failWithError(5, fmt.Errorf("  Failed to find physical volume %q.", c.args[3]))
@@ -160,7 +160,7 @@ func (c *invocation) failWithError(status int, err error) int {
 // runWipefs simulates `wipefs --all DEVICE` and `wipefs --no-act DEVICE` (util-linux 2.38.1).
 func runWipefs(c *invocation) int {
 	if len(c.args) == 3 && c.argsStartWith("--all", "--force") {
-		if err := c.sh.m.ForceWipefs(c.args[2]); err != nil {
+		if err := c.sh.system.ForceWipefs(c.args[2]); err != nil {
 			return c.failWithError(1, err)
 		}
 		return 0
@@ -171,8 +171,8 @@ func runWipefs(c *invocation) int {
 	device := c.args[1]
 	switch c.args[0] {
 	case "--all":
-		signature := c.sh.m.ProbeSignature(device)
-		if err := c.sh.m.Wipefs(device); err != nil {
+		signature := c.sh.system.ProbeSignature(device)
+		if err := c.sh.system.Wipefs(device); err != nil {
 			return c.failWithError(1, err)
 		}
 		if signature != "" {
@@ -184,7 +184,7 @@ func runWipefs(c *invocation) int {
 		if c.sh.m.BlockDevice(device) == nil {
 			return c.failWithMessage(1, "error: %s: probing initialization failed: No such file or directory", device)
 		}
-		if signature := c.sh.m.ProbeSignature(device); signature != "" {
+		if signature := c.sh.system.ProbeSignature(device); signature != "" {
 			at, _ := signatureMagic(signature)
 			name := device[strings.LastIndexByte(device, '/')+1:]
 			c.printf("%-*s %-6s %-*s UUID LABEL\n", len(name), "DEVICE", "OFFSET", len(signature), "TYPE")
@@ -222,8 +222,8 @@ func runSgdisk(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "--zap-all" || strings.HasPrefix(c.args[1], "-") {
 		return c.failUnsupportedArgs()
 	}
-	fresh := c.sh.m.ProbeSignature(c.args[1]) != "gpt"
-	if err := c.sh.m.ZapPartitionTable(c.args[1]); err != nil {
+	fresh := c.sh.system.ProbeSignature(c.args[1]) != "gpt"
+	if err := c.sh.system.ZapPartitionTable(c.args[1]); err != nil {
 		return c.failWithError(2, err)
 	}
 	if fresh {
@@ -243,7 +243,7 @@ func runPerl(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	device := c.args[3]
-	err := c.sh.m.TryOpenExclusive(device)
+	err := c.sh.system.TryOpenExclusive(device)
 	if err == nil {
 		return 0
 	}
@@ -259,7 +259,7 @@ func runUmount(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "--recursive" || strings.HasPrefix(c.args[1], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.Unmount(c.args[1]); err != nil {
+	if err := c.sh.system.Unmount(c.args[1]); err != nil {
 		return c.failWithError(32, err)
 	}
 	return 0
@@ -270,7 +270,7 @@ func runMount(c *invocation) int {
 	if len(c.args) != 6 || c.args[0] != "-t" || c.args[2] != "-o" {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.Mount(c.args[4], c.args[5], c.args[1], c.args[3]); err != nil {
+	if err := c.sh.system.Mount(c.args[4], c.args[5], c.args[1], c.args[3]); err != nil {
 		return c.failWithError(32, err)
 	}
 	return 0
@@ -279,13 +279,13 @@ func runMount(c *invocation) int {
 // runVgchange simulates `vgchange --activate n|y GROUP`.
 func runVgchange(c *invocation) int {
 	if len(c.args) == 3 && c.argsStartWith("--activate", "y") {
-		c.sh.m.ActivateVolumeGroup(c.args[2])
+		c.sh.system.ActivateVolumeGroup(c.args[2])
 		return 0
 	}
 	if len(c.args) != 3 || !c.argsStartWith("--activate", "n") || strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.DeactivateVolumeGroup(c.args[2]); err != nil {
+	if err := c.sh.system.DeactivateVolumeGroup(c.args[2]); err != nil {
 		return c.failWithError(5, err)
 	}
 	c.printf("  0 logical volume(s) in volume group \"%s\" now active\n", c.args[2])
@@ -298,7 +298,7 @@ func runVgremove(c *invocation) int {
 	if len(c.args) != 3 || !c.argsStartWith("--force", "--yes") || strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.RemoveVolumeGroup(c.args[2]); err != nil {
+	if err := c.sh.system.RemoveVolumeGroup(c.args[2]); err != nil {
 		return c.failWithError(5, err)
 	}
 	c.printf("  Volume group \"%s\" successfully removed\n", c.args[2])
@@ -321,7 +321,7 @@ func runMdadm(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "--stop" || strings.HasPrefix(c.args[1], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.StopRAIDArray(c.args[1]); err != nil {
+	if err := c.sh.system.StopRAIDArray(c.args[1]); err != nil {
 		return c.failWithError(1, err)
 	}
 	return c.failWithMessage(0, "stopped %s", c.args[1])
@@ -332,7 +332,7 @@ func runCryptsetup(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "close" || strings.HasPrefix(c.args[1], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.CloseLUKSDevice(c.args[1]); err != nil {
+	if err := c.sh.system.CloseLUKSDevice(c.args[1]); err != nil {
 		return c.failWithError(5, err)
 	}
 	return 0
@@ -343,7 +343,7 @@ func runEject(c *invocation) int {
 	if len(c.args) != 1 || strings.HasPrefix(c.args[0], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.Eject(c.args[0]); err != nil {
+	if err := c.sh.system.Eject(c.args[0]); err != nil {
 		return c.failWithError(1, err)
 	}
 	return 0
@@ -365,7 +365,7 @@ func runLvs(c *invocation) int {
 	if !c.argsEqual("--noheadings", "--separator", " ", "--options", "lv_dm_path,lv_tags") {
 		return c.failUnsupportedArgs()
 	}
-	c.printf("%s", c.sh.m.FormatLVSOutput())
+	c.printf("%s", c.sh.system.FormatLVSOutput())
 	return 0
 }
 
@@ -381,7 +381,7 @@ func runWicked(c *invocation) int {
 // check whether Ceph is active.
 func runSystemctl(c *invocation) int {
 	if c.argsEqual("is-active", "--quiet", "ceph-*@*.service") {
-		if c.sh.m.RunsCeph() {
+		if c.sh.system.RunsCeph() {
 			return 0
 		}
 		return 3

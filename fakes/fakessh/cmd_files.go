@@ -26,13 +26,13 @@ func runMkdir(c *invocation) int {
 		name := c.absPath(dir)
 		if set["-p"] {
 			for _, above := range parentDirs(name) {
-				if err := c.sh.m.Mkdir(above, c.sh.applyUmask(0o777)|0o300); err != nil &&
+				if err := c.sh.system.Mkdir(above, c.sh.applyUmask(0o777)|0o300); err != nil &&
 					!errors.Is(err, fs.ErrExist) {
 					return c.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
 				}
 			}
 		}
-		err := c.sh.m.Mkdir(name, c.sh.applyUmask(0o777))
+		err := c.sh.system.Mkdir(name, c.sh.applyUmask(0o777))
 		if err != nil && set["-p"] && errors.Is(err, fs.ErrExist) {
 			if fi, serr := statFile(c.sh.m, name, true); serr == nil && fi.IsDir() {
 				err = nil
@@ -99,7 +99,7 @@ func runMv(c *invocation) int {
 	if fi, err := statFile(c.sh.m, to, true); err == nil && fi.IsDir() {
 		to = path.Join(to, path.Base(from))
 	}
-	if err := c.sh.m.Rename(from, to); err != nil {
+	if err := c.sh.system.Rename(from, to); err != nil {
 		if errors.Is(err, syscall.ENOENT) {
 			return c.failWithMessage(1, "cannot stat '%s': %s", files[0], errnoText(err))
 		}
@@ -217,7 +217,7 @@ func runFind(c *invocation) int {
 	if err != nil {
 		return c.failWithMessage(1, "'%s': %s", c.args[9], errnoText(err))
 	}
-	for _, name := range c.sh.m.FilesChangedAfter(c.absPath(c.args[0]), since.ModTime) {
+	for _, name := range c.sh.system.FilesChangedAfter(c.absPath(c.args[0]), since.ModTime) {
 		fmt.Fprintln(c.out, name)
 	}
 	return 0

@@ -31,7 +31,7 @@ func runGoss(c *invocation) int {
 	}
 	file := c.absPath(c.args[1])
 	suite, yaml := strings.CutSuffix(path.Base(file), ".yaml")
-	text, status, ok := c.sh.m.RunGoss(suite, lifecycle.NewSecret(password))
+	text, status, ok := c.sh.system.RunGoss(suite, lifecycle.NewSecret(password))
 	if !ok || !yaml || path.Dir(file) != gossBase+"/suites" {
 		c.printf("Error: file error: open %s: no such file or directory\n", file)
 		return 1
@@ -56,7 +56,7 @@ func runRpm(c *invocation) int {
 	case len(c.args) == 3 && c.argsEqual("--force", "-Uvh", c.args[2]):
 		data, err := c.sh.m.ReadFile(c.absPath(c.args[2]))
 		if err == nil {
-			err = c.sh.m.InstallPackage(data)
+			err = c.sh.system.InstallPackage(data)
 		}
 		if err != nil {
 			_, _ = io.WriteString(c.err, "error: "+err.Error()+"\n")

@@ -3,6 +3,8 @@ package fakessh
 import (
 	"bytes"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // runPdsh simulates `pdsh -R ssh -f N -t N -u N -w HOST,... COMMAND` for iSCSI clients, one after
@@ -22,7 +24,7 @@ func runPdsh(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	for host := range strings.SplitSeq(hosts, ",") {
-		m, failure := c.sh.s.cfg.Cluster.ConnectToClient(host)
+		m, failure := fakeaccess.ClusterOf(c.sh.s.cfg.Cluster).ConnectToClient(host)
 		stdout, stderr := new(bytes.Buffer), bytes.NewBufferString(failure)
 		if m != nil {
 			sh := c.sh.s.newShell(c.sh.boot, m)

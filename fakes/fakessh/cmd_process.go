@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"mvdan.cc/sh/v3/interp"
+
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // runSetsid simulates `setsid sh FILE [ARG]...`. Like the real setsid in a script, it does not
@@ -76,7 +78,7 @@ func runSleep(c *invocation) int {
 	if err != nil || seconds < 0 {
 		return c.failWithMessage(1, "invalid time interval '%s'", c.args[0])
 	}
-	c.sh.s.cfg.Sleep(c.ctx, time.Duration(seconds*float64(time.Second)))
+	_ = clock.Sleep(c.ctx, min(time.Duration(seconds*float64(time.Second)), maxSleep))
 	return 0
 }
 

@@ -12,7 +12,7 @@ func runCurl(c *invocation) int {
 	if n < 2 || c.args[n-2] != "--url" {
 		return c.failUnsupportedArgs()
 	}
-	status := c.sh.m.S3HTTPStatus(c.args[n-1])
+	status := c.sh.system.S3HTTPStatus(c.args[n-1])
 	if slices.Contains(c.args, `%{http_code}\n`) {
 		c.printf("%03d\n", status)
 	}
@@ -36,7 +36,7 @@ func runKubectl(c *invocation) int {
 	if !slices.Contains(c.args, "https://127.0.0.1:6443") || !strings.HasSuffix(c.args[len(c.args)-1], "/secrets") {
 		return c.failUnsupportedArgs()
 	}
-	if !c.sh.m.CanDecryptSecrets() {
+	if !c.sh.system.CanDecryptSecrets() {
 		return c.failWithMessage(1, "Internal error occurred: unable to transform key: no matching prefix found")
 	}
 	c.printf(`{"kind":"SecretList"}` + "\n")
@@ -49,7 +49,7 @@ func runCephadm(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	daemons := []map[string]string{}
-	for _, unit := range c.sh.m.CephUnits() {
+	for _, unit := range c.sh.system.CephUnits() {
 		daemons = append(daemons, map[string]string{"style": "cephadm:v1", "systemd_unit": unit})
 	}
 	out, _ := json.MarshalIndent(daemons, "", "    ")
@@ -81,7 +81,7 @@ func runPodman(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "pull" {
 		return c.failUnsupportedArgs()
 	}
-	id, err := c.sh.m.PullImage(c.args[1])
+	id, err := c.sh.system.PullImage(c.args[1])
 	if err != nil {
 		return c.failWithMessage(125, "%v", err)
 	}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // invocation is one run of one command.
@@ -98,16 +100,16 @@ func lookupCommand(name string) func(*invocation) int {
 	case "rpm":
 		return runRpm
 	case "scontrol":
-		return func(c *invocation) int { return c.sh.m.Scontrol(c.args, c.out, c.err) }
+		return func(c *invocation) int { return c.sh.system.Scontrol(c.args, c.out, c.err) }
 	case "squeue":
 		return func(c *invocation) int {
 			_, list, _ := strings.Cut(strings.Join(c.args, " "), "--nodelist=")
-			return c.sh.m.Squeue(list, c.out, c.err)
+			return c.sh.system.Squeue(list, c.out, c.err)
 		}
 	case "pdsh":
 		return runPdsh
 	case "iscsiadm":
-		return func(c *invocation) int { return c.sh.m.Iscsiadm(c.args, c.err) }
+		return func(c *invocation) int { return c.sh.system.Iscsiadm(c.args, c.err) }
 	case "systemctl":
 		return runSystemctl
 	case "setsid":
@@ -130,11 +132,11 @@ func lookupCommand(name string) func(*invocation) int {
 		return func(*invocation) int { return 2 }
 	case "fake-upgrade-control-plane": // in the fake upgrade_control_plane.sh
 		return func(c *invocation) int {
-			c.sh.m.UpgradeControlPlane()
+			c.sh.system.UpgradeControlPlane()
 			return 0
 		}
 	case "fake-spire-join": // the content of the fake fix-spire-on-storage.sh
-		return func(c *invocation) int { c.sh.s.cfg.Cluster.JoinSpire(); return 0 }
+		return func(c *invocation) int { fakeaccess.ClusterOf(c.sh.s.cfg.Cluster).JoinSpire(); return 0 }
 	case "wicked":
 		return runWicked
 	case "ceph":

@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -61,7 +62,7 @@ func TestReadersAgree(t *testing.T) {
 	require.NoError(t, m.WriteFile("/root/.ssh/with space", fakes.File{Data: []byte("x"), Mode: 0o640, UID: 7, GID: 8}))
 	require.NoError(t, m.WriteFile("/root/.ssh/$(reboot)", fakes.File{Data: []byte("y\n"), Mode: 0o600}))
 	require.NoError(t, m.WriteFile("/root/.ssh/link", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "id_rsa"}))
-	require.NoError(t, m.Mkdir("/root/empty", 0o711))
+	require.NoError(t, fakeaccess.MachineOf(m).Mkdir("/root/empty", 0o711))
 	m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		return append(disks, &blockdev.Device{
 			Name: "/dev/nvme0n1", Type: "disk", Size: 1 << 40, Tran: "nvme", Model: "with <html> & \"quotes\"",
@@ -365,10 +366,10 @@ func TestWipesAgree(t *testing.T) {
 			wire := story(t, wipeFixture{l: w, exec: w.exec, node: w.lookupNode(t, "ncn-w001")})
 			require.Empty(t, cmp.Diff(native, wire))
 			// The world is in the same state, whoever did it.
-			require.Empty(t, cmp.Diff(string(n.world.Machine("ncn-w001").LsblkJSON()),
-				string(w.world.Machine("ncn-w001").LsblkJSON())))
-			require.Equal(t, n.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"),
-				w.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"))
+			require.Empty(t, cmp.Diff(string(fakeaccess.MachineOf(n.world.Machine("ncn-w001")).LsblkJSON()),
+				string(fakeaccess.MachineOf(w.world.Machine("ncn-w001")).LsblkJSON())))
+			require.Equal(t, fakeaccess.MachineOf(n.world.Machine("ncn-w001")).ProbeSignature("/dev/sdc"),
+				fakeaccess.MachineOf(w.world.Machine("ncn-w001")).ProbeSignature("/dev/sdc"))
 		})
 	}
 }
@@ -411,7 +412,7 @@ func TestMasterScripts(t *testing.T) {
 	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
 	require.NoError(t, l.world.Machine("ncn-m001").PutFile("/etc/cray/kubernetes/encryption/current.yaml", keys))
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-m001"), ncn.Master))
-	require.True(t, l.world.Machine("ncn-m001").CanDecryptSecrets())
+	require.True(t, fakeaccess.MachineOf(l.world.Machine("ncn-m001")).CanDecryptSecrets())
 	require.Zero(t, l.world.Machine("ncn-m001").BlockDevice("/dev/sdd").Size)
 	require.Equal(t, 2, l.world.Machine("ncn-m001").Generation())
 	members, err := l.world.Etcd().Members(t.Context())
@@ -480,11 +481,11 @@ func TestStorageScripts(t *testing.T) {
 	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l},
 		5*time.Millisecond, time.Millisecond
 	m := l.world.Machine("ncn-s001")
-	before := m.ProbeSignature("/dev/sdg")
+	before := fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg")
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage,
 		ncn.Image("ncn-images/ceph", "0.1.110")))
 	require.Equal(t, 2, m.Generation())
-	require.Equal(t, before, m.ProbeSignature("/dev/sdg"))
+	require.Equal(t, before, fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
 		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
 			Name: "csm.has-resource", Script: allScripts()["csm.has-resource"], Args: []string{what},

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // conn is a connection to a machine during one boot.
@@ -27,7 +28,7 @@ type conn struct {
 func (s *Server) serveConn(node string, raw net.Conn) {
 	defer func() { _ = raw.Close() }()
 	remote := raw.RemoteAddr().String()
-	m := s.cfg.Cluster.MachineAtAddress(node)
+	m := fakeaccess.ClusterOf(s.cfg.Cluster).MachineAtAddress(node)
 	if m == nil {
 		return
 	}
@@ -94,9 +95,9 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 	return config, nil
 }
 
-// serveSessions serves the connection's sessions, up to Config.MaxSessions at a time.
+// serveSessions serves the connection's sessions, up to maxSessions at a time.
 func (c *conn) serveSessions(channels <-chan ssh.NewChannel) {
-	open := make(chan struct{}, c.s.cfg.MaxSessions)
+	open := make(chan struct{}, maxSessions)
 	for offered := range channels {
 		if offered.ChannelType() != "session" {
 			_ = offered.Reject(ssh.UnknownChannelType, "unknown channel type")

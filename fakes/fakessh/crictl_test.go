@@ -10,13 +10,14 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/imagename"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 func TestCrictl(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	l.world.FailImagePull("registry.local/absent:1")
-	nexus := fakes.ImageID("registry.local/nexus:3.38.0")
+	nexus := imagename.ID("registry.local/nexus:3.38.0")
 	for _, tt := range []struct {
 		name, script, stdout, stderr string
 		status                       int

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 )
@@ -35,7 +36,11 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 
 	x := &execRequest{c: c, ch: ch}
 	ran := false
-	err := c.s.cfg.Cluster.Intercept(c.alive, fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name},
+	err := fakeaccess.ClusterOf(
+		c.s.cfg.Cluster,
+	).Intercept(
+		c.alive,
+		fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name},
 		func(*fakes.Call) error {
 			ran = true
 			_ = req.Reply(true, nil)
@@ -43,7 +48,8 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 				return exitStatus(status)
 			}
 			return nil
-		})
+		},
+	)
 	var exit exitStatus
 	status, cut := 0, false
 	switch {
@@ -93,7 +99,7 @@ func (x *execRequest) run(text string) int {
 	}
 	for name, script := range simulated {
 		if text == script {
-			return x.c.machine.RunStockScript(x.c.boot.ctx, name, x.ch, x.ch, x.ch.Stderr())
+			return fakeaccess.MachineOf(x.c.machine).RunStockScript(x.c.boot.ctx, name, x.ch, x.ch, x.ch.Stderr())
 		}
 	}
 	return x.runInNewShell(text)

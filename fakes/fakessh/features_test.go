@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // The scripts for the optional parts of CSM do what their simulations do.
@@ -15,7 +16,7 @@ func TestFeatureScriptsAgree(t *testing.T) {
 	l.world.EnableDVSProjection("ncn-w001")
 	l.world.EnableISCSIProjection("ncn-w001", "ncn-w002")
 	l.world.Machine("ncn-w002").SetServiceEnabled("sbps-marshal.service", false)
-	l.world.ReportCephCrash()
+	fakeaccess.ClusterOf(l.world).ReportCephCrash()
 	for _, f := range []struct{ node, name, text string }{
 		{"ncn-w001", "/opt/cray/shasta/cne/bin/prechecks_for_worker_reboots", "exit 1\n"},
 		{"ncn-w001", "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 0\n"},

@@ -14,6 +14,7 @@ import (
 	"mvdan.cc/sh/v3/interp"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // openFile opens a file of the machine's for a redirection.
@@ -25,7 +26,7 @@ func (sh *shell) openFile(ctx context.Context, name string, flag int, _ fs.FileM
 	if name == "/dev/null" {
 		return devNull{}, nil
 	}
-	if err := sh.m.CreateFile(name, sh.applyUmask(0o666), flag&os.O_TRUNC != 0); err != nil {
+	if err := sh.system.CreateFile(name, sh.applyUmask(0o666), flag&os.O_TRUNC != 0); err != nil {
 		return nil, err
 	}
 	return &appendWriter{m: sh.m, name: name}, nil
@@ -144,7 +145,7 @@ func (w *appendWriter) Read([]byte) (int, error) {
 }
 
 func (w *appendWriter) Write(p []byte) (int, error) {
-	if err := w.m.AppendToFile(w.name, p); err != nil {
+	if err := fakeaccess.MachineOf(w.m).AppendToFile(w.name, p); err != nil {
 		return 0, err
 	}
 	return len(p), nil

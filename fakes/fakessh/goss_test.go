@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // runNCNScript runs a script of package ncn or csm on a node with the given Runner.
@@ -33,7 +34,7 @@ func (l *sshFixture) runNCNScript(
 func TestValidateAgrees(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	const password = `it's "$HOME"; reboot`
-	l.world.RequireSwitchPassword(lifecycle.NewSecret(password))
+	fakeaccess.ClusterOf(l.world).RequireSwitchPassword(lifecycle.NewSecret(password))
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
 		l.world.FailGossTest(node, "static-routes")
 	}
@@ -93,7 +94,7 @@ func TestDocsAgree(t *testing.T) {
 	require.Equal(t, "absent\n", look())
 
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
-		l.world.LockRPMDatabase(node, 0)
+		fakeaccess.ClusterOf(l.world).LockRPMDatabase(node, 0)
 	}
 	require.Equal(t, "installed\n", both("csm.docs", rpm, "docs-csm", nevra, sum).Stdout)
 	require.Equal(t, "installed\n", look())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -70,7 +71,7 @@ func TestISCSIScriptsAgree(t *testing.T) {
 	}
 	setService := func(unit string, isOn bool) {
 		for _, w := range worlds {
-			client, _ := w.ConnectToClient(nodes[0])
+			client, _ := fakeaccess.ClusterOf(w).ConnectToClient(nodes[0])
 			client.SetServiceEnabled(unit, isOn)
 		}
 	}

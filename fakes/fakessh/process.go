@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // processTable is the process table of all machines.
@@ -17,7 +18,7 @@ type processTable struct {
 func newProcessTable() *processTable { return &processTable{live: map[*fakes.Machine]map[int]bool{}} }
 
 func (p *processTable) addProcess(m *fakes.Machine) int {
-	pid := m.NextPID()
+	pid := fakeaccess.MachineOf(m).NextPID()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.live[m] == nil {
@@ -41,15 +42,16 @@ func (p *processTable) isAlive(m *fakes.Machine, pid int) bool {
 
 // shell is a process that runs an interpreter.
 type shell struct {
-	s     *Server
-	m     *fakes.Machine
-	boot  context.Context
-	pid   int
-	umask atomic.Uint32
+	s      *Server
+	m      *fakes.Machine
+	system fakeaccess.Machine // of m
+	boot   context.Context
+	pid    int
+	umask  atomic.Uint32
 }
 
 func (s *Server) newShell(boot context.Context, m *fakes.Machine) *shell {
-	sh := &shell{s: s, m: m, boot: boot, pid: s.procs.addProcess(m)}
+	sh := &shell{s: s, m: m, system: fakeaccess.MachineOf(m), boot: boot, pid: s.procs.addProcess(m)}
 	sh.umask.Store(0o022)
 	return sh
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 )
 
 // Config configures a [Server].
@@ -29,13 +30,13 @@ type Config struct {
 	// OnEvent is called for each event, one at a time, and may be nil. OnEvent must not call the
 	// Server.
 	OnEvent func(Event)
-	// Sleep implements the command sleep. By default, sleep takes at most 5 ms.
-	Sleep func(ctx context.Context, d time.Duration)
-	// MaxSessions is the maximum number of sessions per connection; 0 means 10, as in OpenSSH.
-	MaxSessions int
-	// Tick is the interval for calls of [fakes.Cluster.RunDueTimers]; 0 means 10 ms.
-	Tick time.Duration
 }
+
+const (
+	maxSessions   = 10                    // per connection, as in OpenSSH
+	maxSleep      = 5 * time.Millisecond  // of the command sleep
+	timerInterval = 10 * time.Millisecond // between two runs of the cluster's timers
+)
 
 // Server serves one cluster. A Server is safe for concurrent use.
 type Server struct {
@@ -64,15 +65,6 @@ func Serve(cfg Config) (*Server, error) {
 	}
 	if cfg.Addr == "" {
 		cfg.Addr = "127.0.0.1:0"
-	}
-	if cfg.MaxSessions == 0 {
-		cfg.MaxSessions = 10
-	}
-	if cfg.Tick == 0 {
-		cfg.Tick = 10 * time.Millisecond
-	}
-	if cfg.Sleep == nil {
-		cfg.Sleep = func(ctx context.Context, d time.Duration) { _ = clock.Sleep(ctx, min(d, 5*time.Millisecond)) }
 	}
 	s := &Server{
 		cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{},
@@ -124,7 +116,7 @@ func (s *Server) Close() error {
 // advanceClusterLoop calls [fakes.Cluster.RunDueTimers] periodically, so that machines boot and go
 // down without requests.
 func (s *Server) advanceClusterLoop() {
-	for clock.Sleep(s.base, s.cfg.Tick) == nil {
+	for clock.Sleep(s.base, timerInterval) == nil {
 		s.cfg.Cluster.RunDueTimers()
 	}
 }
@@ -172,7 +164,9 @@ type machineBoot struct {
 
 // currentBoot returns the machine's present boot, and reports whether the machine is up.
 func (s *Server) currentBoot(m *fakes.Machine) (boot machineBoot, up bool) {
-	down := m.ShutdownChan() // call Down before Up, so that a shutdown between the calls is noticed
+	down := fakeaccess.MachineOf(
+		m,
+	).ShutdownChan() // call Down before Up, so that a shutdown between the calls is noticed
 	if !m.IsUp() {
 		return machineBoot{}, false
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -56,7 +57,7 @@ func bmcHost(i int) string { return fmt.Sprintf("127.0.9.%d", i+1) }
 func serveBMCs() error {
 	list := bmcList{Redfish: map[string]string{}}
 	machine := &powertest.Machine{Initial: power.On}
-	var certificate *fakebmc.RedfishServer
+	var certificate *redfishserver.Server
 	for i := range bmcs {
 		bmc := power.BMC{Name: fmt.Sprintf("x3000c0s%db0", i)}
 		srv, err := fakebmc.Serve(fakebmc.Config{
@@ -68,13 +69,13 @@ func serveBMCs() error {
 		}
 		defer srv.Close()
 		list.IPMI = append(list.IPMI, srv.Addr())
-		config := fakebmc.RedfishConfig{
+		config := redfishserver.Config{
 			BMC: bmc, Backend: machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
 		}
 		if certificate != nil {
 			config.Certificate = certificate.Certificate() // making 200 takes longer than all sweeps
 		}
-		rf, err := fakebmc.ServeRedfish(config)
+		rf, err := redfishserver.Serve(config)
 		if err != nil {
 			return err
 		}

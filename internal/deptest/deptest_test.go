@@ -111,28 +111,39 @@ func TestAllowedImports(t *testing.T) {
 		"fakes": {
 			"", "backup", "bootsrv", "bss", "crus", "etcd", "fakes/blockdev", "fakes/memcompute", "fakes/memkube",
 			"internal/fakemodel/cmdline", "internal/fakemodel/computemodel", "internal/fakemodel/disks",
-			"internal/fakemodel/kubemodel", "internal/fakemodel/membss", "internal/fakemodel/memceph",
-			"internal/fakemodel/memetcd", "internal/fakemodel/simenv", "internal/fakemodel/stableid",
-			"internal/rpmfile", "job/rollout", "journal", "kube", "ncn", "ncn/csm", "ncn/kubeadm", "ncn/netboot",
-			"power",
+			"internal/fakemodel/imagename", "internal/fakemodel/kubemodel", "internal/fakemodel/membss",
+			"internal/fakemodel/memceph", "internal/fakemodel/memetcd", "internal/fakemodel/simenv",
+			"internal/fakemodel/stableid", "internal/rpmfile", "job", "job/rollout", "journal", "kube", "ncn",
+			"ncn/csm", "ncn/kubeadm", "ncn/netboot", "power",
 		},
 		"fakes/blockdev": {},
-		"fakes/fakebmc":  {"", "internal/clock", "power"},
+		"fakes/fakebmc":  {"", "internal/redfishserver", "power"},
 		"fakes/fakeetcd": {"", "etcd", "fakes"},
 		"fakes/fakehttp": {
-			"", "fakes", "internal/fakemodel/computemodel", "internal/fakemodel/membss", "ncn/csm",
+			"", "fakes", "internal/fakeaccess", "internal/fakemodel/computemodel", "internal/fakemodel/membss",
+			"ncn/csm",
 		},
-		"fakes/fakekube":   {"", "fakes", "internal/clock", "internal/fakemodel/kubemodel", "kube"},
-		"fakes/fakessh":    {"", "fakes", "internal/clock", "ncn", "ncn/kubeadm"},
+		"fakes/fakekube": {
+			"", "fakes", "internal/fakeaccess", "internal/fakemodel/kubemodel", "kube",
+		},
+		"fakes/fakessh": {
+			"", "fakes", "internal/clock", "internal/fakeaccess", "internal/fakemodel/imagename", "ncn",
+			"ncn/kubeadm",
+		},
 		"fakes/memcompute": {"power"},
 		"fakes/memkube":    {"kube"},
 
+		"internal/fakeaccess": {
+			"", "fakes", "fakes/blockdev", "internal/fakemodel/computemodel", "internal/fakemodel/kubemodel",
+			"internal/fakemodel/membss", "internal/fakemodel/simenv", "ncn/csm", "power",
+		},
 		"internal/fakemodel/cmdline": {},
 		"internal/fakemodel/computemodel": {
 			"", "crus", "fakes/memcompute", "internal/fakemodel/membss", "internal/fakemodel/simenv",
 			"internal/fakemodel/stableid", "power",
 		},
-		"internal/fakemodel/disks": {"", "fakes/blockdev", "internal/fakemodel/stableid"},
+		"internal/fakemodel/disks":     {"", "fakes/blockdev", "internal/fakemodel/stableid"},
+		"internal/fakemodel/imagename": {},
 		"internal/fakemodel/kubemodel": {
 			"", "fakes/memkube", "internal/clock", "internal/fakemodel/labelsel", "internal/fakemodel/simenv",
 			"internal/fakemodel/stableid", "kube",
@@ -143,6 +154,8 @@ func TestAllowedImports(t *testing.T) {
 		"internal/fakemodel/memetcd":  {"", "etcd", "internal/clock"},
 		"internal/fakemodel/simenv":   {""},
 		"internal/fakemodel/stableid": {},
+		"internal/ipmirelay":          {""},
+		"internal/redfishserver":      {"", "internal/clock", "power"},
 		"internal/sim": {
 			"", "job", "job/rollout", "journal", "power", "bss", "backup", "ncn", "ncn/csm", "fakes", "fakes/blockdev",
 		},

@@ -32,6 +32,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
@@ -331,7 +332,7 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 		for _, p := range podsOn(w, node) {
 			if owner := p.ControlledBy(); owner != nil && owner.Kind != "DaemonSet" {
 				k.SetPodStopTime(p.Ref(), 500*time.Millisecond)
-				_ = w.KubeStore().DeletePod(context.Background(), p.Ref(), nil)
+				_ = fakeaccess.ClusterOf(w).KubeStore().DeletePod(context.Background(), p.Ref(), nil)
 				break
 			}
 		}

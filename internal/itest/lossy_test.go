@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 )
@@ -56,7 +56,7 @@ func newBadNetwork(t *testing.T, seed uint64) *badNetwork {
 	return n
 }
 
-func (n *badNetwork) rule(p fakebmc.Packet) fakebmc.Verdict {
+func (n *badNetwork) rule(p ipmirelay.Packet) ipmirelay.Verdict {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.met["all"]++
@@ -64,22 +64,22 @@ func (n *badNetwork) rule(p fakebmc.Packet) fakebmc.Verdict {
 	case n.recovered.Load():
 	case roll == 0:
 		n.met["lost"]++
-		return fakebmc.Verdict{Drop: true}
+		return ipmirelay.Verdict{Drop: true}
 	case roll <= 2 && (!p.ToBMC || p.Type == openSession || p.Type == rakp1 || p.Type == rakp3):
 		n.met["repeated"]++
-		return fakebmc.Verdict{Duplicates: 1 + n.chance.IntN(2)}
+		return ipmirelay.Verdict{Duplicates: 1 + n.chance.IntN(2)}
 	case roll <= 5:
 		n.met["late"]++
-		return fakebmc.Verdict{Delay: time.Duration(n.chance.Int64N(int64(lateness)))}
+		return ipmirelay.Verdict{Delay: time.Duration(n.chance.Int64N(int64(lateness)))}
 	}
-	return fakebmc.Verdict{}
+	return ipmirelay.Verdict{}
 }
 
 // reach calls f with a BMC that leads to target over the network. Datagrams that are on their way
 // when f returns are lost, so none arrives after reach has returned.
 func (n *badNetwork) reach(t *testing.T, target string, f func(far power.BMC)) {
 	t.Helper()
-	relay, err := fakebmc.NewRelay(target, n.rule)
+	relay, err := ipmirelay.New(target, n.rule)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, relay.Close()) }()
 	f(power.BMC{Name: bmcName, Host: relay.Addr()})
@@ -274,14 +274,14 @@ func TestRepeatedCommand(t *testing.T) {
 			bmc, done := start()
 			sent := map[[2]uint32]int{} // by session and sequence number
 			var mu sync.Mutex
-			relay, err := fakebmc.NewRelay(bmc, func(p fakebmc.Packet) fakebmc.Verdict {
+			relay, err := ipmirelay.New(bmc, func(p ipmirelay.Packet) ipmirelay.Verdict {
 				if !p.ToBMC || p.Session == 0 {
-					return fakebmc.Verdict{}
+					return ipmirelay.Verdict{}
 				}
 				mu.Lock()
 				defer mu.Unlock()
 				sent[[2]uint32{p.Session, p.Seq}]++
-				return fakebmc.Verdict{Duplicates: 1}
+				return ipmirelay.Verdict{Duplicates: 1}
 			})
 			require.NoError(t, err)
 			defer relay.Close()
@@ -314,11 +314,11 @@ func TestRepeatedSetup(t *testing.T) {
 			rakp3:       {"", lifecycle.Unavailable},
 		} {
 			t.Run(fmt.Sprintf("%s, message %#x", name, message), func(t *testing.T) {
-				relay, err := fakebmc.NewRelay(bmc.host, func(p fakebmc.Packet) fakebmc.Verdict {
+				relay, err := ipmirelay.New(bmc.host, func(p ipmirelay.Packet) ipmirelay.Verdict {
 					if p.ToBMC && p.Type == message {
-						return fakebmc.Verdict{Duplicates: 1}
+						return ipmirelay.Verdict{Duplicates: 1}
 					}
-					return fakebmc.Verdict{}
+					return ipmirelay.Verdict{}
 				})
 				require.NoError(t, err)
 				defer relay.Close()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -85,7 +86,7 @@ func TestHeartbeatFollowsTheKubelet(t *testing.T) {
 		w.Kubernetes().StopKubelet(here)
 		time.Sleep(30 * time.Second)
 		require.Equal(t, 35*time.Second, age())
-		w.Machine(here).ReportUp("boot-2", "", false)
+		fakeaccess.MachineOf(w.Machine(here)).ReportUp("boot-2", "", false)
 		require.Equal(t, 35*time.Second, age())
 		time.Sleep(time.Minute)
 		require.Less(t, age(), 10*time.Second)

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/job"
@@ -324,7 +325,7 @@ func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 
 // findSystemDisk is an operator who reads the label on the disk of a stock machine.
 func (w *nodeModel) findSystemDisk() string {
-	devices := w.machine.ListDevices("")
+	devices := fakeaccess.MachineOf(w.machine).ListDevices("")
 	at := slices.IndexFunc(devices, func(d blockdev.Device) bool { return d.Type == "disk" && !disks.HasData(&d) })
 	return "serial-" + devices[at].Serial
 }

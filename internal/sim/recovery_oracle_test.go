@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -224,7 +225,7 @@ func (w *nodeModel) isServing() bool {
 		return false
 	}
 	if w.role == lifecycle.Storage {
-		return w.machine.RunsCeph()
+		return fakeaccess.MachineOf(w.machine).RunsCeph()
 	}
 	n, _ := w.cluster.Kubernetes().Node(w.node)
 	isReady, _ := n.Ready()

@@ -12,7 +12,7 @@
 //
 // All else is a cluster of package fakes, which plays the node's site: inventory, boot parameters,
 // Kubernetes, etcd, Ceph. Its checks hold here too ([fakes.Cluster.Check]), and its faults act on
-// calls to the virtual node ([fakes.Machine.ConnectHardware]).
+// calls to the virtual node (ConnectHardware).
 //
 // On the node, /init plays dracut of CSM 1.2, and /etc/rc plays systemd and cloud-init. Stand-ins
 // are systemctl (a few services), kubelet, containerd, crictl, etcd and ceph-osd (processes that
@@ -27,6 +27,6 @@
 // console.log, whose end the test prints.
 //
 // [fakes.Cluster.Check]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes#Cluster.Check
-// [fakes.Machine.ConnectHardware]:
+// ConnectHardware:
 // https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes#Machine.ConnectHardware
 package vmtest

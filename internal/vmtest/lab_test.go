@@ -27,6 +27,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 	"github.com/ncnkit/lifecycle/internal/stall"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -143,7 +144,7 @@ func (h *nodeFixture) newScene(t *testing.T) *lab {
 	require.NoError(t, err, "%s", out)
 	l := newLab(t.Context(), t, &own, func(layout fakes.Layout) *fakes.Cluster { return fakes.NewCluster(t, layout) })
 	require.NoError(t, l.vm.turnOn("installed"))
-	l.machine.ReportUp(h.installed.Boot, h.installed.CmdLine, false)
+	fakeaccess.MachineOf(l.machine).ReportUp(h.installed.Boot, h.installed.CmdLine, false)
 	require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.node, []string{h.installed.Key}))
 	l.runShell(fmt.Sprintf("date --set=@%d", time.Now().Unix()))
 	l.waitUntil("every node is ready", func() bool {
@@ -161,7 +162,12 @@ func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(f
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	url := "http://" + host + ":" + port
 
-	l.vm = &machine{disks: h.disks, dir: h.dir, ssh: freePort(t), down: func() { l.machine.ReportDown() }}
+	l.vm = &machine{
+		disks: h.disks,
+		dir:   h.dir,
+		ssh:   freePort(t),
+		down:  func() { fakeaccess.MachineOf(l.machine).ReportDown() },
+	}
 	t.Cleanup(func() { l.vm.turnOff(); l.vm.showConsole(t) })
 	login := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
 	bmc, err := fakebmc.Serve(fakebmc.Config{Backend: l.vm, Username: login.Username, Password: login.Password})
@@ -180,11 +186,9 @@ func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(f
 		Signers: []ssh.Signer{h.us}, KnownHosts: filepath.Join(h.dir, "known_hosts"), Timeout: 20 * time.Second,
 	})
 	t.Cleanup(func() { _ = l.exec.Close() })
-	l.machine.ConnectHardware(fakes.RealHardware{
-		Exec: l.exec, Power: ipmi.New(ipmi.Config{
-			Credentials: lifecycle.StaticCredentials{"bmc/" + strings.TrimSuffix(xname, "n0"): login},
-		}),
-	})
+	fakeaccess.MachineOf(l.machine).ConnectHardware(l.exec, ipmi.New(ipmi.Config{
+		Credentials: lifecycle.StaticCredentials{"bmc/" + strings.TrimSuffix(xname, "n0"): login},
+	}))
 
 	l.site = l.Site()
 	l.site.SettleTime, l.site.PollInterval = time.Second, time.Second
@@ -194,7 +198,7 @@ func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(f
 		}
 	}
 
-	err = l.BootStore().WithNodeView(t.Context(), h.name, func(v membss.NodeView) error {
+	err = fakeaccess.BootStoreOf(l.Cluster).WithNodeView(t.Context(), h.name, func(v membss.NodeView) error {
 		component, _ := v.ComponentByXName(xname)
 		l.vm.mac = component.MAC[0]
 		return nil
@@ -265,7 +269,7 @@ func (l *lab) newServiceHandler(url string) http.Handler {
 		installed := l.installing
 		l.installing = false
 		l.mu.Unlock()
-		l.machine.ReportUp(b.Boot, b.CmdLine, installed)
+		fakeaccess.MachineOf(l.machine).ReportUp(b.Boot, b.CmdLine, installed)
 		l.ups <- b
 	})
 	return mux

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -337,7 +338,7 @@ func (s *iscsiSite) runScript(node, name string, args ...string) string {
 func TestWorkerThatAClientCannotSpareIsRefused(t *testing.T) {
 	stop := func(unit string) func(*iscsiSite) {
 		return func(s *iscsiSite) {
-			client, _ := s.ConnectToClient(s.clients[0])
+			client, _ := fakeaccess.ClusterOf(s.Cluster).ConnectToClient(s.clients[0])
 			client.SetServiceEnabled(unit, false)
 		}
 	}
@@ -444,7 +445,7 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 func TestSiteWithoutLUNsNeedsNoTargets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM16, Masters: 1, Workers: 4, Compute: 1})
-		w.SetProjectedImages(0)
+		fakeaccess.ClusterOf(w).SetProjectedImages(0)
 		w.EnableISCSIProjection(workers()...)
 		w.ISCSIClient(fakes.ApplicationNode).SetHung(true)
 		worker := w.Site().Host("ncn-w002")
@@ -466,7 +467,7 @@ func TestSiteWithoutLUNsNeedsNoTargets(t *testing.T) {
 
 func TestOldLUNsOfOtherTargetsStopTheLoginUntilWaived(t *testing.T) {
 	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
-		s.SetProjectedImages(2)
+		fakeaccess.ClusterOf(s.Cluster).SetProjectedImages(2)
 		s.site.NewID, s.site.Timeouts.Services = nil, 11*time.Minute
 		err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
 		require.ErrorContains(t, err, "iscsi-targets")

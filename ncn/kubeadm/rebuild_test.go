@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -64,7 +65,7 @@ func TestRebuildSurvivesALostCommandOrAnswer(t *testing.T) {
 					}
 					require.NoError(t, ncn.Rebuild(t.Context(), site.Host("master3"), ncn.Master))
 					require.True(t, isLost)
-					require.Empty(t, w.JoinTokens())
+					require.Empty(t, fakeaccess.ClusterOf(w).JoinTokens())
 				})
 			})
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
@@ -89,11 +90,11 @@ func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
 	var setups atomic.Int32
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		if p.ToBMC && p.Type == openSession {
 			setups.Add(1)
 		}
-		return fakebmc.Verdict{}
+		return ipmirelay.Verdict{}
 	}
 	m.source = r.vault
 	r.vault.answer = func(int) (lifecycle.Credential, error) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -31,14 +32,14 @@ func TestRepeatedSetup(t *testing.T) {
 				var tries atomic.Int32
 				r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
 					func(c *fakebmc.Config) { c.Sessions = 8 })
-				r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+				r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 					if p.ToBMC && p.Type == openSession {
 						tries.Add(1)
 					}
 					if p.ToBMC && p.Type == message && (always || p.Client == 1) {
-						return fakebmc.Verdict{Duplicates: 1}
+						return ipmirelay.Verdict{Duplicates: 1}
 					}
-					return fakebmc.Verdict{}
+					return ipmirelay.Verdict{}
 				}
 				synctest.Test(t, func(t *testing.T) {
 					state, err := r.ctl.State(t.Context(), r.bmc)
@@ -63,12 +64,12 @@ func TestBMCThatRefusesEveryLogin(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{},
 		func(c *fakebmc.Config) { c.Sessions = 64 })
 	var logins atomic.Int32
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		if p.Type == rakp3 {
 			logins.Add(1)
 			p.Data[25] ^= 1
 		}
-		return fakebmc.Verdict{}
+		return ipmirelay.Verdict{}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		err := power.TurnOn(t.Context(), r.ctl, r.bmc)

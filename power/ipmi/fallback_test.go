@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -21,9 +21,12 @@ import (
 )
 
 // serveRedfish serves the fixture's machine over Redfish too, and returns a Controller for that.
-func (r *bmcFixture) serveRedfish(t *testing.T, p fakebmc.Personality) (*fakebmc.RedfishServer, *redfish.Controller) {
+func (r *bmcFixture) serveRedfish(
+	t *testing.T,
+	p redfishserver.Personality,
+) (*redfishserver.Server, *redfish.Controller) {
 	t.Helper()
-	srv, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+	srv, err := redfishserver.Serve(redfishserver.Config{
 		BMC: r.bmc, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
 	})
 	require.NoError(t, err)
@@ -67,25 +70,25 @@ func TestFallbackToIPMI(t *testing.T) {
 	bmc := power.BMC{Name: name, Host: "127.0.0.1"} // each Controller adds its own port
 	for _, tt := range []struct {
 		name        string
-		personality fakebmc.Personality
+		personality redfishserver.Personality
 		closed      bool // Redfish is not reachable
 		boot        string
 		off         string
 	}{
-		{"Redfish obeys", fakebmc.Personality{}, false, "*redfish.Controller", "*redfish.Controller"},
+		{"Redfish obeys", redfishserver.Personality{}, false, "*redfish.Controller", "*redfish.Controller"},
 		{
-			"Redfish has no ForceOff", fakebmc.Personality{ResetTypes: []string{"On"}}, false, "*redfish.Controller",
+			"Redfish has no ForceOff", redfishserver.Personality{ResetTypes: []string{"On"}}, false, "*redfish.Controller",
 			"*ipmi.Controller",
 		},
 		{
-			"Redfish has no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, false,
+			"Redfish has no boot override", redfishserver.Personality{NotImplemented: []string{"Boot"}}, false,
 			"*ipmi.Controller", "*redfish.Controller",
 		},
 		{
-			"Redfish keeps Once as Continuous", fakebmc.Personality{OnceIsContinuous: true}, false, "*ipmi.Controller",
+			"Redfish keeps Once as Continuous", redfishserver.Personality{OnceIsContinuous: true}, false, "*ipmi.Controller",
 			"*redfish.Controller",
 		},
-		{"Redfish is down", fakebmc.Personality{}, true, "*ipmi.Controller", "*ipmi.Controller"},
+		{"Redfish is down", redfishserver.Personality{}, true, "*ipmi.Controller", "*ipmi.Controller"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
@@ -108,7 +111,10 @@ func TestFallbackToIPMI(t *testing.T) {
 	}
 	t.Run("conforms", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On, Delay: 5 * time.Millisecond}, ipmi.Config{})
-		_, first := r.serveRedfish(t, fakebmc.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}})
+		_, first := r.serveRedfish(
+			t,
+			redfishserver.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}},
+		)
 		synctest.Test(t, func(t *testing.T) {
 			powertest.Run(t, powertest.Harness{Controller: power.Fallback(first, r.ctl), BMC: bmc})
 		})

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -159,11 +160,11 @@ func TestLostAnswer(t *testing.T) {
 		t.Run(string(tt.action), func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{Initial: tt.initial}, ipmi.Config{Timeout: 2 * time.Second})
 			var sent atomic.Int32
-			r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+			r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 				if p.ToBMC && p.Session != 0 && p.Seq == 2 {
 					sent.Add(1)
 				}
-				return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2}
+				return ipmirelay.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2}
 			}
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
@@ -183,9 +184,9 @@ func TestLostAnswer(t *testing.T) {
 func TestLostAnswerIsResolved(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
 	var lost atomic.Bool
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		isFirstAfterCommand := !p.ToBMC && len(r.machine.RecordedActions()) > 0 && lost.CompareAndSwap(false, true)
-		return fakebmc.Verdict{Drop: isFirstAfterCommand}
+		return ipmirelay.Verdict{Drop: isFirstAfterCommand}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -198,8 +199,8 @@ func TestLostAnswerIsResolved(t *testing.T) {
 // A lost command is Unknown, because the client cannot tell it from a lost answer.
 func TestLostCommand(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{Timeout: time.Second})
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+		return ipmirelay.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		require.ErrorIs(t, r.ctl.Do(t.Context(), r.bmc, power.ActionCycle), lifecycle.Unknown)
@@ -210,8 +211,8 @@ func TestLostCommand(t *testing.T) {
 // A lost query is retried.
 func TestLostQueryIsRetried(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+		return ipmirelay.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -227,11 +228,11 @@ func TestLostQueryIsRetried(t *testing.T) {
 func TestLateAndRepeated(t *testing.T) {
 	t.Run("late in session setup", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 			if !p.ToBMC && p.Client == 1 && p.Type == 0x13 {
-				return fakebmc.Verdict{Delay: 1100 * time.Millisecond}
+				return ipmirelay.Verdict{Delay: 1100 * time.Millisecond}
 			}
-			return fakebmc.Verdict{}
+			return ipmirelay.Verdict{}
 		}
 		synctest.Test(t, func(t *testing.T) {
 			state, err := r.ctl.State(t.Context(), r.bmc)
@@ -241,14 +242,14 @@ func TestLateAndRepeated(t *testing.T) {
 	})
 	t.Run("late in the session", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 			if !p.ToBMC && p.Session != 0 && p.Seq == 2 {
-				return fakebmc.Verdict{Delay: 1100 * time.Millisecond}
+				return ipmirelay.Verdict{Delay: 1100 * time.Millisecond}
 			}
 			if !p.ToBMC && p.Session != 0 && p.Seq == 3 { // the late answer arrives during the retry
-				return fakebmc.Verdict{Delay: 200 * time.Millisecond}
+				return ipmirelay.Verdict{Delay: 200 * time.Millisecond}
 			}
-			return fakebmc.Verdict{}
+			return ipmirelay.Verdict{}
 		}
 		synctest.Test(t, func(t *testing.T) {
 			state, err := r.ctl.State(t.Context(), r.bmc)
@@ -258,11 +259,11 @@ func TestLateAndRepeated(t *testing.T) {
 	})
 	t.Run("everything from the BMC twice", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+		r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 			if p.ToBMC {
-				return fakebmc.Verdict{}
+				return ipmirelay.Verdict{}
 			}
-			return fakebmc.Verdict{Duplicates: 1}
+			return ipmirelay.Verdict{Duplicates: 1}
 		}
 		synctest.Test(t, func(t *testing.T) {
 			for range 5 {
@@ -277,7 +278,7 @@ func TestLateAndRepeated(t *testing.T) {
 // Forged answers without a valid signature are ignored.
 func TestForgedAnswer(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-	r.net.forge = func(request fakebmc.Packet) (forged [][]byte) {
+	r.net.forge = func(request ipmirelay.Packet) (forged [][]byte) {
 		if request.Session != 0 {
 			for seq := range byte(16) {
 				forged = append(forged, forgedStatusPackets(seq)...)
@@ -363,8 +364,8 @@ func TestClosedPort(t *testing.T) {
 // The caller's context ends an operation on a BMC that hangs.
 func TestHangingBMC(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq >= 2}
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+		return ipmirelay.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq >= 2}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const untilCancel, untilClosed = 300 * time.Millisecond, 800 * time.Millisecond
@@ -413,11 +414,11 @@ func TestPassword(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var setups atomic.Int32
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
-			r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+			r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 				if p.ToBMC && p.Type == 0x10 {
 					setups.Add(1)
 				}
-				return fakebmc.Verdict{}
+				return ipmirelay.Verdict{}
 			}
 			r.vault.answer = func(n int) (lifecycle.Credential, error) {
 				return tt.answer[min(n, len(tt.answer))-1], nil
@@ -460,8 +461,8 @@ func TestSessionSlots(t *testing.T) {
 		func(c *fakebmc.Config) { c.Sessions = 1 })
 	// Somebody else's session: its end is lost, so that it keeps the slot.
 	other := ipmi.NewWithDial(ipmi.Config{Credentials: r.vault}, r.net.dial)
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 3}
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+		return ipmirelay.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 3}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -511,8 +512,8 @@ func TestSessionRefused(t *testing.T) {
 
 // refuseSessions makes the network answer each request for a session, with two bytes.
 func (r *bmcFixture) refuseSessions(status byte) {
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict { return fakebmc.Verdict{Drop: p.Type == openSession} }
-	r.net.forge = func(request fakebmc.Packet) [][]byte {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict { return ipmirelay.Verdict{Drop: p.Type == openSession} }
+	r.net.forge = func(request ipmirelay.Packet) [][]byte {
 		if request.Type != openSession {
 			return nil
 		}
@@ -547,7 +548,7 @@ func TestConcurrent(t *testing.T) {
 // An operation that waits for its turn waits no longer than its context.
 func TestQueuedOperationHonorsContext(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
-	r.net.rule = func(fakebmc.Packet) fakebmc.Verdict { return fakebmc.Verdict{Delay: 100 * time.Millisecond} }
+	r.net.rule = func(ipmirelay.Packet) ipmirelay.Verdict { return ipmirelay.Verdict{Delay: 100 * time.Millisecond} }
 	synctest.Test(t, func(t *testing.T) {
 		first := make(chan error, 1)
 		go func() {
@@ -569,11 +570,11 @@ func TestQueuedOperationHonorsContext(t *testing.T) {
 func TestCipherSuites(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
 	var setups atomic.Int32
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		if p.ToBMC && p.Type == 0x10 {
 			setups.Add(1)
 		}
-		return fakebmc.Verdict{}
+		return ipmirelay.Verdict{}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		for range 3 {

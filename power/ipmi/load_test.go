@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -50,8 +51,8 @@ func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 	const operations, bmcs, wrong = 2_000, 50, 1
 	machine := &powertest.Machine{Initial: power.On}
 	lossy := &network{t: t, bmcs: map[string]*fakebmc.Server{}}
-	lossy.rule = func(p fakebmc.Packet) fakebmc.Verdict {
-		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2 && p.Client%100 == 50}
+	lossy.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+		return ipmirelay.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2 && p.Client%100 == 50}
 	}
 	var all []power.BMC
 	for i := range bmcs {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 )
 
 // network connects clients in testing/synctest to fake BMCs. Start the BMCs outside of synctest:
@@ -20,9 +21,9 @@ import (
 // A BMC must answer every request. Use rule to lose or delay a datagram.
 type network struct {
 	t     *testing.T
-	bmcs  map[string]*fakebmc.Server           // by "host:port"; other addresses are silent
-	rule  func(fakebmc.Packet) fakebmc.Verdict // optional; may change Data; cannot delay a request
-	forge func(fakebmc.Packet) [][]byte        // optional; returns forged answers to a request
+	bmcs  map[string]*fakebmc.Server               // by "host:port"; other addresses are silent
+	rule  func(ipmirelay.Packet) ipmirelay.Verdict // optional; may change Data; cannot delay a request
+	forge func(ipmirelay.Packet) [][]byte          // optional; returns forged answers to a request
 
 	clients atomic.Int32
 }
@@ -88,7 +89,7 @@ func (n *network) forward(client, bmc net.Conn, number int) {
 }
 
 // deliver sends an answer as often and as late as the rule says.
-func (n *network) deliver(answer fakebmc.Packet, to chan<- []byte) {
+func (n *network) deliver(answer ipmirelay.Packet, to chan<- []byte) {
 	copies, delay := n.applyRule(answer)
 	for range copies {
 		if delay > 0 {
@@ -99,7 +100,7 @@ func (n *network) deliver(answer fakebmc.Packet, to chan<- []byte) {
 	}
 }
 
-func (n *network) applyRule(p fakebmc.Packet) (copies int, delay time.Duration) {
+func (n *network) applyRule(p ipmirelay.Packet) (copies int, delay time.Duration) {
 	if n.rule == nil {
 		return 1, 0
 	}
@@ -124,8 +125,8 @@ func exchange(bmc net.Conn, request []byte) ([]byte, error) {
 }
 
 // parsePacket reads the RMCP+ header of a datagram (IPMI v2.0 §13.6).
-func parsePacket(data []byte, toBMC bool, client int) fakebmc.Packet {
-	p := fakebmc.Packet{ToBMC: toBMC, Client: client, Data: slices.Clone(data)}
+func parsePacket(data []byte, toBMC bool, client int) ipmirelay.Packet {
+	p := ipmirelay.Packet{ToBMC: toBMC, Client: client, Data: slices.Clone(data)}
 	if len(data) >= 16 && data[4] == 0x06 {
 		p.Type = data[5] & 0x3f
 		p.Session = binary.LittleEndian.Uint32(data[6:])

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/ipmirelay"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -47,14 +48,14 @@ func TestClearedOverrideDoesNotAskForALegacyBoot(t *testing.T) {
 
 // editOpenSession changes the payloads of Open Session. nil leaves a direction as it is.
 func (r *bmcFixture) editOpenSession(request, answer func(payload []byte)) {
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		switch {
 		case p.Type == openSession && request != nil:
 			request(p.Data[16:])
 		case p.Type == openSession+1 && answer != nil:
 			answer(p.Data[16:])
 		}
-		return fakebmc.Verdict{}
+		return ipmirelay.Verdict{}
 	}
 }
 
@@ -89,14 +90,14 @@ func TestDefaultSuitesReachABMCWithSuite3(t *testing.T) {
 
 func TestSessionWithOtherAlgorithmsGetsNoLogin(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		if p.Type == openSession+1 {
 			p.Data[16+32] = 0 // no encryption
 		}
 		if p.Type > openSession+1 {
 			t.Errorf("the setup goes on with a packet of type %#x", p.Type)
 		}
-		return fakebmc.Verdict{}
+		return ipmirelay.Verdict{}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		_, err := r.ctl.State(t.Context(), r.bmc)
@@ -120,11 +121,11 @@ func TestBusyBMCWithOnlySuite17IsTriedAgain(t *testing.T) {
 // The client never uses cipher suite 0, even if the BMC offers it.
 func TestNeverSuiteZero(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.SuiteZero = true })
-	r.net.rule = func(p fakebmc.Packet) fakebmc.Verdict {
+	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		if p.ToBMC && p.Type == 0x10 && p.Data[28] == 0 {
 			t.Error("asked for a session without authentication")
 		}
-		return fakebmc.Verdict{}
+		return ipmirelay.Verdict{}
 	}
 	synctest.Test(t, func(t *testing.T) {
 		_, err := r.ctl.State(t.Context(), r.bmc)

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power/powertest"
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
@@ -51,7 +51,7 @@ func TestStalePasswordIsInvalidated(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
 		runInBubble(t, when, func(t *testing.T) {
 			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{},
+			r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
 				func(c *redfish.Config) { c.Credentials = m })
 			m.source = r.vault
 			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
@@ -78,7 +78,7 @@ func TestStalePasswordIsInvalidated(t *testing.T) {
 func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{},
+		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
 			func(c *redfish.Config) { c.Credentials = m })
 		m.source = r.vault
 		r.vault.answer = func(int) (lifecycle.Credential, error) {
@@ -87,7 +87,7 @@ func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 		_, err := r.ctl.State(t.Context(), r.bmc)
 		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 		require.Equal(t, 2, r.vault.asked)
-		refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e fakebmc.RedfishEvent) bool {
+		refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e redfishserver.Event) bool {
 			return e.Status != http.StatusUnauthorized
 		})
 		require.Len(t, refused, 1, "more may lock the user out")
@@ -98,7 +98,7 @@ func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 func TestStalePasswordIsInvalidatedWithSessionAuth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true},
+		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{SessionOnly: true},
 			func(c *redfish.Config) { c.Credentials = m })
 		m.source = r.vault
 		m.kept["bmc/"+name] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}

@@ -27,7 +27,6 @@ func Example() {
 	secret := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
 	srv, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
 		Backend: &powertest.Machine{}, Username: secret.Username, Password: secret.Password,
-		Personality: fakebmc.Personality{WantsIfMatch: true},
 	})
 	if err != nil {
 		fmt.Println(err)

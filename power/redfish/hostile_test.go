@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 	"github.com/ncnkit/lifecycle/power/redfish"
@@ -214,7 +214,7 @@ func TestHostileAnswers(t *testing.T) {
 // An answer that trickles in ends with Config.Timeout.
 func TestTricklingAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{})
+		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{})
 		r.net.handler = newScriptedHandler(map[string]http.HandlerFunc{
 			"GET /redfish/v1/Systems/1": func(w http.ResponseWriter, _ *http.Request) {
 				conn, _, _ := w.(http.Hijacker).Hijack()

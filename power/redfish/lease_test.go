@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/internal/leasetest"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
@@ -16,7 +16,7 @@ import (
 func TestPausedControllerSendsNoPowerCommand(t *testing.T) {
 	runInBubble(t, "on", func(t *testing.T) {
 		machine := &powertest.Machine{}
-		r := newBMCFixture(t, machine, fakebmc.Personality{})
+		r := newBMCFixture(t, machine, redfishserver.Personality{})
 		err := leasetest.RunPaused(t.Context(), func(ctx context.Context) error {
 			return r.ctl.Do(ctx, r.bmc, power.ActionOn)
 		})

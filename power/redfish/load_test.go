@@ -17,6 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -25,7 +26,7 @@ import (
 
 // fleet is many BMCs, over both transports.
 type fleet struct {
-	redfish []*fakebmc.RedfishServer
+	redfish []*redfishserver.Server
 	viaRF   []power.BMC
 	viaIPMI []power.BMC
 	pins    map[string][]string
@@ -40,7 +41,7 @@ func newFleet(tb testing.TB, n int) *fleet {
 	for i := range n {
 		bmc := power.BMC{Name: fmt.Sprintf("x3000c0s%db0", i)}
 		m := &powertest.Machine{Initial: power.On}
-		rf, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+		rf, err := redfishserver.Serve(redfishserver.Config{
 			BMC: bmc, Backend: m, Username: user, Password: secret, Certificate: cert,
 		})
 		require.NoError(tb, err)
@@ -164,7 +165,7 @@ func TestOperationsAreSerializedPerBMC(t *testing.T) {
 			}
 			return true, nil
 		}}
-		r := newBMCFixture(t, m, fakebmc.Personality{})
+		r := newBMCFixture(t, m, redfishserver.Personality{})
 		first := make(chan error, 1)
 		go func() {
 			_, err := r.ctl.State(t.Context(), r.bmc)
@@ -211,7 +212,7 @@ func TestCanceledCallReturnsAtOnce(t *testing.T) {
 	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}} {
 		runInBubble(t, string(tt.hangs), func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
-			r := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), fakebmc.Personality{},
+			r := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), redfishserver.Personality{},
 				func(c *redfish.Config) { c.Auth = redfish.Session })
 			err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
@@ -292,7 +293,12 @@ func TestRoundTripper(t *testing.T) {
 // No password is sent to a BMC with an untrusted certificate.
 func TestUntrustedCertificateGetsNoPassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Roots = nil })
+		r := newBMCFixture(
+			t,
+			&powertest.Machine{},
+			redfishserver.Personality{},
+			func(c *redfish.Config) { c.Roots = nil },
+		)
 		err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 		require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 		require.ErrorContains(t, err, "set Config.Roots, or verify its fingerprint and add it to Config.Pins")

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 	"github.com/ncnkit/lifecycle/power/redfish"
@@ -61,7 +61,7 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 // bmcFixture is a fake BMC, its recorded requests, and a Controller for it, for tests in
 // testing/synctest.
 type bmcFixture struct {
-	srv     *fakebmc.RedfishServer
+	srv     *redfishserver.Server
 	machine *powertest.Machine
 	vault   *countingCredentials
 	ctl     *redfish.Controller
@@ -69,7 +69,7 @@ type bmcFixture struct {
 	net     *network
 
 	mu   sync.Mutex
-	seen []fakebmc.RedfishEvent
+	seen []redfishserver.Event
 }
 
 // runInBubble runs a subtest in testing/synctest.
@@ -79,7 +79,7 @@ func runInBubble(t *testing.T, name string, f func(*testing.T)) {
 }
 
 // withPowerCycle adds PowerCycle, which few BMCs offer, to the default reset types.
-func withPowerCycle(p fakebmc.Personality) fakebmc.Personality {
+func withPowerCycle(p redfishserver.Personality) redfishserver.Personality {
 	if p.ResetTypes == nil {
 		p.ResetTypes = []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart", "PowerCycle"}
 	}
@@ -87,15 +87,15 @@ func withPowerCycle(p fakebmc.Personality) fakebmc.Personality {
 }
 
 func newBMCFixture(
-	t *testing.T, m *powertest.Machine, p fakebmc.Personality, change ...func(*redfish.Config),
+	t *testing.T, m *powertest.Machine, p redfishserver.Personality, change ...func(*redfish.Config),
 ) *bmcFixture {
 	t.Helper()
 	r := &bmcFixture{machine: m, vault: &countingCredentials{}}
 	var err error
-	r.srv, err = fakebmc.NewRedfish(fakebmc.RedfishConfig{
+	r.srv, err = redfishserver.New(redfishserver.Config{
 		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
 		Personality: withPowerCycle(p),
-		OnEvent: func(e fakebmc.RedfishEvent) {
+		OnEvent: func(e redfishserver.Event) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			r.seen = append(r.seen, e)
@@ -121,7 +121,7 @@ func newBMCFixture(
 }
 
 // requestsWithMethod returns the requests with one of these methods.
-func (r *bmcFixture) requestsWithMethod(methods ...string) (out []fakebmc.RedfishEvent) {
+func (r *bmcFixture) requestsWithMethod(methods ...string) (out []redfishserver.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, e := range r.seen {
@@ -152,43 +152,43 @@ var quick = []power.Option{
 func TestConformance(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
-		personality fakebmc.Personality
+		personality redfishserver.Personality
 		change      func(*redfish.Config)
 		known       powertest.Harness
 	}{
 		{name: "obeys"},
 		{name: "sessions", change: func(c *redfish.Config) { c.Auth = redfish.Session }},
-		{name: "session only", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1}},
-		{name: "late", personality: fakebmc.Personality{WriteDelay: 20 * time.Millisecond}},
-		{name: "slow", personality: fakebmc.Personality{ResponseDelay: time.Millisecond}},
-		{name: "wants If-Match", personality: fakebmc.Personality{WantsIfMatch: true}},
-		{name: "wants a strong If-Match", personality: fakebmc.Personality{WantsIfMatch: true, WeakETag: true}},
-		{name: "wants the settings object", personality: fakebmc.Personality{WantsSettings: true}},
+		{name: "session only", personality: redfishserver.Personality{SessionOnly: true, Sessions: 1}},
+		{name: "late", personality: redfishserver.Personality{WriteDelay: 20 * time.Millisecond}},
+		{name: "slow", personality: redfishserver.Personality{ResponseDelay: time.Millisecond}},
+		{name: "wants If-Match", personality: redfishserver.Personality{WantsIfMatch: true}},
+		{name: "wants a strong If-Match", personality: redfishserver.Personality{WantsIfMatch: true, WeakETag: true}},
+		{name: "wants the settings object", personality: redfishserver.Personality{WantsSettings: true}},
 		{
 			name:        "settings object and If-Match",
-			personality: fakebmc.Personality{WantsSettings: true, WantsIfMatch: true},
+			personality: redfishserver.Personality{WantsSettings: true, WantsIfMatch: true},
 		},
-		{name: "wants the mode", personality: fakebmc.Personality{WantsMode: true}},
-		{name: "no mode", personality: fakebmc.Personality{NoMode: true}},
-		{name: "tasks", personality: fakebmc.Personality{HasTasks: true}},
-		{name: "ActionInfo", personality: fakebmc.Personality{HasActionInfo: true}},
-		{name: "lists no reset types", personality: fakebmc.Personality{NoAllowable: true}},
-		{name: "409 for what is already so", personality: fakebmc.Personality{AlreadyIs409: true}},
+		{name: "wants the mode", personality: redfishserver.Personality{WantsMode: true}},
+		{name: "no mode", personality: redfishserver.Personality{NoMode: true}},
+		{name: "tasks", personality: redfishserver.Personality{HasTasks: true}},
+		{name: "ActionInfo", personality: redfishserver.Personality{HasActionInfo: true}},
+		{name: "lists no reset types", personality: redfishserver.Personality{NoAllowable: true}},
+		{name: "409 for what is already so", personality: redfishserver.Personality{AlreadyIs409: true}},
 		{
-			name: "no PowerCycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}},
+			name: "no PowerCycle", personality: redfishserver.Personality{NotImplemented: []string{"PowerCycle"}},
 			known: powertest.Harness{NoCycle: true},
 		},
-		{name: "offers no PowerCycle", personality: fakebmc.Personality{
+		{name: "offers no PowerCycle", personality: redfishserver.Personality{
 			ResetTypes: []string{"On", "ForceOff", "GracefulShutdown", "ForceRestart"},
 		},
 			known: powertest.Harness{NoCycle: true}},
 		{
-			name: "no GracefulShutdown", personality: fakebmc.Personality{
+			name: "no GracefulShutdown", personality: redfishserver.Personality{
 				ResetTypes: []string{"On", "ForceOff", "ForceRestart", "PowerCycle"},
 			}, known: powertest.Harness{NoSoftOff: true},
 		},
 		{
-			name: "Once is Continuous", personality: fakebmc.Personality{OnceIsContinuous: true},
+			name: "Once is Continuous", personality: redfishserver.Personality{OnceIsContinuous: true},
 			known: powertest.Harness{OnlyPersist: true},
 		},
 	} {
@@ -233,7 +233,7 @@ func TestResetTypes(t *testing.T) {
 		{power.ActionReset, power.Off, nil, "", lifecycle.Precondition},
 	} {
 		runInBubble(t, fmt.Sprint(tt.action, tt.lists, tt.on), func(t *testing.T) {
-			r := newBMCFixture(t, &powertest.Machine{Initial: tt.on}, fakebmc.Personality{ResetTypes: tt.lists})
+			r := newBMCFixture(t, &powertest.Machine{Initial: tt.on}, redfishserver.Personality{ResetTypes: tt.lists})
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Equal(t, tt.want, strings.Join(r.receivedResetTypes(), " "))
@@ -251,26 +251,26 @@ func TestSetBootTriesVariantsInOrder(t *testing.T) {
 	)
 	for _, tt := range []struct {
 		name        string
-		personality fakebmc.Personality
+		personality redfishserver.Personality
 		want        []string
 		kind        lifecycle.Kind
 	}{
-		{"standard", fakebmc.Personality{}, []string{sys + full}, ""},
-		{"refuses the mode", fakebmc.Personality{RejectsMode: true}, []string{sys + full, sys + less}, ""},
-		{"wants If-Match", fakebmc.Personality{WantsIfMatch: true}, []string{sys + full, sys + full + ` "0"`}, ""},
+		{"standard", redfishserver.Personality{}, []string{sys + full}, ""},
+		{"refuses the mode", redfishserver.Personality{RejectsMode: true}, []string{sys + full, sys + less}, ""},
+		{"wants If-Match", redfishserver.Personality{WantsIfMatch: true}, []string{sys + full, sys + full + ` "0"`}, ""},
 		{
-			"weak ETag", fakebmc.Personality{WantsIfMatch: true, WeakETag: true},
+			"weak ETag", redfishserver.Personality{WantsIfMatch: true, WeakETag: true},
 			[]string{sys + full, sys + full + ` W/"0"`, sys + full + ` "0"`}, "",
 		},
 		{
-			"settings", fakebmc.Personality{WantsSettings: true},
+			"settings", redfishserver.Personality{WantsSettings: true},
 			[]string{strings.TrimSpace(sys), strings.TrimSpace(sys), sd + full}, "",
 		},
 		{
-			"501", fakebmc.Personality{NotImplemented: []string{"Boot"}}, []string{sys + full, sys + less},
+			"501", redfishserver.Personality{NotImplemented: []string{"Boot"}}, []string{sys + full, sys + less},
 			lifecycle.Invalid,
 		},
-		{"late", fakebmc.Personality{WriteDelay: time.Hour}, []string{sys + full}, ""},
+		{"late", redfishserver.Personality{WriteDelay: time.Hour}, []string{sys + full}, ""},
 	} {
 		runInBubble(t, tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, tt.personality)
@@ -296,7 +296,7 @@ func TestSetBootTriesVariantsInOrder(t *testing.T) {
 // applies after the next reset.
 func TestPendingBoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{WantsSettings: true})
+		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{WantsSettings: true})
 		want := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
 		require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, want, quick...))
 		own, err := r.machine.BootOverride(t.Context(), r.bmc)
@@ -332,7 +332,7 @@ func TestPersonality(t *testing.T) {
 	short := []power.Option{power.WithTimeout(500 * time.Millisecond)}
 	for _, tt := range []struct {
 		name        string
-		personality fakebmc.Personality
+		personality redfishserver.Personality
 		machine     *powertest.Machine
 		do          verb
 		opts        []power.Option
@@ -341,126 +341,126 @@ func TestPersonality(t *testing.T) {
 		sent        []power.Action
 	}{
 		{
-			name: "ignores writes, off", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
+			name: "ignores writes, off", personality: redfishserver.Personality{IgnoresWrites: true}, machine: on(),
 			do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on, commands sent: 3",
 		},
 		{
-			name: "ignores writes, on", personality: fakebmc.Personality{IgnoresWrites: true}, machine: off(),
+			name: "ignores writes, on", personality: redfishserver.Personality{IgnoresWrites: true}, machine: off(),
 			do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off, commands sent: 3",
 		},
 		{
-			name: "ignores writes, cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
+			name: "ignores writes, cycle", personality: redfishserver.Personality{IgnoresWrites: true}, machine: on(),
 			do: power.Cycle, opts: short, kind: lifecycle.Timeout,
 		},
 		{
-			name: "ignores writes, boot", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(),
+			name: "ignores writes, boot", personality: redfishserver.Personality{IgnoresWrites: true}, machine: on(),
 			do: setBoot, kind: lifecycle.Unavailable, message: `it keeps "no override" after 3 writes`,
 		},
 		{
-			name: "lies that it is on, off", personality: fakebmc.Personality{FixedPowerState: power.On}, machine: on(),
+			name: "lies that it is on, off", personality: redfishserver.Personality{FixedPowerState: power.On}, machine: on(),
 			do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on",
 			sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff),
 		},
 		{
-			name: "lies that it is on, cycle", personality: fakebmc.Personality{FixedPowerState: power.On},
+			name: "lies that it is on, cycle", personality: redfishserver.Personality{FixedPowerState: power.On},
 			machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout,
 			sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff),
 		},
 		{
-			name: "lies that it is off, on", personality: fakebmc.Personality{FixedPowerState: power.Off},
+			name: "lies that it is off, on", personality: redfishserver.Personality{FixedPowerState: power.Off},
 			machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off",
 			sent: actionList(power.ActionOn, power.ActionOn, power.ActionOn),
 		},
 		{
-			name: "late, off", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(),
+			name: "late, off", personality: redfishserver.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(),
 			do: power.TurnOff, sent: actionList(power.ActionOff),
 		},
 		{
-			name: "late, cycle", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(),
+			name: "late, cycle", personality: redfishserver.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(),
 			do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn),
 		},
 		{
-			name: "late, boot", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond},
+			name: "late, boot", personality: redfishserver.Personality{WriteDelay: 50 * time.Millisecond},
 			machine: on(), do: setBoot,
 		},
 		{
-			name: "501, native cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}},
+			name: "501, native cycle", personality: redfishserver.Personality{NotImplemented: []string{"PowerCycle"}},
 			machine: on(), kind: lifecycle.Invalid, message: "501",
 			do: func(ctx context.Context, c power.Controller, b power.BMC, _ ...power.Option) error {
 				return c.Do(ctx, b, power.ActionCycle)
 			},
 		},
 		{
-			name: "501, cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(),
+			name: "501, cycle", personality: redfishserver.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(),
 			do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn),
 		},
 		{
-			name: "501, off", personality: fakebmc.Personality{NotImplemented: []string{"ForceOff"}}, machine: on(),
+			name: "501, off", personality: redfishserver.Personality{NotImplemented: []string{"ForceOff"}}, machine: on(),
 			do: power.TurnOff, kind: lifecycle.Invalid,
 		},
 		{
-			name: "501, boot", personality: fakebmc.Personality{NotImplemented: []string{"Boot"}}, machine: on(),
+			name: "501, boot", personality: redfishserver.Personality{NotImplemented: []string{"Boot"}}, machine: on(),
 			do: setBoot, kind: lifecycle.Invalid, message: "501",
 		},
 		{
-			name: "Once is Continuous, boot", personality: fakebmc.Personality{OnceIsContinuous: true}, machine: on(),
+			name: "Once is Continuous, boot", personality: redfishserver.Personality{OnceIsContinuous: true}, machine: on(),
 			do: setBoot, kind: lifecycle.Unavailable,
 			message: `asked the BMC for "pxe, UEFI, next boot only", it keeps "pxe, UEFI, persistent" after 3 writes`,
 		},
-		{name: "If-Match, boot", personality: fakebmc.Personality{WantsIfMatch: true}, machine: on(), do: setBoot},
+		{name: "If-Match, boot", personality: redfishserver.Personality{WantsIfMatch: true}, machine: on(), do: setBoot},
 		{
-			name: "settings object, boot", personality: fakebmc.Personality{WantsSettings: true},
+			name: "settings object, boot", personality: redfishserver.Personality{WantsSettings: true},
 			machine: on(), do: setBoot,
 		},
-		{name: "no mode, boot", personality: fakebmc.Personality{RejectsMode: true}, machine: on(), do: setBoot},
-		{name: "no mode, legacy boot", personality: fakebmc.Personality{RejectsMode: true}, machine: on(),
+		{name: "no mode, boot", personality: redfishserver.Personality{RejectsMode: true}, machine: on(), do: setBoot},
+		{name: "no mode, legacy boot", personality: redfishserver.Personality{RejectsMode: true}, machine: on(),
 			kind: lifecycle.Unavailable, message: `it keeps "pxe, UEFI, next boot only"`,
 			do: func(ctx context.Context, c power.Controller, b power.BMC, o ...power.Option) error {
 				return power.SetBoot(ctx, c, b, power.Boot{Device: power.PXE}, o...)
 			}},
 		{
-			name: "session only, cycle", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1},
+			name: "session only, cycle", personality: redfishserver.Personality{SessionOnly: true, Sessions: 1},
 			machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn),
 		},
 		{
-			name: "slow, off", personality: fakebmc.Personality{ResponseDelay: 20 * time.Millisecond}, machine: on(),
+			name: "slow, off", personality: redfishserver.Personality{ResponseDelay: 20 * time.Millisecond}, machine: on(),
 			do: power.TurnOff, sent: actionList(power.ActionOff),
 		},
 		{
-			name: "no ForceOff, off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}},
+			name: "no ForceOff, off", personality: redfishserver.Personality{ResetTypes: []string{"On", "GracefulShutdown"}},
 			machine: on(), do: power.TurnOff, kind: lifecycle.Invalid, message: "it offers On, GracefulShutdown",
 		},
 		{
-			name: "no ForceOff, soft off", personality: fakebmc.Personality{
+			name: "no ForceOff, soft off", personality: redfishserver.Personality{
 				ResetTypes: []string{"On", "GracefulShutdown"},
 			}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftShutdownFirst(time.Minute)},
 			sent: actionList(power.ActionSoftOff),
 		},
 		{
-			name: "503 while it boots, off", personality: fakebmc.Personality{Booting: 2}, machine: on(),
+			name: "503 while it boots, off", personality: redfishserver.Personality{Booting: 2}, machine: on(),
 			do: power.TurnOff, sent: actionList(power.ActionOff),
 		},
 		{
-			name: "503 for long, off", personality: fakebmc.Personality{Booting: 1 << 30}, machine: on(),
+			name: "503 for long, off", personality: redfishserver.Personality{Booting: 1 << 30}, machine: on(),
 			do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "it never reported its state",
 		},
 		{
-			name: "null and PoweringOn, on", personality: fakebmc.Personality{
+			name: "null and PoweringOn, on", personality: redfishserver.Personality{
 				PowerStates: []string{"null", "PoweringOn", "null"},
 			}, machine: off(), do: power.TurnOn, sent: actionList(power.ActionOn),
 		},
 		{
-			name: "PoweringOff for ever, off", personality: fakebmc.Personality{
+			name: "PoweringOff for ever, off", personality: redfishserver.Personality{
 				PowerStates: slices.Repeat([]string{"PoweringOff"}, 10000),
 			}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout,
 			message: "it never reported its state, commands sent: 0",
 		},
 		{
-			name: "tasks, cycle", personality: fakebmc.Personality{HasTasks: true}, machine: on(), do: power.Cycle,
+			name: "tasks, cycle", personality: redfishserver.Personality{HasTasks: true}, machine: on(), do: power.Cycle,
 			sent: actionList(power.ActionOff, power.ActionOn),
 		},
 		{
-			name: "409 for what is already so, off", personality: fakebmc.Personality{AlreadyIs409: true},
+			name: "409 for what is already so, off", personality: redfishserver.Personality{AlreadyIs409: true},
 			machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff),
 		},
 	} {
@@ -498,7 +498,7 @@ func TestLostAnswer(t *testing.T) {
 	} {
 		runInBubble(t, string(tt.action), func(t *testing.T) {
 			m := &powertest.Machine{Initial: tt.initial, Hook: dropFirstResponse(powertest.Do)}
-			r := newBMCFixture(t, m, fakebmc.Personality{})
+			r := newBMCFixture(t, m, redfishserver.Personality{})
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "look before you send it again")
@@ -507,13 +507,13 @@ func TestLostAnswer(t *testing.T) {
 	}
 	runInBubble(t, "resolved", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: dropFirstResponse(powertest.Do)}
-		r := newBMCFixture(t, m, fakebmc.Personality{})
+		r := newBMCFixture(t, m, redfishserver.Personality{})
 		require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, quick...))
 		require.Equal(t, actionList(power.ActionOff), m.RecordedActions())
 	})
 	runInBubble(t, "boot override", func(t *testing.T) {
 		m := &powertest.Machine{Hook: dropFirstResponse(powertest.SetBoot)}
-		r := newBMCFixture(t, m, fakebmc.Personality{WantsSettings: false})
+		r := newBMCFixture(t, m, redfishserver.Personality{WantsSettings: false})
 		err := r.ctl.SetBoot(t.Context(), r.bmc, power.Boot{Device: power.PXE})
 		require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 		require.Len(t, r.requestsWithMethod("PATCH"), 1, "no other way is tried before somebody has looked")
@@ -525,7 +525,7 @@ func TestLostAnswer(t *testing.T) {
 			}
 			return true, nil
 		}}
-		r := newBMCFixture(t, m, fakebmc.Personality{})
+		r := newBMCFixture(t, m, redfishserver.Personality{})
 		state, err := r.ctl.State(t.Context(), r.bmc)
 		require.NoError(t, err, "it is asked again")
 		require.Equal(t, power.On, state)
@@ -558,7 +558,7 @@ func TestErrorKinds(t *testing.T) {
 				}
 				return true, nil
 			}}
-			r := newBMCFixture(t, m, fakebmc.Personality{})
+			r := newBMCFixture(t, m, redfishserver.Personality{})
 			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 			require.Equal(t, want, lifecycle.KindOf(err), "%v", err)
 			require.Len(t, m.RecordedActions(), 1, "a command is sent once")
@@ -610,7 +610,7 @@ func TestPassword(t *testing.T) {
 		{"colon", "", false, lifecycle.Credential{Username: "a:b"}, lifecycle.Invalid, 0, 0},
 	} {
 		runInBubble(t, tt.name, func(t *testing.T) {
-			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: tt.only},
+			r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{SessionOnly: tt.only},
 				func(c *redfish.Config) { c.Auth = tt.auth })
 			r.vault.answer = func(int) (lifecycle.Credential, error) { return tt.cred, nil }
 			for range 2 {
@@ -638,7 +638,7 @@ func TestPassword(t *testing.T) {
 // After a changed password or an expired session, the Controller logs in again.
 func TestLoginIsRenewed(t *testing.T) {
 	runInBubble(t, "rotated", func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{})
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, redfishserver.Personality{})
 		current := password
 		r.vault.answer = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
@@ -650,7 +650,7 @@ func TestLoginIsRenewed(t *testing.T) {
 		require.Equal(t, 2, r.vault.asked)
 	})
 	runInBubble(t, "rotated, sessions", func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{},
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, redfishserver.Personality{},
 			func(c *redfish.Config) { c.Auth = redfish.Session })
 		current := password
 		r.vault.answer = func(int) (lifecycle.Credential, error) {
@@ -670,13 +670,13 @@ func TestLoginIsRenewed(t *testing.T) {
 			}
 			return true, nil
 		}}
-		r = newBMCFixture(t, m, fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
+		r = newBMCFixture(t, m, redfishserver.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOff))
 		require.Equal(t, actionList(power.ActionOff), m.RecordedActions(), "the refused one had no effect")
 	})
 	runInBubble(t, "no session left", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On},
-			fakebmc.Personality{SessionOnly: true, Sessions: 1})
+			redfishserver.Personality{SessionOnly: true, Sessions: 1})
 		release := r.srv.OccupySessionSlots()
 		err := r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
@@ -692,10 +692,10 @@ func TestReconnectAfterBMCRestart(t *testing.T) {
 	for _, auth := range []redfish.Auth{redfish.Basic, redfish.Session} {
 		t.Run(string(auth), func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On}
-			conf := fakebmc.RedfishConfig{
+			conf := redfishserver.Config{
 				BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
 			}
-			first, err := fakebmc.ServeRedfish(conf)
+			first, err := redfishserver.Serve(conf)
 			require.NoError(t, err)
 			defer first.Close()
 			conf.Addr, conf.Certificate = first.Addr(), first.Certificate()
@@ -708,15 +708,15 @@ func TestReconnectAfterBMCRestart(t *testing.T) {
 			require.NoError(t, err)
 
 			require.NoError(t, first.Close())
-			same, err := fakebmc.ServeRedfish(conf)
+			same, err := redfishserver.Serve(conf)
 			require.NoError(t, err)
 			defer same.Close()
 			require.NoError(t, ctl.Do(t.Context(), bmc, power.ActionOff))
 
 			require.NoError(t, same.Close())
 			conf.Certificate = nil
-			conf.OnEvent = func(e fakebmc.RedfishEvent) { t.Errorf("sent to somebody else: %v", e) }
-			other, err := fakebmc.ServeRedfish(conf)
+			conf.OnEvent = func(e redfishserver.Event) { t.Errorf("sent to somebody else: %v", e) }
+			other, err := redfishserver.Serve(conf)
 			require.NoError(t, err)
 			defer other.Close()
 			err = ctl.Do(t.Context(), bmc, power.ActionOn)

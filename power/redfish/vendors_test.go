@@ -12,7 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -25,20 +25,20 @@ const vendorSerial = "MXQ0123456"
 
 // vendorBMC is a BMC without a network, for tests in testing/synctest.
 type vendorBMC struct {
-	*fakebmc.RedfishServer
+	*redfishserver.Server
 	bmc   power.BMC
 	hangs string // a path that never answers
 }
 
-func newVendorBMC(t *testing.T, backend power.Controller, bmc power.BMC, p fakebmc.Personality) *vendorBMC {
+func newVendorBMC(t *testing.T, backend power.Controller, bmc power.BMC, p redfishserver.Personality) *vendorBMC {
 	t.Helper()
-	srv, err := fakebmc.NewRedfish(fakebmc.RedfishConfig{
+	srv, err := redfishserver.New(redfishserver.Config{
 		BMC: bmc, Backend: backend, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
 		Serial: vendorSerial,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
-	return &vendorBMC{RedfishServer: srv, bmc: bmc}
+	return &vendorBMC{Server: srv, bmc: bmc}
 }
 
 func (v *vendorBMC) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -61,23 +61,23 @@ func (v *vendorBMC) newController() power.Controller {
 }
 
 // withVendor runs f with a running machine behind such a BMC.
-func withVendor(t *testing.T, p fakebmc.Personality, f func(*testing.T, *vendorBMC, *powertest.Machine)) {
+func withVendor(t *testing.T, p redfishserver.Personality, f func(*testing.T, *vendorBMC, *powertest.Machine)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On}
 		f(t, newVendorBMC(t, m, power.BMC{Name: name, Host: "10.1.0.7"}, p), m)
 	})
 }
 
-func busyPersonality(of string, status int, id string) fakebmc.Personality {
-	return fakebmc.Personality{
-		Busy: fakebmc.BusyResponse{Match: of, For: 90 * time.Second, Status: status, MessageID: id},
+func busyPersonality(of string, status int, id string) redfishserver.Personality {
+	return redfishserver.Personality{
+		Busy: redfishserver.BusyResponse{Match: of, For: 90 * time.Second, Status: status, MessageID: id},
 	}
 }
 
 func TestRebuildBehindVendors(t *testing.T) {
 	ilo4 := busyPersonality(`"On"`, 400, "iLO.0.10.InvalidOperationForSystemState")
 	ilo4.Busy.ILO4 = true
-	for name, p := range map[string]fakebmc.Personality{
+	for name, p := range map[string]redfishserver.Personality{
 		"control":                    {},
 		"no firmware mode":           {NoMode: true},
 		"iLO 4 not ready after off":  ilo4,
@@ -110,7 +110,7 @@ func TestRebuildBehindVendors(t *testing.T) {
 // An iLO refuses an override during the machine's self-test, and other BMCs have similar busy
 // periods.
 func TestOverrideWaitsForPOST(t *testing.T) {
-	for _, p := range []fakebmc.Personality{
+	for _, p := range []redfishserver.Personality{
 		busyPersonality("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"),
 		busyPersonality("PATCH", 400, "Base.1.18.ResourceInStandby"),
 		busyPersonality("PATCH", 500, "IDRAC.2.7.SYS518"), busyPersonality("PATCH", 409, "Vendor.1.0.Unlisted"),
@@ -145,13 +145,17 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 // A new process turns a machine on whose GPU board does not answer.
 func TestSilentGPUBoard(t *testing.T) {
 	for _, hangs := range []string{"", "/redfish/v1/Systems/HGX_Baseboard_0"} {
-		withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-			require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc))
-			v.hangs = hangs
-			require.NoError(t, power.TurnOn(t.Context(), v.newController(), v.bmc))
-		})
+		withVendor(
+			t,
+			redfishserver.Personality{GPUBoard: true},
+			func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+				require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc))
+				v.hangs = hangs
+				require.NoError(t, power.TurnOn(t.Context(), v.newController(), v.bmc))
+			},
+		)
 	}
-	withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+	withVendor(t, redfishserver.Personality{GPUBoard: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
 		v.hangs = "/redfish/v1/Systems/1"
 		_, err := v.newController().State(t.Context(), v.bmc)
 		require.ErrorIs(t, err, lifecycle.Unavailable, "the board does not stand in for a silent machine")
@@ -159,15 +163,22 @@ func TestSilentGPUBoard(t *testing.T) {
 }
 
 func TestClearWithoutTargetNone(t *testing.T) {
-	withVendor(t, fakebmc.Personality{RejectsTargetNone: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-		require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe))
-		require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, power.Boot{Device: power.DeviceNone}))
-	})
+	withVendor(
+		t,
+		redfishserver.Personality{RejectsTargetNone: true},
+		func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+			require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe))
+			require.NoError(
+				t,
+				power.SetBoot(t.Context(), v.newController(), v.bmc, power.Boot{Device: power.DeviceNone}),
+			)
+		},
+	)
 }
 
 // Cray EX blades call the clean shutdown "Off".
 func TestBladeShutsDownCleanly(t *testing.T) {
-	blade := fakebmc.Personality{ResetTypes: []string{"On", "ForceOff", "Off"}}
+	blade := redfishserver.Personality{ResetTypes: []string{"On", "ForceOff", "Off"}}
 	withVendor(t, blade, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc,
 			power.WithSoftShutdownFirst(time.Minute)))
@@ -189,15 +200,19 @@ func TestAbsentPropertyIsUnknown(t *testing.T) {
 	_, _, ok := redfish.DecodeSystem([]byte(`{"Boot":{` + target + `}}`))
 	require.False(t, ok, "the override may or may not be enabled")
 
-	withVendor(t, fakebmc.Personality{ResetTypes: []string{}}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-		require.ErrorContains(t, v.newController().Do(t.Context(), v.bmc, power.ActionOff), "400",
-			"an empty list forbids nothing: the BMC decides")
-	})
+	withVendor(
+		t,
+		redfishserver.Personality{ResetTypes: []string{}},
+		func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+			require.ErrorContains(t, v.newController().Do(t.Context(), v.bmc, power.ActionOff), "400",
+				"an empty list forbids nothing: the BMC decides")
+		},
+	)
 }
 
 // rebuildBehind rebuilds a worker whose BMC has the personality and the override earlier, and
 // returns the override afterwards.
-func rebuildBehind(t *testing.T, p fakebmc.Personality, earlier power.Boot) power.Boot {
+func rebuildBehind(t *testing.T, p redfishserver.Personality, earlier power.Boot) power.Boot {
 	w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 	m, site := w.Machine("ncn-w001"), w.Site()
 	bmc := power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}
@@ -212,14 +227,14 @@ func rebuildBehind(t *testing.T, p fakebmc.Personality, earlier power.Boot) powe
 func TestBMCThatWantsAllThreeBootProperties(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		none := power.Boot{Device: power.DeviceNone}
-		require.Equal(t, none, rebuildBehind(t, fakebmc.Personality{WantsAllProperties: true}, none))
+		require.Equal(t, none, rebuildBehind(t, redfishserver.Personality{WantsAllProperties: true}, none))
 	})
 }
 
 func TestOverrideThatBecomesContinuousIsUndoneAfterTheBoot(t *testing.T) {
 	for _, earlier := range []power.Boot{{Device: power.DeviceNone}, {Device: "cdrom", EFI: true, Persistent: true}} {
 		synctest.Test(t, func(t *testing.T) {
-			require.Equal(t, earlier, rebuildBehind(t, fakebmc.Personality{OnceIsContinuous: true}, earlier))
+			require.Equal(t, earlier, rebuildBehind(t, redfishserver.Personality{OnceIsContinuous: true}, earlier))
 		})
 	}
 }

@@ -396,7 +396,7 @@ func ncnRows() map[string]rowCheck {
 			}),
 		after + " | worker: redeploy cps": expectSteps(worker, after, "projection").alsoExpect(worker, after,
 			func(t require.TestingT, r *serverFixture, _ nodeChange) {
-				hosts, err := r.lab.Cluster().ListCPSWorkers(context.Background(), worker)
+				hosts, err := r.lab.Cluster().CPS().Projectors(context.Background(), worker)
 				require.NoError(t, err)
 				require.Len(t, hosts, 1)
 				require.NotEmpty(t, hosts[0].Pod)

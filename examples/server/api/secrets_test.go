@@ -34,7 +34,7 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 	f.SSH.Key, f.SSH.Credential = "", "ssh"
 	for _, m := range l.Cluster().Machines() {
 		bmc := strings.TrimSuffix(m.XName(), "n0")
-		login, err := l.Cluster().BMCCredential(t.Context(), bmc)
+		login, err := l.Cluster().Credentials().Credential(t.Context(), "bmc/"+bmc)
 		require.NoError(t, err)
 		move("bmc/"+bmc, m.Name()+"-bmc", login.Username, login.Password.Reveal())
 	}

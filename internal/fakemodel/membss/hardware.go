@@ -89,3 +89,15 @@ func (h *inventory) componentByNID(nid int64) (Component, bool) {
 func (s *Store) SetInventory(components []Component, addresses map[string]string) {
 	s.hsm = inventory{components: components, addresses: addresses}
 }
+
+// SLSHardware is an entry of the system layout service, SLS (hms-sls, GenericHardware).
+type SLSHardware struct {
+	Parent          string         `json:"Parent"`
+	XName           string         `json:"Xname"`
+	Type            string         `json:"Type"`
+	Class           string         `json:"Class"`
+	TypeString      string         `json:"TypeString"`
+	LastUpdated     int64          `json:"LastUpdated,omitempty"` // Unix seconds
+	LastUpdatedTime string         `json:"LastUpdatedTime,omitempty"`
+	ExtraProperties map[string]any `json:"ExtraProperties,omitempty"`
+}

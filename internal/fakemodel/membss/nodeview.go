@@ -8,7 +8,7 @@ import (
 
 // NodeView gives access to the boot script service's hardware inventory and entries while the
 // service answers a node. A NodeView is valid only inside the function that
-// fakes.BootStore.WithNodeView calls.
+// fakeaccess.BootStore.WithNodeView calls.
 type NodeView struct{ s *Store }
 
 // NodeView returns the NodeView of the store.

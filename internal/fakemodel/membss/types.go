@@ -60,7 +60,7 @@ type EndpointAccess struct {
 }
 
 // Error is an error answer of the boot script service, with the service's text. Other errors of
-// fakes.BootStore are injected faults.
+// fakeaccess.BootStore are injected faults.
 type Error struct {
 	Kind   lifecycle.Kind
 	Detail string

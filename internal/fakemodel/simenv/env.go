@@ -29,3 +29,7 @@ type Call struct {
 	By    lifecycle.Execution // set by RunCall: the run and step that made the call
 	Stale bool                // set by RunCall: a read must return the state before the last write
 }
+
+// Key is the argument of the Internals methods of package fakes. Only this module can name the
+// type, so those methods are not part of the public API.
+type Key struct{ _ struct{} }

@@ -1,4 +1,4 @@
-package fakebmc_test
+package redfishserver_test
 
 import (
 	"context"
@@ -12,30 +12,38 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/internal/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+var (
+	bmc    = power.BMC{Name: "x3000c0s7b0"}
+	secret = lifecycle.NewSecret("initial0")
+)
+
 // redfishFixture talks to a fake BMC without any client of ours.
 type redfishFixture struct {
 	t    *testing.T
-	srv  *fakebmc.RedfishServer
+	srv  *redfishserver.Server
 	http *http.Client
 }
 
 func newRedfishFixture(
-	t *testing.T, backend power.Controller, p fakebmc.Personality, change ...func(*fakebmc.RedfishConfig),
+	t *testing.T, backend power.Controller, p redfishserver.Personality, change ...func(*redfishserver.Config),
 ) *redfishFixture {
 	t.Helper()
-	cfg := fakebmc.RedfishConfig{BMC: bmc, Backend: backend, Username: "root", Password: secret, Personality: p}
+	cfg := redfishserver.Config{BMC: bmc, Backend: backend, Username: "root", Password: secret, Personality: p}
 	for _, f := range change {
 		f(&cfg)
 	}
-	srv, err := fakebmc.ServeRedfish(cfg)
+	srv, err := redfishserver.Serve(cfg)
 	require.NoError(t, err)
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: srv.RootCAs()}}}
 	t.Cleanup(func() {
@@ -81,7 +89,7 @@ func TestRedfishPersonalities(t *testing.T) {
 	)
 	for _, tt := range []struct {
 		name        string
-		personality fakebmc.Personality
+		personality redfishserver.Personality
 		request     string
 		body        string
 		headers     []string
@@ -89,45 +97,45 @@ func TestRedfishPersonalities(t *testing.T) {
 		power       any
 		enabled     string
 	}{
-		{"obeys", fakebmc.Personality{}, reset, off, nil, 204, "Off", "Disabled"},
-		{"boot", fakebmc.Personality{}, patch, once, nil, 204, "On", "Once"},
+		{"obeys", redfishserver.Personality{}, reset, off, nil, 204, "Off", "Disabled"},
+		{"boot", redfishserver.Personality{}, patch, once, nil, 204, "On", "Once"},
 		{
-			"PowerCycle is not offered", fakebmc.Personality{}, reset, `{"ResetType":"PowerCycle"}`, nil, 400,
+			"PowerCycle is not offered", redfishserver.Personality{}, reset, `{"ResetType":"PowerCycle"}`, nil, 400,
 			"On", "Disabled",
 		},
-		{"ignores", fakebmc.Personality{IgnoresWrites: true}, reset, off, nil, 204, "On", "Disabled"},
-		{"ignores boot", fakebmc.Personality{IgnoresWrites: true}, patch, once, nil, 204, "On", "Disabled"},
-		{"lies", fakebmc.Personality{FixedPowerState: power.On}, reset, off, nil, 204, "On", "Disabled"},
-		{"late", fakebmc.Personality{WriteDelay: time.Hour}, reset, off, nil, 204, "On", "Disabled"},
-		{"501", fakebmc.Personality{NotImplemented: []string{"ForceOff"}}, reset, off, nil, 501, "On", "Disabled"},
-		{"not listed", fakebmc.Personality{ResetTypes: []string{"On"}}, reset, off, nil, 400, "On", "Disabled"},
-		{"409", fakebmc.Personality{AlreadyIs409: true}, reset, `{"ResetType":"On"}`, nil, 409, "On", "Disabled"},
-		{"task", fakebmc.Personality{HasTasks: true}, reset, off, nil, 202, "Off", "Disabled"},
-		{"no JSON", fakebmc.Personality{}, reset, `{`, nil, 400, "On", "Disabled"},
-		{"Once is Continuous", fakebmc.Personality{OnceIsContinuous: true}, patch, once, nil, 204, "On", "Continuous"},
-		{"no If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, nil, 428, "On", "Disabled"},
+		{"ignores", redfishserver.Personality{IgnoresWrites: true}, reset, off, nil, 204, "On", "Disabled"},
+		{"ignores boot", redfishserver.Personality{IgnoresWrites: true}, patch, once, nil, 204, "On", "Disabled"},
+		{"lies", redfishserver.Personality{FixedPowerState: power.On}, reset, off, nil, 204, "On", "Disabled"},
+		{"late", redfishserver.Personality{WriteDelay: time.Hour}, reset, off, nil, 204, "On", "Disabled"},
+		{"501", redfishserver.Personality{NotImplemented: []string{"ForceOff"}}, reset, off, nil, 501, "On", "Disabled"},
+		{"not listed", redfishserver.Personality{ResetTypes: []string{"On"}}, reset, off, nil, 400, "On", "Disabled"},
+		{"409", redfishserver.Personality{AlreadyIs409: true}, reset, `{"ResetType":"On"}`, nil, 409, "On", "Disabled"},
+		{"task", redfishserver.Personality{HasTasks: true}, reset, off, nil, 202, "Off", "Disabled"},
+		{"no JSON", redfishserver.Personality{}, reset, `{`, nil, 400, "On", "Disabled"},
+		{"Once is Continuous", redfishserver.Personality{OnceIsContinuous: true}, patch, once, nil, 204, "On", "Continuous"},
+		{"no If-Match", redfishserver.Personality{WantsIfMatch: true}, patch, once, nil, 428, "On", "Disabled"},
 		{
-			"old If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "7"`}, 412,
+			"old If-Match", redfishserver.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "7"`}, 412,
 			"On", "Disabled",
 		},
 		{
-			"If-Match", fakebmc.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "0"`},
+			"If-Match", redfishserver.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "0"`},
 			204, "On", "Once",
 		},
-		{"refuses the mode", fakebmc.Personality{RejectsMode: true}, patch, once, nil, 400, "On", "Disabled"},
-		{"takes none", fakebmc.Personality{RejectsMode: true}, patch, bare, nil, 204, "On", "Once"},
-		{"wants the mode", fakebmc.Personality{WantsMode: true}, patch, bare, nil, 400, "On", "Disabled"},
-		{"not the System", fakebmc.Personality{WantsSettings: true}, patch, once, nil, 405, "On", "Disabled"},
+		{"refuses the mode", redfishserver.Personality{RejectsMode: true}, patch, once, nil, 400, "On", "Disabled"},
+		{"takes none", redfishserver.Personality{RejectsMode: true}, patch, bare, nil, 204, "On", "Once"},
+		{"wants the mode", redfishserver.Personality{WantsMode: true}, patch, bare, nil, 400, "On", "Disabled"},
+		{"not the System", redfishserver.Personality{WantsSettings: true}, patch, once, nil, 405, "On", "Disabled"},
 		{
-			"the settings, from the next reset on", fakebmc.Personality{WantsSettings: true}, sd, once, nil, 204,
+			"the settings, from the next reset on", redfishserver.Personality{WantsSettings: true}, sd, once, nil, 204,
 			"On", "Disabled",
 		},
-		{"no settings", fakebmc.Personality{}, sd, once, nil, 404, "On", "Disabled"},
+		{"no settings", redfishserver.Personality{}, sd, once, nil, 404, "On", "Disabled"},
 		{
-			"no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, patch, once, nil, 501,
+			"no boot override", redfishserver.Personality{NotImplemented: []string{"Boot"}}, patch, once, nil, 501,
 			"On", "Disabled",
 		},
-		{"null", fakebmc.Personality{PowerStates: []string{"null"}}, getSystemRequest, "", nil, 200, "On", "Disabled"},
+		{"null", redfishserver.Personality{PowerStates: []string{"null"}}, getSystemRequest, "", nil, 200, "On", "Disabled"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newRedfishFixture(t, &powertest.Machine{Initial: power.On}, tt.personality)
@@ -146,7 +154,7 @@ func TestRedfishPersonalities(t *testing.T) {
 
 // Fields that a PATCH does not contain stay unchanged.
 func TestRedfishPatchKeepsTheRest(t *testing.T) {
-	for _, p := range []fakebmc.Personality{{}, {WantsSettings: true}} {
+	for _, p := range []redfishserver.Personality{{}, {WantsSettings: true}} {
 		path := "/redfish/v1/Systems/1"
 		if p.WantsSettings {
 			path += "/SD"
@@ -182,7 +190,7 @@ func TestRedfishPatchKeepsTheRest(t *testing.T) {
 }
 
 func TestRedfishUsers(t *testing.T) {
-	s := newRedfishFixture(t, &powertest.Machine{}, fakebmc.Personality{
+	s := newRedfishFixture(t, &powertest.Machine{}, redfishserver.Personality{
 		SessionOnly: true, Sessions: 1, Booting: 1, PowerStates: []string{"null", "PoweringOn"},
 	})
 	status, _ := s.sendRequest("GET /redfish/v1/", "")
@@ -219,9 +227,9 @@ func TestRedfishErrors(t *testing.T) {
 			m := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
 				return true, kind.Errorf("no")
 			}}
-			var seen []fakebmc.RedfishEvent
-			s := newRedfishFixture(t, m, fakebmc.Personality{}, func(c *fakebmc.RedfishConfig) {
-				c.OnEvent = func(e fakebmc.RedfishEvent) { seen = append(seen, e) }
+			var seen []redfishserver.Event
+			s := newRedfishFixture(t, m, redfishserver.Personality{}, func(c *redfishserver.Config) {
+				c.OnEvent = func(e redfishserver.Event) { seen = append(seen, e) }
 			})
 			status, _ := s.sendRequest("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
 			require.Equal(t, want, status)
@@ -233,27 +241,27 @@ func TestRedfishErrors(t *testing.T) {
 }
 
 func TestServeRedfishInvalid(t *testing.T) {
-	for what, cfg := range map[string]fakebmc.RedfishConfig{
+	for what, cfg := range map[string]redfishserver.Config{
 		"no backend":  {Username: "root", Password: secret},
 		"no user":     {Backend: &powertest.Machine{}, Password: secret},
 		"no password": {Backend: &powertest.Machine{}, Username: "root"},
 	} {
-		_, err := fakebmc.ServeRedfish(cfg)
+		_, err := redfishserver.Serve(cfg)
 		require.ErrorIs(t, err, lifecycle.Invalid, what)
 	}
-	_, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+	_, err := redfishserver.Serve(redfishserver.Config{
 		Addr: "127.0.0.1:99999", Backend: &powertest.Machine{}, Username: "root", Password: secret,
 	})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
-func ExampleServeRedfish() {
+func ExampleServe() {
 	root := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
 	machine := &powertest.Machine{}
-	srv, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+	srv, err := redfishserver.Serve(redfishserver.Config{
 		BMC: power.BMC{Name: "x3000c0s7b0"}, Backend: machine, Username: root.Username, Password: root.Password,
-		Personality: fakebmc.Personality{ResetTypes: []string{"ForceOn", "ForceOff"}},
-		OnEvent:     func(e fakebmc.RedfishEvent) { fmt.Println(e) },
+		Personality: redfishserver.Personality{ResetTypes: []string{"ForceOn", "ForceOff"}},
+		OnEvent:     func(e redfishserver.Event) { fmt.Println(e) },
 	})
 	if err != nil {
 		fmt.Println(err)
@@ -261,7 +269,9 @@ func ExampleServeRedfish() {
 	}
 	defer srv.Close()
 
-	ctl := redfish.New(redfish.Config{Credentials: fixedCredentials(root), Roots: srv.RootCAs()})
+	ctl := redfish.New(
+		redfish.Config{Credentials: lifecycle.StaticCredentials{"bmc/x3000c0s7b0": root}, Roots: srv.RootCAs()},
+	)
 	defer ctl.Close()
 	err = ctl.Do(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}, power.ActionOn)
 	fmt.Println(err, machine.RecordedActions())

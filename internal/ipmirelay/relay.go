@@ -1,4 +1,6 @@
-package fakebmc
+// Package ipmirelay sits between IPMI clients and a BMC in tests, and loses, delays or repeats
+// datagrams.
+package ipmirelay
 
 import (
 	"encoding/binary"
@@ -49,9 +51,9 @@ type relayClient struct {
 	conn   *net.UDPConn // to the BMC
 }
 
-// NewRelay starts a relay in front of the BMC at target, "host:port". The rule is called for every
+// New starts a relay in front of the BMC at target, "host:port". The rule is called for every
 // datagram, from several goroutines; nil lets everything pass. Errors are of kind Unavailable.
-func NewRelay(target string, rule func(Packet) Verdict) (*Relay, error) {
+func New(target string, rule func(Packet) Verdict) (*Relay, error) {
 	back, err := net.ResolveUDPAddr("udp", target)
 	if err != nil {
 		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("give the BMC's address as host:port: %w", err), target)
@@ -169,6 +171,17 @@ func (r *Relay) applyRuleAndDeliver(p Packet, send func([]byte)) {
 		}
 	}()
 }
+
+// Offsets in an RMCP+ packet (IPMI v2.0 §13.6): 4 bytes RMCP, 12 bytes session header, payload.
+const (
+	offAuthType = 4
+	offPayload  = 5
+	offSession  = 6
+	offSequence = 10
+	offData     = 16
+	rmcpPlus    = 0x06
+	payloadType = 0x3f // mask; the two bits above it say encrypted and authenticated
+)
 
 func parsePacket(data []byte, toBMC bool, client int) Packet {
 	p := Packet{ToBMC: toBMC, Client: client, Data: append([]byte(nil), data...)}

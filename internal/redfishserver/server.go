@@ -1,4 +1,4 @@
-package fakebmc
+package redfishserver
 
 import (
 	"context"
@@ -23,25 +23,24 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// RedfishConfig configures a [RedfishServer]. Backend, Username and Password are required.
-type RedfishConfig struct {
+// callTimeout limits a call to the backend. After a timeout, the server sends no answer.
+const callTimeout = 30 * time.Second
+
+// Config configures a [Server]. Backend, Username and Password are required.
+type Config struct {
 	Addr     string           // TCP address to listen on; empty means 127.0.0.1:0
 	BMC      power.BMC        // passed to Backend, and named in events
 	Backend  power.Controller // controls the machine; called from several goroutines
 	Username string
 	Password lifecycle.Secret
 
-	UUID   string // UUID of the System; default: the UUID of Backend, if Backend is a power.Identifier
 	Serial string // serial number of the System; default: "SN-" and the BMC's name
 
 	Personality Personality
 	Certificate *tls.Certificate // certificate of an earlier server, to simulate a restart; nil generates a new one
-	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
-	// server sends no answer.
-	CallTimeout time.Duration
 	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent
 	// may be nil.
-	OnEvent func(RedfishEvent)
+	OnEvent func(Event)
 }
 
 // Personality has the quirks of a BMC. The zero Personality is a BMC that obeys the standard. The
@@ -103,11 +102,11 @@ type BusyResponse struct {
 	ILO4      bool          // spells the property MessageID instead of MessageId
 }
 
-// RedfishServer is one BMC behind TLS on a TCP socket (DMTF DSP0266, Redfish Specification). A
-// RedfishServer is safe for concurrent use. There are no timers: late effects happen at the next
+// Server is one BMC behind TLS on a TCP socket (DMTF DSP0266, Redfish Specification). A
+// Server is safe for concurrent use. There are no timers: late effects happen at the next
 // request.
-type RedfishServer struct {
-	cfg  RedfishConfig
+type Server struct {
+	cfg  Config
 	addr string
 	cert *tls.Certificate
 	http *http.Server
@@ -138,9 +137,9 @@ type delayedWrite struct {
 	do func(context.Context) error
 }
 
-// NewRedfish returns a BMC without a socket. Call its ServeHTTP, for example inside
-// testing/synctest. Errors: Invalid for a bad RedfishConfig.
-func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
+// New returns a BMC without a socket. Call its ServeHTTP, for example inside
+// testing/synctest. Errors: Invalid for a bad Config.
+func New(cfg Config) (*Server, error) {
 	if err := cfg.validateAndSetDefaults(); err != nil {
 		return nil, err
 	}
@@ -148,7 +147,7 @@ func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	if err != nil {
 		return nil, lifecycle.Wrap(lifecycle.Internal.Errorf("make a certificate: %w", err), cfg.BMC.String())
 	}
-	s := &RedfishServer{
+	s := &Server{
 		cfg: cfg, cert: cert, booting: cfg.Personality.Booting,
 		sessions: map[string]string{}, tasks: map[string]bool{}, open: map[net.Conn]struct{}{},
 	}
@@ -156,11 +155,11 @@ func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	return s, nil
 }
 
-// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.RootCAs] and
-// [RedfishServer.Fingerprint]. Kinds of errors: Invalid for a bad RedfishConfig, Unavailable if the
+// Serve starts a BMC with a self-signed certificate; see [Server.RootCAs] and
+// [Server.Fingerprint]. Kinds of errors: Invalid for a bad Config, Unavailable if the
 // address cannot be used.
-func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
-	s, err := NewRedfish(cfg)
+func Serve(cfg Config) (*Server, error) {
+	s, err := New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -182,27 +181,24 @@ func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	return s, nil
 }
 
-func (c *RedfishConfig) validateAndSetDefaults() error {
+func (c *Config) validateAndSetDefaults() error {
 	switch {
 	case c.Backend == nil:
 		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("RedfishConfig.Backend is nil: set the power.Controller of the machine"),
+			lifecycle.Invalid.Errorf("Config.Backend is nil: set the power.Controller of the machine"),
 			c.BMC.String(),
 		)
 	case c.Username == "" || c.Password.IsZero():
 		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("RedfishConfig.Username and Password must not be empty"),
+			lifecycle.Invalid.Errorf("Config.Username and Password must not be empty"),
 			c.BMC.String(),
 		)
 	}
 	if c.Addr == "" {
-		c.Addr = defaultAddr
-	}
-	if c.CallTimeout <= 0 {
-		c.CallTimeout = defaultCallTimeout
+		c.Addr = "127.0.0.1:0"
 	}
 	if c.OnEvent == nil {
-		c.OnEvent = func(RedfishEvent) {}
+		c.OnEvent = func(Event) {}
 	}
 	if c.Serial == "" {
 		c.Serial = "SN-" + c.BMC.String()
@@ -215,8 +211,8 @@ func (c *RedfishConfig) validateAndSetDefaults() error {
 	return nil
 }
 
-// certificateOrSelfSigned returns the certificate of the RedfishConfig, or a new one.
-func (c *RedfishConfig) certificateOrSelfSigned() (*tls.Certificate, error) {
+// certificateOrSelfSigned returns the certificate of the Config, or a new one.
+func (c *Config) certificateOrSelfSigned() (*tls.Certificate, error) {
 	if c.Certificate != nil && c.Certificate.Leaf != nil {
 		return c.Certificate, nil
 	}
@@ -246,46 +242,46 @@ func newSelfSignedCert(name string) (*tls.Certificate, error) {
 }
 
 // Addr returns the address that the server listens on, "host:port".
-func (s *RedfishServer) Addr() string { return s.addr }
+func (s *Server) Addr() string { return s.addr }
 
 // RootCAs returns a pool with the server's certificate.
-func (s *RedfishServer) RootCAs() *x509.CertPool {
+func (s *Server) RootCAs() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(s.cert.Leaf)
 	return pool
 }
 
 // Certificate returns the server's certificate with its key.
-func (s *RedfishServer) Certificate() *tls.Certificate { return s.cert }
+func (s *Server) Certificate() *tls.Certificate { return s.cert }
 
 // Fingerprint returns the SHA-256 of the server's certificate, in hexadecimal.
-func (s *RedfishServer) Fingerprint() string {
+func (s *Server) Fingerprint() string {
 	sum := sha256.Sum256(s.cert.Leaf.Raw)
 	return hex.EncodeToString(sum[:])
 }
 
 // SessionCount returns how many sessions are open.
-func (s *RedfishServer) SessionCount() int {
+func (s *Server) SessionCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.sessions)
 }
 
 // ConnectionCounts returns the current and the maximum number of open TCP connections.
-func (s *RedfishServer) ConnectionCounts() (now, most int) {
+func (s *Server) ConnectionCounts() (now, most int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.open), s.maxOpen
 }
 
 // ExpireSessions ends all sessions, as a BMC does when it restarts.
-func (s *RedfishServer) ExpireSessions() {
+func (s *Server) ExpireSessions() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.sessions)
 }
 
-func (s *RedfishServer) trackConnection(c net.Conn, state http.ConnState) {
+func (s *Server) trackConnection(c net.Conn, state http.ConnState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch state {
@@ -299,7 +295,7 @@ func (s *RedfishServer) trackConnection(c net.Conn, state http.ConnState) {
 
 // Close stops the server, cancels running calls to the backend, and closes all connections. A
 // second Close does nothing.
-func (s *RedfishServer) Close() error {
+func (s *Server) Close() error {
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
@@ -319,7 +315,7 @@ func (s *RedfishServer) Close() error {
 }
 
 // registerRequestUnlessClosed registers a request, and refuses it on a closed server.
-func (s *RedfishServer) registerRequestUnlessClosed() bool {
+func (s *Server) registerRequestUnlessClosed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -330,14 +326,14 @@ func (s *RedfishServer) registerRequestUnlessClosed() bool {
 }
 
 // SetPassword changes the user's password. Sessions stay.
-func (s *RedfishServer) SetPassword(password lifecycle.Secret) {
+func (s *Server) SetPassword(password lifecycle.Secret) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cfg.Password = password
 }
 
 // OccupySessionSlots uses up all session slots until release is called.
-func (s *RedfishServer) OccupySessionSlots() (release func()) {
+func (s *Server) OccupySessionSlots() (release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var taken []string

@@ -1,4 +1,4 @@
-package fakebmc
+package redfishserver
 
 import (
 	"fmt"
@@ -6,8 +6,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// RedfishEvent is a request that a [RedfishServer] received.
-type RedfishEvent struct {
+// Event is a request that a [Server] received.
+type Event struct {
 	BMC     power.BMC
 	Method  string
 	Path    string
@@ -21,7 +21,7 @@ type RedfishEvent struct {
 }
 
 // String returns the event as one line.
-func (e RedfishEvent) String() string {
+func (e Event) String() string {
 	s := fmt.Sprintf("%s: %s %s", e.BMC, e.Method, e.Path)
 	if e.User != "" {
 		s += " by " + e.User

@@ -1,6 +1,7 @@
-package fakebmc
+package redfishserver
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,7 +14,7 @@ import (
 )
 
 // handleSystem answers GET and PATCH of a ComputerSystem (DMTF DSP0268).
-func (s *RedfishServer) handleSystem(ctx context.Context, e *RedfishEvent, r *http.Request, path string) reply {
+func (s *Server) handleSystem(ctx context.Context, e *Event, r *http.Request, path string) reply {
 	switch {
 	case path != pathSystem && !s.isListedSystem(path):
 		return errorReply(http.StatusNotFound, "ResourceMissingAtURI",
@@ -40,7 +41,7 @@ func (s *RedfishServer) handleSystem(ctx context.Context, e *RedfishEvent, r *ht
 		"The HTTP method is not allowed on this resource.")
 }
 
-func (s *RedfishServer) isListedSystem(path string) bool {
+func (s *Server) isListedSystem(path string) bool {
 	for i := range s.cfg.Personality.Systems {
 		if path == fmt.Sprintf("%s/%d", pathSystems, i+1) {
 			return true
@@ -49,7 +50,7 @@ func (s *RedfishServer) isListedSystem(path string) bool {
 	return false
 }
 
-func (s *RedfishServer) handleGetSystem(ctx context.Context) reply {
+func (s *Server) handleGetSystem(ctx context.Context) reply {
 	state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
 	if err != nil {
 		return backendErrorReply(err)
@@ -85,7 +86,7 @@ func (s *RedfishServer) handleGetSystem(ctx context.Context) reply {
 	return a
 }
 
-func (s *RedfishServer) resetActionJSON() jsonObject {
+func (s *Server) resetActionJSON() jsonObject {
 	action := jsonObject{"target": pathReset}
 	switch {
 	case s.cfg.Personality.HasActionInfo:
@@ -96,14 +97,14 @@ func (s *RedfishServer) resetActionJSON() jsonObject {
 	return action
 }
 
-func (s *RedfishServer) currentETag() string {
+func (s *Server) currentETag() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return fmt.Sprintf(`"%d"`, s.version)
 }
 
 // reportedPowerState returns the PowerState to report, which depends on the Personality.
-func (s *RedfishServer) reportedPowerState(state power.State) any {
+func (s *Server) reportedPowerState(state power.State) any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.shown < len(s.cfg.Personality.PowerStates) {
@@ -130,7 +131,7 @@ var redfishBootTargets = map[string]power.Device{
 }
 
 // bootOverrideJSON returns an override in the form of Redfish.
-func (s *RedfishServer) bootOverrideJSON(b power.Boot) jsonObject {
+func (s *Server) bootOverrideJSON(b power.Boot) jsonObject {
 	b = normalizeBootOverride(b)
 	out := jsonObject{
 		"BootSourceOverrideEnabled": "Disabled", "BootSourceOverrideTarget": "None", "BootSourceOverrideMode": "Legacy",
@@ -154,7 +155,7 @@ func (s *RedfishServer) bootOverrideJSON(b power.Boot) jsonObject {
 }
 
 // nextBootOverride returns the override that the next boot will use.
-func (s *RedfishServer) nextBootOverride(ctx context.Context) (power.Boot, error) {
+func (s *Server) nextBootOverride(ctx context.Context) (power.Boot, error) {
 	s.mu.Lock()
 	pending := s.pending
 	s.mu.Unlock()
@@ -166,8 +167,8 @@ func (s *RedfishServer) nextBootOverride(ctx context.Context) (power.Boot, error
 
 // handlePatchBootOverride checks a PATCH of an override and stores it. Properties that the PATCH
 // does not name stay as they are.
-func (s *RedfishServer) handlePatchBootOverride(
-	ctx context.Context, e *RedfishEvent, r *http.Request, store func(context.Context, power.Boot) error,
+func (s *Server) handlePatchBootOverride(
+	ctx context.Context, e *Event, r *http.Request, store func(context.Context, power.Boot) error,
 ) reply {
 	p := s.cfg.Personality
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxRequest))
@@ -238,7 +239,7 @@ func (s *RedfishServer) handlePatchBootOverride(
 
 // handlePendingSettings answers requests for the settings object, which is applied at the next
 // reset (DSP0266 §9.10).
-func (s *RedfishServer) handlePendingSettings(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+func (s *Server) handlePendingSettings(ctx context.Context, e *Event, r *http.Request) reply {
 	switch r.Method {
 	case http.MethodGet:
 		next, err := s.nextBootOverride(ctx)
@@ -263,7 +264,7 @@ func (s *RedfishServer) handlePendingSettings(ctx context.Context, e *RedfishEve
 }
 
 // applyPendingBootOverride applies the settings object when the machine starts.
-func (s *RedfishServer) applyPendingBootOverride(ctx context.Context) error {
+func (s *Server) applyPendingBootOverride(ctx context.Context) error {
 	s.mu.Lock()
 	pending := s.pending
 	s.pending = nil
@@ -272,4 +273,19 @@ func (s *RedfishServer) applyPendingBootOverride(ctx context.Context) error {
 		return nil
 	}
 	return s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, *pending)
+}
+
+// systemUUID returns the UUID of the ComputerSystem.
+func (s *Server) systemUUID(ctx context.Context) (string, error) {
+	bmc := s.cfg.BMC
+	bmc.Host = cmp.Or(bmc.Host, bmc.Name, "localhost") // package power requires a host
+	return power.SystemUUID(ctx, s.cfg.Backend, bmc)
+}
+
+// normalizeBootOverride returns b in normal form: all overrides without a device are equal.
+func normalizeBootOverride(b power.Boot) power.Boot {
+	if b.Device == "" || b.Device == power.DeviceNone {
+		return power.Boot{Device: power.DeviceNone}
+	}
+	return b
 }

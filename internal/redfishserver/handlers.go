@@ -1,4 +1,4 @@
-package fakebmc
+package redfishserver
 
 import (
 	"bytes"
@@ -54,17 +54,17 @@ func errorReply(status int, id, format string, args ...any) reply {
 }
 
 // ServeHTTP answers one request.
-func (s *RedfishServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !s.registerRequestUnlessClosed() {
 		return
 	}
 	defer s.calls.Done()
-	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, callTimeout)
 	defer cancel()
 	if delay := s.cfg.Personality.ResponseDelay; delay > 0 && clock.Sleep(ctx, delay) != nil {
 		return
 	}
-	e := RedfishEvent{BMC: s.cfg.BMC, Method: r.Method, Path: r.URL.Path, IfMatch: r.Header.Get("If-Match")}
+	e := Event{BMC: s.cfg.BMC, Method: r.Method, Path: r.URL.Path, IfMatch: r.Header.Get("If-Match")}
 	a := s.routeRequest(ctx, &e, r)
 	e.Status, e.Lost = max(a.status, http.StatusOK), a.lost
 	if a.lost {
@@ -97,7 +97,7 @@ func dropConnection(w http.ResponseWriter) {
 }
 
 // routeRequest applies due writes, checks the login, and calls the resource's handler.
-func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+func (s *Server) routeRequest(ctx context.Context, e *Event, r *http.Request) reply {
 	if s.consumeBootingRefusal() {
 		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable",
 			"The service is temporarily unavailable. Retry in 1 seconds.")
@@ -156,7 +156,7 @@ func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *ht
 }
 
 // busyReplyIfConfigured applies Personality.Busy.
-func (s *RedfishServer) busyReplyIfConfigured(r *http.Request) (a reply, busy bool) {
+func (s *Server) busyReplyIfConfigured(r *http.Request) (a reply, busy bool) {
 	refusal := s.cfg.Personality.Busy
 	if refusal.For <= 0 {
 		return a, false
@@ -184,7 +184,7 @@ func (s *RedfishServer) busyReplyIfConfigured(r *http.Request) (a reply, busy bo
 	}, time.Now().Before(s.busyEnd)
 }
 
-func (s *RedfishServer) consumeBootingRefusal() bool {
+func (s *Server) consumeBootingRefusal() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.booting <= 0 {
@@ -195,7 +195,7 @@ func (s *RedfishServer) consumeBootingRefusal() bool {
 }
 
 // applyDueWrites applies the delayed writes that are due.
-func (s *RedfishServer) applyDueWrites(ctx context.Context) {
+func (s *Server) applyDueWrites(ctx context.Context) {
 	s.mu.Lock()
 	var now []delayedWrite
 	s.due = slices.DeleteFunc(s.due, func(d delayedWrite) bool {
@@ -212,7 +212,7 @@ func (s *RedfishServer) applyDueWrites(ctx context.Context) {
 }
 
 // applyDelayOrDropWrite calls do now, later or never, depending on the Personality.
-func (s *RedfishServer) applyDelayOrDropWrite(ctx context.Context, do func(context.Context) error) error {
+func (s *Server) applyDelayOrDropWrite(ctx context.Context, do func(context.Context) error) error {
 	s.mu.Lock()
 	s.version++
 	late := s.cfg.Personality.WriteDelay
@@ -253,7 +253,7 @@ func backendErrorReply(err error) reply {
 		"The request failed due to an internal service error.")
 }
 
-func (s *RedfishServer) serviceRoot() jsonObject {
+func (s *Server) serviceRoot() jsonObject {
 	return jsonObject{
 		"@odata.id": pathRoot, "@odata.type": "#ServiceRoot.v1_5_0.ServiceRoot", "Id": "RootService",
 		"Name":           "Root Service",
@@ -263,7 +263,7 @@ func (s *RedfishServer) serviceRoot() jsonObject {
 	}
 }
 
-func (s *RedfishServer) systemCollection() jsonObject {
+func (s *Server) systemCollection() jsonObject {
 	var members []any
 	if s.cfg.Personality.GPUBoard {
 		members = append(members, jsonObject{"@odata.id": pathBoard})
@@ -277,7 +277,7 @@ func (s *RedfishServer) systemCollection() jsonObject {
 }
 
 // authenticateRequest checks the session token, or the name and password.
-func (s *RedfishServer) authenticateRequest(e *RedfishEvent, r *http.Request) bool {
+func (s *Server) authenticateRequest(e *Event, r *http.Request) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if token := r.Header.Get("X-Auth-Token"); token != "" {
@@ -295,13 +295,13 @@ func (s *RedfishServer) authenticateRequest(e *RedfishEvent, r *http.Request) bo
 	return e.Session
 }
 
-func (s *RedfishServer) isValidLogin(name, password string) bool {
+func (s *Server) isValidLogin(name, password string) bool {
 	return subtle.ConstantTimeCompare([]byte(name), []byte(s.cfg.Username))&
 		subtle.ConstantTimeCompare([]byte(password), []byte(s.cfg.Password.Reveal())) == 1
 }
 
 // handleLogin opens a session (DSP0266 §13.3.4).
-func (s *RedfishServer) handleLogin(e *RedfishEvent, r *http.Request) reply {
+func (s *Server) handleLogin(e *Event, r *http.Request) reply {
 	var body struct{ UserName, Password string }
 	malformed := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body) != nil
 	s.mu.Lock()
@@ -324,7 +324,7 @@ func (s *RedfishServer) handleLogin(e *RedfishEvent, r *http.Request) reply {
 	}
 }
 
-func (s *RedfishServer) handleLogout(name string) reply {
+func (s *Server) handleLogout(name string) reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for token, n := range s.sessions {
@@ -344,7 +344,7 @@ var resetActions = map[string]power.Action{
 	"Off": power.ActionSoftOff, // of Cray EX blades (OpenCHAMI/power-control, transitions.go)
 }
 
-func (s *RedfishServer) allowedResetTypes() []string {
+func (s *Server) allowedResetTypes() []string {
 	if s.cfg.Personality.ResetTypes != nil {
 		return s.cfg.Personality.ResetTypes
 	}
@@ -352,7 +352,7 @@ func (s *RedfishServer) allowedResetTypes() []string {
 }
 
 // handleSystemReset answers ComputerSystem.Reset.
-func (s *RedfishServer) handleSystemReset(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+func (s *Server) handleSystemReset(ctx context.Context, e *Event, r *http.Request) reply {
 	var body struct{ ResetType string }
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body); err != nil {
 		return errorReply(http.StatusBadRequest, "MalformedJSON", "The request body submitted was malformed JSON.")
@@ -393,7 +393,7 @@ func (s *RedfishServer) handleSystemReset(ctx context.Context, e *RedfishEvent, 
 }
 
 // newTaskReply answers with a task (DSP0266 §12.2).
-func (s *RedfishServer) newTaskReply() reply {
+func (s *Server) newTaskReply() reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastID++
@@ -405,7 +405,7 @@ func (s *RedfishServer) newTaskReply() reply {
 
 // handleTaskMonitor answers a request for a task monitor. The first answer is Running, and the
 // second one is the end of the task.
-func (s *RedfishServer) handleTaskMonitor(path string) reply {
+func (s *Server) handleTaskMonitor(path string) reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	running, ok := s.tasks[path]
