@@ -294,7 +294,7 @@ func parseIdentityHeader(kind KeyKind, value string) (string, bool) {
 		return "", false
 	}
 	if kind == ByMAC {
-		return NormalizeMAC(value[strings.LastIndexByte(value, ' ')+1:])
+		return nodekey.NormalizeMAC(value[strings.LastIndexByte(value, ' ')+1:])
 	}
 	return value, nodekey.IsValidSerial(value)
 }

@@ -20,7 +20,7 @@ import (
 // tempFilePrefix begins the names of files that [Dir.Store] writes. No such file is ever served.
 const tempFilePrefix = ".keep-"
 
-// Dir is a [Content] in a directory, and a [Storer] if the directory is writable. Set the fields
+// Dir is a [Content] in a directory, and a [Storer] if the directory is writable. Set HardLinks
 // before the first use. After that, a Dir is safe for concurrent use, also by several processes.
 //
 // Dir serves only regular files, and follows relative links that stay inside the directory. Other
@@ -28,10 +28,10 @@ const tempFilePrefix = ".keep-"
 // are files with several hard links, because another link may be outside the directory; see
 // HardLinks.
 //
-// Kinds of errors: NotFound as above; Invalid for an empty Path; Unavailable when the file system
+// Kinds of errors: NotFound as above; Invalid for an empty path; Unavailable when the file system
 // fails or denies access, so that booting nodes retry; Canceled or Timeout when the context ended.
 type Dir struct {
-	Path      string
+	path      string
 	HardLinks bool // serve files with several hard links too
 }
 
@@ -42,7 +42,7 @@ var (
 
 // NewDir returns the content of the directory at path, and does no I/O. Each call opens the
 // directory again, so the directory may be replaced, or created later.
-func NewDir(path string) *Dir { return &Dir{Path: path} }
+func NewDir(path string) *Dir { return &Dir{path: path} }
 
 // Open opens a regular file.
 func (d *Dir) Open(ctx context.Context, name string) (*File, error) {
@@ -89,15 +89,15 @@ func isServableName(name string) bool {
 }
 
 func (d *Dir) openRoot(ctx context.Context) (*os.Root, error) {
-	if d.Path == "" {
+	if d.path == "" {
 		return nil, lifecycle.Invalid.Errorf("bootsrv.Dir.Path is empty: name a directory")
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	root, err := os.OpenRoot(d.Path)
+	root, err := os.OpenRoot(d.path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // not NotFound: the file may exist
-		return nil, lifecycle.Unavailable.Errorf("the directory %s does not exist: mount or create it: %w", d.Path, err)
+		return nil, lifecycle.Unavailable.Errorf("the directory %s does not exist: mount or create it: %w", d.path, err)
 	}
 	return root, err
 }
@@ -194,20 +194,20 @@ func (d *Dir) classifyError(name string, err error) error {
 		return err
 	case errors.Is(err, fs.ErrPermission):
 		return lifecycle.Unavailable.Errorf(
-			"the server's user has no permission for %s in %s: change its owner or mode: %w", name, d.Path, err)
+			"the server's user has no permission for %s in %s: change its owner or mode: %w", name, d.path, err)
 	case errors.Is(err, syscall.ENOSPC):
-		return lifecycle.Unavailable.Errorf("no space left in %s: free some disk space: %w", d.Path, err)
+		return lifecycle.Unavailable.Errorf("no space left in %s: free some disk space: %w", d.path, err)
 	case strings.HasSuffix(err.Error(), "path escapes from parent"): // package os does not export this error
 		return fileNotFoundError(name)
 	case !errors.As(err, &errno):
-		return lifecycle.Unavailable.Errorf("cannot access the directory %s: %w", d.Path, err)
+		return lifecycle.Unavailable.Errorf("cannot access the directory %s: %w", d.path, err)
 	}
 	switch errno {
 	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL,
 		syscall.ENXIO:
 		return fileNotFoundError(name)
 	}
-	return lifecycle.Unavailable.Errorf("cannot access the directory %s: check its disk: %w", d.Path, err)
+	return lifecycle.Unavailable.Errorf("cannot access the directory %s: check its disk: %w", d.path, err)
 }
 
 func fileNotFoundError(name string) error {

@@ -76,7 +76,7 @@
 //	content.go dir.go fs.go               Content, and its implementations in a directory and in memory
 //	filecache.go render.go                cached files; rendered and compiled configs
 //	remote.go urlsource.go egress.go      cached remote configs; their source over HTTPS; allowed hosts
-//	node.go groups.go index.go refresh.go nodes; inherited attributes; lookups; periodic reloads
+//	node.go groups.go index.go            nodes; inherited attributes; lookups
 //	lint.go explain.go warm.go            checks before nodes boot
 //
 //	internal/render      templates and escaping
@@ -84,6 +84,7 @@
 //	internal/installer   shell scripts of the client installer
 //	internal/nodekey     normal forms of MAC addresses, UUIDs and other keys
 //	internal/ratelimit   limits for concurrent requests and password guesses
+//	internal/reload      periodic reloads of nodes
 //	internal/redact      removal of credentials from texts
 //	internal/fileinfo    inodes, hard links and versions of files
 //

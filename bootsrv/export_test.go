@@ -63,6 +63,7 @@ func BreakDisk(w io.Writer) error {
 // Internals that the tests of the endpoints need.
 var (
 	RedactRepoConfig  = redactRepoConfig
+	LintZTP           = lintZTP
 	ParsePassword     = parsePasswordJSON
 	RememberedGuesses = func(s *Server) int { return s.guesses.TrackedClientCount() }
 )

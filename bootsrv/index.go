@@ -91,14 +91,6 @@ func (x *Index) All(ctx context.Context, yield func(*Node) bool) error {
 	return nil
 }
 
-// Len returns how many nodes the index knows.
-func (x *Index) Len() int {
-	if l := x.list.Load(); l != nil {
-		return len(l.nodes)
-	}
-	return 0
-}
-
 func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err error) {
 	switch kind {
 	case ByName:
@@ -113,7 +105,7 @@ func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err er
 			i, ok = l.addr[nodekey.NormalizeAddr(addr)]
 		}
 	case ByMAC:
-		if mac, valid := NormalizeMAC(key); valid {
+		if mac, valid := nodekey.NormalizeMAC(key); valid {
 			i, ok = l.mac[mac]
 		}
 	case ByUUID:

@@ -266,7 +266,9 @@ func TestIndexMemory(t *testing.T) {
 	used := (heap() - before) >> 20
 	t.Logf("%d MiB", used)
 	require.Less(t, used, int64(100), "MiB")
-	require.Equal(t, 100_000, x.Len())
+	count := 0
+	require.NoError(t, x.All(t.Context(), func(*bootsrv.Node) bool { count++; return true }))
+	require.Equal(t, 100_000, count)
 }
 
 func BenchmarkIndexFind(b *testing.B) {

@@ -281,7 +281,7 @@ func (l *configLinter) lintZTPScript(ctx context.Context, n *Node) {
 	}
 	if id := p.body.digest; !l.seen[id] {
 		l.seen[id] = true
-		for _, f := range LintZTP(name, p.body.data) {
+		for _, f := range lintZTP(name, p.body.data) {
 			l.addFinding(f.Severe, f.File, "", f.Text)
 		}
 	}
@@ -296,10 +296,10 @@ func newSimulatedNodeRequest(ctx context.Context, n *Node) *request {
 	return r
 }
 
-// LintZTP checks a rendered ZTP script. name is the File of the findings. The switch's system is
+// lintZTP checks a rendered ZTP script. name is the File of the findings. The switch's system is
 // unknown, so a breach of one vendor's rules is a warning: Cisco IOS XE, for example, runs Python
 // without "#!". It is severe only in a script that is marked for Cumulus Linux.
-func LintZTP(name string, script []byte) []Finding {
+func lintZTP(name string, script []byte) []Finding {
 	var all []Finding
 	add := func(severe bool, text string) { all = append(all, Finding{Severe: severe, File: name, Text: text}) }
 	cumulus := bytes.Contains(script, []byte("CUMULUS-AUTOPROVISIONING"))

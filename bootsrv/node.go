@@ -39,7 +39,7 @@ const (
 	ByName   KeyKind = "name"
 	ByUID    KeyKind = "uid" // case-insensitive if the UID has the form of a UUID
 	ByAddr   KeyKind = "address"
-	ByMAC    KeyKind = "mac" // in any form that [NormalizeMAC] accepts
+	ByMAC    KeyKind = "mac" // with colons, dashes, dots or nothing between the digits
 	ByUUID   KeyKind = "uuid"
 	BySerial KeyKind = "serial"
 )
@@ -93,7 +93,7 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 	n.Arch = arch
 	macs := make([]string, len(n.MACs))
 	for i, mac := range n.MACs {
-		if macs[i], ok = NormalizeMAC(mac); !ok {
+		if macs[i], ok = nodekey.NormalizeMAC(mac); !ok {
 			return refuse("MAC address %.80q: want a unicast address such as 52:54:00:12:34:56", mac)
 		}
 	}
@@ -107,11 +107,6 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 	n.MACs, n.Addrs = macs, addrs
 	return n, nil
 }
-
-// NormalizeMAC returns a MAC address in the form of [Node].MACs. NormalizeMAC accepts
-// "52:54:00:12:34:56", "52-54-00-12-34-56", "5254.0012.3456" and "525400123456", in upper and lower
-// case. Addresses of all zeros, multicast and broadcast addresses are refused.
-func NormalizeMAC(s string) (string, bool) { return nodekey.NormalizeMAC(s) }
 
 // checkAttributes returns an Invalid error for names that templates cannot use, and for values that
 // are too long or not text.

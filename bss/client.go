@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// Config configures a [Client].
+// Config configures a client.
 type Config struct {
 	// base URL with any prefix, before /boot/v1: "https://api-gw-service-nmn.local/apis/bss"
 	URL     string
@@ -23,28 +23,28 @@ type Config struct {
 	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
-// Client is an [API] over HTTP, for Cray-HPE/hms-bss and OpenCHAMI/bss. Client is also a [Locker]:
-// share one Client in a process, so that its updates run one after the other. A Client is safe for
-// concurrent use.
+// client is the API of [New].
+type client struct {
+	HostLocks
+	http *httpx.Client
+}
+
+var (
+	_ API    = (*client)(nil)
+	_ Locker = (*client)(nil)
+)
+
+// New returns an [API] over HTTP, for Cray-HPE/hms-bss and OpenCHAMI/bss, and does no I/O. With an
+// invalid Config, every call returns Invalid. The client is also a [Locker]: share one client in a
+// process, so that its updates run one after the other.
 //
 // Errors have these kinds: Unauthenticated for 401, after a retry with a fresh token; Denied for
 // 403; NotFound for 404; Conflict for 400 "Already exists"; Invalid for other 4xx, and for answers
 // that are not from the API, such as 200 "Hello World!" for an unknown path; Unavailable for 5xx
 // and for no answer; Unknown for a write whose answer was lost. Reads are retried a few times;
 // writes are retried only if nothing was sent.
-type Client struct {
-	HostLocks
-	http *httpx.Client
-}
-
-var (
-	_ API    = (*Client)(nil)
-	_ Locker = (*Client)(nil)
-)
-
-// New returns a client, and does no I/O. With an invalid Config, every call returns Invalid.
-func New(cfg Config) *Client {
-	return &Client{http: httpx.New(httpx.Config{
+func New(cfg Config) API {
+	return &client{http: httpx.New(httpx.Config{
 		Service: "BSS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 8 << 20,
 	})}
 }
@@ -61,12 +61,12 @@ func validHostOrEmpty(host string) string {
 const bootParametersPath = "/boot/v1/bootparameters"
 
 // Get returns the entry of host, or a NotFound error (GET /boot/v1/bootparameters?name=).
-func (c *Client) Get(ctx context.Context, host string) (Entry, error) {
+func (c *client) Get(ctx context.Context, host string) (Entry, error) {
 	e, err := c.getEntry(ctx, host)
 	return e, lifecycle.Wrap(err, validHostOrEmpty(host))
 }
 
-func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
+func (c *client) getEntry(ctx context.Context, host string) (Entry, error) {
 	if err := CheckHostName(host); err != nil {
 		return Entry{}, err
 	}
@@ -86,11 +86,11 @@ func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
 
 // Patch changes parts of the entry of p.Host, or returns a NotFound error (PATCH
 // /boot/v1/bootparameters). The request is sent once.
-func (c *Client) Patch(ctx context.Context, p Patch) error {
+func (c *client) Patch(ctx context.Context, p Patch) error {
 	return lifecycle.Wrap(c.patchEntry(ctx, p), validHostOrEmpty(p.Host))
 }
 
-func (c *Client) patchEntry(ctx context.Context, p Patch) error {
+func (c *client) patchEntry(ctx context.Context, p Patch) error {
 	if err := CheckHostName(p.Host); err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (c *Client) patchEntry(ctx context.Context, p Patch) error {
 // Put creates or replaces a whole entry (PUT /boot/v1/bootparameters; OpenCHAMI refuses POST for
 // Global). The request is sent once. The service gives the entry a new referral token, which
 // disturbs running BOS sessions: prefer [Update].
-func (c *Client) Put(ctx context.Context, e Entry) error {
+func (c *client) Put(ctx context.Context, e Entry) error {
 	host := ""
 	if len(e.Hosts) > 0 {
 		host = e.Hosts[0]
@@ -116,7 +116,7 @@ func (c *Client) Put(ctx context.Context, e Entry) error {
 	return lifecycle.Wrap(c.putEntry(ctx, e), validHostOrEmpty(host))
 }
 
-func (c *Client) putEntry(ctx context.Context, e Entry) error {
+func (c *client) putEntry(ctx context.Context, e Entry) error {
 	// For an entry without hosts, the service answers 200 and stores nothing.
 	if len(e.Hosts) != 1 {
 		return lifecycle.Invalid.Errorf("the entry has %d hosts: give exactly one", len(e.Hosts))
@@ -135,12 +135,12 @@ func (c *Client) putEntry(ctx context.Context, e Entry) error {
 
 // LastFetchTime returns when host last fetched the endpoint, in Unix seconds; 0 means never (GET
 // /boot/v1/endpoint-history).
-func (c *Client) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
+func (c *client) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
 	at, err := c.readLastFetchTime(ctx, host, endpoint)
 	return at, lifecycle.Wrap(err, validHostOrEmpty(host))
 }
 
-func (c *Client) readLastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
+func (c *client) readLastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
 	if err := CheckHostName(host); err != nil {
 		return 0, err
 	}

@@ -138,12 +138,12 @@ func (t *recordingTokenSource) Token(_ context.Context, fresh bool) (lifecycle.S
 }
 
 func TestClientErrorKinds(t *testing.T) {
-	get := func(ctx context.Context, c *bss.Client) error { _, err := c.Get(ctx, xname); return err }
-	patch := func(ctx context.Context, c *bss.Client) error {
+	get := func(ctx context.Context, c bss.API) error { _, err := c.Get(ctx, xname); return err }
+	patch := func(ctx context.Context, c bss.API) error {
 		return c.Patch(ctx, bss.Patch{Host: xname, Params: "a=b"})
 	}
-	put := func(ctx context.Context, c *bss.Client) error { return c.Put(ctx, bss.Entry{Hosts: []string{xname}}) }
-	fetch := func(ctx context.Context, c *bss.Client) error {
+	put := func(ctx context.Context, c bss.API) error { return c.Put(ctx, bss.Entry{Hosts: []string{xname}}) }
+	fetch := func(ctx context.Context, c bss.API) error {
 		_, err := c.LastFetchTime(ctx, xname, bss.BootScript)
 		return err
 	}
@@ -158,7 +158,7 @@ func TestClientErrorKinds(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		h      http.Handler
-		do     func(context.Context, *bss.Client) error
+		do     func(context.Context, bss.API) error
 		kind   lifecycle.Kind
 		phrase string
 	}{

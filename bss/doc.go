@@ -27,6 +27,6 @@
 // [IsDiskWipeArmed].
 //
 // [Params] edits a kernel command line and keeps the rest unchanged, [SetMetaData] and
-// [SetUserData] edit cloud-init data, [Client] is the HTTP client, and package bsstest tests
+// [SetUserData] edit cloud-init data, [New] returns the HTTP client, and package bsstest tests
 // implementations of [API].
 package bss

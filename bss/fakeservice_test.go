@@ -274,7 +274,7 @@ func (m inMemoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return rec.Result(), nil
 }
 
-func newClientForHandler(h http.Handler) *bss.Client {
+func newClientForHandler(h http.Handler) bss.API {
 	return bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: inMemoryTransport{h}}})
 }
 

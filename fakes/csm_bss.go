@@ -15,7 +15,7 @@ import (
 )
 
 // BSS returns a client of the boot script service. As in the real service, concurrent writes can
-// overwrite each other. Each call returns a new client. Like [bss.Client], the client is a
+// overwrite each other. Each call returns a new client. Like that of [bss.New], the client is a
 // [bss.Locker] for callers that share it.
 func (c *Cluster) BSS() bss.API { return &bssClient{c: c} }
 

@@ -19,7 +19,7 @@ const extraGrace = 30 * time.Second
 type StuckError struct {
 	Node     string
 	Blockers []Blocker
-	At       time.Time // time of the observation
+	at       time.Time // time of the observation
 }
 
 // Error lists every pod with its controller, the reason, and how long it has blocked the drain.
@@ -29,7 +29,7 @@ func (e *StuckError) Error() string {
 	}
 	var text []string
 	for _, b := range e.Blockers {
-		text = append(text, fmt.Sprintf("%s, for %v", b, e.At.Sub(b.Since).Round(time.Second)))
+		text = append(text, fmt.Sprintf("%s, for %v", b, e.at.Sub(b.Since).Round(time.Second)))
 	}
 	left := "1 pod is left"
 	if n := len(e.Blockers); n != 1 {
@@ -40,7 +40,7 @@ func (e *StuckError) Error() string {
 
 // remainingPodsError returns the error of a drain whose context has ended.
 func (d *drainer) remainingPodsError(ctx context.Context) error {
-	e := &StuckError{Node: d.node, At: time.Now()}
+	e := &StuckError{Node: d.node, at: time.Now()}
 	for _, t := range d.order {
 		b, _ := d.describeBlocker(t)
 		e.Blockers = append(e.Blockers, b)

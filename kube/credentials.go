@@ -20,15 +20,27 @@ type SecretRef struct {
 	User string
 }
 
-// SecretCredentials is a [lifecycle.Credentials] over the Secrets of a cluster:
+// secretCredentials is the Credentials of [NewSecretCredentials].
+type secretCredentials struct {
+	api  Objects
+	refs map[string]SecretRef
+}
+
+var _ lifecycle.Credentials = (*secretCredentials)(nil)
+
+// NewSecretCredentials returns the credentials in refs, from the Secrets of a cluster, and does no
+// I/O:
 //
 //	creds := kube.NewSecretCredentials(api, map[string]kube.SecretRef{
 //		"admin-client": {Namespace: "default", Name: "admin-client-auth", Username: "client-id", Password: "client-secret"},
 //	})
 //
 // Each call of Credential reads the Secret, so that a rotated password is used at once. The value
-// is not trimmed: a line feed at the end is part of the password. SecretCredentials is safe for
-// concurrent use.
+// is not trimmed: a line feed at the end is part of the password.
+//
+// Errors: NotFound for an unknown name, a missing Secret, and a Secret without the keys; Denied
+// without the right to read the Secret; Invalid for malformed data, a nil api, or a reference
+// without namespace or name; and those of the API.
 //
 // The cluster role of package kube/kubeclient does not include the right to read Secrets, because
 // it would apply to every Secret of the cluster. Grant the right for the single Secrets, in each of
@@ -38,28 +50,17 @@ type SecretRef struct {
 //	apiVersion: rbac.authorization.k8s.io/v1
 //	metadata: {name: lifecycle-credentials, namespace: default}
 //	rules: [{apiGroups: [""], resources: [secrets], resourceNames: [admin-client-auth], verbs: [get]}]
-type SecretCredentials struct {
-	api  Objects
-	refs map[string]SecretRef
+func NewSecretCredentials(api Objects, refs map[string]SecretRef) lifecycle.Credentials {
+	return &secretCredentials{api: api, refs: maps.Clone(refs)}
 }
 
-var _ lifecycle.Credentials = (*SecretCredentials)(nil)
-
-// NewSecretCredentials returns the credentials in refs, and does no I/O. With a nil api, or a
-// reference without namespace or name, Credential returns Invalid.
-func NewSecretCredentials(api Objects, refs map[string]SecretRef) *SecretCredentials {
-	return &SecretCredentials{api: api, refs: maps.Clone(refs)}
-}
-
-// Credential returns the credential of that name. Kinds: NotFound for an unknown name, a missing
-// Secret, and a Secret without the keys; Denied without the right to read the Secret; Invalid for
-// malformed data; and those of the API.
-func (s *SecretCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+// Credential returns the credential of that name.
+func (s *secretCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.readCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
 }
 
-func (s *SecretCredentials) readCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+func (s *secretCredentials) readCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	ref, ok := s.refs[name]
 	switch {
 	case s.api == nil:

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// Config configures a [Store].
+// Config configures a store.
 type Config struct {
 	Recipients []string              // public keys: "age1…", "age1pq1…"; the owner of any of them can open a backup
 	Identities lifecycle.Credentials // source of the private keys; without it, backups can be made but not opened
@@ -16,29 +16,30 @@ type Config struct {
 	Name string
 }
 
-// Store is a [backup.Store] and [backup.Sealer] that encrypts archives and stores them in another
-// store. A Store is safe for concurrent use if the other store is.
-//
-// Private keys are not cached: they are looked up for each archive, so that they can be rotated.
-type Store struct {
+// sealer is the Store of [New].
+type sealer struct {
 	store backup.Store
 	cfg   Config
 }
 
 var (
-	_ backup.Store  = (*Store)(nil)
-	_ backup.Sealer = (*Store)(nil)
+	_ backup.Store  = (*sealer)(nil)
+	_ backup.Sealer = (*sealer)(nil)
 )
 
-// New returns a Store over store, and does no I/O.
-func New(store backup.Store, cfg Config) *Store {
+// New returns a Store that encrypts archives and keeps them in store, and does no I/O. The result
+// is also a [backup.Sealer]. Its Put refuses an unencrypted archive as Precondition, because a
+// wrapper then hides the method Seal.
+//
+// Private keys are not cached: they are looked up for each archive, so that they can be rotated.
+func New(store backup.Store, cfg Config) backup.Store {
 	if cfg.Name == "" {
 		cfg.Name = "age"
 	}
-	return &Store{store, cfg}
+	return &sealer{store, cfg}
 }
 
-func (s *Store) checkConfigured() error {
+func (s *sealer) checkConfigured() error {
 	if s.store == nil {
 		return lifecycle.Invalid.Errorf("the store passed to agecrypt.New is nil: pass one, such as s3store.New(…)")
 	}
@@ -46,7 +47,7 @@ func (s *Store) checkConfigured() error {
 }
 
 // Get opens an object without decrypting it. Errors are those of the underlying store.
-func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+func (s *sealer) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	err := s.checkConfigured()
 	var r io.ReadCloser
 	if err == nil {
@@ -56,7 +57,7 @@ func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 }
 
 // List lists objects. Errors are those of the underlying store.
-func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (s *sealer) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	err := s.checkConfigured()
 	var objects []backup.Object
 	if err == nil {
@@ -66,7 +67,7 @@ func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error
 }
 
 // Delete removes an object. Errors are those of the underlying store.
-func (s *Store) Delete(ctx context.Context, key string) error {
+func (s *sealer) Delete(ctx context.Context, key string) error {
 	err := s.checkConfigured()
 	if err == nil {
 		err = s.store.Delete(ctx, key)

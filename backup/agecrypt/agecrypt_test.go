@@ -218,7 +218,7 @@ func TestOpenErrors(t *testing.T) {
 	})
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
-	_, err = store.Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
+	_, err = store.(backup.Sealer).Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, `sealed with "gpg"`)
 }
@@ -286,13 +286,13 @@ func TestOpenAuthenticates(t *testing.T) {
 		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
 	})
 	var sealed bytes.Buffer
-	w, how, err := store.Seal(t.Context(), &sealed)
+	w, how, err := store.(backup.Sealer).Seal(t.Context(), &sealed)
 	require.NoError(t, err)
 	_, err = io.WriteString(w, content)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
 	read := func(data []byte) (string, error) {
-		r, err := store.Open(t.Context(), bytes.NewReader(data), how)
+		r, err := store.(backup.Sealer).Open(t.Context(), bytes.NewReader(data), how)
 		if err != nil {
 			return "", err
 		}
@@ -339,7 +339,7 @@ func FuzzOpen(f *testing.F) {
 		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
 	})
 	var sealed bytes.Buffer
-	w, how, err := store.Seal(f.Context(), &sealed)
+	w, how, err := store.(backup.Sealer).Seal(f.Context(), &sealed)
 	require.NoError(f, err)
 	_, err = io.WriteString(w, content)
 	require.NoError(f, errors.Join(err, w.Close()))
@@ -347,7 +347,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte("age-encryption.org/v1\n-> scrypt AAAA 62\nAAAA\n--- AAAA\n"))
 	f.Add([]byte("age-encryption.org/v1\n" + strings.Repeat("-> X25519 A\nA\n", 100)))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		r, err := store.Open(t.Context(), bytes.NewReader(data), how)
+		r, err := store.(backup.Sealer).Open(t.Context(), bytes.NewReader(data), how)
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 			return

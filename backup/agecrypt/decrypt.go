@@ -17,7 +17,7 @@ import (
 //
 // Errors: NotFound without a private key; Precondition when no available key opens the archive, or
 // another program encrypted it; Invalid for a malformed key; and those of the Credentials.
-func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
+func (s *sealer) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	plain, err := s.newDecryptingReader(ctx, r, sealing)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
@@ -25,10 +25,10 @@ func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (
 	return plain, nil
 }
 
-func (s *Store) newDecryptingReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
-	if sealing.Algorithm != Algorithm {
+func (s *sealer) newDecryptingReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
+	if sealing.Algorithm != algorithm {
 		return nil, lifecycle.Precondition.Errorf("the archive is sealed with %.100q, but this store supports only "+
-			"%s: use the store that made it", sealing.Algorithm, Algorithm)
+			"%s: use the store that made it", sealing.Algorithm, algorithm)
 	}
 	identities, err := s.loadIdentities(ctx)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *Store) newDecryptingReader(ctx context.Context, r io.Reader, sealing ba
 	return plain, nil
 }
 
-func (s *Store) loadIdentities(ctx context.Context) ([]age.Identity, error) {
+func (s *sealer) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	if s.cfg.Identities == nil {
 		return nil, lifecycle.NotFound.Errorf("agecrypt.Config.Identities is nil: set the source of the private keys")
 	}

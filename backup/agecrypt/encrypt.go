@@ -13,19 +13,19 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// Algorithm is the name of this encryption in manifests.
-const Algorithm = "age-encryption.org/v1"
+// algorithm is the name of this encryption in manifests.
+const algorithm = "age-encryption.org/v1"
 
-// RecipientFingerprint returns the name of a recipient in manifests and errors: 16 hex digits of
+// recipientFingerprint returns the name of a recipient in manifests and errors: 16 hex digits of
 // the SHA-256 of the public key as age-keygen(1) prints it.
-func RecipientFingerprint(recipient string) string {
+func recipientFingerprint(recipient string) string {
 	sum := sha256.Sum256([]byte(recipient))
 	return hex.EncodeToString(sum[:8])
 }
 
 // Seal returns a writer that encrypts into w. Errors: Invalid for missing, malformed or
 // incompatible recipients.
-func (s *Store) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
+func (s *sealer) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
 	recipients, sealing, err := parseRecipients(s.cfg.Recipients)
 	if err != nil {
 		return nil, backup.Sealing{}, lifecycle.Wrap(err, "")
@@ -34,14 +34,14 @@ func (s *Store) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sea
 	return out, sealing, lifecycle.Wrap(err, "")
 }
 
-// CheckRecipients returns the Invalid error with which [Store.Seal] would refuse these public keys.
+// CheckRecipients returns the Invalid error with which a store would refuse these public keys.
 func CheckRecipients(recipients []string) error {
 	_, _, err := parseRecipients(recipients)
 	return lifecycle.Wrap(err, "")
 }
 
 func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, error) {
-	sealing := backup.Sealing{Algorithm: Algorithm}
+	sealing := backup.Sealing{Algorithm: algorithm}
 	if len(recipients) == 0 {
 		return nil, sealing, lifecycle.Invalid.Errorf(
 			"Recipients is empty: add the public keys that may open the backup")
@@ -56,7 +56,7 @@ func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, erro
 				`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
 		}
 		all = append(all, parsed...)
-		sealing.Recipients = append(sealing.Recipients, RecipientFingerprint(text))
+		sealing.Recipients = append(sealing.Recipients, recipientFingerprint(text))
 	}
 	if _, err := age.Encrypt(io.Discard, all...); err != nil {
 		return nil, sealing, lifecycle.Invalid.Errorf(

@@ -14,7 +14,7 @@ const ageHeader = "age-encryption.org/v1\n" // the first line of every age file 
 
 // Put stores an object. An unencrypted archive is a Precondition error: it means that another Store
 // wraps this one and hides its Seal method. Other errors are those of the underlying store.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
+func (s *sealer) Put(ctx context.Context, key string, r io.Reader) error {
 	err := s.checkConfigured()
 	if err == nil && isArchiveKey(key) {
 		r = &encryptedOnlyReader{r: r}

@@ -10,11 +10,11 @@ import (
 )
 
 // Delete removes the object under key, durably. Directories that become empty stay.
-func (s *Store) Delete(ctx context.Context, key string) error {
+func (s *dirStore) Delete(ctx context.Context, key string) error {
 	return lifecycle.Wrap(s.classifyError(s.deleteObject(ctx, key)), "")
 }
 
-func (s *Store) deleteObject(ctx context.Context, key string) error {
+func (s *dirStore) deleteObject(ctx context.Context, key string) error {
 	if err := s.validateKey(key); err != nil {
 		return err
 	}

@@ -12,38 +12,39 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// Config configures a [Store].
+// Config configures a store.
 type Config struct {
 	Dir string // created when the first object is stored
 }
 
-// Store is a [backup.Store] in a directory. It is safe for concurrent use, also by several
-// processes.
-//
-// Errors: Invalid for a key that [backup.CheckKey] refuses and for an empty Dir; Conflict for a key
-// that exists or whose parent is an object; NotFound; Denied when the file system denies access;
-// Unavailable when the disk is full or fails; Canceled or Timeout when the context ended.
-type Store struct {
+// dirStore is the Store of [New].
+type dirStore struct {
 	dir      string
 	wrapFile func(*os.File) io.Writer // wraps the file that an object is written to, so that tests can make it fail
 }
 
-var _ backup.Store = (*Store)(nil)
+var _ backup.Store = (*dirStore)(nil)
 
-// New returns a store in cfg.Dir, and does no I/O.
-func New(cfg Config) *Store {
-	return &Store{dir: cfg.Dir, wrapFile: func(f *os.File) io.Writer { return f }}
+// New returns a store in cfg.Dir, and does no I/O. Several processes may share the directory. An
+// object is written to a temporary file, synced, and linked to its name. Temporary files that are
+// left after a crash are removed after a day.
+//
+// Errors: Invalid for a key that [backup.CheckKey] refuses and for an empty Dir; Conflict for a key
+// that exists or whose parent is an object; NotFound; Denied when the file system denies access;
+// Unavailable when the disk is full or fails; Canceled or Timeout when the context ended.
+func New(cfg Config) backup.Store {
+	return &dirStore{dir: cfg.Dir, wrapFile: func(f *os.File) io.Writer { return f }}
 }
 
 // validateKey refuses an invalid key and an empty Dir.
-func (s *Store) validateKey(key string) error {
+func (s *dirStore) validateKey(key string) error {
 	if err := s.checkConfigured(); err != nil {
 		return err
 	}
 	return backup.CheckKey(key)
 }
 
-func (s *Store) checkConfigured() error {
+func (s *dirStore) checkConfigured() error {
 	if s.dir == "" {
 		return lifecycle.Invalid.Errorf("dirstore.Config.Dir is empty: name a directory")
 	}
@@ -51,7 +52,7 @@ func (s *Store) checkConfigured() error {
 }
 
 // classifyError adds a kind and the next thing to do to an error of the file system.
-func (s *Store) classifyError(err error) error {
+func (s *dirStore) classifyError(err error) error {
 	var known *lifecycle.Error
 	switch {
 	case err == nil || errors.As(err, &known):

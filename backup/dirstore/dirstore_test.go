@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 )
@@ -55,7 +56,7 @@ func TestFilePermissionsArePrivate(t *testing.T) {
 }
 
 func TestNoDirectory(t *testing.T) {
-	for name, store := range map[string]*dirstore.Store{"empty": dirstore.New(dirstore.Config{})} {
+	for name, store := range map[string]backup.Store{"empty": dirstore.New(dirstore.Config{})} {
 		_, err := store.Get(t.Context(), "k")
 		requireKind(t, lifecycle.Invalid, err)
 		_, err = store.List(t.Context(), "")

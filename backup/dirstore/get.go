@@ -9,7 +9,7 @@ import (
 )
 
 // Get opens the object under key.
-func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+func (s *dirStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	f, err := s.openObject(ctx, key)
 	if err != nil {
 		return nil, lifecycle.Wrap(s.classifyError(err), "")
@@ -17,7 +17,7 @@ func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	return f, nil
 }
 
-func (s *Store) openObject(ctx context.Context, key string) (*os.File, error) {
+func (s *dirStore) openObject(ctx context.Context, key string) (*os.File, error) {
 	if err := s.validateKey(key); err != nil {
 		return nil, err
 	}

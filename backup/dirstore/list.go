@@ -14,7 +14,7 @@ import (
 
 // List returns the objects whose keys start with prefix, in key order. A directory that does not
 // exist yet has no objects.
-func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (s *dirStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {
 		return nil, lifecycle.Wrap(s.classifyError(err), "")
@@ -22,7 +22,7 @@ func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error
 	return objects, nil
 }
 
-func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (s *dirStore) listObjects(ctx context.Context, prefix string) ([]backup.Object, error) {
 	if err := s.checkConfigured(); err != nil {
 		return nil, err
 	}

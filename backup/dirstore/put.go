@@ -15,11 +15,11 @@ const tempDir = ".tmp" // no key begins with a dot
 // Put stores the data of r under key. The object is written to a temporary file, synced, and linked
 // to its name, which fails if the name exists. Temporary files that are left after a crash are
 // removed after a day.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
+func (s *dirStore) Put(ctx context.Context, key string, r io.Reader) error {
 	return lifecycle.Wrap(s.classifyError(s.putObject(ctx, key, r)), "")
 }
 
-func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
+func (s *dirStore) putObject(ctx context.Context, key string, r io.Reader) error {
 	if err := s.validateKey(key); err != nil {
 		return err
 	}

@@ -1,11 +1,15 @@
 package gitsource
 
-import "io"
+import (
+	"io"
+
+	"github.com/ncnkit/lifecycle/bootsrv"
+)
 
 // NewWithoutHandshakeTimeout is New for tests on real sockets: only the fetch's timeout limits TLS.
-func NewWithoutHandshakeTimeout(cfg Config) *Source {
+func NewWithoutHandshakeTimeout(cfg Config) bootsrv.Source {
 	s := New(cfg)
-	s.transport.TLSHandshakeTimeout = 0
+	s.(*source).transport.TLSHandshakeTimeout = 0
 	return s
 }
 

@@ -18,13 +18,7 @@ import (
 
 // Fetch reads one file of a repository (Git pack protocol, version 0). The name is the last part of
 // its path.
-//
-// Errors: Invalid for a malformed URL or a bad Config; Denied for a host or address that [Config]
-// does not allow, for refused credentials, and for a link or submodule in place of a file; NotFound
-// for a missing repository, ref, commit or file; Unavailable for a server that cannot be reached or
-// sends a malformed answer, and for a file or commit above the limits; Timeout; Canceled. No error
-// quotes the URL's query.
-func (s *Source) Fetch(ctx context.Context, url string, limit int64) (name string, data []byte, err error) {
+func (s *source) Fetch(ctx context.Context, url string, limit int64) (name string, data []byte, err error) {
 	defer func() {
 		// The decoders below parse untrusted data, and may panic.
 		if r := recover(); r != nil {
@@ -42,7 +36,7 @@ func (s *Source) Fetch(ctx context.Context, url string, limit int64) (name strin
 	return name, data, nil
 }
 
-func (s *Source) fetchFile(ctx context.Context, url string, limit int64) (string, []byte, error) {
+func (s *source) fetchFile(ctx context.Context, url string, limit int64) (string, []byte, error) {
 	if limit <= 0 {
 		return "", nil, invalidErrorf("the limit is %d bytes: want more than 0", limit)
 	}
@@ -74,7 +68,7 @@ type uploadPackConn interface {
 	close()
 }
 
-func (s *Source) fetchCommitAndReadFile(ctx context.Context, at gitFileURL, limit int64) ([]byte, error) {
+func (s *source) fetchCommitAndReadFile(ctx context.Context, at gitFileURL, limit int64) ([]byte, error) {
 	w, err := s.openUploadPackConn(ctx, at)
 	if err != nil {
 		return nil, err
@@ -141,7 +135,7 @@ func resolveRef(adv *packp.AdvRefs, at gitFileURL) (plumbing.Hash, error) {
 
 // fetchCommit fetches one commit without its history. If the server supports filters, the answer
 // has no files above limit.
-func (s *Source) fetchCommit(
+func (s *source) fetchCommit(
 	ctx context.Context, w uploadPackConn, adv *packp.AdvRefs, want plumbing.Hash, limit int64,
 ) (*objectStore, error) {
 	req := packp.NewUploadPackRequest()

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// Config configures the allowed hosts, the credentials and the limits of a [Source].
+// Config configures the allowed hosts, the credentials and the limits of a source.
 type Config struct {
 	Egress bootsrv.Egress
 	TLS    *tls.Config // certificate authorities of the site; nil means the system's
@@ -26,15 +26,14 @@ type Config struct {
 	MaxObjects       int   // number of objects. Default: 100,000
 }
 
-// Source is a [bootsrv.Source]. To limit its memory, a Source runs two fetches at a time; others
-// wait. A Source keeps no connections, and need not be closed. A Source is safe for concurrent use.
-type Source struct {
+// source is the Source of [New].
+type source struct {
 	cfg       Config
 	transport *http.Transport
 	slots     chan struct{}
 }
 
-var _ bootsrv.Source = (*Source)(nil)
+var _ bootsrv.Source = (*source)(nil)
 
 const (
 	fetchTimeout         = time.Minute // maximum time of a fetch
@@ -42,10 +41,18 @@ const (
 	maxConcurrentFetches = 2           // fetches
 )
 
-// New returns a source, and does no I/O; the first use reports a bad config as Invalid.
-func New(cfg Config) *Source {
+// New returns a source, and does no I/O; the first use reports a bad config as Invalid. To limit
+// its memory, the source runs two fetches at a time; others wait. It keeps no connections, and need
+// not be closed.
+//
+// Errors: Invalid for a malformed URL or a bad Config; Denied for a host or address that [Config]
+// does not allow, for refused credentials, and for a link or submodule in place of a file; NotFound
+// for a missing repository, ref, commit or file; Unavailable for a server that cannot be reached or
+// sends a malformed answer, and for a file or commit above the limits; Timeout; Canceled. No error
+// quotes the URL's query.
+func New(cfg Config) bootsrv.Source {
 	cfg.MaxPackBytes = cmp.Or(cfg.MaxPackBytes, 32<<20)
 	cfg.MaxUnpackedBytes = cmp.Or(cfg.MaxUnpackedBytes, 64<<20)
 	cfg.MaxObjects = cmp.Or(cfg.MaxObjects, 100_000)
-	return &Source{cfg: cfg, transport: cfg.Egress.Transport(cfg.TLS), slots: make(chan struct{}, maxConcurrentFetches)}
+	return &source{cfg: cfg, transport: cfg.Egress.Transport(cfg.TLS), slots: make(chan struct{}, maxConcurrentFetches)}
 }

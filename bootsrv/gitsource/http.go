@@ -12,14 +12,14 @@ import (
 
 // httpConn talks over HTTP (gitprotocol-http, the smart form).
 type httpConn struct {
-	s      *Source
+	s      *source
 	base   string
 	host   string
 	auth   lifecycle.Credential
 	bodies []io.Closer
 }
 
-func (s *Source) openUploadPackConn(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
+func (s *source) openUploadPackConn(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
 	if err := s.cfg.Egress.CheckHostAllowed(at.host); err != nil {
 		return nil, err
 	}

@@ -24,7 +24,7 @@ type sshConn struct {
 
 // openSSH starts git-upload-pack on the server. openSSH uses only the keys and known hosts in
 // Config.SSH.
-func (s *Source) openSSH(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
+func (s *source) openSSH(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
 	if s.cfg.SSH == nil || s.cfg.SSH.HostKeyCallback == nil {
 		return nil, invalidErrorf("git+ssh:// needs Config.SSH with a HostKeyCallback that verifies the server's key")
 	}

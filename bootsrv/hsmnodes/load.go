@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
@@ -91,7 +92,7 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 			f = &nodeAddresses{}
 			of[e.Component] = f
 		}
-		if mac, ok := bootsrv.NormalizeMAC(e.MAC); ok {
+		if mac, ok := nodekey.NormalizeMAC(e.MAC); ok {
 			macs.recordOwnerOrConflict(mac, e.Component)
 			f.macs = append(f.macs, mac)
 		} else {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/reload"
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
@@ -80,10 +81,10 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 	return n.index.All(ctx, yield)
 }
 
-// Run calls Load at once and then periodically until ctx ends, as described at
-// [bootsrv.ReloadPeriodically].
+// Run calls Load at once and then periodically until ctx ends; then Run returns nil. A failed
+// load is retried after 1, 2, 4, … seconds. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.Wrap(bootsrv.ReloadPeriodically(ctx, every, n.Load, func(err error) {
+	return lifecycle.Wrap(reload.Periodically(ctx, every, n.Load, func(err error) {
 		if n.cfg.OnError != nil {
 			n.cfg.OnError(err)
 		}

@@ -18,14 +18,7 @@ import (
 
 // Convert reads an rpm package and writes its files as a tar.gz. After an error, the output is
 // incomplete: discard it.
-//
-// Errors: Invalid for a malformed, damaged or unsafe package, and for one above the limits;
-// Canceled and Timeout when ctx ends (checked at each read and write); otherwise the error of the
-// reader or the writer, with its kind.
-func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
-	if c == nil || c.cfg.MaxBytes == 0 {
-		return lifecycle.Invalid.Errorf("make a Converter with rpmtar.New")
-	}
+func (c *converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
 	if rpm == nil || tarball == nil {
 		return lifecycle.Invalid.Errorf("the reader or the writer is nil")
 	}

@@ -11,19 +11,24 @@ type Config struct {
 	MaxNameBytes   int   // of a name or a link's target. Default: 4096
 }
 
-// Converter turns rpm packages into tar.gz archives. A Converter is safe for concurrent use.
-type Converter struct{ cfg Config }
+// converter is the Converter of [New].
+type converter struct{ cfg Config }
 
-var _ bootsrv.Converter = (*Converter)(nil)
+var _ bootsrv.Converter = (*converter)(nil)
 
-// New returns a converter, and does no I/O.
-func New(cfg Config) *Converter {
+// New returns a converter of rpm packages into tar.gz archives, and does no I/O. After an error,
+// the output is incomplete: discard it.
+//
+// Errors: Invalid for a malformed, damaged or unsafe package, and for one above the limits;
+// Canceled and Timeout when ctx ends (checked at each read and write); otherwise the error of the
+// reader or the writer, with its kind.
+func New(cfg Config) bootsrv.Converter {
 	cfg.MaxHeaderBytes = positiveOrDefault(cfg.MaxHeaderBytes, 64<<20)
 	cfg.MaxEntries = positiveOrDefault(cfg.MaxEntries, 200_000)
 	cfg.MaxBytes = positiveOrDefault(cfg.MaxBytes, 8<<30)
 	cfg.MaxRatio = positiveOrDefault(cfg.MaxRatio, 250)
 	cfg.MaxNameBytes = positiveOrDefault(cfg.MaxNameBytes, 4096)
-	return &Converter{cfg}
+	return &converter{cfg}
 }
 
 func positiveOrDefault[T int | int64](value, preset T) T {

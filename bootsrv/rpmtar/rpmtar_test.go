@@ -497,5 +497,4 @@ func TestIOErrorsKeepTheirKind(t *testing.T) {
 
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(c.Convert(t.Context(), nil, io.Discard)))
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(c.Convert(t.Context(), bytes.NewReader(rpm), nil)))
-	require.ErrorIs(t, new(rpmtar.Converter).Convert(t.Context(), bytes.NewReader(rpm), io.Discard), lifecycle.Invalid)
 }

@@ -10,7 +10,7 @@ import (
 
 // callS3 sends a request. All failures of the store and its credentials are Unavailable, so that
 // booting nodes retry.
-func callS3[T any](ctx context.Context, c *Content, request func(context.Context) (T, error)) (T, error) {
+func callS3[T any](ctx context.Context, c *content, request func(context.Context) (T, error)) (T, error) {
 	out, err := s3client.CallWithKeyRefresh(ctx, c.client, request)
 	switch kind, status := lifecycle.KindOf(err), s3client.HTTPStatusOf(err); {
 	case err == nil, ctx.Err() != nil && status == 0:

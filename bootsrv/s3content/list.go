@@ -17,7 +17,7 @@ const maxListedFiles = 100_000 // files in a directory
 
 // List returns the names of the objects directly in dir (ListObjectsV2 with a delimiter, page by
 // page), sorted. Answers are cached for Config.CacheTTL.
-func (c *Content) List(ctx context.Context, dir string) ([]string, error) {
+func (c *content) List(ctx context.Context, dir string) ([]string, error) {
 	names, err := c.listCached(ctx, dir)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
@@ -25,7 +25,7 @@ func (c *Content) List(ctx context.Context, dir string) ([]string, error) {
 	return names, nil
 }
 
-func (c *Content) listCached(ctx context.Context, dir string) ([]string, error) {
+func (c *content) listCached(ctx context.Context, dir string) ([]string, error) {
 	if c.err != nil {
 		return nil, c.err
 	}
@@ -36,7 +36,7 @@ func (c *Content) listCached(ctx context.Context, dir string) ([]string, error) 
 	return slices.Clone(names), err
 }
 
-func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]string, error) {
+func (c *content) listObjects(ctx context.Context, dir string, _ []string) ([]string, error) {
 	prefix := ""
 	if key, ok := c.objectKey(dir); ok {
 		prefix = key + "/"

@@ -28,7 +28,7 @@ type cachedObject struct {
 }
 
 // Open opens an object. Reads of a large object fail after ctx ends.
-func (c *Content) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (c *content) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	f, err := c.openObject(ctx, name)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
@@ -36,7 +36,7 @@ func (c *Content) Open(ctx context.Context, name string) (*bootsrv.File, error) 
 	return f, nil
 }
 
-func (c *Content) openObject(ctx context.Context, name string) (*bootsrv.File, error) {
+func (c *content) openObject(ctx context.Context, name string) (*bootsrv.File, error) {
 	if c.err != nil {
 		return nil, c.err
 	}
@@ -75,7 +75,7 @@ func objectVersion(o *cachedObject) string {
 
 // fetchObjectIfChanged gets an object from the store, or returns last if the object has not
 // changed. The content of a large object is not read.
-func (c *Content) fetchObjectIfChanged(ctx context.Context, name string, last *cachedObject) (*cachedObject, error) {
+func (c *content) fetchObjectIfChanged(ctx context.Context, name string, last *cachedObject) (*cachedObject, error) {
 	key, _ := c.objectKey(name)
 	in := &s3.GetObjectInput{Bucket: &c.cfg.Bucket, Key: &key}
 	if last != nil && last.etag != "" {
@@ -117,7 +117,7 @@ func truncatedReadError(ctx context.Context, key string, err error) error {
 
 // objectStream is a large object that is being read. An objectStream belongs to one goroutine.
 type objectStream struct {
-	c    *Content
+	c    *content
 	ctx  context.Context
 	name string
 	key  string

@@ -41,13 +41,8 @@ const (
 	maxAttempts           = 3
 )
 
-// Content is a [bootsrv.Content] and a [bootsrv.Storer] in a bucket. A Content is safe for
-// concurrent use, also by several processes.
-//
-// Kinds of errors: NotFound for missing objects, invalid names, and names with an element that
-// begins with a dot; Invalid for a bad [Config], and for an invalid name in Store; Unavailable for
-// all errors of the store, so that booting nodes retry; Timeout; Canceled.
-type Content struct {
+// content is the Content of [New].
+type content struct {
 	cfg     Config
 	err     error // the problem of a bad cfg; all methods return it
 	client  *s3client.Client
@@ -56,12 +51,17 @@ type Content struct {
 }
 
 var (
-	_ bootsrv.Content = (*Content)(nil)
-	_ bootsrv.Storer  = (*Content)(nil)
+	_ bootsrv.Content = (*content)(nil)
+	_ bootsrv.Storer  = (*content)(nil)
 )
 
-// New returns a content, and does no I/O; the first use reports a bad Config as Invalid.
-func New(cfg Config) *Content {
+// New returns the content of a bucket, and does no I/O; the first use reports a bad Config as
+// Invalid. The content is also a [bootsrv.Storer]. Several processes may share the bucket.
+//
+// Kinds of errors: NotFound for missing objects, invalid names, and names with an element that
+// begins with a dot; Invalid for a bad [Config], and for an invalid name in Store; Unavailable for
+// all errors of the store, so that booting nodes retry; Timeout; Canceled.
+func New(cfg Config) bootsrv.Content {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
 	cfg.CacheTTL = cmp.Or(cfg.CacheTTL, time.Second)
 	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, 32<<20)
@@ -71,7 +71,7 @@ func New(cfg Config) *Content {
 		Timeout:  cfg.Timeout,
 		Attempts: maxAttempts, MaxBackoff: time.Second,
 	}
-	c := &Content{cfg: cfg, client: s3client.New(client)}
+	c := &content{cfg: cfg, client: s3client.New(client)}
 	if err := cmp.Or(client.Check(), cfg.validate()); err != nil {
 		c.err = lifecycle.Invalid.Errorf("s3content.Config: %w", err)
 	}
@@ -118,7 +118,7 @@ func isServableName(name string) bool {
 }
 
 // objectKey returns the object's key for a file, and false for an invalid name.
-func (c *Content) objectKey(name string) (string, bool) {
+func (c *content) objectKey(name string) (string, bool) {
 	if !isServableName(name) {
 		return "", false
 	}

@@ -107,7 +107,8 @@ func TestConfig(t *testing.T) {
 			requireKind(t, lifecycle.Invalid, err)
 			_, err = c.List(t.Context(), "kickstarts")
 			requireKind(t, lifecycle.Invalid, err)
-			requireKind(t, lifecycle.Invalid, c.Store(t.Context(), "a", func(io.Writer) error { return nil }))
+			writeNothing := func(io.Writer) error { return nil }
+			requireKind(t, lifecycle.Invalid, c.(bootsrv.Storer).Store(t.Context(), "a", writeNothing))
 		})
 	}
 }
@@ -565,7 +566,7 @@ func TestStore(t *testing.T) {
 			cfg := startServer(t, s)
 			c := s3content.New(cfg)
 			text := strings.Repeat("text", 100_000)
-			require.NoError(t, c.Store(t.Context(), "clientpkgs/tar/a.tar.gz", write(text)))
+			require.NoError(t, c.(bootsrv.Storer).Store(t.Context(), "clientpkgs/tar/a.tar.gz", write(text)))
 			got, _ := s.getObject("clientpkgs/tar/a.tar.gz")
 			require.Equal(t, sha256Hex(text), sha256Hex(got))
 			left, err := os.ReadDir(cfg.SpoolDir)
@@ -576,14 +577,16 @@ func TestStore(t *testing.T) {
 	t.Run("what is there is not written again", func(t *testing.T) {
 		s := newFakeS3()
 		s.putObject("a", "one")
-		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(io.Writer) error {
+		storer := s3content.New(startServer(t, s)).(bootsrv.Storer)
+		require.NoError(t, storer.Store(t.Context(), "a", func(io.Writer) error {
 			t.Error("it was written")
 			return nil
 		}))
 	})
 	t.Run("somebody is first", func(t *testing.T) {
 		s := newFakeS3()
-		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(w io.Writer) error {
+		storer := s3content.New(startServer(t, s)).(bootsrv.Storer)
+		require.NoError(t, storer.Store(t.Context(), "a", func(w io.Writer) error {
 			s.putObject("a", "first")
 			return write("second")(w)
 		}))
@@ -600,7 +603,7 @@ func TestStore(t *testing.T) {
 		names, err := c.List(t.Context(), "tar")
 		require.NoError(t, err)
 		require.Empty(t, names)
-		require.NoError(t, c.Store(t.Context(), "tar/a", write("one")))
+		require.NoError(t, c.(bootsrv.Storer).Store(t.Context(), "tar/a", write("one")))
 		data, _ := readFile(t, c, "tar/a")
 		require.Equal(t, "one", data)
 		names, err = c.List(t.Context(), "tar")
@@ -616,9 +619,9 @@ func TestStore(t *testing.T) {
 			}
 			return r.Method == http.MethodPut
 		})
-		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Store(t.Context(), "a", write("x")))
+		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).(bootsrv.Storer).Store(t.Context(), "a", write("x")))
 		cfg.SpoolDir += "/none"
-		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Store(t.Context(), "a", write("x")))
+		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).(bootsrv.Storer).Store(t.Context(), "a", write("x")))
 	})
 }
 
@@ -638,7 +641,7 @@ func TestStoreOverTLS(t *testing.T) {
 		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
 		SpoolDir: t.TempDir(), Timeout: time.Minute,
 	})
-	require.NoError(t, c.Store(t.Context(), "a", func(w io.Writer) error {
+	require.NoError(t, c.(bootsrv.Storer).Store(t.Context(), "a", func(w io.Writer) error {
 		_, err := w.Write([]byte("one"))
 		return err
 	}))

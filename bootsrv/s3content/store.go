@@ -23,11 +23,11 @@ import (
 // If-None-Match, so that the store does not replace an object of another server. With a store that
 // lacks this header, the last of two concurrent calls wins. Before the request, Store writes the
 // output to an unnamed temporary file in Config.SpoolDir.
-func (c *Content) Store(ctx context.Context, name string, write func(io.Writer) error) error {
+func (c *content) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	return lifecycle.Wrap(c.storeIfAbsent(ctx, name, write), "")
 }
 
-func (c *Content) storeIfAbsent(ctx context.Context, name string, write func(io.Writer) error) error {
+func (c *content) storeIfAbsent(ctx context.Context, name string, write func(io.Writer) error) error {
 	if c.err != nil {
 		return c.err
 	}
@@ -52,7 +52,7 @@ func (c *Content) storeIfAbsent(ctx context.Context, name string, write func(io.
 }
 
 // objectExists asks the store, without the cache.
-func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
+func (c *content) objectExists(ctx context.Context, key string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	_, err := callS3(ctx, c, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
@@ -65,7 +65,7 @@ func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
 }
 
 // writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
-func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
+func (c *content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
 	fail := func(err error) error {
 		return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.SpoolDir",
 			err)
@@ -96,7 +96,7 @@ func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, 
 }
 
 // uploadIfAbsent uploads the object if there is none.
-func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSeeker, sum string, size int64) error {
+func (c *content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSeeker, sum string, size int64) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout+time.Duration(size>>20)*time.Second) // allows 1 MiB/s
 	defer cancel()
 	put := func(none *string) error {
@@ -129,7 +129,7 @@ func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSe
 
 // contentMD5UnlessPlainHTTP returns the Content-MD5 of a body, which every store checks. Over plain
 // HTTP, contentMD5UnlessPlainHTTP returns nil, because the signature covers the body.
-func (c *Content) contentMD5UnlessPlainHTTP(sum string) *string {
+func (c *content) contentMD5UnlessPlainHTTP(sum string) *string {
 	if strings.HasPrefix(c.cfg.Endpoint, "http://") {
 		return nil
 	}

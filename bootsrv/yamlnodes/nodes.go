@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/reload"
 )
 
 // Config configures the directory and its limits. Only Dir is required.
@@ -102,7 +103,7 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 // Changed files are loaded when two polls in a row find the same state, so that Run does not load
 // incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.Wrap(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated),
+	return lifecycle.Wrap(reload.Periodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated),
 		"")
 }
 

@@ -50,21 +50,26 @@ type Inventory interface {
 	RoleMembers(ctx context.Context, role string) ([]string, error)
 }
 
-// Client is the [crus.Boot] of BOS. A Client is safe for concurrent use.
-//
-// The kinds of its errors: NotFound for an unknown template; Invalid for a template that BOS
-// refuses to boot; Unknown when the answer to Start was lost; Unauthenticated, Denied, Unavailable,
-// Canceled and Timeout.
-type Client struct {
+// client is the Boot of [New].
+type client struct {
 	http *httpx.Client
 	cfg  Config
 }
 
-var _ crus.Boot = (*Client)(nil)
+var _ crus.Boot = (*client)(nil)
 
-// New returns a client. New does no I/O; the first use reports a bad Config as Invalid.
-func New(cfg Config) *Client {
-	return &Client{
+// New returns the [crus.Boot] of BOS, and does no I/O; the first use reports a bad Config as
+// Invalid.
+//
+// BOS calls a node stable only if the node reports the boot artifacts of the template, so
+// [crus.BootDone] proves the image. Cancel deletes the pending sessions that have one of the nodes,
+// and disables the components on which BOS works. A power command that BOS has sent is not undone.
+//
+// The kinds of its errors: NotFound for an unknown template; Invalid for a template that BOS
+// refuses to boot; Unknown when the answer to Start was lost; Unauthenticated, Denied, Unavailable,
+// Canceled and Timeout.
+func New(cfg Config) crus.Boot {
+	return &client{
 		httpx.New(httpx.Config{
 			Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20,
 		}), cfg,
@@ -73,7 +78,7 @@ func New(cfg Config) *Client {
 
 // getJSON reads from BOS. A 404 counts as NotFound only if BOS itself sent it: a gateway may have
 // no route to BOS while it starts.
-func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out any) error {
+func (c *client) getJSON(ctx context.Context, path string, query url.Values, out any) error {
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path, Query: query}, out)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusNotFound && !status.Problem {
@@ -83,10 +88,10 @@ func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out
 }
 
 // Traits implements [crus.Boot].
-func (*Client) Traits() crus.BootTraits { return crus.BootTraits{PowersOn: true, Queues: true} }
+func (*client) Traits() crus.BootTraits { return crus.BootTraits{PowersOn: true, Queues: true} }
 
 // CheckCanBoot implements [crus.Boot].
-func (c *Client) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
+func (c *client) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
 	return lifecycle.Wrap(c.checkTemplateCoversNodes(ctx, template, xnames), "")
 }
 
@@ -96,7 +101,7 @@ type bootSet struct {
 	Roles  []string `json:"node_roles_groups"`
 }
 
-func (c *Client) checkTemplateCoversNodes(ctx context.Context, name string, xnames []string) error {
+func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnames []string) error {
 	if name == "" {
 		return lifecycle.Invalid.Errorf("BOS needs the name of a template")
 	}
@@ -138,7 +143,7 @@ func (c *Client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 
 // listBootSetNodes returns the nodes of a boot set. Like BOS, listBootSetNodes ignores unknown
 // groups.
-func (c *Client) listBootSetNodes(ctx context.Context, set bootSet) ([]string, error) {
+func (c *client) listBootSetNodes(ctx context.Context, set bootSet) ([]string, error) {
 	nodes := set.Nodes
 	for i, name := range slices.Concat(set.Groups, set.Roles) {
 		find := c.cfg.Inventory.RoleMembers
@@ -158,11 +163,11 @@ func (c *Client) listBootSetNodes(ctx context.Context, set bootSet) ([]string, e
 var xnamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.
-func (c *Client) Start(ctx context.Context, id, template string, xnames []string) error {
+func (c *client) Start(ctx context.Context, id, template string, xnames []string) error {
 	return lifecycle.Wrap(c.createRebootSession(ctx, id, template, xnames), "")
 }
 
-func (c *Client) createRebootSession(ctx context.Context, id, template string, xnames []string) error {
+func (c *client) createRebootSession(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
 		return lifecycle.Invalid.Errorf("no nodes are selected: BOS would reboot all of the template %s", template)
 	}
@@ -215,7 +220,7 @@ func isSessionOfRequest(session, id string) bool { return strings.HasPrefix(sess
 // maxIDs keeps a request within the 4 KiB that uWSGI accepts by default.
 const maxIDs = 100
 
-func (c *Client) readComponents(ctx context.Context, xnames []string) (map[string]component, error) {
+func (c *client) readComponents(ctx context.Context, xnames []string) (map[string]component, error) {
 	byID := map[string]component{}
 	for ids := range slices.Chunk(xnames, maxIDs) {
 		var list []component
@@ -230,7 +235,7 @@ func (c *Client) readComponents(ctx context.Context, xnames []string) (map[strin
 }
 
 // readSessionsByNode returns the sessions of a request, by the nodes of their limits.
-func (c *Client) readSessionsByNode(ctx context.Context, id string, query url.Values) (map[string]session, error) {
+func (c *client) readSessionsByNode(ctx context.Context, id string, query url.Values) (map[string]session, error) {
 	var all []session
 	err := c.getJSON(ctx, "/v2/sessions", query, &all)
 	byNode := map[string]session{}
@@ -246,7 +251,7 @@ func (c *Client) readSessionsByNode(ctx context.Context, id string, query url.Va
 
 // Status implements [crus.Boot]. BOS calls a node stable only if the node reports the boot
 // artifacts of the template, so [crus.BootDone] proves the image.
-func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
+func (c *client) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
 	components, err := c.readComponents(ctx, xnames)
 	var sessions map[string]session
 	if err == nil && slices.ContainsFunc(xnames, func(x string) bool {
@@ -287,11 +292,11 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 
 // Cancel implements [crus.Boot]. It deletes the pending sessions that have one of the nodes, and
 // disables the components on which BOS works. A power command that BOS has sent is not undone.
-func (c *Client) Cancel(ctx context.Context, id string, xnames []string) error {
+func (c *client) Cancel(ctx context.Context, id string, xnames []string) error {
 	return lifecycle.Wrap(c.cancelPendingReboots(ctx, id, xnames), "")
 }
 
-func (c *Client) cancelPendingReboots(ctx context.Context, id string, xnames []string) error {
+func (c *client) cancelPendingReboots(ctx context.Context, id string, xnames []string) error {
 	pending, err := c.readSessionsByNode(ctx, id, url.Values{"status": {"pending"}})
 	if err != nil {
 		return err

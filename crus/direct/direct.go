@@ -60,29 +60,31 @@ type Image struct {
 // maxCalls limits the concurrent calls of Command, and those of WLM.
 const maxCalls = 8
 
-// Client is a [crus.Boot]. A Client is safe for concurrent use.
-type Client struct {
+// booter is the Boot of [New].
+type booter struct {
 	cfg   Config
 	slots chan struct{} // a send takes a slot for a call, a receive frees it
 }
 
-var _ crus.Boot = (*Client)(nil)
+var _ crus.Boot = (*booter)(nil)
 
-// New returns a client. New does no I/O.
-func New(cfg Config) *Client {
+// New returns a [crus.Boot], and does no I/O. Start returns when the commands have run and the
+// nodes are on again; Status then tells which nodes have failed. Without Config.BSS, any template
+// is accepted.
+func New(cfg Config) crus.Boot {
 	if cfg.Journal == nil {
 		cfg.Journal = journal.NewMemory()
 	}
-	return &Client{cfg: cfg, slots: make(chan struct{}, maxCalls)}
+	return &booter{cfg: cfg, slots: make(chan struct{}, maxCalls)}
 }
 
 // Traits implements [crus.Boot]. A Command alone is assumed to need a running node.
-func (c *Client) Traits() crus.BootTraits {
+func (c *booter) Traits() crus.BootTraits {
 	return crus.BootTraits{PowersOn: c.cfg.Power != nil, UsesWLM: c.cfg.CommandUsesWLM}
 }
 
 // CheckCanBoot implements [crus.Boot]. Without BSS, any template is accepted.
-func (c *Client) CheckCanBoot(ctx context.Context, template string, nodes []string) error {
+func (c *booter) CheckCanBoot(ctx context.Context, template string, nodes []string) error {
 	err := c.checkConfig(template)
 	for _, node := range nodes {
 		if err == nil && c.cfg.Power != nil {
@@ -95,7 +97,7 @@ func (c *Client) CheckCanBoot(ctx context.Context, template string, nodes []stri
 	return lifecycle.Wrap(err, "")
 }
 
-func (c *Client) checkConfig(template string) error {
+func (c *booter) checkConfig(template string) error {
 	image, ok := c.cfg.Images[template]
 	switch {
 	case c.cfg.Command == nil && c.cfg.Power == nil:
@@ -122,7 +124,7 @@ func (c *Client) checkConfig(template string) error {
 }
 
 // bootDevice returns Config.BootDevice or its default.
-func (c *Client) bootDevice() power.Device {
+func (c *booter) bootDevice() power.Device {
 	if c.cfg.BSS != nil {
 		return cmp.Or(c.cfg.BootDevice, power.PXE)
 	}
@@ -132,8 +134,8 @@ func (c *Client) bootDevice() power.Device {
 func runID(id, node string) string { return id + "-" + node }
 
 // Start implements [crus.Boot]. Start returns when the commands have run and the nodes are on
-// again. [Client.Status] tells which nodes have failed.
-func (c *Client) Start(ctx context.Context, id, template string, nodes []string) error {
+// again. Status tells which nodes have failed.
+func (c *booter) Start(ctx context.Context, id, template string, nodes []string) error {
 	if len(nodes) == 0 {
 		return lifecycle.Invalid.Errorf("no nodes are selected")
 	}
@@ -155,7 +157,7 @@ func (c *Client) Start(ctx context.Context, id, template string, nodes []string)
 }
 
 // runOrResumeReboot begins or continues the run of a node.
-func (c *Client) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
+func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
 	status, err := journal.StatusOf(ctx, c.cfg.Journal, run)
 	switch {
 	case err == nil && status.State == lifecycle.StateOpen:
@@ -176,7 +178,7 @@ func (c *Client) runOrResumeReboot(ctx context.Context, run string, args rebootA
 
 // Status implements [crus.Boot]. A reboot that was interrupted is [crus.BootNone], or
 // [crus.BootPartial] once it may have reached the node: Start continues it.
-func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
+func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
 	all := make([]crus.BootStatus, len(nodes))
 	for i, node := range nodes {
 		records, err := c.cfg.Journal.Records(ctx, runID(id, node))
@@ -190,7 +192,7 @@ func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.
 	return all, nil
 }
 
-func (c *Client) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
+func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
 	run := journal.Summarize(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
@@ -224,7 +226,7 @@ func stepMayHaveRebooted(s journal.StepStatus) bool {
 }
 
 // Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.
-func (c *Client) Cancel(ctx context.Context, id string, nodes []string) error {
+func (c *booter) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
 		err := engine.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn",
 			engine.WithJournal(c.cfg.Journal))

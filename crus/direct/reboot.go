@@ -33,7 +33,7 @@ type rebootArgs struct {
 	LastFetch  int64  `json:"lastFetch,omitempty"`  // of the boot script, before the reboot
 }
 
-func (c *Client) planFromJournalArgs(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
+func (c *booter) planFromJournalArgs(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
 	var args rebootArgs
 	if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
 		return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not a reboot of a compute node", kind)
@@ -43,7 +43,7 @@ func (c *Client) planFromJournalArgs(_ context.Context, kind string, text, _ jso
 
 // buildRebootPlan returns the plan of a reboot. The plan has its own target, because the session's
 // run has locked the node.
-func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
+func (c *booter) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
 	if c.cfg.BSS != nil {
@@ -69,7 +69,7 @@ func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 	return p
 }
 
-func (c *Client) powerCycleSteps(node string) []lifecycle.Step {
+func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
 	withBMC := func(f func(context.Context, power.BMC) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			bmc, err := c.cfg.BMC(ctx, node)
@@ -103,7 +103,7 @@ func (c *Client) powerCycleSteps(node string) []lifecycle.Step {
 }
 
 // setBootDevice accepts a BMC without a boot override, unless the site has named a device.
-func (c *Client) setBootDevice(ctx context.Context, bmc power.BMC) error {
+func (c *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
 	if _, err := c.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) && c.cfg.BootDevice == "" {
 		lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so its boot order counts")
 		return nil
@@ -114,7 +114,7 @@ func (c *Client) setBootDevice(ctx context.Context, bmc power.BMC) error {
 // runSiteRebootCommand fails if the command replaces the reason of the session's drain. The session
 // would take that for an administrator's drain, and so leave every node out of service without an
 // error.
-func (c *Client) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
+func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	before, err := c.awaitDrainedAndIdle(ctx, a.Node)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (c *Client) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 
 // awaitDrainedAndIdle returns a node's state, and refuses a node that somebody has resumed since
 // the session last checked.
-func (c *Client) awaitDrainedAndIdle(ctx context.Context, node string) (state crus.Node, err error) {
+func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state crus.Node, err error) {
 	if c.cfg.WLM == nil {
 		return state, nil
 	}
@@ -155,7 +155,7 @@ func (c *Client) awaitDrainedAndIdle(ctx context.Context, node string) (state cr
 }
 
 // setBootImageInBSS refuses management nodes, whose disks depend on their boot parameters.
-func (c *Client) setBootImageInBSS(ctx context.Context, xname string, image Image) error {
+func (c *booter) setBootImageInBSS(ctx context.Context, xname string, image Image) error {
 	update := func() error {
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {
 			if strings.Contains(e.Params, "metal.") {

@@ -15,23 +15,23 @@ const probeNode = "lifecycle-permission-probe"
 
 // Settings implements [crus.WLM]. To learn the user's rights, Settings asks Slurm to change a node
 // that does not exist: slurmctld checks the user first, and logs the attempt.
-func (c *Client) Settings(ctx context.Context) (crus.WLMSettings, error) {
+func (c *wlm) Settings(ctx context.Context) (crus.WLMSettings, error) {
 	settings, err := c.readSettings(ctx)
 	return settings, lifecycle.Wrap(err, "")
 }
 
-func (c *Client) readSettings(ctx context.Context) (s crus.WLMSettings, err error) {
+func (c *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) {
 	if err := c.checkMinSlurmVersion(ctx); err != nil {
 		return s, err
 	}
-	out, err := c.runScontrolOrSqueue(ctx, Show, "show", "config")
+	out, err := c.runScontrolOrSqueue(ctx, showCommand, "show", "config")
 	if err != nil {
 		return s, err
 	}
 	if s, err = parseConfig(out); err != nil {
 		return s, err
 	}
-	_, err = c.runScontrolOrSqueue(ctx, Show, "update", "NodeName="+probeNode, "State=UNDRAIN")
+	_, err = c.runScontrolOrSqueue(ctx, showCommand, "update", "NodeName="+probeNode, "State=UNDRAIN")
 	isScontrolsAnswer := errors.As(err, new(*lifecycle.ExitError))
 	switch kind := lifecycle.KindOf(err); {
 	case isScontrolsAnswer && kind == lifecycle.Denied:

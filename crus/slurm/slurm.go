@@ -23,16 +23,17 @@ var squeueScript string
 
 // The names of the commands, as a [lifecycle.Runner] sees them.
 const (
-	Show   = "slurm.show"   // changes nothing
-	Update = "slurm.update" // changes nodes
-	Jobs   = "slurm.jobs"   // runs squeue
+	showCommand   = "slurm.show"   // changes nothing
+	updateCommand = "slurm.update" // changes nodes
+	jobsCommand   = "slurm.jobs"   // runs squeue
 )
 
 // Scripts returns the programs that this package runs on nodes, by the names of their commands.
 func Scripts() map[string]string {
 	return map[string]string{
-		Show: "# " + Show + "\n" + scontrolScript, Update: "# " + Update + "\n" + scontrolScript,
-		Jobs: "# " + Jobs + "\n" + squeueScript,
+		showCommand:   "# " + showCommand + "\n" + scontrolScript,
+		updateCommand: "# " + updateCommand + "\n" + scontrolScript,
+		jobsCommand:   "# " + jobsCommand + "\n" + squeueScript,
 	}
 }
 
@@ -51,25 +52,27 @@ type Config struct {
 	Names  Names            // default: the names are Slurm's
 }
 
-// Client is the [crus.WLM] of Slurm. A Client is safe for concurrent use.
+// wlm is the WLM of [New].
+type wlm struct {
+	cfg         Config
+	isSupported atomic.Bool // the version was checked
+}
+
+var _ crus.WLM = (*wlm)(nil)
+
+// New returns the [crus.WLM] of Slurm, and does no I/O. With Config.Names, PartitionNodes returns
+// Invalid. To learn the user's rights, Settings asks Slurm to change a node that does not exist,
+// and slurmctld logs that attempt.
 //
 // The kinds of its errors: Denied when the user may not change nodes; NotFound for a change of a
 // node that Slurm does not know; Invalid when there is no scontrol, or one before 22.05;
 // Unavailable when slurmctld, munge or the node does not answer; Unknown when the answer to a
 // change was lost; Internal for other refusals of Slurm.
-type Client struct {
-	cfg         Config
-	isSupported atomic.Bool // the version was checked
-}
-
-var _ crus.WLM = (*Client)(nil)
-
-// New returns a client. New does no I/O.
-func New(cfg Config) *Client {
+func New(cfg Config) crus.WLM {
 	if cfg.Runner == nil {
 		cfg.Runner = Local{}
 	}
-	return &Client{cfg: cfg}
+	return &wlm{cfg: cfg}
 }
 
 // callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld does not
@@ -81,12 +84,12 @@ const callTimeout = time.Minute
 const maxListBytes = 100_000
 
 // NodeStates implements [crus.WLM].
-func (c *Client) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
+func (c *wlm) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes, err := c.readNodes(ctx, xnames)
 	return nodes, lifecycle.Wrap(err, "")
 }
 
-func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) {
+func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) {
 	names, err := c.slurmNames(ctx, ids)
 	if err != nil {
 		return nil, err
@@ -122,19 +125,19 @@ func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, erro
 
 // scontrolShowNodes returns one line for each node of a list, or for all nodes, also of hidden
 // partitions.
-func (c *Client) scontrolShowNodes(ctx context.Context, list ...string) (string, error) {
+func (c *wlm) scontrolShowNodes(ctx context.Context, list ...string) (string, error) {
 	if err := c.checkMinSlurmVersion(ctx); err != nil {
 		return "", err
 	}
-	return c.runScontrolOrSqueue(ctx, Show, append([]string{"-a", "-o", "show", "node"}, list...)...)
+	return c.runScontrolOrSqueue(ctx, showCommand, append([]string{"-a", "-o", "show", "node"}, list...)...)
 }
 
 // findNodesWithJobs returns which of the nodes have a job. A node with a suspended job has the
 // state IDLE.
-func (c *Client) findNodesWithJobs(ctx context.Context, names []string) (map[string]bool, error) {
+func (c *wlm) findNodesWithJobs(ctx context.Context, names []string) (map[string]bool, error) {
 	hasJobs := map[string]bool{}
 	for _, list := range chunkNodeLists(names) {
-		out, err := c.runScontrolOrSqueue(ctx, Jobs, list)
+		out, err := c.runScontrolOrSqueue(ctx, jobsCommand, list)
 		if err != nil {
 			return nil, err
 		}
@@ -156,11 +159,11 @@ const oldestVersion = "22.05"
 
 var versionField = regexp.MustCompile(`\b\d\d\.\d\d\b`)
 
-func (c *Client) checkMinSlurmVersion(ctx context.Context) error {
+func (c *wlm) checkMinSlurmVersion(ctx context.Context) error {
 	if c.isSupported.Load() {
 		return nil
 	}
-	out, err := c.runScontrolOrSqueue(ctx, Show, "--version")
+	out, err := c.runScontrolOrSqueue(ctx, showCommand, "--version")
 	if err != nil {
 		return err
 	}
@@ -173,7 +176,7 @@ func (c *Client) checkMinSlurmVersion(ctx context.Context) error {
 }
 
 // PartitionNodes implements [crus.WLM]. With Config.Names the error is Invalid.
-func (c *Client) PartitionNodes(ctx context.Context, partition string) (nodes []string, err error) {
+func (c *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []string, err error) {
 	if c.cfg.Names != nil {
 		return nil, lifecycle.Invalid.Errorf("this site names nodes by xnames: select them by a group")
 	}
@@ -198,7 +201,7 @@ func (c *Client) PartitionNodes(ctx context.Context, partition string) (nodes []
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 // slurmNames returns Slurm's names of the nodes.
-func (c *Client) slurmNames(ctx context.Context, xnames []string) (names []string, err error) {
+func (c *wlm) slurmNames(ctx context.Context, xnames []string) (names []string, err error) {
 	names = xnames
 	if c.cfg.Names != nil {
 		if names, err = c.cfg.Names.NodeNames(ctx, xnames); err != nil {
@@ -238,27 +241,27 @@ func chunkNodeLists(names []string) []string {
 }
 
 // Drain implements [crus.WLM].
-func (c *Client) Drain(ctx context.Context, xnames []string, reason string) error {
+func (c *wlm) Drain(ctx context.Context, xnames []string, reason string) error {
 	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "")
 }
 
 // Undrain implements [crus.WLM].
-func (c *Client) Undrain(ctx context.Context, xnames []string) error {
+func (c *wlm) Undrain(ctx context.Context, xnames []string) error {
 	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=UNDRAIN"), "")
 }
 
 // Fail implements [crus.WLM].
-func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error {
+func (c *wlm) Fail(ctx context.Context, xnames []string, reason string) error {
 	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "")
 }
 
 // Wake implements [crus.WLM].
-func (c *Client) Wake(ctx context.Context, xnames []string) error {
+func (c *wlm) Wake(ctx context.Context, xnames []string) error {
 	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=POWER_UP"), "")
 }
 
 // Resume implements [crus.WLM].
-func (c *Client) Resume(ctx context.Context, xnames []string) error {
+func (c *wlm) Resume(ctx context.Context, xnames []string) error {
 	err := c.scontrolUpdateNodes(ctx, xnames, "State=RESUME")
 	var exit *lifecycle.ExitError
 	// some were in service already; the others are now
@@ -271,7 +274,7 @@ func (c *Client) Resume(ctx context.Context, xnames []string) error {
 	return lifecycle.Wrap(err, "")
 }
 
-func (c *Client) scontrolUpdateNodes(ctx context.Context, xnames []string, change ...string) error {
+func (c *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change ...string) error {
 	names, err := c.slurmNames(ctx, xnames)
 	if err != nil {
 		return err
@@ -280,7 +283,7 @@ func (c *Client) scontrolUpdateNodes(ctx context.Context, xnames []string, chang
 		return lifecycle.NotFound.Errorf("%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
 	for _, list := range chunkNodeLists(names) {
-		if _, err := c.runScontrolOrSqueue(ctx, Update,
+		if _, err := c.runScontrolOrSqueue(ctx, updateCommand,
 			append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
 			return err
 		}
@@ -288,12 +291,12 @@ func (c *Client) scontrolUpdateNodes(ctx context.Context, xnames []string, chang
 	return nil
 }
 
-func (c *Client) runScontrolOrSqueue(ctx context.Context, name string, args ...string) (string, error) {
+func (c *wlm) runScontrolOrSqueue(ctx context.Context, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var out bytes.Buffer
 	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{
-		Name: name, Script: Scripts()[name], Args: args, Stdout: &out, ReadOnly: name != Update,
+		Name: name, Script: Scripts()[name], Args: args, Stdout: &out, ReadOnly: name != updateCommand,
 	})
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
@@ -320,7 +323,7 @@ func classifyExitError(exit *lifecycle.ExitError, name string) lifecycle.Kind {
 	} {
 		switch {
 		case !strings.Contains(exit.Stderr, r.text):
-		case r.kind == lifecycle.Unknown && name != Update:
+		case r.kind == lifecycle.Unknown && name != updateCommand:
 			return lifecycle.Unavailable
 		default:
 			return r.kind

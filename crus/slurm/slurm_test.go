@@ -32,7 +32,7 @@ func (s *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Co
 	case cmd.Args[0] == "show":
 		_, _ = io.WriteString(cmd.Stdout, s.config)
 		return lifecycle.Result{}, nil
-	case cmd.Name == slurm.Jobs:
+	case cmd.Name == "slurm.jobs":
 		_, _ = io.WriteString(cmd.Stdout, s.jobs)
 		return lifecycle.Result{}, nil
 	}

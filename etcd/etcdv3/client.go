@@ -19,7 +19,7 @@ const (
 	CACredential = "etcd-ca"
 )
 
-// Config configures a [Client].
+// Config configures a client.
 type Config struct {
 	// Endpoints are the client URLs of the members. List all of them, because an omitted member may
 	// be the only one that is up.
@@ -30,28 +30,33 @@ type Config struct {
 	Timeout time.Duration
 }
 
-// Client is an [etcd.Cluster], safe for concurrent use.
-type Client struct {
+// cluster is the Cluster of [New].
+type cluster struct {
 	cfg         Config
 	dialOptions []grpc.DialOption // tests connect in memory
 }
 
-var _ etcd.Cluster = (*Client)(nil)
+var _ etcd.Cluster = (*cluster)(nil)
 
-// New returns a Client, and does no I/O; errors in cfg are reported by the first call, as Invalid.
-func New(cfg Config) *Client {
+// New returns a client of a cluster, and does no I/O; the first call reports errors in cfg as
+// Invalid.
+//
+// When a member does not answer, Members takes up to twice Config.Timeout. Members returns Conflict
+// if the endpoints belong to different clusters. Snapshot has no overall time limit, and returns
+// Unavailable if the member sends no data for Config.Timeout.
+func New(cfg Config) etcd.Cluster {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 5 * time.Second
 	}
-	return &Client{cfg: cfg}
+	return &cluster{cfg: cfg}
 }
 
-func (c *Client) tlsLoginConfig() etcdconn.Login {
+func (c *cluster) tlsLoginConfig() etcdconn.Login {
 	return etcdconn.Login{Credentials: c.cfg.Credentials, Client: ClientCredential, CA: CACredential}
 }
 
 // dialEndpoint returns a client for one endpoint.
-func (c *Client) dialEndpoint(endpoint string, secure *tls.Config) (*clientv3.Client, error) {
+func (c *cluster) dialEndpoint(endpoint string, secure *tls.Config) (*clientv3.Client, error) {
 	cfg := etcdconn.NewFailFastConfig(endpoint)
 	cfg.DialOptions = append(cfg.DialOptions, c.dialOptions...)
 	if etcdconn.IsHTTPS(endpoint) {

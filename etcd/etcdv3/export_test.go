@@ -5,11 +5,13 @@ import (
 	"net"
 
 	"google.golang.org/grpc"
+
+	"github.com/ncnkit/lifecycle/etcd"
 )
 
 // NewWithDialer returns a Client that connects through dial.
-func NewWithDialer(cfg Config, dial func(ctx context.Context, addr string) (net.Conn, error)) *Client {
+func NewWithDialer(cfg Config, dial func(ctx context.Context, addr string) (net.Conn, error)) etcd.Cluster {
 	c := New(cfg)
-	c.dialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
+	c.(*cluster).dialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
 	return c
 }

@@ -71,7 +71,7 @@ func (w *grpcCluster) clientURLs() []string {
 }
 
 // newClient returns a client with the default timeout.
-func (w *grpcCluster) newClient(endpoints ...string) *etcdv3.Client {
+func (w *grpcCluster) newClient(endpoints ...string) etcd.Cluster {
 	return etcdv3.NewWithDialer(etcdv3.Config{Endpoints: endpoints}, w.dial)
 }
 

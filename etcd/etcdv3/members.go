@@ -12,7 +12,7 @@ import (
 
 // Members implements [etcd.Cluster]. When a member does not answer, the call takes up to twice
 // [Config].Timeout. Conflict: the endpoints belong to different clusters.
-func (c *Client) Members(ctx context.Context) ([]etcd.Member, error) {
+func (c *cluster) Members(ctx context.Context) ([]etcd.Member, error) {
 	v, err := c.probeCluster(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")

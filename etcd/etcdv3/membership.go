@@ -14,7 +14,7 @@ import (
 )
 
 // Add implements [etcd.Cluster].
-func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
+func (c *cluster) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
 	urls := strings.Split(peer, ",")
 	if _, err := types.NewURLs(urls); err != nil {
 		return added, lifecycle.Invalid.Errorf(
@@ -34,7 +34,7 @@ func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err e
 }
 
 // Remove implements [etcd.Cluster].
-func (c *Client) Remove(ctx context.Context, id uint64) error {
+func (c *cluster) Remove(ctx context.Context, id uint64) error {
 	return lifecycle.Wrap(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
 		_, err := client.MemberRemove(ctx, id)
 		return err
@@ -43,7 +43,7 @@ func (c *Client) Remove(ctx context.Context, id uint64) error {
 
 // changeMembership sends a membership change once, to a healthy member other than the leaving one.
 // The leaving member would exit before it can respond.
-func (c *Client) changeMembership(
+func (c *cluster) changeMembership(
 	ctx context.Context, leaving uint64, send func(context.Context, *clientv3.Client) error,
 ) error {
 	v, err := c.probeCluster(ctx)

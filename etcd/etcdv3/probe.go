@@ -37,7 +37,7 @@ type endpointStatus struct {
 
 // probeCluster probes every configured endpoint, and then the client URLs of members that no
 // endpoint reached.
-func (c *Client) probeCluster(ctx context.Context) (clusterView, error) {
+func (c *cluster) probeCluster(ctx context.Context) (clusterView, error) {
 	secure, err := c.tlsLoginConfig().LoadTLSConfig(ctx, c.cfg.Endpoints)
 	if err != nil {
 		return clusterView{}, err
@@ -94,7 +94,7 @@ func noQuorumError(answers []endpointStatus) error {
 	return kind.Errorf("etcd has no quorum, or cannot be reached: %s", strings.Join(said, "; "))
 }
 
-func (c *Client) probeEndpoints(ctx context.Context, endpoints []string, secure *tls.Config) []endpointStatus {
+func (c *cluster) probeEndpoints(ctx context.Context, endpoints []string, secure *tls.Config) []endpointStatus {
 	answers := make([]endpointStatus, len(endpoints))
 	var wg sync.WaitGroup
 	for i, endpoint := range endpoints {
@@ -104,7 +104,7 @@ func (c *Client) probeEndpoints(ctx context.Context, endpoints []string, secure 
 	return answers
 }
 
-func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls.Config) endpointStatus {
+func (c *cluster) probeEndpoint(ctx context.Context, endpoint string, secure *tls.Config) endpointStatus {
 	a := endpointStatus{endpoint: endpoint}
 	a.err = c.withEndpointClient(ctx, endpoint, secure, func(ctx context.Context, client *clientv3.Client) error {
 		maintenance := clientv3.NewMaintenanceFromMaintenanceClient(
@@ -133,7 +133,7 @@ func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls
 }
 
 // withEndpointClient calls f with a client for one endpoint. Errors are classified as for a read.
-func (c *Client) withEndpointClient(
+func (c *cluster) withEndpointClient(
 	ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error,
 ) error {
 	client, err := c.dialEndpoint(endpoint, secure)

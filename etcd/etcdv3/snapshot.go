@@ -13,11 +13,11 @@ import (
 
 // Snapshot implements [etcd.Cluster]. There is no overall time limit. If the member sends no data
 // for [Config].Timeout, the error is Unavailable.
-func (c *Client) Snapshot(ctx context.Context, w io.Writer) error {
+func (c *cluster) Snapshot(ctx context.Context, w io.Writer) error {
 	return lifecycle.Wrap(c.streamSnapshot(ctx, w), "")
 }
 
-func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {
+func (c *cluster) streamSnapshot(ctx context.Context, w io.Writer) error {
 	v, err := c.probeCluster(ctx)
 	if err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 )
 
 // Secret locates a credential in a Kubernetes Secret. The kubeconfig needs the right to get that
-// Secret: see [kube.SecretCredentials].
+// Secret: see [kube.NewSecretCredentials].
 type Secret struct {
 	Namespace   string `json:"namespace"`
 	Name        string `json:"name"`

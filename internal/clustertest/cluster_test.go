@@ -25,6 +25,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stall"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
@@ -49,7 +50,7 @@ type cluster struct {
 	ctx    context.Context // ends when the guests make no progress
 	dir    string
 	guests []guest
-	kube   *kubeclient.Client
+	kube   kube.API
 	ssh    *sshrun.Runner
 }
 

@@ -46,9 +46,7 @@ func TestAPIServer(t *testing.T) {
 				API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget,
 				Timeout: patience,
 			}
-			for _, check := range kubetest.Checks() {
-				t.Run(check.Name, func(t *testing.T) { check.Run(t, harness) })
-			}
+			t.Run("conformance", func(t *testing.T) { kubetest.Run(t, harness) })
 			t.Run("volumes and heartbeats", s.testNodeState)
 			t.Run("a drain", s.testDrain)
 			t.Run("the manifest of the server", s.applyServerManifest)
@@ -150,7 +148,7 @@ func (s *apiServer) newClientset(t *testing.T, token string) *kubernetes.Clients
 	return clients
 }
 
-func (s *apiServer) newClient(t *testing.T, token string) *kubeclient.Client {
+func (s *apiServer) newClient(t *testing.T, token string) kube.API {
 	t.Helper()
 	return kubeclient.New(s.newClientset(t, token))
 }

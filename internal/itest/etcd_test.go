@@ -99,7 +99,7 @@ type etcdNodes struct {
 	certs      string // folder
 	client, ca lifecycle.Credential
 	nodes      []*etcdNode
-	cluster    *etcdv3.Client
+	cluster    etcd.Cluster
 }
 
 // TestEtcd runs package etcd against three real members, each a process of its own.

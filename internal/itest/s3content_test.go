@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/s3store"
+	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/bootsrvtest"
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
 )
@@ -128,7 +129,7 @@ func TestS3ContentRefused(t *testing.T) {
 		require.ErrorContains(t, err, why)
 		_, err = c.List(testContext(t), "kickstarts")
 		requireKind(t, lifecycle.Unavailable, err)
-		requireKind(t, lifecycle.Unavailable, c.Store(testContext(t), "clientpkgs/tar/a.tar.gz",
+		requireKind(t, lifecycle.Unavailable, c.(bootsrv.Storer).Store(testContext(t), "clientpkgs/tar/a.tar.gz",
 			func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
 	}
 	require.Empty(t, g.listFiles(t))

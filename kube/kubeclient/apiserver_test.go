@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
@@ -67,7 +68,7 @@ func (s *apiServer) restConfig(t *testing.T) *rest.Config {
 	return cfg
 }
 
-func (s *apiServer) newClient(t *testing.T) *kubeclient.Client {
+func (s *apiServer) newClient(t *testing.T) kube.API {
 	t.Helper()
 	clientset, err := kubernetes.NewForConfig(s.restConfig(t))
 	require.NoError(t, err)
@@ -78,7 +79,7 @@ func (s *apiServer) newClient(t *testing.T) *kubeclient.Client {
 	return kubeclient.New(clientset)
 }
 
-func newTestCluster(t *testing.T, layout fakes.Layout) (*fakes.Cluster, *apiServer, *kubeclient.Client) {
+func newTestCluster(t *testing.T, layout fakes.Layout) (*fakes.Cluster, *apiServer, kube.API) {
 	t.Helper()
 	world := fakes.NewCluster(t, layout)
 	s := startAPIServer(t, fakekube.Config{Cluster: world})

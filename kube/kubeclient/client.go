@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Config configures a [Client]. Exactly one of REST, Kubeconfig and InCluster is required.
+// Config configures a client. Exactly one of REST, Kubeconfig and InCluster is required.
 type Config struct {
 	REST       *rest.Config // copied; its QPS and Burst are a client-side rate limit
 	Kubeconfig string       // path of a kubeconfig file; no environment variable is read for it
@@ -30,8 +30,30 @@ type Config struct {
 	clientset kubernetes.Interface // of New
 }
 
-// Client implements [kube.API] and [kube.Limiter] for real clusters, and is safe for concurrent
-// use. Share one Client: MaxEvictions limits only evictions through the same Client.
+// client is the API of [New] and [NewFromConfig].
+type client struct {
+	cfg Config
+
+	mu    sync.Mutex
+	rest  rest.Interface // for the core group; used for all requests
+	slots chan struct{}
+
+	betaEvictions atomic.Bool // the server knows only evictions of policy/v1beta1
+}
+
+var (
+	_ kube.API     = (*client)(nil)
+	_ kube.Limiter = (*client)(nil)
+)
+
+// New returns a client that uses the clientset with its limits and connections, and does no I/O.
+// The fake clientset of client-go is Invalid, because it has no REST client. For errors, see
+// [NewFromConfig].
+func New(clientset kubernetes.Interface) kube.API { return NewFromConfig(Config{clientset: clientset}) }
+
+// NewFromConfig returns a client for cfg, and does no I/O. With an invalid cfg or kubeconfig file,
+// every call returns Invalid. The client is also a [kube.Limiter]. Share one client: MaxEvictions
+// limits only the evictions through the same client.
 //
 // Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for
 // 409, and for 410 with a [kube.GoneError]; Invalid for other 4xx, for an invalid Config, and for
@@ -43,28 +65,7 @@ type Config struct {
 // Reads are retried a few times if the server sends Retry-After; writes never. After 401 or 403, a
 // call is retried for 5 s, because an API server that has just started does not know roles and
 // service accounts yet. Refused calls have no effect.
-type Client struct {
-	cfg Config
-
-	mu    sync.Mutex
-	rest  rest.Interface // for the core group; used for all requests
-	slots chan struct{}
-
-	betaEvictions atomic.Bool // the server knows only evictions of policy/v1beta1
-}
-
-var (
-	_ kube.API     = (*Client)(nil)
-	_ kube.Limiter = (*Client)(nil)
-)
-
-// New returns a Client that uses the clientset with its limits and connections, and does no I/O.
-// The fake clientset of client-go is Invalid, because it has no REST client.
-func New(clientset kubernetes.Interface) *Client { return NewFromConfig(Config{clientset: clientset}) }
-
-// NewFromConfig returns a Client for cfg, and does no I/O. With an invalid cfg or kubeconfig file,
-// every call returns Invalid.
-func NewFromConfig(cfg Config) *Client {
+func NewFromConfig(cfg Config) kube.API {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 30 * time.Second
 	}
@@ -74,16 +75,16 @@ func NewFromConfig(cfg Config) *Client {
 	if cfg.MaxEvictions <= 0 {
 		cfg.MaxEvictions = 128
 	}
-	return &Client{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}
+	return &client{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}
 }
 
 // EvictionSemaphore limits the evictions that run at the same time: a send takes a slot, a receive
 // frees it.
-func (c *Client) EvictionSemaphore() chan struct{} { return c.slots }
+func (c *client) EvictionSemaphore() chan struct{} { return c.slots }
 
 // restClient returns the REST client, and makes it at the first call. After a failure, the next
 // call tries again, because the kubeconfig may have been repaired.
-func (c *Client) restClient() (rest.Interface, error) {
+func (c *client) restClient() (rest.Interface, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.rest != nil {

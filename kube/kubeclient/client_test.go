@@ -280,7 +280,7 @@ func TestKubeconfig(t *testing.T) {
 // Calls are slowed down only by a limit in Config.REST.
 func TestLimits(t *testing.T) {
 	serveInBubble(t, (&requestRecorder{}).ServeHTTP, overHTTP2, func(t *testing.T, cfg kubeclient.Config) {
-		calls := func(c *kubeclient.Client, n int) time.Duration {
+		calls := func(c kube.API, n int) time.Duration {
 			began := time.Now()
 			for range n {
 				require.NoError(t, read(t.Context(), c))
@@ -292,8 +292,9 @@ func TestLimits(t *testing.T) {
 		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
 	})
 
-	require.Equal(t, 128, cap(kubeclient.New(nil).EvictionSemaphore()))
-	require.Equal(t, 3, cap(kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3}).EvictionSemaphore()))
+	require.Equal(t, 128, cap(kubeclient.New(nil).(kube.Limiter).EvictionSemaphore()))
+	limited := kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3})
+	require.Equal(t, 3, cap(limited.(kube.Limiter).EvictionSemaphore()))
 }
 
 // New uses the clientset's connections and credentials.

@@ -25,7 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func runConformanceSuite(t *testing.T, world *fakes.Cluster, c *kubeclient.Client, object kube.ObjectQuery) {
+func runConformanceSuite(t *testing.T, world *fakes.Cluster, c kube.API, object kube.ObjectQuery) {
 	t.Helper()
 	k := world.Kubernetes()
 	kubetest.Run(t, kubetest.Harness{
@@ -119,7 +119,7 @@ func TestClusterRole(t *testing.T) {
 }
 
 // runRebuildChecks makes the reads of the checks before a rebuild.
-func runRebuildChecks(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
+func runRebuildChecks(t *testing.T, world *fakes.Cluster, c kube.API) {
 	t.Helper()
 	ctx := t.Context()
 	site := world.Site()
@@ -131,7 +131,7 @@ func runRebuildChecks(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) 
 
 // drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is
 // therefore deleted.
-func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
+func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c kube.API) {
 	t.Helper()
 	ctx, k := t.Context(), world.Kubernetes()
 	k.AddWorkload(newWorkload("web", 2, "ncn-w002", "ncn-w003"))
@@ -158,7 +158,7 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c *kubeclient.Client
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
-func readNodeState(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
+func readNodeState(t *testing.T, world *fakes.Cluster, c kube.API) {
 	t.Helper()
 	want := []string{"kubernetes.io/csi/rbd^1"}
 	world.Kubernetes().ChangeNode("ncn-w001", func(n *kube.Node) { n.Volumes = want })

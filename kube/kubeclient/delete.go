@@ -14,7 +14,7 @@ import (
 // DeleteNode removes the Node object with that name and UID. An empty UID is Invalid, because a
 // node that has joined again has the same name. NotFound: there is no node of that name. Conflict:
 // the node has another UID.
-func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
+func (c *client) DeleteNode(ctx context.Context, name, uid string) error {
 	p, err := nodePath(name)
 	if err != nil {
 		return invalidError(name, "%w", err)
@@ -31,8 +31,8 @@ func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
 
 // DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0
 // removes the object even if its containers still run; nil means the pod's own grace period.
-// NotFound and Conflict as for [Client.Evict].
-func (c *Client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+// NotFound and Conflict as for Evict.
+func (c *client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	where, err := podPath(p, "")
 	if err != nil {
 		return invalidError("", "%w", err)

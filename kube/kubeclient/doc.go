@@ -27,8 +27,8 @@
 // There is no client-side rate limit unless [Config].REST sets one. With client-go's default of 5
 // requests per second, a drain of 100 pods would take 20 s instead of half a second. The server
 // protects itself (API Priority and Fairness): its 429 is the kind Unavailable, and package kube
-// retries. [Client.EvictionSemaphore] limits the evictions that run at the same time in all drains
-// that share the Client. A clientset that is given to [New] keeps its own limits.
+// retries. [Config].MaxEvictions limits the evictions that run at the same time in all drains
+// that share the client. A clientset that is given to [New] keeps its own limits.
 //
 // # Unresponsive servers
 //
@@ -40,7 +40,7 @@
 // # Credentials
 //
 // client-go reads the token files, exec plug-ins and client certificates of a kubeconfig again when
-// they change or expire. Only a change of the kubeconfig itself needs a new Client. Credentials are
+// they change or expire. Only a change of the kubeconfig itself needs a new client. Credentials are
 // removed from every error, in case a proxy returns them.
 //
 // # RBAC permissions
@@ -50,7 +50,7 @@
 //
 // # Connections
 //
-// Over HTTP/2, all calls and watches of a Client share a few connections. Over HTTP/1.1, as through
+// Over HTTP/2, all calls and watches of a client share a few connections. Over HTTP/1.1, as through
 // some proxies, each watch, and so each node that is being drained, needs its own connection.
 //
 // Package fakekube has a server to test against.

@@ -59,31 +59,31 @@ func truncatingHandler(n int) http.HandlerFunc {
 	}
 }
 
-type clientCall func(context.Context, *kubeclient.Client) error
+type clientCall func(context.Context, kube.API) error
 
 var (
-	read clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+	read clientCall = func(ctx context.Context, c kube.API) error {
 		_, err := c.Node(ctx, "w1")
 		return err
 	}
-	listAllPages clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+	listAllPages clientCall = func(ctx context.Context, c kube.API) error {
 		_, err := c.Pods(ctx, kube.PodQuery{})
 		return err
 	}
-	convertObject clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+	convertObject clientCall = func(ctx context.Context, c kube.API) error {
 		_, err := c.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "a", Name: "b"})
 		return err
 	}
-	patch clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+	patch clientCall = func(ctx context.Context, c kube.API) error {
 		_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Version: "7", Unschedulable: ptrTo(true)})
 		return err
 	}
-	remove clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.DeleteNode(ctx, "w1", "u-9") }
-	end    clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+	remove clientCall = func(ctx context.Context, c kube.API) error { return c.DeleteNode(ctx, "w1", "u-9") }
+	end    clientCall = func(ctx context.Context, c kube.API) error {
 		return c.DeletePod(ctx, webPodRef, zeroGrace)
 	}
-	evict clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.Evict(ctx, webPodRef, nil) }
-	watch clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+	evict clientCall = func(ctx context.Context, c kube.API) error { return c.Evict(ctx, webPodRef, nil) }
+	watch clientCall = func(ctx context.Context, c kube.API) error {
 		return c.WatchPods(ctx, kube.PodQuery{Node: "w1"}, "5", func(kube.PodChange) error { return nil })
 	}
 )

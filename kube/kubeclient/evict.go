@@ -21,7 +21,7 @@ import (
 // with a [kube.BlockedError] if disruption budgets refuse the eviction; Unavailable if an admission
 // webhook refuses it with any status, or if the namespace is being deleted, because the pod is then
 // about to terminate anyway.
-func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+func (c *client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	where, err := podPath(p, "eviction")
 	if err != nil {
 		return invalidError("", "%w", err)
@@ -55,7 +55,7 @@ const (
 )
 
 // serverUsesBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
-func (c *Client) serverUsesBetaEvictions(ctx context.Context) bool {
+func (c *client) serverUsesBetaEvictions(ctx context.Context) bool {
 	r := request{
 		action: "read the resources of the server", method: http.MethodGet, path: "/api/v1",
 	}

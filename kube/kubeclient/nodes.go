@@ -12,7 +12,7 @@ import (
 )
 
 // Node returns the current state of a node. An unknown node is NotFound.
-func (c *Client) Node(ctx context.Context, name string) (kube.Node, error) {
+func (c *client) Node(ctx context.Context, name string) (kube.Node, error) {
 	p, err := nodePath(name)
 	if err != nil {
 		return kube.Node{}, invalidError(name, "%w", err)
@@ -26,7 +26,7 @@ func (c *Client) Node(ctx context.Context, name string) (kube.Node, error) {
 }
 
 // Nodes returns all nodes, in the order of their names.
-func (c *Client) Nodes(ctx context.Context) ([]kube.Node, error) {
+func (c *client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	r := request{action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
 	var all []kube.Node
 	_, err := listAllPages(ctx, c, r, true, func() { all = nil }, func(n corev1.Node) {

@@ -12,7 +12,7 @@ import (
 
 // Objects returns the objects that match the query. If the query has a Name and there is no such
 // object, the error is NotFound. A resource that the server does not serve is NotFound too.
-func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+func (c *client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	t := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
 	p, err := t.urlPath()
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 }
 
 // CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
-func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	p, err := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource}.urlPath()
 	if err != nil {
 		return invalidError("", "%w", err)
@@ -55,7 +55,7 @@ func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 
 // DeleteObject deletes the object with that UID. An empty name or UID is Invalid. NotFound: there
 // is no object of that name. Conflict: the object has another UID.
-func (c *Client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+func (c *client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	p, err := resourceRef{
 		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,
 	}.urlPath()

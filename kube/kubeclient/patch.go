@@ -28,7 +28,7 @@ type mergePatch struct {
 // all taints, so a change of taints without p.Version is Invalid: a taint that somebody else has
 // just set could be lost. The timeAdded of taints is not kept. Conflict: the node's version is no
 // longer p.Version.
-func (c *Client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	where, err := nodePath(name)
 	if err != nil {
 		return kube.Node{}, invalidError(name, "%w", err)

@@ -16,7 +16,7 @@ import (
 // Pods returns the current pods that match the query, and the version of the list.
 //
 // Pods of one node are read in one answer, all others in pages of 500.
-func (c *Client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+func (c *client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	r, err := newPodListRequest("list pods", q)
 	if err != nil {
 		return kube.PodList{}, err
@@ -31,7 +31,7 @@ func (c *Client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error
 }
 
 // Budgets returns the disruption budgets of a namespace; "" means all namespaces.
-func (c *Client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
+func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
 	all, err := c.listBudgets(ctx, namespace, "v1")
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return all, err
@@ -45,7 +45,7 @@ func (c *Client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, 
 	return all, err
 }
 
-func (c *Client) listBudgets(ctx context.Context, namespace, version string) ([]kube.Budget, error) {
+func (c *client) listBudgets(ctx context.Context, namespace, version string) ([]kube.Budget, error) {
 	p, err := resourceRef{
 		group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets",
 	}.urlPath()

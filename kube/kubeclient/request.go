@@ -47,7 +47,7 @@ var (
 
 // doRequest sends the request and decodes the response into into. If into is nil, doRequest only
 // checks that the response is an API object.
-func (c *Client) doRequest(ctx context.Context, r request, into any) error {
+func (c *client) doRequest(ctx context.Context, r request, into any) error {
 	core, err := c.restClient()
 	if err != nil {
 		return invalidError(r.host, "%w", err)
@@ -192,7 +192,7 @@ type listPage[T any] struct {
 // list is read page by page. If the server has dropped the version of the first page, which happens
 // after five minutes, the whole list is read at once.
 func listAllPages[T any](
-	ctx context.Context, c *Client, r request, paged bool, begin func(), add func(T),
+	ctx context.Context, c *client, r request, paged bool, begin func(), add func(T),
 ) (string, error) {
 	params := map[string]string{}
 	for name, value := range r.params {

@@ -27,7 +27,7 @@ var errIdle = errors.New("the watch received no events")
 // knows the version. It returns nil when the server ends the watch, after five minutes at the
 // latest, or has been silent for [Config].WatchIdleTimeout: then list the pods again. A broken
 // connection is Unavailable.
-func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	r, err := newPodListRequest("watch pods", q)
 	if err != nil {
 		return err

@@ -43,34 +43,34 @@ type Harness struct {
 	Timeout, PollInterval time.Duration
 }
 
-// Check is one test of a [kube.API].
-type Check struct {
-	Name string
+// check is one test of a [kube.API].
+type check struct {
+	name string
 	run  func(s *suite)
 }
 
 // Run runs all checks, one after the other.
 func Run(tb TB, h Harness) {
 	tb.Helper()
-	for _, c := range Checks() {
-		c.Run(tb, h)
+	for _, c := range listChecks() {
+		c.runOn(tb, h)
 	}
 }
 
-// Run runs the check. Checks can be repeated on the same cluster, because they use new names.
-func (c Check) Run(tb TB, h Harness) {
+// runOn runs the check. Checks can be repeated on the same cluster, because they use new names.
+func (c check) runOn(tb TB, h Harness) {
 	tb.Helper()
 	h.Namespace = cmp.Or(h.Namespace, "kubetest")
 	h.Timeout, h.PollInterval = cmp.Or(h.Timeout, 10*time.Second), cmp.Or(h.PollInterval, 10*time.Millisecond)
-	c.run(&suite{conformance.WithPrefix(tb, c.Name), h, fmt.Sprintf("t%d", nameCounter.Add(1))})
+	c.run(&suite{conformance.WithPrefix(tb, c.name), h, fmt.Sprintf("t%d", nameCounter.Add(1))})
 }
 
 // nameCounter makes the names of objects unique within the process.
 var nameCounter atomic.Int64
 
-// Checks returns the checks in a fixed order.
-func Checks() []Check {
-	return []Check{
+// listChecks returns the checks in a fixed order.
+func listChecks() []check {
+	return []check{
 		{"nodes are listed by name", testListNodes},
 		{"a missing object is NotFound", testMissingObjectIsNotFound},
 		{"a canceled context is an error", testCanceledContext},

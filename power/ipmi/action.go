@@ -17,11 +17,11 @@ var chassisControls = map[power.Action]chassis.ChassisControl{
 	power.ActionReset:   chassis.ChassisControlHardReset,
 }
 
-// Do sends Chassis Control (IPMI v2.0 §28.3), once. Kinds as for [Controller.State], and:
+// Do sends Chassis Control (IPMI v2.0 §28.3), once. Kinds as for State, and:
 // Precondition when the machine's present state does not allow the action, Invalid for an action
 // that the BMC does not have, Unavailable when the command was not sent, Unknown when the command
 // was sent and no answer came.
-func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+func (c *controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	control, ok := chassisControls[a]
 	if !ok {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown action %q", string(a)), bmc.String())

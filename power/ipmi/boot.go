@@ -27,11 +27,11 @@ const (
 // SetBoot writes the boot flags (IPMI v2.0 §28.12, parameter 5). First, SetBoot tells the BMC not
 // to drop the flags after 60 seconds (parameter 3), and that the firmware has not handled them yet
 // (parameter 4). BMCs without these parameters are accepted. Use power.SetBoot to verify that the
-// BMC keeps the flags. Kinds as for [Controller.Do].
+// BMC keeps the flags. Kinds as for Do.
 //
 // "No override" is written as flags that are not valid. Valid flags would select a firmware, also
 // without a device.
-func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
+func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	flags, err := encodeBootFlags(b)
 	if err != nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), bmc.String())
@@ -75,8 +75,8 @@ func (s *session) newBootOptionSetter(param types.BootOptionParamSelector, data 
 
 // BootOverride reads the boot flags (IPMI v2.0 §28.13, parameter 5). Flags that are not marked
 // valid mean no override. Devices without a constant in package power are named as in the
-// standard's table, such as "cdrom", or by number. Kinds as for [Controller.State].
-func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
+// standard's table, such as "cdrom", or by number. Kinds as for State.
+func (c *controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
 	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
 		var err error

@@ -1,5 +1,5 @@
-// Package ipmi controls the power of machines whose BMCs speak IPMI v2.0 over LAN (RMCP+). Its
-// Controller is a transport for package power, on top of github.com/bougou/go-ipmi.
+// Package ipmi controls the power of machines whose BMCs speak IPMI v2.0 over LAN (RMCP+). [New]
+// returns a transport for package power, on top of github.com/bougou/go-ipmi.
 //
 //	ctl := ipmi.New(ipmi.Config{Credentials: creds})      // creds knows "bmc/x3000c0s7b0"
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}

@@ -10,9 +10,9 @@ import (
 )
 
 // NewWithDial is New with another dialer.
-func NewWithDial(cfg Config, dial dialFunc) *Controller {
+func NewWithDial(cfg Config, dial dialFunc) power.Controller {
 	c := New(cfg)
-	c.dial = dial
+	c.(*controller).dial = dial
 	return c
 }
 

@@ -78,17 +78,17 @@ func TestFallbackToIPMI(t *testing.T) {
 		{"Redfish obeys", redfishserver.Personality{}, false, "*redfish.Controller", "*redfish.Controller"},
 		{
 			"Redfish has no ForceOff", redfishserver.Personality{ResetTypes: []string{"On"}}, false, "*redfish.Controller",
-			"*ipmi.Controller",
+			"*ipmi.controller",
 		},
 		{
 			"Redfish has no boot override", redfishserver.Personality{NotImplemented: []string{"Boot"}}, false,
-			"*ipmi.Controller", "*redfish.Controller",
+			"*ipmi.controller", "*redfish.Controller",
 		},
 		{
-			"Redfish keeps Once as Continuous", redfishserver.Personality{OnceIsContinuous: true}, false, "*ipmi.Controller",
+			"Redfish keeps Once as Continuous", redfishserver.Personality{OnceIsContinuous: true}, false, "*ipmi.controller",
 			"*redfish.Controller",
 		},
-		{"Redfish is down", redfishserver.Personality{}, true, "*ipmi.Controller", "*ipmi.Controller"},
+		{"Redfish is down", redfishserver.Personality{}, true, "*ipmi.controller", "*ipmi.Controller"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})

@@ -32,7 +32,7 @@ const (
 	Administrator Privilege = "administrator"
 )
 
-// Config configures a [Controller]. Credentials is required, the rest is optional.
+// Config configures [New]. Credentials is required, the rest is optional.
 type Config struct {
 	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A
 	// credential is cached while the BMC accepts it. When the BMC refuses it, the credential is
@@ -45,9 +45,8 @@ type Config struct {
 	Timeout      time.Duration // for one operation, from session setup to answer; at most 25 s; default: 10 s
 }
 
-// Controller is a power.Controller for IPMI. Make one with [New]. A Controller is safe for
-// concurrent use; operations on the same BMC run one after the other.
-type Controller struct {
+// controller is the Controller of [New].
+type controller struct {
 	cfg       Config
 	configErr error // returned by every operation
 	dial      dialFunc
@@ -58,7 +57,7 @@ type Controller struct {
 // dialFunc opens a socket. Tests use an in-memory connection instead.
 type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
-var _ power.Controller = (*Controller)(nil)
+var _ power.Controller = (*controller)(nil)
 
 type peer = bmcpeer.Peer[peerState]
 
@@ -68,10 +67,16 @@ type peerState struct {
 	rakp4Failures int // number of operations in a row whose session was refused in RAKP message 4
 }
 
-// New returns a Controller, and does no I/O; for an invalid Config, every operation returns
-// Invalid.
-func New(cfg Config) *Controller {
-	c := &Controller{dial: new(net.Dialer).DialContext}
+// New returns a Controller for IPMI, which is also a [power.Identifier], and does no I/O.
+// Operations on the same BMC run one after the other. With an invalid Config, every operation
+// returns Invalid.
+//
+// Errors: Unauthenticated for a wrong user or password; Denied for too low a privilege level;
+// Invalid for a command or cipher suite that the BMC lacks; Precondition when the machine's state
+// forbids a command; Unavailable when the BMC does not answer or is busy; Unknown for a command
+// that was sent and not answered; Canceled and Timeout.
+func New(cfg Config) power.Controller {
+	c := &controller{dial: new(net.Dialer).DialContext}
 	if len(cfg.CipherSuites) == 0 {
 		cfg.CipherSuites = []int{17, 3}
 	}

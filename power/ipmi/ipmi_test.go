@@ -68,7 +68,7 @@ type bmcFixture struct {
 	machine *powertest.Machine
 	vault   *countingCredentials
 	net     *network
-	ctl     *ipmi.Controller
+	ctl     power.Controller
 	bmc     power.BMC
 
 	mu   sync.Mutex

@@ -96,7 +96,7 @@ func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 }
 
 // runNthOperation runs the operation that n selects. One in forty is canceled before it starts.
-func runNthOperation(ctx context.Context, ctl *ipmi.Controller, bmc power.BMC, n int) error {
+func runNthOperation(ctx context.Context, ctl power.Controller, bmc power.BMC, n int) error {
 	if n%40 == 39 {
 		given, cancel := context.WithCancel(ctx)
 		cancel()

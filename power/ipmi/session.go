@@ -28,7 +28,7 @@ type session struct {
 }
 
 // withSession runs f in a session with the BMC, after earlier operations on the BMC.
-func (c *Controller) withSession(
+func (c *controller) withSession(
 	ctx context.Context, bmc power.BMC, f func(context.Context, *session) error,
 ) error {
 	if c.configErr != nil {
@@ -56,7 +56,7 @@ func (c *Controller) withSession(
 
 // loginWithRetry opens a session with the cached credential, or with a newer one if the BMC refuses
 // that.
-func (c *Controller) loginWithRetry(ctx context.Context, bmc power.BMC, p *peer) (*session, error) {
+func (c *controller) loginWithRetry(ctx context.Context, bmc power.BMC, p *peer) (*session, error) {
 	if err := p.Login.Load(ctx, c.cfg.Credentials, bmc, checkCredentialLength); err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (c *Controller) loginWithRetry(ctx context.Context, bmc power.BMC, p *peer)
 }
 
 // openSession opens a session with the suite that worked last, or the first that the BMC accepts.
-func (c *Controller) openSession(
+func (c *controller) openSession(
 	ctx context.Context, bmc power.BMC, p *peer, cred lifecycle.Credential,
 ) (*session, error) {
 	suites := c.cfg.CipherSuites
@@ -137,7 +137,7 @@ var (
 
 // tryOpenSession makes one attempt to open a session. After a failure, no socket and no goroutine
 // is left.
-func (c *Controller) tryOpenSession(
+func (c *controller) tryOpenSession(
 	ctx context.Context, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, d time.Duration,
 ) (*session, error) {
 	conn, err := c.dial(ctx, "udp", addr)

@@ -9,12 +9,12 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-var _ power.Identifier = (*Controller)(nil)
+var _ power.Identifier = (*controller)(nil)
 
 // SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC lacks this
 // optional command. The bytes are read in the order of SMBIOS, which most BMCs use in spite of the
-// standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Kinds as for [Controller.State].
-func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
+// standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Kinds as for State.
+func (c *controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
 	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
 		err := s.queryWithRetry(within, func(ctx context.Context) error {

@@ -104,7 +104,7 @@ func (s *Store) ResolveHosts(p BootParams) []string {
 	return hosts
 }
 
-// Entry returns the entry of a host in the form of [bss.Client], or a NotFound [Error]. If stale is
+// Entry returns the entry of a host in the form of package bss, or a NotFound [Error]. If stale is
 // set, Entry returns the state before the last write.
 func (s *Store) Entry(host string, stale bool) (bss.Entry, error) {
 	r, ok := s.readRecord(host, stale)

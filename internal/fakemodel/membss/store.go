@@ -226,7 +226,7 @@ func (r bootRecord) toParams(host string) BootParams {
 	}
 }
 
-// toEntry returns the record in the form of [bss.Client]. Decoded records are cached, because
+// toEntry returns the record in the form of package bss. Decoded records are cached, because
 // programs that wait for a node read its entry often.
 func (s *Store) toEntry(host string, r bootRecord) bss.Entry {
 	ci, ok := s.decoded[r.cloudInit]

@@ -1,4 +1,4 @@
-package bootsrv_test
+package reload_test
 
 import (
 	"context"
@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/reload"
 )
 
-// After a failure, ReloadPeriodically retries early and then backs off.
+// After a failure, Periodically retries early and then backs off.
 func TestReloadPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -22,7 +22,7 @@ func TestReloadPeriodically(t *testing.T) {
 		var reports int
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		defer cancel()
-		err := bootsrv.ReloadPeriodically(ctx, 10*time.Second, func(context.Context) error {
+		err := reload.Periodically(ctx, 10*time.Second, func(context.Context) error {
 			now := time.Since(start)
 			at = append(at, now)
 			if now < 20*time.Second {
@@ -48,7 +48,7 @@ func TestReloadPeriodicallyDeadline(t *testing.T) {
 		var reports []error
 		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 		defer cancel()
-		require.NoError(t, bootsrv.ReloadPeriodically(ctx, time.Second, func(ctx context.Context) error {
+		require.NoError(t, reload.Periodically(ctx, time.Second, func(ctx context.Context) error {
 			<-ctx.Done()
 			return ctx.Err()
 		}, func(err error) { reports = append(reports, err) }))
@@ -59,6 +59,6 @@ func TestReloadPeriodicallyDeadline(t *testing.T) {
 
 func TestReloadPeriodicallyRefuses(t *testing.T) {
 	load := func(context.Context) error { t.Error("loaded"); return nil }
-	require.ErrorIs(t, bootsrv.ReloadPeriodically(t.Context(), 0, load, nil), lifecycle.Invalid)
-	require.ErrorIs(t, bootsrv.ReloadPeriodically(t.Context(), time.Second, nil, nil), lifecycle.Invalid)
+	require.ErrorIs(t, reload.Periodically(t.Context(), 0, load, nil), lifecycle.Invalid)
+	require.ErrorIs(t, reload.Periodically(t.Context(), time.Second, nil, nil), lifecycle.Invalid)
 }

@@ -1,4 +1,5 @@
-package bootsrv
+// Package reload keeps a list of nodes up to date.
+package reload
 
 import (
 	"context"
@@ -12,12 +13,12 @@ import (
 // time.
 const firstRetry = time.Second
 
-// ReloadPeriodically calls load at once, and then after each interval every, until ctx ends; then
-// ReloadPeriodically returns nil. A load is canceled after a minute, or after every if that is
-// longer. When a load fails, ReloadPeriodically calls report, and retries after 1, 2, 4, … seconds,
-// but at most every. report may be nil. ReloadPeriodically returns Invalid if every is not positive
+// Periodically calls load at once, and then after each interval every, until ctx ends; then
+// Periodically returns nil. A load is canceled after a minute, or after every if that is
+// longer. When a load fails, Periodically calls report, and retries after 1, 2, 4, … seconds,
+// but at most every. report may be nil. Periodically returns Invalid if every is not positive
 // or load is nil.
-func ReloadPeriodically(
+func Periodically(
 	ctx context.Context, every time.Duration, load func(context.Context) error, report func(error),
 ) error {
 	if every <= 0 || load == nil {

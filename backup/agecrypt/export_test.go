@@ -1,0 +1,3 @@
+package agecrypt
+
+var RecipientFingerprint = recipientFingerprint
