@@ -254,13 +254,6 @@ func TestSiteBackupOptions(t *testing.T) {
 	})
 }
 
-// privateKeyCredentials hands out one private key.
-type privateKeyCredentials struct{ key string }
-
-func (k privateKeyCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
-	return lifecycle.Credential{Password: lifecycle.NewSecret(k.key)}, nil
-}
-
 // Encrypted backups: with the private key a rebuild is as any other. Without it nothing is erased,
 // unless the site accepts that; and then a restore refuses, and never takes the files that it
 // cannot see for files that are in place.
@@ -287,7 +280,7 @@ func TestSealedBackups(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "cannot be opened")
 
-		sealing.Identities = privateKeyCredentials{key.String()}
+		sealing.Identities = lifecycle.StaticCredentials{"age": {Password: lifecycle.NewSecret(key.String())}}
 		site.Backups, site.BackupOptions = agecrypt.New(w.Backups(), sealing), nil
 		require.NoError(t, ncn.Restore(t.Context(), host))
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))

@@ -16,7 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/power"
 )
 
 func TestCheckWaitsAndShowsItsBlocker(t *testing.T) {
@@ -251,16 +250,10 @@ func TestRebootWithoutBSSAsksChecks(t *testing.T) {
 	}
 }
 
-type ownWrongPassword struct{ power.Controller }
-
-func (ownWrongPassword) State(context.Context, power.BMC) (power.State, error) {
-	return "", lifecycle.Unauthenticated.Errorf("wrong password")
-}
-
 func TestRebootWithoutBSSChecksBMCBeforeDrain(t *testing.T) {
 	ownPlay(t, ownWorker, func(t *testing.T, w *ownWorld) {
 		w.removeCSM()
-		w.site.Power = ownWrongPassword{w.site.Power}
+		w.Fail(fakes.PowerState.On(ownWorker), lifecycle.Unauthenticated)
 		w.requireRefused(ncn.Reboot(t.Context(), w.host(ownWorker)), lifecycle.Unauthenticated)
 	})
 }

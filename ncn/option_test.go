@@ -48,7 +48,7 @@ func TestOptionThatWouldBeLostIsRefused(t *testing.T) {
 
 func TestRoleOfTheInventoryIsAnOption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site := fakes.NewCluster(t, fakes.Layout{Workers: 3}).Site()
+		site := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3}).Site()
 		node, err := site.Inventory.Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 

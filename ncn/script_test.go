@@ -370,12 +370,6 @@ func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
 	}
 }
 
-type ownRunnerFunc func(context.Context, lifecycle.Node, lifecycle.Command) (lifecycle.Result, error)
-
-func (f ownRunnerFunc) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	return f(ctx, node, cmd)
-}
-
 // A controller is paused before or after any read of the script's record, and wakes up when another
 // one has ended the job.
 func TestPausedControllerRunsNoScript(t *testing.T) {
@@ -400,7 +394,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 					assert.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(w.drive()))
 					assert.Len(t, w.takeNotes(), wantRuns, "by the successor")
 				}
-				site.Exec = ownRunnerFunc(
+				site.Exec = execFunc(
 					func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 						if e, _ := lifecycle.ExecutionFrom(
 							ctx,

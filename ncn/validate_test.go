@@ -320,12 +320,12 @@ func TestValidateErrors(t *testing.T) {
 			"none of the suite's 1 tests"},
 		"the vault is closed for good": {
 			func(_ *fakes.Cluster, s *ncn.Site) {
-				s.Credentials = fakeCredentials{err: lifecycle.Denied}
+				s.Credentials = closedVault{}
 			}, nil, lifecycle.Denied, "denied",
 		},
 		"a password of two lines": {
 			func(_ *fakes.Cluster, s *ncn.Site) {
-				s.Credentials = fakeCredentials{password: "a\nb"}
+				s.Credentials = switchPassword("a\nb")
 			}, nil, lifecycle.Invalid, "newline",
 		},
 	} {
@@ -391,19 +391,14 @@ func TestReportAsJSON(t *testing.T) {
 	})
 }
 
-type fakeCredentials struct {
-	password string
-	err      error
+type closedVault struct{}
+
+func (closedVault) Credential(context.Context, string) (lifecycle.Credential, error) {
+	return lifecycle.Credential{}, lifecycle.Denied
 }
 
-func (s fakeCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
-	if s.err != nil {
-		return lifecycle.Credential{}, s.err
-	}
-	if name != csm.SwitchAdmin {
-		return lifecycle.Credential{}, lifecycle.NotFound
-	}
-	return lifecycle.Credential{Password: lifecycle.NewSecret(s.password)}, nil
+func switchPassword(password string) lifecycle.Credentials {
+	return lifecycle.StaticCredentials{csm.SwitchAdmin: {Password: lifecycle.NewSecret(password)}}
 }
 
 // recordingRunner records the commands that are sent to nodes.
@@ -451,7 +446,7 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 		require.Len(t, report.Failed(), 1)
 		require.Equal(t, "ncn-upgrade-tests-worker: bgp-neighbor", report.Failed()[0].Title)
 
-		site.Credentials = fakeCredentials{password: password}
+		site.Credentials = switchPassword(password)
 		_, err = validateWithReport(t.Context(), site.Host("ncn-w001"), once)
 		require.NoError(t, err)
 		require.NotContains(t, heard.String(), password)
@@ -483,7 +478,7 @@ func TestPasswordQuotedByGoss(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 			w.RegisterSecret(password)
 			site := w.Site()
-			site.Credentials = fakeCredentials{password: password}
+			site.Credentials = switchPassword(password)
 			line, _ := json.Marshal(fmt.Sprintf("Command: bgp: stdout: patterns not found: [%q]",
 				"login with "+password+" failed"))
 			site.Exec = recordingRunner{Runner: w.Exec(), heard: &strings.Builder{}, says: fmt.Sprintf(

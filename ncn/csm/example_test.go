@@ -43,8 +43,8 @@ func ExampleNewTokens() {
 	tokens := csm.NewTokens(csm.TokensConfig{
 		Gateway: "https://gw.test",
 		HTTP:    newHandlerClient((&fakeKeycloak{expiry: "300", secret: "s"}).handleRequest),
-		Credentials: &stubCredentials{
-			cred: lifecycle.Credential{Username: "admin-client", Password: lifecycle.NewSecret("s")},
+		Credentials: lifecycle.StaticCredentials{
+			"admin-client": {Username: "admin-client", Password: lifecycle.NewSecret("s")},
 		},
 		Name: "admin-client",
 	})

@@ -203,9 +203,6 @@ func TestLocksRequests(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// credentialMap holds credentials by name.
-type credentialMap map[string]lifecycle.Credential
-
 func newCredential(user, password string) lifecycle.Credential {
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
 }

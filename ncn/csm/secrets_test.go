@@ -19,17 +19,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-// Credential implements lifecycle.Credentials.
-func (n credentialMap) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
-	cred, ok := n[name]
-	if !ok {
-		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %q", name)
-	}
-	return cred, nil
-}
-
-func newDeputyKeys(xname, key string) credentialMap {
-	return credentialMap{"deputy/" + xname: newCredential("", key)}
+func newDeputyKeys(xname, key string) lifecycle.StaticCredentials {
+	return lifecycle.StaticCredentials{"deputy/" + xname: newCredential("", key)}
 }
 
 type brokenKeys struct{}
@@ -446,8 +437,10 @@ func (a *countingCredentials) Invalidate(name string) { a.forgot = append(a.forg
 
 func TestChain(t *testing.T) {
 	first, second := &countingCredentials{
-		Credentials: credentialMap{"a": newCredential("u", "first")},
-	}, &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "second"), "b": newCredential("u", "b")}}
+		Credentials: lifecycle.StaticCredentials{"a": newCredential("u", "first")},
+	}, &countingCredentials{Credentials: lifecycle.StaticCredentials{
+		"a": newCredential("u", "second"), "b": newCredential("u", "b"),
+	}}
 	chain := csm.Chain{first, second}
 	for name, want := range map[string]string{"a": "first", "b": "b"} {
 		cred, err := chain.Credential(t.Context(), name)
@@ -467,7 +460,7 @@ func TestChain(t *testing.T) {
 		_, err = bad.Credential(t.Context(), "c")
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
-	csm.Chain{first, credentialMap{}, second}.Invalidate("a")
+	csm.Chain{first, lifecycle.StaticCredentials{}, second}.Invalidate("a")
 	require.Equal(t, []string{"a"}, first.forgot)
 	require.Equal(t, []string{"a"}, second.forgot)
 }
@@ -475,7 +468,7 @@ func TestChain(t *testing.T) {
 // A credential is cached for a minute, or until it is invalidated.
 func TestCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := credentialMap{"a": newCredential("u", "one"), "b": newCredential("u", "b")}
+		store := lifecycle.StaticCredentials{"a": newCredential("u", "one"), "b": newCredential("u", "b")}
 		source := &countingCredentials{Credentials: store}
 		cache := csm.NewCache(source, 0)
 		password := func(name string) string {
@@ -511,7 +504,7 @@ func TestCache(t *testing.T) {
 	})
 	_, err := csm.NewCache(nil, 0).Credential(t.Context(), "a")
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = csm.NewCache(credentialMap{"a": newCredential("u", "p")}, -1).Credential(t.Context(), "a")
+	_, err = csm.NewCache(lifecycle.StaticCredentials{"a": newCredential("u", "p")}, -1).Credential(t.Context(), "a")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -519,7 +512,7 @@ func TestCache(t *testing.T) {
 // answer.
 func TestCacheSharesLookupInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := credentialMap{"a": newCredential("u", "old")}
+		store := lifecycle.StaticCredentials{"a": newCredential("u", "old")}
 		source := &countingCredentials{Credentials: store, hold: make(chan struct{})}
 		cache := csm.NewCache(source, time.Hour)
 		var wg sync.WaitGroup
