@@ -53,7 +53,7 @@ func (c clusterInternals) LockRPMDatabase(node string, d time.Duration) {
 }
 
 // InstalledPackage returns the name, version and architecture (NEVRA) of an installed package, and
-// whether it is installed. Only packages installed with InstallPackage are known.
+// whether it is installed. Only packages that a run has installed are known.
 func (m *Machine) InstalledPackage(name string) (nevra string, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -25,5 +25,5 @@
 //
 // The Redfish server has the root, Systems, one machine with its reset and boot override, and
 // sessions. There are no schemas, events, chassis, managers or accounts. For cipher suite 0, only
-// the first step of a session is simulated, which is enough for a probe.
+// the first step of a session is simulated.
 package fakebmc

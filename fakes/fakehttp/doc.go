@@ -33,17 +33,16 @@
 //
 // The answers follow recorded exchanges with the real services, which the tests replay. Like the
 // real BSS, this one can lose updates, because a PATCH releases the lock between reading and
-// storing. Faults armed on the cluster also apply here. For a lost answer
-// or an unreachable node, the connection closes without an answer.
+// storing. Faults armed on the cluster also apply here. For a lost answer or an unreachable node,
+// the connection closes without an answer.
 //
 // Only the routes that this module or a booting node calls are served. Not simulated: the
 // architecture entries of unknown hosts' discovery, Spire's join tokens (the variable stays in the
 // command line), signatures that an object store would accept, Keycloak's own keys (tokens are
 // opaque), SLS's networks, and sessions of CFS. CFS follows its API document and source, CPS only
 // its document, and HSM, BOS and SCSD their source. HSM has only compute and application nodes,
-// groups and locks, which are selected by component IDs. Use ReserveBMC for
-// reservations. SCSD requires a list of BMCs. Vault has one key-value store, version 1, and accepts
-// one service account.
+// groups and locks, which are selected by component IDs. SCSD requires a list of BMCs. Vault has
+// one key-value store, version 1, and accepts one service account.
 //
 // See also: package fakes for the cluster, and package bss for a client.
 package fakehttp

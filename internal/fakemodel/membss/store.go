@@ -3,7 +3,7 @@
 // JSON form of the service's HTTP API.
 //
 // Package fakes keeps a [Store] in each cluster, and adds locking, injected faults and checks.
-// Tests reach that store through fakes.Cluster.BSS and fakes.Cluster.BootStore.
+// Tests reach that store through fakes.Cluster.BSS and fakeaccess.BootStoreOf.
 package membss
 
 import (

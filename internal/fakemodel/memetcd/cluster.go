@@ -1,6 +1,5 @@
-// Package memetcd simulates the membership, health and snapshots of an etcd cluster in memory. Use
-// it on its own to test code that takes an [etcd.Cluster]. Package fakes runs such a cluster on its
-// masters.
+// Package memetcd simulates the membership, health and snapshots of an etcd cluster in memory. The
+// tests of package etcd use it on its own. Package fakes runs such a cluster on its masters.
 package memetcd
 
 import (
