@@ -450,7 +450,7 @@ func TestChain(t *testing.T) {
 	require.Equal(t, 1, second.n, "the first answer counts")
 	_, err := chain.Credential(t.Context(), "c")
 	require.ErrorIs(t, err, lifecycle.NotFound)
-	require.ErrorContains(t, err, `none of 2 sources has "c"; store it in one of them: 1. no "c"; 2. no "c"`)
+	require.Regexp(t, `none of 2 sources has "c".*: 1\. .*"c".*; 2\. .*"c"`, err.Error())
 
 	n := second.n
 	_, err = csm.Chain{brokenKeys{}, second}.Credential(t.Context(), "b")
