@@ -122,3 +122,21 @@ func TestShortConfirmationShowsAnUnusualNodeInFull(t *testing.T) {
 		require.Regexp(o.t, `\nncn-w002 \(worker.*\n(  .*\n)*  WARNING: ncn-w002 does not answer`, said)
 	})
 }
+
+func TestSettingThatAFailureNamesIsShownAsItsKey(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		const sentence = "a check says: use power.AllowLocked (option force)"
+		o.site.Actions = []ncn.Action{{
+			Name: "flash", Phase: ncn.Drained, Applies: ncn.Always,
+			Do: ncn.Func(func(context.Context, ncn.Task) error {
+				return lifecycle.WrapOption(lifecycle.Conflict.Errorf(sentence), "Site.NetworkFirst")
+			}),
+		}}
+		o.run("reboot", "ncn-w001", "--confirm", "ncn-w001", "--quiet")
+		_, shown, _ := o.run("show", "ncn-w001")
+		require.Contains(o.t, shown, sentence, "no text is rewritten")
+		page := getAsPage[api.JobProgress](o, "/jobs/"+o.newestJob().ID)
+		require.Contains(o.t, page.Hints[0], "bmcs.networkFirst")
+		require.Contains(o.t, shown, "hint: "+page.Hints[0])
+	})
+}

@@ -349,8 +349,8 @@ func TestReaderDoesNotSeeTheServersGlobalData(t *testing.T) {
 			for _, c := range e.Contracts() {
 				for _, r := range c.Routes {
 					for _, id := range []string{status.ID, status.Hosts[0].Run} {
-						reply := e.sendRequest(api.Read, r.Method, "/lifecycle"+pathValue.ReplaceAllString(r.Path, id), "")
-						assert.NotContains(t, reply.Body.String(), "canary", r.ID)
+						path := "/lifecycle" + pathValue.ReplaceAllString(r.Path, id)
+						assert.NotContains(t, e.sendRequest(api.Read, r.Method, path, "").Body.String(), "canary", r.ID)
 					}
 				}
 			}
