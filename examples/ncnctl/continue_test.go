@@ -18,7 +18,7 @@ func TestContinueOfAJobThatErasesAsksAgain(t *testing.T) {
 		id, changes := o.newestJob().ID, len(o.Calls())
 		_, said := o.expect(exitRefused, "continue "+id)
 		require.Contains(o.t, said, "erased: ncn-w002, ncn-w003\n")
-		require.Contains(o.t, said, "ncn-images/k8s:0.1.110")
+		require.Contains(o.t, said, "ncn-images/k8s/0.1.110")
 		require.Len(o.t, o.Calls(), changes)
 		o.requireCode(exitOK, "continue "+id)
 	})

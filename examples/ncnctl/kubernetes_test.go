@@ -92,7 +92,8 @@ func TestPodWithoutAControllerIsEvictedWithinBudgets(t *testing.T) {
 		o.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: "ncn-w001"})
 		const maintain = "maintain ncn-w001 --action p --confirm ncn-w001 "
 		_, said := o.expectNoChange(exitRefused, maintain)
-		advice := regexp.MustCompile(`--drain-\S+ default`).FindString(said)
+		require.Contains(o.t, said, "namespace default")
+		advice := regexp.MustCompile(`--drain-\S+`).FindString(said) + " default"
 		o.expectNoChange(exitRefused, maintain+"--drain-delete default=x")
 
 		o.addWebPods(1, kube.Budget{MaxUnavailable: "0"})

@@ -305,7 +305,9 @@ func (t *trial) send(route string) bool {
 		t.answer = reply.Code
 		return false
 	}
-	status, err := t.jobs.Wait(ctx, t.listJobs()[0].ID)
+	all := t.listJobs()
+	named := slices.IndexFunc(all, func(j job.Status) bool { return strings.Contains(parts[1], j.ID) })
+	status, err := t.jobs.Wait(ctx, all[max(0, named)].ID) // else the job is new
 	require.NoError(t.t, err)
 	return t.succeeds(status.Err())
 }
