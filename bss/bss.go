@@ -77,8 +77,7 @@ type API interface {
 }
 
 // Locker is an optional second interface of an [API]. [Update] holds a host's lock while it changes
-// the entry, so that updates in one process do not overwrite each other. [HostLocks] implements
-// Locker.
+// the entry, so that updates in one process do not overwrite each other.
 type Locker interface {
 	// Lock waits until the lock of host is free, or ctx ends.
 	Lock(ctx context.Context, host string) (unlock func(), err error)

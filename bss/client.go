@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/hostlock"
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
@@ -25,7 +26,7 @@ type Config struct {
 
 // client is the API of [New].
 type client struct {
-	HostLocks
+	hostlock.Locks
 	http *httpx.Client
 }
 

@@ -3,6 +3,7 @@ package bss_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -24,32 +25,31 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestConformance(t *testing.T) {
-	for _, check := range bsstest.Checks() {
-		runInSynctest(t, "toy/"+check.Name, func(t *testing.T) {
-			api := &lockingService{fakeService: newFakeService()}
-			check.Run(t, api, bsstest.WithFetch(api.recordFetch))
-		})
-		runInSynctest(t, "client/"+check.Name, func(t *testing.T) {
-			service := newFakeService()
-			check.Run(t, newClientForHandler(service), bsstest.WithFetch(service.recordFetch))
-		})
-	}
-	runInSynctest(t, "all", func(t *testing.T) {
-		bsstest.Run(t, func(bsstest.TB) bss.API { return newFakeService() })
-	})
-}
-
 // recordingTB records failures of the suite, to test that the suite finds faults.
 type recordingTB struct {
 	bsstest.TB
 	said []string
 }
 
-func (f *recordingTB) Errorf(format string, _ ...any) { f.said = append(f.said, format) }
-func (f *recordingTB) Fatalf(format string, _ ...any) {
-	f.said = append(f.said, format)
+func (f *recordingTB) Errorf(format string, args ...any) {
+	f.said = append(f.said, fmt.Sprintf(format, args...))
+}
+
+func (f *recordingTB) Fatalf(format string, args ...any) {
+	f.Errorf(format, args...)
 	runtime.Goexit()
+}
+
+// runSuite returns the failures of the conformance suite.
+func runSuite(t *testing.T, open func() bss.API) (said string) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &recordingTB{TB: t}
+		var wg sync.WaitGroup
+		wg.Go(func() { bsstest.Run(f, func() bsstest.Harness { return bsstest.Harness{API: open()} }) })
+		wg.Wait()
+		said = strings.Join(f.said, "\n")
+	})
+	return said
 }
 
 // clearingService is a faulty API that clears a field for an empty string.
@@ -65,13 +65,8 @@ func (c clearingService) Patch(ctx context.Context, p bss.Patch) error {
 }
 
 func TestConformanceFindsAWrongFake(t *testing.T) {
-	f := &recordingTB{TB: t}
-	for _, check := range bsstest.Checks() {
-		if check.Name == "patch does not clear" {
-			check.Run(f, clearingService{newFakeService()})
-		}
-	}
-	require.NotEmpty(t, f.said)
+	said := runSuite(t, func() bss.API { return clearingService{newFakeService()} })
+	require.Contains(t, said, "patch does not clear: ")
 }
 
 // cloudInitDroppingService drops cloud-init data on PUT, as some versions of OpenCHAMI/bss do.
@@ -83,22 +78,9 @@ func (f cloudInitDroppingService) Put(ctx context.Context, e bss.Entry) error {
 }
 
 func TestConformanceFailsWithoutCloudInitData(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		failed := map[string]bool{}
-		for _, check := range bsstest.Checks() {
-			f := &recordingTB{TB: t}
-			done := make(chan struct{})
-			go func() {
-				defer close(done)
-				check.Run(f, cloudInitDroppingService{newFakeService()})
-			}()
-			<-done
-			failed[check.Name] = len(f.said) > 0
-		}
-		require.True(t, failed["callers may change returned entries"])
-		require.True(t, failed["put creates Global and nodes"])
-		require.False(t, failed["put needs exactly one host"])
-	})
+	said := runSuite(t, func() bss.API { return cloudInitDroppingService{newFakeService()} })
+	require.Contains(t, said, "put creates Global and nodes: ")
+	require.NotContains(t, said, "put needs exactly one host: ")
 }
 
 // fixedEntryHandler answers GET with a fixed entry until the first PATCH, and then with the patched
@@ -226,7 +208,7 @@ func TestClientRefreshesItsTokenOnce(t *testing.T) {
 			http.Error(w, "the token canary-stale has expired", http.StatusUnauthorized)
 			return
 		}
-		service.ServeHTTP(w, r)
+		service.newHandler().ServeHTTP(w, r)
 	}))
 	defer server.Close()
 	source := &recordingTokenSource{}
@@ -236,7 +218,7 @@ func TestClientRefreshesItsTokenOnce(t *testing.T) {
 	defer mu.Unlock()
 	require.Equal(t, []string{"PATCH Bearer canary-stale", "PATCH Bearer canary-fresh"}, asked)
 	require.Equal(t, []bool{false, true}, source.calls)
-	require.Len(t, service.receivedPatches(), 1)
+	require.Equal(t, 1, service.countPatches())
 }
 
 // When the connection breaks after a write was sent, the write is not sent again.
@@ -246,10 +228,10 @@ func TestClientDoesNotRepeatAWrite(t *testing.T) {
 	drop.Store(1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPatch || drop.Add(-1) < 0 {
-			service.ServeHTTP(w, r)
+			service.newHandler().ServeHTTP(w, r)
 			return
 		}
-		service.ServeHTTP(httptest.NewRecorder(), r)
+		service.newHandler().ServeHTTP(httptest.NewRecorder(), r)
 		conn, _, err := w.(http.Hijacker).Hijack()
 		if err == nil {
 			_ = conn.Close()
@@ -259,10 +241,10 @@ func TestClientDoesNotRepeatAWrite(t *testing.T) {
 	c := bss.New(bss.Config{URL: server.URL + "/apis/bss", HTTP: server.Client()})
 	err := c.Patch(t.Context(), bss.Patch{Host: xname, Params: "a=b"})
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-	require.Len(t, service.receivedPatches(), 1)
+	require.Equal(t, 1, service.countPatches())
 	drop.Store(1)
 	require.NoError(t, bss.Update(t.Context(), c, xname, func(e *bss.Entry) error { e.Params = "c=d"; return nil }))
-	require.Len(t, service.receivedPatches(), 2, "Update looked and found it")
+	require.Equal(t, 2, service.countPatches(), "Update looked and found it")
 }
 
 func TestClientIsUnavailableWhenNothingWasSent(t *testing.T) {

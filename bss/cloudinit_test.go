@@ -116,7 +116,8 @@ func FuzzMergePatch(f *testing.F) {
 			err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error {
 				e.CloudInit.MetaData = to
 				return nil
-			}, bss.WithAttempts(1))
+			})
+			require.LessOrEqual(t, len(api.writes), 1, "one patch is enough")
 			if err != nil && lifecycle.KindOf(err) != lifecycle.Invalid {
 				t.Fatalf("from %s to %s by %s: %v", before, after, api.writes, err)
 			}

@@ -28,17 +28,17 @@ func IsDiskWipeArmed(e Entry) bool {
 //
 // After the write, the key occurs exactly once, and the entry is read back. Errors are those of
 // [Update]. An argument that is not the xname of a node is Invalid.
-func ArmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
-	return setNoWipe(ctx, api, xname, "0", opts)
+func ArmDiskWipe(ctx context.Context, api API, xname string) error {
+	return setNoWipe(ctx, api, xname, "0")
 }
 
 // DisarmDiskWipe sets metal.no-wipe=1 for the node with that xname: its next boot leaves its disks
 // alone. See [ArmDiskWipe].
-func DisarmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
-	return setNoWipe(ctx, api, xname, "1", opts)
+func DisarmDiskWipe(ctx context.Context, api API, xname string) error {
+	return setNoWipe(ctx, api, xname, "1")
 }
 
-func setNoWipe(ctx context.Context, api API, xname, value string, opts []Option) error {
+func setNoWipe(ctx context.Context, api API, xname, value string) error {
 	if !nodeXNamePattern.MatchString(xname) {
 		return lifecycle.Invalid.Errorf("%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
@@ -49,6 +49,6 @@ func setNoWipe(ctx context.Context, api API, xname, value string, opts []Option)
 		}
 		e.Params = p.String()
 		return nil
-	}, opts...)
+	})
 	return lifecycle.Wrap(err, xname)
 }

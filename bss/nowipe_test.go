@@ -42,7 +42,7 @@ func TestI7ArmAndDisarmWriteOnce(t *testing.T) {
 	} {
 		runInSynctest(t, tc.name, func(t *testing.T) {
 			for _, op := range []struct {
-				do   func(context.Context, bss.API, string, ...bss.Option) error
+				do   func(context.Context, bss.API, string) error
 				want string
 			}{{bss.ArmDiskWipe, tc.armed}, {bss.DisarmDiskWipe, tc.disarmed}} {
 				e := newWorkerEntry()

@@ -110,11 +110,6 @@ func (p Params) Values(key string) []string {
 	return values
 }
 
-// Has reports whether key occurs, with a value or bare.
-func (p Params) Has(key string) bool {
-	return slices.ContainsFunc(p.words, func(w kernelParam) bool { return w.hasKey(key) })
-}
-
 // Set replaces the first occurrence of key by key=value and removes the others, or appends
 // key=value. A value with blanks must be quoted as a whole ("a b", quotes included). A key or value
 // that is not allowed on a command line, and a line with unbalanced quotes, are Invalid, and p is
@@ -136,26 +131,6 @@ func (p *Params) Set(key, value string) error {
 		}
 	}
 	p.words = words
-	return nil
-}
-
-// Add appends key=value, whether or not key occurs already. Errors are those of [Params.Set].
-func (p *Params) Add(key, value string) error {
-	if err := p.validateParam(key, value); err != nil {
-		return err
-	}
-	p.appendWord(key + "=" + value)
-	return nil
-}
-
-// AddFlag appends a bare key unless it occurs already. Errors are those of [Params.Set].
-func (p *Params) AddFlag(key string) error {
-	if err := p.validateParam(key, ""); err != nil {
-		return err
-	}
-	if !p.Has(key) {
-		p.appendWord(key)
-	}
 	return nil
 }
 

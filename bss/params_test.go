@@ -49,9 +49,6 @@ func TestParamsEdits(t *testing.T) {
 		{"remove repeated", "ip=1 a ip=2 b ip", remove("ip"), "a b"},
 		{"remove absent", " a  b ", remove("k"), " a  b "},
 		{"remove flag", "a append b", remove("append"), "a b"},
-		{"add repeats", "ip=1", func(p *bss.Params) error { return p.Add("ip", "2") }, "ip=1 ip=2"},
-		{"add flag", "a", func(p *bss.Params) error { return p.AddFlag("quiet") }, "a quiet"},
-		{"add flag that is there", "quiet a", func(p *bss.Params) error { return p.AddFlag("quiet") }, "quiet a"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p := bss.ParseParams(tc.line)
@@ -70,11 +67,10 @@ func TestParamsReads(t *testing.T) {
 		got, ok := p.Get(key)
 		require.True(t, ok, key)
 		require.Equal(t, want, got, key)
-		require.True(t, p.Has(key))
 	}
 	_, ok := p.Get("c")
 	require.False(t, ok)
-	require.False(t, p.Has("LABEL"))
+	require.Empty(t, p.Values("LABEL"))
 }
 
 func TestParamsRefuses(t *testing.T) {
@@ -99,12 +95,11 @@ func TestParamsRefuses(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			p := bss.ParseParams(tc.line)
 			require.ErrorIs(t, p.Set(tc.key, tc.value), lifecycle.Invalid)
-			require.ErrorIs(t, p.Add(tc.key, tc.value), lifecycle.Invalid)
 			require.Equal(t, tc.line, p.String())
 		})
 	}
 	p := bss.ParseParams(`a="b`)
-	require.ErrorIs(t, p.AddFlag("k"), lifecycle.Invalid)
+	require.ErrorIs(t, p.Set("k", "v"), lifecycle.Invalid)
 }
 
 // loadRecordedEntries returns all entries of a real system.
@@ -130,11 +125,11 @@ func TestParamsOfARealSystem(t *testing.T) {
 		}
 		p := bss.ParseParams(e.Params)
 		require.Equal(t, e.Params, p.String())
-		require.Equal(t, splitWords(e.Params), splitWords(p.String()))
-		before := splitWords(e.Params)
-		had := p.Has("metal.no-wipe")
+		require.Equal(t, strings.Fields(e.Params), strings.Fields(p.String()))
+		before := strings.Fields(e.Params)
+		_, had := p.Get("metal.no-wipe")
 		require.NoError(t, p.Set("metal.no-wipe", "0"))
-		after := splitWords(p.String())
+		after := strings.Fields(p.String())
 		if !had {
 			require.Equal(t, append(before, "metal.no-wipe=0"), after)
 			continue
@@ -163,7 +158,7 @@ func FuzzParams(f *testing.F) {
 		}
 		removed := p
 		removed.Remove(key)
-		if again := bss.ParseParams(removed.String()); again.Has(key) {
+		if again := bss.ParseParams(removed.String()); len(again.Values(key)) > 0 {
 			t.Fatalf("%q still has %q after Remove: %q", line, key, removed.String())
 		}
 		if err := p.Set(key, value); err != nil {

@@ -11,19 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// Option changes how [Update], [ArmDiskWipe] and [DisarmDiskWipe] work.
-type Option func(*updater)
-
-// WithAttempts limits how often the write is sent; the default is 8. Less than 1 is Invalid.
-func WithAttempts(n int) Option { return func(u *updater) { u.attempts = n } }
-
-// WithJitter replaces the source of random numbers, from 0 to less than 1, for the pauses between
-// attempts. A fixed source makes a simulation repeatable.
-func WithJitter(f func() float64) Option { return func(u *updater) { u.jitter = f } }
-
 // Update changes the entry of host, and makes sure that the change lasts. Update reads the entry,
 // calls edit with a copy, writes only the changed fields, and reads the entry again after half a
-// second. If the change was lost, Update repeats this after a pause (0.1 to 5 s). If edit changes
+// second. If the change was lost, Update tries up to 8 times, 0.1 to 5 s apart. If edit changes
 // nothing, nothing is written, and Update returns at once.
 //
 // The half second is necessary because the service may be handling another write at the same time,
@@ -39,15 +29,12 @@ func WithJitter(f func() float64) Option { return func(u *updater) { u.jitter = 
 // when there is no entry; Conflict when the change was lost after every attempt, with the names of
 // the lost fields; Unknown when a write was sent, and the entry could not be read back; and the
 // kinds of the API. When an answer is lost, Update reads the entry before it writes again.
-func Update(ctx context.Context, api API, host string, edit func(*Entry) error, opts ...Option) error {
-	u := &updater{api: api, host: host, edit: edit, attempts: 8, jitter: rand.Float64}
-	for _, opt := range opts {
-		opt(u)
-	}
+func Update(ctx context.Context, api API, host string, edit func(*Entry) error) error {
+	u := &updater{api: api, host: host, edit: edit}
 	if err := u.validate(); err != nil {
 		return err
 	}
-	for n := range u.attempts {
+	for n := range maxAttempts {
 		if n > 0 {
 			if err := u.waitBackoff(ctx, n); err != nil {
 				return err
@@ -63,11 +50,9 @@ func Update(ctx context.Context, api API, host string, edit func(*Entry) error, 
 
 // updater holds the state of one call of Update.
 type updater struct {
-	api      API
-	host     string
-	edit     func(*Entry) error
-	attempts int
-	jitter   func() float64
+	api  API
+	host string
+	edit func(*Entry) error
 
 	pendingFields []string // fields that still differed at the last read
 	unverified    bool     // a write was sent, and the entry not yet read back
@@ -78,8 +63,8 @@ func (u *updater) validate() error {
 	switch {
 	case u.api == nil:
 		return u.errorf(lifecycle.Invalid, "the API is nil: set one, such as bss.New(…)")
-	case u.edit == nil || u.jitter == nil || u.attempts < 1:
-		return u.errorf(lifecycle.Invalid, "edit is nil, or the number of attempts is less than 1: correct the call")
+	case u.edit == nil:
+		return u.errorf(lifecycle.Invalid, "edit is nil: pass a function")
 	}
 	return lifecycle.Wrap(CheckHostName(u.host), "")
 }
@@ -178,19 +163,20 @@ func (u *updater) attemptsExhaustedError() error {
 	case u.unverified:
 		return u.errorf(lifecycle.Unknown,
 			"%s was written, but could not be read back in %d attempts (%w): check the entry before going on",
-			missing, u.attempts, u.lastErr)
+			missing, maxAttempts, u.lastErr)
 	case u.lastErr != nil:
 		return u.errorf(lifecycle.KindOf(u.lastErr), "%s was not changed after %d attempts: %w", missing,
-			u.attempts, u.lastErr)
+			maxAttempts, u.lastErr)
 	}
 	return u.errorf(lifecycle.Conflict,
 		"the change of %s was lost %d times: find out which other program writes this entry, or whether the service "+
-			"drops this field", missing, u.attempts)
+			"drops this field", missing, maxAttempts)
 }
 
 const (
-	minPause = 100 * time.Millisecond
-	maxPause = 5 * time.Second
+	maxAttempts = 8
+	minPause    = 100 * time.Millisecond
+	maxPause    = 5 * time.Second
 
 	// settleTime is longer than the time between reading and storing an entry in the service, which
 	// is a few milliseconds on etcd.
@@ -200,7 +186,7 @@ const (
 // waitBackoff waits before attempt n, counted from 0.
 func (u *updater) waitBackoff(ctx context.Context, n int) error {
 	d := min(minPause<<min(n-1, 16), maxPause)
-	return u.sleepOrCancel(ctx, d/2+time.Duration(u.jitter()*float64(d/2)), "to write "+u.pendingFieldNames()+" again")
+	return u.sleepOrCancel(ctx, d/2+rand.N(d/2), "to write "+u.pendingFieldNames()+" again")
 }
 
 // pendingFieldNames names the fields that still differ.

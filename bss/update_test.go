@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/hostlock"
 )
 
 // runInSynctest runs a subtest with its own clock.
@@ -104,7 +105,6 @@ func TestUpdateRefuses(t *testing.T) {
 	require.ErrorIs(t, bss.Update(t.Context(), nil, xname, same), lifecycle.Invalid)
 	require.ErrorIs(t, bss.Update(t.Context(), api, "a,b", same), lifecycle.Invalid)
 	require.ErrorIs(t, bss.Update(t.Context(), api, xname, nil), lifecycle.Invalid)
-	require.ErrorIs(t, bss.Update(t.Context(), api, xname, same, bss.WithAttempts(0)), lifecycle.Invalid)
 	require.ErrorContains(t, bss.Update(t.Context(), api, "x1c0s0b0n0", same), "check the xname")
 }
 
@@ -187,10 +187,10 @@ func TestUpdateReadsBackAfterLostReply(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				api := newFakeService(newWorkerEntry())
 				api.onPatch = func(int, func() error) error { return lifecycle.Wrap(kind.Errorf("lost"), xname) }
-				err := bss.Update(t.Context(), api, xname, setMeta("mine", "here"), bss.WithAttempts(3))
+				err := bss.Update(t.Context(), api, xname, setMeta("mine", "here"))
 				require.Equal(t, kind, lifecycle.KindOf(err))
 				require.ErrorContains(t, err, "meta-data.mine")
-				require.Len(t, api.writes, 3)
+				require.Len(t, api.writes, 8)
 			})
 		})
 	}
@@ -251,11 +251,11 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 	})
 	t.Run("canceled between attempts", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), 520*time.Millisecond) // in the first pause
 			defer cancel()
 			api := newFakeService(newWorkerEntry())
 			api.lose = 100
-			err := bss.Update(ctx, api, xname, setMeta("mine", "here"), bss.WithJitter(func() float64 { return 1 }))
+			err := bss.Update(ctx, api, xname, setMeta("mine", "here"))
 			require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 			require.ErrorContains(t, err, "meta-data.mine")
 		})
@@ -301,7 +301,7 @@ func TestUpdateRepeatsAnOverwrittenChange(t *testing.T) {
 // lockingService is a fakeService whose updates run one after the other.
 type lockingService struct {
 	*fakeService
-	bss.HostLocks
+	hostlock.Locks
 }
 
 func TestConcurrentUpdatesAllSurvive(t *testing.T) {
@@ -321,20 +321,8 @@ func TestConcurrentUpdatesAllSurvive(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	racy := func() *fakeService {
-		api := newFakeService(newWorkerEntry())
-		var mu sync.Mutex
-		gap := 0
-		api.gap = func() time.Duration {
-			mu.Lock()
-			defer mu.Unlock()
-			gap = (gap + 7) % 11
-			return time.Duration(gap) * time.Millisecond
-		}
-		return api
-	}
 	synctest.Test(t, func(t *testing.T) {
-		api := racy()
+		api := newFakeService(newWorkerEntry())
 		each(func(i int) {
 			p := bss.Patch{Host: xname, CloudInit: json.RawMessage(fmt.Sprintf(`{"meta-data":{"key-%d":"x"}}`, i))}
 			require.NoError(t, api.Patch(t.Context(), p))
@@ -342,40 +330,20 @@ func TestConcurrentUpdatesAllSurvive(t *testing.T) {
 		require.Less(t, count(api.storedEntry(xname)), n, "the double must race, or this test shows nothing")
 	})
 	synctest.Test(t, func(t *testing.T) {
-		api := lockingService{fakeService: racy()}
+		api := lockingService{fakeService: newFakeService(newWorkerEntry())}
 		each(func(i int) {
 			require.NoError(t, bss.Update(t.Context(), &api, xname, setMeta(fmt.Sprintf("key-%d", i), "x")))
 		})
 		require.Equal(t, n, count(api.storedEntry(xname)))
-		require.Len(t, api.receivedPatches(), n, "with a lock, none is written twice")
+		require.Equal(t, n, api.countPatches(), "with a lock, none is written twice")
 	})
 	synctest.Test(t, func(t *testing.T) {
-		api := racy()
-		client := newClientForHandler(api)
+		api := newFakeService(newWorkerEntry())
+		client := newClientForHandler(api.newHandler())
 		each(func(i int) {
 			require.NoError(t, bss.Update(t.Context(), client, xname, setMeta(fmt.Sprintf("key-%d", i), "x")))
 		})
 		require.Equal(t, n, count(api.storedEntry(xname)))
-	})
-}
-
-func TestHostLocks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var locks bss.HostLocks
-		unlock, err := locks.Lock(t.Context(), "a")
-		require.NoError(t, err)
-		other, err := locks.Lock(t.Context(), "b")
-		require.NoError(t, err, "another host is free")
-		other()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err = locks.Lock(ctx, "a")
-		require.ErrorIs(t, err, lifecycle.Timeout)
-		unlock()
-		unlock() // harmless
-		unlock, err = locks.Lock(t.Context(), "a")
-		require.NoError(t, err)
-		unlock()
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
+	"github.com/ncnkit/lifecycle/internal/hostlock"
 )
 
 // BSS returns a client of the boot script service. As in the real service, concurrent writes can
@@ -20,7 +21,7 @@ import (
 func (c *Cluster) BSS() bss.API { return &bssClient{c: c} }
 
 type bssClient struct {
-	bss.HostLocks
+	hostlock.Locks
 	c *Cluster
 }
 

@@ -22,19 +22,17 @@ import (
 )
 
 func TestBSSConformance(t *testing.T) {
-	for _, check := range bsstest.Checks() {
-		t.Run(check.Name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := fakes.New(fakes.Layout{})
-				check.Run(t, c.BSS(), bsstest.WithFetch(func(ctx context.Context, host, endpoint string) error {
-					return fakeaccess.BootStoreOf(c).WithNodeView(ctx, host, func(v membss.NodeView) error {
-						v.RecordFetch(host, endpoint)
-						return nil
-					})
-				}))
-			})
+	synctest.Test(t, func(t *testing.T) {
+		bsstest.Run(t, func() bsstest.Harness {
+			c := fakes.New(fakes.Layout{})
+			return bsstest.Harness{API: c.BSS(), Fetch: func(ctx context.Context, host, endpoint string) error {
+				return fakeaccess.BootStoreOf(c).WithNodeView(ctx, host, func(v membss.NodeView) error {
+					v.RecordFetch(host, endpoint)
+					return nil
+				})
+			}}
 		})
-	}
+	})
 }
 
 const (

@@ -21,46 +21,28 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Check is one test of a [bss.API].
-type Check struct {
-	Name string
-	run  func(tb TB, api bss.API, o options)
+// Harness is the API under test, with a function for what the API lacks.
+type Harness struct {
+	API bss.API // must be empty
+	// Fetch fetches an endpoint as a node would. Nil skips the check that fetches are recorded.
+	Fetch func(ctx context.Context, host, endpoint string) error
 }
 
-// Run checks api, which must be empty.
-func (c Check) Run(tb TB, api bss.API, opts ...Option) {
+// Run runs all checks, each on a new Harness that open returns.
+func Run(tb TB, open func() Harness) {
 	tb.Helper()
-	var o options
-	for _, opt := range opts {
-		opt(&o)
-	}
-	c.run(tb, api, o)
-}
-
-// Option gives the suite abilities that the interface lacks.
-type Option func(*options)
-
-type options struct {
-	fetch func(ctx context.Context, host, endpoint string) error
-}
-
-// WithFetch sets a function that fetches an endpoint as a node would, so that the suite can test
-// LastFetch.
-func WithFetch(fetch func(ctx context.Context, host, endpoint string) error) Option {
-	return func(o *options) { o.fetch = fetch }
-}
-
-// Run runs all checks, each on an empty API that open returns.
-func Run(tb TB, open func(tb TB) bss.API, opts ...Option) {
-	tb.Helper()
-	for _, c := range Checks() {
-		c.Run(conformance.WithPrefix(tb, c.Name), open(tb), opts...)
+	for _, c := range listChecks() {
+		c.run(conformance.WithPrefix(tb, c.name), open())
 	}
 }
 
-// Checks returns the checks in a fixed order.
-func Checks() []Check {
-	return []Check{
+type check struct {
+	name string
+	run  func(TB, Harness)
+}
+
+func listChecks() []check {
+	return []check{
 		{"a missing entry is NotFound", testMissingEntry},
 		{"bad names are Invalid", testInvalidNames},
 		{"a canceled context is an error", testCanceledContext},
@@ -140,120 +122,120 @@ func assertErrorKind(tb TB, what string, err error, kind lifecycle.Kind) {
 	}
 }
 
-func testMissingEntry(tb TB, api bss.API, _ options) {
+func testMissingEntry(tb TB, h Harness) {
 	ctx := tb.Context()
-	_, err := api.Get(ctx, node)
+	_, err := h.API.Get(ctx, node)
 	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
-	assertErrorKind(tb, "Patch", api.Patch(ctx, bss.Patch{Host: node, Params: "a=b"}), lifecycle.NotFound)
-	_, err = api.Get(ctx, node)
+	assertErrorKind(tb, "Patch", h.API.Patch(ctx, bss.Patch{Host: node, Params: "a=b"}), lifecycle.NotFound)
+	_, err = h.API.Get(ctx, node)
 	assertErrorKind(tb, "Get after Patch", err, lifecycle.NotFound)
-	err = bss.Update(ctx, api, node, func(e *bss.Entry) error { e.Params = "a=b"; return nil })
+	err = bss.Update(ctx, h.API, node, func(e *bss.Entry) error { e.Params = "a=b"; return nil })
 	assertErrorKind(tb, "Update", err, lifecycle.NotFound)
 }
 
-func testInvalidNames(tb TB, api bss.API, _ options) {
+func testInvalidNames(tb TB, h Harness) {
 	ctx := tb.Context()
-	mustPut(tb, api, newSampleEntry())
+	mustPut(tb, h.API, newSampleEntry())
 	for _, host := range []string{"", node + ",Global", "a b", "../x", "x\n"} {
-		_, err := api.Get(ctx, host)
+		_, err := h.API.Get(ctx, host)
 		assertErrorKind(tb, fmt.Sprintf("Get(%q)", host), err, lifecycle.Invalid)
-		assertErrorKind(tb, fmt.Sprintf("Patch(%q)", host), api.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}),
+		assertErrorKind(tb, fmt.Sprintf("Patch(%q)", host), h.API.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}),
 			lifecycle.Invalid)
-		assertErrorKind(tb, fmt.Sprintf("Put(%q)", host), api.Put(ctx, bss.Entry{Hosts: []string{host}}),
+		assertErrorKind(tb, fmt.Sprintf("Put(%q)", host), h.API.Put(ctx, bss.Entry{Hosts: []string{host}}),
 			lifecycle.Invalid)
 	}
-	assertStoredEntry(tb, api, newSampleEntry())
+	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testCanceledContext(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
+func testCanceledContext(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
 	ctx, cancel := context.WithCancel(tb.Context())
 	cancel()
-	_, err := api.Get(ctx, node)
+	_, err := h.API.Get(ctx, node)
 	assertErrorKind(tb, "Get", err, lifecycle.Canceled)
 }
 
-func testPutCreates(tb TB, api bss.API, _ options) {
+func testPutCreates(tb TB, h Harness) {
 	global := bss.Entry{
 		Hosts:     []string{bss.Global},
 		CloudInit: bss.CloudInit{MetaData: map[string]any{"first-master-hostname": "ncn-m001"}},
 	}
-	mustPut(tb, api, global)
-	mustPut(tb, api, newSampleEntry())
-	assertStoredEntry(tb, api, global)
-	assertStoredEntry(tb, api, newSampleEntry())
+	mustPut(tb, h.API, global)
+	mustPut(tb, h.API, newSampleEntry())
+	assertStoredEntry(tb, h.API, global)
+	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testPutReplaces(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
+func testPutReplaces(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
 	only := bss.Entry{Hosts: []string{node}, Params: "only=this"}
-	mustPut(tb, api, only)
-	assertStoredEntry(tb, api, only)
+	mustPut(tb, h.API, only)
+	assertStoredEntry(tb, h.API, only)
 }
 
-func testPutNeedsOneHost(tb TB, api bss.API, _ options) {
-	assertErrorKind(tb, "Put without a host", api.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
-	assertErrorKind(tb, "Put with two", api.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}),
+func testPutNeedsOneHost(tb TB, h Harness) {
+	assertErrorKind(tb, "Put without a host", h.API.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
+	assertErrorKind(tb, "Put with two", h.API.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}),
 		lifecycle.Invalid)
-	_, err := api.Get(tb.Context(), node)
+	_, err := h.API.Get(tb.Context(), node)
 	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
 }
 
-func testPatchScalars(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
+func testPatchScalars(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
 	e := newSampleEntry()
 	e.Params = "metal.no-wipe=0 rd.luks"
-	mustPatch(tb, api, bss.Patch{Host: node, Params: e.Params})
-	assertStoredEntry(tb, api, e)
+	mustPatch(tb, h.API, bss.Patch{Host: node, Params: e.Params})
+	assertStoredEntry(tb, h.API, e)
 	e.Kernel, e.Initrd = "s3://boot-images/b/kernel", "s3://boot-images/b/initrd"
-	mustPatch(tb, api, bss.Patch{Host: node, Kernel: e.Kernel, Initrd: e.Initrd})
-	assertStoredEntry(tb, api, e)
+	mustPatch(tb, h.API, bss.Patch{Host: node, Kernel: e.Kernel, Initrd: e.Initrd})
+	assertStoredEntry(tb, h.API, e)
 }
 
-func testPatchDoesNotClear(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
-	mustPatch(tb, api, bss.Patch{Host: node})
-	assertStoredEntry(tb, api, newSampleEntry())
-	err := bss.Update(tb.Context(), api, node, func(e *bss.Entry) error { e.Params = ""; return nil })
+func testPatchDoesNotClear(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
+	mustPatch(tb, h.API, bss.Patch{Host: node})
+	assertStoredEntry(tb, h.API, newSampleEntry())
+	err := bss.Update(tb.Context(), h.API, node, func(e *bss.Entry) error { e.Params = ""; return nil })
 	assertErrorKind(tb, "Update", err, lifecycle.Invalid)
-	assertStoredEntry(tb, api, newSampleEntry())
+	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testPatchMergesCloudInit(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
-	mustPatch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(
+func testPatchMergesCloudInit(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
+	mustPatch(tb, h.API, bss.Patch{Host: node, CloudInit: json.RawMessage(
 		`{"meta-data":{"wipe":null,"nested":{"b":"3","c":"4"},"new":"n"},"user-data":{"runcmd":["three"]}}`)})
 	e := newSampleEntry()
 	delete(e.CloudInit.MetaData, "wipe")
 	e.CloudInit.MetaData["nested"] = map[string]any{"a": "1", "b": "3", "c": "4"}
 	e.CloudInit.MetaData["new"] = "n"
 	e.CloudInit.UserData["runcmd"] = []any{"three"}
-	assertStoredEntry(tb, api, e)
+	assertStoredEntry(tb, h.API, e)
 }
 
-func testPatchIgnoresNull(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
-	mustPatch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":null,"user-data":null}`)})
-	assertStoredEntry(tb, api, newSampleEntry())
+func testPatchIgnoresNull(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
+	mustPatch(tb, h.API, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":null,"user-data":null}`)})
+	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testPatchChangesValueType(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
-	mustPatch(tb, api, bss.Patch{
+func testPatchChangesValueType(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
+	mustPatch(tb, h.API, bss.Patch{
 		Host: node, CloudInit: json.RawMessage(`{"meta-data":{"wipe":{"osds":"no"},"nested":"flat"}}`),
 	})
 	e := newSampleEntry()
 	e.CloudInit.MetaData["wipe"] = map[string]any{"osds": "no"}
 	e.CloudInit.MetaData["nested"] = "flat"
-	assertStoredEntry(tb, api, e)
+	assertStoredEntry(tb, h.API, e)
 }
 
-func testNumbersKeepText(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, bss.Entry{
+func testNumbersKeepText(tb TB, h Harness) {
+	mustPut(tb, h.API, bss.Entry{
 		Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"mtu": 1376}},
 	})
-	mustPatch(tb, api, bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(`{"meta-data":{"pods":{"max":200}}}`)})
-	e, err := api.Get(tb.Context(), bss.Global)
+	mustPatch(tb, h.API, bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(`{"meta-data":{"pods":{"max":200}}}`)})
+	e, err := h.API.Get(tb.Context(), bss.Global)
 	if err != nil {
 		tb.Fatalf("Get: %v", err)
 	}
@@ -264,11 +246,11 @@ func testNumbersKeepText(tb TB, api bss.API, _ options) {
 	}
 }
 
-func testEntriesAreCopied(tb TB, api bss.API, _ options) {
+func testEntriesAreCopied(tb TB, h Harness) {
 	mine := newSampleEntry()
-	mustPut(tb, api, mine)
+	mustPut(tb, h.API, mine)
 	mine.CloudInit.MetaData["nested"].(map[string]any)["a"] = "changed after Put"
-	e, err := api.Get(tb.Context(), node)
+	e, err := h.API.Get(tb.Context(), node)
 	if err != nil {
 		tb.Fatalf("Get: %v", err)
 	}
@@ -278,35 +260,35 @@ func testEntriesAreCopied(tb TB, api bss.API, _ options) {
 		tb.Fatalf("Get after Put: the host or cloud-init data are gone: %s", mustMarshalEntry(tb, e))
 	}
 	nested["a"], runcmd[0], e.Hosts[0] = "changed after Get", "changed", "changed"
-	assertStoredEntry(tb, api, newSampleEntry())
+	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testLastFetch(tb TB, api bss.API, o options) {
+func testLastFetch(tb TB, h Harness) {
 	ctx := tb.Context()
-	mustPut(tb, api, newSampleEntry())
+	mustPut(tb, h.API, newSampleEntry())
 	for _, endpoint := range []string{bss.BootScript, bss.UserData} {
-		if at, err := api.LastFetchTime(ctx, node, endpoint); at != 0 || err != nil {
+		if at, err := h.API.LastFetchTime(ctx, node, endpoint); at != 0 || err != nil {
 			tb.Errorf("LastFetch(%s) before any boot: %d, %v; want 0", endpoint, at, err)
 		}
 	}
-	_, err := api.LastFetchTime(ctx, node, "bootscripts")
+	_, err := h.API.LastFetchTime(ctx, node, "bootscripts")
 	assertErrorKind(tb, "LastFetch of an endpoint that is not recorded", err, lifecycle.Invalid)
-	if o.fetch == nil {
+	if h.Fetch == nil {
 		return
 	}
-	if err := o.fetch(ctx, node, bss.BootScript); err != nil {
+	if err := h.Fetch(ctx, node, bss.BootScript); err != nil {
 		tb.Fatalf("fetch: %v", err)
 	}
-	if at, err := api.LastFetchTime(ctx, node, bss.BootScript); at <= 0 || err != nil {
+	if at, err := h.API.LastFetchTime(ctx, node, bss.BootScript); at <= 0 || err != nil {
 		tb.Errorf("LastFetch after a fetch: %d, %v; want Unix seconds", at, err)
 	}
-	if at, err := api.LastFetchTime(ctx, node, bss.UserData); at != 0 || err != nil {
+	if at, err := h.API.LastFetchTime(ctx, node, bss.UserData); at != 0 || err != nil {
 		tb.Errorf("LastFetch of the other endpoint: %d, %v; want 0", at, err)
 	}
 }
 
-func testUpdate(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
+func testUpdate(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
 	edit := func(e *bss.Entry) error {
 		e.Kernel = "s3://boot-images/b/kernel"
 		return errors.Join(
@@ -314,18 +296,18 @@ func testUpdate(tb TB, api bss.API, _ options) {
 			bss.DeleteMetaData(e, "wipe"),
 			bss.SetUserData(e, "ntp.enabled", true))
 	}
-	if err := bss.Update(tb.Context(), api, node, edit); err != nil {
+	if err := bss.Update(tb.Context(), h.API, node, edit); err != nil {
 		tb.Fatalf("Update: %v", err)
 	}
 	e := newSampleEntry()
 	if err := edit(&e); err != nil {
 		tb.Fatalf("edit: %v", err)
 	}
-	assertStoredEntry(tb, api, e)
+	assertStoredEntry(tb, h.API, e)
 }
 
-func testConcurrentUpdates(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
+func testConcurrentUpdates(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
 	e := newSampleEntry()
 	var wg sync.WaitGroup
 	errs := make([]error, 4)
@@ -333,7 +315,7 @@ func testConcurrentUpdates(tb TB, api bss.API, _ options) {
 		key := fmt.Sprintf("key-%d", i)
 		e.CloudInit.MetaData[key] = "here"
 		wg.Go(func() {
-			errs[i] = bss.Update(tb.Context(), api, node, func(e *bss.Entry) error {
+			errs[i] = bss.Update(tb.Context(), h.API, node, func(e *bss.Entry) error {
 				return bss.SetMetaData(e, key, "here")
 			})
 		})
@@ -342,20 +324,20 @@ func testConcurrentUpdates(tb TB, api bss.API, _ options) {
 	if err := errors.Join(errs...); err != nil {
 		tb.Errorf("Update: %v", err)
 	}
-	assertStoredEntry(tb, api, e)
+	assertStoredEntry(tb, h.API, e)
 }
 
-func testArmAndDisarm(tb TB, api bss.API, _ options) {
-	mustPut(tb, api, newSampleEntry())
+func testArmAndDisarm(tb TB, h Harness) {
+	mustPut(tb, h.API, newSampleEntry())
 	for _, step := range []struct {
 		name  string
-		do    func(context.Context, bss.API, string, ...bss.Option) error
+		do    func(context.Context, bss.API, string) error
 		value string
 	}{{"Arm", bss.ArmDiskWipe, "0"}, {"Arm again", bss.ArmDiskWipe, "0"}, {"Disarm", bss.DisarmDiskWipe, "1"}} {
-		if err := step.do(tb.Context(), api, node); err != nil {
+		if err := step.do(tb.Context(), h.API, node); err != nil {
 			tb.Fatalf("%s: %v", step.name, err)
 		}
-		e, err := api.Get(tb.Context(), node)
+		e, err := h.API.Get(tb.Context(), node)
 		if err != nil {
 			tb.Fatalf("Get: %v", err)
 		}

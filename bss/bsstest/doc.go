@@ -2,11 +2,6 @@
 // require the behaviour that was recorded from hms-bss and OpenCHAMI/bss.
 //
 //	func TestAPI(t *testing.T) {
-//		bsstest.Run(t, func(tb bsstest.TB) bss.API { return newFake() })
+//		bsstest.Run(t, func() bsstest.Harness { return bsstest.Harness{API: newFake()} })
 //	}
-//
-// For one subtest per check, range over [Checks]. The suite needs only a [TB], so that a command
-// can run it too.
-//
-// The tests of package bss contain a small implementation that passes.
 package bsstest

@@ -28,9 +28,9 @@ import (
 // dialects.
 func TestClientConformance(t *testing.T) {
 	for name, openCHAMI := range map[string]bool{"hms-bss": false, "OpenCHAMI": true} {
-		for _, check := range bsstest.Checks() {
-			t.Run(name+"/"+check.Name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				bsstest.Run(t, func() bsstest.Harness {
 					h := fakehttp.New(fakehttp.Config{
 						Cluster: newClusterWithoutBootParams(t), OpenCHAMI: openCHAMI,
 						S3: &fakehttp.S3{Endpoint: "http://s3"},
@@ -38,16 +38,16 @@ func TestClientConformance(t *testing.T) {
 					client := bss.New(bss.Config{
 						URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}},
 					})
-					check.Run(t, client, bsstest.WithFetch(func(_ context.Context, host, endpoint string) error {
+					return bsstest.Harness{API: client, Fetch: func(_ context.Context, host, endpoint string) error {
 						status, text := sendRequest(h, http.MethodGet, "/apis/bss/boot/v1/"+endpoint+"?name="+host, "")
 						if status != http.StatusOK {
 							return errors.New(text)
 						}
 						return nil
-					}))
+					}}
 				})
 			})
-		}
+		})
 	}
 }
 

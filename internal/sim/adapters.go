@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/hostlock"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -82,7 +83,7 @@ type attempts struct {
 func newDeterministicBSS(api bss.API, s *simulator) *deterministicBSS {
 	locks, ok := api.(bss.Locker)
 	if !ok {
-		locks = &bss.HostLocks{}
+		locks = &hostlock.Locks{}
 	}
 	return &deterministicBSS{api, locks, s, map[attemptKey]*attempts{}}
 }

@@ -88,7 +88,7 @@ func TestFallbackToIPMI(t *testing.T) {
 			"Redfish keeps Once as Continuous", redfishserver.Personality{OnceIsContinuous: true}, false, "*ipmi.controller",
 			"*redfish.Controller",
 		},
-		{"Redfish is down", redfishserver.Personality{}, true, "*ipmi.controller", "*ipmi.Controller"},
+		{"Redfish is down", redfishserver.Personality{}, true, "*ipmi.controller", "*ipmi.controller"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})

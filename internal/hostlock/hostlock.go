@@ -1,4 +1,5 @@
-package bss
+// Package hostlock has a lock for each host, whose wait can be canceled.
+package hostlock
 
 import (
 	"context"
@@ -7,16 +8,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// HostLocks is a [Locker] for one process. The zero HostLocks is ready for use. HostLocks is safe
-// for concurrent use, and must not be copied after first use. Each host that was ever locked takes
-// a little memory.
-type HostLocks struct {
+// Locks is a bss.Locker for one process. The zero Locks is ready for use, and must not be copied
+// after first use. Each host that was ever locked takes a little memory.
+type Locks struct {
 	mu    sync.Mutex
 	hosts map[string]chan struct{}
 }
 
 // Lock waits until the lock of host is free. When ctx ends first, the error is Canceled or Timeout.
-func (l *HostLocks) Lock(ctx context.Context, host string) (unlock func(), err error) {
+func (l *Locks) Lock(ctx context.Context, host string) (unlock func(), err error) {
 	// Use a channel instead of a mutex, because waiting for it can end with ctx.
 	ch := l.channelForHost(host)
 	unlock = sync.OnceFunc(func() { <-ch })
@@ -41,7 +41,7 @@ func (l *HostLocks) Lock(ctx context.Context, host string) (unlock func(), err e
 	}
 }
 
-func (l *HostLocks) channelForHost(host string) chan struct{} {
+func (l *Locks) channelForHost(host string) chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.hosts == nil {
