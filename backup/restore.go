@@ -19,8 +19,7 @@ import (
 // the whole archive is unchanged, and otherwise an error. A sink that returns nil before it has
 // read the whole archive is an error.
 //
-// The returned manifest lists the restored entries, in order. [PredictRestoreChanges] returns what
-// the restore changed on the node, given the hashes of the earlier files.
+// The returned manifest lists the restored entries, in order.
 //
 // Before sink is called, errors are those of Verify, and nothing was changed. Afterwards: Conflict
 // when the archive changed in the meantime, and errors of sink and of the store. Then sink has

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
-func ExampleConverter_Convert() {
+func ExampleNew() {
 	rpm, err := os.Open("testdata/sample-w19.zstdio.rpm")
 	if err != nil {
 		fmt.Println(err)

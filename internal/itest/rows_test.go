@@ -15,7 +15,7 @@ import (
 // first and those against real programs last. The text after a colon names a case in that
 // test's table.
 var rows = map[string][]string{
-	"3 the program dies between a member's removal and its return": {"etcd.TestPrepareResumesAfterACrash"},
+	"3 the program dies between a member's removal and its return": {"etcd.TestRemoveAndAddResumeAfterACrash"},
 	"4 the answer about a new member is lost":                      {"etcd.TestLostAnswers", "etcd.TestOutcomeUnknown"},
 	"7 duplicate members, members without a name": {
 		"etcd.TestRandomMembers", "etcd.TestCheckCanLeaveRefuses: a duplicate name", "etcd.TestFindMember",
