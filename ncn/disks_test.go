@@ -62,7 +62,9 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 		n.die()
 		n.m.ReplaceBoard()
 		disks := ncn.EraseDisks(wwnOf(n.system))
-		require.ErrorIs(n, n.rebuildDeadNode(disks), lifecycle.Precondition)
+		err := n.rebuildDeadNode(disks)
+		require.ErrorIs(n, err, lifecycle.Precondition)
+		require.ErrorContains(n, err, "(waiver: board)", "the only way on")
 		require.Equal(n, 1, n.m.Generation())
 
 		time.Sleep(time.Hour)

@@ -19,6 +19,7 @@ type orderSteps struct {
 	installSteps
 	lastFetch                   int64  // at planning
 	replaces                    string // the installation that answered at planning
+	hasNoBMC                    bool
 	bootTimeout, installTimeout time.Duration
 }
 
@@ -47,6 +48,9 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 		advice := "correct that"
 		if o.order.Silent { // the planned disks may have been replaced
 			advice += ", or name other disks (option disks)"
+		}
+		if o.order.Silent && o.order.UUID != "" && o.hasNoBMC {
+			advice += ", or accept a replaced board (waiver: " + waiveBoard + ")"
 		}
 		return status.Stage, lifecycle.Precondition.Errorf("the installer was refused, and has written nothing: "+
 			"%s; %s, then continue the job", reason, advice)

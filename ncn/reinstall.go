@@ -145,7 +145,7 @@ func (p *planner) newReinstallRunbooks() reinstallRunbooks {
 	}
 	n := &b.node
 	b.order = orderSteps{
-		installSteps: n.install, lastFetch: p.facts.LastFetch, replaces: p.facts.Installed,
+		installSteps: n.install, lastFetch: p.facts.LastFetch, replaces: p.facts.Installed, hasNoBMC: p.facts.NoBMC,
 		bootTimeout: n.restart.Timeout, installTimeout: p.site.Timeouts.installTimeout(),
 	}
 	n.restart.Replaces = p.facts.Installed

@@ -52,6 +52,7 @@ type decision struct {
 	unreachable  bool
 	destroysOSDs bool
 	disk         string // to erase
+	waivesBoard  bool
 	backup       string
 	chosen       [2]string // checksums of the files in backup
 
@@ -87,6 +88,9 @@ func (w *recoveryModel) describe(r request) string {
 		}
 		if d.disk != "" {
 			words = append(words, "--disk="+w.hosts[i]+"="+d.disk)
+		}
+		if d.waivesBoard {
+			words = append(words, "--waive=board")
 		}
 		if d.backup != "" {
 			words = append(words, "--backup="+w.hosts[i]+"="+d.backup)
@@ -138,6 +142,9 @@ func (w *recoveryModel) withDecisions(spec ncn.Spec, r request) ncn.Spec {
 	spec.Unreachable, spec.DestroyOSDs, spec.Backup = nil, nil, map[string]string{}
 	spec.Disks = map[string][]string{}
 	for i, d := range r.decisions {
+		if d.waivesBoard {
+			spec.Waive = ncn.Waivers{"board": "replaced"}
+		}
 		if d.disk != "" {
 			spec.Disks[w.hosts[i]] = []string{d.disk}
 		}
@@ -167,6 +174,9 @@ func (w *recoveryModel) verbOptions(r request) []ncn.Option {
 	}
 	if d.disk != "" {
 		opts = append(opts, ncn.EraseDisks(d.disk))
+	}
+	if d.waivesBoard {
+		opts = append(opts, ncn.Waive("board", "replaced"))
 	}
 	if d.backup != "" {
 		opts = append(opts, ncn.FromBackup(d.backup))
@@ -238,6 +248,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		disks, needsDisk := errors.AsType[*ncn.DiskChoiceError](err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
 		overtaken, repaired := w.findRefusedRebuiltNode(r), w.findNodeWithUnnamedNewDisk(r)
+		unidentified := w.findNodeWithUnknownBoard(r)
 		if r.hesitates && (isSilent || risksOSDs || needsChoice) {
 			r.hesitates = false
 			w.nodes[0].serveMonth()
@@ -280,6 +291,10 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		case repaired != nil && errors.Is(err, lifecycle.Precondition) && isFirst("name the new disk", repaired.node):
 			r.decisions[repaired.index].disk = repaired.findSystemDisk()
 			r, err = repaired.sendDecision(r)
+		case unidentified != nil && errors.Is(err, lifecycle.Precondition) &&
+			isFirst("accept the board", unidentified.node):
+			r.decisions[unidentified.index].waivesBoard = true
+			r, err = unidentified.sendDecision(r)
 		case w.lacksDocs(r, err) && isFirst("give docs-csm", ""):
 			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
 			require.NoError(w.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
@@ -315,6 +330,18 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 	for i, n := range w.nodes {
 		if d := r.decisions[i]; w.layout.Stock && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
+			return n
+		}
+	}
+	return nil
+}
+
+// findNodeWithUnknownBoard returns a silent machine without a BMC whose board no backup may name,
+// or nil.
+func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
+	for i, n := range w.nodes {
+		isUnknown := n.hasNewBoard || len(n.usableBackups()) == 0
+		if d := r.decisions[i]; w.layout.NoBMC && isUnknown && d.unreachable && !d.waivesBoard {
 			return n
 		}
 	}

@@ -50,6 +50,7 @@ type nodeModel struct {
 	machine *fakes.Machine
 
 	hasNewDisks  bool
+	hasNewBoard  bool
 	lockedOutOf  int             // the generation that refuses the login, or 0
 	finishedJobs map[string]bool // whose runs were killed in their final steps
 }
@@ -231,6 +232,7 @@ func (w *nodeModel) replaceBoard() {
 	w.takeDownManually("replace the board", false, func() {
 		w.pressPower(power.ActionOff)
 		w.machine.ReplaceBoard()
+		w.hasNewBoard = true
 		w.pressPower(power.ActionOn)
 	})
 }
