@@ -20,6 +20,7 @@ type orderSteps struct {
 	installSteps
 	lastFetch                   int64  // at planning
 	replaces                    string // the installation that answered at planning
+	hasNoBMC                    bool
 	bootTimeout, installTimeout time.Duration
 }
 
@@ -49,9 +50,11 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 		if !o.order.Silent {
 			return status.Stage, lifecycle.Precondition.Errorf(refusal, reason, "correct that")
 		}
-		// The planned disks may have been replaced.
-		err := lifecycle.Precondition.Errorf(refusal, reason, "correct that, or name other disks (option disks)")
-		return status.Stage, lifecycle.WrapOption(err, "Spec.Disks")
+		advice := "correct that, or name other disks (option disks)" // the planned ones may have been replaced
+		if o.order.UUID != "" && o.hasNoBMC {
+			advice += ", or accept a replaced board (waiver: " + waiveBoard + ")"
+		}
+		return status.Stage, lifecycle.WrapOption(lifecycle.Precondition.Errorf(refusal, reason, advice), "Spec.Disks")
 	case status.Stage == InstallFailed:
 		err := lifecycle.Precondition.Errorf("the installation has failed: %s; check the node's "+
 			"console, then rebuild the node from its backup (option unreachable)", reason)
