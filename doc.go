@@ -1,8 +1,6 @@
 // Package lifecycle takes the nodes of a cluster through maintenance: back up, drain, wipe, reboot,
-// restore. The operations on nodes are in package ncn. This package runs a [Plan], which is a list
-// of steps for one node, and records its progress in a [Journal], so that an interrupted run can be
-// resumed. The package also defines the types that the other packages share: [Error], [Node],
-// [Command], [Event] and [Secret].
+// restore. The operations on nodes are in package ncn; begin there. This package has the vocabulary
+// that all packages share.
 //
 //	site := &ncn.Site{
 //		Exec:    sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/etc/lifecycle/known_hosts"}),
@@ -15,12 +13,17 @@
 //	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)
 //	// After a crash at any point, the same call continues the job. No destructive step is repeated.
 //
-// # Terms
+// # Vocabulary
 //
-//   - A run is one execution of a plan. [Run] starts it, [Resume] continues it after an
-//     interruption, [Retry] continues it after a failure, and [Cancel] ends it early.
-//   - The target of a run is the thing that the run changes, usually a node.
-//   - The driver of a run is the process that has its [Lease]. A target has at most one driver.
+//   - An [Error] has a [Kind], by which programs decide. [Kind.Errorf] makes an error, and [Wrap]
+//     adds the host.
+//   - A [Node] is a machine of an [Inventory]. A [Runner] runs a [Command] on it.
+//   - A [Secret] never prints itself. [Credentials] looks secrets up by name.
+//   - A [Step] is one change or check. A [Plan] lists the steps for one target, usually a node.
+//     Steps wait with [Wait].
+//   - A run is one execution of a plan, and ends in a [State]. A job has a run for each of its
+//     hosts, and reports each [Event] to an [Observer].
+//   - The driver of a run is the process that has its lease. A target has at most one driver.
 //   - An intent is the record that a step is about to make its change.
 //   - A safe point is a moment at which a run can stop: between two steps, or at [SafePoint].
 //
@@ -29,10 +32,10 @@
 // Packages at the first level are named for what they do, packages at the second level for what
 // they talk to.
 //
-//	lifecycle   shared types, and the run of one plan
+//	lifecycle   the vocabulary
 //	job/        admits, runs and shows every request; jobs outlive the program
-//	    rollout/    the scheduler: many hosts under a policy; preview
-//	journal/    journals in a directory and in memory; journaltest/ tests other implementations
+//	    rollout/    policies for many hosts; the plans of a kind of job
+//	journal/    the records of runs, and the Journal interface; in a directory, in memory
 //	    etcdjournal/   in etcd, for several controllers
 //	power/      verified power transitions and boot device
 //	    ipmi/ redfish/   over IPMI, over Redfish
@@ -64,16 +67,18 @@
 //	fakes/      one consistent cluster in memory, for the tests of programs that use this module
 //	    fakehttp/ fakessh/ fakebmc/ fakekube/ fakeetcd/   the same cluster on the wire
 //	    memkube/ memcompute/ blockdev/   its Kubernetes; its compute nodes with Slurm and BOS; its disks
-//	power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/, etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
+//	journal/journaltest/, power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/,
+//	etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            conformance suites for implementations of the interfaces
 //	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server
-//	internal/   plumbing; itest (real software), vmtest (a virtual node) and bench (peers) are modules of their own
+//	internal/   engine/ runs one plan, scheduler/ many; fakemodel/ has the fakes' models, sim/ the simulator;
+//	            itest/ (real software), vmtest/ (a virtual node) and bench/ (peers) are modules of their own
 //
-// Dependencies: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power,
+// Dependencies: lifecycle <- journal <- job/rollout <- job <- {ncn, crus}; lifecycle <- {power,
 // backup, kube, etcd} <- ncn <- maintenance; {bss, ncn} <- ncn/csm; {bootsrv, ncn} <- ncn/netboot;
 // ncn <- {ncn/kubeadm, ncn/cmdinstall}; lifecycle <- {bss, bootsrv}; fakes imports the first-level
 // packages, and nothing imports fakes. Only packages at the second level depend on a protocol or a
-// vendor.
+// vendor. The file api.txt lists every exported name.
 //
 // # Guarantees
 //

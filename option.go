@@ -83,7 +83,7 @@ func handleInterrupts(ctx context.Context, signals <-chan os.Signal, stopped cha
 	}
 }
 
-// DefaultOwner names this process, for the Owner of a [Lease] and of [LockedError]: "root@ncn-m002
+// DefaultOwner names this process, for the Owner of a lease and of [LockedError]: "root@ncn-m002
 // pid 4711".
 func DefaultOwner() string {
 	name := fmt.Sprintf("uid %d", os.Getuid())

@@ -52,7 +52,7 @@ func New(j journal.Journal, kinds ...Kind) *Service {
 
 // With returns a copy of the service that applies additional options to its records and runs, such
 // as [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop]. The observer
-// of a kind (see [Definition].Options) gets the events too. [engine.WithJournal] is ignored.
+// of a kind (see [Definition].Options) gets the events too.
 func (s *Service) With(opts ...lifecycle.Option) *Service {
 	with := *s
 	with.options = slices.Concat(s.options, opts)

@@ -23,7 +23,7 @@ type Journal interface {
 	// than every earlier lease of the target.
 	//
 	// If the target has another driver or another unfinished run, the error is a Conflict with a
-	// [LockedError] that names that run. A refused attempt never causes the refusal of another
+	// [lifecycle.LockedError] that names that run. A refused attempt never causes the refusal of another
 	// attempt. An implementation that cannot determine the driver in time returns Unavailable.
 	Acquire(ctx context.Context, target, run, owner string) (Lease, error)
 	// Append durably stores rec as the next record of the lease's run, and fills in Version, Run,
@@ -52,7 +52,7 @@ type Journal interface {
 
 	// Signal durably stores a request for the driver of run, such as a cancellation, and needs no
 	// lease. An unknown run is NotFound. The driver reads requests between steps, and at each
-	// [SafePoint].
+	// [lifecycle.SafePoint].
 	Signal(ctx context.Context, run string, req Request) error
 	// Signals returns the requests that were sent to run, oldest first.
 	Signals(ctx context.Context, run string) ([]Request, error)
@@ -138,7 +138,7 @@ type Record struct {
 	HostRun string `json:"hostRun,omitempty"`
 }
 
-// PlanRecord is the stored form of a [Plan].
+// PlanRecord is the stored form of a [lifecycle.Plan].
 type PlanRecord struct {
 	Kind    string          `json:"kind"`
 	Target  string          `json:"target"`
@@ -157,7 +157,7 @@ type PlanRecord struct {
 // epochs cannot be compared with those of other runs.
 func (p *PlanRecord) LeaseTarget() string { return cmp.Or(p.Lock, p.Target) }
 
-// StepRecord is the stored form of a [Step].
+// StepRecord is the stored form of a [lifecycle.Step].
 type StepRecord struct {
 	ID      string           `json:"id"`
 	Summary string           `json:"summary"`

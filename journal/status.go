@@ -56,7 +56,7 @@ func (s StepStatus) Label() string {
 	return string(s.Outcome)
 }
 
-// StatusOf returns the state of a run. An unknown run is [NotFound].
+// StatusOf returns the state of a run. An unknown run is [lifecycle.NotFound].
 func StatusOf(ctx context.Context, j Journal, id string) (Status, error) {
 	records, err := j.Records(ctx, id)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing.
-// Show a plan to a person, or check it with [engine.DryRun]. To do the work, run the spec as a
+// Show a plan to a person, or check it with [job.Service.DryRun]. To do the work, run the spec as a
 // job, which plans each node when its turn comes: see [Kind].
 //
 // A Policy is refused, because plans have none.

@@ -343,3 +343,13 @@ func TestImportingIsLight(t *testing.T) {
 		})
 	}
 }
+
+func TestMapNamesEveryPublicPackage(t *testing.T) {
+	text, err := os.ReadFile("../../doc.go")
+	require.NoError(t, err)
+	for name := range listPackages(t) {
+		if name != "" && !strings.Contains(name, "internal/") {
+			require.Regexp(t, `[\s/]`+filepath.Base(name)+"/", string(text), "doc.go does not have %s", name)
+		}
+	}
+}

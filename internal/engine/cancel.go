@@ -11,13 +11,13 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Cancel ends an open run: its Finally steps run, and its state becomes [StateCanceled].
+// Cancel ends an open run: its Finally steps run, and its state becomes [lifecycle.StateCanceled].
 //
 // If another process drives the run, Cancel returns nil once the request is durable, and the run
 // ends at its next safe point. If no process drives the run, Cancel ends the run itself.
 //
-// If another run has locked the target, the error is a [Conflict] with a [LockedError]. If the
-// planner cannot restore the run's steps, the run stays [StateOpen]. In both cases the request
+// If another run has locked the target, the error is a [lifecycle.Conflict] with a [lifecycle.LockedError]. If the
+// planner cannot restore the run's steps, the run stays [lifecycle.StateOpen]. In both cases the request
 // stays recorded, and ends the run at the next [Resume].
 func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because string, opts ...lifecycle.Option) error {
 	c := NewConfig(opts...)

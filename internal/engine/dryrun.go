@@ -20,7 +20,7 @@ type Forecast struct {
 
 // DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal.
 // DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has
-// [VerdictRefused] in its forecast.
+// [lifecycle.VerdictRefused] in its forecast.
 func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([]Forecast, error) {
 	if err := validatePlan(p); err != nil {
 		return nil, err
