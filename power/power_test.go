@@ -152,7 +152,7 @@ func TestVerbs(t *testing.T) {
 			powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
 			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 15 * time.Second},
 		{
-			name: "soft first, ignored, and force is refused", machine: newMachineOn(), hook: ignoreFirstCommands(many),
+			name: "soft first, force is refused", machine: newMachineOn(), hook: ignoreFirstCommands(many),
 			do: with(turnOff, power.WithSoftShutdownFirst(time.Minute),
 				power.WithCheckBeforeForceOff(func(context.Context) error { return errNoForce })),
 			kind: lifecycle.Precondition, sent: acts(power.ActionSoftOff), state: power.On,

@@ -62,7 +62,7 @@ var rows = map[string][]string{
 		"power/redfish.TestOperationsAreSerializedPerBMC", "internal/itest.TestBadNetworkToIPMISimulator",
 		"internal/itest.TestBadNetworkPowerVerbs", "internal/itest.TestBadNetworkFromIPMITool"},
 	"20 a soft power-off is ignored": {
-		"power.TestVerbs: soft first, ignored, then hard", "power.TestVerbs: soft only, ignored: no force",
+		"power.TestVerbs: soft first, ignored, then hard", "power.TestVerbs: soft first, force is refused",
 	},
 	"26 an upload is torn": {"backup.TestVerifyFindsDamage", "backup.TestVerifyReportsMismatch",
 		"backup.TestBoundedMemory", "backup/s3store.TestRow26TornUpload",
