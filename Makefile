@@ -11,7 +11,7 @@ TESTFLAGS ?= -v
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
-.PHONY: demo page test race test-all release proxy rehearsal api seeds mutants schedules sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
+.PHONY: demo page test race test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -58,6 +58,10 @@ proxy:
 ## rehearsal: go get, the README's programs and go install, through such a proxy
 rehearsal:
 	$(GO) test -count=1 -timeout 30m ./internal/releasetest -compile
+
+## newest-kubernetes: the Kubernetes client and its fake with the newest libraries; all other tests use the oldest supported ones
+newest-kubernetes:
+	bash .ci/newest-kubernetes
 
 ## api: rewrite api.txt, the listing of the public API, and print its size for each package
 api:

@@ -197,7 +197,7 @@ func newKubectlDrain(clientset kubernetes.Interface) func(context.Context, strin
 	return func(ctx context.Context, node string) error {
 		helper := &drain.Helper{
 			Ctx: ctx, Client: clientset, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: true,
-			EvictErrorRetryDelay: 5 * time.Second, Timeout: 4 * time.Minute, Out: io.Discard, ErrOut: io.Discard,
+			Timeout: 4 * time.Minute, Out: io.Discard, ErrOut: io.Discard,
 		}
 		n, err := clientset.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
 		if err != nil {

@@ -394,7 +394,7 @@ func outcomeOf(ctx context.Context, w *fakes.Cluster, node string, before map[st
 func drainWithKubectl(ctx context.Context, clients kubernetes.Interface, node string, emptyDir bool) error {
 	helper := &drain.Helper{
 		Ctx: ctx, Client: clients, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir,
-		EvictErrorRetryDelay: 50 * time.Millisecond, Out: io.Discard, ErrOut: io.Discard,
+		Out: io.Discard, ErrOut: io.Discard,
 	}
 	n, err := clients.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
 	if err != nil {
