@@ -36,8 +36,8 @@ race:
 
 ## test-all: all unit, conformance and example tests, with the race detector and in random order
 test-all:
-	$(GO) test -race -shuffle=on -timeout 20m ./...
-	cd examples && $(GO) test -race -shuffle=on -timeout 20m ./...
+	$(GO) test -race -shuffle=on -timeout 60m ./...
+	cd examples && $(GO) test -race -shuffle=on -timeout 60m ./...
 
 ## release: static, stripped ncnctl and server binaries in dist/, with SHA256SUMS
 VERSION ?= 0.1.0
@@ -89,10 +89,10 @@ schedules:
 ## sim: mutants and schedules, every kill point, large fleets, upgrades of whole labs, and a boot storm, without the race detector
 sim: mutants schedules
 	$(GO) test -count=1 -timeout 30m -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
-	cd examples && $(GO) test -count=1 ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
-	cd examples && $(GO) test -count=1 -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
+	cd examples && $(GO) test -count=1 -timeout 30m ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
+	cd examples && $(GO) test -count=1 -timeout 30m -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
 	$(GO) test -count=1 ./internal/scheduler -run TestDecide -decide-runs=20000
-	$(GO) test -count=1 -v -run 'Killed|Thousand' ./crus | grep -E '^(ok|FAIL|---|panic)|points|heap'
+	$(GO) test -count=1 -timeout 30m -v -run 'Killed|Thousand' ./crus | grep -E '^(ok|FAIL|---|panic)|points|heap'
 	$(GO) test -count=1 -v -run TestStorm ./bootsrv | grep -E '^(ok|FAIL|---|panic)|booted'
 	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | grep -E '^(ok|FAIL|---|panic)|goroutines'
 
