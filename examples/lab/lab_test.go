@@ -668,6 +668,8 @@ func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	require.NoError(t, err)
 	plan, err := preview.Plan(t.Context(), target)
 	require.NoError(t, err)
+	plan.ID = "other-program"
+	storePlan(t, s.Journal, plan) // the checks compare a wipe with the plan of its run
 	var facts struct {
 		Node                    lifecycle.Node
 		UUID, Boot              string
@@ -709,6 +711,19 @@ func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	found := fetchViolations(t, s)
 	require.Len(t, found, 4, "also I21, I15 and I16")
 	require.Contains(t, found[3], "I4: erasing began on ncn-w001 without a backup")
+}
+
+// storePlan opens the plan's run in the journal, and runs no step.
+func storePlan(t *testing.T, store journal.Journal, plan *lifecycle.Plan) {
+	stored := &journal.PlanRecord{Kind: plan.Kind, Target: plan.Target, Args: plan.Args, Facts: plan.Facts}
+	for _, step := range plan.Steps {
+		stored.Steps = append(stored.Steps, journal.StepRecord{ID: step.ID, Summary: step.Summary, Effect: step.Effect})
+	}
+	lease, err := store.Acquire(t.Context(), plan.Target, plan.ID, "test")
+	require.NoError(t, err)
+	record := journal.Record{Type: journal.RecordPlan, Time: time.Now(), Plan: stored}
+	require.NoError(t, store.Append(t.Context(), lease, record))
+	require.NoError(t, store.Release(t.Context(), lease))
 }
 
 // A damaged journal cannot acquit anybody.
