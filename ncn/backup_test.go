@@ -202,8 +202,8 @@ func TestBackupPaths(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Invalid, "%q", bad)
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
-		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Spec{Paths: []string{"/opt/site/", "/root/.ssh"}},
-			ncn.Spec{Paths: []string{"srv/b", "nothing"}}))
+		require.NoError(t, ncn.Backup(t.Context(), host,
+			ncn.Spec{Paths: []string{"/opt/site/", "/root/.ssh", "srv/b", "nothing"}}))
 		latest, err := backup.Latest(t.Context(), site.Backups, "ncn-w001")
 		require.NoError(t, err)
 		kept, err := backup.Verify(t.Context(), site.Backups, latest.Prefix)
