@@ -23,8 +23,9 @@ type Journal interface {
 	// than every earlier lease of the target.
 	//
 	// If the target has another driver or another unfinished run, the error is a Conflict with a
-	// [lifecycle.LockedError] that names that run. A refused attempt never causes the refusal of another
-	// attempt. An implementation that cannot determine the driver in time returns Unavailable.
+	// [lifecycle.LockedError] that names that run. A refused attempt never causes the refusal of
+	// another attempt. An implementation that cannot determine the driver in time returns
+	// Unavailable.
 	Acquire(ctx context.Context, target, run, owner string) (Lease, error)
 	// Append durably stores rec as the next record of the lease's run, and fills in Version, Run,
 	// Rev and Epoch. If the lease was superseded, the error is a Conflict and nothing was written.

@@ -37,7 +37,8 @@ type Query struct {
 	Kind string
 	// Open selects the runs that have not ended.
 	Open bool
-	// Limit is the maximum number of results. Default: no limit. A negative Limit is [lifecycle.Invalid].
+	// Limit is the maximum number of results. Default: no limit. A negative Limit is
+	// [lifecycle.Invalid].
 	Limit int
 	// After is the ID of the last run of the previous page. An unknown ID is [lifecycle.NotFound].
 	After string
@@ -82,7 +83,7 @@ type RunSummary struct {
 	Ended    time.Time // zero while the run is open
 
 	// Err is the error of [Journal.Records] for a run that is corrupt or has a newer format. Such a
-	// run has [lifecycle.StateOpen], because nothing proves its end. The other fields are set as far as the
-	// records can be read.
+	// run has [lifecycle.StateOpen], because nothing proves its end. The other fields are set as
+	// far as the records can be read.
 	Err error `json:"-"`
 }

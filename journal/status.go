@@ -22,7 +22,8 @@ type Status struct {
 	Message string          `json:"message,omitempty"` // why the run ended
 	Steps   []StepStatus    `json:"steps"`
 	// Step tells how far the run has come, from 1 to len(Steps): the first step that has not
-	// succeeded, or the last step of a run that is done. Finally steps after a failure do not count.
+	// succeeded, or the last step of a run that is done. Finally steps after a failure do not
+	// count.
 	Step int `json:"step,omitempty"`
 	// ReadOnly marks a run that changes nothing and does not lock its target.
 	ReadOnly bool `json:"readOnly,omitempty"`
@@ -38,7 +39,8 @@ type StepStatus struct {
 	Time    time.Time         `json:"time,omitzero"` // time of the step's last record
 	// Running marks the step at which an open run is, even if no process drives the run.
 	Running bool `json:"running,omitempty"`
-	// Warning marks a step that has succeeded, but whose Message is from [lifecycle.SetStepWarning].
+	// Warning marks a step that has succeeded, but whose Message is from
+	// [lifecycle.SetStepWarning].
 	Warning bool `json:"warning,omitempty"`
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/internal/errcause"
 )
 
 // Add implements [etcd.Cluster].
@@ -61,5 +60,16 @@ func (c *cluster) changeMembership(
 		return err
 	}
 	return lifecycle.Unknown.Errorf("the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint,
-		errcause.Of(err))
+		unwrapCause(err))
+}
+
+// unwrapCause returns err without its outer [lifecycle.Error] layers, and so without their kinds.
+func unwrapCause(err error) error {
+	for {
+		outer, ok := err.(*lifecycle.Error) //nolint:errorlint // only the outer layers are taken off
+		if !ok || outer.Err == nil {
+			return err
+		}
+		err = outer.Err
+	}
 }

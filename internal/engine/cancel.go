@@ -16,9 +16,10 @@ import (
 // If another process drives the run, Cancel returns nil once the request is durable, and the run
 // ends at its next safe point. If no process drives the run, Cancel ends the run itself.
 //
-// If another run has locked the target, the error is a [lifecycle.Conflict] with a [lifecycle.LockedError]. If the
-// planner cannot restore the run's steps, the run stays [lifecycle.StateOpen]. In both cases the request
-// stays recorded, and ends the run at the next [Resume].
+// If another run has locked the target, the error is a [lifecycle.Conflict] with a
+// [lifecycle.LockedError]. If the planner cannot restore the run's steps, the run stays
+// [lifecycle.StateOpen]. In both cases the request stays recorded, and ends the run at the next
+// [Resume].
 func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because string, opts ...lifecycle.Option) error {
 	c := NewConfig(opts...)
 	status, err := journal.StatusOf(ctx, c.Journal, id)

@@ -12,26 +12,27 @@ import (
 )
 
 // Resume continues an open run where it stopped. The planner restores the steps from the journal.
-// If the steps differ from the recorded ones, Resume does nothing, and returns a [lifecycle.Conflict] that
-// names the first difference.
+// If the steps differ from the recorded ones, Resume does nothing, and returns a
+// [lifecycle.Conflict] that names the first difference.
 //
 // A step that has a result is not repeated, unless it is a failed Finally step. For an interrupted
 // step, Resume first calls Done, and repeats the step only if its effect has not happened. Without
-// a Done function, an [lifecycle.Idempotent] step is repeated, and a [lifecycle.OneShot] step ends the run with
-// [lifecycle.StateUnknown].
+// a Done function, an [lifecycle.Idempotent] step is repeated, and a [lifecycle.OneShot] step ends
+// the run with [lifecycle.StateUnknown].
 //
-// Errors: [lifecycle.Precondition] if the run has ended; [lifecycle.Conflict] with a [lifecycle.LockedError] if the run has
-// another driver; otherwise as for [Run].
+// Errors: [lifecycle.Precondition] if the run has ended; [lifecycle.Conflict] with a
+// [lifecycle.LockedError] if the run has another driver; otherwise as for [Run].
 func Resume(ctx context.Context, id string, planner lifecycle.Planner, opts ...lifecycle.Option) error {
 	return resumeOrRetryRun(ctx, id, planner, false, opts)
 }
 
-// Retry reopens a run that ended in a state other than [lifecycle.StateDone], and continues at the step that
-// failed. Completed steps are not repeated, unless they are Temporary. The Finally steps run again
-// at the end. If a precondition no longer holds, the step fails, and the caller needs a new plan.
+// Retry reopens a run that ended in a state other than [lifecycle.StateDone], and continues at the
+// step that failed. Completed steps are not repeated, unless they are Temporary. The Finally steps
+// run again at the end. If a precondition no longer holds, the step fails, and the caller needs a
+// new plan.
 //
-// Errors: [lifecycle.Precondition] if the run is open or done, or if a later run has changed the target and
-// this run is not read-only; otherwise as for [Resume].
+// Errors: [lifecycle.Precondition] if the run is open or done, or if a later run has changed the
+// target and this run is not read-only; otherwise as for [Resume].
 func Retry(ctx context.Context, id string, planner lifecycle.Planner, opts ...lifecycle.Option) error {
 	return resumeOrRetryRun(ctx, id, planner, true, opts)
 }

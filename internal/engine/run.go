@@ -23,14 +23,15 @@ import (
 // The Finally steps run however the run ends, unless nothing was changed. A panic in a step fails
 // the step. After a panic in an observer, only the Finally steps still run.
 //
-// A run locks its target until the run ends, unless all its steps only read; see [lifecycle.Plan.Exclusive].
+// A run locks its target until the run ends, unless all its steps only read; see
+// [lifecycle.Plan.Exclusive].
 //
 // Run returns nil if all steps are done, including the Finally steps. Once the run has begun, its
-// error carries a [lifecycle.StateError]. [lifecycle.StateOpen] means that the run was stopped or interrupted, or lost
-// its journal or its lease; continue it with [Resume].
+// error carries a [lifecycle.StateError]. [lifecycle.StateOpen] means that the run was stopped or
+// interrupted, or lost its journal or its lease; continue it with [Resume].
 //
-// Errors without a StateError: [lifecycle.Invalid] for an invalid plan; [lifecycle.Conflict] if the target is locked or
-// the plan's ID exists.
+// Errors without a StateError: [lifecycle.Invalid] for an invalid plan; [lifecycle.Conflict] if the
+// target is locked or the plan's ID exists.
 func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
 	if err := validatePlan(p); err != nil {
 		return err
