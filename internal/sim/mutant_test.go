@@ -24,7 +24,7 @@ var mutants = []knownBug{
 	{"record-before-do", "I14", nil},
 	{"delete-then-set", "I7", nil},
 	{"drop-finally", "I7", nil},
-	{"retry-unknown", "I9", nil},
+	{"retry-unknown", "I9", []sim.Kind{sim.LoseReply}},
 	{"power-done-on-accept", "I9", nil},
 	{"wipe-without-identity", "I2", nil},
 	{"check-inside-loop", "I3", []sim.Kind{sim.AdminMount}},
