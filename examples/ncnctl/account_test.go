@@ -140,3 +140,16 @@ func TestSettingThatAFailureNamesIsShownAsItsKey(t *testing.T) {
 		require.Contains(o.t, shown, "hint: "+page.Hints[0])
 	})
 }
+
+func TestFinalStepWarnsOnlyIfTheNodeStaysCordoned(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.requireCode(exitOK, "drain ncn-w002")
+		for host, label := range map[string]string{"ncn-w001": "done", "ncn-w002": "warning"} {
+			o.failAt(host, "backup")
+			_, shown, _ := o.run("rebuild", host, "--confirm", host, "--quiet")
+			require.Contains(o.t, shown, "failed")
+			_, shown, _ = o.run("show", host)
+			require.Regexp(o.t, `final-cordon +`+label, shown)
+		}
+	})
+}

@@ -56,7 +56,7 @@ func (r Return) returnToService(ctx context.Context, isProven bool) error {
 	case isProven:
 		return r.uncordonProvenNode(ctx)
 	case !r.NeedsProof(ctx):
-		return r.uncordon(ctx) // only this run's own cordon
+		return r.undoOwnCordon(ctx)
 	}
 	return r.keepOutOfService(ctx)
 }
@@ -64,6 +64,18 @@ func (r Return) returnToService(ctx context.Context, isProven bool) error {
 func (r Return) uncordon(ctx context.Context, opts ...kube.Option) error {
 	opts = r.Node.kubeOptions(append(opts, kube.WithTimeout(step.SettleTimeout))...)
 	return kube.Uncordon(ctx, r.Node.API, r.Node.Machine.Node.Name, opts...)
+}
+
+// undoOwnCordon warns of a cordon that stays, because a person or an earlier run has made it.
+func (r Return) undoOwnCordon(ctx context.Context) error {
+	if err := r.uncordon(ctx); err != nil {
+		return err
+	}
+	name := r.Node.Machine.Node.Name
+	if now, unread := r.Node.API.Node(ctx, name); unread == nil && now.Unschedulable {
+		lifecycle.SetStepWarning(ctx, name+" stays cordoned: this run has not made the cordon")
+	}
+	return nil
 }
 
 // uncordonProvenNode undoes the run's own cordon, or the one that the plan has taken over (I8). A
