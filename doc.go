@@ -66,7 +66,7 @@
 //	    internal/               templates, package selection, installer scripts, node keys, rate limits, redaction
 //	fakes/      one consistent cluster in memory, for the tests of programs that use this module
 //	    fakehttp/ fakessh/ fakebmc/ fakekube/ fakeetcd/   the same cluster on the wire
-//	    memkube/ memcompute/ blockdev/   its Kubernetes; its compute nodes with Slurm and BOS; its disks
+//	    memkube/ memcompute/ blockdev/   controls of its Kubernetes and its compute nodes; its disks
 //	journal/journaltest/, power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/,
 //	etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            conformance suites for implementations of the interfaces

@@ -101,8 +101,5 @@ func (w *warmErrors) combinedError() error {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf(
-		"%d nodes would not get their boot files: correct their attributes and files: %w",
-		w.n,
-		w.errors,
-	)
+		"%d nodes would not get their boot files: correct their attributes and files: %w", w.n, w.errors)
 }

@@ -48,18 +48,12 @@ func (i Image) Check() error {
 	case older && versionPattern.MatchString(i.Version) && !doubleDotPattern.MatchString(i.Version):
 	case i.Path == imsPath:
 		return lifecycle.Invalid.Errorf(
-			"the version of an image in %s is its IMS identifier, a UUID in lower case; got %q",
-			imsPath,
-			i.Version,
-		)
+			"the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
 	case older:
 		return lifecycle.Invalid.Errorf("%q is not an image version: want one such as 0.1.110", i.Version)
 	default:
-		return lifecycle.Invalid.Errorf(
-			"%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images",
-			i.Path,
-			imsPath,
-		)
+		return lifecycle.Invalid.Errorf("%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images",
+			i.Path, imsPath)
 	}
 	return nil
 }

@@ -57,10 +57,8 @@ func (m Member) isHealthyVoter() bool { return m.Healthy && m.Name != "" && !m.L
 // different members, or several members have one of them.
 func FindMember(members []Member, name, peer string) (Member, error) {
 	if name == "" || peer == "" {
-		return Member{}, lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the member's name or peer URL is empty: set both"),
-			name,
-		)
+		return Member{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"the member's name or peer URL is empty: set both"), name)
 	}
 	var found []Member
 	for _, m := range members {
@@ -72,32 +70,16 @@ func FindMember(members []Member, name, peer string) (Member, error) {
 	case len(found) == 0:
 		return Member{}, lifecycle.Wrap(lifecycle.NotFound.Errorf("no etcd member has the peer URL %s", peer), name)
 	case len(found) > 1:
-		return Member{}, lifecycle.Wrap(
-			lifecycle.Conflict.Errorf(
-				"several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
-				peer,
-				formatMembers(found),
-			),
-			name,
-		)
+		return Member{}, lifecycle.Wrap(lifecycle.Conflict.Errorf(
+			"several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
+			peer, formatMembers(found)), name)
 	case !haveCommonPeerURL(found[0].Peer, peer):
-		return Member{}, lifecycle.Wrap(
-			lifecycle.Conflict.Errorf(
-				"the node's etcd member has the peer URL %s, not %s: correct the inventory or the member",
-				found[0].Peer,
-				peer,
-			),
-			name,
-		)
+		return Member{}, lifecycle.Wrap(lifecycle.Conflict.Errorf(
+			"the node's etcd member has the peer URL %s, not %s: correct the inventory or the member", found[0].Peer,
+			peer), name)
 	case found[0].Name != "" && found[0].Name != name:
-		return Member{}, lifecycle.Wrap(
-			lifecycle.Conflict.Errorf(
-				"the peer URL %s belongs to the etcd member %s: correct the inventory",
-				peer,
-				found[0],
-			),
-			name,
-		)
+		return Member{}, lifecycle.Wrap(lifecycle.Conflict.Errorf(
+			"the peer URL %s belongs to the etcd member %s: correct the inventory", peer, found[0]), name)
 	}
 	return found[0], nil
 }

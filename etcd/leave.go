@@ -21,10 +21,8 @@ func RemoveMemberSafely(ctx context.Context, c Cluster, m Member) error {
 		return err
 	}
 	if m.ID == 0 {
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the member has no ID: pass the result of etcd.FindMember"),
-			m.Name,
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"the member has no ID: pass the result of etcd.FindMember"), m.Name)
 	}
 	return lifecycle.Wrap(removeMember(ctx, c, m), m.Name)
 }

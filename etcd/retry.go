@@ -73,10 +73,8 @@ func validateArgs(c Cluster, name, peer string) error {
 	case c == nil:
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the etcd.Cluster is nil: set one, such as etcdv3.New(…)"), name)
 	case peer == "":
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the member has no peer URL: give one, such as https://10.252.1.9:2380"),
-			name,
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"the member has no peer URL: give one, such as https://10.252.1.9:2380"), name)
 	}
 	return nil
 }

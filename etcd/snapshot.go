@@ -36,9 +36,7 @@ func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
 	const page = 512
 	if size <= sha256.Size || size%page != sha256.Size || !bytes.Equal(hash.Sum(nil), buf[:held]) {
 		return size, lifecycle.Invalid.Errorf(
-			"the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one",
-			size,
-		)
+			"the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)
 	}
 	return size, nil
 }

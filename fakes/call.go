@@ -110,10 +110,8 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 		}
 	}
 	if err == nil && call.fault.loseReply {
-		return lifecycle.Wrap(
-			lifecycle.Unknown.Errorf("the connection ended before the answer came (injected fault)"),
-			call.Host,
-		)
+		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
+			"the connection ended before the answer came (injected fault)"), call.Host)
 	}
 	return err
 }
@@ -163,10 +161,8 @@ func (c clusterInternals) Intercept(ctx context.Context, call Call, effect func(
 	}
 	return c.runWithFaults(ctx, call, func(call *Call) error {
 		if call.fault.late > 0 {
-			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("delayed effects are not supported for network calls"),
-				call.Host,
-			)
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+				"delayed effects are not supported for network calls"), call.Host)
 		}
 		return c.applyCallEffectUnlocked(call, effect)
 	})

@@ -62,9 +62,7 @@ func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	if !ok {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf(
-			"unknown credential %.64q: only names of the form bmc/XNAME exist",
-			name,
-		)
+			"unknown credential %.64q: only names of the form bmc/XNAME exist", name)
 	}
 	return clusterInternals{f.c}.BMCCredential(ctx, xname)
 }

@@ -167,10 +167,8 @@ type locksClient struct {
 // LookupLock implements [power.Locks].
 func (f locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if bmc.Name == "" {
-		return power.Lock{}, lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the BMC has no name: HSM needs its xname"),
-			bmc.String(),
-		)
+		return power.Lock{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"the BMC has no name: HSM needs its xname"), bmc.String())
 	}
 	xnames := []string{bmc.Name, bmc.Name + "n0", bmc.Name + "n1", bmc.Name + "n2", bmc.Name + "n3"}
 	all, err := clusterInternals{f.c}.ComponentLocks(ctx, xnames, f.keys...)

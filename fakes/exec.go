@@ -61,10 +61,8 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	if cmd.Stdin != nil {
 		var err error
 		if stdin, err = io.ReadAll(cmd.Stdin); err != nil {
-			return lifecycle.Result{}, lifecycle.Wrap(
-				lifecycle.Unknown.Errorf("%s: standard input: %w", cmd.Name, err),
-				node.Name,
-			)
+			return lifecycle.Result{}, lifecycle.Wrap(lifecycle.Unknown.Errorf("%s: standard input: %w",
+				cmd.Name, err), node.Name)
 		}
 	}
 	var stdout, stderr bytes.Buffer
@@ -103,10 +101,8 @@ func (f commandRunner) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecyc
 		accepted = f.c.machines[node.Name].knownHostKeys
 	}
 	if !cmd.AcceptUnknownHost && !slices.Contains(accepted, m.cachedPublicHostKey()) {
-		return lifecycle.Wrap(
-			lifecycle.Denied.Errorf("the host key of %s is not the expected one; nothing was run", node.Name),
-			node.Name,
-		)
+		return lifecycle.Wrap(lifecycle.Denied.Errorf("the host key of %s is not the expected one; nothing was run",
+			node.Name), node.Name)
 	}
 	return nil
 }

@@ -111,7 +111,11 @@ func (s *Service) restoreRunnableRollout(j scheduler.Status) (*scheduler.Rollout
 // newCancelOnlyRollout returns a rollout that can only end a canceled job. It stands in for the
 // job's own rollout, which failed to build with cause. An open run of a host is an error, because
 // that run needs its steps.
-func (s *Service) newCancelOnlyRollout(ctx context.Context, j scheduler.Status, cause error) (*scheduler.Rollout, error) {
+func (s *Service) newCancelOnlyRollout(
+	ctx context.Context,
+	j scheduler.Status,
+	cause error,
+) (*scheduler.Rollout, error) {
 	var unfinished []string
 	for _, h := range statusFromRollout(j).Hosts {
 		if h.State != HostRunning {

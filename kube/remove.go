@@ -25,10 +25,8 @@ func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) er
 		return err
 	}
 	if m.UID == "" {
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the node snapshot has no UID: pass the result of kube.SnapshotNode"),
-			m.Node,
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"the node snapshot has no UID: pass the result of kube.SnapshotNode"), m.Node)
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)

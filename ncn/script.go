@@ -59,10 +59,7 @@ func (s Script) validate(phase Phase) error {
 		return lifecycle.Invalid.Errorf("the timeout is %v; give a positive one", s.Timeout)
 	case s.On == "" && (phase == Off || phase.isOfJob()):
 		return lifecycle.Invalid.Errorf(
-			"the phase %s has no running node; run the script on another node, or on the %s",
-			phase,
-			Controller,
-		)
+			"the phase %s has no running node; run the script on another node, or on the %s", phase, Controller)
 	}
 	return nil
 }

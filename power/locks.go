@@ -226,12 +226,8 @@ func (g *lockCheckingController) validate(bmc BMC) error {
 		return err
 	}
 	if g.locks == nil {
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf(
-				"the power.Locks is nil: set one, such as csm.NewLocks(…), or leave the Guard out",
-			),
-			bmc.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"the power.Locks is nil: set one, such as csm.NewLocks(…), or leave the Guard out"), bmc.String())
 	}
 	return g.err
 }
@@ -252,11 +248,8 @@ func (g *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, wr
 		return err
 	}
 	if err := g.record(ctx, Override{BMC: bmc, Write: write, Refusal: against, Reason: because}); err != nil {
-		return lifecycle.Wrap(
-			lifecycle.Unavailable.Errorf("%q was not sent, because the override (%s) could not be recorded: %w",
-				write, against, err),
-			bmc.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Unavailable.Errorf(
+			"%q was not sent, because the override (%s) could not be recorded: %w", write, against, err), bmc.String())
 	}
 	return nil
 }
@@ -273,10 +266,8 @@ func (g *lockCheckingController) lookUpAndCheckLock(
 	lock, err := g.locks.LookupLock(asked, bmc)
 	cancel()
 	if ended := ctx.Err(); ended != nil {
-		return "", "", lifecycle.Wrap(
-			lifecycle.Unavailable.Errorf("%q was not sent: stopped while its lock was looked up: %w", write, ended),
-			bmc.String(),
-		)
+		return "", "", lifecycle.Wrap(lifecycle.Unavailable.Errorf(
+			"%q was not sent: stopped while its lock was looked up: %w", write, ended), bmc.String())
 	}
 	if err != nil {
 		return g.allowOrRefuseUnknownLock(bmc, write, err)
@@ -336,8 +327,6 @@ func (g *lockCheckingController) allowOrRefuseUnknownLock(
 	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable
 	}
-	return "", "", lifecycle.Wrap(
-		kind.Errorf("the BMC's lock is unknown, so %q was not sent; %s: %w", write, advice, cause),
-		bmc.String(),
-	)
+	return "", "", lifecycle.Wrap(kind.Errorf("the BMC's lock is unknown, so %q was not sent; %s: %w",
+		write, advice, cause), bmc.String())
 }

@@ -116,10 +116,8 @@ type Controller interface {
 // validateArgs refuses a nil Controller and a BMC without address.
 func validateArgs(ctl Controller, bmc BMC) error {
 	if ctl == nil {
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the power.Controller is nil: set one, such as ipmi.New(…)"),
-			bmc.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"the power.Controller is nil: set one, such as ipmi.New(…)"), bmc.String())
 	}
 	if bmc.Host == "" {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC has no Host: give its address"), bmc.Name)

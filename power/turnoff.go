@@ -33,14 +33,9 @@ func turnOffAndSettle(ctx context.Context, ctl Controller, bmc BMC, o options, d
 			return err
 		}
 	}
-	return lifecycle.Wrap(
-		lifecycle.Conflict.Errorf(
-			"the machine was off %d times, and on again each time within %v: find out who else turns it on",
-			maxSends,
-			d,
-		),
-		bmc.String(),
-	)
+	return lifecycle.Wrap(lifecycle.Conflict.Errorf(
+		"the machine was off %d times, and on again each time within %v: find out who else turns it on", maxSends,
+		d), bmc.String())
 }
 
 // staysOff watches a machine that is off, and reports whether it is still off after d.

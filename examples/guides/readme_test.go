@@ -58,10 +58,13 @@ func TestNodeWithResetGPUsReturnsOnlyWithoutAlerts(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 			resets := 0
-			cluster.HandleCommand("action.reset-gpus", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-				resets++
-				return nil
-			})
+			cluster.HandleCommand(
+				"action.reset-gpus",
+				func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+					resets++
+					return nil
+				},
+			)
 
 			err := resetGPUs(t.Context(), cluster.Site(), "ncn-w002", func(string) error { return alert })
 

@@ -664,7 +664,10 @@ func TestViolationsUseTheJournal(t *testing.T) {
 func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	const target = "ncn-w001"
 	_, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
-	preview, err := s.Jobs().Preview(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{target}, Role: ncn.Worker})
+	preview, err := s.Jobs().Preview(
+		t.Context(),
+		ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{target}, Role: ncn.Worker},
+	)
 	require.NoError(t, err)
 	plan, err := preview.Plan(t.Context(), target)
 	require.NoError(t, err)

@@ -62,7 +62,9 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	err := a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		selection, err := crus.Preview(ctx, session)
 		return jobReview{
-			spec: spec, hosts: selection.Hosts(), forecast: selection,
+			spec:     spec,
+			hosts:    selection.Hosts(),
+			forecast: selection,
 			describe: func(w io.Writer) { c.printUpgradePreview(w, selection) },
 			recheck:  func() error { return checkSameSelection(ctx, session, selection) },
 			schedule: func(each time.Duration) (rollout.Schedule, error) { return c.scheduleBoots(ctx, selection, each) },
@@ -82,7 +84,11 @@ func checkSameSelection(ctx context.Context, s crus.Session, shown crus.Selectio
 }
 
 // scheduleBoots returns the schedule of a machine without jobs. Its peak is that of a busy machine.
-func (c *crusCmd) scheduleBoots(ctx context.Context, selection crus.Selection, each time.Duration) (rollout.Schedule, error) {
+func (c *crusCmd) scheduleBoots(
+	ctx context.Context,
+	selection crus.Selection,
+	each time.Duration,
+) (rollout.Schedule, error) {
 	if len(selection.Nodes) == 0 {
 		return rollout.Schedule{}, nil
 	}

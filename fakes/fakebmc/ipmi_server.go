@@ -108,10 +108,8 @@ func serveOn(cfg Config, conn transport.PacketConn, addr string) (*Server, error
 func (c *Config) validateAndSetDefaults() error {
 	switch {
 	case c.Backend == nil:
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("Config.Backend is nil: set the power.Controller of the machine"),
-			c.BMC.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"Config.Backend is nil: set the power.Controller of the machine"), c.BMC.String())
 	case c.Username == "" || len(c.Username) > bmc.MaxUserNameLen:
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("Config.Username must have 1 to %d bytes",
 			bmc.MaxUserNameLen), c.BMC.String())
@@ -121,10 +119,8 @@ func (c *Config) validateAndSetDefaults() error {
 	}
 	for _, id := range c.Suites {
 		if id != 3 && id != 17 {
-			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("cipher suite %d cannot be served: want 3 or 17", id),
-				c.BMC.String(),
-			)
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf("cipher suite %d cannot be served: want 3 or 17",
+				id), c.BMC.String())
 		}
 	}
 	if c.Addr == "" {

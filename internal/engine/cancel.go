@@ -40,7 +40,10 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 	case errors.As(err, &held) && held.Run == id, lifecycle.StateOf(err) == lifecycle.StateCanceled:
 		return nil
 	case err == nil:
-		return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s completed before it could be canceled", id), status.Target)
+		return lifecycle.Wrap(
+			lifecycle.Precondition.Errorf("run %s completed before it could be canceled", id),
+			status.Target,
+		)
 	case lifecycle.StateOf(err) == "": // the run was not continued here
 		now, unread := journal.StatusOf(ctx, c.Journal, id)
 		switch {
@@ -51,7 +54,10 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 		}
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
-		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{id, lifecycle.StateOpen, recorded}), status.Target)
+		return lifecycle.Wrap(
+			lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{id, lifecycle.StateOpen, recorded}),
+			status.Target,
+		)
 	}
 	return err
 }
@@ -70,14 +76,23 @@ func Signals(ctx context.Context, j journal.Journal, run string) (requests []jou
 // send them at any time, so Record.OldRequests must not count them.
 func cancelRequests(ctx context.Context, j journal.Journal, run string) ([]journal.Request, error) {
 	requests, err := Signals(ctx, j, run)
-	return slices.DeleteFunc(slices.Clone(requests), func(r journal.Request) bool { return r.Action != journal.ActionCancel }), err
+	return slices.DeleteFunc(
+		slices.Clone(requests),
+		func(r journal.Request) bool { return r.Action != journal.ActionCancel },
+	), err
 }
 
 // readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps
 // its target locked.
 func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
-	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
-		err := read(ctx)
-		return err == nil, "", err
-	})
+	return lifecycle.Wait(
+		ctx,
+		"the journal",
+		time.Second,
+		10*time.Second,
+		func(ctx context.Context) (bool, string, error) {
+			err := read(ctx)
+			return err == nil, "", err
+		},
+	)
 }

@@ -37,7 +37,13 @@ func Retry(ctx context.Context, id string, planner lifecycle.Planner, opts ...li
 	return resumeOrRetryRun(ctx, id, planner, true, opts)
 }
 
-func resumeOrRetryRun(ctx context.Context, id string, planner lifecycle.Planner, again bool, opts []lifecycle.Option) error {
+func resumeOrRetryRun(
+	ctx context.Context,
+	id string,
+	planner lifecycle.Planner,
+	again bool,
+	opts []lifecycle.Option,
+) error {
 	c := NewConfig(opts...)
 	if planner == nil {
 		return lifecycle.Invalid.Errorf("the planner is nil")
@@ -92,8 +98,14 @@ func resumeOrRetryRun(ctx context.Context, id string, planner lifecycle.Planner,
 	d.resumed = true
 	d.replayRecords(records)
 	if err := d.appendRecord(ctx, next); err != nil {
-		return errors.Join(&lifecycle.Error{Host: was.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{id, lifecycle.StateOpen, err}},
-			d.releaseLease(ctx))
+		return errors.Join(
+			&lifecycle.Error{
+				Host: was.Target,
+				Kind: lifecycle.KindOf(err),
+				Err:  &lifecycle.StateError{id, lifecycle.StateOpen, err},
+			},
+			d.releaseLease(ctx),
+		)
 	}
 	return d.drivePlan(ctx)
 }
@@ -151,7 +163,10 @@ func (d *driver) replayRecords(records []journal.Record) {
 			d.results[r.Step] = r
 			d.inherited[r.Step] = true
 		case journal.RecordRetry:
-			maps.DeleteFunc(d.results, func(_ string, r journal.Record) bool { return r.Outcome == lifecycle.OutcomeFailed })
+			maps.DeleteFunc(
+				d.results,
+				func(_ string, r journal.Record) bool { return r.Outcome == lifecycle.OutcomeFailed },
+			)
 			for _, s := range d.plan.Finally {
 				delete(d.results, s.ID)
 			}
@@ -202,8 +217,16 @@ func checkSameSteps(was, is *journal.PlanRecord) error {
 				)
 			}
 			if x.ID != y.ID || x.Effect != y.Effect {
-				return lifecycle.Conflict.Errorf("%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
-					"program and options that began the run", where, i+1, x.ID, x.Effect, y.ID, y.Effect)
+				return lifecycle.Conflict.Errorf(
+					"%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
+						"program and options that began the run",
+					where,
+					i+1,
+					x.ID,
+					x.Effect,
+					y.ID,
+					y.Effect,
+				)
 			}
 		}
 		return nil

@@ -44,7 +44,10 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 	}
 	if _, err := d.Journal.Records(ctx, p.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
-			err = lifecycle.Wrap(lifecycle.Conflict.Errorf("run %s exists: resume it, or make a new plan", p.ID), p.Target)
+			err = lifecycle.Wrap(
+				lifecycle.Conflict.Errorf("run %s exists: resume it, or make a new plan", p.ID),
+				p.Target,
+			)
 		}
 		return errors.Join(lifecycle.Wrap(err, p.Target), d.releaseLease(ctx))
 	}
@@ -53,8 +56,10 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the run is then open
 			state = lifecycle.StateOpen
 		}
-		return errors.Join(&lifecycle.Error{Host: p.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{p.ID, state, err}},
-			d.releaseLease(ctx))
+		return errors.Join(
+			&lifecycle.Error{Host: p.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{p.ID, state, err}},
+			d.releaseLease(ctx),
+		)
 	}
 	return d.drivePlan(ctx)
 }
@@ -81,8 +86,13 @@ type driver struct {
 
 func newDriver(c Config, p *lifecycle.Plan) *driver {
 	return &driver{
-		Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), plan: p, results: map[string]journal.Record{},
-		intents: map[string]bool{}, begun: map[string]bool{}, inherited: map[string]bool{},
+		Config:    c,
+		observers: guard.NewObservers[lifecycle.Event](c.Observers),
+		plan:      p,
+		results:   map[string]journal.Record{},
+		intents:   map[string]bool{},
+		begun:     map[string]bool{},
+		inherited: map[string]bool{},
 	}
 }
 
@@ -104,7 +114,12 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
 	}
-	end := lifecycle.Event{Type: lifecycle.EventEnd, State: state, Duration: d.Now().Sub(start), ErrorKind: lifecycle.KindOf(err)}
+	end := lifecycle.Event{
+		Type:      lifecycle.EventEnd,
+		State:     state,
+		Duration:  d.Now().Sub(start),
+		ErrorKind: lifecycle.KindOf(err),
+	}
 	if err != nil {
 		end.Detail = err.Error()
 	}
@@ -115,7 +130,11 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	return &lifecycle.Error{Host: d.plan.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{d.plan.ID, state, err}}
+	return &lifecycle.Error{
+		Host: d.plan.Target,
+		Kind: lifecycle.KindOf(err),
+		Err:  &lifecycle.StateError{d.plan.ID, state, err},
+	}
 }
 
 func (d *driver) runSteps(ctx context.Context) error {
@@ -259,9 +278,17 @@ const maxEffectChecks = 10
 // canceled. The target may have completed the change by itself.
 func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.Step, cause error) error {
 	d.stepStart = d.Now()
-	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Canceled,
-		Message: "the step had begun, but had not taken effect when the run was canceled"}
-	looked, done := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: look at the target", s.ID), false
+	rec := journal.Record{
+		Type:    journal.RecordResult,
+		Step:    s.ID,
+		Outcome: lifecycle.OutcomeFailed,
+		Kind:    lifecycle.Canceled,
+		Message: "the step had begun, but had not taken effect when the run was canceled",
+	}
+	looked, done := lifecycle.Unknown.Errorf(
+		"no check can tell whether step %s took effect: look at the target",
+		s.ID,
+	), false
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
 		looked = guard.Call("the step", func() (err error) {
@@ -326,10 +353,7 @@ func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycl
 		if err != nil {
 			if begun && s.Effect == lifecycle.OneShot {
 				return "", lifecycle.Unknown.Errorf(
-					"step %s had begun, and the check whether it took effect failed: %w",
-					s.ID,
-					err,
-				)
+					"step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
 			}
 			return "", err
 		}
@@ -338,9 +362,7 @@ func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycl
 		}
 	case begun && s.Effect == lifecycle.OneShot:
 		return "", lifecycle.Unknown.Errorf(
-			"step %s had begun, and no check can tell whether it took effect: look at the target",
-			s.ID,
-		)
+			"step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
 	}
 	if s.Precondition != nil {
 		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
@@ -376,11 +398,8 @@ func (d *driver) checkEffectAfterError(parent context.Context, s lifecycle.Step,
 	}
 	if s.Done == nil {
 		if s.Effect == lifecycle.OneShot {
-			return "", lifecycle.Unknown.Errorf(
-				"no check can tell whether step %s took effect: look at the target: %w",
-				s.ID,
-				err,
-			)
+			return "", lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: look at the target: %w",
+				s.ID, err)
 		}
 		return "", err
 	}
@@ -419,7 +438,10 @@ func (d *driver) runCheckWithRetry(
 	return found, err
 }
 
-func (d *driver) stepContextWithTimeout(parent context.Context, s lifecycle.Step) (context.Context, context.CancelFunc) {
+func (d *driver) stepContextWithTimeout(
+	parent context.Context,
+	s lifecycle.Step,
+) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout))
 }
 
@@ -569,15 +591,24 @@ func validatePlan(p *lifecycle.Plan) error {
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		switch {
 		case s.ID == "" || seen[s.ID]:
-			return lifecycle.Wrap(lifecycle.Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID), p.Target)
+			return lifecycle.Wrap(
+				lifecycle.Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID),
+				p.Target,
+			)
 		case s.Guards != "" && (s.Effect != lifecycle.Read || s.Guards == s.ID || seen[s.Guards] || !hasStep(p, s.Guards)):
-			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
-				s.ID, s.Guards), p.Target)
+			return lifecycle.Wrap(
+				lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
+					s.ID, s.Guards),
+				p.Target,
+			)
 		case s.Do == nil:
 			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s has no Do: set it", s.ID), p.Target)
 		case s.Effect != lifecycle.Read && s.Effect != lifecycle.Idempotent && s.Effect != lifecycle.OneShot:
-			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s has the effect %q: want read, idempotent or one-shot",
-				s.ID, s.Effect), p.Target)
+			return lifecycle.Wrap(
+				lifecycle.Invalid.Errorf("step %s has the effect %q: want read, idempotent or one-shot",
+					s.ID, s.Effect),
+				p.Target,
+			)
 		}
 		seen[s.ID] = true
 	}
@@ -601,7 +632,10 @@ func planRecord(p *lifecycle.Plan) *journal.PlanRecord {
 	r := &journal.PlanRecord{
 		Kind: p.Kind, Target: p.Target, Args: p.Args, Facts: p.Facts, Steps: list(p.Steps), Finally: list(p.Finally),
 	}
-	writes := slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read })
+	writes := slices.ContainsFunc(
+		slices.Concat(p.Steps, p.Finally),
+		func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read },
+	)
 	if !writes && !p.Exclusive {
 		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix
 		r.ReadOnly, r.Lock = true, fmt.Sprintf("reader-%x", sum[:12])

@@ -184,15 +184,11 @@ func Serve(cfg Config) (*Server, error) {
 func (c *Config) validateAndSetDefaults() error {
 	switch {
 	case c.Backend == nil:
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("Config.Backend is nil: set the power.Controller of the machine"),
-			c.BMC.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"Config.Backend is nil: set the power.Controller of the machine"), c.BMC.String())
 	case c.Username == "" || c.Password.IsZero():
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("Config.Username and Password must not be empty"),
-			c.BMC.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"Config.Username and Password must not be empty"), c.BMC.String())
 	}
 	if c.Addr == "" {
 		c.Addr = "127.0.0.1:0"

@@ -26,7 +26,10 @@ func AddEndedRuns(ctx context.Context, j journal.Journal, n int) error {
 		return &lifecycle.Plan{Kind: "ncn.old", Target: host, Steps: []lifecycle.Step{step}}, nil
 	}
 	for i := range n / 2 {
-		r := scheduler.Rollout{ID: fmt.Sprint("old-", i), Rollout: rollout.Rollout{Hosts: []string{fmt.Sprint("retired-", i%100)}, Plan: plan}}
+		r := scheduler.Rollout{
+			ID:      fmt.Sprint("old-", i),
+			Rollout: rollout.Rollout{Hosts: []string{fmt.Sprint("retired-", i%100)}, Plan: plan},
+		}
 		if err := r.Run(ctx, engine.WithJournal(j), lifecycle.WithOwner("test")); err != nil {
 			return err
 		}

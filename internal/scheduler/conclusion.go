@@ -29,7 +29,10 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 		return true
 	}
 	var c rollout.Conclusion
-	if err := guard.Call("Conclude", func() error { c = d.rollout.Conclude(d.progress(), run); return nil }); err != nil {
+	if err := guard.Call(
+		"Conclude",
+		func() error { c = d.rollout.Conclude(d.progress(), run); return nil },
+	); err != nil {
 		d.stopRollout(err)
 		return false
 	}

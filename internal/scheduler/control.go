@@ -117,10 +117,8 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 	case perHost && !known:
 		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)
 	case action == ActionSkip && rollout.IsJobPhase(host):
-		return lifecycle.Precondition.Errorf(
-			"job %s cannot do without this step; continue or cancel the job",
-			c.Rollout,
-		)
+		return lifecycle.Precondition.Errorf("job %s cannot do without this step; continue or cancel the job",
+			c.Rollout)
 	case action == ActionHold && !s.Hosts.Hosts[i].isWaiting(), action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
 		return lifecycle.Precondition.Errorf("job %s has begun or ended this host already", c.Rollout)
 	}

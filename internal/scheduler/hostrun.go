@@ -140,10 +140,8 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 		return false, lifecycle.Wrap(lifecycle.Invalid.Errorf("Rollout.Plan returned no plan"), h.name)
 	}
 	if p.Target != h.name { // an alias: the rollout may also contain the host's real name
-		return false, lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("the plan is for %s: use the name %s in Rollout.Hosts", p.Target, p.Target),
-			h.name,
-		)
+		return false, lifecycle.Wrap(lifecycle.Invalid.Errorf("the plan is for %s: use the name %s in Rollout.Hosts",
+			p.Target, p.Target), h.name)
 	}
 	p.ID = h.id
 	err = engine.Run(ctx, p, h.runOptions()...)

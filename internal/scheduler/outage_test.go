@@ -18,7 +18,12 @@ import (
 func TestUnavailableIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls, starts []time.Time
-		r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: hostNames(3), Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)}}}
+		r := scheduler.Rollout{
+			Rollout: rollout.Rollout{
+				Hosts:  hostNames(3),
+				Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)},
+			},
+		}
 		r.Unavailable = func(context.Context) ([]lifecycle.Outage, error) {
 			calls = append(calls, time.Now())
 			return nil, nil

@@ -221,10 +221,8 @@ func (d *driver) createRollout(ctx context.Context) error {
 	}
 	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
-			err = lifecycle.Conflict.Errorf(
-				"another process has begun rollout %s: run this one again to resume it",
-				d.rollout.ID,
-			)
+			err = lifecycle.Conflict.Errorf("another process has begun rollout %s: run this one again to resume it",
+				d.rollout.ID)
 		}
 		return errors.Join(err, d.releaseLease(ctx))
 	}
@@ -275,11 +273,8 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 
 func (d *driver) replayRecords(records []journal.Record) error {
 	if end := records[len(records)-1]; end.Type == journal.RecordEnd {
-		return lifecycle.Precondition.Errorf(
-			"rollout %s has ended %s: make a new one, with another ID",
-			d.rollout.ID,
-			end.State,
-		)
+		return lifecycle.Precondition.Errorf("rollout %s has ended %s: make a new one, with another ID",
+			d.rollout.ID, end.State)
 	}
 	a, err := decodePlanArgs(records)
 	if err != nil {

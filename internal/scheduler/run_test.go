@@ -221,7 +221,10 @@ func TestRolloutCancel(t *testing.T) {
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5)),
 			engine.WithJournal(j))
 		time.Sleep(5 * time.Minute) // in the first step of three
-		require.NoError(t, scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
+		require.NoError(
+			t,
+			scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"),
+		)
 		err := ended()
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Canceled)
@@ -676,7 +679,10 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 		r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4))
 		require.Equal(t, lifecycle.StateOpen,
 			lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j), lifecycle.WithStop(stop))))
-		require.NoError(t, scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
+		require.NoError(
+			t,
+			scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"),
+		)
 		at := time.Now()
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j))))
 		require.Equal(t, at, time.Now())

@@ -267,10 +267,8 @@ func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 		return v
 	case JournalLost:
 		return callOutcome{
-			lost: lifecycle.Wrap(
-				lifecycle.Unknown.Errorf("the record was written, and the reply was lost (injected fault)"),
-				g.host,
-			),
+			lost: lifecycle.Wrap(lifecycle.Unknown.Errorf(
+				"the record was written, and the reply was lost (injected fault)"), g.host),
 		}
 	case AcquireHeld:
 		held := &lifecycle.LockedError{Resource: g.host, Run: "another", Owner: "another"}

@@ -69,7 +69,11 @@ func decodeValue(kv *mvccpb.KeyValue, v any) error {
 	case err != nil:
 		return corruptionError(kv, "%v", err)
 	case format.Version > journal.Version:
-		return lifecycle.Precondition.Errorf("etcd key %s: %w", kv.Key, contract.NewerFormatError(format.Version, journal.Version))
+		return lifecycle.Precondition.Errorf(
+			"etcd key %s: %w",
+			kv.Key,
+			contract.NewerFormatError(format.Version, journal.Version),
+		)
 	case format.Version < 1:
 		return corruptionError(kv, "format %d is invalid", format.Version)
 	}

@@ -226,13 +226,9 @@ func listAllPages[T any](
 			return version, nil
 		}
 		if p.Metadata.Continue == params["continue"] {
-			return "", lifecycle.Wrap(
-				lifecycle.Unavailable.Errorf(
-					"cannot %s: the server keeps returning the same page: check the server and any proxies",
-					r.action,
-				),
-				r.host,
-			)
+			return "", lifecycle.Wrap(lifecycle.Unavailable.Errorf(
+				"cannot %s: the server keeps returning the same page: check the server and any proxies",
+				r.action), r.host)
 		}
 		params["continue"] = p.Metadata.Continue
 	}

@@ -53,10 +53,8 @@ func (goss) Run(ctx context.Context, t ncn.Task, suite string) ([]ncn.Test, erro
 		clean := *exit
 		clean.Stderr = password.Redact(clean.Stderr)
 		if exit.Status == exitNoSuchSuite {
-			return nil, lifecycle.NotFound.Errorf(
-				"the node has no suite %s; see /opt/cray/tests/install/ncn/suites",
-				suite,
-			)
+			return nil, lifecycle.NotFound.Errorf("the node has no suite %s; see /opt/cray/tests/install/ncn/suites",
+				suite)
 		}
 		return nil, fmt.Errorf("the suite cannot be run: %w", &clean)
 	}

@@ -72,18 +72,11 @@ func (i *slsInventory) Node(ctx context.Context, name string) (lifecycle.Node, e
 		return k.nodes[at], nil
 	}
 	if subRole, ok := k.otherSubRoles[name]; ok {
-		return lifecycle.Node{}, lifecycle.Wrap(
-			lifecycle.NotFound.Errorf(
-				"SLS gives it the sub-role %q: only Master, Worker and Storage nodes can be maintained",
-				subRole,
-			),
-			name,
-		)
+		return lifecycle.Node{}, lifecycle.Wrap(lifecycle.NotFound.Errorf(
+			"SLS gives it the sub-role %q: only Master, Worker and Storage nodes can be maintained", subRole), name)
 	}
-	return lifecycle.Node{}, lifecycle.Wrap(
-		lifecycle.NotFound.Errorf("no management node in SLS has this alias: check the name"),
-		name,
-	)
+	return lifecycle.Node{}, lifecycle.Wrap(lifecycle.NotFound.Errorf(
+		"no management node in SLS has this alias: check the name"), name)
 }
 
 // Nodes returns all nodes, sorted by name. An empty inventory is a NotFound error.

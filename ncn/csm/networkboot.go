@@ -97,11 +97,7 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 		if status != "200" && !private {
 			file, _, _ := strings.Cut(files[i], "?")
 			return lifecycle.Precondition.Errorf(
-				"the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
-				file,
-				status,
-				setAnotherImage,
-			)
+				"the image file %s cannot be loaded (HTTP status %s): upload it, or %s", file, status, setAnotherImage)
 		}
 	}
 	return err
@@ -140,8 +136,7 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 		ctx.Err(),
 		lifecycle.Unavailable.Errorf(
 			"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes",
-			why.Error(),
-		),
+			why.Error()),
 	)
 }
 
@@ -190,13 +185,8 @@ func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 		}
 		if strings.Contains(e.Params, "/"+image+"/") {
 			return lifecycle.Precondition.Errorf(
-				"the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
-				n.Role,
-				n.Name,
-				image,
-				b.node.Role,
-				setAnotherImage,
-			)
+				"the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them", n.Role,
+				n.Name, image, b.node.Role, setAnotherImage)
 		}
 	}
 	return nil
@@ -289,11 +279,8 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 		if !ok {
 			return cmp.Or(
 				ctx.Err(),
-				lifecycle.Precondition.Errorf(
-					"a first boot copies files from %s, which %s: bring that node back first",
-					n.Name,
-					why,
-				),
+				lifecycle.Precondition.Errorf("a first boot copies files from %s, which %s: bring that node back first",
+					n.Name, why),
 			)
 		}
 	}
@@ -331,10 +318,7 @@ func (b networkBoot) checkBootServicePodsReady(ctx context.Context) error {
 		for service := range strings.SplitSeq(s.values, ",") {
 			if ok, exists := serves[service]; exists && !ok {
 				return lifecycle.Unavailable.Errorf(
-					"a network boot needs %s, which has no ready pod: see kubectl get pods -n %s",
-					service,
-					s.namespace,
-				)
+					"a network boot needs %s, which has no ready pod: see kubectl get pods -n %s", service, s.namespace)
 			}
 		}
 	}

@@ -50,10 +50,8 @@ func (exclusion) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 	node, err := t.Host.Site().Kube.Node(ctx, t.Node.Name)
 	switch {
 	case node.Labels[label] == "true":
-		return nil, lifecycle.Precondition.Errorf(
-			"the node has the label %s=true; skip the node, or remove the label",
-			label,
-		)
+		return nil, lifecycle.Precondition.Errorf("the node has the label %s=true; skip the node, or remove the label",
+			label)
 	case err == nil, errors.Is(err, lifecycle.NotFound):
 		return nil, ncn.NotNeeded
 	}

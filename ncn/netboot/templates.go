@@ -18,10 +18,8 @@ var templates embed.FS
 // files that the site must add.
 func Templates(installer string) (fs.FS, error) {
 	if installer != "fai" && installer != "kickstart" {
-		return nil, lifecycle.Invalid.Errorf(
-			"there are no templates for the installer %q: use fai or kickstart",
-			installer,
-		)
+		return nil, lifecycle.Invalid.Errorf("there are no templates for the installer %q: use fai or kickstart",
+			installer)
 	}
 	return fs.Sub(templates, "templates/"+installer)
 }

@@ -65,10 +65,8 @@ func wrapQueryError(bmc power.BMC, what string, ended, err error) error {
 			bmc.String(),
 		)
 	}
-	return lifecycle.Wrap(
-		lifecycle.Unavailable.Errorf("the BMC opened a session, and did not answer when asked to %s: %w", what, err),
-		bmc.String(),
-	)
+	return lifecycle.Wrap(lifecycle.Unavailable.Errorf(
+		"the BMC opened a session, and did not answer when asked to %s: %w", what, err), bmc.String())
 }
 
 // wrapCommandError returns the error for a failed command.
@@ -78,21 +76,13 @@ func wrapCommandError(bmc power.BMC, what string, sent bool, err error) error {
 	case err == nil:
 		return nil
 	case ok && code.errorKind(true) == lifecycle.Unknown:
-		return lifecycle.Wrap(
-			lifecycle.Unknown.Errorf(
-				"the BMC does not say whether it did %s: %s; look before you send it again",
-				what,
-				code,
-			),
-			bmc.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
+			"the BMC does not say whether it did %s: %s; look before you send it again", what, code), bmc.String())
 	case ok:
 		return lifecycle.Wrap(code.errorKind(true).Errorf("the BMC refuses %s: %s", what, code), bmc.String())
 	case sent:
-		return lifecycle.Wrap(
-			lifecycle.Unknown.Errorf("%s was sent and not answered; look before you send it again: %w", what, err),
-			bmc.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
+			"%s was sent and not answered; look before you send it again: %w", what, err), bmc.String())
 	}
 	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s was not sent: %w", what, err), bmc.String())
 }

@@ -107,17 +107,12 @@ func (cfg Config) validate() error {
 		}
 	}
 	if _, ok := privileges[cfg.Privilege]; !ok {
-		return lifecycle.Invalid.Errorf(
-			"unknown privilege level %q: want user, operator or administrator",
-			string(cfg.Privilege),
-		)
+		return lifecycle.Invalid.Errorf("unknown privilege level %q: want user, operator or administrator",
+			string(cfg.Privilege))
 	}
 	if cfg.Timeout < 0 || cfg.Timeout > maxTimeout {
-		return lifecycle.Invalid.Errorf(
-			"the timeout of an operation must be positive and at most %v, not %v",
-			maxTimeout,
-			cfg.Timeout,
-		)
+		return lifecycle.Invalid.Errorf("the timeout of an operation must be positive and at most %v, not %v",
+			maxTimeout, cfg.Timeout)
 	}
 	if cfg.Port < 1 || cfg.Port > 65535 {
 		return lifecycle.Invalid.Errorf("%d is not a UDP port", cfg.Port)

@@ -102,10 +102,8 @@ func (c *controller) openSession(
 			case errors.Is(err, errStaleSession):
 				// a repeated failure is not caused by the network, so the caller must not retry
 				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 {
-					err = lifecycle.Wrap(
-						lifecycle.Denied.Errorf("each session is refused in the last step of its setup: %w", err),
-						bmc.String(),
-					)
+					err = lifecycle.Wrap(lifecycle.Denied.Errorf(
+						"each session is refused in the last step of its setup: %w", err), bmc.String())
 				}
 				return nil, err
 			case !errors.Is(err, errNoResponse) || ctx.Err() != nil:

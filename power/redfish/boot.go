@@ -145,10 +145,8 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 // it. Kinds as for [Controller.Do]; an Invalid error quotes the BMC's refusal of each form.
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	if _, ok := bootTargets[b.Device]; !ok {
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device)),
-			bmc.String(),
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk",
+			string(b.Device)), bmc.String())
 	}
 	return c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
 		m, err := t.readComputerSystem(ctx)

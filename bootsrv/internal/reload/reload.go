@@ -23,9 +23,7 @@ func Periodically(
 ) error {
 	if every <= 0 || load == nil {
 		return lifecycle.Invalid.Errorf(
-			"invalid interval %s or nil load function: pass a positive interval and a function",
-			every,
-		)
+			"invalid interval %s or nil load function: pass a positive interval and a function", every)
 	}
 	retry := firstRetry
 	for ctx.Err() == nil {

@@ -154,12 +154,8 @@ func (s *Server) CheckInventory(ctx context.Context) error {
 	}
 	for _, n := range nodes {
 		if n.Name == "reboot" || n.Name == "rebuild" {
-			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf(
-					"a node cannot have this name, which is a word of the routes: rename it in the inventory",
-				),
-				n.Name,
-			)
+			return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+				"a node cannot have this name, which is a word of the routes: rename it in the inventory"), n.Name)
 		}
 	}
 	return nil

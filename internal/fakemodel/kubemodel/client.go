@@ -43,10 +43,8 @@ func (f client) Nodes(ctx context.Context) ([]kube.Node, error) {
 // PatchNode implements [kube.Nodes].
 func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	if p.Taints != nil && p.Version == "" {
-		return kube.Node{}, lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("a patch that replaces the taints needs a resource version"),
-			name,
-		)
+		return kube.Node{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"a patch that replaces the taints needs a resource version"), name)
 	}
 	return f.s.updateNode(ctx, name, p.Version, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
@@ -147,10 +145,8 @@ func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, 
 	}
 	from, err := strconv.ParseInt(version, 10, 64)
 	if err != nil {
-		return lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("invalid resource version %q: use the version of a list", version),
-			q.Node,
-		)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("invalid resource version %q: use the version of a list",
+			version), q.Node)
 	}
 	return f.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node,
 		func(c Change) error {

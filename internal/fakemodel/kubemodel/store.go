@@ -212,16 +212,9 @@ func checkUIDPrecondition(want, is, resource, name, host string) error {
 	if want == "" || want == is {
 		return nil
 	}
-	return lifecycle.Wrap(
-		lifecycle.Conflict.Errorf(
-			"Operation cannot be fulfilled on %s %q: Precondition failed: UID in precondition: %s, UID in object meta: %s",
-			resource,
-			name,
-			want,
-			is,
-		),
-		host,
-	)
+	return lifecycle.Wrap(lifecycle.Conflict.Errorf(
+		"Operation cannot be fulfilled on %s %q: Precondition failed: UID in precondition: %s, UID in object meta: %s",
+		resource, name, want, is), host)
 }
 
 // Evict evicts a pod if its budgets allow that, like the API server. Otherwise, the error is a
