@@ -38,7 +38,7 @@ type lab struct {
 
 func newLab(t *testing.T, role lifecycle.Role) *lab {
 	if _, err := exec.LookPath("flock"); err != nil {
-		t.Skip("the scripts need util-linux")
+		t.Skip("the scripts are NOT checked; they need util-linux")
 	}
 	l := &lab{t: t, dir: t.TempDir()}
 	node := lifecycle.Node{Name: "n", Role: role, Addr: "10.0.0.3:22"}

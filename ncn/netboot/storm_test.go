@@ -24,7 +24,7 @@ var stormNodes = flag.Int("storm.nodes", 20, "nodes that ask at once in TestStor
 // has seen none of the orders. Each run has 31 steps, and waits in the middle one.
 func TestStorm(t *testing.T) {
 	if probe, err := net.Listen("tcp", "127.1.0.1:0"); err != nil {
-		t.Skip("the nodes need all of 127.0.0.0/8:", err)
+		t.Skip("the storm is NOT played; its nodes need all of 127.0.0.0/8:", err)
 	} else {
 		must(t, probe.Close())
 	}

@@ -170,10 +170,9 @@ func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 		})
 	}
 	rank := func(m Mount) int { return min(len(m.Bind), 1) } // a bind mount follows its source
-	slices.SortFunc(
-		mounts,
-		func(a, b Mount) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a.Target, b.Target)) },
-	)
+	slices.SortFunc(mounts, func(a, b Mount) int {
+		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Target, b.Target))
+	})
 	return mounts
 }
 
@@ -205,15 +204,13 @@ func MountSteps(m machine.Machine, mounts []Mount, isWaived bool) []lifecycle.St
 	if len(mounts) == 0 {
 		return nil
 	}
+	targets := strings.Join(Targets(mounts), ", ")
 	return []lifecycle.Step{
 		{
 			ID:      "mounts",
 			Effect:  lifecycle.Idempotent,
 			Timeout: step.SettleTimeout,
-			Summary: "mount " + strings.Join(
-				Targets(mounts),
-				", ",
-			) + " from the kept disks again, and add what fstab lacks",
+			Summary: "mount " + targets + " from the kept disks again, and add what fstab lacks",
 			Help: "Make the file system available, as by installing LVM or unlocking it, then continue the job " +
 				"(waiver: " + MountWaiver + ").",
 			Precondition: m.CheckIdentity,
