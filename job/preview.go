@@ -112,8 +112,8 @@ func dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStat
 	}
 	for _, f := range forecasts {
 		h.Steps = append(h.Steps, journal.StepStatus{
-			StepRecord: journal.StepRecord{ID: f.Step, Summary: f.Summary, Effect: f.Effect},
-			Outcome:    lifecycle.Outcome(f.Verdict), Message: f.Detail,
+			ID: f.Step, Summary: f.Summary, Effect: f.Effect,
+			Outcome: lifecycle.Outcome(f.Verdict), Message: f.Detail,
 		})
 	}
 	return h

@@ -31,7 +31,10 @@ type Status struct {
 
 // StepStatus is the state of one step of a run.
 type StepStatus struct {
-	StepRecord
+	ID      string           `json:"id"`
+	Summary string           `json:"summary"`
+	Effect  lifecycle.Effect `json:"effect"`
+	Help    string           `json:"help,omitempty"`
 	// the step has an intent record but no result, so its effect may or may not have happened
 	Begun   bool              `json:"begun,omitempty"`
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"`
@@ -87,7 +90,10 @@ func Summarize(records []Record) Status {
 			s.Steps, steps = nil, len(r.Plan.Steps)
 			for _, step := range slices.Concat(r.Plan.Steps, r.Plan.Finally) {
 				status := before[step.ID]
-				status.StepRecord = step
+				status.ID = step.ID
+				status.Summary = step.Summary
+				status.Effect = step.Effect
+				status.Help = step.Help
 				index[step.ID] = len(s.Steps)
 				s.Steps = append(s.Steps, status)
 			}
@@ -109,7 +115,7 @@ func Summarize(records []Record) Status {
 			next = 0
 			for i := range s.Steps {
 				if step := &s.Steps[i]; step.Outcome == lifecycle.OutcomeFailed || i >= steps {
-					*step = StepStatus{StepRecord: step.StepRecord}
+					*step = StepStatus{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help}
 				}
 			}
 		}

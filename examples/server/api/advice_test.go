@@ -67,10 +67,10 @@ func TestReaderSeesNoMetadataOfAFailedSession(t *testing.T) {
 	})
 }
 
-// requireHiddenFromReaders checks that only administrators see "canary": at path, in the request,
-// the step and the advice.
+// requireHiddenFromReaders checks that only administrators see "canary": at path, in the request
+// and the advice.
 func (e embeddedServer) requireHiddenFromReaders(t *testing.T, id, path string) {
-	require.Equal(t, 3, strings.Count(e.sendRequest(api.Admin, "GET", "/lifecycle"+path, "").Body.String(), "canary"))
+	require.Equal(t, 2, strings.Count(e.sendRequest(api.Admin, "GET", "/lifecycle"+path, "").Body.String(), "canary"))
 	require.Contains(t, string(getJSON[json.RawMessage](t, e, path)), "flash")
 	for _, c := range e.Contracts() {
 		for _, r := range c.Routes {

@@ -23,11 +23,6 @@ func redactJob(c *Call, status *job.Status) {
 	if isAdmin {
 		return
 	}
-	for _, h := range status.Hosts {
-		for i := range h.Steps {
-			h.Steps[i].Args = nil // an action may make them of its parameters
-		}
-	}
 	var kept []job.Advice
 	for _, a := range status.Advice {
 		isComplete := true
