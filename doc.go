@@ -16,13 +16,13 @@
 // # Vocabulary
 //
 //   - An [Error] has a [Kind], by which programs decide. [Kind.Errorf] makes an error, and [Wrap]
-//     adds the host.
-//   - A [Node] is a machine of an [Inventory]. A [Runner] runs a [Command] on it.
+//     adds the host. An [OptionError] names the settings that resolve a failure.
+//   - A [Node] is a machine of an [Inventory], with a [Role]. A [Runner] runs a [Command] on it.
 //   - A [Secret] never prints itself. [Credentials] looks secrets up by name.
 //   - A [Step] is one change or check. A [Plan] lists the steps for one target, usually a node.
-//     Steps wait with [Wait].
+//     Steps wait with [Wait], and report with [SetStepMessage] and [SetStepWarning].
 //   - A run is one execution of a plan, and ends in a [State]. A job has a run for each of its
-//     hosts, and reports each [Event] to an [Observer].
+//     hosts, and reports each [Event] to an [Observer]. An [Option] configures the runs.
 //   - The driver of a run is the process that has its lease. A target has at most one driver.
 //   - An intent is the record that a step is about to make its change.
 //   - A safe point is a moment at which a run can stop: between two steps, or at [SafePoint].

@@ -5,8 +5,8 @@
 //	err := crus.Run(ctx, crus.Session{
 //		Spec: crus.Spec{Partition: "batch", UpgradeTemplateID: "rocky-9.6", UpgradeStepSize: 30,
 //			Order: crus.AsFree, WorkloadManagerType: "slurm"},
-//		WLM: slurm.New(…), Boot: direct.New(…),
-//	}, engine.WithJournal(journal))
+//		WLM: slurm.New(…), Boot: direct.New(…), Journal: j,
+//	})
 //
 // [Run] returns when the session has ended. For sessions that outlive the program that asked for
 // them, register [Kind] with a [job.Service].

@@ -34,11 +34,10 @@
 //
 // # Lost responses
 //
-// [RemoveMemberSafely] and [AddMemberIfAbsent] read the member list before
-// every request. After a lost response or a crash, call them again: they continue from the current
-// state, and never add a second member for one peer URL.
+// [RemoveMemberSafely] and [AddMemberIfAbsent] read the member list before every request. After a
+// lost response or a crash, call them again: they continue from the current state, and never add a
+// second member for one peer URL.
 //
-// Package etcd/etcdv3 implements [Cluster] for real clusters, memetcd.Cluster implements it in
-// memory, and package etcd/etcdtest is its conformance suite. This package reports learners, but
-// never adds one.
+// Package etcd/etcdv3 implements [Cluster] for real clusters, and package fakes in memory. Package
+// etcd/etcdtest is its conformance suite. This package reports learners, but never adds one.
 package etcd

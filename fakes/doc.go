@@ -146,7 +146,7 @@
 //	object store   this package's and dirstore: one     versitygw 1.8: parts, uploads that are left behind; a bucket
 //	               put is one write                     that is public is seen only where its policy can be read
 //	Kubernetes     fakekube: no admission, no           kubectl's own commands and drain work against it and leave the
-//	               server-side apply, one user          same state; a real API server is still to come
+//	               server-side apply, one user          same state; the suite passes on kube-apiserver 1.20 and 1.34
 //	BSS            map order in "GET everything"        57 recorded exchanges of BSS, OpenCHAMI and SLS, all but that
 //	stock site     FAI, guard.sh and kubeadm 1.34 are   "make reinstall" runs the real ones on guests
 //	               simulated after their source

@@ -68,7 +68,7 @@ func TestContainerImages(t *testing.T) {
 	})
 }
 
-// TestImagesForOthers: the run for one node may give images to the others, and nothing else.
+// The run for one node may give images to the others, and nothing else.
 func TestContainerImagesForOthers(t *testing.T) {
 	w := fakes.New(fastLayout)
 	w.RestrictWritesTo("ncn-w001")

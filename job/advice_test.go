@@ -42,7 +42,7 @@ func defineDoomedKind() job.Definition[doomedSpec, struct{}] {
 	}
 }
 
-// requireRemedies checks the advice of Describe and of Overview.
+// requireRemedies checks the advice of WithSteps and of WithOverview.
 func requireRemedies(t *testing.T, jobs *job.Service, described, polled []job.Remedy) {
 	t.Helper()
 	list := func(s job.Status, err error) (remedies []job.Remedy) {

@@ -14,10 +14,9 @@ import (
 )
 
 // Drive runs a job in this process until it has ended. Drive returns nil for a job that is
-// done, and otherwise an error with a [lifecycle.StateError], as [rollout.Rollout.Run]
-// does. For a job that has already ended, Drive returns the recorded result. A job whose remaining
-// hosts need another process stays open: see [Status.NeedsHandover]. So does a job after
-// [Service.Stop].
+// done, and otherwise an error with a [lifecycle.StateError] that has the job's state. For a job
+// that has already ended, Drive returns the recorded result. A job whose remaining hosts need
+// another process stays open: see [Status.NeedsHandover]. So does a job after [Service.Stop].
 //
 // Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
 // (the job, its kind, or something that the job needs: see [Definition].CheckDriver).

@@ -188,7 +188,8 @@ func requireLockedBy(t *testing.T, id string, err error) {
 	require.Equal(t, id, locked.Run)
 }
 
-// hookedJournal calls afterRead once, right after the next read of a run or of the open runs.
+// hookedJournal calls afterRecords or afterFind once, right after the next read of a run or of the
+// open runs.
 type hookedJournal struct {
 	journal.Journal
 	afterRecords, afterFind func()

@@ -33,8 +33,8 @@ type Status struct {
 	// Activity is State for display. An open job is "canceling", "paused", "running" while a host
 	// is [HostRunning], and otherwise "waiting".
 	Activity string `json:"activity,omitempty"`
-	// Image is what the job installs or boots; see [Definition].Image. [Service.Get] and
-	// [Service.List] do not set the field.
+	// Image is what the job installs or boots; see [Definition].Image. [Service.Get] sets the field
+	// only with a [Detail], and [Service.List] never does.
 	Image string `json:"image,omitempty"`
 
 	Paused   string `json:"paused,omitempty"`   // who paused the job, and why

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
-// backupSelector decides which files a node gets, and sets Facts.Source.
+// backupSelector decides which files a node gets, and sets planFacts.Source.
 type backupSelector struct {
 	facts        *planFacts
 	files        *files.State

@@ -66,8 +66,8 @@ func (s *Site) checkHasCondition(spec Spec) error {
 	return err
 }
 
-// askCondition sets Facts.NotNeeded. Work that the job has begun on the node is finished, whatever
-// the condition says by now.
+// askCondition sets planFacts.NotNeeded. Work that the job has begun on the node is finished,
+// whatever the condition says by now.
 func (p *planner) askCondition(ctx context.Context) error {
 	hasBegun := slices.ContainsFunc(p.earlier, func(run pastRun) bool { return run.State != lifecycle.StateRefused })
 	if p.spec.If == "" || p.facts.NotNeeded || hasBegun {

@@ -89,7 +89,7 @@
 // adds to the procedure. Package csm provides both for HPE's Cray System Management (CSM). Without
 // an installer, a site can be drained, rebooted and maintained, and nothing is erased.
 //
-// Elsewhere, the run wipes nothing, and only the installer erases. Package netboot is an
+// Without CSM, the run wipes nothing, and only the installer erases. Package netboot is an
 // [AskingInstaller] for stock installers such as FAI: it enforces the disks, and the old system
 // boots again after a refusal. Package cmdinstall runs a site's own commands, and package kubeadm
 // joins the new system. docs/reinstall.md is the guide.

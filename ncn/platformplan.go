@@ -93,8 +93,8 @@ func describeNotNeeded(err error) string {
 	return notNeededReason
 }
 
-// readNote sets Facts.Note. A node that a rebuild has left half built has lost what the last note
-// describes.
+// readNote sets planFacts.Note. A node that a rebuild has left half built has lost what the last
+// note describes.
 func (p *planner) readNote(ctx context.Context) (err error) {
 	f, r := &p.facts, p.reader
 	if p.site.Platform.Note == nil {

@@ -164,8 +164,8 @@ func (r *factReader) hasReadyKubelet(ctx context.Context) bool {
 		!kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
 }
 
-// detectAlreadyInstalled sets Facts.Finishes if the job's earlier attempt has installed the node,
-// so that this plan only needs to finish the rebuild.
+// detectAlreadyInstalled sets planFacts.Finishes if the job's earlier attempt has installed the
+// node, so that this plan only needs to finish the rebuild.
 func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
@@ -322,8 +322,8 @@ func (r *factReader) setBackupFacts() {
 	f.Newest, f.LacksFiles = r.files.NewestBackupPrefix(), !r.files.OnNode
 }
 
-// updateBackupRecord sets Facts.Record to the last record, updated with the facts that planning has
-// read.
+// updateBackupRecord sets planFacts.Record to the last record, updated with the facts that planning
+// has read.
 func (r *factReader) updateBackupRecord(source string) {
 	f, id, record := r.facts, r.inspected, r.files.Last
 	record.Source = source

@@ -79,7 +79,7 @@ type restartRunbooks struct {
 	mayBoot step.Check // checks the boot parameters before the power-off, and again before the power-on
 
 	installs bool // the boot installs a new system, and so is only one part of a rebuild
-	isIdle   bool // see Facts.Idle
+	isIdle   bool // see planFacts.Idle
 
 	// For a storage node after its wipe.
 	storage         storageRunbooks

@@ -1,8 +1,8 @@
 // Package etcdtest tests implementations of etcd.Cluster.
 //
 //	func TestConformance(t *testing.T) {
-//		cluster := memetcd.New(…)
-//		etcdtest.Run(t, cluster, cluster)
+//		cluster := etcdv3.New(…)
+//		etcdtest.Run(t, cluster, nodes) // nodes is your implementation of Nodes
 //	}
 //
 // [Run] takes a small interface instead of a *testing.T, so that a program can run it against a

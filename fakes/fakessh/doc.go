@@ -29,12 +29,12 @@
 //   - Commands: only those that the scripts of this module use, with the options that they use.
 //     Other commands end with status 127, and other options with status 64 and a message that names
 //     this package, so that changes of the scripts are noticed.
-//   - The scripts of kubeadm and of mounts are not interpreted: see RunStockScript.
+//   - The scripts of kubeadm and of mounts are not interpreted: package fakes simulates them.
 //   - crictl pulls at once. Registries have all images, except those of
 //     [fakes.Cluster.FailImagePull]. The sizes of images are generated.
 //   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
-//   - goss runs the suites of RunGoss; rpm has one version of a package, and does
-//     not unpack packages.
+//   - goss runs simulated suites: see [fakes.Cluster.FailGossTest]. rpm has one version of a
+//     package, and does not unpack packages.
 //   - tar does not pad archives to 10 KiB. wipefs prints only the first copy of a signature, and no
 //     UUID. systemctl accepts all units. perl runs only one program, which checks whether a device
 //     is in use.

@@ -126,7 +126,7 @@ func Decide(p rollout.Policy, s State, now time.Time) Decision {
 	return r.decideNext(&s, now)
 }
 
-// decider is a policy, prepared for the hosts of one rollout. A scheduler is not safe for
+// decider is a policy, prepared for the hosts of one rollout. A decider is not safe for
 // concurrent use.
 type decider struct {
 	rollout.Policy

@@ -100,7 +100,6 @@ type Window struct {
 	End      string         `json:"end"`                // "05:00"; no host starts at End or later
 }
 
-// parsedWindow is a parsed and valid Window.
 // Check returns a [lifecycle.Invalid] error for an invalid policy. To check the windows, Check
 // reads the system's time zone data.
 func (p Policy) Check() error {

@@ -237,7 +237,7 @@ func (n *computeNode) formatScontrolLine() string {
 	return text
 }
 
-// RunScontrol simulates the command scontrol: see fakes.Machine.Scontrol. The caller holds the
+// RunScontrol simulates the command scontrol: see Scontrol in package fakes. The caller holds the
 // lock.
 func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status int) {
 	if slices.Equal(args, []string{"--version"}) {
@@ -307,7 +307,7 @@ func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status i
 	return 0
 }
 
-// RunSqueue simulates the command squeue: see fakes.Machine.Squeue. The caller holds the lock.
+// RunSqueue simulates the command squeue: see Squeue in package fakes. The caller holds the lock.
 func (c *Cluster) RunSqueue(list string, stdout, stderr io.Writer) (status int) {
 	if c.env.Now().Before(c.slurmDownUntil) {
 		fmt.Fprintln(stderr, "slurm_load_jobs error: Unable to contact slurm controller (connect failure)")
