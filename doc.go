@@ -8,6 +8,8 @@
 //		Kube:    kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
 //		Backups: dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
 //		Journal: journal.NewDir("/var/lib/lifecycle/journal"),
+//
+//		BackupStoreID: storeID, // from backup.InitStore, when the site was set up
 //	}
 //	csm.Configure(site, csm.NewServices(csm.Config{Gateway: gw, Tokens: tokens}))
 //	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)

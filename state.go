@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Outcome is how a step ended.
+// Outcome is how a step ended, or what a dry run expects of it.
 type Outcome string
 
 // The outcomes of a step.
@@ -14,6 +14,14 @@ const (
 	OutcomeFound   Outcome = "found"   // the step was already done, so Do was not called
 	OutcomeSkipped Outcome = "skipped" // an operator skipped the step
 	OutcomeFailed  Outcome = "failed"
+)
+
+// The outcomes of a step in a dry run.
+const (
+	OutcomeWouldRun    Outcome = "would do"
+	OutcomeAlreadyDone Outcome = "in place already"
+	OutcomeDeferred    Outcome = "checked when its turn comes"
+	OutcomeRefused     Outcome = "refused"
 )
 
 // State is the state of a run.
@@ -28,17 +36,6 @@ const (
 	StateCanceled   State = "canceled"    // the run was canceled on request
 	StateUnknown    State = "unknown"     // an effect may or may not have happened, and no check could tell
 	StateNeedsHuman State = "needs-human" // a Finally step failed, so an operator must clean up
-)
-
-// Verdict is the result of a dry run for one step.
-type Verdict string
-
-// The possible results of a dry run for a step.
-const (
-	VerdictWouldRun    Verdict = "would do"
-	VerdictAlreadyDone Verdict = "in place already"
-	VerdictDeferred    Verdict = "checked when its turn comes"
-	VerdictRefused     Verdict = "refused"
 )
 
 // StateError carries the state of a run or job that did not complete. Errors of verbs and jobs

@@ -485,7 +485,7 @@ type serverProcess struct {
 }
 
 func startServerProcess(ctx context.Context, w *fakes.Cluster, name string) serverProcess {
-	controller := w.Journal().Controller(name)
+	controller := w.Journal().Process(name)
 	ctx, cancel := context.WithCancel(ctx)
 	jobs := job.New(controller, crus.Kind(newTestSession(w))).With(lifecycle.WithOwner(name))
 	go func() { _ = jobs.Serve(ctx) }()

@@ -102,7 +102,7 @@ func (c *Cluster) loadRuns(node string) []runRecords {
 			if err != nil {
 				continue
 			}
-			last = runRecords{journal.Summarize(records), records}
+			last = runRecords{journal.StatusOf(records), records}
 			c.runCache[h.Run] = last
 		}
 		all = append(all, last)

@@ -23,12 +23,12 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 // hasRunEnded reports whether the run exists and has ended.
 func (c *Cluster) hasRunEnded(run string) bool {
 	records, err := c.watchedJournal.Records(context.Background(), run)
-	return err == nil && len(records) > 0 && journal.Summarize(records).State != lifecycle.StateOpen
+	return err == nil && len(records) > 0 && journal.StatusOf(records).State != lifecycle.StateOpen
 }
 
 // kindOfRun returns the kind of the run's plan, or "" for an unknown run.
 func (c *Cluster) kindOfRun(run string) string {
-	status, _ := journal.StatusOf(context.Background(), c.watchedJournal, run)
+	status, _ := journal.ReadStatus(context.Background(), c.watchedJournal, run)
 	return status.Kind
 }
 

@@ -80,7 +80,7 @@ func (m *Machine) checkOutageRunStillOpen() {
 	if m.outage.downBy == "" {
 		return
 	}
-	s, err := journal.StatusOf(context.Background(), m.c.watchedJournal, m.outage.downBy)
+	s, err := journal.ReadStatus(context.Background(), m.c.watchedJournal, m.outage.downBy)
 	returns := slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool { return s.ID == "wait-healthy" })
 	if err == nil && s.State == lifecycle.StateDone && returns {
 		m.c.addViolation("I17", "run %s is done, but %s is still down", s.Run, m.node.Name)

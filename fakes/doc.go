@@ -147,7 +147,8 @@
 //	               put is one write                     that is public is seen only where its policy can be read
 //	Kubernetes     fakekube: no admission, no           kubectl's own commands and drain work against it and leave the
 //	               server-side apply, one user          same state; the suite passes on kube-apiserver 1.20 and 1.34
-//	BSS            map order in "GET everything"        57 recorded exchanges of BSS, OpenCHAMI and SLS, all but that
+//	BSS            lists nodes in a fixed order         lists them in random order; otherwise, recorded exchanges of
+//	                                                    BSS, OpenCHAMI and SLS are replayed
 //	stock site     FAI, guard.sh and kubeadm 1.34 are   "make reinstall" runs the real ones on guests
 //	               simulated after their source
 //	Slurm          one partition, whole nodes           slurmctld and 8 slurmd 22.05.8: a recording is replayed

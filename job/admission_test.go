@@ -126,7 +126,7 @@ func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestSite()
 		ran := make(chan error, 1)
-		j := &hookedJournal{Journal: s.store.Controller("slow"), afterFind: func() {
+		j := &hookedJournal{Journal: s.store.Process("slow"), afterFind: func() {
 			go func() { ran <- engine.Run(t.Context(), s.newPlan("w1"), engine.WithJournal(s.store)) }()
 			time.Sleep(time.Minute)
 		}}

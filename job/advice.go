@@ -32,7 +32,7 @@ type Remedy string
 // The remedies.
 const (
 	RemedyCheck        Remedy = "check"         // check what Reason says
-	RemedyDescribe     Remedy = "describe"      // [WithSteps] has more advice for the host
+	RemedyDetail       Remedy = "detail"        // [WithSteps] has more advice for the host
 	RemedySetOption    Remedy = "set-option"    // the host's message says when to set Options
 	RemedyReadRun      Remedy = "read-run"      // read the records of Run
 	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
@@ -62,7 +62,7 @@ const (
 func (s *Service) adviseBriefly(status Status) (all []Advice) {
 	for _, h := range status.Hosts {
 		if h.State.IsFailure() && h.State != HostCanceled && len(all) < maxAdvisedHosts {
-			all = append(all, Advice{Remedy: RemedyDescribe, Host: h.Name})
+			all = append(all, Advice{Remedy: RemedyDetail, Host: h.Name})
 		}
 	}
 	all = append(all, adviseOptions(status)...)

@@ -78,10 +78,10 @@ func TestAdviceFollowsTheStateOfAJob(t *testing.T) {
 		require.NoError(t, jobs.Continue(ctx, "j"))
 		require.Error(t, jobs.Drive(ctx, "j"))
 		requireRemedies(t, jobs, remedies{job.RemedyCheck, job.RemedyReadRun, job.RemedyContinue},
-			remedies{job.RemedyDescribe, job.RemedyContinue})
+			remedies{job.RemedyDetail, job.RemedyContinue})
 		for _, other := range others {
 			requireRemedies(t, other, remedies{job.RemedyCheck, job.RemedyReadRun, job.RemedyOtherProgram},
-				remedies{job.RemedyDescribe, job.RemedyOtherProgram})
+				remedies{job.RemedyDetail, job.RemedyOtherProgram})
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestAdviceIsBounded(t *testing.T) {
 		jobs := job.New(nil, job.Define(kind))
 		spec := doomedSpec{Hosts: []string{"a", "b", "c", "d", "e"}, Budget: 5}
 		require.NoError(t, jobs.Run(t.Context(), spec, job.WithID("j")))
-		const read, describe = job.RemedyReadRun, job.RemedyDescribe
+		const read, describe = job.RemedyReadRun, job.RemedyDetail
 		requireRemedies(t, jobs, []job.Remedy{job.RemedyCheck, read, read, read, job.RemedySubmit},
 			[]job.Remedy{describe, describe, describe})
 	})

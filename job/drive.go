@@ -120,7 +120,7 @@ func (s *Service) newCancelOnlyRollout(
 		if h.State != HostRunning {
 			continue
 		}
-		run, err := journal.StatusOf(ctx, s.journal, h.Run)
+		run, err := journal.ReadStatus(ctx, s.journal, h.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}

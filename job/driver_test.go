@@ -28,7 +28,7 @@ func (s *testSite) countRecords(t *testing.T) (n int64) {
 
 func (s *testSite) stateOfRun(t *testing.T, id string) lifecycle.State {
 	t.Helper()
-	status, err := journal.StatusOf(t.Context(), s.store, id)
+	status, err := journal.ReadStatus(t.Context(), s.store, id)
 	require.NoError(t, err)
 	return status.State
 }
@@ -64,7 +64,7 @@ func TestNoServerDrivesAStoppedJob(t *testing.T) {
 func (s *testSite) newServiceThatLacksAnAction() *job.Service {
 	d := s.jobDefinition()
 	d.CheckDriver = func(flashSpec, struct{}) error { return lifecycle.NotFound.Errorf("no action firmware") }
-	return job.New(s.store.Controller("lacking"), job.Define(d))
+	return job.New(s.store.Process("lacking"), job.Define(d))
 }
 
 func TestDriverThatLacksAPartOnlyCancels(t *testing.T) {

@@ -134,7 +134,7 @@ type testProcess struct {
 func (s *testSite) startClient(t *testing.T) testProcess {
 	var name string
 	s.withLock(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })
-	c := s.store.Controller(name)
+	c := s.store.Process(name)
 	ctx, cancel := context.WithCancel(t.Context())
 	return testProcess{
 		job.New(c, s.jobKind()).With(lifecycle.WithOwner(name)), name, ctx, func() { c.Kill(); cancel() },

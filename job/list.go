@@ -120,7 +120,7 @@ func (l *jobLister) addJobOfRun(ctx context.Context, head journal.RunSummary) er
 }
 
 func (s *Service) jobExists(ctx context.Context, id string) bool {
-	run, err := journal.StatusOf(ctx, s.journal, id)
+	run, err := journal.ReadStatus(ctx, s.journal, id)
 	return err == nil && journal.IsJob(run.Kind)
 }
 
@@ -142,7 +142,7 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 	case !errors.Is(err, lifecycle.NotFound) || lifecycle.CheckRunID(name) != nil:
 		return "", "", err
 	}
-	if run, err := journal.StatusOf(ctx, s.journal, name); err == nil {
+	if run, err := journal.ReadStatus(ctx, s.journal, name); err == nil {
 		if parent, ok := journal.JobOfRun(name, run.Target); ok && s.jobExists(ctx, parent) {
 			return parent, run.Target, nil
 		}

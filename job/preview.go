@@ -70,9 +70,9 @@ func (s *Service) previewRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 // maxPlanners is the number of hosts that a dry run plans at once.
 const maxPlanners = 8
 
-// DryRun plans each host of a spec as if the host started now, and changes nothing. The Outcome of
-// each step is its [lifecycle.Verdict]. A host that cannot be planned is [HostRefused]; see
-// [Status.Err]. The errors are those of [Service.Preview].
+// DryRun plans each host of a spec as if the host started now, and changes nothing. Each step has
+// an outcome such as [lifecycle.OutcomeWouldRun]. A host that cannot be planned is [HostRefused];
+// see [Status.Err]. The errors are those of [Service.Preview].
 func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 	r, err := s.previewRollout(ctx, spec)
 	if err != nil {
@@ -113,7 +113,7 @@ func dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStat
 	for _, f := range forecasts {
 		h.Steps = append(h.Steps, journal.StepStatus{
 			ID: f.Step, Summary: f.Summary, Effect: f.Effect,
-			Outcome: lifecycle.Outcome(f.Verdict), Message: f.Detail,
+			Outcome: f.Verdict, Message: f.Detail,
 		})
 	}
 	return h

@@ -160,7 +160,7 @@ func TestDryRunChangesNothing(t *testing.T) {
 	status, err := p.DryRun(t.Context(), newFlashSpec("w1", "w2"))
 	require.NoError(t, err)
 	require.NoError(t, status.Err())
-	require.EqualValues(t, lifecycle.VerdictWouldRun, status.Hosts[1].Steps[0].Outcome)
+	require.Equal(t, lifecycle.OutcomeWouldRun, status.Hosts[1].Steps[0].Outcome)
 	s.unplanned = true
 	status, err = p.DryRun(t.Context(), newFlashSpec("w1"))
 	require.NoError(t, err)
@@ -341,7 +341,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		s, ctx := newTestSite(), t.Context()
 		owner := s.startClient(t)
 		told := make(chan string, 100)
-		stranger := job.New(s.store.Controller("stranger")).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+		stranger := job.New(s.store.Process("stranger")).With(lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
 				told <- e.Detail
 			}
@@ -433,7 +433,7 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 		p := s.startServer(t)
 		p.waitForJob(t, id)
 		j := &hookedJournal{
-			Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Continue(ctx, id)) },
+			Journal: s.store.Process("other"), afterRecords: func() { require.NoError(t, p.Continue(ctx, id)) },
 		}
 		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
 		time.Sleep(24 * time.Hour)

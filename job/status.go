@@ -121,7 +121,7 @@ func (s Status) Err() error {
 	}
 	for _, h := range s.Hosts {
 		for _, step := range h.Steps {
-			if step.Outcome == lifecycle.Outcome(lifecycle.VerdictRefused) {
+			if step.Outcome == lifecycle.OutcomeRefused {
 				return lifecycle.Wrap(lifecycle.Precondition.Errorf("%s: %s", step.ID, step.Message), h.Name)
 			}
 		}
@@ -242,7 +242,7 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 		if h.Run == "" {
 			continue
 		}
-		run, err := journal.StatusOf(ctx, s.journal, h.Run)
+		run, err := journal.ReadStatus(ctx, s.journal, h.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
 			return status, lifecycle.Wrap(err, h.Name)
 		}

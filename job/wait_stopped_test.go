@@ -14,8 +14,8 @@ import (
 func TestWaitStoppedWaitsForTheRunningStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newTestSite(), t.Context()
-		server := job.New(s.store.Controller("server"), job.Define(s.jobDefinition()))
-		operator := job.New(s.store.Controller("operator"))
+		server := job.New(s.store.Process("server"), job.Define(s.jobDefinition()))
+		operator := job.New(s.store.Process("operator"))
 		id, err := server.Submit(ctx, newFlashSpec("w1", "w2"))
 		require.NoError(t, err)
 		require.ErrorIs(t, operator.WaitStopped(ctx, id), lifecycle.Precondition)

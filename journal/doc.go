@@ -6,6 +6,6 @@
 //	j := NewDir("/var/lib/lifecycle/journal")
 //	jobs := job.New(j, ncn.Kind(site))
 //
-// To read a run, call [StatusOf]. For another store, implement [Journal], with the help of [Query]
-// and [SummaryOf], and test it with package journaltest.
+// To read a run, call [ReadStatus]. For another store, implement [Journal], with the help of
+// [Query] and [SummaryOf], and test it with package journaltest.
 package journal

@@ -42,7 +42,7 @@ func ExampleNewDir() {
 func ExampleMemory_Controller() {
 	ctx := context.Background()
 	store := journal.NewMemory()
-	a, b := store.Controller("a"), store.Controller("b")
+	a, b := store.Process("a"), store.Process("b")
 	if _, err := a.Acquire(ctx, "ncn-w001", "rebuild-1", ""); err != nil {
 		log.Fatal(err)
 	}

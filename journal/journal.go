@@ -14,8 +14,8 @@ import (
 const Version = 1
 
 // Journal stores the records of runs, and locks their targets. The records are the audit log, the
-// state from which a run resumes, and the source of [StatusOf]. The process that has the lease of a
-// run is called its driver.
+// state from which a run resumes, and the source of [ReadStatus]. The process that has the lease of
+// a run is called its driver.
 //
 // Implementations are safe for concurrent use, and pass journaltest.Run.
 type Journal interface {

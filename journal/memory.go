@@ -14,13 +14,13 @@ import (
 // program. Records are encoded and decoded as in a [Dir]. Do not change the data that a returned
 // record points to.
 //
-// Several controllers can share a Memory, as processes share a database: see [Memory.Controller].
-// Memory's own methods act as one more controller.
+// Simulated processes can share a Memory, as real ones share a database: see [Memory.Process].
+// Memory's own methods act as one more process.
 //
 // A Memory is safe for concurrent use. The zero Memory is ready for use.
 type Memory struct {
 	once sync.Once // makes self
-	self Controller
+	self Process
 
 	mu      sync.Mutex
 	runs    map[string]*memRun
@@ -40,13 +40,13 @@ type memRun struct {
 
 // memTarget is a target and its driver. Only the last run of a target can be open.
 type memTarget struct {
-	driver *Controller // nil if the target has no driver
+	driver *Process // nil if the target has no driver
 	last   Lease
 }
 
-// Controller simulates one process that uses a [Memory]: see [Memory.Controller]. A Controller is
+// Process simulates one process that uses a [Memory]: see [Memory.Process]. A Process is
 // safe for concurrent use.
-type Controller struct {
+type Process struct {
 	store *Memory
 	owner string
 	dead  bool // guarded by store.mu
@@ -54,22 +54,22 @@ type Controller struct {
 
 var (
 	_ Journal = (*Memory)(nil)
-	_ Journal = (*Controller)(nil)
+	_ Journal = (*Process)(nil)
 )
 
 // NewMemory returns an empty journal.
 func NewMemory() *Memory { return &Memory{} }
 
-// Controller returns a new simulated process that uses the journal. owner is the default owner of
+// Process returns a new simulated process that uses the journal. owner is the default owner of
 // its leases.
-func (m *Memory) Controller(owner string) *Controller {
-	return &Controller{store: m, owner: owner}
+func (m *Memory) Process(owner string) *Process {
+	return &Process{store: m, owner: owner}
 }
 
-// OnAppend makes every Append of every controller call f twice. If f fails before the write, the
+// OnAppend makes every Append of every process call f twice. If f fails before the write, the
 // record is not written. If f fails after the write, the record is there, but Append returns f's
 // error as [lifecycle.Unknown], as when a reply is lost. f may call methods of the journal and its
-// controllers; killing the controller that appends simulates a crash at that point. nil removes the
+// processes; killing the process that appends simulates a crash at that point. nil removes the
 // hook.
 func (m *Memory) OnAppend(f func(before bool, lease Lease, rec Record) error) {
 	m.mu.Lock()
@@ -79,7 +79,7 @@ func (m *Memory) OnAppend(f func(before bool, lease Lease, rec Record) error) {
 
 // Kill simulates the death of the process: its locks are free at once, and every later call of c
 // fails with [lifecycle.Unavailable].
-func (c *Controller) Kill() {
+func (c *Process) Kill() {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
 	c.dead = true
@@ -88,13 +88,13 @@ func (c *Controller) Kill() {
 
 // ExpireLeases ends c's leases without killing c, as a long pause of the process would. The next
 // Append of c fails with [lifecycle.Conflict].
-func (c *Controller) ExpireLeases() {
+func (c *Process) ExpireLeases() {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
 	c.dropLocks()
 }
 
-func (c *Controller) dropLocks() {
+func (c *Process) dropLocks() {
 	for name, t := range c.store.targets {
 		if t.driver == c {
 			c.store.targets[name] = memTarget{last: t.last}
@@ -104,12 +104,12 @@ func (c *Controller) dropLocks() {
 }
 
 // Acquire implements [Journal].
-func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
+func (c *Process) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
 	lease, err := c.acquireLease(ctx, target, run, cmp.Or(owner, c.owner))
 	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 }
 
-func (c *Controller) acquireLease(ctx context.Context, target, run, owner string) (Lease, error) {
+func (c *Process) acquireLease(ctx context.Context, target, run, owner string) (Lease, error) {
 	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
 		return Lease{}, err
 	}
@@ -139,15 +139,15 @@ func (c *Controller) acquireLease(ctx context.Context, target, run, owner string
 }
 
 // lockStore locks the store for a call of c.
-func (c *Controller) lockStore() (*Memory, error) {
+func (c *Process) lockStore() (*Memory, error) {
 	m := c.store
 	if m == nil {
-		return nil, lifecycle.Invalid.Errorf("the controller has no journal: get controllers from Memory.Controller")
+		return nil, lifecycle.Invalid.Errorf("the process has no journal: get one from Memory.Process")
 	}
 	m.mu.Lock()
 	if c.dead {
 		m.mu.Unlock()
-		return nil, lifecycle.Unavailable.Errorf("this process was killed: use another controller")
+		return nil, lifecycle.Unavailable.Errorf("this process was killed: use another process")
 	}
 	if m.runs == nil {
 		m.runs, m.targets = make(map[string]*memRun), make(map[string]memTarget)
@@ -157,11 +157,11 @@ func (c *Controller) lockStore() (*Memory, error) {
 }
 
 // Append implements [Journal].
-func (c *Controller) Append(ctx context.Context, lease Lease, rec Record) error {
+func (c *Process) Append(ctx context.Context, lease Lease, rec Record) error {
 	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
-func (c *Controller) appendRecord(ctx context.Context, lease Lease, rec Record) error {
+func (c *Process) appendRecord(ctx context.Context, lease Lease, rec Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (c *Controller) appendRecord(ctx context.Context, lease Lease, rec Record) 
 
 // callAppendHook calls the hook without the store's lock, so that the hook can use the journal.
 // Before the write, callAppendHook checks the lease, and completes the record for the hook.
-func (c *Controller) callAppendHook(before bool, lease Lease, rec Record) error {
+func (c *Process) callAppendHook(before bool, lease Lease, rec Record) error {
 	m, err := c.lockStore()
 	if err != nil {
 		return err
@@ -202,7 +202,7 @@ func (c *Controller) callAppendHook(before bool, lease Lease, rec Record) error 
 	return err
 }
 
-func (c *Controller) storeRecord(lease Lease, rec Record) (Record, error) {
+func (c *Process) storeRecord(lease Lease, rec Record) (Record, error) {
 	m, err := c.lockStore()
 	if err != nil {
 		return rec, err
@@ -229,7 +229,7 @@ func (c *Controller) storeRecord(lease Lease, rec Record) (Record, error) {
 
 // encodeNextRecord checks the lease and returns rec with its line. The caller holds the store's
 // lock.
-func (c *Controller) encodeNextRecord(lease Lease, rec Record) (Record, []byte, error) {
+func (c *Process) encodeNextRecord(lease Lease, rec Record) (Record, []byte, error) {
 	if c.store.targets[lease.Target] != (memTarget{c, lease}) {
 		return rec, nil, contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
@@ -237,7 +237,7 @@ func (c *Controller) encodeNextRecord(lease Lease, rec Record) (Record, []byte, 
 }
 
 // Release releases the target, also when ctx is canceled.
-func (c *Controller) Release(_ context.Context, lease Lease) error {
+func (c *Process) Release(_ context.Context, lease Lease) error {
 	m, err := c.lockStore()
 	if err != nil {
 		return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
@@ -253,12 +253,12 @@ func (c *Controller) Release(_ context.Context, lease Lease) error {
 }
 
 // Records implements [Journal].
-func (c *Controller) Records(ctx context.Context, run string) ([]Record, error) {
+func (c *Process) Records(ctx context.Context, run string) ([]Record, error) {
 	recs, err := c.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "")
 }
 
-func (c *Controller) readRecords(ctx context.Context, run string) ([]Record, error) {
+func (c *Process) readRecords(ctx context.Context, run string) ([]Record, error) {
 	r, err := c.copyRun(ctx, run)
 	if err != nil {
 		return nil, err
@@ -267,7 +267,7 @@ func (c *Controller) readRecords(ctx context.Context, run string) ([]Record, err
 }
 
 // copyRun returns a copy of a run that has records.
-func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
+func (c *Process) copyRun(ctx context.Context, run string) (memRun, error) {
 	if err := cmp.Or(lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return memRun{}, err
 	}
@@ -284,7 +284,7 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 }
 
 // CheckLease implements [Journal].
-func (c *Controller) CheckLease(ctx context.Context, lease Lease) error {
+func (c *Process) CheckLease(ctx context.Context, lease Lease) error {
 	err := c.withLockedStore(ctx.Err(), func(m *Memory) error {
 		if m.targets[lease.Target] != (memTarget{c, lease}) {
 			return contract.LeaseLostError(lease.Run, lease.Epoch)
@@ -295,7 +295,7 @@ func (c *Controller) CheckLease(ctx context.Context, lease Lease) error {
 }
 
 // withLockedStore calls f with the store locked. A refusal that is not nil is returned instead.
-func (c *Controller) withLockedStore(refusal error, f func(*Memory) error) error {
+func (c *Process) withLockedStore(refusal error, f func(*Memory) error) error {
 	if refusal != nil {
 		return refusal
 	}
@@ -308,7 +308,7 @@ func (c *Controller) withLockedStore(refusal error, f func(*Memory) error) error
 }
 
 // Find implements [Journal].
-func (c *Controller) Find(ctx context.Context, q Query) (heads []RunSummary, err error) {
+func (c *Process) Find(ctx context.Context, q Query) (heads []RunSummary, err error) {
 	err = c.withLockedStore(cmp.Or(q.Check(), ctx.Err()), func(m *Memory) error {
 		var matches []RunSummary
 		var after RunSummary
@@ -338,7 +338,7 @@ func (c *Controller) Find(ctx context.Context, q Query) (heads []RunSummary, err
 }
 
 // Remove implements [Journal].
-func (c *Controller) Remove(ctx context.Context, h RunSummary) error {
+func (c *Process) Remove(ctx context.Context, h RunSummary) error {
 	err := c.withLockedStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
 		r := m.runs[h.Run]
 		if r == nil {
@@ -359,7 +359,7 @@ func (c *Controller) Remove(ctx context.Context, h RunSummary) error {
 }
 
 // Wait implements [Journal] without polling.
-func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+func (c *Process) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, changed := seen, make(chan struct{})
 	err := c.withLockedStore(contract.ValidateWaitArgs(ctx, run), func(m *Memory) error {
 		if m.versions[run] == seen {
@@ -390,11 +390,11 @@ func (m *Memory) wakeWaiters(run string) {
 }
 
 // Signal implements [Journal].
-func (c *Controller) Signal(ctx context.Context, run string, req Request) error {
+func (c *Process) Signal(ctx context.Context, run string, req Request) error {
 	return lifecycle.Wrap(c.appendRequest(ctx, run, req), "")
 }
 
-func (c *Controller) appendRequest(ctx context.Context, run string, req Request) error {
+func (c *Process) appendRequest(ctx context.Context, run string, req Request) error {
 	line, err := encodeRequest(run, req)
 	if err != nil {
 		return err
@@ -417,12 +417,12 @@ func (c *Controller) appendRequest(ctx context.Context, run string, req Request)
 }
 
 // Signals implements [Journal].
-func (c *Controller) Signals(ctx context.Context, run string) ([]Request, error) {
+func (c *Process) Signals(ctx context.Context, run string) ([]Request, error) {
 	reqs, err := c.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "")
 }
 
-func (c *Controller) readRequests(ctx context.Context, run string) ([]Request, error) {
+func (c *Process) readRequests(ctx context.Context, run string) ([]Request, error) {
 	r, err := c.copyRun(ctx, run)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil
@@ -434,58 +434,58 @@ func (c *Controller) readRequests(ctx context.Context, run string) ([]Request, e
 	return reqs, err
 }
 
-// defaultController returns the journal's own controller.
-func (m *Memory) defaultController() *Controller {
+// defaultProcess returns the journal's own process.
+func (m *Memory) defaultProcess() *Process {
 	m.once.Do(func() { m.self.store, m.self.owner = m, "this program" })
 	return &m.self
 }
 
-// Acquire is [Controller.Acquire] of the journal's own controller.
+// Acquire is [Process.Acquire] of the journal's own process.
 func (m *Memory) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
-	return m.defaultController().Acquire(ctx, target, run, owner)
+	return m.defaultProcess().Acquire(ctx, target, run, owner)
 }
 
-// Append is [Controller.Append] of the journal's own controller.
+// Append is [Process.Append] of the journal's own process.
 func (m *Memory) Append(ctx context.Context, lease Lease, rec Record) error {
-	return m.defaultController().Append(ctx, lease, rec)
+	return m.defaultProcess().Append(ctx, lease, rec)
 }
 
-// Release is [Controller.Release] of the journal's own controller.
+// Release is [Process.Release] of the journal's own process.
 func (m *Memory) Release(ctx context.Context, lease Lease) error {
-	return m.defaultController().Release(ctx, lease)
+	return m.defaultProcess().Release(ctx, lease)
 }
 
-// Records is [Controller.Records] of the journal's own controller.
+// Records is [Process.Records] of the journal's own process.
 func (m *Memory) Records(ctx context.Context, run string) ([]Record, error) {
-	return m.defaultController().Records(ctx, run)
+	return m.defaultProcess().Records(ctx, run)
 }
 
-// CheckLease is [Controller.CheckLease] of the journal's own controller.
+// CheckLease is [Process.CheckLease] of the journal's own process.
 func (m *Memory) CheckLease(ctx context.Context, lease Lease) error {
-	return m.defaultController().CheckLease(ctx, lease)
+	return m.defaultProcess().CheckLease(ctx, lease)
 }
 
-// Find is [Controller.Find] of the journal's own controller.
+// Find is [Process.Find] of the journal's own process.
 func (m *Memory) Find(ctx context.Context, q Query) ([]RunSummary, error) {
-	return m.defaultController().Find(ctx, q)
+	return m.defaultProcess().Find(ctx, q)
 }
 
-// Remove is [Controller.Remove] of the journal's own controller.
+// Remove is [Process.Remove] of the journal's own process.
 func (m *Memory) Remove(ctx context.Context, h RunSummary) error {
-	return m.defaultController().Remove(ctx, h)
+	return m.defaultProcess().Remove(ctx, h)
 }
 
-// Wait is [Controller.Wait] of the journal's own controller.
+// Wait is [Process.Wait] of the journal's own process.
 func (m *Memory) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	return m.defaultController().Wait(ctx, run, seen)
+	return m.defaultProcess().Wait(ctx, run, seen)
 }
 
-// Signal is [Controller.Signal] of the journal's own controller.
+// Signal is [Process.Signal] of the journal's own process.
 func (m *Memory) Signal(ctx context.Context, run string, req Request) error {
-	return m.defaultController().Signal(ctx, run, req)
+	return m.defaultProcess().Signal(ctx, run, req)
 }
 
-// Signals is [Controller.Signals] of the journal's own controller.
+// Signals is [Process.Signals] of the journal's own process.
 func (m *Memory) Signals(ctx context.Context, run string) ([]Request, error) {
-	return m.defaultController().Signals(ctx, run)
+	return m.defaultProcess().Signals(ctx, run)
 }

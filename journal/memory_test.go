@@ -15,9 +15,9 @@ func TestMemoryConforms(t *testing.T) {
 	journaltest.Run(subtestRunner(t), func(journaltest.TB) journaltest.Store {
 		store := journal.NewMemory()
 		return journaltest.Store{
-			Open:   func() journal.Journal { return store.Controller("test") },
-			Crash:  func(j journal.Journal) { j.(*journal.Controller).Kill() },
-			Expire: func(j journal.Journal) { j.(*journal.Controller).ExpireLeases() },
+			Open:   func() journal.Journal { return store.Process("test") },
+			Crash:  func(j journal.Journal) { j.(*journal.Process).Kill() },
+			Expire: func(j journal.Journal) { j.(*journal.Process).ExpireLeases() },
 		}
 	})
 }
@@ -32,10 +32,10 @@ func TestMemoryZeroValue(t *testing.T) {
 	reqs, err := m.Signals(t.Context(), "r1")
 	require.NoError(t, err)
 	require.Len(t, reqs, 1)
-	_, err = m.Controller("other").Acquire(t.Context(), host, "r1", "")
+	_, err = m.Process("other").Acquire(t.Context(), host, "r1", "")
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.NoError(t, m.Release(t.Context(), lease))
-	lease, err = m.Controller("other").Acquire(t.Context(), host, "r1", "")
+	lease, err = m.Process("other").Acquire(t.Context(), host, "r1", "")
 	require.NoError(t, err)
 	require.Equal(t, journal.Lease{Target: host, Run: "r1", Owner: "other", Epoch: 2}, lease)
 	runs, err := m.Find(t.Context(), journal.Query{})
@@ -45,7 +45,7 @@ func TestMemoryZeroValue(t *testing.T) {
 }
 
 func TestMemoryKill(t *testing.T) {
-	c := journal.NewMemory().Controller("a")
+	c := journal.NewMemory().Process("a")
 	lease, err := c.Acquire(t.Context(), host, "r1", owner)
 	require.NoError(t, err)
 	require.NoError(t, c.Append(t.Context(), lease, newPlanRecord(host)))
@@ -66,35 +66,35 @@ func TestMemoryKill(t *testing.T) {
 func TestMemoryOnAppend(t *testing.T) {
 	lost := errors.New("lost")
 	for name, tc := range map[string]struct {
-		before, after func(*journal.Controller) error
+		before, after func(*journal.Process) error
 		kind          lifecycle.Kind
 		written       bool
 	}{
 		"refused": {
-			before: func(*journal.Controller) error { return lifecycle.Timeout.Errorf("%w", lost) },
+			before: func(*journal.Process) error { return lifecycle.Timeout.Errorf("%w", lost) },
 			kind:   lifecycle.Timeout,
 		},
 		"reply lost": {
-			after: func(*journal.Controller) error { return lost },
+			after: func(*journal.Process) error { return lost },
 			kind:  lifecycle.Unknown, written: true,
 		},
 		"killed before": {
-			before: func(c *journal.Controller) error { c.Kill(); return nil },
+			before: func(c *journal.Process) error { c.Kill(); return nil },
 			kind:   lifecycle.Unavailable,
 		},
 		"killed after": {
-			after: func(c *journal.Controller) error { c.Kill(); return nil },
+			after: func(c *journal.Process) error { c.Kill(); return nil },
 			kind:  lifecycle.Unknown, written: true,
 		},
 		"expired before": {
-			before: func(c *journal.Controller) error { c.ExpireLeases(); return nil },
+			before: func(c *journal.Process) error { c.ExpireLeases(); return nil },
 			kind:   lifecycle.Conflict,
 		},
 		"nothing": {written: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := journal.NewMemory()
-			c := m.Controller("a")
+			c := m.Process("a")
 			lease, err := c.Acquire(t.Context(), host, "r1", owner)
 			require.NoError(t, err)
 			require.NoError(t, c.Append(t.Context(), lease, newPlanRecord(host)))

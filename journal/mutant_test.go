@@ -102,7 +102,7 @@ func TestMutantFsyncSkipped(t *testing.T) {
 			require.Error(t, engine.Run(ctx, p, engine.WithJournal(j)))
 			j.Die()
 			disk.simulatePowerFailure(t, dir)
-			status, err := journal.StatusOf(t.Context(), journal.NewDir(dir), p.ID)
+			status, err := journal.ReadStatus(t.Context(), journal.NewDir(dir), p.ID)
 			lost = true
 			for _, s := range status.Steps {
 				if err == nil && s.ID == "wipe" && s.Begun {

@@ -61,17 +61,17 @@ func (s StepStatus) Label() string {
 	return string(s.Outcome)
 }
 
-// StatusOf returns the state of a run. An unknown run is [lifecycle.NotFound].
-func StatusOf(ctx context.Context, j Journal, id string) (Status, error) {
+// ReadStatus returns the state of a run. An unknown run is [lifecycle.NotFound].
+func ReadStatus(ctx context.Context, j Journal, id string) (Status, error) {
 	records, err := j.Records(ctx, id)
 	if err != nil {
 		return Status{}, err
 	}
-	return Summarize(records), nil
+	return StatusOf(records), nil
 }
 
-// Summarize returns the state of a run, computed from its records alone.
-func Summarize(records []Record) Status {
+// StatusOf returns the state of a run, computed from its records alone.
+func StatusOf(records []Record) Status {
 	s := Status{State: lifecycle.StateOpen}
 	index, steps := map[string]int{}, 0
 	next := 0 // the index from which steps may still run

@@ -227,7 +227,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 		if id == "" {
 			continue
 		}
-		run, err := journal.StatusOf(ctx, t.Site.Journal, id)
+		run, err := journal.ReadStatus(ctx, t.Site.Journal, id)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}

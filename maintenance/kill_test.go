@@ -30,7 +30,7 @@ func TestKilledAnywhere(t *testing.T) {
 				started++
 				name := fmt.Sprint("p", started)
 				ctx, cancel := context.WithCancel(ctx)
-				c := s.Journal().Controller(name)
+				c := s.Journal().Process(name)
 				m := s.newSessionService(ctx, c, lifecycle.WithOwner(name))
 				m.jobs() // serves
 				alive[name] = func() { c.Kill(); cancel() }
@@ -49,7 +49,7 @@ func TestKilledAnywhere(t *testing.T) {
 				}
 				return nil
 			})
-			viewer := s.newSessionService(canceledContext(), s.Journal().Controller("viewer"))
+			viewer := s.newSessionService(canceledContext(), s.Journal().Process("viewer"))
 			// ask has a new process do it, until it is so.
 			ask := func(do func(*sessionService) error, isSo func() bool) {
 				for range 5 {

@@ -42,7 +42,7 @@ func runPluginSteps(t *testing.T, work ncn.Work, params map[string]any) (journal
 	t.Helper()
 	j := journal.NewMemory()
 	err := engine.Run(t.Context(), planFromWork(work, params), engine.WithJournal(j))
-	status, lost := journal.StatusOf(t.Context(), j, "r1")
+	status, lost := journal.ReadStatus(t.Context(), j, "r1")
 	require.NoError(t, lost)
 	return status, err
 }

@@ -93,7 +93,7 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 			plan := planFromWork(maintenance.Program("/bin/sh", "-c", `
 				case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 				sleep 300 >"$0"`, alive), nil)
-			controller := journal.NewMemory().Controller("first")
+			controller := journal.NewMemory().Process("first")
 			j, ended := &cutOffJournal{Journal: controller}, make(chan error, 1)
 			go func() { ended <- engine.Run(t.Context(), plan, engine.WithJournal(j)) }()
 			pipe, err := os.Open(alive) // waits for the program

@@ -456,7 +456,7 @@ func TestOneShotActionsRunOnceAcrossKills(t *testing.T) {
 			w.submit(ownSpec(ncn.OpMaintain, "ncn-w001", "ncn-w002"))
 			ctx, die := context.WithCancel(t.Context())
 			defer die()
-			first, site := w.Journal().Controller("first"), *w.site
+			first, site := w.Journal().Process("first"), *w.site
 			site.Journal = first
 			var mu sync.Mutex
 			w.Journal().OnAppend(func(isBefore bool, _ journal.Lease, _ journal.Record) error {

@@ -187,7 +187,7 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 		withAllRoles(t, then, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			first := w.Journal().Controller("first")
+			first := w.Journal().Process("first")
 			w.OnCall(nil, func(c fakes.Call) error {
 				if c.Op != fakes.PowerSetBoot {
 					return nil

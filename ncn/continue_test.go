@@ -165,7 +165,7 @@ func TestServiceWithAnotherJournalIsRefused(t *testing.T) {
 		_, err := job.New(other, ncn.Kind(w.Site())).Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 
-		id, err := job.New(w.Journal().Controller("wrapper"), ncn.Kind(w.Site())).Submit(t.Context(), spec)
+		id, err := job.New(w.Journal().Process("wrapper"), ncn.Kind(w.Site())).Submit(t.Context(), spec)
 		require.NoError(t, err)
 		site := w.Site()
 		site.Journal = other

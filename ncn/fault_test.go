@@ -156,7 +156,7 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
 		site := w.Site()
 		site.NewID = func() string { return "run-1" }
-		first := w.Journal().Controller("first")
+		first := w.Journal().Process("first")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		w.OnCall(nil, func(c fakes.Call) error {
@@ -172,7 +172,7 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 		require.NotEmpty(t, fakeaccess.MachineOf(w.Machine("ncn-w001")).ProbeSignature("/dev/sdc"), "not erased yet")
 		began := time.Now()
 		require.NoError(t, engine.Resume(t.Context(), "run-1", ncn.Planner(site),
-			engine.WithJournal(w.Journal().Controller("second"))))
+			engine.WithJournal(w.Journal().Process("second"))))
 		require.Greater(t, time.Since(began), 5*time.Minute, "it waited for the erasing to end")
 		require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 	})
@@ -225,7 +225,7 @@ func TestStopThenCancel(t *testing.T) {
 			engine.WithJournal(w.Journal()), lifecycle.WithActor("ops"))
 		require.NoError(t, err)
 		require.False(t, isArmed(t, w, "ncn-w001"))
-		status, err := journal.StatusOf(t.Context(), w.Journal(), "run-1")
+		status, err := journal.ReadStatus(t.Context(), w.Journal(), "run-1")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateCanceled, status.State)
 		require.Contains(t, status.Message, "changed our minds")
@@ -248,7 +248,7 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				site := w.Site()
 				site.NewID = func() string { return "run-1" }
-				first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
+				first, second := w.Journal().Process("first"), w.Journal().Process("second")
 				took := false
 				pause(w, func() error {
 					if took {
@@ -260,7 +260,7 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 				})
 				require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, engine.WithJournal(first)))
 				require.True(t, took)
-				status, err := journal.StatusOf(t.Context(), w.Journal(), "run-1")
+				status, err := journal.ReadStatus(t.Context(), w.Journal(), "run-1")
 				require.NoError(t, err)
 				require.Equal(t, lifecycle.StateDone, status.State)
 				require.Equal(t, 2, w.Machine("ncn-w001").Generation(), "rebuilt once")
@@ -276,7 +276,7 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		site := w.Site()
 		site.NewID = func() string { return "run-1" }
-		first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
+		first, second := w.Journal().Process("first"), w.Journal().Process("second")
 		inService := ""
 		pauseInWipe(w, func() error {
 			first.ExpireLeases()

@@ -172,7 +172,7 @@ func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
 	if run == "" || isNil(s.Journal) {
 		return ""
 	}
-	status, err := journal.StatusOf(ctx, s.Journal, run)
+	status, err := journal.ReadStatus(ctx, s.Journal, run)
 	if err != nil || status.State == lifecycle.StateOpen {
 		return ""
 	}
@@ -184,6 +184,6 @@ func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
 }
 
 func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {
-	status, err := journal.StatusOf(ctx, s.Journal, run)
+	status, err := journal.ReadStatus(ctx, s.Journal, run)
 	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).isRebootOrMaintain()
 }

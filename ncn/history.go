@@ -33,7 +33,7 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 		if err != nil {
 			return nil, err
 		}
-		run := pastRun{Status: journal.Summarize(records)}
+		run := pastRun{Status: journal.StatusOf(records)}
 		if plan := records[0].Plan; plan != nil && len(plan.Facts) > 0 {
 			if err := decodeKeepingNumbers(plan.Facts, &run.facts); err != nil {
 				return nil, lifecycle.Internal.Errorf("the plan of run %s cannot be read: %w", id, err)

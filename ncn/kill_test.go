@@ -90,7 +90,7 @@ func rebuildKilledAt(
 		site.NewID = func() string { return "job-1" }
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		first := w.Journal().Controller("first")
+		first := w.Journal().Process("first")
 		k = &crashInjector{at: at, onKill: func() { first.Kill(); cancel() }}
 		path := "ncn-images/k8s"
 		if role == ncn.Storage {
@@ -120,7 +120,7 @@ func rebuildKilledAt(
 		if wasArmed && at%3 == 0 { // the installer goes on, or waits, without a driver
 			time.Sleep(7 * time.Minute)
 		}
-		site.Journal = w.Journal().Controller("second")
+		site.Journal = w.Journal().Process("second")
 		err = newJobService(site).Drive(t.Context(), "job-1")
 		if errors.Is(err, lifecycle.NotFound) { // killed before the job was durable: nothing has happened
 			err = ncn.Rebuild(t.Context(), site.Host(host), opts...)

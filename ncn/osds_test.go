@@ -228,7 +228,7 @@ func TestRetryOfDestroyOSDs(t *testing.T) {
 func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
-		first := w.Journal().Controller("first")
+		first := w.Journal().Process("first")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		p, err := w.Site().Host("ncn-s001").Plan(ctx, ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())

@@ -195,11 +195,11 @@ func TestRebuildInstallsDocs(t *testing.T) {
 		require.NoError(t, err)
 		forecast, err := engine.DryRun(t.Context(), p)
 		require.NoError(t, err)
-		got := map[string]lifecycle.Verdict{}
+		got := map[string]lifecycle.Outcome{}
 		for _, f := range forecast {
 			got[f.Step] = f.Verdict
 		}
-		require.Empty(t, cmp.Diff(lifecycle.VerdictWouldRun, got["docs"]))
+		require.Empty(t, cmp.Diff(lifecycle.OutcomeWouldRun, got["docs"]))
 		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
 		nevra, _ := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 		require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)

@@ -61,7 +61,7 @@ func TestCanceledRebuildThatNobodyDrove(t *testing.T) {
 		site := w.Site()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		first := w.Journal().Controller("first")
+		first := w.Journal().Process("first")
 		w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 			if before || r.Type != journal.RecordIntent || r.Step != "boot-script" {
 				return nil
@@ -74,7 +74,7 @@ func TestCanceledRebuildThatNobodyDrove(t *testing.T) {
 		require.NoError(t, err)
 		require.Error(t, engine.Run(ctx, p, engine.WithJournal(first)))
 		w.Journal().OnAppend(nil)
-		second := engine.WithJournal(w.Journal().Controller("second"))
+		second := engine.WithJournal(w.Journal().Process("second"))
 		require.NoError(t, engine.Cancel(t.Context(), p.ID, ncn.Planner(site), "no time", second))
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 	})

@@ -285,7 +285,7 @@ func TestSecondDriverIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()
-		first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
+		first, second := w.Journal().Process("first"), w.Journal().Process("second")
 		var other error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && other == nil {

@@ -129,7 +129,7 @@ func (n *stockNode) cancelAfter(step string) {
 // killAfter gives the site a driver that dies after the step, and returns the driver's context.
 func (n *stockNode) killAfter(step string) context.Context {
 	ctx, kill := context.WithCancel(n.Context())
-	driver := n.w.Journal().Controller("first")
+	driver := n.w.Journal().Process("first")
 	n.site.Journal = driver
 	n.afterStep(step, func(lifecycle.Event) { driver.Kill(); kill() })
 	return ctx
@@ -520,7 +520,7 @@ func TestRebuildIsResumedDuringTheShutdown(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		ctx, kill := context.WithCancel(n.Context())
 		defer kill()
-		driver := n.w.Journal().Controller("first")
+		driver := n.w.Journal().Process("first")
 		n.site.Journal, n.site.PollInterval = driver, time.Second
 		n.w.OnCall(nil, func(fakes.Call) error {
 			if !n.m.IsUp() {
@@ -553,7 +553,7 @@ func TestDeadDriverErasesNothing(t *testing.T) {
 				require.Equal(n, 1, n.m.Generation())
 				require.True(n, n.m.IsUp(), "the first request has used the order up")
 
-				n.site.Journal = n.w.Journal().Controller("second")
+				n.site.Journal = n.w.Journal().Process("second")
 				if newJobService(n.site).Drive(n.Context(), "job") != nil {
 					require.Equal(n, 1, n.m.Generation())
 					require.NoError(n, n.continueJob())

@@ -236,7 +236,7 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2})
 			site := w.Site()
 			site.NewID = func() string { return "run-1" }
-			first := w.Journal().Controller("first")
+			first := w.Journal().Process("first")
 			w.OnCall(nil, func(call fakes.Call) error {
 				if call.Op == fakes.PowerSet && call.Detail == "on" {
 					first.Kill()

@@ -350,7 +350,7 @@ func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
 			w.submit(w.firmwareSpec(script, nil))
 			ctx, die := context.WithCancel(t.Context())
 			defer die()
-			first, site := w.Journal().Controller("first"), *w.site
+			first, site := w.Journal().Process("first"), *w.site
 			site.Journal = first
 			w.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error {
 				if ownReadFile(dir, "log") != "" {
@@ -379,7 +379,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 			ownCase(t, fmt.Sprint(action, " in pause ", pause), ownWorker, func(t *testing.T, w *ownWorld) {
 				w.handleScript("action.firmware", ownStatus(0))
 				w.submit(w.firmwareSpec(ncn.Script{Run: "flash"}, nil))
-				first, site := w.Journal().Controller("first"), *w.site
+				first, site := w.Journal().Process("first"), *w.site
 				site.Journal = first
 				passed := 0
 				pass := func() {

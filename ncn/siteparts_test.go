@@ -57,7 +57,7 @@ func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
 		forecasts, err := engine.DryRun(t.Context(), plan)
 		require.NoError(t, err)
 		for _, f := range forecasts {
-			require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%+v", f)
+			require.NotEqual(t, lifecycle.OutcomeRefused, f.Verdict, "%+v", f)
 		}
 
 		require.NoError(t, p.runVerb(ncn.Rebuild, opts...))

@@ -297,7 +297,7 @@ func upgradeKilledAt(t *testing.T, at int) (k *crashInjector, end string) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		first := w.Journal().Controller("first")
+		first := w.Journal().Process("first")
 		k = &crashInjector{at: at, onKill: func() { first.Kill(); cancel() }}
 		k.installHooks(w)
 		err := run(ctx, first)
@@ -305,7 +305,7 @@ func upgradeKilledAt(t *testing.T, at int) (k *crashInjector, end string) {
 		w.Journal().OnAppend(nil)
 		if k.dead {
 			require.Error(t, err, k.where)
-			err = run(t.Context(), w.Journal().Controller("second"))
+			err = run(t.Context(), w.Journal().Process("second"))
 		}
 		require.NoError(t, err, k.where)
 		requireUpgraded(t, w)

@@ -514,7 +514,7 @@ func TestRebuildValidates(t *testing.T) {
 				forecast, err := engine.DryRun(t.Context(), p)
 				require.NoError(t, err)
 				for _, f := range forecast {
-					require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
+					require.NotEqual(t, lifecycle.OutcomeRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 				}
 				var reports int
 				count := ncn.WithReport(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) })

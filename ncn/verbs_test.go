@@ -293,16 +293,16 @@ func TestDryRun(t *testing.T) {
 		require.NoError(t, err)
 		forecast, err := engine.DryRun(t.Context(), p)
 		require.NoError(t, err)
-		got := map[string]lifecycle.Verdict{}
+		got := map[string]lifecycle.Outcome{}
 		for _, f := range forecast {
 			got[f.Step] = f.Verdict
-			require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
+			require.NotEqual(t, lifecycle.OutcomeRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 		}
-		require.Equal(t, lifecycle.VerdictWouldRun, got["backup"])
-		require.Equal(t, lifecycle.VerdictDeferred, got["wipe"], "its backup is not there yet")
-		require.Equal(t, lifecycle.VerdictDeferred, got["power-on"], "the node is on, but an earlier step turns it off")
-		require.Equal(t, lifecycle.VerdictDeferred, got["restore"])
-		require.Equal(t, lifecycle.VerdictWouldRun, got["disarm"], "the node is armed before")
+		require.Equal(t, lifecycle.OutcomeWouldRun, got["backup"])
+		require.Equal(t, lifecycle.OutcomeDeferred, got["wipe"], "its backup is not there yet")
+		require.Equal(t, lifecycle.OutcomeDeferred, got["power-on"], "the node is on, but an earlier step turns it off")
+		require.Equal(t, lifecycle.OutcomeDeferred, got["restore"])
+		require.Equal(t, lifecycle.OutcomeWouldRun, got["disarm"], "the node is armed before")
 		require.Empty(t, w.Calls())
 		runs, err := w.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)

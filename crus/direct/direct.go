@@ -158,7 +158,7 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 
 // runOrResumeReboot begins or continues the run of a node.
 func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
-	status, err := journal.StatusOf(ctx, c.cfg.Journal, run)
+	status, err := journal.ReadStatus(ctx, c.cfg.Journal, run)
 	switch {
 	case err == nil && status.State == lifecycle.StateOpen:
 		return engine.Resume(ctx, run, c.planFromJournalArgs, engine.WithJournal(c.cfg.Journal))
@@ -193,7 +193,7 @@ func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.
 }
 
 func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
-	run := journal.Summarize(records)
+	run := journal.StatusOf(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
 	case run.State == lifecycle.StateOpen && slices.ContainsFunc(run.Steps, stepMayHaveRebooted):

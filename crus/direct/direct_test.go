@@ -114,7 +114,7 @@ func TestKilledAnywhere(t *testing.T) {
 			cfg.Command = func(context.Context, string, string) error { commands.Add(1); return nil }
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			first := w.Journal().Controller("first")
+			first := w.Journal().Process("first")
 			isInCommand := false
 			w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 				if points.Add(1) == kill {
@@ -129,13 +129,13 @@ func TestKilledAnywhere(t *testing.T) {
 			open, err := w.Journal().Find(t.Context(), journal.Query{Open: true})
 			require.NoError(t, err)
 			for _, head := range open {
-				run, err := journal.StatusOf(t.Context(), w.Journal(), head.Run)
+				run, err := journal.ReadStatus(t.Context(), w.Journal(), head.Run)
 				require.NoError(t, err)
 				isInCommand = isInCommand || slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool {
 					return s.ID == "command" && s.Begun
 				})
 			}
-			cfg.Journal = w.Journal().Controller("second")
+			cfg.Journal = w.Journal().Process("second")
 			s.Boot = direct.New(cfg)
 			err = crus.Run(t.Context(), withJournal(s, cfg.Journal))
 			require.LessOrEqual(t, commands.Load(), int64(2), "killed at %d", kill)
@@ -167,7 +167,7 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 			c := w.Compute()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			first := w.Journal().Controller("first")
+			first := w.Journal().Process("first")
 			cfg := newTestConfig(w)
 			cfg.Journal = first
 			b := direct.New(cfg)
@@ -187,7 +187,7 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 			for _, x := range c.Nodes() {
 				c.RunJobs(x, jobs)
 			}
-			cfg.Journal = w.Journal().Controller("second")
+			cfg.Journal = w.Journal().Process("second")
 			b = direct.New(cfg)
 			s.Boot = b
 			err := crus.Run(t.Context(), withJournal(s, cfg.Journal))

@@ -95,7 +95,7 @@ func (a *app) printDryRunVerdicts(status job.Status) {
 }
 
 func wouldBeRefused(step journal.StepStatus) bool {
-	return string(step.Outcome) == string(lifecycle.VerdictRefused)
+	return step.Outcome == lifecycle.OutcomeRefused
 }
 
 // dryRunRefusalError gives all refusals one kind, and so one exit code.

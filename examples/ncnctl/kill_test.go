@@ -269,7 +269,7 @@ func (r *killFixture) runStatus() journal.Status {
 		return journal.Status{}
 	}
 	require.Len(r, runs, 1)
-	s, err := journal.StatusOf(r.Context(), j, runs[0].Run)
+	s, err := journal.ReadStatus(r.Context(), j, runs[0].Run)
 	require.NoError(r, err)
 	return s
 }

@@ -73,7 +73,7 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 // intent, and starts with the record before its result.
 func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []logEntry) {
 	summaries := map[string]string{}
-	for _, step := range journal.Summarize(records).Steps {
+	for _, step := range journal.StatusOf(records).Steps {
 		summaries[step.ID] = step.Summary
 	}
 	var previous time.Time

@@ -112,7 +112,7 @@ type backgroundCommand struct {
 // start runs a command line, and returns when the command and the cluster are blocked.
 func (c *backgroundCommand) start(o operator, command string) {
 	c.code = make(chan int, 1)
-	c.journal.Journal = o.Journal().Controller("ncnctl")
+	c.journal.Journal = o.Journal().Process("ncnctl")
 	s := o.Site()
 	s.Journal = &c.journal
 	go func() {
@@ -131,7 +131,7 @@ func (closedPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 func (o operator) newServer() *job.Service {
 	s := o.Site()
-	s.Journal = o.Journal().Controller("server")
+	s.Journal = o.Journal().Process("server")
 	return job.New(s.Journal, ncn.Kind(s))
 }
 

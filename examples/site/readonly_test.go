@@ -35,7 +35,7 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 			return rollout.RunID(id, node)
 		}
 		status := func(run string) journal.Status {
-			s, err := journal.StatusOf(ctx, n.Journal, run)
+			s, err := journal.ReadStatus(ctx, n.Journal, run)
 			require.NoError(t, err)
 			return s
 		}

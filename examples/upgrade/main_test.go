@@ -94,7 +94,7 @@ func (h *hardware) requireUpgradedOnce(t *testing.T) {
 func (h *hardware) upgradeAndDie(t *testing.T, point int64) (isKilled bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	process := h.Journal().Controller("first")
+	process := h.Journal().Process("first")
 	var passed atomic.Int64
 	pass := func() error {
 		if passed.Add(1) < point {

@@ -22,7 +22,7 @@ import (
 // [Resume].
 func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because string, opts ...lifecycle.Option) error {
 	c := NewConfig(opts...)
-	status, err := journal.StatusOf(ctx, c.Journal, id)
+	status, err := journal.ReadStatus(ctx, c.Journal, id)
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
@@ -45,7 +45,7 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 			status.Target,
 		)
 	case lifecycle.StateOf(err) == "": // the run was not continued here
-		now, unread := journal.StatusOf(ctx, c.Journal, id)
+		now, unread := journal.ReadStatus(ctx, c.Journal, id)
 		switch {
 		case unread == nil && now.State == lifecycle.StateCanceled: // its driver has just ended it
 			return nil

@@ -14,13 +14,13 @@ type Forecast struct {
 	Step    string            `json:"step"`
 	Summary string            `json:"summary"`
 	Effect  lifecycle.Effect  `json:"effect"`
-	Verdict lifecycle.Verdict `json:"verdict"`
+	Verdict lifecycle.Outcome `json:"verdict"`
 	Detail  string            `json:"detail,omitempty"`
 }
 
 // DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal.
 // DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has
-// [lifecycle.VerdictRefused] in its forecast.
+// [lifecycle.OutcomeRefused] in its forecast.
 func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([]Forecast, error) {
 	if err := validatePlan(p); err != nil {
 		return nil, err
@@ -35,39 +35,39 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 		}
 		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
 		f.Verdict, f.Detail = d.dryRunStep(ctx, s)
-		if changes && f.Verdict == lifecycle.VerdictAlreadyDone {
-			f.Verdict, f.Detail = lifecycle.VerdictDeferred, "in place now, but earlier steps may undo it"
+		if changes && f.Verdict == lifecycle.OutcomeAlreadyDone {
+			f.Verdict, f.Detail = lifecycle.OutcomeDeferred, "in place now, but earlier steps may undo it"
 		}
-		changes = changes || s.Effect != lifecycle.Read && f.Verdict != lifecycle.VerdictAlreadyDone
+		changes = changes || s.Effect != lifecycle.Read && f.Verdict != lifecycle.OutcomeAlreadyDone
 		out = append(out, f)
 	}
 	return out, nil
 }
 
-func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Verdict, string) {
+func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, string) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	if s.Done != nil {
 		done, err := s.Done(ctx)
 		switch {
 		case errors.Is(err, lifecycle.NotYet):
-			return lifecycle.VerdictDeferred, ""
+			return lifecycle.OutcomeDeferred, ""
 		case err != nil:
-			return lifecycle.VerdictRefused, err.Error()
+			return lifecycle.OutcomeRefused, err.Error()
 		case done:
-			return lifecycle.VerdictAlreadyDone, ""
+			return lifecycle.OutcomeAlreadyDone, ""
 		}
 	}
 	if s.Precondition != nil {
 		switch err := s.Precondition(ctx); {
 		case errors.Is(err, lifecycle.NotYet):
-			return lifecycle.VerdictDeferred, ""
+			return lifecycle.OutcomeDeferred, ""
 		case err != nil:
-			return lifecycle.VerdictRefused, err.Error()
+			return lifecycle.OutcomeRefused, err.Error()
 		}
 	}
 	if s.Effect == lifecycle.Read {
-		return lifecycle.VerdictDeferred, ""
+		return lifecycle.OutcomeDeferred, ""
 	}
-	return lifecycle.VerdictWouldRun, ""
+	return lifecycle.OutcomeWouldRun, ""
 }

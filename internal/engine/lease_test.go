@@ -31,7 +31,7 @@ func TestFenceAsksForTheLease(t *testing.T) {
 	require.Equal(t, 1, countEffects(journal.NewDir(t.TempDir()), func() {}))
 
 	shared := journal.NewMemory()
-	old := shared.Controller("old")
+	old := shared.Process("old")
 	require.Zero(t, countEffects(old, func() {
 		old.ExpireLeases()
 		_, err := shared.Acquire(t.Context(), "n1", "r1", "new")

@@ -92,7 +92,7 @@ func TestResumedRunEndsInSameState(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run := func(kill int, before bool) (end journal.Record, appends int, ending bool) {
 				s, j := newScriptedPlan(), journal.NewMemory()
-				first := j.Controller("first")
+				first := j.Process("first")
 				ctx, die := context.WithCancel(t.Context())
 				defer die()
 				j.OnAppend(func(now bool, _ journal.Lease, _ journal.Record) error {
@@ -147,7 +147,7 @@ func TestResumeDoesNotRepeatFinally(t *testing.T) {
 		return p
 	}
 	ctx, die := context.WithCancel(t.Context())
-	first := j.Controller("first")
+	first := j.Process("first")
 	j.OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 		if !before && r.Type == journal.RecordResult && r.Step == "once" {
 			first.Kill()
@@ -283,7 +283,7 @@ func TestPanicFailsTheRun(t *testing.T) {
 			if c.state != lifecycle.StateDone {
 				require.Contains(t, end.Message, "run_end_test.go:")
 			}
-			_, err = j.Controller("other").Acquire(t.Context(), "node", "run-2", "other")
+			_, err = j.Process("other").Acquire(t.Context(), "node", "run-2", "other")
 			require.NoError(t, err, "the target is free")
 		})
 	}
@@ -393,7 +393,7 @@ func TestRetry(t *testing.T) {
 			s.calls, s.fail, s.done["z"] = nil, map[string]error{}, false
 			require.NoError(t, engine.Retry(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)))
 			require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
-			status, err := journal.StatusOf(t.Context(), j, "run-1")
+			status, err := journal.ReadStatus(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateDone, status.State)
 			require.ErrorIs(t, engine.Retry(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)),

@@ -154,7 +154,7 @@ func TestRunStates(t *testing.T) {
 			if diff := cmp.Diff(c.calls, s.calls); diff != "" {
 				t.Errorf("calls (-want +got):\n%s", diff)
 			}
-			status, err := journal.StatusOf(t.Context(), j, "run-1")
+			status, err := journal.ReadStatus(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, c.state, status.State)
 		})
@@ -216,7 +216,7 @@ func TestRunRefusesBadPlans(t *testing.T) {
 func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, f func(journal.Record) bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	first := j.Controller("first")
+	first := j.Process("first")
 	j.OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 		if !before && f(r) {
 			first.Kill()
@@ -368,12 +368,12 @@ func TestInterrupted(t *testing.T) {
 // A request to cancel reaches a run that somebody drives at its next safe point.
 func TestCancelWhileDriven(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
-	other := j.Controller("other")
+	other := j.Process("other")
 	s.on["do b"] = func(ctx context.Context) {
 		require.NoError(t, engine.Cancel(ctx, "run-1", newTestPlanner(s), "no more", engine.WithJournal(other),
 			lifecycle.WithActor("ops")))
 	}
-	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j.Controller("driver")))
+	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j.Process("driver")))
 	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 	require.ErrorContains(t, err, "ops: no more")
 	require.NotContains(t, s.calls, "do c")
@@ -423,7 +423,7 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 			}
 			require.NotContains(t, s.calls, "do "+c.step)
 			require.Contains(t, s.calls, "do z", "Finally runs")
-			status, err := journal.StatusOf(t.Context(), j, "run-1")
+			status, err := journal.ReadStatus(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, c.state, status.State)
 			for _, step := range status.Steps {
@@ -444,12 +444,12 @@ func TestDryRun(t *testing.T) {
 	s.fail["before z"] = newTestError(lifecycle.Precondition)
 	forecast, err := engine.DryRun(t.Context(), s.newPlan(), engine.WithJournal(untouchableJournal{}))
 	require.NoError(t, err)
-	var got []lifecycle.Verdict
+	var got []lifecycle.Outcome
 	for _, f := range forecast {
 		got = append(got, f.Verdict)
 	}
-	require.Equal(t, []lifecycle.Verdict{
-		lifecycle.VerdictDeferred, lifecycle.VerdictAlreadyDone, lifecycle.VerdictDeferred, lifecycle.VerdictRefused,
+	require.Equal(t, []lifecycle.Outcome{
+		lifecycle.OutcomeDeferred, lifecycle.OutcomeAlreadyDone, lifecycle.OutcomeDeferred, lifecycle.OutcomeRefused,
 	}, got)
 	for _, call := range s.calls {
 		require.NotContains(t, call, "do ")
@@ -504,7 +504,7 @@ func TestWaitHonorsCallerDeadline(t *testing.T) {
 
 func TestCheckLease(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
-	first, second := j.Controller("first"), j.Controller("second")
+	first, second := j.Process("first"), j.Process("second")
 	s.on["do b"] = func(ctx context.Context) {
 		require.NoError(t, lifecycle.CheckLease(ctx))
 		first.ExpireLeases()

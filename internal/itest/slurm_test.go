@@ -79,7 +79,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	})
 	store := journal.NewMemory()
 	for life := 1; ; life++ {
-		controller := store.Controller(fmt.Sprintf("life %d", life))
+		controller := store.Process(fmt.Sprintf("life %d", life))
 		living, kill := context.WithCancel(ctx)
 		if life <= 10 {
 			time.AfterFunc(time.Duration(700+life*470)*time.Millisecond, func() { controller.Kill(); kill() })

@@ -11,7 +11,7 @@ import (
 
 // RunPaused calls do in a step whose driver has just lost its lease, and returns the error of do.
 func RunPaused(ctx context.Context, do func(context.Context) error) (err error) {
-	old := journal.NewMemory().Controller("old")
+	old := journal.NewMemory().Process("old")
 	step := lifecycle.Step{ID: "send", Effect: lifecycle.OneShot, Do: func(ctx context.Context) error {
 		old.ExpireLeases()
 		err = do(ctx)

@@ -124,7 +124,7 @@ var knownBugs = []knownBug{
 		}},
 	{"no-fence", "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes", "I6",
 		func(t *testing.T, w *fakes.Cluster) {
-			first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
+			first, second := w.Journal().Process("first"), w.Journal().Process("second")
 			onIntent(w, "power-off", func() {
 				w.Journal().OnAppend(nil)
 				first.ExpireLeases()
@@ -160,7 +160,7 @@ var knownBugs = []knownBug{
 		}},
 	{"cancel-mid-wipe", "a wipe that is interrupted half-way; argo terminates the pod of the step", "I14",
 		func(t *testing.T, w *fakes.Cluster) {
-			other := w.Journal().Controller("other")
+			other := w.Journal().Process("other")
 			w.OnCall(nil, func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
 					return other.Signal(t.Context(), rollout.RunID(jobID, node),
@@ -355,7 +355,7 @@ func onIntent(w *fakes.Cluster, step string, f func()) {
 func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	first := w.Journal().Controller("first")
+	first := w.Journal().Process("first")
 	w.OnCall(nil, func(c fakes.Call) error {
 		if f(c) {
 			first.Kill()
@@ -367,7 +367,7 @@ func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, m
 	require.Error(t, newJobs(w.Site(), first).Run(ctx, rebuildSpec(), job.WithID(jobID)))
 	w.OnCall(nil, nil)
 	meanwhile()
-	_ = newJobs(w.Site(), w.Journal().Controller("second")).Drive(t.Context(), jobID)
+	_ = newJobs(w.Site(), w.Journal().Process("second")).Drive(t.Context(), jobID)
 }
 
 func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Violation) {

@@ -16,7 +16,7 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 		return res
 	}
 	var err error
-	res.run, err = journal.StatusOf(ctx, h.journal, h.id)
+	res.run, err = journal.ReadStatus(ctx, h.journal, h.id)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) { // the next driver reads the run again
 		return hostResult{host: res.host, err: err, open: true}
 	}

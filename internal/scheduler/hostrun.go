@@ -158,7 +158,7 @@ func (h *hostRun) makePlan(ctx context.Context) (*lifecycle.Plan, error) {
 // resumeRetryOrStart resumes the host's run, which may have ended, or may not have a plan yet.
 func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error) {
 	records, err := h.journal.Records(ctx, h.id)
-	status := journal.Summarize(records)
+	status := journal.StatusOf(records)
 	take := engine.Resume
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
@@ -224,7 +224,7 @@ func (h *hostRun) isUnfinishedAndLockedElsewhere(err error) bool {
 
 // mayBeUnfinished reports whether the run is open, or may be.
 func (h *hostRun) mayBeUnfinished(ctx context.Context) bool {
-	status, err := journal.StatusOf(ctx, h.journal, h.id)
+	status, err := journal.ReadStatus(ctx, h.journal, h.id)
 	return err == nil && status.State == lifecycle.StateOpen || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 

@@ -84,7 +84,7 @@ func realTime() time.Duration {
 
 // timedJournal measures the total real time of its calls.
 type timedJournal struct {
-	*journal.Controller
+	*journal.Process
 	spent, calls *atomic.Int64
 }
 
@@ -95,22 +95,22 @@ func (j timedJournal) startTimer() func() {
 
 func (j timedJournal) Acquire(ctx context.Context, target, run, owner string) (journal.Lease, error) {
 	defer j.startTimer()()
-	return j.Controller.Acquire(ctx, target, run, owner)
+	return j.Process.Acquire(ctx, target, run, owner)
 }
 
 func (j timedJournal) Append(ctx context.Context, l journal.Lease, rec journal.Record) error {
 	defer j.startTimer()()
-	return j.Controller.Append(ctx, l, rec)
+	return j.Process.Append(ctx, l, rec)
 }
 
 func (j timedJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	defer j.startTimer()()
-	return j.Controller.Records(ctx, run)
+	return j.Process.Records(ctx, run)
 }
 
 func (j timedJournal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
 	defer j.startTimer()()
-	return j.Controller.Signals(ctx, run)
+	return j.Process.Signals(ctx, run)
 }
 
 // watchHeap measures the heap until the returned function is called, which returns the maximum in
@@ -183,7 +183,7 @@ func TestRolloutLarge(t *testing.T) {
 		killed := 0
 		for range kills {
 			ctx, die := context.WithCancel(t.Context())
-			c := j.Controller("controller")
+			c := j.Process("controller")
 			timer := time.AfterFunc(preview/(kills+2), func() { c.Kill(); die() })
 			if rollout().Run(ctx, engine.WithJournal(timedJournal{c, &spent, &calls})) != nil {
 				killed++
@@ -193,7 +193,7 @@ func TestRolloutLarge(t *testing.T) {
 		}
 		require.Equal(t, kills, killed)
 		require.NoError(t, rollout().Run(t.Context(),
-			engine.WithJournal(timedJournal{j.Controller("last"), &spent, &calls})))
+			engine.WithJournal(timedJournal{j.Process("last"), &spent, &calls})))
 		makespan = time.Since(start)
 		require.Equal(t, width, m.peak)
 		require.Zero(t, m.redone, "effects that were had twice")

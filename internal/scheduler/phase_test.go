@@ -56,7 +56,7 @@ func TestFailedJobPhaseHaltsDespiteTheBudget(t *testing.T) {
 func TestAfterJobWaitsForAHeldHostAndCannotBeSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j, ctx := newTestFleet(), journal.NewMemory(), t.Context()
-		ask := scheduler.Control{Rollout: "r1", Journal: j.Controller("other")}
+		ask := scheduler.Control{Rollout: "r1", Journal: j.Process("other")}
 		ended := f.startRollout(
 			t,
 			f.newRollout(rollout.Policy{}, withJobPhases(hostNames(2))),

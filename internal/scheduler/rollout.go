@@ -540,7 +540,7 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 
 // needsNewPlan reports whether the host of a run gets a new run.
 func (r *Rollout) needsNewPlan(records []journal.Record) bool {
-	run := journal.Summarize(records)
+	run := journal.StatusOf(records)
 	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
 	return r.Replan != nil && hasFailed
 }
@@ -736,7 +736,7 @@ func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) 
 	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
 		return true
 	}
-	run, err := journal.StatusOf(ctx, d.Journal, h.Run)
+	run, err := journal.ReadStatus(ctx, d.Journal, h.Run)
 	switch {
 	case errors.Is(err, lifecycle.NotFound): // refused at planning
 		return true

@@ -32,7 +32,7 @@ func TestRolloutRuns(t *testing.T) {
 		require.Equal(t, 2*time.Hour, time.Since(began))
 		f.assertEachHostRanOnce(t, hostNames(10))
 
-		status, err := journal.StatusOf(t.Context(), j, "r1")
+		status, err := journal.ReadStatus(t.Context(), j, "r1")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateDone, status.State)
 		require.Equal(t, "job/rollout", status.Kind)
@@ -40,7 +40,7 @@ func TestRolloutRuns(t *testing.T) {
 		require.Len(t, status.Steps, 10)
 		for _, s := range status.Steps {
 			require.Equal(t, lifecycle.OutcomeDone, s.Outcome)
-			host, err := journal.StatusOf(t.Context(), j, "r1-"+s.ID)
+			host, err := journal.ReadStatus(t.Context(), j, "r1-"+s.ID)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateDone, host.State)
 			require.Equal(t, "ops", host.Actor)
@@ -170,11 +170,11 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 func TestRolloutPauseHoldSkip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
-		ask := scheduler.Control{Rollout: "r1", Journal: j.Controller("another process"), Actor: "ops"}
+		ask := scheduler.Control{Rollout: "r1", Journal: j.Process("another process"), Actor: "ops"}
 		ctx := t.Context()
 		require.ErrorIs(t, ask.Pause(ctx, "x"), lifecycle.NotFound)
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)),
-			engine.WithJournal(j.Controller("driver")))
+			engine.WithJournal(j.Process("driver")))
 		time.Sleep(time.Minute)
 
 		require.ErrorIs(t, ask.Pause(ctx, ""), lifecycle.Invalid, "no reason")
@@ -232,7 +232,7 @@ func TestRolloutCancel(t *testing.T) {
 		require.Equal(t, map[string]int{"w001": 1, "w002": 1}, f.tidied)
 		require.Empty(t, f.wiped)
 		for _, h := range []string{"w001", "w002"} {
-			status, err := journal.StatusOf(t.Context(), j, "r1-"+h)
+			status, err := journal.ReadStatus(t.Context(), j, "r1-"+h)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateCanceled, status.State)
 			require.Equal(t, lifecycle.OutcomeDone, status.Steps[0].Outcome, "not in the middle of a step")
@@ -284,7 +284,7 @@ func TestRolloutBudget(t *testing.T) {
 				}
 				err := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: c.budget,
 					Canary: c.canary}, hostNames(10)), engine.WithJournal(j))()
-				status, read := journal.StatusOf(t.Context(), j, "r1")
+				status, read := journal.ReadStatus(t.Context(), j, "r1")
 				require.NoError(t, read)
 				require.Equal(t, lifecycle.StateOf(err), status.State)
 				if c.says == "" {
@@ -310,7 +310,7 @@ func TestRolloutStaysHalted(t *testing.T) {
 		f.fail["w001"] = lifecycle.Denied.Errorf("no")
 		p := rollout.Policy{MaxConcurrent: 4, Budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}}
 		ctx, die := context.WithCancel(t.Context())
-		first := j.Controller("first")
+		first := j.Process("first")
 		time.AfterFunc(91*time.Minute, func() { first.Kill(); die() })
 		require.Equal(t, lifecycle.StateOpen,
 			lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, engine.WithJournal(first))))
@@ -424,7 +424,7 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 		}
 		m := time.Minute
 		require.Equal(t, []time.Duration{0, 5 * m, 30 * m, 60 * m}, got)
-		status, err := journal.StatusOf(t.Context(), j, "r1-w002")
+		status, err := journal.ReadStatus(t.Context(), j, "r1-w002")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateCanceled, status.State)
 		require.Equal(t, 1, f.tidied["w002"])
@@ -481,7 +481,7 @@ func TestRolloutStops(t *testing.T) {
 				require.ErrorIs(t, err, lifecycle.Canceled)
 				require.Empty(t, f.tidied)
 
-				status, err := journal.StatusOf(t.Context(), j, "r1-w001")
+				status, err := journal.ReadStatus(t.Context(), j, "r1-w001")
 				require.NoError(t, err)
 				require.Equal(t, lifecycle.StateOpen, status.State)
 
@@ -500,10 +500,10 @@ func TestRolloutHasOneDriver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)),
-			engine.WithJournal(j.Controller("first")))
+			engine.WithJournal(j.Process("first")))
 		time.Sleep(time.Minute)
 		err := f.newRollout(rollout.Policy{}, hostNames(3)).Run(t.Context(),
-			engine.WithJournal(j.Controller("second")))
+			engine.WithJournal(j.Process("second")))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held)
 		require.ErrorIs(t, err, lifecycle.Conflict)
@@ -516,13 +516,13 @@ func TestRolloutHasOneDriver(t *testing.T) {
 func TestRolloutIsTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
-		first := j.Controller("first")
+		first := j.Process("first")
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)),
 			engine.WithJournal(first))
 		time.Sleep(5 * time.Minute)
 		first.ExpireLeases()
 		second := f.newRollout(rollout.Policy{}, nil)
-		require.NoError(t, second.Run(t.Context(), engine.WithJournal(j.Controller("second"))))
+		require.NoError(t, second.Run(t.Context(), engine.WithJournal(j.Process("second"))))
 		err := ended()
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Conflict)
@@ -586,7 +586,7 @@ func TestRolloutKills(t *testing.T) {
 			f, j := newTestFleet(), journal.NewMemory()
 			ctx, die := context.WithCancel(t.Context())
 			defer die()
-			first := j.Controller("first")
+			first := j.Process("first")
 			var mu sync.Mutex
 			j.OnAppend(func(now bool, _ journal.Lease, _ journal.Record) error {
 				mu.Lock()
@@ -605,7 +605,7 @@ func TestRolloutKills(t *testing.T) {
 			if kill > 0 {
 				require.Error(t, err, "killed at %d of %d", kill, appends)
 				second := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hosts)
-				require.NoError(t, second.Run(t.Context(), engine.WithJournal(j.Controller("second"))),
+				require.NoError(t, second.Run(t.Context(), engine.WithJournal(j.Process("second"))),
 					"killed at %d", kill)
 			} else {
 				require.NoError(t, err)
@@ -637,7 +637,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		ctx, die := context.WithCancel(t.Context())
-		first := j.Controller("first")
+		first := j.Process("first")
 		ended := make(chan error, 1)
 		go func() {
 			ended <- f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6)).Run(ctx, engine.WithJournal(first))

@@ -79,7 +79,7 @@ func statusFromRecords(records []journal.Record, asked []journal.Request) (Statu
 		return Status{}, err
 	}
 	s := Status{
-		Status: journal.Summarize(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
+		Status: journal.StatusOf(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
 		Hosts: a.initialState(), rev: len(records),
 	}
 	s.Hosts.replayRecords(records)

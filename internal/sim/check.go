@@ -42,7 +42,7 @@ func (s *simulator) checkFinalState() {
 	done := map[string]bool{} // by target
 	for _, h := range slices.Backward(runs) {
 		id := h.Run
-		status, err := journal.StatusOf(ctx, s.cluster.Journal(), id)
+		status, err := journal.ReadStatus(ctx, s.cluster.Journal(), id)
 		if err != nil {
 			s.addViolation("I12", "the journal of run %s cannot be read: %v", id, err)
 			continue

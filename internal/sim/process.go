@@ -31,7 +31,7 @@ type Process struct {
 	number int
 	ctx    context.Context
 	cancel context.CancelFunc
-	mem    *journal.Controller
+	mem    *journal.Process
 
 	// guarded by s.mu
 	dead     bool
@@ -129,7 +129,7 @@ func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Proces
 
 	ctx, p.cancel = context.WithCancel(ctx)
 	p.ctx = context.WithValue(ctx, processKey{}, p)
-	p.mem = s.cluster.Journal().Controller(p.Name)
+	p.mem = s.cluster.Journal().Process(p.Name)
 	p.Journal = gatedJournal{p}
 	p.Site = s.cluster.Site()
 	p.Site.Inventory = aliasInventory{p.Site.Inventory}

@@ -267,7 +267,7 @@ func (w *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
 func (w *recoveryModel) hasOpenRebuildAt(at int) bool {
 	for id, r := range w.sent {
 		if r.at == at && r.isReinstall() {
-			s, err := journal.StatusOf(w.ctx, w.audit.journals[at], id)
+			s, err := journal.ReadStatus(w.ctx, w.audit.journals[at], id)
 			if err == nil && s.State == lifecycle.StateOpen {
 				return true
 			}

@@ -155,7 +155,7 @@ func (p *operatorProcess) afterCall(c fakes.Call) error {
 }
 
 func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) *operatorProcess {
-	controller := w.audit.journals[w.at].Controller(w.newName("process"))
+	controller := w.audit.journals[w.at].Process(w.newName("process"))
 	p := &operatorProcess{
 		w: w, ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
 		isBack: map[string]bool{}, isIdle: map[string]bool{}, takenDown: map[string]string{},

@@ -224,7 +224,7 @@ func (l *lab) cutWhileErasing() {
 // after the erasing began.
 func (l *lab) killedWhileErasing() {
 	before := l.runShell(layout)
-	first := l.Journal().Controller("first")
+	first := l.Journal().Process("first")
 	ctx, cancel := context.WithCancel(l.ctx)
 	defer cancel()
 	var dead atomic.Bool

@@ -8,8 +8,8 @@
 //		journaltest.Run(run, func(journaltest.TB) journaltest.Store {
 //			store := journal.NewMemory()
 //			return journaltest.Store{
-//				Open:  func() journal.Journal { return store.Controller("test") },
-//				Crash: func(j journal.Journal) { j.(*journal.Controller).Kill() },
+//				Open:  func() journal.Journal { return store.Process("test") },
+//				Crash: func(j journal.Journal) { j.(*journal.Process).Kill() },
 //			}
 //		})
 //	}

@@ -175,7 +175,7 @@ func TestKilledRebuildRenewsISCSISessions(t *testing.T) {
 				onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 					ctx, cancel := context.WithCancel(t.Context())
 					defer cancel()
-					first := s.Journal().Controller("first")
+					first := s.Journal().Process("first")
 					kill := func(c fakes.Call) error {
 						if c.By.Step != step || !c.Writes {
 							return nil
@@ -191,7 +191,7 @@ func TestKilledRebuildRenewsISCSISessions(t *testing.T) {
 					require.Error(t, ncn.Rebuild(ctx, s.worker, ncn.Worker))
 
 					s.OnCall(nil, nil)
-					s.site.Journal = s.Journal().Controller("second")
+					s.site.Journal = s.Journal().Process("second")
 					require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))
 					s.requireAllLoggedIn()
 				})
@@ -396,7 +396,7 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 		"the armed worker resets itself": func(t *testing.T, s *iscsiSite) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			first := s.Journal().Controller("first")
+			first := s.Journal().Process("first")
 			s.OnCall(func(c fakes.Call) error {
 				if c.By.Step != "power-off" {
 					return nil
@@ -410,7 +410,7 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 			s.OnCall(nil, nil)
 			s.Machine("ncn-w002").Reboot()
 			time.Sleep(2 * time.Hour)
-			s.site.Journal = s.Journal().Controller("second")
+			s.site.Journal = s.Journal().Process("second")
 			require.Error(t, s.jobs().Drive(t.Context(), "job-1"))
 			require.NoError(t, s.jobs().Continue(t.Context(), "job-1"))
 			require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))

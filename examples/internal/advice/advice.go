@@ -26,7 +26,7 @@ func Render(s job.Status, moveTo string, format func(args ...string) string) (hi
 			hints = append(hints, join(": ", a.Host, a.Reason))
 		case job.RemedySetOption:
 			hints = append(hints, OptionHint(a.Options))
-		case job.RemedyDescribe:
+		case job.RemedyDetail:
 			args = []string{"show", a.Host}
 		case job.RemedyReadRun:
 			args = []string{"logs", a.Run}

@@ -65,7 +65,7 @@ func rebuildByCurl(t *testing.T, name string) {
 	require.NoError(t, err)
 	require.Len(t, runs, 22, "a job and the run of its node for each request")
 	for _, run := range runs {
-		status, err := journal.StatusOf(t.Context(), r.site.Journal, run.Run)
+		status, err := journal.ReadStatus(t.Context(), r.site.Journal, run.Run)
 		require.NoError(t, err)
 		require.Equal(t, "admin-client", status.Actor, "the token's subject")
 	}
@@ -194,7 +194,7 @@ func TestRerunOfAJob(t *testing.T) {
 	again := path.Base(accepted.header.Get("Location"))
 	require.NotEqual(t, first, again)
 	require.NoError(t, r.site.Jobs().Watch(t.Context(), again, func(job.Status) error { return nil }))
-	status, err := journal.StatusOf(t.Context(), r.site.Journal, rollout.RunID(again, "ncn-w001"))
+	status, err := journal.ReadStatus(t.Context(), r.site.Journal, rollout.RunID(again, "ncn-w001"))
 	require.NoError(t, err)
 	require.Equal(t, "admin-client", status.Actor)
 }

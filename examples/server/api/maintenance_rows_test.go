@@ -270,7 +270,7 @@ func maintenanceRows() map[string]rowCheck {
 			s := r.runSessionLifecycle(t)
 			records, err := r.site.Journal.Records(context.Background(), s.id)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.StateDone, journal.Summarize(records).State)
+			require.Equal(t, lifecycle.StateDone, journal.StatusOf(records).State)
 		},
 	}
 }

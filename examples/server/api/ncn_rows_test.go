@@ -72,7 +72,7 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 			continue
 		}
 		c.args = string(records[0].Plan.Args)
-		for _, s := range journal.Summarize(records).Steps {
+		for _, s := range journal.StatusOf(records).Steps {
 			c.steps[s.ID] = s.Outcome
 		}
 	}

@@ -44,7 +44,7 @@ func (s *Server) getRunProgress(c *Call, _ None) (RunProgress, error) {
 	if err != nil {
 		return RunProgress{}, err
 	}
-	run := journal.Summarize(records)
+	run := journal.StatusOf(records)
 	if journal.IsJob(run.Kind) {
 		return RunProgress{}, unknown
 	}

@@ -30,9 +30,9 @@ var enums = map[reflect.Type][]any{
 		lifecycle.StateCanceled,
 		lifecycle.StateUnknown, lifecycle.StateNeedsHuman, dryRunState,
 	},
-	reflect.TypeFor[lifecycle.Outcome](): { // the steps of a dry run have verdicts
+	reflect.TypeFor[lifecycle.Outcome](): {
 		lifecycle.OutcomeDone, lifecycle.OutcomeFound, lifecycle.OutcomeSkipped, lifecycle.OutcomeFailed,
-		lifecycle.VerdictWouldRun, lifecycle.VerdictAlreadyDone, lifecycle.VerdictDeferred, lifecycle.VerdictRefused,
+		lifecycle.OutcomeWouldRun, lifecycle.OutcomeAlreadyDone, lifecycle.OutcomeDeferred, lifecycle.OutcomeRefused,
 	},
 	reflect.TypeFor[lifecycle.Effect](): {lifecycle.Read, lifecycle.Idempotent, lifecycle.OneShot},
 	reflect.TypeFor[lifecycle.Kind](): {
@@ -46,7 +46,7 @@ var enums = map[reflect.Type][]any{
 		job.HostUnknown, job.HostNeedsHuman,
 	},
 	reflect.TypeFor[job.Remedy](): {
-		job.RemedyCheck, job.RemedyDescribe, job.RemedyReadRun, job.RemedyContinue, job.RemedyCancel,
+		job.RemedyCheck, job.RemedyDetail, job.RemedyReadRun, job.RemedyContinue, job.RemedyCancel,
 		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit, job.RemedyUpdate, job.RemedySkip,
 		job.RemedySetOption,
 	},
