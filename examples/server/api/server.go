@@ -27,7 +27,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/internal/cache"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -57,7 +56,7 @@ type Config struct {
 type Server struct {
 	Config
 	waits     waitReasons
-	tolerance *cache.Value[ClusterTolerance]
+	tolerance toleranceCache
 }
 
 // New returns a server. New does no I/O.
@@ -66,7 +65,7 @@ func New(cfg Config) *Server {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	cfg.BasePath = strings.TrimSuffix(path.Join("/", cfg.BasePath), "/")
-	return &Server{Config: cfg, tolerance: cache.NewValue[ClusterTolerance]()}
+	return &Server{Config: cfg, tolerance: toleranceCache{lock: make(chan struct{}, 1)}}
 }
 
 // Contracts returns the contracts of the APIs that the server serves. Maintenance sessions and CRUS

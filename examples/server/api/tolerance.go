@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -28,11 +29,29 @@ const (
 	toleranceTimeout = 30 * time.Second
 )
 
-func (s *Server) getCachedFaultTolerance(c *Call, _ None) (ClusterTolerance, error) {
-	return s.tolerance.Get(c.Context(), false, "etcd and Ceph", s.fetchEtcdCephTolerance)
+// toleranceCache has the last answer. Its lock is a channel, so that a request can stop waiting.
+type toleranceCache struct {
+	lock    chan struct{}
+	answer  ClusterTolerance
+	expires time.Time
 }
 
-func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance, expires time.Time, _ error) {
+func (s *Server) getCachedFaultTolerance(c *Call, _ None) (ClusterTolerance, error) {
+	ctx, cache := c.Context(), &s.tolerance
+	select {
+	case cache.lock <- struct{}{}:
+		defer func() { <-cache.lock }()
+	case <-ctx.Done():
+		return ClusterTolerance{}, fmt.Errorf("stopped while waiting for etcd and Ceph: %w", ctx.Err())
+	}
+	if !time.Now().Before(cache.expires) {
+		cache.answer = s.fetchEtcdCephTolerance(ctx)
+		cache.expires = time.Now().Add(toleranceMaxAge)
+	}
+	return cache.answer, nil
+}
+
+func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the answer
 	defer cancel()
 	var asking sync.WaitGroup
@@ -46,7 +65,7 @@ func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance
 		t.Ceph = newTolerance(nodes, err)
 	}
 	asking.Wait()
-	return t, time.Now().Add(toleranceMaxAge), nil
+	return t
 }
 
 func newTolerance(nodes int, err error) *Tolerance {
