@@ -59,7 +59,7 @@ proxy:
 rehearsal:
 	$(GO) test -count=1 -timeout 30m ./internal/releasetest -compile
 
-## newest-kubernetes: the Kubernetes client and its fake with the newest libraries; all other tests use the oldest supported ones
+## newest-kubernetes: the clients of Kubernetes and etcd and their fakes with the newest libraries; all other tests use the oldest supported ones
 newest-kubernetes:
 	bash .ci/newest-kubernetes
 

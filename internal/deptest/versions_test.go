@@ -27,6 +27,16 @@ func TestWorkspaceUsesTheOldestKubernetes(t *testing.T) {
 		"versions of %s; go mod graph shows which module requires a newer one", libraries)
 }
 
+// Go would raise the api module of a program's embedded etcd, but not its server, which then no
+// longer compiles.
+func TestWorkspaceUsesTheEtcdOfTheOldestKubernetes(t *testing.T) {
+	list := exec.Command("go", "list", "-m", "-f", "{{.Version}}", "go.etcd.io/etcd/api/v3")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	require.NoError(t, err)
+	require.Regexp(t, `^v3\.6\.`, string(out))
+}
+
 // A controller imports only package power, which links nothing of Kubernetes. The requirements of
 // both public modules must not raise its Kubernetes libraries: controller-runtime compiles only
 // with the client-go of its own release.
@@ -65,4 +75,14 @@ func TestPowerOnly(t *testing.T) {
 	runCommand(t, dir, "go", "mod", "edit", "-require="+examples+"@v0.1.0", "-replace="+examples+"="+root+"/examples")
 	addImport("api.go", examples+"/server/api")
 	require.Equal(t, before, listKubernetes(), "after importing the REST API")
+}
+
+// A program may upgrade the library without examples, and internal packages change in any release.
+func TestExamplesUseOnlyThePublicAPI(t *testing.T) {
+	list := exec.Command("go", "list", "-f", `{{join .Imports "\n"}}`, module+"/examples/...")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	require.NoError(t, err)
+	require.Contains(t, string(out), module+"/ncn\n")
+	require.NotContains(t, string(out), module+"/internal/")
 }

@@ -107,12 +107,16 @@ func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target,
 		return s, err
 	}
 	last, targetLock, runLock, head, open := kvs[0], kvs[1], kvs[2], kvs[3], kvs[4]
-	s = lockState{
-		targetNonce: string(targetLock.GetValue()), isRunLocked: runLock != nil,
-		targetRev: last.GetModRevision(), headRev: head.GetModRevision(),
+	s.isRunLocked = runLock != nil
+	if targetLock != nil {
+		s.targetNonce = string(targetLock.Value)
+	}
+	if head != nil {
+		s.headRev = head.ModRevision
 	}
 	var stored storedTarget
 	if last != nil {
+		s.targetRev = last.ModRevision
 		err = decodeValue(last, &stored)
 	}
 	s.last = stored.Last
