@@ -183,14 +183,14 @@ func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 
 func (r *factReader) runsPlannedImage() bool {
 	f := r.facts
-	isSetToBoot := f.nextImage(nil) == f.nextImage(r.spec.Image)
 	switch {
 	case r.site.Platform.Boot != nil:
+		isSetToBoot := f.nextImage(nil) == f.nextImage(r.spec.Image)
 		return isSetToBoot && f.RunningImage == f.nextImage(nil)
 	case f.RunningImage != ImageRef{}:
 		return r.spec.Image == nil || f.RunningImage == *r.spec.Image
 	}
-	return isSetToBoot && !f.InstallerAsks // the arming has verified the image
+	return !f.InstallerAsks && r.permit.ProvesImage(r.inspected, (*machine.Image)(r.spec.Image))
 }
 
 // skipIfAlreadyInstalled skips a read if the plan only finishes a rebuild, and so erases nothing.

@@ -717,6 +717,43 @@ func TestInstallerThatDoesNotAskNeedsAWaiverAndABMC(t *testing.T) {
 	})
 }
 
+// Such an installer writes no stamp, and forgets the image when the installation has ended.
+func TestContinueDoesNotEraseANodeWhoseImageIsUnknownAgain(t *testing.T) {
+	for _, op := range []ncn.Op{ncn.OpUpgrade, ncn.OpRebuild} {
+		for _, failing := range []string{"restore", "check"} {
+			t.Run(string(op)+", "+failing, func(t *testing.T) {
+				runOnStockNode(t, "worker2", true, func(n *stockNode) {
+					n.site.Installer = &flagInstaller{w: n.w}
+					broken := failing
+					failIf := func(part string) func(context.Context, ncn.Task) error {
+						return func(context.Context, ncn.Task) error {
+							if broken == part {
+								return lifecycle.Precondition.Errorf("broken")
+							}
+							return nil
+						}
+					}
+					n.site.Checks = append(n.site.Checks, ncn.Check{Name: "burn-in", Run: failIf("check")})
+					n.site.Actions = append(n.site.Actions, ncn.Action{
+						Name: "finish", Phase: ncn.Restored, Applies: ncn.Always, Do: ncn.Func(failIf("restore")),
+					})
+					spec := n.spec()
+					spec.Op = op
+					spec.Image = &ncn.ImageRef{Path: "debian", Version: "13"}
+					spec.Waive = ncn.Waivers{"kept-disks": "the installer takes the first disk"}
+					require.Error(n, newJobService(n.site).Run(n.Context(), spec, job.WithID("job")))
+					require.Error(n, n.continueJob())
+					require.Equal(n, 2, n.m.Generation())
+
+					broken = ""
+					require.NoError(n, n.continueJob())
+					n.requireInService(2)
+				})
+			})
+		}
+	}
+}
+
 func TestNodeDoesNotJoinWithoutItsMounts(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		n.w.OnCall(func(c fakes.Call) error {

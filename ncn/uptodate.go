@@ -65,8 +65,13 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return p.Repair != OpUncordon })
 	runsNextImage := state.RunningImage != "" && state.RunningImage == state.NextImage
 	if !isImageShown {
-		runsNextImage = len(earlier) > 0 && hasBootedOrInstalledSince(op, earlier, now) &&
-			(wanted == nil || state.NextImage == wanted.String())
+		runsNextImage = len(earlier) > 0 && hasBootedOrInstalledSince(op, earlier, now)
+	}
+	if !isImageShown && wanted != nil { // the installer may have forgotten the image
+		last, err := b.site.newPermitLog(node).Read(ctx)
+		if err != nil || !last.ProvesImage(now, (*machine.Image)(wanted)) {
+			return false, err
+		}
 	}
 	return !isBroken && (op == OpReboot || runsNextImage), nil
 }
