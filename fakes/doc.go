@@ -127,7 +127,7 @@
 //
 // # Differences from real systems
 //
-// Each interface has a conformance suite. The suite runs on this package, on the adapter with a
+// Each transport has a conformance suite. The suite runs on this package, on the adapter with a
 // fake server and, in internal/itest, on the adapter with real software. Known differences, and
 // parts that were never compared with a real system:
 //

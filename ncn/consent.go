@@ -186,7 +186,7 @@ func (b *batch) recordSilentNodes(ctx context.Context) (err error) {
 		if basis.LastFetch, err = b.site.readLastFetch(ctx, m.Host); err != nil {
 			return err
 		}
-		if basis.LastFetch == FetchUnknown || isNil(b.site.Platform.Boot) {
+		if basis.LastFetch == boot.FetchUnknown || isNil(b.site.Platform.Boot) {
 			basis.ConsentAt = time.Now().UTC()
 		}
 		if silent := p.reader.newMachine().CheckReachable(ctx); silent != nil {

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -18,7 +19,9 @@ type nodeInstaller struct {
 }
 
 func (i nodeInstaller) status(ctx context.Context) (InstallStatus, error) {
-	return i.site.Installer.Status(ctx, i.node)
+	status, err := i.site.Installer.Status(ctx, i.node)
+	status.Fetched = cmp.Or(status.Fetched, boot.FetchUnknown)
+	return status, err
 }
 
 func (i nodeInstaller) LastFetch(ctx context.Context) (int64, error) {

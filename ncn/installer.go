@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
@@ -14,6 +13,7 @@ import (
 // Installer makes a node install a new system at its next network boot. Register it in
 // [Site.Installer]. The run checks its permit and its lease, and controls the power. If the node's
 // [Layout] has Disks, the run wipes the node first. Otherwise only the installation erases it.
+// The installation should write [StampFile]: without it, each upgrade reinstalls the node.
 // A wrapper of an [AskingInstaller] must keep the method Admit.
 // Implementations are safe for concurrent use. Packages csm, netboot and cmdinstall have one each.
 type Installer interface {
@@ -105,9 +105,9 @@ type Order struct {
 type InstallStatus struct {
 	// Next are the settings of the node's next network boot.
 	Next BootSettings
-	// Fetched changes when the node boots from the network, as the time of that boot does. No
-	// installation may begin without such a change, and Arm and Disarm must not cause one. An
-	// installer that cannot tell always reports [FetchUnknown].
+	// Fetched is 0 if the installer does not see boots. Otherwise it is positive, also before the
+	// first boot, and changes when the node boots from the network, as the time of that boot does.
+	// No installation may begin without such a change, and Arm and Disarm must not cause one.
 	Fetched int64
 	// HostKeys are the SSH host keys that the node has announced, in authorized_keys form: see
 	// [HostKeyAnnounced].
@@ -119,9 +119,6 @@ type InstallStatus struct {
 	Stage  InstallStage
 	Reason string
 }
-
-// FetchUnknown is the [InstallStatus].Fetched of an installer that does not see the boots of nodes.
-const FetchUnknown int64 = boot.FetchUnknown // -1
 
 // InstallStage is the progress of an order at an [AskingInstaller].
 type InstallStage string

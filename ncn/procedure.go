@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -203,7 +204,7 @@ func (n nodeComponents) awaitInstalledSystem(r *runbook) {
 
 // awaitBootScriptFetch adds nothing for an installer that does not see boots.
 func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
-	if n.restart.LastFetch != FetchUnknown {
+	if n.restart.LastFetch != boot.FetchUnknown {
 		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
 }

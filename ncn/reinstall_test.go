@@ -687,7 +687,7 @@ func (i *flagInstaller) Disarm(ctx context.Context, n lifecycle.Node) error {
 func (i *flagInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
 	next, err := i.w.BuildFlag(ctx, n.Name)
 	next.Armed = next.Armed || i.staysArmed && i.order.ID != ""
-	return ncn.InstallStatus{Next: next, Fetched: ncn.FetchUnknown}, err
+	return ncn.InstallStatus{Next: next}, err
 }
 
 func waiveKeptDisks() ncn.Option {

@@ -191,7 +191,7 @@ func (b buildFlag) Disarm(ctx context.Context, n lifecycle.Node) error {
 
 func (b buildFlag) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
 	next, err := b.BuildFlag(ctx, n.Name)
-	return ncn.InstallStatus{Next: next, Fetched: ncn.FetchUnknown}, err
+	return ncn.InstallStatus{Next: next}, err
 }
 
 func TestPlanSaysThatDisksAreNotEnforced(t *testing.T) {

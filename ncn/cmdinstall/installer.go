@@ -29,7 +29,7 @@ type installer struct {
 }
 
 // New returns the installer, and does no I/O. Its Check refuses an incomplete configuration, and an
-// order that the commands could not carry out. Its Status has [ncn.FetchUnknown]. Errors of Status:
+// order that the commands could not carry out. Its Status does not see boots. Errors of Status:
 // Unavailable if the command fails or hangs, Internal for an unknown output, Invalid if the program
 // cannot be run.
 func New(cfg Config) ncn.Installer {
@@ -138,10 +138,10 @@ func (i *installer) change(
 	return status.Next, err
 }
 
-// Status runs the status command. Fetched is always [ncn.FetchUnknown]. Errors: Unavailable if the
+// Status runs the status command. Errors: Unavailable if the
 // command fails or hangs, Internal for an unknown output, Invalid if the program cannot be run.
 func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
-	status := ncn.InstallStatus{Fetched: ncn.FetchUnknown}
+	var status ncn.InstallStatus
 	out, err := i.status.run(ctx, nodeVariables(node))
 	if err != nil {
 		return status, asUnavailable(ctx, err)

@@ -39,7 +39,7 @@ func TestStatusIsReadFromAWordOrJSON(t *testing.T) {
 	} {
 		status, err := cmdinstall.New(newConfig(text)).Status(t.Context(), newOrder().Node)
 		require.NoError(t, err)
-		require.Equal(t, ncn.InstallStatus{Next: want, Fetched: ncn.FetchUnknown}, status)
+		require.Equal(t, ncn.InstallStatus{Next: want}, status)
 	}
 }
 

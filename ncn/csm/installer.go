@@ -37,7 +37,8 @@ func (i installer) Status(ctx context.Context, node lifecycle.Node) (ncn.Install
 			status.HostKeys = append(status.HostKeys, key)
 		}
 	}
-	status.Fetched, err = i.BSS.LastFetchTime(ctx, node.XName, bss.BootScript)
+	fetched, err := i.BSS.LastFetchTime(ctx, node.XName, bss.BootScript)
+	status.Fetched = max(fetched, 1) // BSS has 0 for never
 	return status, err
 }
 

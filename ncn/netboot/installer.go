@@ -415,14 +415,14 @@ func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
 }
 
 // Status reports the node's newest order, also if its run has ended. Fetched counts the boots of
-// the node while it was armed.
+// the node while it was armed, from 1.
 func (i *Installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	o, err := i.readNodeOrder(ctx, node)
 	if err != nil {
 		return ncn.InstallStatus{}, lifecycle.Wrap(err, node.Name)
 	}
 	status := ncn.InstallStatus{
-		Next: ncn.BootSettings{Image: i.cfg.Image}, Fetched: o.Fetched + o.fetches, HostKeys: o.hostKeys,
+		Next: ncn.BootSettings{Image: i.cfg.Image}, Fetched: 1 + o.Fetched + o.fetches, HostKeys: o.hostKeys,
 		Order: o.ID, Stage: o.stage, Reason: o.reason,
 	}
 	if o.isArmed() {

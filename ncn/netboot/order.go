@@ -68,7 +68,7 @@ type terms struct {
 	Erase          []ncn.Disk   `json:"erase"`
 	Keep           []ncn.Disk   `json:"keep,omitempty"`
 	AuthorizedKeys []string     `json:"authorizedKeys"`
-	Fetched        int64        `json:"fetched"` // the node's InstallStatus.Fetched before this order
+	Fetched        int64        `json:"fetched"` // number of the node's armed boots before this order
 }
 
 // order is the state of the newest order of a run. The zero order means that the run has none.

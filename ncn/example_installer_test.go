@@ -1,0 +1,46 @@
+package ncn_test
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// provisioner sets a build flag, as in Foreman. A real one has an API client in place of the fakes.
+type provisioner struct{ api *fakes.Cluster }
+
+func (p provisioner) Check(_ context.Context, o ncn.Order) error {
+	if o.Image == nil || o.Image.Path != "debian" {
+		return lifecycle.Invalid.Errorf("name an image of the path debian")
+	}
+	return nil
+}
+
+func (p provisioner) Arm(ctx context.Context, o ncn.Order) error {
+	return p.api.SetBuildFlag(ctx, o.Node.Name, *o.Image)
+}
+
+func (p provisioner) Disarm(ctx context.Context, node lifecycle.Node) error {
+	return p.api.ClearBuildFlag(ctx, node.Name)
+}
+
+func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+	next, err := p.api.BuildFlag(ctx, node.Name)
+	return ncn.InstallStatus{Next: next}, err
+}
+
+// Reinstall a node with the site's own provisioning system. That system does not ask before it
+// writes, so a node with a data disk needs a waiver.
+func ExampleInstaller() {
+	cluster := newFastCluster(fakes.Layout{Stock: true, Masters: 1, Workers: 2})
+	site := withShortWaits(cluster.Site())
+	site.Installer = provisioner{cluster}
+
+	err := ncn.Rebuild(context.Background(), site.Host("worker1"), ncn.Worker, ncn.Image("debian", "13"),
+		ncn.Waive("kept-disks", "the template takes only the first disk"))
+	fmt.Println(err, cluster.Machine("worker1").Generation())
+	// Output: <nil> 2
+}
