@@ -26,7 +26,7 @@ type Node struct {
 	Name  string // unique DNS name: "ncn-w001"
 	Role  Role
 	XName string // the machine's physical location, which also identifies it: "x3000c0s7b0n0"
-	BMC   string // address of the BMC, "host" or "host:port"; host is a name or an IP address
+	BMC   string // address of the BMC, "host" or "host:port", or a PDU's outlet; passed to the power controller
 	Addr  string // address for SSH, "host" or "host:port"; default: Name
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // maxAdvisedNodes is the number of nodes that are asked for the advice on one job.
@@ -277,6 +278,13 @@ func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, r
 				Remedy: job.RemedyCheck,
 				Host:   node,
 				Reason: "restart it by hand first: a node that answers loses nothing",
+			})
+		case n.Power == power.On: // as an outlet stays after a halt
+			all = append(all, job.Advice{
+				Remedy: job.RemedyCheck,
+				Host:   node,
+				Reason: "its power is on; if its console shows that it has halted or hangs, restart it first " +
+					"(operation power-cycle, with force): a node that answers loses nothing",
 			})
 		case b.needsForcedPowerOn(ctx, node, n.Role):
 			all = append(all, adviseForcedPowerOn(node))

@@ -1,11 +1,13 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -23,6 +25,55 @@ func (s *Site) newBMC(op Op, f *planFacts) boot.BMC {
 		bmc.Device, bmc.IsLeftByFailedRun = f.LeftOverride, true
 	}
 	return bmc
+}
+
+// planPowerSwitch refuses a BMC of another node, if the draft turns the node off. Nothing proves
+// which machine an outlet feeds, so the plan leaves an outlet alone, or needs a waiver.
+func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
+	f, op := &p.facts, p.spec.Op
+	turnsOff := slices.ContainsFunc(draft.steps, func(s lifecycle.Step) bool { return s.ID == "power-off" })
+	if !turnsOff && op != OpWipe || f.Node.BMC == "" || p.site.Power == nil {
+		return nil
+	}
+	wiring, err := p.site.newBMC(op, f).ReadWiring(ctx, p.site.Inventory, cmp.Or(f.UUID, f.Record.UUID))
+	switch {
+	case err != nil, wiring == boot.Verified, f.Off:
+		return err
+	case wiring == boot.Outlet && p.canRestartByCommand():
+		f.NoBMC = true
+		return nil
+	}
+	f.PowerNotVerified = true
+	isKnownOff := f.Unreachable // the step "identify" refuses an outlet that is on
+	if wiring == boot.Outlet && !isKnownOff && p.spec.Force == "" && !p.site.isWaived(waivePowerSwitch) {
+		return lifecycle.Precondition.Errorf("the power switch %s cannot tell which machine it feeds, and a wrong "+
+			"entry in the inventory would cut the power of another machine; check the cable (waiver: %s)",
+			f.Node.BMC, waivePowerSwitch)
+	}
+	return nil
+}
+
+// canRestartByCommand reports whether the plan also works as for a node without a BMC.
+func (p *planner) canRestartByCommand() bool {
+	f, op := p.facts, p.spec.Op
+	needsOff := func(s selected) bool { return s.Phase == Off }
+	hasPlatformPart := func(op Op) bool {
+		return slices.ContainsFunc(p.site.selectPlatformParts(op, f.Node.Role), needsOff)
+	}
+	hasAction := slices.ContainsFunc(f.Actions, func(a plannedAction) bool { return needsOff(a.selected) })
+	if f.Boot == "" || hasAction || slices.ContainsFunc(p.scopeOps(), hasPlatformPart) {
+		return false
+	}
+	return op == OpReboot && f.isInService() || op == OpRebuild && f.InstallerAsks && p.site.NetworkFirst
+}
+
+// isOutByRun reports whether a run is known to have cordoned the node, and so may turn it off.
+func (s *Site) isOutByRun(ctx context.Context, name string) bool {
+	var node kube.Node
+	return s.Kube != nil && callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		node, err = s.Kube.Node(ctx, name)
+		return err
+	}) == nil && kube.CordonedInRun(node)
 }
 
 // readBootOverride records the override that the run restores. The run takes over what a failed

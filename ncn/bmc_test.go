@@ -171,7 +171,7 @@ func (p *powerStrip) SetBoot(ctx context.Context, bmc power.BMC, _ power.Boot) e
 	return err
 }
 
-func TestRebootByPowerStripShutsDownFirst(t *testing.T) {
+func TestPowerCycleByPowerStripShutsDownFirst(t *testing.T) {
 	withWorkerBMC(t, func(t *testing.T, w *fakes.Cluster, m *fakes.Machine) {
 		site, boot := plainSite(w), m.BootID()
 		strip := &powerStrip{machine: w.Power(), state: power.On}
@@ -183,7 +183,8 @@ func TestRebootByPowerStripShutsDownFirst(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(t, ncn.Reboot(t.Context(), site.Host(m.Name())))
+		require.NoError(t, ncn.PowerCycle(t.Context(), drainByHand(t, w, site.Host(m.Name())), waivePowerSwitch()))
+		time.Sleep(time.Hour)
 		require.NotEqual(t, boot, m.BootID())
 		require.NotZero(t, askedAt)
 		require.GreaterOrEqual(t, strip.cutAt.Sub(askedAt), 5*time.Minute)
@@ -196,7 +197,8 @@ func TestPowerStripCutsNoSystemThatCannotBeAskedToShutDown(t *testing.T) {
 		strip := &powerStrip{machine: w.Power(), state: power.On}
 		site.Power = strip
 		w.Fail(fakes.Exec.Command("ncn.poweroff").Times(100), lifecycle.Denied)
-		require.ErrorIs(t, ncn.Reboot(t.Context(), site.Host(m.Name())), lifecycle.Denied)
+		host := drainByHand(t, w, site.Host(m.Name()))
+		require.ErrorIs(t, ncn.PowerCycle(t.Context(), host, waivePowerSwitch()), lifecycle.Denied)
 		require.Zero(t, strip.cutAt)
 	})
 }
@@ -211,9 +213,9 @@ func TestRebuildByPowerStripNeedsTheNetworkFirst(t *testing.T) {
 
 		m.PutNetworkFirst()
 		site.NetworkFirst = true
-		require.NoError(t, ncn.Rebuild(t.Context(), site.Host(m.Name()), ncn.Worker))
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host(m.Name()), ncn.Worker, waivePowerSwitch()))
 		require.Equal(t, 2, m.Generation())
-		require.NoError(t, ncn.Reboot(t.Context(), site.Host(m.Name())))
+		require.NoError(t, ncn.Reboot(t.Context(), site.Host(m.Name()), waivePowerSwitch()))
 	})
 }
 

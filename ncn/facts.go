@@ -73,6 +73,8 @@ type planFacts struct {
 	Previous  *BootSettings `json:"previous,omitempty"` // of the next network boot
 
 	BootOverride power.Boot `json:"bootOverride,omitzero"` // of the BMC; the run restores it. Zero for none
+	// PowerNotVerified means that the plan turns the node off by a BMC that lacks the node's UUID.
+	PowerNotVerified bool `json:"powerNotVerified,omitempty"`
 	// LeftOverride is the device of an override that the job's failed run may have left.
 	LeftOverride power.Device `json:"leftOverride,omitempty"`
 }

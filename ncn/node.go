@@ -81,6 +81,7 @@ func (p *planner) newNodeComponents() nodeComponents {
 		LastFetch: f.LastFetch, Image: machine.Image(f.nextImage(p.spec.Image)), HostKey: f.HostKey,
 		Installs: f.Previous != nil && installs, MustErase: f.Unreachable && s.Platform.Boot != nil,
 	}
+	n.restart.IsUnverified, n.restart.Inventory, n.restart.IsOutByRun = f.PowerNotVerified, s.Inventory, s.isOutByRun
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
 		n.restart.MayCutPower = n.drain.Outage.CanSpare
 	}

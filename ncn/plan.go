@@ -158,6 +158,9 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := p.planOwnActionsAndChecks(ctx, proc); err != nil {
 		return nil, err
 	}
+	if err := p.planPowerSwitch(ctx, p.writeRunbook(proc.runbook)); err != nil {
+		return nil, err
+	}
 	r := p.writeRunbook(proc.runbook)
 	if err := r.dropOmitted(&p.facts.ownFacts, p.spec.Waive); err != nil {
 		return nil, err

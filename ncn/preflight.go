@@ -51,6 +51,9 @@ type NodeForecast struct {
 	// DisksNotEnforced reports that the site's installer chooses the disks itself, so that
 	// ErasesAtBoot and KeptDisks are only expectations. See [AskingInstaller].
 	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
+	// PowerNotVerified reports that the plan turns the node off by a BMC or an outlet that does not
+	// report the node's UUID. A wrong Node.BMC then turns another machine off.
+	PowerNotVerified bool `json:"powerNotVerified,omitempty"`
 	// ReducesRedundancy reports that Ceph cannot move the data of OSDs first, so that the data lack
 	// a copy until the backfill of the new OSDs ends.
 	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
@@ -165,6 +168,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		PodsCannotMove: facts.PodsCannotMove,
 	}
 	f.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
+	f.PowerNotVerified = facts.PowerNotVerified
 	for _, a := range facts.Actions {
 		if a.isPending() {
 			f.Actions = append(f.Actions, a.Name)

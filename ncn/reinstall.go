@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
@@ -355,6 +357,9 @@ func (b reinstallRunbooks) restoreAndReturn(r *runbook) {
 func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := b.node, b.node.drain.Outage
 	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
+	if !b.facts.Unreachable && !b.facts.InstallerAsks {
+		r.addFinally(skipUnless(r.guard.RecordIntactStep(), b.hasStayedOffWhileArmed))
+	}
 	if !b.facts.Unreachable {
 		b.finallyStartOldSystem(r)
 	}
@@ -385,14 +390,30 @@ func (b reinstallRunbooks) finallyStartOldSystem(r *runbook) {
 	if !b.facts.NoBMC {
 		r.addFinally(skipUnless(n.restart.PowerOnIfLeftOffStep(n.install.checkBootKeepsSystem), isIntactAndDown))
 	}
-	r.addFinally(skipUnless(b.order.waitForOldSystemStep(n.restart), isIntactAndDown))
+	r.addFinally(skipUnless(b.order.waitForOldSystemStep(n.restart), func(ctx context.Context) bool {
+		staysOff := n.restart.WasPowerOnDenied(ctx) && step.HasFailedPermanently(ctx, "final-power-on")
+		return !staysOff && isIntactAndDown(ctx)
+	}))
+}
+
+// hasStayedOffWhileArmed reports whether the power-on was denied, and the node is disarmed and
+// still off. The arming must be too recent for an installation that somebody else has started and
+// ended.
+func (b reinstallRunbooks) hasStayedOffWhileArmed(ctx context.Context) bool {
+	const shortestInstallation = 2 * time.Minute
+	if !b.node.restart.WasPowerOnDenied(ctx) || !step.Succeeded(ctx, "final-disarm") {
+		return false
+	}
+	armedFor := journal.LastRecord(ctx, "final-disarm").Time.Sub(journal.LastRecord(ctx, "arm").Time)
+	isOff, _ := b.node.bmc.IsOff(ctx)
+	return isOff && armedFor < shortestInstallation
 }
 
 func (b reinstallRunbooks) mayHaveErased(ctx context.Context) bool {
 	if b.facts.InstallerAsks {
 		return b.order.mayHaveBegun(ctx)
 	}
-	return step.MayHaveBooted(ctx)
+	return step.MayHaveBooted(ctx) && !b.node.restart.WasPowerOnDenied(ctx)
 }
 
 func (b reinstallRunbooks) joinSteps() (ids []string) {

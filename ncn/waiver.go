@@ -23,6 +23,7 @@ import (
 //	kept-disks        no other data are at risk from an installer, or from the disks named for a dead node
 //	kept-mounts       every file system of the kept disks can be mounted again; the others still are
 //	postgres          every Postgres is healthy, and no leader stays on the node
+//	power-switch      the outlet of a PDU, which cannot be verified, feeds the node
 //	validate          the node passes its tests: see [Platform].Tests
 //	workloads         after a reboot or a maintenance, the node's other pods are replaced and ready
 //	test:TITLE        the test of a validation with that title
@@ -31,18 +32,19 @@ import (
 type Waivers map[string]string
 
 const (
-	waiveCephHealth = "ceph-health"
-	waiveKeptDisks  = "kept-disks"
-	waiveMounts     = disk.MountWaiver
-	waiveBoard      = "board"
-	waivePostgres   = "postgres"
-	waiveTest       = "test:"
+	waiveCephHealth  = "ceph-health"
+	waiveKeptDisks   = "kept-disks"
+	waiveMounts      = disk.MountWaiver
+	waiveBoard       = "board"
+	waivePostgres    = "postgres"
+	waivePowerSwitch = "power-switch"
+	waiveTest        = "test:"
 )
 
 func waivableChecks() []string {
 	return []string{
 		waiveCephHealth, waivePostgres, "validate", checkCondition, checkDaemonSets, checkWorkloads, waiveKeptDisks,
-		waiveMounts, waiveBoard,
+		waiveMounts, waiveBoard, waivePowerSwitch,
 	}
 }
 

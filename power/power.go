@@ -78,7 +78,7 @@ func (b Boot) Matches(want Boot) bool {
 // BMC identifies a baseboard management controller.
 type BMC struct {
 	Name string // xname, used to look up credentials and in messages: "x3000c0s7b0"; empty means Host
-	Host string // "host" or "host:port"
+	Host string // "host" or "host:port"; for your own Controller, any address, such as an outlet
 }
 
 // String returns the name, or the host where there is no name.
@@ -95,12 +95,13 @@ func (b BMC) String() string {
 // resend a command of Do, and honour the context.
 //
 // Only State, [ActionOn] and [ActionOff] are required. A device that lacks another action or the
-// boot override, such as a power strip, returns Invalid for it.
+// boot override, such as a PDU, returns Invalid for it.
 //
 // Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and
 // Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary:
 // the functions of this package retry on, off and a boot override until their deadline. Unknown
-// means that the command was sent and no answer came.
+// means that the command was sent and no answer came. Canceled means that the context was canceled,
+// and leaves the effect open.
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)

@@ -150,6 +150,10 @@ func printWork(w io.Writer, spec ncn.Spec, n ncn.NodeForecast) {
 		printSanitizedLine(w, "  WARNING: no pod can move, unless it tolerates another node's taints. "+
 			"Evicted pods wait for %s; --no-drain leaves them in place.", n.Node)
 	}
+	if n.PowerNotVerified {
+		printSanitizedLine(w, "  WARNING: the power switch of %s is not verified. "+
+			"A wrong BMC address turns another machine off.", n.Node)
+	}
 	printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
 	printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
 }

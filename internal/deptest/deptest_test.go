@@ -73,7 +73,7 @@ func TestAllowedImports(t *testing.T) {
 		},
 		"internal/leasetest": {"", "journal", "internal/engine"},
 		"ncn/internal/boot": {
-			"", "power", "ncn/internal/machine", "ncn/internal/step", "journal",
+			"", "power", "ncn/internal/machine", "ncn/internal/step", "journal", "internal/guard",
 		},
 		"ncn/internal/ceph": {"", "ncn/internal/disk", "ncn/internal/machine", "ncn/internal/step"},
 		"ncn/internal/controlplane": {

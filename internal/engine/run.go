@@ -426,7 +426,9 @@ func (d *driver) runCheckWithRetry(
 	ctx context.Context, s lifecycle.Step, check func(context.Context) (bool, error),
 ) (bool, error) {
 	found, err := check(ctx)
-	if err == nil || !d.changed || !lifecycle.KindOf(err).Temporary() {
+	deadline, hasDeadline := ctx.Deadline() // ctx.Err may lag behind the check's own timer
+	hasUsedUpTimeout := hasDeadline && !time.Now().Before(deadline)
+	if err == nil || !d.changed || !lifecycle.KindOf(err).Temporary() || hasUsedUpTimeout {
 		return found, err
 	}
 	err = lifecycle.Wait(ctx, "an answer to "+s.ID, checkInterval, cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout),

@@ -582,3 +582,11 @@ func TestEventString(t *testing.T) {
 		require.Equal(t, want, e.String())
 	}
 }
+
+func TestCheckThatUsesUpTheTimeoutKeepsItsError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, cause := newScriptedPlan(), lifecycle.Timeout.Errorf("the node is still on")
+		s.on["done z"], s.fail["done z"] = func(ctx context.Context) { <-ctx.Done() }, cause
+		require.ErrorIs(t, engine.Run(t.Context(), s.newPlan()), cause)
+	})
+}

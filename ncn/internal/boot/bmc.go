@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -111,6 +110,22 @@ func (b BMC) turnOn(ctx context.Context) error {
 	return power.TurnOn(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
 }
 
+// checkMaySwitch finds a read-only account before the node halts. The power is on, so the command
+// changes nothing.
+func (b BMC) checkMaySwitch(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
+	defer cancel()
+	if err := b.Power.Do(ctx, b.Address(), power.ActionOn); isDenied(err) {
+		return fmt.Errorf(unusableBMC, err)
+	}
+	return nil
+}
+
+func isDenied(err error) bool {
+	kind := lifecycle.KindOf(err)
+	return kind == lifecycle.Denied || kind == lifecycle.Unauthenticated
+}
+
 // CheckOff refuses to arm a node that is on: only the boot of this run may erase the node.
 func (b BMC) CheckOff(ctx context.Context) error {
 	off, err := b.IsOff(ctx)
@@ -127,15 +142,14 @@ func (b BMC) VerifyBelongsToNode(
 	ctx context.Context, inventory lifecycle.Inventory, known string,
 ) (isSameBoard bool, err error) {
 	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
-	all, err := inventory.Nodes(ctx)
+	all, err := b.listPeers(ctx, inventory)
 	if err != nil {
 		return false, err
 	}
-	all = slices.DeleteFunc(slices.Clone(all), func(n lifecycle.Node) bool { return n.Name == node.Name })
-	if i := slices.IndexFunc(all, func(n lifecycle.Node) bool { return n.BMC == node.BMC }); i >= 0 {
-		return false, refuse("%s has the same BMC address, %q; correct the inventory", all[i].Name, node.BMC)
-	}
 	uuid, err := power.SystemUUID(ctx, b.Power, b.Address())
+	if err == nil {
+		err = b.checkNotShared(ctx, all, uuid)
+	}
 	if err != nil || uuid != "" && power.SameUUID(uuid, known) {
 		return err == nil, err
 	}

@@ -40,6 +40,12 @@ type Restart struct {
 	// MayCutPower is called if the system has ignored the request to shut down, and still serves.
 	MayCutPower step.Check
 
+	// IsUnverified means that the BMC has not proven that it switches the node. The cut after a
+	// shutdown must then spare the nodes of Inventory, except those that a run has taken out.
+	IsUnverified bool
+	Inventory    lifecycle.Inventory
+	IsOutByRun   func(ctx context.Context, node string) bool
+
 	// WhileBooting is called at each poll of the wait for the boot, and may change the cluster. nil
 	// is allowed.
 	WhileBooting func(context.Context)
@@ -64,6 +70,7 @@ type Restart struct {
 
 	seen          preShutdownState
 	turnedOnAgain int
+	powerOn       powerOnLog
 }
 
 // preShutdownState is the state of the node right before this driver turned it off, because the
@@ -77,18 +84,37 @@ type preShutdownState struct {
 // ShutdownStep asks the system to shut down, and cuts the power after 5 minutes.
 func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s := r.CutPowerStep(before...)
-	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes"
+	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes" +
+		r.describeWiring()
 	s.Do = func(ctx context.Context) error {
 		timeout := shutdownTimeout + 3*machine.ProbeTimeout // for the check, and for the cut
-		return r.turnOff(
+		var witnesses []lifecycle.Node
+		beforeCut := func(ctx context.Context) (err error) {
+			if r.IsUnverified {
+				witnesses, err = r.listWitnesses(ctx)
+			}
+			return cmp.Or(err, r.checkMayCutPower(ctx))
+		}
+		err := r.turnOff(
 			ctx,
 			power.WithSoftShutdownFirst(shutdownTimeout),
 			power.WithShutdownFallback(r.shutDownByCommand),
-			power.WithCheckBeforeForceOff(r.checkMayCutPower),
+			power.WithCheckBeforeForceOff(beforeCut),
 			power.WithTimeout(timeout),
 		)
+		if len(witnesses) > 0 {
+			err = cmp.Or(r.checkCutSparedOthers(ctx, witnesses), err)
+		}
+		return err
 	}
 	return s
+}
+
+func (r *Restart) describeWiring() string {
+	if r.IsUnverified {
+		return "; the power switch " + r.Machine.Node.BMC + " is not verified"
+	}
+	return ""
 }
 
 // shutDownByCommand asks the system itself, for a power strip or a BMC that cannot. A system that
@@ -99,6 +125,9 @@ func (r *Restart) shutDownByCommand(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err == nil {
+		if err := r.BMC.checkMaySwitch(ctx); err != nil {
+			return err
+		}
 		err = r.endBoot(ctx, "ncn.poweroff", id.Boot)
 	}
 	if err != nil {
@@ -133,7 +162,7 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "power-off", Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + step.PowerTimeout,
-		Summary:      "turn " + r.Machine.Node.Name + " off, and check that it is off",
+		Summary:      "turn " + r.Machine.Node.Name + " off, and check that it is off" + r.describeWiring(),
 		Help:         "Check the node's power state and console, and the address of its BMC.",
 		Done:         r.BMC.IsOff,
 		Precondition: step.ChainChecks(before...),
@@ -248,7 +277,33 @@ func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 		return err
 	}
 	r.seen.fetched = &last
-	return r.BMC.turnOn(ctx)
+	bmc := r.BMC
+	bmc.Power = loggingController{bmc.Power, &r.powerOn}
+	return bmc.turnOn(ctx)
+}
+
+// powerOnLog counts the commands of this driver for a network boot.
+type powerOnLog struct{ sent, denied int }
+
+type loggingController struct {
+	power.Controller
+	log *powerOnLog
+}
+
+func (c loggingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	c.log.sent++
+	err := c.Controller.Do(ctx, bmc, a)
+	if isDenied(err) {
+		c.log.denied++
+	}
+	return err
+}
+
+// WasPowerOnDenied reports whether the step "power-on" has failed without any effect. A resumed run
+// cannot tell: an earlier driver may have sent a command.
+func (r *Restart) WasPowerOnDenied(ctx context.Context) bool {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	return !e.Resumed && r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent && step.AnyFailed(ctx, "power-on")
 }
 
 // RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end,
@@ -326,7 +381,7 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 // way.
 func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err error) {
 	kind := journal.LastRecord(ctx, "power-off").Kind
-	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
+	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied || kind == lifecycle.Unauthenticated
 	began := time.Now()
 	what := r.Machine.Node.Name + " to finish its shutdown"
 	err = lifecycle.Wait(ctx, what, r.Machine.PollInterval(), step.PowerTimeout,
@@ -336,7 +391,11 @@ func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err er
 			}
 			id, silent := r.Machine.Inspect(ctx)
 			isUp := silent == nil && !id.Stopping
-			return isUp && (refused || time.Since(began) > shutdownTimeout), "the node is still on", nil
+			why := "the node is still on"
+			if silent != nil {
+				why = "its power is on, but it does not answer; if it has halted, run the operation power-cycle"
+			}
+			return isUp && (refused || time.Since(began) > shutdownTimeout), why, nil
 		})
 	return on, err
 }

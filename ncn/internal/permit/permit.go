@@ -17,7 +17,7 @@ import (
 type Stage string
 
 // The stages. A permit passes through Erased or Armed, and a later permit supersedes it at any
-// stage.
+// stage. An armed node that could not be turned on returns to Granted.
 const (
 	Granted Stage = "granted" // the installation may still be intact
 	Erased  Stage = "erased"  // the installation is wiped; its system may still boot

@@ -47,6 +47,21 @@ func (g *Guard) RecordStep(stage Stage) lifecycle.Step {
 	}
 }
 
+// RecordIntactStep is a final step that returns the run's permit from Armed to Granted. The caller
+// must prove that the node is disarmed, and has not booted.
+func (g *Guard) RecordIntactStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "final-record-intact", Effect: lifecycle.Idempotent, Help: storeHelp,
+		Summary: "if the power-on was denied, record that the installation of " + g.Machine.Node.Name + " is intact",
+		Done:    g.newestIs(func() bool { return !g.holdsPermit() || g.newest.Stage != Armed }),
+		Do: func(ctx context.Context) error {
+			p := g.newest
+			p.Stage = Granted
+			return g.appendWithEvidence(ctx, p)
+		},
+	}
+}
+
 // appendWithEvidence appends p after the entry that the step's guard has just read.
 func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
 	p.Serial = g.newest.Serial + 1

@@ -1,0 +1,153 @@
+package boot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// wiringTimeout limits each question to a BMC or to another node.
+const wiringTimeout = 30 * time.Second
+
+// Wiring is the evidence that a BMC switches its node, and no other machine.
+type Wiring int
+
+// The kinds of evidence.
+const (
+	// Verified means that the BMC reports the node's UUID.
+	Verified Wiring = iota
+	// Unverified means that a wrong address shows only after the BMC has turned a machine off.
+	Unverified
+	// Outlet is an unverified device that only switches the power. A command halts the node, so the
+	// node's silence does not prove that the cut has hit the node.
+	Outlet
+)
+
+// ReadWiring refuses a BMC that also belongs to another node, or only to another node. known is the
+// node's UUID, or "". A BMC without a UUID must tell whether it has a boot override.
+func (b BMC) ReadWiring(ctx context.Context, inventory lifecycle.Inventory, known string) (Wiring, error) {
+	peers, err := b.listPeers(ctx, inventory)
+	if err != nil {
+		return Unverified, err
+	}
+	uuid := b.tryReadUUID(ctx)
+	if err := b.checkNotShared(ctx, peers, uuid); err != nil {
+		return Unverified, err
+	}
+	switch {
+	case power.SameUUID(uuid, known):
+		return Verified, nil
+	case uuid == "":
+		return b.detectOutlet(ctx)
+	case b.Machine.UUID == "": // see VerifyBelongsToNode
+		return Unverified, nil
+	}
+	for i, answer := range b.inspectAll(ctx, peers) {
+		if answer.err == nil && power.SameUUID(uuid, answer.id.UUID) {
+			return Unverified, lifecycle.Precondition.Errorf(
+				"the BMC at %s belongs to another machine, %s; correct the BMC's address",
+				b.Machine.Node.BMC, peers[i].Name)
+		}
+	}
+	return Unverified, nil
+}
+
+func (b BMC) listPeers(ctx context.Context, inventory lifecycle.Inventory) ([]lifecycle.Node, error) {
+	all, err := inventory.Nodes(ctx)
+	isSelf := func(n lifecycle.Node) bool { return n.Name == b.Machine.Node.Name }
+	return slices.DeleteFunc(slices.Clone(all), isSelf), err
+}
+
+// tryReadUUID returns "" for a BMC that does not answer.
+func (b BMC) tryReadUUID(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
+	defer cancel()
+	uuid, _ := power.SystemUUID(ctx, b.Power, b.Address())
+	return uuid
+}
+
+// checkNotShared accepts a shared address only for a chassis whose machines the controller tells
+// apart by their names, as different UUIDs prove.
+func (b BMC) checkNotShared(ctx context.Context, peers []lifecycle.Node, uuid string) error {
+	for _, peer := range peers {
+		if peer.BMC != b.Machine.Node.BMC {
+			continue
+		}
+		other := BMC{Power: b.Power, Machine: b.Machine.Peer(peer)}.tryReadUUID(ctx)
+		if uuid == "" || other == "" || power.SameUUID(uuid, other) {
+			return lifecycle.Precondition.Errorf("%s has the same BMC address, %q; correct the inventory",
+				peer.Name, peer.BMC)
+		}
+	}
+	return nil
+}
+
+func (b BMC) detectOutlet(ctx context.Context) (Wiring, error) {
+	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
+	defer cancel()
+	switch _, err := b.Power.BootOverride(ctx, b.Address()); {
+	case lifecycle.KindOf(err) == lifecycle.Invalid:
+		return Outlet, nil
+	case err != nil:
+		return Unverified, fmt.Errorf(unusableBMC, err)
+	}
+	return Unverified, nil
+}
+
+type peerAnswer struct {
+	id  machine.Identity
+	err error
+}
+
+// inspectAll asks the nodes at the same time.
+func (b BMC) inspectAll(ctx context.Context, nodes []lifecycle.Node) []peerAnswer {
+	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
+	defer cancel()
+	answers := make([]peerAnswer, len(nodes))
+	var wg sync.WaitGroup
+	for i, node := range nodes {
+		wg.Go(func() {
+			answers[i].err = guard.Call("the request", func() (err error) {
+				answers[i].id, err = b.Machine.Peer(node).Inspect(ctx)
+				return err
+			})
+		})
+	}
+	wg.Wait()
+	return answers
+}
+
+// listWitnesses returns the other nodes that answer, and are not shutting down.
+func (r *Restart) listWitnesses(ctx context.Context) (witnesses []lifecycle.Node, err error) {
+	peers, err := r.BMC.listPeers(ctx, r.Inventory)
+	for i, answer := range r.BMC.inspectAll(ctx, peers) {
+		if answer.err == nil && !answer.id.Stopping {
+			witnesses = append(witnesses, peers[i])
+		}
+	}
+	return witnesses, err
+}
+
+// checkCutSparedOthers turns the power on again if a node that answered before the cut is silent
+// now. A cancellation does not end the check: the other machine must not stay off.
+func (r *Restart) checkCutSparedOthers(ctx context.Context, witnesses []lifecycle.Node) error {
+	ctx = context.WithoutCancel(ctx)
+	for i, answer := range r.BMC.inspectAll(ctx, witnesses) {
+		if answer.err == nil || r.IsOutByRun(ctx, witnesses[i].Name) {
+			continue
+		}
+		err := lifecycle.Precondition.Errorf("%s stopped answering when %s was turned off, so that power is turned "+
+			"on again; correct the BMC addresses of both nodes, then restart the halted node by hand",
+			witnesses[i].Name, r.Machine.Node.BMC)
+		return errors.Join(err, r.BMC.turnOn(ctx))
+	}
+	return nil
+}
