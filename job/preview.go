@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -80,7 +81,7 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 	}
 	status := Status{
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
-		Hosts: make([]HostStatus, len(r.Hosts)),
+		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)),
 	}
 	var planners sync.WaitGroup
 	for first := range maxPlanners {

@@ -134,8 +134,8 @@ func (s Spec) checkValues() error {
 	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage}, s.Role):
 		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
 	case s.Role == "" && s.Op.Erases():
-		return lifecycle.Invalid.Errorf(
-			"the operation %s erases disks; give the role that you expect the nodes to have", s.Op)
+		return lifecycle.Invalid.Errorf("the operation %s erases disks; give the role that you expect the nodes "+
+			"to have: master, worker, storage or any", s.Op)
 	case s.Op == OpSetBootParameters && s.Image == nil && len(s.GlobalData) == 0 && s.Configuration == "":
 		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":

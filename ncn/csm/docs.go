@@ -10,7 +10,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -124,8 +126,8 @@ func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 			now, err := readRPMInfo(i.path)
 			if err == nil && *now != i.rpm {
 				err = lifecycle.Precondition.Errorf(
-					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back", i.path,
-					now.NEVRA, i.rpm.NEVRA)
+					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back",
+					filepath.Base(i.path), now.NEVRA, i.rpm.NEVRA)
 			}
 			return err
 		},
@@ -220,7 +222,7 @@ func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
 	f := io.NopCloser(bytes.NewReader(i.data))
 	if i.data == nil {
 		if f, err = os.Open(i.path); err != nil {
-			return "", lifecycle.Invalid.Errorf("the documentation package: %w", err)
+			return "", lifecycle.Invalid.Errorf("the documentation package: %w", withoutFolder(err))
 		}
 	}
 	defer func() { _ = f.Close() }()
@@ -250,14 +252,15 @@ func lastStderrLine(exit *lifecycle.ExitError) string {
 // readRPMInfo returns the name and the hash of a package.
 func readRPMInfo(path string) (*rpmInfo, error) {
 	fail := func(err error) (*rpmInfo, error) {
-		return nil, lifecycle.Invalid.Errorf("the documentation package: %w; name an rpm package of this machine", err)
+		return nil, lifecycle.Invalid.Errorf("the documentation package: %w; name an rpm package of this machine",
+			withoutFolder(err))
 	}
 	info, err := os.Stat(path) // check the type first, because opening a pipe would wait for its writer
 	switch {
 	case err != nil:
 		return fail(err)
 	case !info.Mode().IsRegular() || info.Size() > maxRPMSize:
-		return fail(fmt.Errorf("%s is not a regular file of at most 1 GiB", path))
+		return fail(fmt.Errorf("%s is not a regular file of at most 1 GiB", filepath.Base(path)))
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -266,9 +269,18 @@ func readRPMInfo(path string) (*rpmInfo, error) {
 	defer func() { _ = f.Close() }()
 	file, err := parseAndHashRPM(f)
 	if err != nil {
-		return fail(fmt.Errorf("%s: %w", path, err))
+		return fail(fmt.Errorf("%s: %w", filepath.Base(path), withoutFolder(err)))
 	}
 	return file, nil
+}
+
+// withoutFolder leaves only the file's name in an error of the file system. The journal keeps the
+// error, and its readers need not learn the folders of the machine that drives the job.
+func withoutFolder(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		return &fs.PathError{Op: e.Op, Path: filepath.Base(e.Path), Err: e.Err}
+	}
+	return err
 }
 
 func parseAndHashRPM(rpm io.Reader) (*rpmInfo, error) {

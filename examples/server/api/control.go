@@ -3,16 +3,19 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // jobsContract submits, shows and controls the jobs of all kinds. The page uses only its GET
 // routes. An administrator can pause, stop, hold and cancel any job. The other controls need a job
-// that the server would accept: see [Server.controllableJob].
+// that the server would accept: see [Server.controllableSpec].
 func (s *Server) jobsContract() Contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
@@ -100,30 +103,37 @@ func (s *Server) holdHost(c *Call, in Reason) (string, error) {
 	})
 }
 
-// controllableJob returns the job that the path names, if the caller may let it go on. The job may
-// be from another program, so it needs a kind that the server accepts. A job that returns its nodes
-// to service may have any field. Other jobs, such as a forced power-off, must pass as new ones.
-func (s *Server) controllableJob(c *Call) (job.Status, job.Spec, error) {
-	status, err := s.Jobs.Get(c.Context(), c.PathValue("id"))
+// controllableJob returns a job and its spec, if the caller may let the job go on.
+func (s *Server) controllableJob(c *Call, id string) (job.Status, job.Spec, error) {
+	status, err := s.Jobs.Get(c.Context(), id)
 	if err != nil {
 		return status, nil, err
 	}
+	spec, err := s.controllableSpec(status)
+	return status, spec, err
+}
+
+// controllableSpec refuses a job that the server may only halt. The job may be from another
+// program, so it needs a kind that the server accepts. A job that returns its nodes to service may
+// have any field. Other jobs, such as a forced power-off, need [Allow]. Every job keeps its docs
+// and globalData, because the server's values may have changed since the job was submitted.
+func (s *Server) controllableSpec(status job.Status) (job.Spec, error) {
 	spec, err := s.decodeSpec(status.Kind, status.Spec)
 	if err != nil {
-		return status, nil, lifecycle.Denied.Errorf("the server can only pause, stop, hold and cancel job %s: %w",
+		return nil, lifecycle.Denied.Errorf("the server can only pause, stop, hold and cancel job %s: %w",
 			status.ID, err)
 	}
 	nodes, isForNodes := spec.(ncn.Spec)
 	returnsNodes := nodes.Op.Rebuilds() || nodes.Op == ncn.OpReboot || nodes.Op == ncn.OpMaintain
 	if isForNodes && !returnsNodes {
-		_, err = s.admitSpec(spec)
+		err = s.checkFields(withoutServerValues(nodes), ncn.Spec{})
 	}
-	return status, spec, err
+	return spec, err
 }
 
 // advanceJob is controlJob for a control that can make a job do more.
 func (s *Server) advanceJob(c *Call, control func(jobs *job.Service, id string) error) (string, error) {
-	status, _, err := s.controllableJob(c)
+	status, _, err := s.controllableJob(c, c.PathValue("id"))
 	if err != nil {
 		return "", err
 	}
@@ -159,7 +169,7 @@ func (s *Server) deleteJob(c *Call, _ None) (string, error) {
 }
 
 func (s *Server) updateJob(c *Call, in SpecRequest) (string, error) {
-	status, old, err := s.controllableJob(c)
+	status, old, err := s.controllableJob(c, c.PathValue("id"))
 	if err != nil {
 		return "", err
 	}
@@ -167,9 +177,8 @@ func (s *Server) updateJob(c *Call, in SpecRequest) (string, error) {
 		return "", lifecycle.Invalid.Errorf("a job keeps its labels; leave them out")
 	}
 	spec, err := s.decodeSpec(in.Kind, in.Spec)
-	if nodes, isForNodes := spec.(ncn.Spec); isForNodes {
-		known, _ := old.(ncn.Spec) // Update refuses another kind
-		err = s.checkFields(nodes, known)
+	if err == nil {
+		spec, err = s.admitUpdate(spec, old)
 	}
 	if err != nil {
 		return "", err
@@ -177,17 +186,62 @@ func (s *Server) updateJob(c *Call, in SpecRequest) (string, error) {
 	return "ok", maskAuthErrorAsInternal(s.jobServiceAsCaller(c).Update(c.Context(), status.ID, spec))
 }
 
-// rerunJob makes a new job, so the rules of POST /jobs apply. The old job's consent to a loss was
-// for the nodes as they were then, and is not renewed.
+// admitUpdate returns a caller's spec with the values of the old spec that callers cannot set or
+// see. [job.Service.Update] refuses a spec of another kind than the old one.
+func (s *Server) admitUpdate(requested, old job.Spec) (job.Spec, error) {
+	switch spec := requested.(type) {
+	case ncn.Spec:
+		known, _ := old.(ncn.Spec)
+		if err := s.checkFields(spec, known); err != nil {
+			return nil, err
+		}
+		spec.Docs = known.Docs
+		spec.GlobalData = known.GlobalData
+		return spec, nil
+	case maintenance.Session:
+		known, _ := old.(maintenance.Session)
+		return restoreHiddenQueries(spec, known), nil
+	}
+	return requested, nil
+}
+
 func (s *Server) rerunJob(c *Call, _ None) (job.Status, error) {
-	status, spec, err := s.controllableJob(c)
+	return s.rerunJobAndAccept(c, "/jobs", c.PathValue("id"))
+}
+
+// rerunJobAndAccept is the rerun of all routes. A rerun is a new job, so the rules of POST /jobs
+// apply. The old job's consent to a loss was for the nodes as they were then, and is not renewed.
+func (s *Server) rerunJobAndAccept(c *Call, path, id string) (job.Status, error) {
+	old, spec, err := s.controllableJob(c, id)
 	if err != nil {
 		return job.Status{}, err
 	}
-	nodes, _ := spec.(ncn.Spec)
-	if len(nodes.Unreachable)+len(nodes.DestroyOSDs)+len(nodes.Backup)+len(nodes.Disks) > 0 {
-		return job.Status{}, lifecycle.Precondition.Errorf("job %s has unreachable, destroyOSDs, backup or disks, "+
-			"which hold for one installation; submit a new spec", status.ID)
+	if nodes, isForNodes := spec.(ncn.Spec); isForNodes {
+		if consent := listConsent(nodes); len(consent) > 0 {
+			return job.Status{}, lifecycle.Precondition.Errorf(
+				"job %s has consent that holds for one installation (%s); submit a new spec",
+				old.ID, strings.Join(consent, ", "))
+		}
+		spec = withoutServerValues(nodes)
 	}
-	return s.submitSpec(c, SpecRequest{Kind: status.Kind, Spec: status.Spec, Labels: status.Labels})
+	if spec, err = s.admitSpec(spec); err != nil {
+		return job.Status{}, err
+	}
+	status, err := s.submitJobAndAccept(c, path, spec, job.WithLabels(old.Labels))
+	return status, maskAuthErrorAsInternal(err)
+}
+
+// listConsent names the fields and the waivers with which a spec accepts a loss of data.
+func listConsent(spec ncn.Spec) (names []string) {
+	for name, isSet := range map[string]bool{
+		"unreachable": len(spec.Unreachable) > 0, "destroyOSDs": len(spec.DestroyOSDs) > 0,
+		"backup": len(spec.Backup) > 0, "disks": len(spec.Disks) > 0,
+		"waive.kept-disks": spec.Waive["kept-disks"] != "", "waive.board": spec.Waive["board"] != "",
+	} {
+		if isSet {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }

@@ -255,9 +255,7 @@ func (s *Server) newJobActionHandler(op ncn.Op) Handler {
 		case "skip":
 			err = jobs.Skip(ctx, id, c.Request.URL.Query().Get("host"), "asked over HTTP")
 		case "rerun":
-			if id, err = jobs.Resubmit(ctx, id); err == nil {
-				c.Accepted("/ncn/" + string(op) + "/" + id)
-			}
+			_, err = s.rerunJobAndAccept(c, "/ncn/"+string(op), id)
 		case "pause":
 			err = jobs.Pause(ctx, id, "asked over HTTP")
 		case "resume":

@@ -121,14 +121,16 @@ func newOptionalBodyHandler[In, Out any](f func(*Call, In) (Out, error)) Handler
 }
 
 func (s *Server) updateMaintenanceSession(c *Call, change map[string]any) (SessionState, error) {
-	status, session, err := s.maintenanceSessionFromPath(c)
+	status, stored, err := s.maintenanceSessionFromPath(c)
 	if err != nil {
 		return SessionState{}, err
 	}
+	session := stored
 	body, _ := json.Marshal(change) // it was JSON before
 	if err := session.Merge(body); err != nil {
 		return SessionState{}, err
 	}
+	session = restoreHiddenQueries(session, stored)
 	if err := s.jobServiceAsCaller(c).Update(c.Context(), status.ID, session); err != nil {
 		return SessionState{}, err
 	}

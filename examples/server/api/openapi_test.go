@@ -135,3 +135,15 @@ func TestOpenAPIServesAGeneratedClient(t *testing.T) {
 	assert.Equal(t, http.StatusOK, dry)
 	assert.NotNil(t, doc.Paths.Find("/ncn/reboot").Post.Responses.Status(dry), "a dry run answers %d", dry)
 }
+
+func TestOpenAPIDescribesEveryFieldOfASpec(t *testing.T) {
+	doc, _ := loadOpenAPI(t, newEmbeddedServer(t, fakes.Layout{Workers: 1}).Handler(), "/openapi.json")
+	fields := func(schema string) openapi3.Schemas { return doc.Components.Schemas[schema].Value.Properties }
+	for name, field := range fields("NcnSpec") {
+		assert.NotEmpty(t, field.Value.Description, name)
+	}
+	assert.ElementsMatch(t, []any{"master", "worker", "storage", "any"}, fields("NcnSpec")["role"].Value.Enum)
+	for _, schema := range []string{"JobStatus", "JobSummary"} {
+		assert.Contains(t, fields(schema)["activity"].Value.Enum, "paused", schema)
+	}
+}

@@ -48,7 +48,7 @@ type JobProgress struct {
 	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host,
 	// and while the job is paused, halted or canceled.
 	SecondsLeft *int `json:"secondsLeft,omitempty"`
-	// Hints and Next are the job's advice as things to check, and as commands of ncnctl.
+	// Hints and Next are the job's advice as things to check, and as commands of ncnctl or routes.
 	Hints []string `json:"hints,omitempty"`
 	Next  []string `json:"next,omitempty"`
 }
@@ -102,8 +102,23 @@ func (s *Server) getJobProgress(c *Call, _ None) (JobProgress, error) {
 	p.Hints, p.Next = advice.Render(j, moveTo, func(args ...string) string {
 		return "ncnctl " + strings.Join(args, " ") // only IDs and names of hosts, which need no quotes
 	})
+	p.Next = append(p.Next, s.listContinueRoutes(j)...)
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
 		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
 	}
 	return p, nil
+}
+
+// listContinueRoutes returns the advice to continue a job as a request to this server, because
+// ncnctl cannot continue a job whose actions are Go code of the service.
+func (s *Server) listContinueRoutes(j job.Status) (routes []string) {
+	if _, err := s.controllableSpec(j); err != nil {
+		return nil
+	}
+	for _, a := range j.Advice {
+		if a.Remedy == job.RemedyContinue {
+			routes = append(routes, "POST "+s.BasePath+"/jobs/"+cmp.Or(a.Job, j.ID)+"/continue   # the same over HTTP")
+		}
+	}
+	return routes
 }

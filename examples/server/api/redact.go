@@ -43,8 +43,7 @@ func redactSpec(kind string, text json.RawMessage) (_ json.RawMessage, isComplet
 	if err != nil {
 		return nil, false
 	}
-	spec.Docs = ""
-	spec.GlobalData = nil
+	spec = withoutServerValues(spec)
 	isComplete = true
 	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
 		for i := range uses {
@@ -65,6 +64,19 @@ func redactSession(c *Call, session maintenance.Session) maintenance.Session {
 	session.Actions = slices.Clone(session.Actions)
 	for i := range session.Actions {
 		session.Actions[i].Metadata = nil
+	}
+	return session
+}
+
+// restoreHiddenQueries replaces each download that a caller has sent back as the server showed it
+// by that download of the stored session.
+func restoreHiddenQueries(session, stored maintenance.Session) maintenance.Session {
+	shown := stored.Redacted().Download
+	session.Download = slices.Clone(session.Download)
+	for i, url := range session.Download {
+		if at := slices.Index(shown, url); at >= 0 {
+			session.Download[i] = stored.Download[at]
+		}
 	}
 	return session
 }

@@ -182,9 +182,14 @@ func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handle
 		call.Reply.Set("X-Request-Id", call.ID)
 		call.Reply.Set("Content-Type", "application/json")
 		reply, err := s.authorizeAndCallHandler(r, call)
+		var body []byte
+		if err == nil {
+			body, err = encodeReply(reply)
+		}
 		level, why := slog.LevelInfo, ""
 		if err != nil {
 			call.Code, reply = c.errorResponse(err)
+			body, _ = encodeReply(reply) // the body of an error has only text and numbers
 			call.Reply.Set("Content-Type", c.errorContentType())
 			why = err.Error()
 			if call.Code == http.StatusInternalServerError {
@@ -193,7 +198,8 @@ func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handle
 		}
 		s.Log.Log(req.Context(), level, "request", "id", call.ID, "method", r.Method, "route", prefix+r.Path,
 			"actor", call.Caller.Name, "code", call.Code, "took", time.Since(began), "error", why)
-		writeJSON(w, call.Code, reply)
+		w.WriteHeader(call.Code)
+		_, _ = w.Write(body) // the client may be gone
 	})
 }
 
@@ -215,9 +221,24 @@ func (s *Server) authorizeAndCallHandler(r Route, call *Call) (reply any, err er
 	return r.Handler.call(call)
 }
 
-func writeJSON(w http.ResponseWriter, code int, body any) {
-	w.WriteHeader(code)
-	if _, none := body.(None); !none {
-		_ = json.NewEncoder(w).Encode(body) // the client may be gone
+func encodeReply(reply any) ([]byte, error) {
+	if _, isEmpty := reply.(None); isEmpty {
+		return nil, nil
 	}
+	text, err := json.Marshal(reply)
+	if err != nil {
+		return nil, lifecycle.Internal.Errorf("the reply cannot be written as JSON: %w", err)
+	}
+	return append(text, '\n'), nil
+}
+
+// writeJSON answers a request that belongs to no contract.
+func writeJSON(w http.ResponseWriter, code int, reply any) {
+	body, err := encodeReply(reply)
+	if err != nil {
+		writeJSON(w, http.StatusInternalServerError, ResponseError{Message: err.Error()})
+		return
+	}
+	w.WriteHeader(code)
+	_, _ = w.Write(body) // the client may be gone
 }

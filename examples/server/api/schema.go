@@ -66,6 +66,11 @@ var sessionStates = []any{
 	maintenance.StateFailed,
 }
 
+var activities = []any{
+	"waiting", "running", "paused", "canceling", lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed,
+	lifecycle.StateCanceled, lifecycle.StateUnknown, lifecycle.StateNeedsHuman,
+}
+
 // fieldEnums are the values of fields of the type string, by schema and field.
 var fieldEnums = map[string][]any{
 	"CrusSession.workload_manager_type": {"slurm"},
@@ -73,9 +78,42 @@ var fieldEnums = map[string][]any{
 	"CrusStatus.state":                  {crusCreated, crusUpdating, crusDeleting, crusReady},
 	"MaintenanceSession.state":          {maintenance.StateWaiting},
 	"MaintenanceAction.type":            {maintenance.ActionPre, maintenance.ActionHost, maintenance.ActionPost},
+	"JobStatus.activity":                activities,
+	"JobSummary.activity":               activities,
+	"NcnSpec.role":                      {ncn.Master, ncn.Worker, ncn.Storage, ncn.AnyRole},
 	"SessionState.state":                sessionStates,
 	"SessionDetail.state":               sessionStates,
 }
+
+// fieldDescriptions has one line for a field, by schema and field.
+var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
+	"op":    "The operation.",
+	"hosts": "Names or aliases of nodes. An empty list is refused.",
+	"role": "The role that every host must have; any accepts the role in the inventory. " +
+		"Required if the operation erases disks.",
+	"image":                "The image to boot; in an upgrade, of masters and workers. Default: each node's own.",
+	"workerImage":          "The image of workers in an upgrade. Default: image.",
+	"storageImage":         "The image of storage nodes in an upgrade.",
+	"configuration":        "The configuration that the nodes get, such as one of CFS. Default: each node's own.",
+	"storageConfiguration": "The configuration of storage nodes in an upgrade. Default: configuration.",
+	"globalData":           "Set by the server for boot-parameters; leave it out. Values that all nodes share.",
+	"paths":                "Further files and directories to back up, relative to /. Needs allow.paths.",
+	"destroyOSDs":          "The storage nodes whose OSDs are destroyed.",
+	"backup":               "By host, the files to restore: a backup's prefix, current or none. Default: the newest.",
+	"unreachable":          "The hosts that may be rebuilt from their last backups if they do not answer.",
+	"disks":                "By host, the IDs of the disks that the installer netboot erases. Default: those under /.",
+	"force":                "The reason for switching the power without the gates. Needs allow.force.",
+	"drain":                "The pods that are evicted, deleted or left. Needs allow.drain. Default: evict all.",
+	"docs":                 "Set by the server; leave it out. The documentation package that a rebuilt node gets.",
+	"validate":             "The test suites and their time limit. Needs allow.validate. Default: those of the role.",
+	"bootTimeoutSeconds":   "The limit of each wait for a boot. Default: the site's.",
+	"actions":              "Actions of the site to run, with their parameters.",
+	"checks":               "Checks of the site to run, with their parameters.",
+	"if":                   "A condition of the site. A reboot or maintenance touches only nodes on which it holds.",
+	"waive":                "By the name of a check, the reason for going on without that check.",
+	"expectedDisks":        "By host, the IDs of the only disks that the job may erase. A preview fills it in.",
+	"policy":               "How the job goes through the hosts. Default: one at a time, and halt at a failure.",
+}}
 
 // optionalFields may be missing or null, although their tags lack omitempty.
 var optionalFields = map[string][]string{
@@ -178,6 +216,9 @@ func (s schemaRegistry) addStructProperties(name string, t reflect.Type) {
 		if values := fieldEnums[name+"."+key]; values != nil {
 			schema = stringSchema(values...)
 		}
+		if text := fieldDescriptions[name][key]; text != "" {
+			schema = withDescription(schema, text)
+		}
 		isOptional := slices.Contains(optionalFields[name], key)
 		if isOptional && f.Type.Kind() != reflect.String {
 			schema["nullable"] = true
@@ -191,4 +232,13 @@ func (s schemaRegistry) addStructProperties(name string, t reflect.Type) {
 	if len(required) > 0 {
 		s[name]["required"] = required
 	}
+}
+
+// withDescription wraps a reference, because OpenAPI 3.0 ignores the siblings of $ref.
+func withDescription(schema object, text string) object {
+	if schema["$ref"] != nil {
+		schema = object{"allOf": []object{schema}}
+	}
+	schema["description"] = text
+	return schema
 }

@@ -40,9 +40,11 @@ type Config struct {
 	Cluster   string       // the name that the page shows. Default: none
 	// BasePath is the path below which clients reach the handler, such as "/lifecycle". The handler
 	// gets its requests without BasePath, from [http.StripPrefix] or from a gateway.
-	BasePath   string
-	TokenURL   string         // where clients get an OAuth2 token, for /openapi.json
-	GlobalData map[string]any // is written with boot parameters, see [ncn.Spec.GlobalData]
+	BasePath string
+	TokenURL string // where clients get an OAuth2 token, for /openapi.json
+	// GlobalData is written by the operation boot-parameters, and by no rebuild or upgrade: see
+	// [ncn.Spec.GlobalData].
+	GlobalData map[string]any
 	// folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
 	Docs string
 	// OwnKinds has an empty spec of each further kind of Jobs that administrators may submit under

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -27,8 +28,9 @@ type SpecRequest struct {
 // JobPreview tells what a job would do if it began now.
 type JobPreview struct {
 	Cluster string `json:"cluster,omitempty"`
-	// Request is the request to submit. If the job erases disks, its spec has the disks of Forecast
-	// as expectedDisks, so that the job erases no others.
+	// Request is the request to submit. A spec of the kind ncn has the disks of Forecast as
+	// expectedDisks, so that the job erases no others. A maintenance session names its hosts, and
+	// cannot name disks.
 	Request SpecRequest `json:"request"`
 	// Refusal tells why the job would refuse a host, or would not start one.
 	Refusal  string           `json:"refusal,omitempty"`
@@ -87,13 +89,28 @@ func (s *Server) admitSpec(requested job.Spec) (job.Spec, error) {
 	if err != nil {
 		return nil, err
 	}
-	return own, s.checkFields(spec, ncn.Spec{Docs: own.Docs, GlobalData: own.GlobalData})
+	if s.Docs != "" && filepath.Dir(spec.Docs) == filepath.Clean(s.Docs) {
+		spec.Docs = own.Docs // advice repeats the package that was the newest for its job
+	}
+	if err := s.checkFields(spec, ncn.Spec{Docs: own.Docs, GlobalData: own.GlobalData}); err != nil {
+		return nil, err
+	}
+	if spec.Op == ncn.OpSetBootParameters && spec.Image == nil && spec.Configuration == "" {
+		return nil, lifecycle.Invalid.Errorf("the operation %s has nothing to set; give an image or a configuration",
+			spec.Op)
+	}
+	return own, nil
+}
+
+func withoutServerValues(spec ncn.Spec) ncn.Spec {
+	spec.Docs = ""
+	spec.GlobalData = nil
+	return spec
 }
 
 // withServerValues sets the fields that come from the server's configuration.
 func (s *Server) withServerValues(spec ncn.Spec) (_ ncn.Spec, err error) {
-	spec.Docs = ""
-	spec.GlobalData = nil
+	spec = withoutServerValues(spec)
 	switch {
 	case spec.Op == ncn.OpSetBootParameters:
 		spec.GlobalData = s.GlobalData
@@ -159,11 +176,27 @@ func (s *Server) previewSpec(c *Call, in SpecRequest) (JobPreview, error) {
 		return JobPreview{}, maskAuthErrorAsInternal(err)
 	}
 	p.Request = in
-	if pinned, ok := requested.(ncn.Spec); ok && len(pinned.ExpectedDisks) == 0 {
-		pinned.ExpectedDisks = p.Forecast.ExpectedDisks()
-		p.Request.Spec, err = json.Marshal(pinned)
-	}
+	p.Request.Spec, err = p.pinSpec(requested)
 	return p, err
+}
+
+// pinSpec limits a caller's spec to the disks or the hosts of the preview.
+func (p JobPreview) pinSpec(requested job.Spec) (json.RawMessage, error) {
+	switch spec := requested.(type) {
+	case ncn.Spec:
+		if len(spec.ExpectedDisks) == 0 {
+			spec.ExpectedDisks = p.Forecast.ExpectedDisks()
+		}
+		return json.Marshal(spec)
+	case maintenance.Session:
+		resolved, err := job.SpecOf[maintenance.Session](p.Job)
+		if err != nil {
+			return nil, err
+		}
+		spec.Hosts = resolved.Hosts
+		return json.Marshal(spec)
+	}
+	return p.Request.Spec, nil
 }
 
 func (s *Server) buildPreview(c *Call, spec job.Spec, perHost time.Duration) (JobPreview, error) {

@@ -44,7 +44,8 @@ await withPage(ORIGIN, async (page) => {
   const id = await page.innerText('h1 small');
   assert.equal(await page.evaluate(() => getSelection().toString()), id, 'an update keeps the selection');
   assert.deepEqual(await page.locator('.next code').allTextContents(),
-    ['ncnctl show ncn-w003', `ncnctl continue ${id}   # once the cause is corrected`]);
+    ['ncnctl show ncn-w003', `ncnctl continue ${id}   # once the cause is corrected`,
+      `POST /lifecycle/jobs/${id}/continue   # the same over HTTP`]);
   await see('#tolerance', 'etcd can spare 1 master');
   await page.click('.notice.bad a');
   await see(`${row('ncn-w003')} [data-step="wipe"]`, /failed.*Hint/);
